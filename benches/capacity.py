@@ -26,12 +26,12 @@ sys.path[0:0] = [str(Path(__file__).resolve().parents[1] / "verify/process" / at
 
 from rounds import alternate
 
-from cluster import Cluster, cpu_seconds, wait_until
-from redis_clients.resp import Connection
+from cluster import APIS, Cluster, cpu_seconds, wait_until
+from ports import KAFKA, REDIS_CLUSTER
+from resp import Connection
 
 KEYSPACE, SHARDS, SLOTS = "load", 12, 16_384
 VALUE_BYTES, CLIENTS_PER_NODE = 256, 64
-CLUSTER_PORT, KAFKA_PORT = 350, 400
 # With `--check`, the most that the busiest node may store, relative to a node of three.
 STORED_MAX = {6: 0.56, 9: 0.39}
 WAIT_S, REST_S, MIB = 120, 10, 1 << 20
@@ -48,7 +48,7 @@ class Cost(NamedTuple):
 
 
 def call(cluster: Cluster, method: str, path: str, body: object = None, node: int = 0) -> Any:
-    status, _, answer = cluster.http(node, method, path, body and json.dumps(body), timeout=WAIT_S)
+    status, _, answer = cluster.ask(node, method, path, body and json.dumps(body), timeout=WAIT_S)
     assert status in (200, 201), f"{method} {path}: {answer!r}"
     return json.loads(answer)
 
@@ -99,7 +99,7 @@ def session_writer(cluster: Cluster, leaders: list[int]) -> Writer:
 
 
 def redis_writer(cluster: Cluster, leaders: list[int]) -> Writer:
-    masters = {node: Connection(cluster.base + CLUSTER_PORT + node) for node in set(leaders)}
+    masters = {node: Connection(cluster.port(node, REDIS_CLUSTER)) for node in set(leaders)}
 
     def write(keys: list[str]) -> None:
         shares = {node: [key for key in keys if leaders[shard_of(key)] == node] for node in masters}
@@ -114,7 +114,7 @@ def redis_writer(cluster: Cluster, leaders: list[int]) -> Writer:
 def kafka_writer(cluster: Cluster, _leaders: list[int]) -> Writer:
     from rdkafka import Kafka, checked
 
-    kafka = Kafka(f"127.0.0.1:{cluster.base + KAFKA_PORT}")
+    kafka = Kafka(cluster.address(0, KAFKA))
     topic, producer = kafka.create("records", SHARDS), kafka.producer()
 
     def write(keys: list[str]) -> None:
@@ -135,14 +135,17 @@ WRITERS: dict[str, Callable[[Cluster, list[int]], Writer]] = {
 
 @contextlib.contextmanager
 def started(binary: str, nodes: int) -> Iterator[Cluster]:
-    settings = ["--redis-database", f"0={KEYSPACE}", "--kafka", f"keyspace={KEYSPACE}"]
-    with tempfile.TemporaryDirectory() as folder, Cluster(binary, folder, nodes, None, False, settings) as cluster:
-        yield cluster.start()
+    apis, settings = (*APIS, REDIS_CLUSTER), f'[kafka]\nkeyspace = "{KEYSPACE}"\nauto_create_topics = true'
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Cluster(binary, folder, nodes, apis=apis, databases=[KEYSPACE], settings=settings) as cluster,
+    ):
+        yield cluster
 
 
 def counters(cluster: Cluster, node: int) -> list[float]:
     """Returns the first three fields of the node's `Cost` since its start."""
-    samples = [line.rsplit(" ", 1) for line in cluster.http(node, "GET", "/metrics")[2].decode().splitlines()]
+    samples = [line.rsplit(" ", 1) for line in cluster.ask(node, "GET", "/metrics")[2].decode().splitlines()]
     names = ("quorate_log_appended_bytes", ("quorate_peer_sent_bytes", "quorate_peer_received_bytes"))
     sizes = [sum(float(sample[1]) for sample in samples if sample[0].startswith(name)) / MIB for name in names]
     return [cpu_seconds([cluster.pids[node]]), *sizes]
@@ -151,7 +154,7 @@ def counters(cluster: Cluster, node: int) -> list[float]:
 def stored_mib(cluster: Cluster, node: int) -> float:
     """Counts neither free pages nor the files that a node allocates in advance."""
     call(cluster, "POST", "/v1/defragment", node=node)
-    paths = Path(cluster.data_dir, f"node-{node}").rglob("*")
+    paths = cluster.data_dir(node).rglob("*")
     files = [path for path in paths if path.is_file() and not path.name.startswith(("wal-", "RESERVE"))]
     return sum(path.stat().st_blocks for path in files) * 512 / MIB
 

@@ -36,13 +36,14 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "vs-
 from rounds import alternate
 
 import pre_encoded
-from cluster import cpu_seconds, wait_until
-from etcd_servers import Quorate
+from api_clients import Login, key_path
+from cluster import Cluster, cpu_seconds
+from node_apis import authorization
+from ports import ETCD, REDIS
 
 KEYS, VALUE_BYTES = 10_000, 256
 # The load of benches/vs-redis.
 REDIS_KEYS, REDIS_VALUE_BYTES, REDIS_CLIENTS = 100_000, 64, 50
-REDIS_PORT_OFFSET = 300
 # The requests are encoded before the measurement. Arguments: method, keys, value, seed.
 WRK_SCRIPT = """
 local requests = {}
@@ -67,47 +68,22 @@ end
 )
 
 
-class Enforcing(Quorate):
-    """A cluster that enforces access control. `token` logs in a user who may use only the workloads' keys."""
+@functools.cache
+def load_user(cluster: Cluster) -> Login:
+    """Adds a user who may use only the workloads' keys. The drivers of the etcd API stay anonymous."""
 
-    def start(self, wait_ready=True):
-        super().start(wait_ready)
-        try:
-            self._enforce()
-        except BaseException:
-            self.stop()
-            raise
-        return self
+    def grants(*prefixes: str) -> list[dict[str, str]]:
+        actions = ("read", "write")
+        return [{"action": each, "keyspace": "default", "prefix": start} for start in prefixes for each in actions]
 
-    def _enforce(self) -> None:
-        def call(method: str, path: str, body: object = None, headers: dict[str, str] | None = None) -> dict:
-            status, _, answer = self.http(0, method, path, body and json.dumps(body), headers, timeout=30)
-            assert status < 300, f"{method} {path}: {answer}"
-            return json.loads(answer)
-
-        def grants(*prefixes: str) -> list[dict[str, str]]:
-            actions = ("read", "write")
-            return [{"action": each, "keyspace": "default", "prefix": start} for start in prefixes for each in actions]
-
-        wait_until("a cluster version with users", lambda: call("GET", "/v1/upgrade")["cluster_version"] >= 7)
-        call("PATCH", "/v1/roles/load", {"grant": grants("http/", "key:", "counter:")})
-        # The search for the leader reads the status without a login.
-        call(
-            "PATCH",
-            "/v1/roles/anonymous",
-            {"grant": [*grants("quorate-bench/", "pre-encoded/"), {"action": "monitor"}]},
-        )
-        tokens = {}
-        for user, role in (("admin", "root"), ("load", "load")):
-            call("POST", "/v1/users", {"name": user, "roles": [role]})
-            tokens[user] = call("POST", "/v1/tokens", {"user": user})["secret"]
-        call("POST", "/v1/access/enable", {"reject_unknown": True}, {"Authorization": f"Bearer {tokens['admin']}"})
-        self.token = tokens["load"]
+    cluster.grant("load", grants("http/", "key:", "counter:"))
+    cluster.grant("anonymous", [*grants("quorate-bench/", "pre-encoded/"), {"action": "monitor"}])
+    return cluster.add_user("load", roles=["load"])
 
 
 def login(cluster) -> dict[str, str]:
     """Returns the headers with which the load logs in."""
-    return {"Authorization": f"Bearer {cluster.token}"} if isinstance(cluster, Enforcing) else {}
+    return authorization(load_user(cluster)) if cluster.root else {}
 
 
 def output(*command):
@@ -115,7 +91,7 @@ def output(*command):
 
 
 def under_callgrind(binary: str, script: str) -> str:
-    """Writes a script that runs the binary and its nodes under callgrind, and returns its path."""
+    """Writes a script that runs the binary under callgrind, and returns its path."""
     command = [sys.executable, os.path.join(os.path.dirname(os.path.abspath(__file__)), "callgrind.py"), script, binary]
     with open(script, "w", encoding="utf-8") as file:
         file.write(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
@@ -123,7 +99,7 @@ def under_callgrind(binary: str, script: str) -> str:
     return script
 
 
-def cost(options: argparse.Namespace, cluster: Quorate) -> float:
+def cost(options: argparse.Namespace, cluster: Cluster) -> float:
     """The nodes' instructions or CPU µs so far."""
     if not options.instructions:
         return cpu_seconds(cluster.pids.values()) * 1e6
@@ -141,12 +117,10 @@ def measured(options, cluster, load):
 @functools.cache
 def fill(cluster):
     """Writes the keys of the HTTP workloads, once for each cluster."""
-    puts = [
-        {"method": "PUT", "path": cluster.path(f"http/{key + 1}"), "text": "x" * VALUE_BYTES} for key in range(KEYS)
-    ]
+    puts = [{"method": "PUT", "path": key_path(f"http/{key + 1}"), "text": "x" * VALUE_BYTES} for key in range(KEYS)]
     for first in range(0, KEYS, 100):
         batch = json.dumps({"requests": puts[first : first + 100]})
-        status, _, body = cluster.http(0, "POST", "/v1/batch", batch, login(cluster))
+        status, _, body = cluster.ask(0, "POST", "/v1/batch", batch, login(cluster))
         assert status == 200, body
 
 
@@ -193,7 +167,7 @@ def etcd(workload, options, cluster):
         "--target",
         "etcd",
         "--endpoints",
-        ",".join(cluster.endpoints()),
+        ",".join(cluster.etcd_endpoints()),
         "--workload",
         workload,
         "--clients",
@@ -211,16 +185,16 @@ def etcd(workload, options, cluster):
     return result["per_second"], result["servers"]["cpu_seconds_per_million"]
 
 
-def h2load(workload: str, options: argparse.Namespace, cluster: Quorate) -> tuple[float, float]:
+def h2load(workload: str, options: argparse.Namespace, cluster: Cluster) -> tuple[float, float]:
     def load() -> int:
         connections = pre_encoded.CONNECTIONS_PER_NODE
         streams = max(1, options.clients // cluster.nodes // connections)
         limits = [f"-c{connections}", f"-m{streams}", f"-D{options.seconds}"]
-        reports = pre_encoded.h2load(workload, cluster.endpoints(), *limits)
+        reports = pre_encoded.h2load(workload, cluster.etcd_endpoints(), *limits)
         assert all(data >= responses for responses, data in reports), "the nodes answer with errors"
         return sum(responses for responses, _ in reports)
 
-    pre_encoded.h2load("put", cluster.endpoints(), "-n1")
+    pre_encoded.h2load("put", cluster.etcd_endpoints(), "-n1")
     return measured(options, cluster, load)
 
 
@@ -232,7 +206,7 @@ def redis(command, pipeline, options, cluster):
                 "redis-benchmark",
                 "-p",
                 port,
-                *(["-a", cluster.token] if isinstance(cluster, Enforcing) else []),
+                *(["-a", load_user(cluster).token] if cluster.root else []),
                 "-q",
                 "-t",
                 command,
@@ -250,7 +224,7 @@ def redis(command, pipeline, options, cluster):
             done += requests
         return done
 
-    port = cluster.base + REDIS_PORT_OFFSET + cluster.leader_node()
+    port = cluster.port(cluster.wait_leader(), REDIS)
     return measured(options, cluster, load)
 
 
@@ -300,11 +274,13 @@ def main():
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}; --help lists them")
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-in-turn-"))
-        after, clusters = Enforcing if options.enforced else Quorate, []
-        for kind, name, binary in ((Quorate, "before", options.before), (after, "after", options.after)):
+        after, clusters = "enforced" if options.enforced else None, []
+        for users, name, binary in ((None, "before", options.before), (after, "after", options.after)):
             data = os.path.join(folder, name)
             program, nodes = (under_callgrind(binary, f"{data}.sh"), 1) if options.instructions else (binary, 3)
-            clusters.append(stack.enter_context(kind(program, data, nodes).start()))
+            clusters.append(stack.enter_context(Cluster(program, data, nodes, apis=(ETCD, REDIS), users=users)))
+            if users:
+                load_user(clusters[-1])
         unit = "instructions" if options.instructions else "CPU µs of all servers"
         print(f"| workload | operations/s before | after | ratio | {unit} before | after | ratio |")
         print("|---|" + "---:|" * 6)

@@ -24,7 +24,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 from rounds import alternate
 
 from cluster import wait_until
-from etcd_servers import free_ports
+from ports import reserve_port
 
 SHARDS, CLIENTS = 8, 256
 CONFIGURATION = """cluster = "0123456789abcdef0123456789abcdef"
@@ -84,7 +84,7 @@ class Node:
 
 @contextlib.contextmanager
 def started(binary: str, lanes: int) -> Iterator[Node]:
-    http, etcd = free_ports(2)
+    http, etcd = reserve_port(), reserve_port()
     with tempfile.TemporaryDirectory(prefix="quorate-lanes-") as folder:
         with open(os.path.join(folder, "node.toml"), "w", encoding="utf-8") as file:
             file.write(CONFIGURATION.format(http=http, etcd=etcd, lanes=lanes))

@@ -47,7 +47,7 @@ def fill(node: Cluster, keys: int) -> None:
         names = map(key, range(first, first + KEYS_PER_REQUEST))
         body = json.dumps({"then": [{"put": {"key": name, "value": name * 6}} for name in names]})
         # Release 0.3.0 refuses writes during a long checkpoint.
-        wait_until("a write", lambda: node.http(0, "POST", f"{KEYSPACE}/txn", body, timeout=60)[0] == 200, 120)
+        wait_until("a write", lambda: node.ask(0, "POST", f"{KEYSPACE}/txn", body, timeout=60)[0] == 200, 120)
 
 
 def cpu_us(options: argparse.Namespace, folder: Path, node: Cluster) -> float:
@@ -68,7 +68,7 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         folder, nodes = Path(stack.enter_context(tempfile.TemporaryDirectory())), []
         for place, binary in enumerate(options.binaries):
-            nodes.append(stack.enter_context(Cluster(binary, str(folder / str(place)), 1)).start())
+            nodes.append(stack.enter_context(Cluster(binary, str(folder / str(place)), 1, apis=())))
             fill(nodes[-1], options.keys)
         (folder / "script.lua").write_text(WRK_SCRIPT)
         names = list(map(key, Random(1).choices(range(options.keys), k=SAMPLES)))

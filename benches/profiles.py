@@ -23,7 +23,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 import in_turn
 
-from etcd_servers import Quorate
+from cluster import Cluster
 
 # The parts, each with the crates that belong to it.
 PARTS = {
@@ -76,7 +76,7 @@ def main() -> None:
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}; --help lists them")
     with (
         tempfile.TemporaryDirectory(prefix="quorate-profiles-") as folder,
-        Quorate(options.before, os.path.join(folder, "quorate")).start() as cluster,
+        Cluster(options.before, os.path.join(folder, "quorate")) as cluster,
     ):
         print(f"| workload | µs | {' | '.join(PARTS)} |\n|---|" + "---:|" * (len(PARTS) + 1))
         for workload in options.workloads.split(","):

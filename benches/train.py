@@ -26,50 +26,47 @@ sys.path[:0] = [os.path.join(HERE, folder) for folder in ("compare", "../verify/
 
 import in_turn
 
-from cluster import wait_until
-from etcd_servers import Quorate
+from cluster import Cluster
 from keyspaces import CONTRACTS
+from ports import KAFKA
 
 PROGRAMS = {"wrk": "wrk", "redis-benchmark": "redis-tools", "kcat": "kcat"}
 CLIENTS = (12, 256)
-KAFKA_PORT_OFFSET = 400
 # Bytes of a record, records in a batch, and records in all.
 STREAM_LOADS = ((1024, 1000, 100_000), (100, 150, 500_000), (1024, 1, 5_000))
 
 
-def restart(cluster: Quorate) -> None:
+def restart(cluster: Cluster) -> None:
     """Kills the leader, and waits until it has recovered its log."""
-    node = cluster.leader_node()
-    killed = cluster.kill(node)
-    wait_until("the node runs again", lambda: cluster.pids[node] != killed)
-    cluster.wait_ready(range(cluster.nodes))
+    cluster.crash(cluster.wait_leader())
+    cluster.wait_ready()
 
 
-def compact(cluster: Quorate) -> None:
+def compact(cluster: Cluster) -> None:
     """Compacts the whole history. The nodes remove it during the next loads."""
-    written = json.loads(cluster.cli("put", "compacted", "", "--json").stdout)
+    written = json.loads(cluster.cli("put", "compacted", "", "--json"))
     cluster.cli("compact", "--revision", str(written["revision"]))
 
 
-def keyspace(cluster: Quorate, name: str, seconds: int) -> None:
+def keyspace(cluster: Cluster, name: str, seconds: int) -> None:
     for node in range(cluster.nodes):
-        status, _, body = cluster.http(node, "PUT", f"/v1/keyspaces/{name}", json.dumps(CONTRACTS[name]))
+        status, _, body = cluster.ask(node, "PUT", f"/v1/keyspaces/{name}", json.dumps(CONTRACTS[name]))
         assert status in (200, 201), body
     load = ["--target", "spread", "--clients", "32", "--seconds", str(seconds)]
     cluster.cli("bench", "--keyspace", name, "--keep", *load)
 
 
-def stream(cluster: Quorate, record_bytes: int, batch: int, records: int) -> None:
+def stream(cluster: Cluster, record_bytes: int, batch: int, records: int) -> None:
     name = f"train-{record_bytes}-{batch}"
     cluster.cli("stream", "create", name, "--partitions", "4")
-    kcat = ["kcat", "-b", f"127.0.0.1:{cluster.base + KAFKA_PORT_OFFSET}", "-t", name]
+    kcat = ["kcat", "-b", cluster.address(0, KAFKA), "-t", name]
     lines = "".join(secrets.token_hex(record_bytes // 2) + "\n" for _ in range(records))
     settings = ["-X", "enable.idempotence=true", "-X", f"batch.num.messages={batch}"]
     subprocess.run([*kcat, "-P", *settings], input=lines, text=True, check=True, timeout=300)
     subprocess.run([*kcat, "-C", "-e", "-q"], stdout=subprocess.DEVNULL, check=True, timeout=300)
 
 
-def loads(cluster: Quorate, seconds: int) -> Iterator[tuple[str, Callable[[], object]]]:
+def loads(cluster: Cluster, seconds: int) -> Iterator[tuple[str, Callable[[], object]]]:
     # A killed process writes no counts, so the restart comes early.
     yield "keys for a restart", partial(in_turn.fill, cluster)
     yield "restart", partial(restart, cluster)
@@ -101,7 +98,7 @@ def main() -> None:
         parser.error("the path of quorate is missing")
     with (
         tempfile.TemporaryDirectory(prefix="quorate-train-") as folder,
-        Quorate(options.binary, folder).start() as cluster,
+        Cluster(options.binary, folder) as cluster,
     ):
         steps = list(loads(cluster, options.seconds))
         for number, (name, load) in enumerate(steps, 1):

@@ -23,8 +23,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "verify" / "process")
 
 from cluster import Cluster
 from cluster import wait_until as wait_until
+from harness import default_seed
 from relays import Relays
-from servers import Servers
 
 DEV = [f"http://127.0.0.1:{port}" for port in (7400, 7401, 7402)]
 
@@ -37,7 +37,7 @@ def options(about: str, broken: str, broken_help: str, *more: argparse.ArgumentP
     parser.add_argument("--endpoints", default=",".join(DEV), help="nodes of a running cluster [those of quorate dev]")
     parser.add_argument("--under-fire", metavar="BINARY", help="start a cluster instead, and kill its nodes meanwhile")
     parser.add_argument("--nodes", type=int, default=3, help="of the cluster that is started [3]")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
+    parser.add_argument("--seed", type=int, default=default_seed())
     parser.add_argument(broken, dest="broken", action="store_true", help=broken_help)
     return parser.parse_args()
 
@@ -49,12 +49,12 @@ def nodes(given: argparse.Namespace, kills: Counter[str] | None = None) -> Itera
         yield given.endpoints.split(",")
         return
     binary = str(pathlib.Path(given.under_fire).resolve())
-    with tempfile.TemporaryDirectory() as folder, Cluster(binary, f"{folder}/data", given.nodes).start() as cluster:
+    with tempfile.TemporaryDirectory() as folder, Cluster(binary, f"{folder}/data", given.nodes) as cluster:
         ended, kills = threading.Event(), Counter() if kills is None else kills
         killer = threading.Thread(target=_kill, args=(cluster, random.Random(given.seed), ended, kills))
         killer.start()
         try:
-            yield [f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes)]
+            yield cluster.endpoints()
         finally:
             ended.set()
             killer.join()
@@ -66,22 +66,21 @@ def _kill(cluster: Cluster, dice: random.Random, ended: threading.Event, kills: 
     while not ended.wait(dice.uniform(0.3, 1.5)):
         if all(cluster.is_ready(node) for node in range(cluster.nodes)):
             leader = cluster.leader()
-            node = int(leader) if leader and dice.random() < 0.5 else dice.randrange(cluster.nodes)
-            cluster.kill(node)
-            kills["leader" if str(node) == leader else "follower"] += 1
-    cluster.wait_ready(range(cluster.nodes))
+            node = leader if leader is not None and dice.random() < 0.5 else dice.randrange(cluster.nodes)
+            cluster.crash(node)
+            kills["leader" if node == leader else "follower"] += 1
+    cluster.wait_ready()
 
 
 @contextlib.contextmanager
-def _relayed(given: argparse.Namespace) -> Iterator[tuple[list[str], Servers, Relays]]:
+def _relayed(given: argparse.Namespace) -> Iterator[tuple[list[str], Cluster, Relays]]:
     """Starts a cluster whose links can be cut."""
     relays = Relays()
     with (
         tempfile.TemporaryDirectory() as folder,
-        Servers(given.under_fire, folder, given.nodes, relays=relays) as servers,
+        Cluster(given.under_fire, folder, given.nodes, relays=relays) as servers,
     ):
-        servers.start().wait_ready()
-        yield ["http://{}:{}".format(*servers.http_address(node)) for node in range(servers.nodes)], servers, relays
+        yield servers.endpoints(), servers, relays
 
 
 @contextlib.contextmanager
@@ -110,7 +109,7 @@ def cut_off(
         print(f"the network was cut {hurt['cuts']} times, nodes killed: {hurt['kills']}")
 
 
-def _tear(servers: Servers, relays: Relays, dice: random.Random, ended: threading.Event, hurt: dict[str, int]) -> None:
+def _tear(servers: Cluster, relays: Relays, dice: random.Random, ended: threading.Event, hurt: dict[str, int]) -> None:
     """Each node goes to one of two sides; what is between these falls silent for a while."""
     while not ended.wait(dice.uniform(0.1, 0.5)):
         sides = dice.sample([True, *(dice.random() < 0.5 for _ in range(servers.nodes - 2)), False], servers.nodes)
@@ -119,8 +118,7 @@ def _tear(servers: Servers, relays: Relays, dice: random.Random, ended: threadin
         ended.wait(dice.uniform(0.3, 1.0))
         if dice.random() < 0.5:
             node = dice.randrange(servers.nodes)
-            servers.kill(node)
-            servers.start(node)
+            servers.crash(node)
             hurt["kills"] += 1
         ended.wait(dice.uniform(0.3, 1.0))
         relays.heal()
@@ -130,7 +128,7 @@ def _tear(servers: Servers, relays: Relays, dice: random.Random, ended: threadin
 class Sites:
     """The endpoints of a cluster at two sites. Faults have an effect only on a cluster that the load has started."""
 
-    def __init__(self, endpoints: list[str], servers: Servers | None = None, relays: Relays | None = None) -> None:
+    def __init__(self, endpoints: list[str], servers: Cluster | None = None, relays: Relays | None = None) -> None:
         self._endpoints, self._servers, self._relays = endpoints, servers, relays
         quorum = len(endpoints) // 2 + 1
         self.majority, self.minority = endpoints[:quorum], endpoints[quorum:] or endpoints
@@ -149,8 +147,7 @@ class Sites:
         """Kills a node, and starts it again."""
         if self._servers:
             node = self._endpoints.index(endpoint)
-            self._servers.kill(node)
-            self._servers.start(node)
+            self._servers.crash(node)
 
 
 @contextlib.contextmanager

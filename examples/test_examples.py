@@ -10,6 +10,9 @@ import sys
 
 import pytest
 
+sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "verify" / "process"))
+pytest_plugins = ["pytest_harness"]
+
 EXAMPLES = {
     "feed": "--without-token",
     "jobs": "--on-redis",

@@ -24,9 +24,9 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 import harness
 from asking import Nodes
 from buyers import TIMEOUT_S, Market, trade
+from cluster import Cluster, wait_until
 from keyspaces import CONTRACTS, create, leader_of
 from relays import Relays
-from servers import Servers, wait_until
 
 BEFORE_S, FAULT_S, AFTER_S = 2.0, 5.0, 3.0
 SLOW_S = 0.05
@@ -173,7 +173,7 @@ def panel(run, name):
 
 def compare(options, scratch, dice):
     runs, relays = {}, Relays()
-    with Servers(options.binary, scratch, relays=relays).start().wait_ready() as servers:
+    with Cluster(options.binary, scratch, relays=relays, apis=()) as servers:
         create(servers)
         for _ in range(options.rounds):
             for fault, hurt in FAULTS.items():

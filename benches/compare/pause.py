@@ -21,8 +21,8 @@ from plot import Panel, draw
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "verify", "process"))
 
 import harness
+from cluster import Cluster, wait_until
 from keyspaces import CONTRACTS, create, leader_of
-from servers import Servers, wait_until
 
 TIMEOUT_S = 1.0
 EVERY_S = 0.01
@@ -67,7 +67,7 @@ async def kill_under_load(servers, keyspace, victim):
 
 def pause(options, scratch, dice):
     rows, said = [], []
-    with Servers(options.binary, scratch).start().wait_ready() as servers:
+    with Cluster(options.binary, scratch, apis=()) as servers:
         create(servers)
         for keyspace in CONTRACTS:
             found = []

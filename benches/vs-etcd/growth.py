@@ -65,7 +65,7 @@ def counters(pid: int) -> tuple[float, float, int]:
 
 
 def grow(system: EtcdSide | QuorateSide, folder: str, keys: int, step: int) -> None:
-    [pid], [endpoint] = system.server_pids(), system.endpoints()
+    [pid], [endpoint] = system.server_pids(), system.etcd_endpoints()
     with connect(endpoint) as call, ThreadPoolExecutor(CLIENTS) as pool:
         for total in range(step, keys + 1, step):
             before = counters(pid)
@@ -81,8 +81,7 @@ def grow(system: EtcdSide | QuorateSide, folder: str, keys: int, step: int) -> N
             return system.server_pids() != [pid] and is_applied(call, transaction())
 
     node, killed = system.kill_leader(), time.monotonic()
-    if isinstance(system, EtcdSide):
-        system.start_node(node)
+    system.start_node(node)
     etcd_servers.wait_until("a write after the restart", writes_again, RESTART_SECONDS)
     print(f"{system.name} writes again {time.monotonic() - killed:.1f} s after it was killed", flush=True)
 
@@ -98,9 +97,9 @@ def main() -> None:
     etcd = etcd_servers.find("etcd", options.etcd)
     print("| system | keys | puts/s | CPU µs | bytes written | slowest ms | refused | peak memory MiB | disk MiB |")
     print("|---|" + "---:|" * 8)
-    with tempfile.TemporaryDirectory() as folder, QuorateSide(options.binary, folder, 1).start() as quorate:
+    with tempfile.TemporaryDirectory() as folder, QuorateSide(options.binary, folder, 1) as quorate:
         grow(quorate, folder, options.keys, options.step)
-    with tempfile.TemporaryDirectory() as folder, EtcdSide(etcd, folder, 1, ETCD_ARGUMENTS).start() as peer:
+    with tempfile.TemporaryDirectory() as folder, EtcdSide(etcd, folder, 1, ETCD_ARGUMENTS) as peer:
         grow(peer, folder, options.etcd_keys, options.step)
 
 

@@ -188,7 +188,7 @@ def main() -> None:
     options = parser.parse_args()
     etcd = etcd_servers.find("etcd", options.etcd)
     systems = [
-        lambda folder: etcd_servers.Quorate(options.binary, folder, NODES),
+        lambda folder: etcd_servers.quorate(options.binary, folder, NODES),
         lambda folder: etcd_servers.Etcd(etcd, folder, NODES, ETCD_ARGUMENTS),
     ]
     print(f"Quorate / etcd {etcd_servers.version(etcd)}, {NODES} nodes each, medians of {options.rounds} rounds.\n")
@@ -198,9 +198,9 @@ def main() -> None:
         for create in systems if keys <= options.etcd_keys_max else systems[:1]:
             with (
                 tempfile.TemporaryDirectory(prefix="quorate-lists-", dir=options.folder) as folder,
-                create(os.path.join(folder, "data")).start() as system,
+                create(os.path.join(folder, "data")) as system,
             ):
-                results.append(measure(system.endpoints(), keys, options.rounds))
+                results.append(measure(system.etcd_endpoints(), keys, options.rounds))
         for name in results[0]:
             times = [result[name] for result in results]
             ratio = f"{times[0] / times[1]:.2f}" if len(times) > 1 else ""

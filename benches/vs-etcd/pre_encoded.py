@@ -76,14 +76,14 @@ def h2load(workload: str, endpoints: list[str], *limits: str) -> list[tuple[int,
 
 
 def revision(system: System) -> int:
-    return int(vs_etcd.gateway(system.endpoints()[0], "/v3/kv/txn")["header"]["revision"])
+    return int(vs_etcd.gateway(system.etcd_endpoints()[0], "/v3/kv/txn")["header"]["revision"])
 
 
 def measure(system: System, workload: str, clients: int, seconds: int) -> tuple[float, float]:
     """Returns the successful operations per second, and the servers' CPU µs for each."""
-    endpoints, connections = system.endpoints(), CONNECTIONS_PER_NODE
+    endpoints, connections = system.etcd_endpoints(), CONNECTIONS_PER_NODE
     if clients == 1:
-        leader = system.leading() if isinstance(system, vs_etcd.EtcdSide) else system.leader_node()
+        leader = system.leading()
         endpoints, connections = [endpoints[leader]], 1
     h2load("put", endpoints, "-n1")
     sizes = [size for _, size in h2load("range", endpoints, "-n1")]
@@ -114,7 +114,7 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-pre-encoded-"))
         names = ("quorate", "etcd")
-        systems = [stack.enter_context(vs_etcd.start(name, options, os.path.join(folder, name))) for name in names]
+        systems = [stack.enter_context(vs_etcd.side(name, options, os.path.join(folder, name))) for name in names]
         print("| workload | clients | operations/s | ratio | CPU µs per operation | ratio |\n|---|" + "---:|" * 5)
         for workload, clients in LOADS:
             load = functools.partial(measure, workload=workload, clients=clients, seconds=options.seconds)

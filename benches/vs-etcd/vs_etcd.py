@@ -21,7 +21,6 @@ import json
 import os
 import platform
 import shutil
-import signal
 import statistics
 import subprocess
 import sys
@@ -34,6 +33,7 @@ sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process"))
 
 import etcd_servers
 import harness
+from cluster import Cluster
 
 NODES = 3
 WORKLOADS = ["put", "range", "serializable-range", "mixed", "txn", "watch", "lease-keep-alive"]
@@ -105,7 +105,7 @@ class EtcdSide(etcd_servers.Etcd):
 
     def leading(self):
         """Returns the leader: the node whose own ID is that of its leader."""
-        for node, endpoint in enumerate(self.endpoints()):
+        for node, endpoint in enumerate(self.etcd_endpoints()):
             if self.processes[node].poll() is not None:
                 continue
             said = gateway(endpoint, "/v3/maintenance/status")
@@ -118,21 +118,33 @@ class EtcdSide(etcd_servers.Etcd):
         etcd_servers.wait_until("etcd is whole", self.healthy, 60)
 
 
-class QuorateSide(etcd_servers.Quorate):
-    """Three nodes of Quorate with default settings. Their supervisor restarts a killed node. That does not help the
-    measurement: the other nodes are a majority, and the restarted node cannot lead before it has caught up.
-    """
+class QuorateSide:
+    """Nodes of Quorate with default settings, with the interface of `EtcdSide`."""
 
-    def server_pids(self):
-        return [self.pids[node] for node in sorted(self.pids)]
+    name = "quorate"
 
-    def kill_leader(self):
-        leader = self.leader_node()
-        os.kill(self.pids[leader], signal.SIGKILL)
+    def __init__(self, binary: str, folder: str, nodes: int) -> None:
+        self.cluster = Cluster(binary, folder, nodes)
+        self.etcd_endpoints, self.start_node = self.cluster.etcd_endpoints, self.cluster.start
+        self.leading = self.cluster.wait_leader
+
+    def server_pids(self) -> list[int]:
+        return list(self.cluster.pids.values())
+
+    def kill_leader(self) -> int:
+        leader = self.leading()
+        self.cluster.kill(leader)
         return leader
 
-    def back(self, node):
-        etcd_servers.wait_until("quorate is whole", lambda: all(self.is_ready(node) for node in range(self.nodes)), 60)
+    def back(self, node: int) -> None:
+        self.cluster.start(node).wait_ready()
+
+    def __enter__(self) -> "QuorateSide":
+        self.cluster.launch()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.cluster.close()
 
 
 def gateway(endpoint, path):
@@ -148,11 +160,11 @@ def gateway(endpoint, path):
         connection.close()
 
 
-def start(name, options, folder):
+def side(name, options, folder):
     if name == "etcd":
-        return EtcdSide(options.etcd, folder, NODES).start()
+        return EtcdSide(options.etcd, folder, NODES)
     binary = os.path.abspath(options.before) if name == "before" else options.binary
-    return QuorateSide(binary, folder, NODES).start()
+    return QuorateSide(binary, folder, NODES)
 
 
 def bench(options, system, workloads, clients, seconds, *more):
@@ -164,7 +176,7 @@ def bench(options, system, workloads, clients, seconds, *more):
         "--target",
         "etcd",
         "--endpoints",
-        ",".join(system.endpoints()),
+        ",".join(system.etcd_endpoints()),
         "--workload",
         ",".join(workloads),
         "--clients",
@@ -200,7 +212,7 @@ def failover(options, system):
         "--target",
         "etcd",
         "--endpoints",
-        ",".join(system.endpoints()),
+        ",".join(system.etcd_endpoints()),
         "--workload",
         "outage",
         "--keep",
@@ -243,9 +255,9 @@ def memory(pids):
 
 def measure(name, options, scratch, number, found):
     folder = os.path.join(scratch, f"{name}-{number}")
-    with start(name, options, folder) as system:
+    with side(name, options, folder) as system:
         if options.lease_reads and name == "quorate":
-            system.cli("keyspace", "alter", "default", "--lease-reads", "true")
+            system.cluster.cli("keyspace", "alter", "default", "--lease-reads", "true")
         for workload, clients in options.loads.items():
             for result in bench(options, system, [workload], clients, options.seconds, "--keys", str(options.keys)):
                 found.setdefault((name, workload, result["clients"]), []).append(result)
@@ -257,7 +269,7 @@ def measure(name, options, scratch, number, found):
             found.setdefault((name, "failover"), []).extend({"ms": ms} for ms in failover(options, system))
     shutil.rmtree(folder, ignore_errors=True)
     if options.filled_keys and number < options.fills:
-        with start(name, options, folder) as system:
+        with side(name, options, folder) as system:
             filled = bench(
                 options, system, ["fill"], [64], 1, "--keys", str(options.filled_keys), "--value-bytes", "256", "--keep"
             )
@@ -364,4 +376,4 @@ if __name__ == "__main__":
     try:
         main()
     except harness.NotRun as reason:
-        print(f"not run: {reason}")
+        print(harness.not_run_line("vs_etcd", reason))

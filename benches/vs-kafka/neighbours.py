@@ -9,10 +9,10 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 
+from api_clients import Client
 from cluster import wait_until
 from loads import Figures, Shape, flood, percentiles
 from parts import WAIT_S
-from servers import Client
 from systems import PROCESSES, Quorate
 
 KEYSPACE = "/v1/keyspaces/default"

@@ -71,8 +71,12 @@ class System:
 
 class Quorate(System):
     def __init__(self, brokers: Brokers) -> None:
-        super().__init__(brokers.address(0), [process.pid for process in brokers.processes], brokers.nodes)
-        self.http: Address = brokers.http_address(brokers.wait_leader())
+        super().__init__(
+            brokers.cluster.kafka_address(0),
+            [process.pid for process in brokers.cluster.processes],
+            brokers.cluster.nodes,
+        )
+        self.http: Address = brokers.cluster.http_address(brokers.cluster.wait_leader())
         self._nodes = brokers
 
     def has_records(self, topic: str) -> bool:
@@ -83,7 +87,7 @@ class Quorate(System):
 def quorate(binary: str, scratch: str, share: int | None = None) -> Iterator[Quorate]:
     """Three empty nodes with the default limits and timing, or with another `stream_share_percent`."""
     tables = f"[limits]\nstream_share_percent = {share}" if share else ""
-    with tempfile.TemporaryDirectory(dir=scratch) as folder, Brokers(binary, folder, tables=tables) as brokers:
+    with tempfile.TemporaryDirectory(dir=scratch) as folder, Brokers(binary, folder, settings=tables) as brokers:
         yield Quorate(brokers)
 
 

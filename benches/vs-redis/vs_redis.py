@@ -33,10 +33,10 @@ from rounds import alternate
 
 import harness
 from cluster import Cluster, cpu_seconds, wait_until
+from ports import REDIS, reserve_port
 from redis_server import find
 from resp import Connection
 
-REDIS_PORT_OFFSET = 300
 PIPELINES = (1, 16)
 KEYS = 100_000
 VALUE_BYTES = 64
@@ -67,9 +67,7 @@ class Redis:
 
     def _start(self, folder, name):
         os.makedirs(os.path.join(folder, name))
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            port = free.getsockname()[1]
+        port = reserve_port()
         command = [
             find("redis-server"),
             "--port",
@@ -107,7 +105,7 @@ class Quorate:
         self.binary, self.waits = binary, waits
 
     def start(self, folder):
-        self.cluster = Cluster(self.binary, folder, more=("--redis-database", "1=bench")).start()
+        self.cluster = Cluster(self.binary, folder, apis=[REDIS], databases=["default", "bench"]).launch()
         self.cluster.cli(
             "keyspace",
             "create",
@@ -127,13 +125,13 @@ class Quorate:
         return list(self.cluster.pids.values())
 
     def run(self, pipeline, clients, requests):
-        port = self.cluster.base + REDIS_PORT_OFFSET
+        port = self.cluster.port(0, REDIS)
         if self.waits:
             return set_and_wait(port, pipeline, clients, requests, database=1)
         return benchmark(port, pipeline, clients, requests, "--dbnum", "1")
 
     def stop(self):
-        self.cluster.stop()
+        self.cluster.close()
 
 
 class Raft(Quorate):
@@ -143,11 +141,11 @@ class Raft(Quorate):
         self.binary, self.command = binary, command
 
     def start(self, folder):
-        self.cluster = Cluster(self.binary, folder).start()
+        self.cluster = Cluster(self.binary, folder, apis=[REDIS]).launch()
         return self
 
     def run(self, pipeline, clients, requests):
-        port = self.cluster.base + REDIS_PORT_OFFSET + self.cluster.leader_node()
+        port = self.cluster.port(self.cluster.wait_leader(), REDIS)
         return benchmark(port, pipeline, clients, requests, test=self.command)
 
 
@@ -327,4 +325,4 @@ if __name__ == "__main__":
     try:
         main()
     except harness.NotRun as reason:
-        print(f"not run: {reason}")
+        print(harness.not_run_line("vs_redis", reason))

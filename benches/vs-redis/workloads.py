@@ -31,9 +31,10 @@ from rounds import alternate
 import harness
 import programs
 from cluster import Cluster, cpu_seconds
+from ports import REDIS as REDIS_API
 from redis_server import find
 from resp import Connection, Error
-from vs_redis import KEYS, REDIS_PORT_OFFSET, VALUE_BYTES, Redis, redis_version, sync_ms
+from vs_redis import KEYS, VALUE_BYTES, Redis, redis_version, sync_ms
 
 CLIENTS = 50
 VALUE = "x" * VALUE_BYTES
@@ -81,13 +82,15 @@ def running(system: str, options: argparse.Namespace, folder: str) -> Iterator[S
         finally:
             redis.stop()
         return
-    with Cluster(os.path.abspath(options.old if system == OLD else options.binary), folder) as cluster:
+    with Cluster(
+        os.path.abspath(options.old if system == OLD else options.binary), folder, apis=[REDIS_API]
+    ) as cluster:
 
         def ports() -> list[int]:
-            leader = cluster.leader_node()
-            return [cluster.base + REDIS_PORT_OFFSET + (leader + step) % cluster.nodes for step in range(cluster.nodes)]
+            leader = cluster.wait_leader()
+            return [cluster.port((leader + step) % cluster.nodes, REDIS_API) for step in range(cluster.nodes)]
 
-        pids = list(cluster.start().pids.values())
+        pids = list(cluster.pids.values())
         yield Servers(ports, pids)
 
 
@@ -266,4 +269,4 @@ if __name__ == "__main__":
     try:
         sys.exit(main())
     except harness.NotRun as reason:
-        print(f"not run: {reason}")
+        print(harness.not_run_line("workloads", reason))

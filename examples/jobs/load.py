@@ -33,7 +33,7 @@ def store(given: argparse.Namespace, folder: str) -> contextlib.AbstractContextM
     if given.under_fire:
         return stores.quorate(given.under_fire, given.nodes, folder)
     node = urllib.parse.urlsplit(given.endpoints.split(",")[0])
-    address = node.hostname, node.port + stores.REDIS_PORT_OFFSET
+    address = node.hostname, node.port + stores.REDIS
     return contextlib.nullcontext((address, lambda: None))
 
 

@@ -5,7 +5,6 @@ The application has one address. It leads to the current leader, as a load balan
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import socket
 import subprocess
@@ -13,13 +12,12 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 
-from cluster import free_base, wait_until
+from cluster import Cluster, wait_until
+from ports import REDIS as REDIS
+from ports import reserve_port
 from relays import Relay, Relays
-from servers import Servers
 
 HOST = "127.0.0.1"
-# Distance of the Redis port from the HTTP port in `quorate dev`.
-REDIS_PORT_OFFSET = 300
 # Time between the loss of the leader's links and its death.
 ISOLATED_SECONDS = 0.3
 
@@ -37,22 +35,12 @@ def ask(address: tuple[str, int], command: str) -> str:
     return ""
 
 
-def _relay(relays: Relays, port: int) -> Relay:
-    relay = Relay(relays, (HOST, port))
-    asyncio.run_coroutine_threadsafe(relay.listen(), relays.loop).result()
-    return relay
-
-
 @contextlib.contextmanager
 def quorate(binary: str, nodes: int, folder: str) -> Iterator[Store]:
     """A cluster with the default contract."""
-    relays, base = Relays(), free_base(nodes) + REDIS_PORT_OFFSET
-
-    def listener(node: int) -> str:
-        return f'[redis]\nlisten = "{HOST}:{base + node}"'
-
-    with Servers(binary, folder, nodes, relays=relays, extra=listener) as servers:
-        front = _relay(relays, base + servers.start().wait_ready().wait_leader())
+    relays = Relays()
+    with Cluster(binary, folder, nodes, relays=relays) as servers:
+        front = relays.link(servers.redis_address(servers.wait_leader()))
 
         def fail_over() -> None:
             leader = servers.wait_leader()
@@ -60,7 +48,7 @@ def quorate(binary: str, nodes: int, folder: str) -> Iterator[Store]:
             time.sleep(ISOLATED_SECONDS)
             servers.kill(leader)
             relays.heal()
-            front.target = HOST, base + servers.wait_leader()
+            front.target = servers.redis_address(servers.wait_leader())
             servers.start(leader).wait_ready()
 
         yield (HOST, front.port), fail_over
@@ -70,7 +58,7 @@ class _RedisServer:
     """A redis-server that syncs each write to its disk before it replies."""
 
     def __init__(self, folder: str, running: contextlib.ExitStack) -> None:
-        self.port: int = free_base(1)
+        self.port: int = reserve_port()
         command = ["redis-server", "--bind", HOST, "--port", str(self.port), "--dir", tempfile.mkdtemp(dir=folder)]
         command += ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync", "no"]
         self.process = running.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL))
@@ -91,7 +79,7 @@ def redis(folder: str) -> Iterator[Store]:
     relays = Relays()
     with contextlib.ExitStack() as running:
         primary, replica = _RedisServer(folder, running), _RedisServer(folder, running)
-        front, link = _relay(relays, primary.port), _relay(relays, primary.port)
+        front, link = relays.link((HOST, primary.port)), relays.link((HOST, primary.port))
         replica.follow(link)
 
         def fail_over() -> None:
@@ -101,7 +89,7 @@ def redis(folder: str) -> Iterator[Store]:
             primary.process.kill()
             replica.ask("REPLICAOF NO ONE")
             front.target = HOST, replica.port
-            primary, replica, link = replica, _RedisServer(folder, running), _relay(relays, replica.port)
+            primary, replica, link = replica, _RedisServer(folder, running), relays.link((HOST, replica.port))
             replica.follow(link)
 
         yield (HOST, front.port), fail_over

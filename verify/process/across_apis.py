@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Revisions and fencing tokens where the etcd API and the HTTP API meet.
+"""Revisions and fencing tokens where the etcd API and the HTTP API meet, and the APIs' flags of `quorate dev`.
 
-usage: across_apis.py BINARY [--only tokens shards]
+usage: across_apis.py BINARY [--only tokens shards dev]
 """
 
 import argparse
@@ -14,23 +14,21 @@ from typing import Any
 
 import harness
 from cluster import Cluster, wait_until
-
-# Offset of the etcd API's port from the HTTP API's.
-ETCD = 200
+from dev_process import DevProcess
 
 
 def tokens(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-    with Cluster(options.binary, f"{scratch}/data", nodes=1).start() as cluster:
+    with Cluster(options.binary, f"{scratch}/data", nodes=1) as cluster:
 
         def etcd(path: str, **body: object) -> Any:
-            return json.loads(cluster.http(ETCD, "POST", f"/v3/{path}", json.dumps(body))[2])
+            return cluster.etcd(cluster.root, path, body).json()
 
         def acquire(lease: str) -> Any:
             body, headers = json.dumps({"lease": lease, "keep_place": True}), {"Quorate-Timeout-Ms": "1000"}
-            return json.loads(cluster.http(0, "POST", "/v1/keyspaces/default/locks/till", body, headers)[2])
+            return json.loads(cluster.ask(0, "POST", "/v1/keyspaces/default/locks/till", body, headers)[2])
 
         def accepted(*tokens: str) -> list[str]:
-            runs = {token: cluster.cli("put", "k", "v", f"--fence=till:{token}", check=False) for token in tokens}
+            runs = {token: cluster.run("put", "k", "v", f"--fence=till:{token}") for token in tokens}
             assert all(run.returncode == 0 or "FENCED" in run.stderr for run in runs.values()), runs
             return [token for token, run in runs.items() if run.returncode == 0]
 
@@ -54,20 +52,32 @@ def shards(options: argparse.Namespace, scratch: str, _dice: random.Random) -> s
     def checked(keyspace: str) -> list[str]:
         return list(json.loads(subprocess.check_output([*server, keyspace, "--check", "--json"]))["warnings"])
 
-    with Cluster(options.binary, f"{scratch}/data", nodes=1).start() as cluster:
+    with Cluster(options.binary, f"{scratch}/data", nodes=1) as cluster:
         cluster.cli("keyspace", "create", "wide", "--shards", "3")
         wait_until("the warning of --check", lambda: cause in str(checked("wide")))
         assert checked("default") == [] and "shards" not in str(cluster.status(0)["warnings"])
-    with log.open("w") as errors, subprocess.Popen([*server, "wide"], stderr=errors) as node:
-        try:
-            wait_until("the warning in the log", lambda: cause in log.read_text())
-            cluster.wait_ready([0])
-            status = cluster.cli("status", check=False)
-            assert cause in status.stdout + status.stderr, status
-        finally:
-            node.terminate()
+        cluster.stop()
+        with log.open("w") as errors:
+            cluster.processes[0] = subprocess.Popen([*server, "wide"], stderr=errors)
+        wait_until("the warning in the log", lambda: cause in log.read_text())
+        status = cluster.wait_ready().run("status")
+        assert cause in status.stdout + status.stderr, status
     return "--check, the log and the status name the shards"
 
 
+def dev(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
+    with DevProcess(options.binary, scratch, "--redis-database=1=shop", "--kafka=keyspace=shop", nodes=1) as cluster:
+        for line in (
+            "keyspace create shop",
+            "stream create news --keyspace shop",
+            "stream put news headline --keyspace shop",
+        ):
+            cluster.cli(*line.split())
+        assert cluster.redis(None).all(["SET", "k", "zero"], ["SELECT", 1], ["SET", "k", "one"]) == ["OK"] * 3
+        assert [cluster.cli("get", "k", "--keyspace", name).strip() for name in ("default", "shop")] == ["zero", "one"]
+        assert b"headline" in cluster.kafka(None).fetch("news")
+    return "--redis-database and --kafka choose the APIs' keyspaces"
+
+
 if __name__ == "__main__":
-    harness.main_of_parts("across_apis", __doc__, {"tokens": tokens, "shards": shards})
+    harness.main_of_parts("across_apis", __doc__, {"tokens": tokens, "shards": shards, "dev": dev})

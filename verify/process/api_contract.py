@@ -6,13 +6,13 @@ usage: api_contract.py BINARY SCHEMATHESIS [--max-examples N] [--seed N]
 
 import argparse
 import os
-import random
 import subprocess
 import sys
 import tempfile
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
+import harness
 from cluster import Cluster
 
 
@@ -21,11 +21,11 @@ def main():
     parser.add_argument("binary")
     parser.add_argument("schemathesis")
     parser.add_argument("--max-examples", type=int, default=60)
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
+    parser.add_argument("--seed", type=int, default=harness.default_seed())
     options = parser.parse_args()
     with (
         tempfile.TemporaryDirectory(prefix="quorate-api-") as scratch,
-        Cluster(os.path.abspath(options.binary), os.path.join(scratch, "data"), nodes=1).start() as cluster,
+        Cluster(options.binary, f"{scratch}/data", nodes=1, has_peers=False, settings="allowed_hosts = []") as cluster,
     ):
         here = os.path.dirname(os.path.abspath(__file__))
         rules = os.path.join(here, "schemathesis.toml")
@@ -39,7 +39,7 @@ def main():
         command += ["--suppress-health-check", "filter_too_much"]
         hooks = {"SCHEMATHESIS_HOOKS": "schemathesis_hooks", "PYTHONPATH": here, "PYTHONDONTWRITEBYTECODE": "1"}
         ran = subprocess.run(command, cwd=scratch, env=os.environ | hooks, check=False)
-        alive = cluster.http(0, "GET", "/healthz")[0] == 200
+        alive = cluster.ask(0, "GET", "/healthz")[0] == 200
         assert alive, "the node did not survive"
     print(f"{int(ran.returncode == 0)} passed, {int(ran.returncode != 0)} failed")
     return ran.returncode

@@ -18,7 +18,6 @@ from pathlib import Path
 
 import harness
 from cluster import Cluster, wait_until
-from servers import Servers
 
 PAIRS = 16
 LARGE, LARGE_BYTES, AT_ONCE = 1_000, 8_000, 50
@@ -59,7 +58,7 @@ class Writer(threading.Thread):
 
 def ask(cluster, method, where, body=None, headers=None, expected=(200, 201)):
     """Returns the JSON of a response, or its bytes."""
-    status, _, said = cluster.http(0, method, where, body, headers, timeout=30)
+    status, _, said = cluster.ask(0, method, where, body, headers, timeout=30)
     assert status in expected, (method, where, status, said)
     try:
         return json.loads(said)
@@ -144,7 +143,7 @@ def values(cluster):
     for keyspace in ("sums", "feed", "ranks", "carts"):
         value = ask(cluster, "GET", path(keyspace, "k", "values"))["value"]
         shown[keyspace] = sorted(sibling["value"] for sibling in value) if keyspace == "carts" else value
-    seats = {number: cluster.http(0, "GET", path("seats", f"{number}A"))[::2] for number in range(20)}
+    seats = {number: cluster.ask(0, "GET", path("seats", f"{number}A"))[::2] for number in range(20)}
     return shown, {number: said if status == 200 else None for number, (status, said) in seats.items()}
 
 
@@ -164,7 +163,7 @@ def compare(cluster, expected, lease, acknowledged):
     again = ask(cluster, "PUT", path("default", "charged"), "100", {"Idempotency-Key": '"charge-1"'})
     assert again["receipt"]["deduplicated"], again
     cluster.cli("stream", *APPEND_ONCE.split())
-    unread = cluster.cli("stream", "read", "orders", "--group", "billing", "--values").stdout
+    unread = cluster.cli("stream", "read", "orders", "--group", "billing", "--values")
     assert unread == "second\n", unread
     remaining = ask(cluster, "GET", f"/v1/keyspaces/default/leases/{lease}")["remaining_ms"]
     assert 3_000_000 < remaining <= 3_600_000, remaining
@@ -177,7 +176,7 @@ def compare(cluster, expected, lease, acknowledged):
 
 
 def refused(cluster, file, *words):
-    ran = cluster.cli("restore", file, check=False)
+    ran = cluster.run("restore", file)
     assert ran.returncode == 1, (ran.returncode, ran.stdout, ran.stderr)
     assert all(word in ran.stderr for word in words), ran.stderr
 
@@ -208,12 +207,12 @@ def damaged(cluster, whole, scratch, dice):
 
 def interrupted(cluster, file):
     """Stops a restore in the middle. The cluster must report that, and the restore must be able to continue."""
-    endpoints = f"http://127.0.0.1:{cluster.base}"
+    endpoints = cluster.endpoint()
     command = [cluster.binary, "restore", file, "--endpoints", endpoints]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
     def begun():
-        status, _, said = cluster.http(0, "GET", "/v1/keyspaces/wide/keys?limit=1")
+        status, _, said = cluster.ask(0, "GET", "/v1/keyspaces/wide/keys?limit=1")
         return process.poll() is not None or (status == 200 and json.loads(said)["items"])
 
     wait_until("the restore has begun", begun)
@@ -235,8 +234,7 @@ def redis_values(binary, scratch):
         "hashes": {**LEADERLESS, "values": "map"},
         "counters": {**LEADERLESS, "values": "counter"},
     }
-    databases = [f"--redis-database={number}={name}" for number, name in enumerate(contracts)]
-    with Cluster(binary, os.path.join(scratch, "redis"), more=databases).start() as cluster:
+    with Cluster(binary, os.path.join(scratch, "redis"), databases=list(contracts)) as cluster:
 
         def redis(name, commands, *flags):
             line = ["redis-cli", "-p", str(cluster.base + 300), "-n", str(list(contracts).index(name)), *flags]
@@ -263,7 +261,7 @@ def redis_values(binary, scratch):
 def merged_beyond_limit(binary, scratch):
     """Checks that a value which cannot be written again is named, and that the other keys are restored."""
     file, large = os.path.join(scratch, "merged.qbk"), path("carts", "large", "values")
-    with Servers(binary, os.path.join(scratch, "merged"), nodes=2).start().wait_ready() as servers:
+    with Cluster(binary, os.path.join(scratch, "merged"), nodes=2, apis=()) as servers:
 
         def write(node, where, value):
             body = json.dumps({"operations": [{"set": {"value": value}}]})
@@ -295,20 +293,20 @@ def merged_beyond_limit(binary, scratch):
 
 def golden_of_format_2(binary: str, scratch: str) -> None:
     """Checks the file's key, stream, group, idempotency key, user and role."""
-    with Cluster(binary, os.path.join(scratch, "golden"), nodes=1).start() as cluster:
+    with Cluster(binary, os.path.join(scratch, "golden"), nodes=1) as cluster:
 
         def read_as_ann(key: str, password: str) -> int:
             login = base64.b64encode(f"ann:{password}".encode()).decode()
-            return cluster.http(0, "GET", path("default", key), headers={"Authorization": f"Basic {login}"})[0]
+            return cluster.ask(0, "GET", path("default", key), headers={"Authorization": f"Basic {login}"})[0]
 
         cluster.cli("restore", str(GOLDEN_2))
         assert ask(cluster, "GET", path("default", "greeting")) == b"hello"
         for line in APPEND_ONCE, "put orders third":
             cluster.cli("stream", *line.split())
-        assert cluster.cli("stream", "read", "orders", "--values").stdout == "first\nsecond\nthird\n"
-        assert cluster.cli("stream", "read", "orders", "--group", "billing", "--values").stdout == "second\nthird\n"
+        assert cluster.cli("stream", "read", "orders", "--values") == "first\nsecond\nthird\n"
+        assert cluster.cli("stream", "read", "orders", "--group", "billing", "--values") == "second\nthird\n"
         cluster.cli("user", "add", "admin", "--role", "root")
-        token = json.loads(cluster.cli("token", "create", "--user", "admin", "--json").stdout)["secret"]
+        token = json.loads(cluster.cli("token", "create", "--user", "admin", "--json"))["secret"]
         ask(
             cluster,
             "POST",
@@ -323,7 +321,7 @@ def golden_of_format_2(binary: str, scratch: str) -> None:
 
 def backup(options, scratch, dice):
     file = os.path.join(scratch, "cluster.qbk")
-    with Cluster(options.binary, os.path.join(scratch, "from")).start() as cluster:
+    with Cluster(options.binary, os.path.join(scratch, "from")) as cluster:
         lease = fill(cluster, dice)
         writers = [Writer(cluster, number) for number in range(PAIRS)]
         for writer in writers:
@@ -331,7 +329,7 @@ def backup(options, scratch, dice):
         wait_until("all write", lambda: all(writer.acknowledged > 3 for writer in writers))
         acknowledged = [writer.acknowledged for writer in writers]
         began = time.monotonic()
-        said = cluster.cli("backup", file).stdout
+        said = cluster.cli("backup", file)
         took = time.monotonic() - began
         written = sum(writer.acknowledged for writer in writers) - sum(acknowledged)
         for writer in writers:
@@ -348,23 +346,23 @@ def backup(options, scratch, dice):
         # One keyspace is restored under another name.
         cluster.cli("restore", file, "--keyspace", "wide", "--as", "wide-again")
         assert held(cluster, "wide-again") == before["wide"]
-        refusal = cluster.cli("restore", file, "--keyspace", "wide", check=False)
+        refusal = cluster.run("restore", file, "--keyspace", "wide")
         assert refusal.returncode == 4 and "contains keys" in refusal.stderr, refusal.stderr
     stopped = False
     for nodes in (1, 3):
-        with Cluster(options.binary, os.path.join(scratch, f"to-{nodes}"), nodes=nodes).start() as cluster:
+        with Cluster(options.binary, os.path.join(scratch, f"to-{nodes}"), nodes=nodes) as cluster:
             if nodes == 1:
                 damaged(cluster, file, scratch, dice)
                 stopped = interrupted(cluster, file)
             if nodes == 3 or stopped:
                 cluster.cli("restore", file)
             compare(cluster, expected, lease, acknowledged)
-            assert cluster.cli("restore", file, check=False).returncode == 4, "a second restore is refused"
+            assert cluster.run("restore", file).returncode == 4, "a second restore is refused"
             if options.golden and nodes == 3:
                 cluster.cli("restore", options.golden, "--replace")
                 assert ask(cluster, "GET", path("default", "greeting")) == b"hello"
                 # A file of format 1 has no streams, and replaces none.
-                assert cluster.cli("stream", "read", "orders", "--values").stdout == "first\nsecond\n"
+                assert cluster.cli("stream", "read", "orders", "--values") == "first\nsecond\n"
     golden_of_format_2(options.binary, scratch)
     redis_values(options.binary, scratch)
     merged_beyond_limit(options.binary, scratch)

@@ -18,7 +18,7 @@ import threading
 import time
 
 import harness
-from servers import Servers
+from cluster import Cluster
 
 SECONDS = 20
 DEAD_FROM_S, DEAD_S = 2.0, 5.0
@@ -50,7 +50,7 @@ def row(name, seen):
 
 
 def bad_node(options, scratch, dice):
-    with Servers(options.binary, scratch).start().wait_ready() as servers:
+    with Cluster(options.binary, scratch, apis=()) as servers:
         leader = servers.wait_leader()
         follower = dice.choice([node for node in range(3) if node != leader])
 

@@ -5,10 +5,10 @@ import http.client
 import json
 import os
 import random
-import subprocess
 import time
 
-from cluster import Cluster, alive, wait_until
+from api_clients import key_path
+from cluster import Cluster, wait_until
 
 MIB = 1024 * 1024
 # Longest time for which a node may refuse one write.
@@ -29,7 +29,7 @@ def write(cluster, node, megabytes, value_bytes, clients=16):
             key = f"{number}-{count}"
             value, until = random.Random(key).randbytes(value_bytes), time.monotonic() + REFUSED_SECONDS_MAX
             while True:
-                connection.request("PUT", cluster.path(key), value)
+                connection.request("PUT", key_path(key), value)
                 answer = connection.getresponse()
                 said = answer.read()
                 if answer.status != 429 or time.monotonic() > until:
@@ -50,53 +50,40 @@ def memory_mib(pid, field):
     return int(line.split()[1]) // 1024
 
 
-def lagging_node_gets_a_snapshot(options, scratch):
+def lagging_node_gets_a_snapshot(options, scratch, _dice):
     """A follower that missed more than the leader's log in memory catches up with a snapshot."""
-    data = os.path.join(scratch, "data")
-    with (
-        Cluster(options.binary, data, restart=False).start() as cluster,
-        open(os.path.join(scratch, "lagging.log"), "w+", encoding="utf-8") as log,
-    ):
-        leader = cluster.leader_node()
+    with Cluster(options.binary, scratch) as cluster:
+        leader = cluster.wait_leader()
         lagging = (leader + 1) % 3
         cluster.kill(lagging)
         write(cluster, leader, 320, 200_000)
-        config = os.path.join(data, f"node-{lagging}.toml")
-        child = subprocess.Popen(
-            [options.binary, "server", "--config", config], stdout=log, stderr=log, stdin=subprocess.DEVNULL
-        )
-        try:
+        earlier = len(cluster.log(lagging))
+        cluster.start(lagging)
 
-            def caught_up():
-                applied = {(cluster.status(node) or {}).get("applied_index") for node in range(3)}
-                return len(applied) == 1 and applied != {None}
+        def caught_up():
+            applied = {(cluster.status(node) or {}).get("applied_index") for node in range(3)}
+            return len(applied) == 1 and applied != {None}
 
-            wait_until("the node catches up", caught_up, 120)
-            peak = memory_mib(child.pid, "VmHWM")
-            log.seek(0)
-            assert "installed a snapshot" in log.read(), "it caught up, but not by a snapshot"
-            hashes = set()
-            for node in range(3):
-                status, _, body = cluster.http(node, "GET", "/v1/keyspaces/default/hash?verify=true", timeout=60)
-                answer = json.loads(body)
-                assert status == 200 and answer["verified"]["matches"], body
-                hashes.add(answer["state_hash"])
-            assert len(hashes) == 1, hashes
-        finally:
-            child.terminate()
-            child.wait(20)
+        wait_until("the node catches up", caught_up, 120)
+        peak = memory_mib(cluster.pids[lagging], "VmHWM")
+        assert "installed a snapshot" in cluster.log(lagging)[earlier:], "it caught up, but not by a snapshot"
+        hashes = set()
+        for node in range(3):
+            status, _, body = cluster.ask(node, "GET", "/v1/keyspaces/default/hash?verify=true", timeout=60)
+            answer = json.loads(body)
+            assert status == 200 and answer["verified"]["matches"], body
+            hashes.add(answer["state_hash"])
+        assert len(hashes) == 1, hashes
     return f"320 MiB behind, one state hash after the snapshot, {peak} MiB of memory at most"
 
 
-def data_larger_than_memory(options, scratch):
+def data_larger_than_memory(options, scratch, _dice):
     """A node serves more data than it may ever hold in memory, even directly after a restart."""
-    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1).start() as cluster:
+    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1) as cluster:
         keys = write(cluster, 0, options.megabytes, 100_000)
         peak = memory_mib(cluster.pids[0], "VmHWM")
         assert peak < options.megabytes * 0.6, f"{peak} MiB of memory for {options.megabytes} MiB of data"
-        before = cluster.pids[0]
-        os.kill(before, 9)
-        wait_until("a new process", lambda: cluster.pids[0] != before and alive(cluster.pids[0]), 60)
+        cluster.crash(0)
         cluster.wait_ready([0], 120)
         for key in random.Random(options.seed).sample(keys, 1_000):
             status, _, body = cluster.get(0, key)

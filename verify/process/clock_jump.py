@@ -18,8 +18,10 @@ import threading
 import time
 
 import harness
+from api_clients import Client, key_path
+from cluster import Cluster, wait_until
+from configuration import timing
 from history import History, Register
-from servers import Client, Servers, key_path, timing, wait_until
 
 HOUR_S = 3600
 # Most that a hybrid clock may differ from the wall clocks of the majority.
@@ -151,8 +153,9 @@ def receipt_clock_ms(servers, node):
 
 def clock_jump(options, scratch, dice):
     clocks = [FakeClock(os.path.join(scratch, f"clock-{node}")) for node in range(3)]
-    with Servers(options.binary, scratch, environment=lambda node: clocks[node].environment(), extra=TIMING) as servers:
-        servers.start().wait_ready()
+    with Cluster(
+        options.binary, scratch, environment=lambda node: clocks[node].environment(), settings=TIMING, apis=()
+    ) as servers:
         assert_the_clock_is_faked(servers, 2, 0)
         clocks[2].set(HOUR_S)
         assert_the_clock_is_faked(servers, 2, HOUR_S)

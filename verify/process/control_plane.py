@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import programs
-from cluster import free_base, wait_until
+from cluster import wait_until
+from ports import reserve
 
 NAMESPACE = "quorate"
 CONTROLLERS = "statefulset,disruption,serviceaccount,pvc-protection"
@@ -61,7 +62,7 @@ def write_credentials(folder: str, port: int) -> None:
 @contextlib.contextmanager
 def running(folder: str) -> Iterator[ControlPlane]:
     programs.need("etcd", "kube-apiserver", "kube-controller-manager", "kubectl")
-    base, plane = free_base(3), ControlPlane(folder)
+    base, plane = reserve(range(3)), ControlPlane(folder)
     store, peer = f"http://127.0.0.1:{base + 1}", f"http://127.0.0.1:{base + 2}"
     write_credentials(folder, base)
     with contextlib.ExitStack() as stack:

@@ -5,12 +5,14 @@ import hashlib
 import json
 import os
 import re
-import shutil
 import socket
 import ssl
 import subprocess
 
-from cluster import Cluster, free_base, wait_until
+import harness
+from cluster import Cluster, wait_until
+from dev_process import DevProcess
+from ports import reserve_nodes
 
 
 def digest(path):
@@ -19,9 +21,9 @@ def digest(path):
 
 
 def stopped_cluster(options, scratch, writes=400):
-    """Returns the data directory and the base port of a stopped cluster with some history."""
+    """Returns the data directory and the base port of a stopped `quorate dev` with some history."""
     data = os.path.join(scratch, "data")
-    with Cluster(options.binary, data).start() as cluster:
+    with DevProcess(options.binary, data) as cluster:
         for number in range(writes):
             assert cluster.put(number % 3, f"k{number}", os.urandom(256))[0] in (200, 201)
         base = cluster.base
@@ -47,7 +49,7 @@ def log_files(data, node):
     return found
 
 
-def flipped_byte_in_the_log(options, scratch):
+def flipped_byte_in_the_log(options, scratch, _dice):
     """A node with damage in the middle of its log does not start. It names file and offset, and changes nothing. The
     other nodes serve.
     """
@@ -62,14 +64,16 @@ def flipped_byte_in_the_log(options, scratch):
     status, said = start_server(options, data, 1)
     assert status != 0 and os.path.basename(path) in said and "offset" in said, (status, said)
     assert digest(path) == before, "the damaged file was rewritten"
-    with Cluster(options.binary, data, base=base).start(wait_ready=False) as cluster:
-        cluster.wait_ready([0, 2])
+    cluster = DevProcess(options.binary, data, base=base).start([0, 2])
+    try:
         wait_until("a write by the two others", lambda: cluster.put(0, "after", b"x")[0] in (200, 201), 30)
+    finally:
+        cluster.stop()
     assert digest(path) == before, "the damaged file was rewritten"
     return said.strip().splitlines()[-1][:160]
 
 
-def truncated_segment(options, scratch):
+def truncated_segment(options, scratch, _dice):
     data, _ = stopped_cluster(options, scratch, writes=50)
     path = log_files(data, 0)[0]
     os.truncate(path, os.path.getsize(path) // 2)
@@ -80,7 +84,7 @@ def truncated_segment(options, scratch):
     return said.strip().splitlines()[-1][:160]
 
 
-def another_nodes_directory(options, scratch):
+def another_nodes_directory(options, scratch, _dice):
     data, _ = stopped_cluster(options, scratch, writes=10)
     names = [os.path.join(data, f"node-{node}") for node in (0, 1)]
     spare = os.path.join(data, "spare")
@@ -92,7 +96,7 @@ def another_nodes_directory(options, scratch):
     return said.strip().splitlines()[-1][:160]
 
 
-def another_version(options, scratch):
+def another_version(options, scratch, _dice):
     data, _ = stopped_cluster(options, scratch, writes=10)
     path = log_files(data, 0)[0]
     identity = glob.glob(os.path.join(data, "node-0", "**", "IDENTITY"), recursive=True)[0]
@@ -110,8 +114,8 @@ def another_version(options, scratch):
     return said.strip().splitlines()[-1][:160]
 
 
-def port_in_use(options, scratch):
-    base = free_base()
+def port_in_use(options, scratch, _dice):
+    base = reserve_nodes(3)
     with socket.socket() as holder:
         holder.bind(("127.0.0.1", base + 1))
         holder.listen()
@@ -127,14 +131,14 @@ def port_in_use(options, scratch):
     # A taken Kafka port turns off only that API.
     with (
         socket.create_server(("127.0.0.1", base + 400)),
-        Cluster(options.binary, os.path.join(scratch, "alone"), nodes=1, base=base).start() as cluster,
+        DevProcess(options.binary, os.path.join(scratch, "alone"), nodes=1, base=base) as cluster,
     ):
         assert cluster.put(0, "k", b"v")[0] == 201
     return said.strip().splitlines()[-1][:160]
 
 
-def over_the_limits(options, scratch):
-    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1).start() as cluster:
+def over_the_limits(options, scratch, _dice):
+    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1) as cluster:
         for key, value, wanted in [("k" * 5000, b"v", (400, 414)), ("big", b"v" * (1536 * 1024 + 1), (413,))]:
             status, _, body = cluster.put(0, key, value)
             assert status in wanted, (status, body[:300])
@@ -144,9 +148,9 @@ def over_the_limits(options, scratch):
     return "key of 5,000 bytes and value of 1.5 MiB + 1 refused; value of 1.5 MiB kept"
 
 
-def garbage_on_every_port(options, scratch):
+def garbage_on_every_port(options, scratch, _dice):
     """No input on any port stops a node or loses a write."""
-    with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
+    with Cluster(options.binary, os.path.join(scratch, "data")) as cluster:
         before = dict(cluster.pids)
         assert cluster.put(0, "kept", b"value")[0] == 201
         client_hello = bytes.fromhex("16030100c8010000c40303") + os.urandom(190)
@@ -171,15 +175,13 @@ def garbage_on_every_port(options, scratch):
                         pass
         assert cluster.get(1, "kept")[2] == b"value"
         assert cluster.put(2, "kept", b"more")[0] == 200
-        assert cluster.pids == before, "a node was restarted"
+        assert cluster.pids == before, "a node has ended"
     return f"{6 * len(junk)} pieces of junk, no node noticed"
 
 
-def stranger_without_certificate(options, scratch):
+def stranger_without_certificate(options, scratch, _dice):
     """A peer without a certificate of the cluster's authority is rejected."""
-    if not shutil.which("openssl"):
-        raise AssertionError("openssl is needed for this test: apt-get install openssl")
-    with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
+    with Cluster(options.binary, os.path.join(scratch, "data")) as cluster:
         key, certificate = os.path.join(scratch, "k.pem"), os.path.join(scratch, "c.pem")
         subprocess.run(
             [
@@ -221,7 +223,7 @@ def stranger_without_certificate(options, scratch):
     return ", ".join(alerts)
 
 
-def full_disk(options, scratch):
+def full_disk(options, scratch, _dice):
     """A node with a full disk rejects writes with NO_SPACE, still serves reads, loses no data, and recovers by
     itself.
     """
@@ -229,9 +231,9 @@ def full_disk(options, scratch):
     os.mkdir(disk)
     mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m", "tmpfs", disk], capture_output=True)
     if mounted.returncode != 0:
-        raise AssertionError(f"this test mounts a small tmpfs and needs root: {mounted.stderr.decode()}")
+        raise harness.NotRun(f"this test mounts a small tmpfs and needs root: {mounted.stderr.decode()}")
     try:
-        with Cluster(options.binary, os.path.join(disk, "data"), nodes=1).start() as cluster:
+        with Cluster(options.binary, os.path.join(disk, "data"), nodes=1) as cluster:
             assert cluster.put(0, "kept", b"value")[0] == 201
             ballast = os.path.join(disk, "ballast")
             with open(ballast, "wb") as file:

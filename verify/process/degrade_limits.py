@@ -3,8 +3,9 @@
 import json
 from pathlib import Path
 
+from api_clients import key_path
+from cluster import wait_until
 from degrade_sides import DEGRADE_AFTER_MS_MIN, OUTCOMES_BOUND_S
-from servers import key_path, wait_until
 
 CONTRACT = {"on_partition": "degrade", "degrade_after_ms": DEGRADE_AFTER_MS_MIN}
 PENDING_MAX = 10_000

@@ -16,8 +16,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import namespaces
+from api_clients import Client, key_path
+from cluster import wait_until
 from degrade_sides import NODES, OUTCOMES_BOUND_S
-from servers import Client, key_path, wait_until
 
 PRICES = 4
 TIMEOUT_MS = 5000

@@ -9,8 +9,8 @@ from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
 
 import namespaces
+from cluster import Cluster, wait_until
 from partition import links_up
-from servers import Servers, wait_until
 
 NODES = range(5)
 DEGRADE_AFTER_MS_MIN = 3000
@@ -22,8 +22,8 @@ OUTCOMES_BOUND_S = 10.0
 def five_nodes(binary, folder):
     network = namespaces.Network(len(NODES))
     try:
-        with Servers(binary, folder, len(NODES), network=network) as servers:
-            yield Sides(servers.start().wait_ready())
+        with Cluster(binary, folder, len(NODES), network=network, apis=()) as servers:
+            yield Sides(servers)
     finally:
         network.remove()
 

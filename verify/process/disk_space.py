@@ -19,8 +19,8 @@ import time
 from random import Random
 
 import harness
-from cluster import wait_until
-from servers import Client, Servers, key_path
+from api_clients import Client, key_path
+from cluster import Cluster, wait_until
 
 DISK_MIB = 512
 VALUE_BYTES = 512 * 1024
@@ -66,7 +66,7 @@ class Disks:
 class Waits(threading.Thread):
     """A client that reads and writes continuously, and records its longest waits."""
 
-    def __init__(self, servers: Servers, node: int) -> None:
+    def __init__(self, servers: Cluster, node: int) -> None:
         super().__init__(daemon=True)
         self.client = Client(servers.http_address(node))
         self.ended = threading.Event()
@@ -88,13 +88,13 @@ class Waits(threading.Thread):
                 self.longest_ms[method] = max(self.longest_ms[method], (time.monotonic() - began) * 1000)
 
 
-def put(servers: Servers, node: int, key: str, value: bytes) -> tuple[int, str]:
+def put(servers: Cluster, node: int, key: str, value: bytes) -> tuple[int, str]:
     """Returns the status, and the error code if there is one."""
     status, _, body = servers.ask(node, "PUT", key_path(key), value)
     return status, json.loads(body).get("code", "")
 
 
-def delete(servers: Servers, node: int, key: str) -> int:
+def delete(servers: Cluster, node: int, key: str) -> int:
     """Returns the revision of the deletion. A node rejects all writes with 429 while its memtable is full."""
 
     def admitted() -> tuple[int, bytes] | None:
@@ -106,24 +106,24 @@ def delete(servers: Servers, node: int, key: str) -> int:
     return json.loads(body)["revision"]
 
 
-def readiness(servers: Servers, node: int) -> tuple[int, dict] | None:
+def readiness(servers: Cluster, node: int) -> tuple[int, dict] | None:
     """Returns the status and body of `/readyz`; None while the node knows no leader."""
     status, _, body = servers.ask(node, "GET", "/readyz")
     return None if b"no leader is known" in body else (status, json.loads(body))
 
 
-def state_file_bytes(servers: Servers, node: int) -> int:
+def state_file_bytes(servers: Cluster, node: int) -> int:
     return servers.ask_json(node, "/v1/status", timeout=10)["disk"]["state_file_bytes"]
 
 
-def sent_bytes(servers: Servers, node: int, to: int) -> int:
+def sent_bytes(servers: Cluster, node: int, to: int) -> int:
     text = servers.ask(node, "GET", "/metrics")[2].decode()
     found = re.search(rf'^quorate_peer_sent_bytes_total\{{peer="{to}"\}} (\d+)', text, re.M)
     assert found, "no figure of what the peer was sent"
     return int(found.group(1))
 
 
-def fill(servers: Servers, leader: int, dice: Random) -> list[str]:
+def fill(servers: Cluster, leader: int, dice: Random) -> list[str]:
     """Writes until the nodes reject puts. Returns the keys."""
     keys: list[str] = []
     while True:
@@ -142,16 +142,16 @@ def fill(servers: Servers, leader: int, dice: Random) -> list[str]:
 
 
 def disk_space(options, scratch: str, dice: Random) -> str:
-    folders = [os.path.join(scratch, f"data-{node}") for node in range(3)]
+    folders = [os.path.join(scratch, f"data/node-{node}") for node in range(3)]
     disks = Disks(folders)
     try:
-        with Servers(options.binary, scratch).start().wait_ready() as servers:
+        with Cluster(options.binary, scratch, apis=()) as servers:
             return way_out(servers, disks, dice)
     finally:
         disks.unmount()
 
 
-def way_out(servers: Servers, disks: Disks, dice: Random) -> str:
+def way_out(servers: Cluster, disks: Disks, dice: Random) -> str:
     leader = servers.wait_leader()
     pids = [process.pid for process in servers.processes]
     keys = fill(servers, leader, dice)
@@ -189,7 +189,7 @@ def way_out(servers: Servers, disks: Disks, dice: Random) -> str:
     return f"{before >> 20} to {after >> 20} MiB; {waits}; {idle}"
 
 
-def longest_waits(servers: Servers, dice: Random) -> str:
+def longest_waits(servers: Cluster, dice: Random) -> str:
     """Returns a client's longest waits while the leader copies a state file that is half empty."""
     leader = servers.wait_leader()
     values = [f"half-{number}" for number in range(120)]
@@ -216,7 +216,7 @@ def longest_waits(servers: Servers, dice: Random) -> str:
     )
 
 
-def full_follower(servers: Servers, disks: Disks, dice: Random) -> str:
+def full_follower(servers: Cluster, disks: Disks, dice: Random) -> str:
     """Another program fills the disk of a follower. The leader must not send it the same data forever, and the
     follower must catch up once it has space.
     """

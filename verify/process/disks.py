@@ -20,7 +20,8 @@ import subprocess
 import time
 
 import harness
-from servers import Servers, key_path, wait_until
+from api_clients import key_path
+from cluster import Cluster, wait_until
 
 KEYSPACES = {
     "default": None,
@@ -74,7 +75,7 @@ def refusal(servers, node, words):
 
 def empty(servers, node):
     """Empties the node's data directory, as if its disk were not mounted."""
-    directory = os.path.join(servers.folder, f"data-{node}")
+    directory = str(servers.data_dir(node))
     shutil.rmtree(directory)
     os.mkdir(directory)
 
@@ -138,7 +139,7 @@ def emptied_disk(servers, is_finalized):
 
 def old_copy(servers, expected):
     """Node 2 starts on a copy of its data directory that lacks later starts."""
-    directory = os.path.join(servers.folder, "data-2")
+    directory = str(servers.data_dir(2))
     servers.kill(2)
     shutil.copytree(directory, directory + "-copy")
     for _ in range(2):
@@ -184,8 +185,7 @@ def other_members(servers):
 
 def disks(options, scratch, _dice):
     """Tests the three mistakes on one cluster."""
-    with Servers(options.old or options.binary, scratch).start() as servers:
-        servers.wait_ready()
+    with Cluster(options.old or options.binary, scratch, apis=()) as servers:
         for keyspace, contract in KEYSPACES.items():
             if contract:
                 status, _, body = servers.ask(0, "PUT", f"/v1/keyspaces/{keyspace}", json.dumps(contract))

@@ -15,12 +15,11 @@ import subprocess
 from collections.abc import Callable
 
 import harness
-from cluster import Cluster
+from dev_process import DevProcess
+from ports import ETCD, HTTP, KAFKA, REDIS, reserve_nodes
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 DEFAULT_PORT = 7400
-# Distances of the ports for HTTP, etcd, Redis and Kafka from the base port.
-API_OFFSETS = (0, 200, 300, 400)
 COMMAND_SECONDS = 60
 PAGES = [
     "README.md",
@@ -89,7 +88,7 @@ def pattern(lines):
 
 def move_ports(text: str, nodes: int, old_base: int, new_base: int) -> str:
     """Replaces the ports of one cluster with those of another, in addresses and in redis-cli's option `-p`."""
-    offsets = [api + node for api in API_OFFSETS for node in range(nodes)]
+    offsets = [api + node for api in (HTTP, ETCD, REDIS, KAFKA) for node in range(nodes)]
     ports = {str(old_base + offset): str(new_base + offset) for offset in offsets}
     return re.sub(r"(127\.0\.0\.1:|-p )(\d+)", lambda found: found[1] + ports.get(found[2], found[2]), text)
 
@@ -97,7 +96,7 @@ def move_ports(text: str, nodes: int, old_base: int, new_base: int) -> str:
 def run(command, cluster, folder):
     """Returns the output of a command, with the addresses replaced by those of the page."""
     command = move_ports(command, cluster.nodes, DEFAULT_PORT, cluster.base)
-    endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes))
+    endpoints = ",".join(cluster.endpoints())
     path = f"{os.path.dirname(cluster.binary)}:{os.environ['PATH']}"
     ran = subprocess.run(
         ["bash", "-c", command],
@@ -136,14 +135,14 @@ def replay(page: str, execute: Callable[[str], subprocess.CompletedProcess[str]]
 
 
 def docs_commands(options, scratch, _dice):
-    commands, wrong = 0, []
+    commands, wrong, base = 0, [], reserve_nodes(3)
     for page in options.pages or [os.path.join(ROOT, page) for page in PAGES]:
         name = os.path.relpath(page, ROOT)
         folder = os.path.join(scratch, name.replace("/", "-"))
         os.makedirs(folder)
         found = blocks(page)
         assert found, f"{name} has no commands"
-        with Cluster(options.binary, os.path.join(folder, "data")).start() as cluster:
+        with DevProcess(options.binary, os.path.join(folder, "data"), base=base) as cluster:
             for number, command, expected in found:
                 commands += 1
                 said = run(command, cluster, folder)

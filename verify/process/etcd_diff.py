@@ -19,6 +19,7 @@ import tempfile
 
 import etcd_servers
 import harness
+from cluster import Cluster
 
 SUBJECTS = ("keys", "users", "queues", "members")
 
@@ -49,12 +50,12 @@ def run(options, scratch, _dice):
     )
 
 
-def enforce(quorate: etcd_servers.Quorate, directory: str) -> str:
+def enforce(quorate: Cluster, directory: str) -> str:
     """Enforces access control. Returns the path of a file with a token of the cluster's root."""
     headers = {"Content-Type": "application/json"}
 
     def post(path: str, body: dict) -> dict:
-        status, _, answer = quorate.http(0, "POST", path, json.dumps(body), headers)
+        status, _, answer = quorate.ask(0, "POST", path, json.dumps(body), headers)
         assert status // 100 == 2, (path, status, answer)
         return json.loads(answer)
 
@@ -76,16 +77,14 @@ def compare(options, scratch, subject, binary, differ, is_enforced=False):
     )
     try:
         with (
-            etcds.start() as etcd,
-            etcd_servers.Quorate(
-                options.binary, os.path.join(memory, "quorate"), nodes=options.nodes
-            ).start() as quorate,
+            etcds as etcd,
+            etcd_servers.quorate(options.binary, os.path.join(memory, "quorate"), nodes=options.nodes) as quorate,
         ):
             command = [differ, "--about", subject]
             if is_enforced:
                 command += ["--other-root-token-file", enforce(quorate, memory)]
-            command += [word for endpoint in etcd.endpoints() for word in ("--etcd", endpoint)]
-            command += [word for endpoint in quorate.endpoints() for word in ("--other", endpoint)]
+            command += [word for endpoint in etcd.etcd_endpoints() for word in ("--etcd", endpoint)]
+            command += [word for endpoint in quorate.etcd_endpoints() for word in ("--other", endpoint)]
             command += ["--seed", str(options.seed % 1_000_000), "--seeds", str(options.seeds)]
             command += ["--operations", str(options.operations)] + (["--go-on"] if options.go_on else [])
             if subprocess.run(command, timeout=60 + options.seeds * options.operations * 0.2).returncode != 0:

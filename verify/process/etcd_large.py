@@ -93,7 +93,7 @@ def bytes_held(etcdctl, environment):
 def large(options, scratch, _):
     if not options.etcdctl:
         raise harness.NotRun("etcdctl is not here (Debian: etcd-client)")
-    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1, restart=False).start() as cluster:
+    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1) as cluster:
         pid, port = cluster.pids[0], cluster.base + 200
         door = f"http://127.0.0.1:{port}"
         prefix = fill(options, door, options.keys, VALUE_BYTES)

@@ -10,16 +10,16 @@ which etcd is restored. It must serve the same keys, values, leases and revision
 
 import json
 import os
-import secrets
-import shutil
 import signal
 import socket
 import subprocess
 import threading
 import time
 
+import etcd_servers
 import harness
-from cluster import Cluster, free_base, wait_until
+from cluster import Cluster, wait_until
+from ports import ETCD, reserve
 
 KEYS = 20_000
 LEASED = 20
@@ -126,41 +126,6 @@ class Etcd:
         if self.process:
             self.process.kill()
             self.process.wait()
-
-
-class Secured:
-    """One node of Quorate whose etcd API uses TLS and requires client certificates."""
-
-    def __init__(self, binary, directory, files):
-        self.binary, self.directory = binary, directory
-        base, (authority, certificate, key) = free_base(1), files
-        self.access = Access(f"127.0.0.1:{base + 200}", files)
-        os.makedirs(directory)
-        with open(os.path.join(directory, "server.toml"), "w", encoding="utf-8") as file:
-            file.write(f'''cluster = "{secrets.token_hex(16)}"
-node = 0
-data_dir = "{directory}/data"
-http = "127.0.0.1:{base}"
-etcd = "{self.access.endpoints}"
-[etcd_tls]
-certificate = "{certificate}"
-key = "{key}"
-client_authority = "{authority}"
-''')
-
-    def start(self, program):
-        command = [self.binary, "server", "--config", os.path.join(self.directory, "server.toml")]
-        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        wait_until(
-            "the server answers",
-            lambda: run([program, *self.access.etcdctl(), "endpoint", "health"]).returncode == 0,
-            60,
-        )
-        return self
-
-    def stop(self):
-        self.process.terminate()
-        self.process.wait(30)
 
 
 def make_certificates(folder):
@@ -286,13 +251,12 @@ def until(process, event):
 
 
 def open_target(options, directory, etcd):
-    """Starts the target. Returns its address and the flags for the connection."""
+    """Starts the target, which requires client certificates if etcd does. Returns it with its access."""
+    nodes, settings = 3, ""
     if etcd.files:
-        server = Secured(options.binary, directory, etcd.files).start(etcd.etcdctl)
-        server.access.know_users(etcd.etcdctl)
-        return server, server.access
-    cluster = Cluster(options.binary, directory).start()
-    return cluster, Access(",".join(f"127.0.0.1:{cluster.base + 200 + node}" for node in range(cluster.nodes)))
+        nodes, settings = 1, '[etcd_tls]\nclient_authority = "{}"\ncertificate = "{}"\nkey = "{}"'.format(*etcd.files)
+    cluster = Cluster(options.binary, directory, nodes, settings=settings).launch()
+    return cluster, Access(",".join(cluster.address(node, ETCD) for node in range(cluster.nodes)), etcd.files)
 
 
 def hanging_endpoints(options, scratch, target):
@@ -311,15 +275,16 @@ def hanging_endpoints(options, scratch, target):
 
 
 def move(options, scratch, dice, folder, name, files):
-    etcd = Etcd(folder, os.path.join(scratch, f"{name}.etcd"), free_base(), files)
+    etcd = Etcd(folder, os.path.join(scratch, f"{name}.etcd"), reserve(range(2)), files)
     cluster = restored = None
     try:
-        # Each chooses its ports after the earlier ones have bound theirs.
         etcd.start()
         fill(etcd, dice)
         if files:
             etcd.access.know_users(etcd.etcdctl)
         cluster, target = open_target(options, os.path.join(scratch, f"{name}.quorate"), etcd)
+        if files:
+            target.know_users(etcd.etcdctl)
         writer = Writer(etcd, dice)
         writer.start()
         try:
@@ -352,7 +317,7 @@ def move(options, scratch, dice, folder, name, files):
         file = os.path.join(scratch, f"{name}.db")
         exported = run([options.binary, "export", "--etcd-snapshot", file, *target.target()])
         assert exported.returncode == 0, exported.stderr
-        restored = Etcd(folder, os.path.join(scratch, f"{name}.restored"), free_base())
+        restored = Etcd(folder, os.path.join(scratch, f"{name}.restored"), reserve(range(2)))
         restored.restore(file).start()
         assert keys_of(etcd.etcdctl, restored.access, True) == keys_of(etcd.etcdctl, target, True), (
             "the restored etcd differs"
@@ -367,19 +332,16 @@ def move(options, scratch, dice, folder, name, files):
         if restored:
             restored.stop()
         if cluster:
-            cluster.stop()
+            cluster.close()
 
 
-def etcd_migrate(options, scratch, dice):
-    debian = shutil.which("etcd")
-    folders = [("etcd 3.4", os.path.dirname(debian), None)] if debian else []
-    if os.path.exists(os.path.join(options.etcd, "etcd")):
-        folders.append(("other etcd by TLS", options.etcd, make_certificates(scratch)))
-    if not folders:
-        raise harness.NotRun("there is no etcd here")
-    return "; ".join(
-        move(options, scratch, dice, folder, name.replace(" ", "-"), files) for name, folder, files in folders
-    )
+def plain(options, scratch, dice):
+    return move(options, scratch, dice, os.path.dirname(etcd_servers.find("etcd")), "etcd-3.4", None)
+
+
+def by_tls(options, scratch, dice):
+    etcd_servers.find("etcd", os.path.join(options.etcd, "etcd"))
+    return move(options, scratch, dice, options.etcd, "other-etcd-by-TLS", make_certificates(scratch))
 
 
 def add_arguments(parser):
@@ -387,4 +349,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    harness.main("etcd_migrate", __doc__, etcd_migrate, add_arguments)
+    harness.main_of_parts("etcd_migrate", __doc__, {"plain": plain, "tls": by_tls}, add_arguments)

@@ -1,5 +1,5 @@
-"""Real etcd for comparisons, with one node or several, on free ports of 127.0.0.1, and a common interface to both
-systems.
+"""Real etcd for comparisons, with one node or several, on free ports of 127.0.0.1, and a cluster of Quorate
+to compare it with.
 
 Ends only processes that it started, by pid. Waits for conditions with a deadline, never for a fixed time.
 """
@@ -8,12 +8,11 @@ import http.client
 import os
 import shutil
 import signal
-import socket
 import subprocess
 
-import cluster
 import harness
-from cluster import wait_until
+from cluster import Cluster, wait_until
+from ports import reserve_port
 
 # The time allows for a machine that is busy with a build.
 START_SECONDS = 120
@@ -36,27 +35,6 @@ def version(program):
     return said.split("\n", 1)[0].rsplit(":", 1)[-1].strip()
 
 
-def free_ports(count):
-    """Returns ports that were free at the same moment, below those that the kernel gives to clients."""
-    ports, held = [], []
-    try:
-        for port in range(22000 + os.getpid() * 16 % 8000, 32000):
-            sock = socket.socket()
-            try:
-                sock.bind(("127.0.0.1", port))
-            except OSError:
-                sock.close()
-                continue
-            held.append(sock)
-            ports.append(port)
-            if len(ports) == count:
-                return ports
-        raise RuntimeError("no free ports")
-    finally:
-        for sock in held:
-            sock.close()
-
-
 class Etcd:
     """A cluster of etcd processes with default settings, except for those given."""
 
@@ -64,7 +42,7 @@ class Etcd:
 
     def __init__(self, binary, folder, nodes=1, arguments=()):
         self.binary, self.folder, self.nodes, self.arguments = binary, folder, nodes, list(arguments)
-        ports = free_ports(2 * nodes)
+        ports = [reserve_port() for _ in range(2 * nodes)]
         self.clients, self.peers = ports[:nodes], ports[nodes:]
         self.processes = {}
 
@@ -123,7 +101,7 @@ class Etcd:
                 connection.close()
         return True
 
-    def endpoints(self):
+    def etcd_endpoints(self):
         return [f"http://127.0.0.1:{port}" for port in self.clients]
 
     def pids(self):
@@ -146,34 +124,12 @@ class Etcd:
                 process.wait(10)
 
     def __enter__(self):
-        return self
+        return self.start()
 
     def __exit__(self, *_):
         self.stop()
 
 
-class Quorate(cluster.Cluster):
-    """A `quorate dev` cluster, accessed through its etcd API."""
-
-    name = "quorate"
-
-    def start(self, wait_ready=True):
-        try:
-            super().start(wait_ready)
-            wait_until(
-                "etcd's API is served", lambda: all(self._serves(node) for node in range(self.nodes)), START_SECONDS
-            )
-        except BaseException:
-            self.stop()
-            raise
-        return self
-
-    def _serves(self, node):
-        try:
-            socket.create_connection(("127.0.0.1", self.base + 200 + node), timeout=2).close()
-            return True
-        except OSError:
-            return False
-
-    def endpoints(self):
-        return [f"http://127.0.0.1:{self.base + 200 + node}" for node in range(self.nodes)]
+def quorate(binary: str, folder: str, nodes: int = 3) -> Cluster:
+    """Returns a cluster whose members any client of the etcd API may change, as in etcd."""
+    return Cluster(binary, folder, nodes, has_peers=False, settings="allowed_hosts = []\netcd_member_changes = true")

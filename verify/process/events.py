@@ -10,36 +10,35 @@ from random import Random
 from typing import Any
 
 import harness
-from cluster import wait_until
+from cluster import Cluster, wait_until
 from relays import Relays
-from servers import Servers
 
 
-def quorate_events(binary: str, servers: Servers, nodes: list[int], *flags: str) -> subprocess.CompletedProcess[str]:
+def quorate_events(binary: str, servers: Cluster, nodes: list[int], *flags: str) -> subprocess.CompletedProcess[str]:
     endpoints = ",".join("http://{}:{}".format(*servers.http_address(node)) for node in nodes)
     command = [binary, "events", "--endpoints", endpoints, *flags]
     return subprocess.run(command, check=True, capture_output=True, text=True, timeout=60)
 
 
-def recorded(servers: Servers, node: int, kind: str, text: str = "") -> list[Any]:
+def recorded(servers: Cluster, node: int, kind: str, text: str = "") -> list[Any]:
     """The node's own events of a kind whose messages contain the text."""
     events = (servers.ask_json(node, "/v1/events", timeout=10) or {}).get("events", [])
     return [event for event in events if (event["node"], event["kind"]) == (node, kind) and text in event["message"]]
 
 
-def await_event(servers: Servers, node: int, kind: str, text: str = "") -> None:
+def await_event(servers: Cluster, node: int, kind: str, text: str = "") -> None:
     wait_until(f"node {node} records {kind} {text}", lambda: recorded(servers, node, kind, text), 60)
 
 
-def await_saved(servers: Servers, node: int, kind: str) -> Path:
-    path = Path(servers.folder, f"data-{node}", "EVENTS")
+def await_saved(servers: Cluster, node: int, kind: str) -> Path:
+    path = servers.data_dir(node) / "EVENTS"
     wait_until(f"node {node} saves {kind}", lambda: path.exists() and f'"{kind}"'.encode() in path.read_bytes(), 60)
     return path
 
 
 def partition(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     relays = Relays()
-    with Servers(options.binary, scratch, relays=relays).start().wait_ready() as servers:
+    with Cluster(options.binary, scratch, relays=relays, apis=()) as servers:
         await_event(servers, 0, "upgraded")
         contract = json.dumps({"on_partition": "degrade", "degrade_after_ms": 3000}).encode()
         assert servers.ask(0, "PUT", "/v1/keyspaces/shop", contract)[0] == 201
@@ -80,7 +79,7 @@ def partition(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
 
 def damage(options: argparse.Namespace, scratch: str, dice: Random) -> str:
-    with Servers(options.binary, scratch).start().wait_ready() as servers:
+    with Cluster(options.binary, scratch, apis=()) as servers:
         path = await_saved(servers, 2, "upgraded")
         servers.signal(2, signal.SIGSTOP)
         await_event(servers, 0, "silent", "node 2")

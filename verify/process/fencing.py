@@ -43,7 +43,7 @@ class Holder:
 
     def __init__(self, cluster, scratch, name, lock, ttl_ms):
         self.log, self.stop_file = os.path.join(scratch, f"{name}.log"), os.path.join(scratch, f"{name}.stop")
-        endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes))
+        endpoints = ",".join(cluster.endpoints())
         environment = {
             **os.environ,
             "QUORATE_ENDPOINTS": endpoints,
@@ -96,7 +96,7 @@ class Holder:
 
 
 def holder_of(cluster, lock):
-    status, _, said = cluster.http(0, "GET", f"/v1/keyspaces/default/locks/{lock}")
+    status, _, said = cluster.ask(0, "GET", f"/v1/keyspaces/default/locks/{lock}")
     assert status == 200, said
     holder = json.loads(said)["holder"]
     return holder and holder["token"]
@@ -104,7 +104,7 @@ def holder_of(cluster, lock):
 
 def fencing(options, scratch, _dice):
     refused = 0
-    with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
+    with Cluster(options.binary, os.path.join(scratch, "data")) as cluster:
         for number in range(ROUNDS):
             lock = f"job-{number}"
             first = Holder(cluster, scratch, f"first-{number}", lock, TTL_MS)

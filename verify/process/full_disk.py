@@ -15,24 +15,24 @@ import threading
 from random import Random
 
 import harness
-from cluster import wait_until
+from api_clients import key_path
+from cluster import Cluster, wait_until
 from disk_space import DISK_MIB, VALUE_BYTES, Disks
 from events import await_saved, recorded
-from servers import Servers, key_path
 
 SMALL = 2
 
 
-def put(servers: Servers, node: int, path: str, value: bytes = b"x") -> int:
+def put(servers: Cluster, node: int, path: str, value: bytes = b"x") -> int:
     return servers.ask(node, "PUT", path, value)[0]
 
 
-def await_all_replicas(servers: Servers) -> None:
+def await_all_replicas(servers: Cluster) -> None:
     path = key_path("everywhere") + "?ack=all"
     wait_until("a write reaches all nodes", lambda: put(servers, 0, path) in (200, 201), 90)
 
 
-def outgrow(servers: Servers, disks: Disks, dice: Random) -> str:
+def outgrow(servers: Cluster, disks: Disks, dice: Random) -> str:
     contract = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
     assert put(servers, 0, "/v1/keyspaces/big", json.dumps(contract).encode()) == 201
     least_mib = DISK_MIB
@@ -50,7 +50,7 @@ def outgrow(servers: Servers, disks: Disks, dice: Random) -> str:
     return f"a leaderless keyspace left {least_mib} MiB free"
 
 
-def fill_during_checkpoint(servers: Servers, disks: Disks, dice: Random) -> str:
+def fill_during_checkpoint(servers: Cluster, disks: Disks, dice: Random) -> str:
     """Fills the disk as soon as the state file begins to take space. Returns the file that does so."""
     state_file = os.path.join(disks.mounted[0], "state.redb")
     filler = os.path.join(disks.mounted[0], "filler")
@@ -80,9 +80,9 @@ def fill_during_checkpoint(servers: Servers, disks: Disks, dice: Random) -> str:
 
 
 def full_disk(options: argparse.Namespace, scratch: str, dice: Random) -> str:
-    disks = Disks([os.path.join(scratch, f"data-{SMALL}")])
+    disks = Disks([os.path.join(scratch, f"data/node-{SMALL}")])
     try:
-        with Servers(options.binary, scratch).start().wait_ready() as servers:
+        with Cluster(options.binary, scratch, apis=()) as servers:
             outgrown = outgrow(servers, disks, dice)
             filler = fill_during_checkpoint(servers, disks, dice)
             wait_until("the node notices", lambda: not servers.ask_json(SMALL, "/v1/status")["disk_has_space"])

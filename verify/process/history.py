@@ -6,7 +6,7 @@ import subprocess
 import threading
 import time
 
-from servers import key_path
+from api_clients import key_path
 
 # Meaning of the checker's exit codes.
 VERDICTS = {0: "valid", 1: "invalid", 2: "unusable", 3: "undecided"}

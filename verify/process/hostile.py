@@ -179,7 +179,7 @@ def besiege(pid, port, guest, sent_by_kind, each, may_stay=(), body_kib_max=BODY
 
 
 def hostile(options, scratch, dice):
-    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1, restart=False).start() as cluster:
+    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1) as cluster:
         port = cluster.base + 200
         return besiege(cluster.pids[0], port, Guest(port), kinds(dice), options.each)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 
 import harness
-from cluster import Cluster
+from dev_process import DevProcess
 from docs_commands import ROOT, docs_commands
 
 CLIENT = """import sys, quorate
@@ -43,8 +43,8 @@ def installed(options: argparse.Namespace, scratch: str, dice: Random) -> str:
         docs_commands(argparse.Namespace(binary=binary, pages=[f"{ROOT}/README.md"]), str(prefix), dice)
     run(sys.executable, "-m", "venv", venv)
     run(venv / "bin/pip", "install", "--quiet", wheel)
-    with Cluster(options.binary, f"{scratch}/data", nodes=1).start() as cluster:
-        run(venv / "bin/python", "-I", "-c", CLIENT, f"http://127.0.0.1:{cluster.base}")
+    with DevProcess(options.binary, f"{scratch}/data", nodes=1) as cluster:
+        run(venv / "bin/python", "-I", "-c", CLIENT, cluster.endpoint())
     return "the tarball and the package run the README's session, and the wheel writes and reads a key"
 
 

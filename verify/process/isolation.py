@@ -22,7 +22,7 @@ BUSY_CLIENTS = 256
 
 
 def command(binary, cluster, keyspace, clients, seconds, *more):
-    endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes))
+    endpoints = ",".join(cluster.endpoints())
     return [
         binary,
         "bench",
@@ -64,10 +64,10 @@ def medians(rounds: list[dict[str, float]]) -> dict[str, float]:
 
 
 def isolation(options, scratch, _dice):
-    with Cluster(options.binary, f"{scratch}/data").start() as cluster:
+    with Cluster(options.binary, f"{scratch}/data") as cluster:
         limit = {"requests_per_s": options.requests_per_s} if options.requests_per_s else {}
         for keyspace, contract in (("quiet", {}), ("busy", limit)):
-            assert cluster.http(0, "PUT", f"/v1/keyspaces/{keyspace}", body=json.dumps(contract))[0] == 201
+            assert cluster.ask(0, "PUT", f"/v1/keyspaces/{keyspace}", body=json.dumps(contract))[0] == 201
         rounds_alone, rounds_beside = [], []
         for _ in range(options.rounds):
             rounds_alone.append(p99(options.binary, cluster, options.seconds))

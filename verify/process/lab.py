@@ -16,8 +16,10 @@ from random import Random
 from typing import Any
 
 import harness
-from cluster import Cluster, alive, free_base, wait_until
+from cluster import alive, wait_until
+from dev_process import DevProcess
 from lab_process import SUPERVISOR_OFFSET, WAIT_S, Lab
+from ports import reserve_nodes
 
 NOBODY = 65534
 RESULTS = ("ok", "refused", "provisional", "stale", "unknown")
@@ -198,13 +200,13 @@ def mistakes(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     fails("lab status", 1, "no lab runs", f"quorate lab --data-dir {lab.data_dir}")
     with socket.create_server(("127.0.0.1", lab.base + SUPERVISOR_OFFSET)):
         fails(f"lab --http-port {lab.base}", 1, f"port {lab.port} is in use", "--http-port")
-    with Cluster(options.binary, os.path.join(scratch, "dev"), nodes=1).start() as dev:
-        Path(dev.data_dir).chmod(0o711)
+    with DevProcess(options.binary, os.path.join(scratch, "dev"), nodes=1) as dev:
+        Path(dev.folder).chmod(0o711)
     for line in "lab", "lab status":
-        fails(f"{line} --data-dir {dev.data_dir}", 2, "quorate dev", "another --data-dir")
+        fails(f"{line} --data-dir {dev.folder}", 2, "quorate dev", "another --data-dir")
 
     with lab:
-        fails(f"lab --http-port {free_base(SUPERVISOR_OFFSET + 1)}", 1, "another lab", "status")
+        fails(f"lab --http-port {reserve_nodes(SUPERVISOR_OFFSET + 1)}", 1, "another lab", "status")
         fails("lab kill 3", 2, "no node 3", "quorate lab status")
         fails("lab cut 0,1,2", 2, "each side", "quorate lab cut 0")
         fails("lab kill leader --keyspace accept", 2, "no leader", "--keyspace")

@@ -9,7 +9,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Self
 
-from cluster import free_base, wait_until
+from cluster import wait_until
+from ports import reserve_nodes
 
 SUPERVISOR_OFFSET = 10
 WAIT_S = 120
@@ -21,7 +22,7 @@ class Lab:
     def __init__(self, binary: str, scratch: str, nodes: int = 3, user: int | None = None) -> None:
         self.binary, self.scratch, self.nodes = binary, scratch, nodes
         self.data_dir = os.path.join(scratch, "lab")
-        self.base = free_base(SUPERVISOR_OFFSET + 1)
+        self.base = reserve_nodes(SUPERVISOR_OFFSET + 1)
         self.port = self.base + SUPERVISOR_OFFSET
         self.url = f"http://127.0.0.1:{self.port}"
         self._as_user: dict[str, Any] = {} if user is None else {"user": user, "group": user, "extra_groups": []}

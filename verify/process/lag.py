@@ -13,8 +13,10 @@ import threading
 import time
 
 import harness
+from api_clients import Client, key_path
+from cluster import Cluster
+from configuration import STEADY_LEADER
 from relays import Relays
-from servers import STEADY_LEADER, Client, Servers, key_path
 
 DELAYS_MS = [0, 100, 250, 0]
 SAMPLES = 40
@@ -49,7 +51,7 @@ def lags_ms(servers, leader):
 
 def lag(options, scratch, dice):
     relays = Relays()
-    with Servers(options.binary, scratch, relays=relays, extra=STEADY_LEADER).start().wait_ready() as servers:
+    with Cluster(options.binary, scratch, relays=relays, settings=STEADY_LEADER, apis=()) as servers:
         leader = servers.wait_leader()
         slow, other = dice.sample([node for node in range(3) if node != leader], 2)
         load = Load(servers, leader)

@@ -15,8 +15,8 @@ import signal
 import time
 
 import harness
+from cluster import Cluster, wait_until
 from relays import Relays
-from servers import Servers, wait_until
 
 # Sizes of the sides of five nodes.
 CUTS = [(2, 3), (1, 2, 2)]
@@ -261,7 +261,7 @@ def begin(servers):
 def five(options, scratch, dice):
     """Tests every split of five nodes. Returns the longest time until their hashes were equal."""
     relays, together = Relays(), []
-    with Servers(options.binary, f"{scratch}/five", nodes=5, relays=relays).start().wait_ready() as servers:
+    with Cluster(options.binary, f"{scratch}/five", nodes=5, relays=relays, apis=()) as servers:
         clients = begin(servers)
         for sizes in CUTS * options.rounds:
             together.append(sides(relays, clients, dice, sizes))
@@ -276,7 +276,7 @@ def five(options, scratch, dice):
 def leaderless(options, scratch, dice):
     longest_s = five(options, scratch, dice)
     relays = Relays()
-    with Servers(options.binary, f"{scratch}/three", relays=relays).start().wait_ready() as servers:
+    with Cluster(options.binary, f"{scratch}/three", relays=relays, apis=()) as servers:
         clients = begin(servers)
         refused = refusals(clients, dice.choice(clients.nodes))
         together = []

@@ -13,20 +13,21 @@ from pathlib import Path
 from random import Random
 
 import harness
-from servers import key_path, wait_until
-from topology_cluster import WAIT_S, ChangingCluster
+from api_clients import key_path
+from cluster import WAIT_S, Cluster, wait_until
+from topology_cluster import with_spares
 
 FIVE = (0, 1, 2, 3, 4)
 BATCH_KEYS = 100
 
 
-def destroy(cluster: ChangingCluster, *nodes: int) -> None:
+def destroy(cluster: Cluster, *nodes: int) -> None:
     for node in nodes:
         cluster.kill(node)
         shutil.rmtree(cluster.data_dir(node))
 
 
-def wait_output(cluster: ChangingCluster, command: str, words: str, at: int = 0) -> None:
+def wait_output(cluster: Cluster, command: str, words: str, at: int = 0) -> None:
     """Waits until a command that changes nothing prints these words."""
 
     def is_printed() -> bool:
@@ -36,20 +37,20 @@ def wait_output(cluster: ChangingCluster, command: str, words: str, at: int = 0)
     wait_until(f"`quorate {command}` prints {words!r}", is_printed, WAIT_S)
 
 
-def make_plan(cluster: ChangingCluster, survivors: list[int], *flags: str) -> None:
+def make_plan(cluster: Cluster, survivors: list[int], *flags: str) -> None:
     files = [Path(cluster.folder, f"{node}.json") for node in survivors]
     for node, file in zip(survivors, files, strict=True):
         file.write_text(cluster.cli("recover", "inspect", "--data-dir", str(cluster.data_dir(node))))
     Path(cluster.folder, "plan.json").write_text(cluster.cli("recover", "plan", *map(str, files), *flags))
 
 
-def apply_plan(cluster: ChangingCluster, node: int) -> None:
+def apply_plan(cluster: Cluster, node: int) -> None:
     plan, directory = f"{cluster.folder}/plan.json", str(cluster.data_dir(node))
     cluster.cli("recover", "apply", plan, "--data-dir", directory, "--accept-data-loss")
 
 
 def majority_of_a_shard(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder, founders=FIVE) as cluster:
+    with with_spares(options.binary, folder, founders=FIVE) as cluster:
         cluster.cli(
             "keyspace", "create", "carts", "--replication=leaderless", "--read=causal", "--replicas=3", "--shards=16"
         )
@@ -81,7 +82,7 @@ def majority_of_a_shard(options: argparse.Namespace, folder: str, _dice: Random)
 def before_finalization(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     if not options.old:
         raise harness.NotRun("--old names no binary")
-    with ChangingCluster(options.old, folder, founders=FIVE) as cluster:
+    with with_spares(options.old, folder, founders=FIVE) as cluster:
         cluster.cli("put", "key", "value")
         cluster.stop()
         destroy(cluster, 3, 4)
@@ -103,7 +104,7 @@ def before_finalization(options: argparse.Namespace, folder: str, _dice: Random)
 
 
 def early_start(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder, founders=FIVE) as cluster:
+    with with_spares(options.binary, folder, founders=FIVE) as cluster:
         cluster.cli("put", "key", "old", "--ack", "all")
         cluster.kill(1)
         cluster.kill(2)
@@ -122,7 +123,7 @@ def early_start(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def mistaken_recovery(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         cluster.cli("put", "key", "old", "--ack", "all")
         cluster.kill(0)
         cluster.cli("put", "key", "new")
@@ -146,7 +147,7 @@ def mistaken_recovery(options: argparse.Namespace, folder: str, _dice: Random) -
 
 
 def two_emptied(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         cluster.cli("put", "key", "value")
         destroy(cluster, 1, 2)
         cluster.start(1, 2)
@@ -160,7 +161,7 @@ def two_emptied(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def after_paxos_move(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         cluster.cli("keyspace", "create", "seats", "--replication", "paxos")
         paths = [key_path(str(key), "seats") for key in range(options.keys)]
         for at in range(0, len(paths), BATCH_KEYS):

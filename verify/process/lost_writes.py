@@ -15,8 +15,9 @@ import time
 import urllib.parse
 
 import harness
+from api_clients import Client, key_path
+from cluster import Cluster, wait_until
 from relays import Relays
-from servers import Client, Servers, key_path, wait_until
 
 KEYSPACE = "fast"
 WRITERS = 2
@@ -137,7 +138,7 @@ def one_loss(servers, relays, number, kill, acknowledged, unanswered):
 
 def lost_writes(options, scratch, dice):
     relays = Relays()
-    with Servers(options.binary, scratch, relays=relays).start().wait_ready() as servers:
+    with Cluster(options.binary, scratch, relays=relays, apis=()) as servers:
         contract = json.dumps({"ack": "leader"}).encode()
         status, _, said = servers.ask(
             0, "PUT", f"/v1/keyspaces/{KEYSPACE}", contract, {"content-type": "application/json"}

@@ -22,15 +22,15 @@ sys.path.append(str(Path(__file__).resolve().parent / "access"))
 
 import harness
 import programs
-from cluster import Timeout, wait_until
-from fixture import AccessCluster, b64, exchange
+from api_clients import b64, exchange
+from cluster import Cluster, Timeout, wait_until
+from fixture import with_users
+from ports import reserve_port
 
 ROOT = Path(__file__).resolve().parents[2]
 FILES = ROOT / "packaging/monitoring"
 SPACES = "/v1/keyspaces"
 NODES = 3
-# The nodes use no port at this distance from their base.
-PROMETHEUS_PORT_OFFSET = 24
 WAIT_S = 60
 KAFKA_API_VERSIONS = 18
 CONTRACTS = {
@@ -44,8 +44,8 @@ CONTRACTS = {
 class Prometheus:
     """Scrapes a cluster each second, as a user with only the permission `monitor`, inside a `with` block."""
 
-    def __init__(self, cluster: AccessCluster, folder: str) -> None:
-        self.address, self.folder = ("127.0.0.1", cluster.base + PROMETHEUS_PORT_OFFSET), Path(folder)
+    def __init__(self, cluster: Cluster, folder: str) -> None:
+        self.address, self.folder = ("127.0.0.1", reserve_port()), Path(folder)
         token = cluster.token_file(cluster.add_user("prometheus", [{"action": "monitor"}]))
         targets = ["{}:{}".format(*cluster.http_address(node)) for node in range(NODES)]
         job = {
@@ -91,7 +91,7 @@ class Prometheus:
         return [rule for group in self.ask("rules")["groups"] for rule in group["rules"]]
 
 
-def prepare(cluster: AccessCluster) -> None:
+def prepare(cluster: Cluster) -> None:
     """Creates a keyspace of each kind, a reservation, and a consumer group that stays behind."""
     for node in range(NODES):
         for name, contract in CONTRACTS.items():
@@ -108,7 +108,7 @@ def prepare(cluster: AccessCluster) -> None:
         programs.prepare([cluster.binary, *line.split(), *connection, "--timeout-ms", "20s"])
 
 
-def send_load(cluster: AccessCluster, dice: Random) -> None:
+def send_load(cluster: Cluster, dice: Random) -> None:
     """Sends one round of requests to each node. Some requests exceed a rate limit, or lack a login."""
     for node in range(NODES):
         key = f"key-{dice.randrange(100)}"
@@ -189,7 +189,7 @@ def queries(options: argparse.Namespace, folder: str, dice: Random) -> str:
     programs.need("prometheus")
     dashboard = json.loads((FILES / "dashboard.json").read_text())
     panels = {panel["title"]: panel for panel in dashboard["panels"] if panel["type"] != "row"}
-    with AccessCluster(options.binary, folder, NODES) as cluster, Prometheus(cluster, folder) as prometheus:
+    with with_users(options.binary, folder, NODES) as cluster, Prometheus(cluster, folder) as prometheus:
 
         def shown(title: str) -> list[float]:
             return [value for _, value in prometheus.series(expanded(panels[title]["targets"][0]["expr"]))]

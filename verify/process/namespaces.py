@@ -7,6 +7,7 @@ tool. `remove` removes everything that this module created, and nothing else.
 
 import ctypes
 import os
+import secrets
 import shutil
 import subprocess
 
@@ -36,7 +37,8 @@ class Network:
         if os.geteuid() != 0 or not shutil.which("ip"):
             raise NotRun("network namespaces need root and the tool `ip` (iproute2)")
         self.nodes = nodes
-        self.switch = f"qrt{os.getpid()}s"
+        self._prefix = f"qrt{secrets.token_hex(6)}"
+        self.switch = f"{self._prefix}s"
         self.made = []
         try:
             self._make()
@@ -62,7 +64,7 @@ class Network:
         self.heal()
 
     def name(self, node):
-        return f"qrt{os.getpid()}n{node}"
+        return f"{self._prefix}n{node}"
 
     @staticmethod
     def address(node):

@@ -14,7 +14,7 @@ import tempfile
 import tomllib
 from pathlib import Path
 
-from cluster import free_base
+from ports import reserve_port
 
 ROOT = Path(__file__).resolve().parents[2]
 REFUSAL = "feature `planted` contains deliberate bugs: it needs debug assertions"
@@ -59,7 +59,7 @@ def check_access_bugs(binary: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         config = Path(scratch, "node.toml")
         settings = [f'cluster = "{secrets.token_hex(16)}"', "node = 0", f'data_dir = "{scratch}/data"']
-        config.write_text("\n".join([*settings, f'http = "127.0.0.1:{free_base(1)}"']))
+        config.write_text("\n".join([*settings, f'http = "127.0.0.1:{reserve_port()}"']))
         environment = {**os.environ, "QUORATE_PLANTED_ACCESS": "shared-read-unchecked"}
         command = [os.path.abspath(binary), "server", "--config", str(config)]
         ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=30, check=False)

@@ -19,11 +19,11 @@ from random import Random
 from typing import Any
 
 import harness
-from cluster import wait_until
+from cluster import WAIT_S, wait_until
+from configuration import make_certificates
 from docs_commands import ROOT, replay
 from machines import AS_TERMINAL, COMMAND_SECONDS, Machines
-from servers import make_certificates
-from topology_cluster import WAIT_S, ChangingCluster
+from topology_cluster import with_spares
 
 # Each command continues with the exported variables and the umask of the previous command, as in one shell.
 SESSION = """set -eo pipefail
@@ -45,7 +45,7 @@ class Site:
         shutil.copy(Path(ROOT, "packaging/quorate.service"), machines.folder)
         cluster = secrets.token_hex(16)
         if founders > 1:
-            make_certificates(machines.path("operator", "/root"), cluster, founders)
+            make_certificates(machines.path("operator", "/root"), cluster, founders, days=2)
         for node in range(founders):
             lines = [
                 f'cluster = "{cluster}"',
@@ -147,11 +147,11 @@ def deploy(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def recover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.old or options.binary, folder) as cluster:
+    with with_spares(options.old or options.binary, folder) as cluster:
         cluster.cli("put", "greeting", "hello", "--ack", "all")
         cluster.stop()
         cluster.binary = options.binary
-        endpoint = cluster.endpoints([0])
+        endpoint = cluster.endpoint()
         os.symlink(options.binary, Path(folder, "quorate"))
         environment = {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}", "QUORATE_ENDPOINTS": endpoint}
 

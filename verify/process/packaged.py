@@ -19,8 +19,10 @@ sys.path += [str(Path(__file__).resolve().parent / folder) for folder in ("acces
 
 import harness
 from browser import open_console
-from cluster import Cluster, free_base, wait_until
+from cluster import wait_until
+from dev_process import DevProcess
 from every_page import open_pages
+from ports import reserve_nodes
 
 WAIT_S = 120
 
@@ -34,12 +36,12 @@ def test(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     routes = Path("/proc/net/route").read_text().splitlines()[1:]
     assert not routes, f"the test must run without a network, but {socket.if_nameindex()} have routes"
     os.chdir(scratch)
-    with Cluster(options.binary, "dev", nodes=1).start() as cluster:
-        pages = pages_at(f"http://127.0.0.1:{cluster.base}")
+    with DevProcess(options.binary, "dev", nodes=1) as cluster:
+        pages = pages_at(cluster.endpoint())
     assert "Overview" in pages and "Lab" not in pages, pages
 
     events = Path("lab.jsonl")
-    command = [options.binary, "lab", "--json", "--data-dir", "lab", "--http-port", str(free_base(11))]
+    command = [options.binary, "lab", "--json", "--data-dir", "lab", "--http-port", str(reserve_nodes(11))]
     with events.open("w") as output, subprocess.Popen(command, stdout=output) as lab:
 
         def ready() -> list[str]:

@@ -16,8 +16,9 @@ import time
 
 import harness
 import namespaces
+from api_clients import Client
+from cluster import Cluster, wait_until
 from history import History, Register
-from servers import Client, Servers, wait_until
 
 # A leader that hears no other node continues for up to two of its checks, 400 ms each. Only then do followers that
 # still hear it miss it. A follower waits 400 to 800 ms before an election (20 to 40 ticks of 20 ms). Two followers
@@ -142,7 +143,7 @@ def one_cut(servers, network, patient, probes, case, victim, victim_led, measure
 def partition(options, scratch, dice):
     network = namespaces.Network(3)
     try:
-        with Servers(options.binary, scratch, network=network).start().wait_ready() as servers:
+        with Cluster(options.binary, scratch, network=network, apis=()) as servers:
             history = History(os.path.join(scratch, "history.jsonl"))
             probes = [Beside(servers, history, node, node, PROBE_TIMEOUT_MS, True) for node in range(3)]
             patient = [Beside(servers, history, 3 + node, node, 8000, False) for node in range(3)]

@@ -19,8 +19,8 @@ import threading
 import time
 
 import harness
+from api_clients import Client
 from cluster import Cluster
-from servers import Client
 
 ACCOUNTS = 20
 DEADLINE_S = 150
@@ -121,7 +121,7 @@ def read_numbers(cluster, prefix):
             if not cursor
             else {"range": {"key_base64": cursor, "range_end": prefix[:-1] + chr(ord(prefix[-1]) + 1)}}
         )
-        status, _, said = cluster.http(0, "POST", path, json.dumps({"compares": [], "then": [operation], "else": []}))
+        status, _, said = cluster.ask(0, "POST", path, json.dumps({"compares": [], "then": [operation], "else": []}))
         assert status == 200, said
         answer = json.loads(said)["responses"][0]["range"]
         for item in answer["items"]:
@@ -132,7 +132,7 @@ def read_numbers(cluster, prefix):
 
 def payments(options, scratch, dice):
     charges = [Charge(number, dice) for number in range(options.charges)]
-    with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
+    with Cluster(options.binary, os.path.join(scratch, "data")) as cluster:
         kills = 0
 
         def disturb():
@@ -140,11 +140,11 @@ def payments(options, scratch, dice):
             time.sleep(dice.uniform(0.1, 0.8))
             node = dice.randrange(cluster.nodes)
             if all(cluster.is_ready(other) for other in range(cluster.nodes)):
-                cluster.kill(node)
+                cluster.crash(node)
                 kills += 1
 
         sent, failed = pay(cluster, charges, dice, options.clients, disturb)
-        cluster.wait_ready(range(cluster.nodes))
+        cluster.wait_ready()
         assert kills >= 5, f"only {kills} kills: too quick to say anything"
         replayed = dice.sample(charges, min(len(charges), 1000))
         pay(cluster, replayed, dice, options.clients)

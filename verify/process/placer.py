@@ -9,19 +9,20 @@ from random import Random
 from typing import Any
 
 import harness
-from cluster import Cluster, free_base, wait_until
+from cluster import wait_until
+from dev_process import DevProcess
 
 ORDERS = "--keyspace orders"
 
 
 class Operator:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: DevProcess) -> None:
         self.cluster = cluster
 
     def run(self, line: str, code: int = 0, at: int = 0) -> str:
         """Runs a command against one node, checks its exit code, and returns both outputs."""
         endpoint = ["--endpoints", f"127.0.0.1:{self.cluster.base + at}"]
-        place = ["--data-dir", self.cluster.data_dir] if line.startswith("dev ") else endpoint
+        place = ["--data-dir", self.cluster.folder] if line.startswith("dev ") else endpoint
         ran = subprocess.run([self.cluster.binary, *line.split(), *place], capture_output=True, text=True, timeout=180)
         assert ran.returncode == code, f"{line}: {ran.returncode}\n{ran.stdout}{ran.stderr}"
         return ran.stdout + ran.stderr
@@ -45,7 +46,7 @@ def grow(operator: Operator) -> None:
     operator.run("placer hold")
     operator.expect("dev add --data --count 2", "node 4 is a data node")
     wait_until("a warning of the hold", lambda: "placer: " in operator.run("status"), every=0.5)
-    metrics = operator.cluster.http(0, "GET", "/metrics")[2].decode()
+    metrics = operator.cluster.ask(0, "GET", "/metrics")[2].decode()
     assert 'quorate_placer_obstacles{cause="held"} 1' in metrics and "quorate_placer_held 1" in metrics
     assert operator.holders() == [[0, 1, 2]] * 4
     operator.expect(f"status {ORDERS}", "data nodes 3, 4", at=3)
@@ -54,9 +55,9 @@ def grow(operator: Operator) -> None:
     assert shares == [("a", 2), ("b", 2), ("c", 4), ("a", 2), ("b", 2)], shares
     operator.expect("events", "node 3 began to copy a shard of orders")
     operator.expect("events", "node 0 erased its replica of a shard of orders")
-    series = operator.cluster.http(0, "GET", "/metrics")[2].decode().splitlines()
+    series = operator.cluster.ask(0, "GET", "/metrics")[2].decode().splitlines()
     assert sum(line.startswith("quorate_raft_has_leader") and "orders" in line for line in series) == 2
-    seen = json.loads(operator.cluster.http(3, "GET", "/v1/cluster")[2])
+    seen = json.loads(operator.cluster.ask(3, "GET", "/v1/cluster")[2])
     assert [details["failures_tolerated"] for details in seen["keyspace_details"]] == [1, 1], seen["keyspace_details"]
 
 
@@ -105,10 +106,10 @@ def lose_nodes(operator: Operator) -> None:
 
 def salvage(operator: Operator, scratch: Path) -> None:
     """Uses the disk of node 3, which is stopped and has two of the four shards."""
-    cli, disk = operator.cluster.cli, f"{operator.cluster.data_dir}/node-3"
+    cli, disk = operator.cluster.cli, f"{operator.cluster.folder}/node-3"
     backup, inspection, plan = scratch / "part.qbk", scratch / "3.json", scratch / "plan.json"
     cli("backup", backup, "--data-dir", disk)
-    checked = cli("backup", backup, "--check").stdout
+    checked = cli("backup", backup, "--check")
     assert "only 2 of 4 shards of keyspace orders" in checked and "complete" not in checked, checked
     operator.run("keyspace create kept")
     operator.run("put k kept --keyspace kept")
@@ -116,20 +117,20 @@ def salvage(operator: Operator, scratch: Path) -> None:
         operator.expect(f"restore {backup} --replace {options}", "the backup has only 2 of 4 shards", code=1)
     assert operator.run("get k --keyspace kept").strip() == "kept"
 
-    inspection.write_text(cli("recover", "inspect", "--data-dir", disk).stdout)
-    planned = cli("recover", "plan", inspection, "--lost", "0,1,2")
+    inspection.write_text(cli("recover", "inspect", "--data-dir", disk))
+    planned = operator.cluster.run("recover", "plan", inspection, "--lost", "0,1,2")
+    assert planned.returncode == 0, planned.stderr
     assert "orders:\n  no survivor has data of 2 of 4 shards" in planned.stderr, planned.stderr
     plan.write_text(planned.stdout)
-    refused = cli("recover", "apply", plan, "--data-dir", disk, "--accept-data-loss", check=False)
+    refused = operator.cluster.run("recover", "apply", plan, "--data-dir", disk, "--accept-data-loss")
     assert refused.returncode == 2 and "2 of 4 shards of orders" in refused.stderr, refused
     operator.cluster.kill(1)
     operator.expect("node remove 1 --lost", "quorate recover", code=5)
 
 
 def test(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
-    zones = ("--zones", "a,b,c")
-    with Cluster(options.binary, f"{scratch}/data", base=free_base(5), restart=False, more=zones) as cluster:
-        operator = Operator(cluster.start())
+    with DevProcess(options.binary, f"{scratch}/data", "--no-restart", "--zones=a,b,c") as cluster:
+        operator = Operator(cluster)
         grow(operator)
         convert(operator, Path(scratch))
         steer(operator)

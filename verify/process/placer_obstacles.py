@@ -8,9 +8,9 @@ import signal
 from random import Random
 
 import harness
+from cluster import WAIT_S, Cluster, wait_until
 from disk_space import Disks
-from servers import wait_until
-from topology_cluster import FOUNDERS, WAIT_S, ChangingCluster
+from topology_cluster import FOUNDERS, with_spares
 
 # The rest of the target's disk is too little for the placer, and enough for the node itself.
 DISK_MIB, FILLER_MIB = 1024, 830
@@ -18,7 +18,7 @@ ORDERS = ("--keyspace", "orders")
 KEYS = [f"key-{number}" for number in range(12)]
 
 
-def await_warning(cluster: ChangingCluster, text: str, is_shown: bool = True) -> None:
+def await_warning(cluster: Cluster, text: str, is_shown: bool = True) -> None:
     def holds() -> bool:
         ran = cluster.run("status", at=[0])
         return (f"placer: {text}" in ran.stdout + ran.stderr) == is_shown
@@ -26,14 +26,14 @@ def await_warning(cluster: ChangingCluster, text: str, is_shown: bool = True) ->
     wait_until(f"status {'shows' if is_shown else 'drops'} {text!r}", holds, WAIT_S, 0.5)
 
 
-def lose_zone_c(cluster: ChangingCluster, warning: str) -> None:
+def lose_zone_c(cluster: Cluster, warning: str) -> None:
     cluster.kill(2)
     await_warning(cluster, warning)
     cluster.start(2).wait_ready([2])
     await_warning(cluster, warning, is_shown=False)
 
 
-def add_full_node(cluster: ChangingCluster) -> None:
+def add_full_node(cluster: Cluster) -> None:
     """Adds node 3 to zone a, and leaves it empty, with free space and a held placer."""
     cluster.cli("placer", "hold")
     cluster.invite(3, "--data", "--zone", "a")
@@ -47,7 +47,7 @@ def add_full_node(cluster: ChangingCluster) -> None:
     await_warning(cluster, "node 3 is too full", is_shown=False)
 
 
-def kill_target(cluster: ChangingCluster) -> None:
+def kill_target(cluster: Cluster) -> None:
     # A paused node counts as reachable for a moment. The hold keeps the placer from taking the move back.
     cluster.signal(3, signal.SIGSTOP)
     move, headers = json.dumps({"from": 0, "to": 3}), {"Content-Type": "application/json"}
@@ -59,7 +59,7 @@ def kill_target(cluster: ChangingCluster) -> None:
 
 
 def test(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
-    cluster = ChangingCluster(options.binary, scratch, "timing.repair_after_s = 2", nodes=4)
+    cluster = with_spares(options.binary, scratch, "timing.repair_after_s = 2", nodes=4)
     disks = Disks([str(cluster.data_dir(3))])
     try:
         disks.resize(DISK_MIB)

@@ -2,10 +2,11 @@
 
 import json
 import os
-import subprocess
 import time
 
+from api_clients import key_path
 from cluster import Cluster, wait_until
+from dev_process import DevProcess
 
 
 def problem(answer):
@@ -14,12 +15,11 @@ def problem(answer):
     return json.loads(body)
 
 
-def two_of_three_lost(options, scratch):
+def two_of_three_lost(options, scratch, _dice):
     """The remaining node rejects reads and writes with NO_QUORUM in time. With one more node it serves again."""
-    data = os.path.join(scratch, "data")
-    with Cluster(options.binary, data, restart=False).start() as cluster:
+    with Cluster(options.binary, scratch) as cluster:
         assert cluster.put(0, "kept", b"value")[0] in (200, 201)
-        survivor = cluster.leader_node()
+        survivor = cluster.wait_leader()
         others = [node for node in range(3) if node != survivor]
         for node in others:
             cluster.kill(node)
@@ -28,7 +28,7 @@ def two_of_three_lost(options, scratch):
             for method, body in [("PUT", b"x"), ("GET", None)]:
                 began = time.monotonic()
                 headers = {"Quorate-Timeout-Ms": "4000"}
-                answer = cluster.http(survivor, method, cluster.path("other"), body, headers, timeout=10)
+                answer = cluster.ask(survivor, method, key_path("other"), body, headers, timeout=10)
                 took = time.monotonic() - began
                 slowest = max(slowest, took)
                 said = problem(answer)
@@ -36,28 +36,19 @@ def two_of_three_lost(options, scratch):
                 assert took <= 4.0, f"{method} took {took:.2f} s of 4 s"
                 if method == "PUT" and attempt > 1:
                     assert said["applied"] == "not_applied", said
-        returned = others[0]
-        config = os.path.join(data, f"node-{returned}.toml")
-        with open(os.path.join(scratch, "returned.log"), "w") as log:
-            child = subprocess.Popen(
-                [options.binary, "server", "--config", config], stdout=log, stderr=log, stdin=subprocess.DEVNULL
-            )
-        try:
+        cluster.start(others[0])
 
-            def served():
-                return cluster.put(survivor, "after", b"again", timeout_ms=1000)[0] in (200, 201)
+        def served():
+            return cluster.put(survivor, "after", b"again", timeout_ms=1000)[0] in (200, 201)
 
-            wait_until("service resumes", served, 30)
-            assert cluster.get(survivor, "kept")[2] == b"value"
-        finally:
-            child.terminate()
-            child.wait(20)
+        wait_until("service resumes", served, 30)
+        assert cluster.get(survivor, "kept")[2] == b"value"
     return f"refused within {slowest:.2f} s of the 4 s asked for, resumed with two of three"
 
 
-def all_three_killed(options, scratch):
-    """Killing all nodes at once loses no acknowledged write."""
-    with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
+def all_three_killed(options, scratch, _dice):
+    """Killing all nodes at once loses no acknowledged write, and `quorate dev` restarts them."""
+    with DevProcess(options.binary, os.path.join(scratch, "data")) as cluster:
         acknowledged = {}
         for round_number in range(3):
             for number in range(100):
@@ -77,7 +68,7 @@ def all_three_killed(options, scratch):
         def agreed():
             hashes.clear()
             for node in range(3):
-                status, _, body = cluster.http(node, "GET", "/v1/keyspaces/default/hash?verify=true")
+                status, _, body = cluster.ask(node, "GET", "/v1/keyspaces/default/hash?verify=true")
                 assert status == 200, body
                 answer = json.loads(body)
                 hashes.add((answer["applied_index"], answer["state_hash"]))

@@ -10,11 +10,12 @@ import signal
 from random import Random
 
 import harness
+from api_clients import Client, key_path
+from cluster import Cluster, wait_until
 from relays import Relays
-from servers import Client, Servers, key_path, wait_until
 
 
-def reasons(servers: Servers, node: int) -> str:
+def reasons(servers: Cluster, node: int) -> str:
     """Returns the reasons why a node is not ready."""
     try:
         return "; ".join(json.loads(servers.ask(node, "GET", "/readyz")[2])["reasons"])
@@ -24,7 +25,7 @@ def reasons(servers: Servers, node: int) -> str:
 
 def one_direction(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     relays = Relays()
-    with Servers(options.binary, folder, relays=relays).start().wait_ready() as servers:
+    with Cluster(options.binary, folder, relays=relays, apis=()) as servers:
         outgoing = [relays.links[2, peer] for peer in (0, 1)]
         for restarts in (False, True):
             for link in outgoing:
@@ -49,7 +50,7 @@ def one_direction(options: argparse.Namespace, folder: str, _dice: Random) -> st
 
 def backlog(options: argparse.Namespace, folder: str, dice: Random) -> str:
     relays, keys = Relays(), 100
-    with Servers(options.binary, folder, relays=relays).start().wait_ready() as servers:
+    with Cluster(options.binary, folder, relays=relays, apis=()) as servers:
         contract = {"replication": "leaderless", "read": "eventual", "on_partition": "accept", "ack": "leader"}
         created = servers.ask(0, "PUT", "/v1/keyspaces/carts", json.dumps({**contract, "values": "register"}))
         assert created[0] == 201, created
@@ -69,7 +70,7 @@ def backlog(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
 
 def failover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with Servers(options.binary, folder).start().wait_ready() as servers:
+    with Cluster(options.binary, folder, apis=()) as servers:
         for failure in (signal.SIGKILL, signal.SIGSTOP):
             leader = servers.wait_leader()
             others = [node for node in range(3) if node != leader]

@@ -1,27 +1,38 @@
 #!/usr/bin/env python3
 """Replays each page of docs/recipes in a new lab, and checks that the page shows the programs that it runs.
 
-usage: recipes.py BINARY --rust EXAMPLE [--only RECIPE...]
+usage: recipes.py BINARY --rust EXAMPLE [--only RECIPE...] [--shape grown]
 
 EXAMPLE is the built example `recipes` of the Rust client. With UPDATE=1, the programs are copied into their pages.
-docs_commands.py describes the format of the commands.
+docs_commands.py describes the format of the commands. A lab has only the small shape. On another shape, the pages run
+on a cluster, and this test carries out their `quorate lab` commands.
 """
 
 import argparse
+import contextlib
 import os
 import random
 import re
 import shlex
-import urllib.parse
+import subprocess
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
 import harness
+import shapes
+from cluster import Cluster, wait_until
 from docs_commands import DEFAULT_PORT, ROOT, blocks, difference, move_ports, pattern
 from lab_process import Lab
+from machines import AS_TERMINAL, COMMAND_SECONDS
+from relays import Relays
 
 SOURCES = {"python": "examples/recipes/{}.py", "rust": "shell/client/examples/recipes/{}.rs"}
 CARGO_RUN = "cargo run -q -p quorate --example recipes"
+PAGE_NODES = 3
+EXPORTS = f"export PYTHONPATH={shlex.quote(str(Path(ROOT, 'clients/python/src')))}\n"
+# The HTTP port of node 0, and a function that runs a command and returns its output.
+Terminal = tuple[int, Callable[[str], str]]
 
 
 def check_code(page: Path) -> None:
@@ -36,19 +47,77 @@ def check_code(page: Path) -> None:
             assert block[1] == code, f"{page} differs from {source}; UPDATE=1 copies the source"
 
 
+@contextlib.contextmanager
+def in_lab(binary: str, scratch: str) -> Iterator[Terminal]:
+    with Lab(binary, scratch, PAGE_NODES) as lab:
+        yield lab.base, lambda command: lab.shell(EXPORTS + command)
+
+
+def lab_command(cluster: Cluster, relays: Relays, arguments: str) -> str:
+    """Carries out a command of `quorate lab`, and returns the lab's words for it."""
+
+    def has_settled(node: int) -> bool:
+        status = cluster.status(node)
+        if not (status and status["ready"]):
+            return False
+        states = filter(None, (group.get("provisional") for group in status["groups"]))
+        return not any(state["degraded"] or state["pending"] for state in states)
+
+    def is_degraded(node: int, keyspace: str) -> bool:
+        return any(replica["provisional"]["degraded"] for _, replica in cluster.replicas(keyspace, [node]))
+
+    match arguments.split():
+        case ["cut", node]:
+            relays.split([int(node)])
+            others = ", ".join(str(other) for other in cluster.founders if other != int(node))
+            return f"fault 1: node {node} is cut off from nodes {others}"
+        case ["heal"]:
+            relays.heal()
+            return f"healed; {lab_command(cluster, relays, 'wait')}"
+        case ["wait"]:
+            for each in cluster.admin("GET", "/v1/keyspaces")["keyspaces"]:
+                cluster.wait_same_hash(each["name"])
+            wait_until("the cluster settles", lambda: all(map(has_settled, range(cluster.nodes))), 60, 0.1)
+            return "the cluster has settled"
+        case ["wait", "--degraded", node, "--keyspace", keyspace]:
+            wait_until(f"node {node} degrades", lambda: is_degraded(int(node), keyspace), 60, 0.1)
+            return f"node {node} serves {keyspace} degraded"
+        case ["url", "leader", "--keyspace", keyspace]:
+            return cluster.endpoint(cluster.wait_leader(keyspace=keyspace))
+    raise AssertionError(f"`quorate lab {arguments}` needs a case in `lab_command`")
+
+
+@contextlib.contextmanager
+def on_cluster(binary: str, scratch: str) -> Iterator[Terminal]:
+    relays = Relays()
+    with Cluster(binary, scratch, relays=relays) as cluster:
+        Path(scratch, "quorate").symlink_to(binary)
+        environment = {"PATH": f"{scratch}:{os.environ['PATH']}", **cluster.client_environment()}
+
+        def as_echo(found: re.Match[str]) -> str:
+            return shlex.join(["echo", lab_command(cluster, relays, found[1])])
+
+        def shell(command: str) -> str:
+            words = ["sh", "-c", EXPORTS + re.sub(r"quorate lab ([^)]+)", as_echo, command)]
+            ran = subprocess.run(words, cwd=scratch, env=environment, timeout=COMMAND_SECONDS, **AS_TERMINAL)
+            return "".join(f"{line}\n" for line in ran.stdout.splitlines())
+
+        yield cluster.base, shell
+
+
 def recipe(page: Path, options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     check_code(page)
     steps = blocks(page)
     for program in ("curl", "python3 examples/recipes/", CARGO_RUN):
         assert any(program in command for _, command, _ in steps), f"{page} does not run {program}"
-    with Lab(options.binary, scratch) as lab:
+    with (in_lab if options.shape is shapes.SMALL else on_cluster)(options.binary, scratch) as (base, shell):
         Path(scratch, "examples").symlink_to(Path(ROOT, "examples"))
-        exports = f"export PYTHONPATH={shlex.quote(str(Path(ROOT, 'clients/python/src')))}\n"
-        endpoints = [lab.endpoint(node) for node in range(lab.nodes)]
-        base = urllib.parse.urlsplit(endpoints[0]).port
         for line, command, expected in steps:
-            moved = move_ports(command, len(endpoints), DEFAULT_PORT, base)
-            said = lab.shell(exports + moved.replace(CARGO_RUN, shlex.quote(options.rust)))
+            moved = move_ports(command, PAGE_NODES, DEFAULT_PORT, base)
+            said = shell(moved.replace(CARGO_RUN, shlex.quote(options.rust)))
+            if options.shape.shards > 1:
+                # Each shard counts its own revisions.
+                expected = [re.sub(r"^written at revision \d+", "written at revision <n>", each) for each in expected]
             assert pattern(expected).fullmatch(said), difference(f"{page}:{line}", command, expected, said)
     return f"{len(steps)} commands print what the page says"
 

@@ -5,12 +5,20 @@ bytes are lost, so `restore` closes those connections, and new ones work again.
 """
 
 import asyncio
+import contextlib
+import glob
+import itertools
+import os
 import socket
 import threading
+from collections.abc import Callable, Container, Mapping, Sequence
+from pathlib import Path
 
 CHUNK_BYTES = 64 * 1024
 # Largest number of delayed chunks in one direction of a connection. With more, the sender is held back.
 CHUNKS_MAX = 1024
+# Returns the process ID of each running node.
+Pids = Callable[[], Mapping[int, int]]
 
 
 class Relay:
@@ -24,10 +32,10 @@ class Relay:
         self.port = None
 
     async def listen(self):
-        self.server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
+        self.server = await asyncio.start_server(self.serve, "127.0.0.1", 0)
         self.port = self.server.sockets[0].getsockname()[1]
 
-    async def _serve(self, reader, writer):
+    async def serve(self, reader, writer):
         task = asyncio.current_task()
         self.connections.add(task)
         far = None
@@ -86,36 +94,66 @@ class Relay:
         self.relays.loop.call_soon_threadsafe(close)
 
 
+def sender_of(accepted: asyncio.StreamWriter, pids: Mapping[int, int]) -> int | None:
+    """Returns the node whose process has the other end of a connection; None if that end is closed."""
+    ends = [f"{accepted.get_extra_info(end)[1]:04X}" for end in ("peername", "sockname")]
+    rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines())
+    sockets = {f"socket:[{row[9]}]" for row in rows if [row[1][-4:], row[2][-4:]] == ends}
+    for node, pid in pids.items():
+        for descriptor in glob.glob(f"/proc/{pid}/fd/*"):
+            with contextlib.suppress(OSError):
+                if os.readlink(descriptor) in sockets:
+                    return node
+    return None
+
+
 class Relays:
-    """A relay for every ordered pair of nodes, all in one thread. `Servers` takes its `peer`."""
+    """A relay for every ordered pair of nodes, all in one thread."""
 
     def __init__(self):
         self.links = {}
-        self._closed_ports = []
+        self._own_ports = []
         self.loop = asyncio.new_event_loop()
         threading.Thread(target=self.loop.run_forever, daemon=True).start()
 
-    def peer(self, servers_peer_address):
-        """Returns the addresses at which nodes reach each other. `servers_peer_address(node)` is the address of a
-        node's own listener.
+    def link(self, target: tuple[str, int]) -> Relay:
+        """Returns a new link to a server."""
+        link = Relay(self, target)
+        asyncio.run_coroutine_threadsafe(link.listen(), self.loop).result(10)
+        return link
 
-        A node announces its own address, and its peers dial that address if their relay fails. So the own address is a
-        port that refuses connections.
+    def routes(self, listeners: Sequence[str], founders: Container[int], pids: Pids) -> dict[tuple[int, int], str]:
+        """Returns the address at which each node reaches each node. `listeners` are the nodes' real addresses.
+
+        A node announces its own address, and its peers dial that address if their relay fails. So a founder's own
+        address is a port that refuses connections.
         """
-
-        def address(sender, receiver):
-            if sender == receiver:
+        ports = {}
+        for sender, receiver in itertools.product(range(len(listeners)), repeat=2):
+            if sender != receiver:
+                host, port = listeners[receiver].rsplit(":", 1)
+                link = self.links[sender, receiver] = self.link((host, int(port)))
+                ports[sender, receiver] = link.port
+            elif receiver in founders:
                 closed = socket.socket()
                 closed.bind(("127.0.0.1", 0))
-                self._closed_ports.append(closed)
-                return "{}:{}".format(*closed.getsockname())
-            host, port = servers_peer_address(receiver).rsplit(":", 1)
-            link = Relay(self, (host, int(port)))
-            asyncio.run_coroutine_threadsafe(link.listen(), self.loop).result(10)
-            self.links[sender, receiver] = link
-            return f"127.0.0.1:{link.port}"
+                self._own_ports.append(closed)
+                ports[sender, receiver] = closed.getsockname()[1]
+            else:
+                ports[sender, receiver] = self._shared_port(receiver, pids)
+        return {pair: f"127.0.0.1:{port}" for pair, port in ports.items()}
 
-        return address
+    def _shared_port(self, receiver: int, pids: Pids) -> int:
+        """All peers dial a joined node at one address. This port passes each connection to the link of its sender."""
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            if link := self.links.get((await asyncio.to_thread(sender_of, writer, pids()), receiver)):
+                await link.serve(reader, writer)
+            writer.close()
+
+        server = asyncio.run_coroutine_threadsafe(asyncio.start_server(serve, "127.0.0.1", 0), self.loop).result(10)
+        self._own_ports.append(server)
+        return int(server.sockets[0].getsockname()[1])
 
     def of(self, node):
         """Returns every link from or to a node. Connections are used in both directions, whichever node made them."""

@@ -17,8 +17,8 @@ import threading
 import time
 
 import harness
-from cluster import wait_until
-from servers import Client, Servers, key_path
+from api_clients import Client, key_path
+from cluster import Cluster, wait_until
 
 ROUNDS = 5
 # An election takes 400 to 800 ms, or about 360 ms after a lost connection. A transfer of leadership needs three
@@ -117,7 +117,7 @@ def starts_alone(servers, dice):
 
 
 def restart(options, scratch, dice):
-    with Servers(options.binary, scratch).start().wait_ready() as servers:
+    with Cluster(options.binary, scratch, apis=()) as servers:
         usual_ms, asked_ms, killed_ms = (
             statistics.median(slowest_ms(servers, number) for _ in range(options.rounds))
             for number in (None, signal.SIGTERM, signal.SIGKILL)

@@ -27,32 +27,27 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 from opentelemetry.sdk.trace import TracerProvider
 
 import harness
-from fixture import AccessCluster, Login, b64, exchange
-from servers import STEADY_LEADER, Servers, key_path, wait_until
+from api_clients import Login, b64, exchange, key_path
+from cluster import Cluster, wait_until
+from configuration import STEADY_LEADER
+from fixture import with_users
+from ports import KAFKA
 
 VALUE = "a-value-that-no-list-shows"
 PHASES = {"Quorate-Phases": "true"}
 SLOW_REQUESTS_MAX = 256
-COLLECTOR_PORT_OFFSET = 400
+# The nodes that export spans leave this reserved port unused.
+COLLECTOR_PORT_OFFSET = KAFKA
 
 
-def endpoint(servers: Servers, node: int) -> str:
-    return "http://{}:{}".format(*servers.http_address(node))
-
-
-def list_every_request(servers: Servers) -> None:
-    for path in Path(servers.folder).glob("node-*.toml"):
-        path.write_text(f"slow_request_ms = 0\n{path.read_text()}")
-
-
-def command(cluster: AccessCluster, node: int, *words: str) -> str:
+def command(cluster: Cluster, node: int, *words: str) -> str:
     assert cluster.root
     line = [cluster.binary, *words, "--endpoints", cluster.endpoint(node)]
     line += ["--token-file", cluster.token_file(cluster.root)]
     return subprocess.run(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=True).stdout
 
 
-def listed(cluster: AccessCluster, node: int, login: Login | None = None) -> list[Any]:
+def listed(cluster: Cluster, node: int, login: Login | None = None) -> list[Any]:
     response = cluster.http(login or cluster.root, "GET", "/v1/slow", node=node)
     assert response.status == 200, response
     assert VALUE.encode() not in response.body
@@ -64,9 +59,8 @@ def check_forwarded_write(phases_us: Any) -> None:
 
 
 def apis(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    cluster = AccessCluster(options.binary, folder, nodes=3, enforced=False)
-    list_every_request(cluster)
-    with cluster:
+    settings = f"slow_request_ms = 0\n{STEADY_LEADER}"
+    with with_users(options.binary, folder, nodes=3, enforced=False, settings=settings) as cluster:
         leader, root = cluster.wait_leader(), cluster.root
         assert root
         node = (leader + 1) % 3
@@ -124,7 +118,7 @@ def apis(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def causes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with AccessCluster(options.binary, folder, nodes=3, enforced=False) as cluster:
+    with with_users(options.binary, folder, nodes=3, enforced=False) as cluster:
         leader = cluster.wait_leader()
         node, other = (leader + 1) % 3, (leader + 2) % 3
 
@@ -192,7 +186,7 @@ def attributes(message: Any) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def collecting(servers: Servers) -> Iterator[Collector]:
+def collecting(servers: Cluster) -> Iterator[Collector]:
     with Collector(servers.base + COLLECTOR_PORT_OFFSET) as collector:
         threading.Thread(target=collector.serve_forever, daemon=True).start()
         try:
@@ -202,8 +196,9 @@ def collecting(servers: Servers) -> Iterator[Collector]:
             collector.shutdown()
 
 
-def exporting(binary: str, folder: str, **variables: str) -> Servers:
-    servers = Servers(binary, folder, extra=STEADY_LEADER)
+def exporting(binary: str, folder: str, **variables: str) -> contextlib.closing[Cluster]:
+    """Returns nodes that have not started yet."""
+    servers = Cluster(binary, folder, settings=STEADY_LEADER, apis=())
     servers.environment = lambda _node: {
         "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{servers.base + COLLECTOR_PORT_OFFSET}",
         "OTEL_EXPORTER_OTLP_HEADERS": "team=storage",
@@ -211,7 +206,7 @@ def exporting(binary: str, folder: str, **variables: str) -> Servers:
         "OTEL_BSP_SCHEDULE_DELAY": "50",
         **variables,
     }
-    return servers
+    return contextlib.closing(servers)
 
 
 def trace(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -221,7 +216,7 @@ def trace(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         node = (leader + 1) % 3
         servers.ask(node, "PUT", key_path("unsampled"), b"", {"traceparent": f"00-{9:032x}-{9:016x}-00"})
         with (
-            quorate.Client(endpoint(servers, node), phases=True) as client,
+            quorate.Client(servers.endpoint(node), phases=True) as client,
             TracerProvider().get_tracer("shop").start_as_current_span("checkout") as own,
         ):
             phases_us = client.keyspace().put("private-key", VALUE).receipt.phases_us
@@ -271,7 +266,7 @@ def no_endpoint(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             {"OTEL_SDK_DISABLED": "true"},
             {"OTEL_EXPORTER_OTLP_PROTOCOL": "grpc"},
         ]
-        servers.environment = lambda node: usual | own[node]
+        servers.environment = lambda node: {**usual, **own[node]}
         servers.start().wait_ready()
         # Node 0 gets no request, so even a faulty node sends nothing to the SDK's default address.
         threads = [path.read_text() for path in Path(f"/proc/{servers.processes[0].pid}/task").glob("*/comm")]

@@ -25,7 +25,7 @@ from quorate import Client, NewRecord, RetryPolicy, Stream, UnavailableError
 import disks
 import harness
 import streams_scale
-from servers import Servers, wait_until
+from cluster import Cluster, wait_until
 
 KIB = 1024
 NODES = range(3)
@@ -40,7 +40,7 @@ SEGMENT_BYTES = (SEGMENT_RECORDS + 1) * VALUE_BYTES
 class Replicas(ExitStack):
     """The nodes of a cluster, with their segment files and a client for each."""
 
-    def __init__(self, servers: Servers, dice: Random) -> None:
+    def __init__(self, servers: Cluster, dice: Random) -> None:
         super().__init__()
         self.servers, self.dice = servers, dice
         endpoints = ["http://{}:{}".format(*servers.http_address(node)) for node in NODES]
@@ -49,7 +49,7 @@ class Replicas(ExitStack):
         self.at = [self.enter_context(Client(endpoint, deadline_s=30)) for endpoint in endpoints]
 
     def paths(self, node: int) -> list[Path]:
-        return sorted(Path(self.servers.folder, f"data-{node}").rglob("seg-*.log"))
+        return sorted(self.servers.data_dir(node).rglob("seg-*.log"))
 
     def files(self, node: int) -> dict[str, bytes]:
         found = {}
@@ -289,7 +289,7 @@ def crash(replicas: Replicas) -> None:
 TESTS = {test.__name__: test for test in (catch_up, repair, removal, deleted_keyspace, compaction, crash)}
 
 
-def run(servers: Servers, names: list[str], seed: int) -> None:
+def run(servers: Cluster, names: list[str], seed: int) -> None:
     """Runs tests on one cluster. After each test, deleting the streams must remove all segment files."""
     for name in names:
         began = time.monotonic()
@@ -308,10 +308,9 @@ def streams(options: argparse.Namespace, scratch: str, dice: Random) -> str:
     shares = [options.only[first::CLUSTERS] for first in range(min(CLUSTERS, len(options.only)))]
     with ExitStack() as running, ThreadPoolExecutor() as pool:
         clusters = []
-        # No test begins yet: the next cluster could take the ports of a killed node.
         for names in shares:
-            servers = Servers(options.binary, os.path.join(scratch, "-".join(names)), extra=LIMITS)
-            clusters.append(running.enter_context(servers).start().wait_ready())
+            servers = Cluster(options.binary, os.path.join(scratch, "-".join(names)), settings=LIMITS, apis=())
+            clusters.append(running.enter_context(servers))
         list(pool.map(partial(run, seed=options.seed), clusters, shares))
     return f"{len(options.only)} tests passed, and deleting their streams left no segment file"
 

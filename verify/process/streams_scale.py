@@ -10,8 +10,9 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from api_clients import Client
 from bulk import memory_mib
-from servers import Client, Servers, wait_until
+from cluster import Cluster, wait_until
 
 MIB = 1024 * 1024
 STREAM = "/v1/keyspaces/default/streams/large"
@@ -29,7 +30,7 @@ class Cost(NamedTuple):
     peak_memory_while_appending_mib: float
 
 
-def append(servers: Servers, mib: int, dice: Random) -> int:
+def append(servers: Cluster, mib: int, dice: Random) -> int:
     """Returns the last offset."""
     client, value = Client(servers.http_address(0), timeout=60), dice.randbytes(MIB // RECORDS_PER_MIB)
     for _ in range(mib * RECORDS_PER_MIB):
@@ -39,7 +40,7 @@ def append(servers: Servers, mib: int, dice: Random) -> int:
     return int(json.loads(said)["offset"])
 
 
-def restart(servers: Servers, last: int) -> tuple[float, float, float]:
+def restart(servers: Cluster, last: int) -> tuple[float, float, float]:
     """Kills and starts the node. Returns the first fields of `Cost`, once the first and last record are readable."""
     servers.kill(0)
     began = time.monotonic()
@@ -52,7 +53,7 @@ def restart(servers: Servers, last: int) -> tuple[float, float, float]:
     return took_ms, int(counters["rchar"]) / MIB, memory_mib(pid, "VmRSS")
 
 
-def grow(servers: Servers, mib: int, dice: Random) -> Cost:
+def grow(servers: Cluster, mib: int, dice: Random) -> Cost:
     append(servers, mib - TAIL_MIB, dice)
     # A verification makes a checkpoint.
     assert servers.ask_json(0, "/v1/keyspaces/default/hash?verify=true", timeout=600), "the verification failed"
@@ -65,8 +66,7 @@ def grow(servers: Servers, mib: int, dice: Random) -> Cost:
 def measure(binary: str, scratch: str, mib: int, dice: Random) -> str:
     """Prints the costs. Fails if one of them doubles."""
     assert mib >= 256, "--scale needs at least 256 MiB, which fill the node's memtable and log"
-    with Servers(binary, scratch, nodes=1) as servers:
-        servers.start().wait_ready()
+    with Cluster(binary, scratch, nodes=1, apis=()) as servers:
         status, _, said = servers.ask(0, "PUT", STREAM)
         assert status == 201, said
         costs = list(zip(Cost._fields, grow(servers, mib, dice), grow(servers, 9 * mib, dice), strict=True))

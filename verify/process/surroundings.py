@@ -19,13 +19,14 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from random import Random
 
 import harness
-from cluster import wait_until
-from servers import Client, Servers, key_path
+from api_clients import Client, key_path
+from cluster import Cluster, wait_until
+from ports import ETCD
 
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
 # Makes `waitpid` wait for threads too.
@@ -34,13 +35,8 @@ WAIT_ALL = 0x40000000
 THREADS = [("quorate-node", "event loop", 10), ("quorate-log", "write-ahead log", 10), ("quorate-store", "store", 120)]
 
 
-def single(binary: str, folder: str, extra: str = "") -> Servers:
-    return Servers(binary, folder, nodes=1, extra=extra)
-
-
-def prepend_settings(servers: Servers, settings: str) -> None:
-    config = Path(servers.folder, "node-0.toml")
-    config.write_text(f"{settings}\n{config.read_text()}")
+def single(binary: str, folder: str, settings: str = "") -> Cluster:
+    return Cluster(binary, folder, nodes=1, apis=(), settings=settings)
 
 
 def metrics(client: Client) -> dict[str, str]:
@@ -49,7 +45,7 @@ def metrics(client: Client) -> dict[str, str]:
 
 
 def stalled_reader(binary: str, folder: str) -> None:
-    with single(binary, folder) as servers:
+    with closing(single(binary, folder)) as servers:
         command = [binary, "server", "--log", "debug", "--config", f"{folder}/node-0.toml"]
         node = servers.processes[0] = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
         servers.wait_ready()
@@ -68,7 +64,7 @@ def stalled_reader(binary: str, folder: str) -> None:
 
 
 def no_descriptors(binary: str, folder: str) -> None:
-    with single(binary, folder, '[limits]\nsegment_bytes = "8MiB"').start().wait_ready() as servers:
+    with single(binary, folder, '[limits]\nsegment_bytes = "8MiB"') as servers:
         client, pid = Client(servers.http_address(0), timeout=30), servers.processes[0].pid
         assert client.request("PUT", key_path("a"), b"1")[0] == 201
         limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
@@ -97,10 +93,8 @@ def frozen(pid: int, name: str) -> Iterator[None]:
 
 
 def stopped_threads(binary: str, folder: str, short: bool) -> None:
-    with single(binary, folder) as servers:
-        etcd = Client(("127.0.0.1", servers.base + 200))
-        prepend_settings(servers, 'etcd = "{}:{}"'.format(*etcd.address))
-        servers.start().wait_ready()
+    with Cluster(binary, folder, nodes=1, apis=[ETCD]) as servers:
+        etcd = Client(servers.etcd_address())
 
         def probes() -> list[int]:
             etcd.close()
@@ -117,7 +111,7 @@ def stopped_threads(binary: str, folder: str, short: bool) -> None:
 
 
 def labels(binary: str, folder: str) -> None:
-    with single(binary, folder).start().wait_ready() as servers:
+    with single(binary, folder) as servers:
         client, root = Client(servers.http_address(0)), "/v1/keyspaces/default"
         assert client.request("PUT", f"{root}/streams/s", b"{}")[0] == 201
         offset = {"group": 'g\x1b[2J\r\n"', "stream": "s", "partition": 0, "next": 0}
@@ -128,9 +122,9 @@ def labels(binary: str, folder: str) -> None:
 
 def certificate_and_token(binary: str, folder: str) -> None:
     files = f'certificate = "{folder}/node-0.pem"\nkey = "{folder}/node-0.key"\nclient_authority = "{folder}/ca.pem"'
-    with single(binary, folder, f'[http_tls]\n{files}\nclient_certificates = "optional"') as servers:
+    settings = f'http_tokens_file = "{folder}/tokens"\n[http_tls]\n{files}\nclient_certificates = "optional"'
+    with closing(single(binary, folder, settings)) as servers:
         Path(folder, "tokens").write_text("secret\n")
-        prepend_settings(servers, f'http_tokens_file = "{folder}/tokens"')
         servers.start()
         wait_until("a start", lambda: " ready " in servers.last_words(0))
         tls = ssl.create_default_context(cafile=f"{folder}/ca.pem")

@@ -17,21 +17,22 @@ from urllib.parse import quote
 sys.path.insert(1, str(Path(__file__).resolve().parent / "access"))
 
 import harness
-from cluster import cpu_seconds, wait_until
-from fixture import AccessCluster, Login, b64
+from api_clients import Login, b64
+from cluster import Cluster, cpu_seconds, wait_until
+from fixture import with_users
 
 BASE = "/v1/keyspaces"
 UNRULY = b"shop/\x1b[2J\n\xff" + "\u202e".encode()
 BATCH = 500
 
 
-def top(cluster: AccessCluster, login: Login | None, *options: str) -> str:
+def top(cluster: Cluster, login: Login | None, *options: str) -> str:
     assert login
     command = [cluster.binary, "top", "--endpoints", cluster.endpoint(), "--token-file", cluster.token_file(login)]
     return subprocess.check_output([*command, *options], stderr=subprocess.STDOUT, text=True)
 
 
-def wait_for_version(cluster: AccessCluster) -> None:
+def wait_for_version(cluster: Cluster) -> None:
     for node in range(cluster.nodes):
         wait_until(
             "all nodes answer", lambda node=node: not cluster.admin("GET", "/v1/top", node=node)["missing_nodes"]
@@ -40,7 +41,7 @@ def wait_for_version(cluster: AccessCluster) -> None:
 
 def busiest(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     """Each node gets so few operations that its estimates are exact."""
-    with AccessCluster(options.binary, scratch, nodes=3) as cluster:
+    with with_users(options.binary, scratch, nodes=3) as cluster:
         wait_for_version(cluster)
         root, shop = cluster.root, {"action": "read", "keyspace": "default", "kind": "keys", "prefix": "shop/"}
         clerk = cluster.add_user("clerk", [{"action": "monitor"}, shop])
@@ -99,7 +100,7 @@ def largest(options: argparse.Namespace, scratch: str, _dice: random.Random) -> 
             "shards": 3,
         },
     }
-    with AccessCluster(options.binary, scratch, nodes=3) as cluster:
+    with with_users(options.binary, scratch, nodes=3) as cluster:
 
         def expect(keys: list[str]) -> Any:
             def listed(node: int) -> Any:
@@ -130,7 +131,7 @@ def largest(options: argparse.Namespace, scratch: str, _dice: random.Random) -> 
 
 
 def many(options: argparse.Namespace, scratch: str, dice: random.Random) -> str:
-    with AccessCluster(options.binary, scratch) as cluster:
+    with with_users(options.binary, scratch) as cluster:
         redis = cluster.redis(cluster.root)
         for start in range(0, options.keys, BATCH):
             assert redis.one("MSET", *(part for n in range(start, start + BATCH) for part in (f"{n:09}", "v"))) == "OK"

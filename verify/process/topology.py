@@ -20,10 +20,10 @@ from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
 import harness
+from cluster import WAIT_S, Cluster, wait_until
 from history import History
-from servers import wait_until
 from topology_clients import Clients
-from topology_cluster import FOUNDERS, WAIT_S, ChangingCluster
+from topology_cluster import FOUNDERS, with_spares
 
 KILL_EVERY_S = 10
 # Time for which a killed node stays down.
@@ -42,7 +42,7 @@ CHANGES = [
 class Killer:
     """Kills the leader at fixed times, and starts it again."""
 
-    def __init__(self, cluster: ChangingCluster) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._stopping = cluster, threading.Event()
         self._next = time.monotonic() + KILL_EVERY_S
         self.kills = 0
@@ -72,7 +72,7 @@ class Killer:
         time.sleep(max(self._next - seconds - time.monotonic(), 0))
 
 
-def upgrade(cluster: ChangingCluster, binary: str, clients: Clients) -> None:
+def upgrade(cluster: Cluster, binary: str, clients: Clients) -> None:
     cluster.binary = binary
     for node in FOUNDERS:
         cluster.processes[node].terminate()
@@ -88,7 +88,7 @@ def upgrade(cluster: ChangingCluster, binary: str, clients: Clients) -> None:
     cluster.cli("upgrade", "finalize")
 
 
-def request(cluster: ChangingCluster, arguments: list[str], may_fail: bool) -> str:
+def request(cluster: Cluster, arguments: list[str], may_fail: bool) -> str:
     """Runs `quorate node`. An operator repeats a command that a failed node has interrupted."""
     deadline = time.monotonic() + WAIT_S
     while (ran := cluster.run("node", *arguments)).returncode != 0:
@@ -101,7 +101,7 @@ def request(cluster: ChangingCluster, arguments: list[str], may_fail: bool) -> s
 
 def grow_and_shrink(has_kills: bool, options: argparse.Namespace, folder: str, dice: Random) -> str:
     history = History(os.path.join(folder, "history.jsonl"))
-    with ChangingCluster(options.old or options.binary, folder) as cluster:
+    with with_spares(options.old or options.binary, folder) as cluster:
         with Clients(cluster, history, dice) as clients:
             clients.wait_for_progress()
             if options.old:

@@ -18,16 +18,17 @@ from confluent_kafka import KafkaException, Producer, TopicPartition
 
 import harness
 import programs
-from servers import wait_until
+from cluster import WAIT_S, Cluster, wait_until
+from ports import ETCD
 from topology_clients import kafka_of
-from topology_cluster import ETCD, FOUNDERS, WAIT_S, ChangingCluster
+from topology_cluster import FOUNDERS, with_spares
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 
 def etcdctl_member(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     programs.need(options.etcdctl)
-    with ChangingCluster(options.binary, folder, "etcd_member_changes = true") as cluster:
+    with with_spares(options.binary, folder, "etcd_member_changes = true") as cluster:
 
         def run(*words: str) -> subprocess.CompletedProcess[str]:
             command = [options.etcdctl, "--endpoints", cluster.address(1, ETCD), "--command-timeout", "30s", "member"]
@@ -67,7 +68,7 @@ def etcdctl_member(options: argparse.Namespace, folder: str, _dice: Random) -> s
     return "etcdctl adds, updates, promotes, lists and removes members"
 
 
-def replace_founder(cluster: ChangingCluster, node: int) -> list[int]:
+def replace_founder(cluster: Cluster, node: int) -> list[int]:
     """Replaces the founder `node` with a new node. Returns the voters."""
     voters = [node + 1, node + 2, node + 3]
     token = cluster.cli("node", "replace", str(node), "--with", str(node + 3), *cluster.invitation_flags(node + 3))
@@ -81,7 +82,7 @@ def go_sync(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     source, library = os.path.join(HERE, "etcd_clients", "go_sync"), "go.etcd.io/etcd"
     program = programs.go(source, os.path.join(folder, "go"), library, "golang-etcd-server-dev")
     with (
-        ChangingCluster(options.binary, folder) as cluster,
+        with_spares(options.binary, folder) as cluster,
         subprocess.Popen(
             [*program, cluster.address(1, ETCD)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         ) as client,
@@ -106,7 +107,7 @@ def go_sync(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def kafka_brokers(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         kafka = kafka_of(cluster, list(FOUNDERS))
         topic = kafka.create("events")
 
@@ -147,7 +148,7 @@ def commit(producer: Producer) -> bool:
 
 
 def kafka_transactions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         cluster.invite(3)
         voters = [0, 1, 2, 3]
         cluster.start(3).wait_voters(voters)
@@ -192,7 +193,7 @@ def kafka_transactions(options: argparse.Namespace, folder: str, _dice: Random) 
 
 
 def kafka_offsets(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         cluster.invite(3)
         voters = [0, 1, 2, 3]
         cluster.start(3).wait_voters(voters)

@@ -16,11 +16,13 @@ from typing import Any, NamedTuple, Self
 
 sys.path[1:1] = [str(Path(__file__).resolve().parent / folder) for folder in ("kafka_clients", "redis_clients")]
 
+from api_clients import Client, key_path
+from cluster import WAIT_S, Cluster, wait_until
 from history import History, Register
+from ports import ETCD, KAFKA, REDIS
 from rdkafka import Kafka
 from resp import Connection
-from servers import Client, key_path, wait_until
-from topology_cluster import ETCD, FOUNDERS, KAFKA, REDIS, WAIT_S, ChangingCluster
+from topology_cluster import FOUNDERS
 
 # The contracts of the keyspaces beside `default`.
 CONTRACTS = {
@@ -43,7 +45,7 @@ class Pause(NamedTuple):
     errors: list[str]
 
 
-def kafka_of(cluster: ChangingCluster, nodes: list[int]) -> Kafka:
+def kafka_of(cluster: Cluster, nodes: list[int]) -> Kafka:
     """Returns clients whose own backoff is too short to count as a pause of the cluster."""
     settings = {"reconnect.backoff.max.ms": 100, "retry.backoff.max.ms": 100, "topic.metadata.refresh.interval.ms": 500}
     return Kafka(",".join(cluster.address(node, KAFKA) for node in nodes), settings)
@@ -52,7 +54,7 @@ def kafka_of(cluster: ChangingCluster, nodes: list[int]) -> Kafka:
 class Clients:
     """The clients work inside a `with` block. Set `phase` to name the current step in the list of pauses."""
 
-    def __init__(self, cluster: ChangingCluster, history: History, dice: Random) -> None:
+    def __init__(self, cluster: Cluster, history: History, dice: Random) -> None:
         self._cluster, self._dice = cluster, dice
         self._nodes = list(FOUNDERS)
         self._stopping = threading.Event()

@@ -12,12 +12,13 @@ from pathlib import Path
 from random import Random
 
 import harness
+from api_clients import key_path
 from clock_jump import HOUR_S, FakeClock
-from servers import key_path, wait_until
-from topology_cluster import FOUNDERS, WAIT_S, ChangingCluster
+from cluster import WAIT_S, Cluster, wait_until
+from topology_cluster import FOUNDERS, with_spares
 
 
-def add(cluster: ChangingCluster, node: int) -> None:
+def add(cluster: Cluster, node: int) -> None:
     """Invites a node, and waits until it votes."""
     voters = {*cluster.memberships(), node}
     cluster.invite(node)
@@ -25,7 +26,7 @@ def add(cluster: ChangingCluster, node: int) -> None:
 
 
 def removed_directory(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         for flags in ([], ["--wait"]):
             printed = cluster.cli("node", "remove", "9", *flags)
             assert "no such node" in printed and "is removed" not in printed, printed
@@ -52,7 +53,7 @@ def removed_directory(options: argparse.Namespace, folder: str, _dice: Random) -
 
 
 def token_used_twice(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         add(cluster, 3)
         cluster.kill(3)
         shutil.rmtree(cluster.data_dir(3))
@@ -64,7 +65,7 @@ def token_used_twice(options: argparse.Namespace, folder: str, _dice: Random) ->
 
 def expired_token(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     clock = FakeClock(os.path.join(folder, "clock"))
-    with ChangingCluster(options.binary, folder, environment=lambda _: clock.environment()) as cluster:
+    with with_spares(options.binary, folder, environment=lambda _: clock.environment()) as cluster:
         cluster.invite(3)
         clock.set(2 * HOUR_S)
         wait_until("the invitation expires", lambda: cluster.listing()["nodes"][3]["invitation_left_ms"] == 0, WAIT_S)
@@ -77,7 +78,7 @@ def expired_token(options: argparse.Namespace, folder: str, _dice: Random) -> st
 def older_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     if not options.old:
         raise harness.NotRun("--old names no binary")
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         cluster.invite(3)
         # That release knows no tokens, so its operator would list all members.
         cluster.configure(3, members=(*FOUNDERS, 3))
@@ -96,7 +97,7 @@ def older_release(options: argparse.Namespace, folder: str, _dice: Random) -> st
 
 
 def two_operators(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster, ThreadPoolExecutor() as pool:
+    with with_spares(options.binary, folder) as cluster, ThreadPoolExecutor() as pool:
         cluster.cli("put", "key", "value")
         list(pool.map(lambda node: cluster.invite(node, at=[node - 3]), (3, 4)))
         cluster.start(3, 4).wait_voters(range(5))
@@ -114,12 +115,12 @@ def weaker_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     tokens = Path(folder, "tokens")
     tokens.write_text("a-token-of-this-test\n")
     login = ("--token-file", str(tokens))
-    with ChangingCluster(options.binary, folder, f'http_tokens_file = "{tokens}"') as cluster:
+    with with_spares(options.binary, folder, f'http_tokens_file = "{tokens}"') as cluster:
 
         def configure_without(node: int, setting: str) -> str:
             cluster.configure(node, FOUNDERS if node in FOUNDERS else ())
             path = Path(folder, f"node-{node}.toml")
-            path.write_text(path.read_text().replace(f"\n{setting}", f"\n# {setting}"))
+            path.write_text(path.read_text().replace(f"\n{setting}", f"\n{setting}".replace("\n", "\n# ")))
             return str(path)
 
         def status_says(words: str) -> bool:
@@ -132,7 +133,7 @@ def weaker_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cluster.token_path(3).write_text(invited.stdout)
         configure_without(3, "http_tokens_file")
         cluster.exits_with(3, "set `http_tokens_file`")
-        checked = cluster.run("server", "--check", "--config", configure_without(3, "redis.listen"))
+        checked = cluster.run("server", "--check", "--config", configure_without(3, "[redis]\nlisten"))
         assert checked.returncode == 0 and "lacks: [redis]" in checked.stderr, checked
         cluster.start(3).wait_ready([3])
         lacks = "node 3: other nodes have settings that this node lacks: [redis]"

@@ -18,9 +18,10 @@ from pathlib import Path
 from random import Random
 
 import harness
+from api_clients import Client, key_path
 from bulk import memory_mib
-from servers import Client, key_path
-from topology_cluster import FOUNDERS, WAIT_S, ChangingCluster
+from cluster import WAIT_S, Cluster
+from topology_cluster import FOUNDERS, with_spares
 
 MIB = 1024 * 1024
 STREAM = "/v1/keyspaces/default/streams/large"
@@ -39,7 +40,7 @@ def record(filler: bytes, offset: int) -> bytes:
     return offset.to_bytes(8) + filler
 
 
-def fill(cluster: ChangingCluster, filler: bytes, records: int) -> None:
+def fill(cluster: Cluster, filler: bytes, records: int) -> None:
     client = Client(cluster.http_address(cluster.wait_leader()), timeout=WAIT_S)
     assert (created := client.request("PUT", STREAM))[0] == 201, created
     for offset in range(records):
@@ -49,7 +50,7 @@ def fill(cluster: ChangingCluster, filler: bytes, records: int) -> None:
         assert status < 300, f"record {offset}: {said!r}"
 
 
-def copied_mib(cluster: ChangingCluster) -> float:
+def copied_mib(cluster: Cluster) -> float:
     """Returns the disk space of the new node's segment files."""
     size = 0
     for path in cluster.data_dir(JOINER).rglob("seg-*"):
@@ -61,7 +62,7 @@ def copied_mib(cluster: ChangingCluster) -> float:
 class Probe:
     """Measures the latency of a put, and the memory of the running nodes."""
 
-    def __init__(self, cluster: ChangingCluster) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._client = cluster, Client(cluster.http_address(0))
         self.latencies_ms: list[float] = []
         self.peak_mib: dict[int, int] = {}
@@ -77,7 +78,7 @@ class Probe:
         time.sleep(0.02)
 
 
-def copy_until(cluster: ChangingCluster, probe: Probe, mib: float) -> float:
+def copy_until(cluster: Cluster, probe: Probe, mib: float) -> float:
     """Starts the new node, and returns the seconds until it has this much of the stream."""
     began = progressed = time.monotonic()
     cluster.start(JOINER)
@@ -97,7 +98,7 @@ def join(options: argparse.Namespace, folder: str, dice: Random) -> str:
     total_mib, filler = records * RECORD_BYTES / MIB, dice.randbytes(RECORD_BYTES - 8)
     if shutil.disk_usage(folder).free < (4 * total_mib + 2048) * MIB:
         raise harness.NotRun(f"{folder} has less than {4 * options.gib + 2} GiB of free space")
-    with ChangingCluster(options.binary, folder, f"limits.move_bytes_per_s = {MOVE_MIB_PER_S * MIB}") as cluster:
+    with with_spares(options.binary, folder, f"limits.move_bytes_per_s = {MOVE_MIB_PER_S * MIB}") as cluster:
         fill(cluster, filler, records)
         os.sync()
         before, during = Probe(cluster), Probe(cluster)

@@ -1,29 +1,21 @@
 #!/usr/bin/env python3
 """Tests a real cluster while its processes are killed: a user must never lose acknowledged data.
 
-usage: under_fire.py BINARY [--tree DIR] [--kills N] [--megabytes N] [--only NAME] [--seed N]
-
-Prints one line for each test and `N passed, N failed` last. Exits with 1 if any failed.
+usage: under_fire.py BINARY [--tree DIR] [--kills N] [--megabytes N] [--only PART...] [--seed N]
 """
 
 import argparse
 import filecmp
 import json
 import os
-import random
-import shutil
 import subprocess
-import sys
-import tempfile
-import time
-import traceback
-
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
 import bulk
 import damage
+import harness
 import quorum
 from cluster import Cluster, wait_until
+from ports import reserve_nodes
 
 
 def snapshot(tree):
@@ -54,14 +46,13 @@ def assert_same(left, right):
     return len(one)
 
 
-def import_under_fire(options, scratch):
+def import_under_fire(options, scratch, dice):
     """Imports a tree while the leader is killed repeatedly. The export must be identical."""
-    dice = random.Random(options.seed)
     with (
-        Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster,
+        Cluster(options.binary, os.path.join(scratch, "data")) as cluster,
         open(os.path.join(scratch, "import.log"), "w+") as log,
     ):
-        endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(3))
+        endpoints = ",".join(cluster.endpoints())
         environment = {**os.environ, "QUORATE_ENDPOINTS": endpoints}
         # With few files at a time, a small tree lasts for all the kills.
         command = [options.binary, "import", options.tree, "--concurrency", "4"]
@@ -75,8 +66,8 @@ def import_under_fire(options, scratch):
                 importing = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
             if kills < options.kills:
                 wait_until("a moment to kill at", lambda: dice.random() < 0.02, 60)
-                node = cluster.leader_node()
-                cluster.kill(node)
+                node = cluster.wait_leader()
+                cluster.crash(node)
                 kills += 1
                 cluster.wait_ready([node], 60)
             else:
@@ -89,16 +80,16 @@ def import_under_fire(options, scratch):
     return f"{paths} paths identical after {kills} kills of the leader ({rounds} imports)"
 
 
-def failover_time(options, scratch):
+def failover_time(options, scratch, _dice):
     """The median time from a leader's kill to the next acknowledged write must be at most a second."""
     command = [options.binary, "bench", "failover", "--kills", "20", "--json"]
-    command += ["--data-dir", os.path.join(scratch, "data")]
+    command += ["--data-dir", os.path.join(scratch, "data"), "--http-port", str(reserve_nodes(3))]
     ran = subprocess.run(command, capture_output=True, text=True, timeout=600)
     assert ran.returncode == 0, ran.stderr[-2000:]
     result = json.loads(ran.stdout.strip().splitlines()[-1])
     median = result["median_ms"]
     assert median <= 1000, f"median {median} ms: {ran.stdout}"
-    return f"median {median:.0f} ms over {options.failover_kills} kills"
+    return f"median {median:.0f} ms over 20 kills"
 
 
 TESTS = [
@@ -110,36 +101,11 @@ TESTS = [
 ]
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary")
+def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--tree", default="/usr/share/doc")
     parser.add_argument("--kills", type=int, default=5)
     parser.add_argument("--megabytes", type=int, default=1024, help="for data_larger_than_memory")
-    parser.add_argument("--only")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
-    options = parser.parse_args()
-    options.binary = os.path.abspath(options.binary)
-    options.failover_kills = 20
-    print(f"seed {options.seed}", flush=True)
-    passed = failed = 0
-    for test in TESTS:
-        if options.only and options.only not in test.__name__:
-            continue
-        scratch = tempfile.mkdtemp(prefix=f"quorate-{test.__name__}-")
-        began = time.monotonic()
-        try:
-            said = test(options, scratch)
-            passed += 1
-            print(f"ok    {test.__name__}: {said} [{time.monotonic() - began:.1f} s]", flush=True)
-            shutil.rmtree(scratch, ignore_errors=True)
-        except Exception:
-            failed += 1
-            print(f"FAIL  {test.__name__} (seed {options.seed}; files kept in {scratch})", flush=True)
-            traceback.print_exc()
-    print(f"{passed} passed, {failed} failed", flush=True)
-    return 1 if failed or not passed else 0
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    harness.main_of_parts("under_fire", __doc__, {test.__name__: test for test in TESTS}, add_arguments)

@@ -27,8 +27,10 @@ import threading
 import time
 
 import harness
-from servers import Client, Servers, key_path, wait_until
-from upgrade_redis import PROGRAMS_VERSION, RedisKeys, RedisServers
+from api_clients import Client, key_path
+from cluster import Cluster, wait_until
+from ports import REDIS
+from upgrade_redis import PROGRAMS_VERSION, RedisKeys
 
 NODES = 3
 KEYSPACE = "/v1/keyspaces/default"
@@ -45,7 +47,7 @@ WRITES_PER_STEP = 10
 class Writer(threading.Thread):
     """Writes its own keys, each once, at any node, and records the acknowledged ones."""
 
-    def __init__(self, servers: Servers, seed: int) -> None:
+    def __init__(self, servers: Cluster, seed: int) -> None:
         super().__init__(daemon=True)
         self.clients = [Client(servers.http_address(node), timeout=6) for node in range(NODES)]
         self.dice, self.stopping = random.Random(seed), False
@@ -80,13 +82,13 @@ class Writer(threading.Thread):
         wait_until("writes to every keyspace", written, 60)
 
 
-def create_keyspaces(servers: Servers) -> None:
+def create_keyspaces(servers: Cluster) -> None:
     for name, contract in CONTRACTS.items():
         status, _, said = servers.ask(0, "PUT", f"/v1/keyspaces/{name}", json.dumps(contract))
         assert status == 201, said
 
 
-def restart(servers: Servers, node: int, binary: str) -> None:
+def restart(servers: Cluster, node: int, binary: str) -> None:
     """Restarts a node like an operator: stops it with SIGTERM, and continues when it is ready again."""
     servers.signal(node, signal.SIGTERM)
     assert servers.processes[node].wait(30) == 0, servers.last_words(node)
@@ -94,26 +96,26 @@ def restart(servers: Servers, node: int, binary: str) -> None:
     servers.start(node).wait_ready()
 
 
-def upgrade_of(servers: Servers, node: int) -> dict:
+def upgrade_of(servers: Cluster, node: int) -> dict:
     """Returns the upgrade status of a node. The first release has none."""
     return servers.ask_json(node, "/v1/upgrade") or {}
 
 
-def cluster_versions(servers: Servers) -> set[int]:
+def cluster_versions(servers: Cluster) -> set[int]:
     return {upgrade_of(servers, node).get("cluster_version", 1) for node in range(NODES)}
 
 
-def all_know(servers: Servers, version: int) -> bool:
+def all_know(servers: Cluster, version: int) -> bool:
     views = [upgrade_of(servers, node) for node in range(NODES)]
     return all(member["newest_version"] == version for view in views for member in view["members"])
 
 
-def finalize(servers: Servers, node: int) -> tuple[int, dict]:
+def finalize(servers: Cluster, node: int) -> tuple[int, dict]:
     status, _, body = servers.ask(node, "POST", "/v1/upgrade/finalize")
     return status, json.loads(body)
 
 
-def refuses_streams(servers: Servers, node: int) -> None:
+def refuses_streams(servers: Cluster, node: int) -> None:
     """Checks that a node with the new release sends and logs nothing that the old release cannot decode."""
     for method, path, body in [
         ("PUT", "streams/events", None),
@@ -127,13 +129,13 @@ def refuses_streams(servers: Servers, node: int) -> None:
         assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), (path, said)
 
 
-def refuses_changes_of_nodes(servers: Servers, node: int) -> None:
+def refuses_changes_of_nodes(servers: Cluster, node: int) -> None:
     """Checks that no topology is recorded while the old release may return."""
     said = json.loads(servers.ask(node, "PATCH", f"/v1/nodes/{node}", json.dumps({"zone": "early"}))[2])
     assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), said
 
 
-def renews_concurrent_leases(servers: Servers, node: int) -> None:
+def renews_concurrent_leases(servers: Cluster, node: int) -> None:
     """Checks keep-alives that reach a node together. They share a request, of which an old leader renews one lease."""
     ttls = {}
     for ttl_ms in range(600_000, 600_016):
@@ -151,7 +153,7 @@ def renews_concurrent_leases(servers: Servers, node: int) -> None:
         connection.close()
 
 
-def restore_changes_nothing(servers: Servers, version: int) -> None:
+def restore_changes_nothing(servers: Cluster, version: int) -> None:
     """Version 1 allows no restore, so `--replace` must not delete anything. The check of all writes follows later."""
     if version > 1:
         return
@@ -162,19 +164,19 @@ def restore_changes_nothing(servers: Servers, version: int) -> None:
     assert "nothing was changed" in ran.stderr and "quorate upgrade finalize" in ran.stderr, ran
 
 
-def create_stream(servers: Servers, node: int) -> None:
+def create_stream(servers: Cluster, node: int) -> None:
     status, _, said = servers.ask(node, "PUT", f"{KEYSPACE}/streams/events")
     assert status < 300, said
 
 
-def append(servers: Servers, node: int, records: list[bytes]) -> None:
+def append(servers: Cluster, node: int, records: list[bytes]) -> None:
     """Appends a new record to the stream and to `records`."""
     records.append(b"record %d" % len(records))
     status, _, said = servers.ask(node, "POST", f"{KEYSPACE}/streams/events/records", records[-1])
     assert status < 300, said
 
 
-def refuses_to_start(servers: Servers, node: int, old: str, newest: int) -> None:
+def refuses_to_start(servers: Cluster, node: int, old: str, newest: int) -> None:
     """Checks that the old release stops by itself, whether it finds the version in the log or in a checkpoint."""
     servers.kill(node)
     servers.binary = old
@@ -192,7 +194,7 @@ def refuses_to_start(servers: Servers, node: int, old: str, newest: int) -> None
     assert code != 0 and re.search(refusal, servers.last_words(node)), (code, servers.last_words(node))
 
 
-def finalize_waits_for(servers: Servers, old_node: int, node: int, before: int) -> None:
+def finalize_waits_for(servers: Cluster, old_node: int, node: int, before: int) -> None:
     """Checks that `node` refuses to finalize the upgrade while `old_node` runs the old release."""
     wait_until(
         "the others know of the old release",
@@ -202,7 +204,7 @@ def finalize_waits_for(servers: Servers, old_node: int, node: int, before: int) 
     assert status == 409 and f"node {old_node}" in said["detail"], said
 
 
-def finalize_excludes(servers: Servers, node: int, old: str, newest: int) -> None:
+def finalize_excludes(servers: Cluster, node: int, old: str, newest: int) -> None:
     """Finalizes the upgrade, and checks that the old release then refuses to start on `node`."""
     status, said = finalize(servers, node)
     assert status == 200 and said["cluster_version"] == newest, said
@@ -215,7 +217,7 @@ def finalize_excludes(servers: Servers, node: int, old: str, newest: int) -> Non
     wait_until("the node has caught up", lambda: upgrade_of(servers, node)["cluster_version"] == newest)
 
 
-def check_data(servers: Servers, writer: Writer, records: list[bytes]) -> None:
+def check_data(servers: Cluster, writer: Writer, records: list[bytes]) -> None:
     """Checks that every node returns all acknowledged keys and records, and that the replicas are equal."""
     for node in range(NODES):
         reader = Client(servers.http_address(node))
@@ -233,7 +235,7 @@ def check_data(servers: Servers, writer: Writer, records: list[bytes]) -> None:
 
 def upgrade(options, scratch: str, dice: random.Random) -> str:
     old, new = os.path.abspath(options.old), options.binary
-    with RedisServers(old, scratch).start().wait_ready() as servers:
+    with Cluster(old, scratch, apis=[REDIS]) as servers:
         before = max(cluster_versions(servers))
         create_keyspaces(servers)
         redis = RedisKeys(servers)

@@ -5,33 +5,24 @@ import json
 import struct
 from typing import Any
 
-from redis_clients import resp
-from servers import Servers, key_path, wait_until
+import resp
+from api_clients import key_path
+from cluster import Cluster, wait_until
 
-PORT_OFFSET = 300
 # The first cluster version with pages and deadlines.
 PROGRAMS_VERSION = 8
 HOUR_S = 3600
 
 
-class RedisServers(Servers):
-    """Nodes that also serve the Redis API."""
-
-    def __init__(self, binary: str, folder: str) -> None:
-        super().__init__(binary, folder, extra=lambda node: f'[redis]\nlisten = "127.0.0.1:{self.redis_port(node)}"')
-
-    def redis_port(self, node: int) -> int:
-        return int(self.base) + PORT_OFFSET + node
-
-    def redis(self, node: int, *command: object) -> Any:
-        with contextlib.closing(resp.Connection(self.redis_port(node))) as connection:
-            return connection.one(*command)
+def reply_to(servers: Cluster, node: int, *command: object) -> Any:
+    with contextlib.closing(servers.redis(None, node)) as connection:
+        return connection.one(*command)
 
 
 class RedisKeys:
     """A hash that is larger than a page, and counters with expiries."""
 
-    def __init__(self, servers: RedisServers) -> None:
+    def __init__(self, servers: Cluster) -> None:
         self.servers, self.steps, self.jobs = servers, 0, 0
         self.fields = {b"field-%d" % number: b"value" for number in range(500)}
         self.expect(0, len(self.fields), "HSET", "hash", *self.flat_fields())
@@ -42,7 +33,7 @@ class RedisKeys:
         return [part for pair in sorted(self.fields.items()) for part in pair]
 
     def expect(self, node: int, expected: object, *command: object) -> None:
-        reply = self.servers.redis(node, *command)
+        reply = reply_to(self.servers, node, *command)
         assert reply == expected, (node, command[:3], reply)
 
     def stored(self, key: str) -> bytes | None:
@@ -61,7 +52,7 @@ class RedisKeys:
             self.expect(node, self.steps, "INCR", counter)
         for reader in range(self.servers.nodes):
             self.expect(reader, self.flat_fields(), "HGETALL", "hash")
-            left = [self.servers.redis(reader, "TTL", key) for key in ("hash", *counters)]
+            left = [reply_to(self.servers, reader, "TTL", key) for key in ("hash", *counters)]
             assert all(HOUR_S / 2 < seconds <= HOUR_S for seconds in left), (reader, left)
         whole = b"\xffqredis\x01h" + b"".join(struct.pack("<I", len(part)) + part for part in self.flat_fields())
         assert (self.stored("hash") == whole) == is_whole
@@ -70,7 +61,7 @@ class RedisKeys:
         """Sends a transaction with a script through every node, so that each release forwards to the other."""
         for node in range(self.servers.nodes):
             push = ("EVAL", "return redis.call('RPUSH', KEYS[1], 'job')", 1, "jobs")
-            with contextlib.closing(resp.Connection(self.servers.redis_port(node))) as connection:
+            with contextlib.closing(self.servers.redis(None, node)) as connection:
                 replies = connection.all(("MULTI",), ("INCR", "pushed"), push, ("EXEC",))
             self.jobs += 1
             assert replies[-1] == [self.jobs, self.jobs], (node, replies)
@@ -82,7 +73,7 @@ class RedisKeys:
     def refuses_pages(self, node: int) -> None:
         said = self.request_pages(node)
         assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), said
-        reply = self.servers.redis(node, "RPUSH", "list", "early")
+        reply = reply_to(self.servers, node, "RPUSH", "list", "early")
         assert isinstance(reply, resp.Error) and "finalize" in reply, reply
 
     def before_finalization(self, node: int) -> None:

@@ -21,8 +21,8 @@ import threading
 import time
 
 import harness
-from cluster import wait_until
-from servers import Client, Servers, key_path
+from api_clients import Client, key_path
+from cluster import Cluster, wait_until
 
 WRITES = 120
 LARGE_BYTES = 1024 * 1024
@@ -145,7 +145,7 @@ def watch(options, scratch, dice):
     if hard != resource.RLIM_INFINITY and hard < wanted:
         raise harness.NotRun(f"{wanted} open files are needed, and {hard} are allowed")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
-    with Servers(options.binary, scratch, extra=LIMITS).start().wait_ready() as servers:
+    with Cluster(options.binary, scratch, settings=LIMITS, apis=()) as servers:
         leader = servers.wait_leader()
         watched, other = dice.sample([node for node in range(3) if node != leader], 2)
         address = servers.http_address(watched)

@@ -1,6 +1,6 @@
-"""Starts a real cluster of three nodes for the tests, and stops it after them.
+"""Starts a real cluster for the tests, and stops it after them.
 
-The binary is `$QUORATE_BINARY`, or the one that cargo built last in this repository.
+The binary is `$QUORATE_BINARY`, or the one that cargo built last in this repository. `$QUORATE_SHAPE` is the shape.
 """
 
 import os
@@ -18,6 +18,10 @@ sys.path.insert(0, str(ROOT / "verify" / "process"))
 from cluster import Cluster  # noqa: E402
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.import_plugin("pytest_harness")
+
+
 def binary() -> str:
     """Returns the path of `quorate`."""
     built = [ROOT / "target" / profile / "quorate" for profile in ("release", "debug")]
@@ -26,10 +30,6 @@ def binary() -> str:
     if not found:
         pytest.exit("no quorate binary: build one (cargo build --release), or name it in QUORATE_BINARY", 2)
     return str(found[-1].resolve())
-
-
-def endpoints_of(cluster: Cluster) -> list[str]:
-    return [f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes)]
 
 
 def create_everywhere(endpoints: Iterable[str], name: str, contract: Mapping[str, object] | None = None) -> None:
@@ -41,13 +41,13 @@ def create_everywhere(endpoints: Iterable[str], name: str, contract: Mapping[str
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(binary(), str(tmp_path_factory.mktemp("cluster") / "data")).start() as running:
+    with Cluster(binary(), str(tmp_path_factory.mktemp("cluster") / "data")) as running:
         yield running
 
 
 @pytest.fixture(scope="session")
 def endpoints(cluster: Cluster) -> list[str]:
-    return endpoints_of(cluster)
+    return list(cluster.endpoints())
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from cluster import Cluster
-from conftest import binary, endpoints_of
+from conftest import binary
 
 from quorate import (
     AsyncClient,
@@ -34,10 +34,12 @@ def logged_in(endpoints: list[str], user: str) -> Client:
 
 @pytest.fixture(scope="module")
 def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
-    with Cluster(binary(), str(tmp_path_factory.mktemp("access") / "data"), nodes=1).start() as running:
-        with Client(endpoints_of(running), deadline_s=30) as first:
+    with Cluster(binary(), str(tmp_path_factory.mktemp("access") / "data"), nodes=1) as running:
+        # `enable` lists this client, which has no login.
+        assert running.status(0)
+        with Client(running.endpoints(), deadline_s=30) as first:
             first.access.add_user("admin", password=WORD, roles=["root"])
-        with logged_in(endpoints_of(running), "admin") as client:
+        with logged_in(running.endpoints(), "admin") as client:
             enabled = client.access.enable(reject_unknown=True)
             assert (enabled.enforced, enabled.locked_out, enabled.silent) == (True, [("http", "127.0.0.1")], [])
             yield client

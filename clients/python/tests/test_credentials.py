@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 import pytest
-from cluster import free_base, wait_until
+from cluster import wait_until
 from conftest import binary
+from ports import reserve_port
 
 from quorate import AsyncClient, Client, Credentials, InvalidArgumentError, QuorateError, UnauthenticatedError
 
@@ -54,7 +55,7 @@ def failure_of(url: str, credentials: Credentials) -> QuorateError | None:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredNode]:
-    directory, port = tmp_path_factory.mktemp("secured"), free_base(1)
+    directory, port = tmp_path_factory.mktemp("secured"), reserve_port()
     new = "req -x509 -newkey ed25519 -noenc -days 2"
     openssl(directory, f"{new} -subj /CN=authority -keyout ca.key -out ca.pem")
     for name in ("node", "app"):

@@ -10,9 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import pytest
+from cluster import Cluster, wait_until
 from conftest import binary, create_everywhere
 from relays import Relays
-from servers import Servers, wait_until
 
 from quorate import (
     AsyncClient,
@@ -58,8 +58,7 @@ class Sides:
 @pytest.fixture(scope="module")
 def sides(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sides]:
     relays = Relays()
-    with Servers(binary(), str(tmp_path_factory.mktemp("sides")), relays=relays) as servers:
-        servers.start().wait_ready()
+    with Cluster(binary(), str(tmp_path_factory.mktemp("sides")), relays=relays) as servers:
         nodes = ["http://{}:{}".format(*servers.http_address(node)) for node in range(3)]
         with Client(nodes[:2]) as majority, Client(nodes[2]) as minority:
             yield Sides(relays, majority, minority)

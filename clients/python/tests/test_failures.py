@@ -93,9 +93,9 @@ def test_charges_happen_once_while_leaders_are_killed(cluster: Cluster, keyspace
     for part in (0.2, 0.6):
         while len(done) < part * CHARGES and not failures:
             time.sleep(0.01)
-        cluster.kill(cluster.leader_node())
+        cluster.crash(cluster.wait_leader())
         kills += 1
-        cluster.wait_ready(range(cluster.nodes))
+        cluster.wait_ready()
     for payer in payers:
         payer.join(60)
     assert not failures
@@ -152,7 +152,7 @@ def test_a_lost_change_of_a_stream_is_repeated_with_its_key(keyspace: Keyspace) 
 
 def test_a_watch_tries_every_node_before_it_gives_up(cluster: Cluster, keyspace: Keyspace) -> None:
     written, relay = keyspace.put("k", "v"), Relay(cluster.base, lose=1)
-    with Client(f"http://127.0.0.1:{cluster.base}") as direct:
+    with Client(cluster.endpoint()) as direct:
         direct.keyspace(keyspace.name).get("k")
     with Client([relay.endpoint, relay.endpoint]) as client:
         watch = client.keyspace(keyspace.name).watch("k", from_revision=written.revision, patience_s=0)
@@ -238,8 +238,8 @@ def test_a_watch_goes_on_at_another_node(cluster: Cluster, keyspace: Keyspace) -
     for number in range(1, last + 1):
         keyspace.put(f"n/{number}", "x")
         if number in (20, 40):
-            cluster.kill(keyspace.client.pick_node())
-            cluster.wait_ready(range(cluster.nodes))
+            cluster.crash(keyspace.client.pick_node())
+            cluster.wait_ready()
     watcher.join(30)
     assert told == [(number, f"n/{number}") for number in range(1, last + 1)]
 

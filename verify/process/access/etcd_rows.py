@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Any, Unpack
 
-from fixture import WAIT_S, Login, b64, exchange
+from api_clients import WAIT_S, Login, b64, exchange
 from permissions import (
     ADMIN,
     ADMIN_OR_OPERATE,
@@ -58,7 +58,7 @@ def row(method: str, path: str, sample: str, *needs: Permission, lines: int = 1,
     text = re.sub(r'"@([^"]*)"', lambda word: f'"{b64(word[1])}"', quoted(f"{{{sample}}}"))
 
     def send(shop: Shop, login: Login | None) -> Reply:
-        with contextlib.closing(http.client.HTTPConnection(*shop.etcd_address(), timeout=WAIT_S)) as connection:
+        with contextlib.closing(http.client.HTTPConnection(*shop.cluster.etcd_address(), timeout=WAIT_S)) as connection:
             connection.request("POST", f"/v3/{path}", shop.fill(text), {"Authorization": login.token} if login else {})
             response, data, code, message = connection.getresponse(), b"", 0, ""
             for _ in range(lines):
@@ -76,9 +76,9 @@ def grpc_row(method: str, message: bytes, *needs: Permission, **options: Unpack[
     """A row of a method that has no JSON form."""
 
     def send(shop: Shop, login: Login | None) -> Reply:
-        sent, received = Path(shop.folder, "grpc-request"), Path(shop.folder, "grpc-headers")
+        sent, received = Path(shop.cluster.folder, "grpc-request"), Path(shop.cluster.folder, "grpc-headers")
         sent.write_text(f"content-type: application/grpc\nte: trailers\n{f'token: {login.token}' if login else ''}")
-        url = "http://{}:{}/etcdserverpb.{}".format(*shop.etcd_address(), method)
+        url = "http://{}:{}/etcdserverpb.{}".format(*shop.cluster.etcd_address(), method)
         command = ["curl", "-sS", "--noproxy", "*", "--http2-prior-knowledge", "-H", f"@{sent}", "-D", str(received)]
         frame = b"\0" + len(message).to_bytes(4) + message
         run = subprocess.run([*command, "--data-binary", "@-", url], input=frame, capture_output=True, timeout=WAIT_S)
@@ -91,7 +91,7 @@ def grpc_row(method: str, message: bytes, *needs: Permission, **options: Unpack[
 
 def send_metrics(shop: Shop, login: Login | None) -> Reply:
     headers = {"Authorization": f"Bearer {login.token}"} if login else {}
-    response = exchange(shop.etcd_address(), "GET", "/metrics", None, headers)
+    response = exchange(shop.cluster.etcd_address(), "GET", "/metrics", None, headers)
     return reply(login, *((0, "") if response.status == 200 else status_of(response.json())), response.body)
 
 

@@ -6,7 +6,7 @@ import struct
 import zlib
 from typing import Unpack
 
-from fixture import KafkaConnection, Login, kafka_bytes, kafka_fields
+from api_clients import KafkaConnection, Login, kafka_bytes, kafka_fields
 from permissions import (
     ADMIN,
     ALTER_STREAM,
@@ -68,7 +68,7 @@ def row(request: str, fields: tuple[object, ...], *needs: Permission, **options:
 
     def send(shop: Shop, login: Login | None) -> Reply:
         # A connection logs in only once.
-        with contextlib.closing(shop.kafka(None if name.startswith("Sasl") else login)) as connection:
+        with contextlib.closing(shop.cluster.kafka(None if name.startswith("Sasl") else login)) as connection:
             if name == "SaslAuthenticate":
                 connection.ask(17, 1, kafka_fields("PLAIN"))
             try:
@@ -95,13 +95,13 @@ def message_set() -> bytes:
 
 def stock(shop: Shop) -> None:
     shop.admin("PATCH", "/v1/users/clerk", {"password": "correct-horse", "scram": True})
-    with contextlib.closing(shop.kafka(shop.root)) as connection:
+    with contextlib.closing(shop.cluster.kafka(shop.cluster.root)) as connection:
         response = connection.ask(INIT_PRODUCER_ID, 0, kafka_fields(FOREIGN, 600_000))
         assert first_error(response, "4!", compact=False) == 0, response
 
 
 def calls(shop: Shop) -> set[str]:
-    with contextlib.closing(KafkaConnection(shop.kafka_address(), None)) as connection:
+    with contextlib.closing(KafkaConnection(shop.cluster.kafka_address(), None)) as connection:
         versions = struct.iter_unpack(">hhh", connection.ask(API_VERSIONS, 0, b"")[6:])
     return {NAMES.get(key, f"key {key}") for key, _, _ in versions}
 

@@ -78,10 +78,10 @@ class Trial:
         names = {role: f"role-{number}" for number, role in enumerate(dict.fromkeys(itertools.chain(*users)))}
         names[ROOT_ROLE] = "root"
         for role in names.keys() - {ROOT_ROLE}:
-            shop.grant(names[role], map(dict, role))
+            shop.cluster.grant(names[role], map(dict, role))
         self._logins: dict[Roles, fixture.Login | None] = {None: None}
         for number, roles in enumerate(users):
-            self._logins[roles] = shop.add_user(f"user-{number}", roles=[names[role] for role in roles])
+            self._logins[roles] = shop.cluster.add_user(f"user-{number}", roles=[names[role] for role in roles])
 
     def faults(self) -> Iterator[str]:
         """All denied calls come first, so they find the data that they must not change or return."""
@@ -128,7 +128,7 @@ class Trial:
             yield f"returns no marker {describe(first)}: {reply.data[:300]!r}"
         if row.filters and contains(reply.data, FOREIGN):
             yield f"lists a foreign name {describe(first)}"
-        if row.filters and not contains(self._send(row, self._shop.root).data, FOREIGN):
+        if row.filters and not contains(self._send(row, self._shop.cluster.root).data, FOREIGN):
             yield "lists no foreign name for root"
         # The first call may have removed what the sample names, so these calls can fail for another reason.
         for roles in others:
@@ -143,7 +143,8 @@ class Trial:
 
 def check_api(api: Api, options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     rows = [row for row in api.rows if options.rows in str(row)]
-    with Shop(options.binary, folder) as shop:
+    shop = Shop(options.binary, folder)
+    with shop.cluster:
         shop.stock()
         api.stock(shop)
         calls, covered = api.calls(shop), {row.call for row in api.rows}
@@ -151,7 +152,7 @@ def check_api(api: Api, options: argparse.Namespace, folder: str, _dice: random.
         faults += [f"{call}: the call does not exist" for call in sorted(covered - calls)]
         trial = Trial(shop, api, rows)
         faults += trial.faults()
-    faults += trial.changes(Path(folder, "data-0"))
+    faults += trial.changes(shop.cluster.data_dir())
     assert not faults, "".join([f"{len(faults)} faults", *(f"\nFAIL  {api.title}: {fault}" for fault in faults)])
     return f"{len(calls)} calls, {len(rows)} rows, {trial.sent} requests"
 

@@ -6,7 +6,7 @@ import subprocess
 import threading
 from typing import Any, Unpack
 
-from fixture import WAIT_S, Login
+from api_clients import WAIT_S, Login
 from permissions import (
     COPY,
     KEY,
@@ -28,8 +28,8 @@ HELLO = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"na
 
 def ask(shop: Shop, login: Login | None, method: str, parameters: object) -> Any:
     """Starts `quorate mcp` with the user's token, and returns the result of one request."""
-    command = [shop.binary, "mcp", "--endpoints", shop.endpoint()]
-    command += ["--token-file", shop.token_file(login)] if login else []
+    command = [shop.cluster.binary, "mcp", "--endpoints", shop.cluster.endpoint()]
+    command += ["--token-file", shop.cluster.token_file(login)] if login else []
     messages: list[dict[str, object]] = [
         {"id": 1, "method": "initialize", "params": HELLO},
         {"method": "notifications/initialized"},
@@ -64,7 +64,7 @@ def row(tool: str, arguments: str, *needs: Permission, **options: Unpack[Options
 
 
 def calls(shop: Shop) -> set[str]:
-    return {tool["name"] for tool in ask(shop, shop.root, "tools/list", {})["tools"]}
+    return {tool["name"] for tool in ask(shop, shop.cluster.root, "tools/list", {})["tools"]}
 
 
 READ_BOTH = [on("read", "keys", key, "each key") for key in (KEY, OTHER_KEY)]

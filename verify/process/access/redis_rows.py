@@ -5,7 +5,7 @@ import dataclasses
 import hashlib
 from typing import Unpack
 
-from fixture import Login
+from api_clients import Login
 from permissions import (
     ADMIN,
     CHANNEL,
@@ -41,7 +41,9 @@ def row(sample: str, *needs: Permission, at_cluster_port: bool = False, **option
     commands = [[KEYS.get(word, word) for word in command.split()] for command in sample.split(" > ")]
 
     def send(shop: Shop, login: Login | None) -> Reply:
-        with contextlib.closing(shop.redis(login, 0, at_cluster_port or shop.prefers_cluster_port)) as connection:
+        with contextlib.closing(
+            shop.cluster.redis(login, 0, at_cluster_port or shop.prefers_cluster_port)
+        ) as connection:
             replies = connection.all(*commands)
         error = next((reply for reply in replies if isinstance(reply, Error)), None)
         is_denial = bool(error and error.startswith("NOPERM" if login else "NOAUTH"))
@@ -75,7 +77,7 @@ def prepare(shop: Shop, sample: Row) -> None:
     elif sample.call.startswith("S") and not sample.call.startswith(("SET", "STR", "SUB")):
         fill = ["SADD", MARKER]
     name, *arguments = fill
-    with contextlib.closing(shop.redis(shop.root)) as connection:
+    with contextlib.closing(shop.cluster.redis(shop.cluster.root)) as connection:
         connection.all(["DEL", *KEYS.values()], *([name, key, *arguments] for key in KEYS.values()))
         if name == "XADD":
             connection.all(*(["XGROUP", "CREATE", key, "g", 0] for key in KEYS.values()))
@@ -84,7 +86,7 @@ def prepare(shop: Shop, sample: Row) -> None:
 
 
 def calls(shop: Shop) -> set[str]:
-    with contextlib.closing(shop.redis(shop.root)) as connection:
+    with contextlib.closing(shop.cluster.redis(shop.cluster.root)) as connection:
         return {description[0].decode().upper() for description in connection.one("COMMAND")}
 
 

@@ -13,12 +13,13 @@ import time
 from contextlib import closing
 from random import Random
 
-from fixture import HttpResponse, Login, b64
+from fixture import Login  # Extends the search path for the other modules.
 from teams_site import Site, succeeded, team_grants
 
 # isort: split
 import harness
 import resp
+from api_clients import HttpResponse, b64
 from cluster import wait_until
 from parts import WAIT_S, equal
 from relays import Relays
@@ -35,14 +36,14 @@ def while_connected(command: str) -> harness.Part:
 
     def part(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         with Site(options.binary, folder, nodes=3) as site:
-            site.grant("shop", team_grants("shop"))
-            ann, node = site.add_user("ann", roles=["shop"]), site.wait_leader()
+            site.cluster.grant("shop", team_grants("shop"))
+            ann, node = site.add_user("ann", roles=["shop"]), site.cluster.wait_leader()
             listeners = listen(site, ann, node, [*AT_ONE_NODE, librdkafka])
-            other = (node + 1) % site.nodes
-            succeeded(site.cli(site.owner, f"{command} --endpoints {site.endpoint(other)}"))
+            other = (node + 1) % site.cluster.nodes
+            succeeded(site.cli(site.owner, f"{command} --endpoints {site.cluster.endpoint(other)}"))
             returned = time.monotonic()
-            for each in range(site.nodes):
-                assert site.http(ann, "PUT", KEY_PATH, b"late", node=each).status in (401, 403)
+            for each in range(site.cluster.nodes):
+                assert site.cluster.http(ann, "PUT", KEY_PATH, b"late", node=each).status in (401, 403)
             publish(site, "after the revocation", other)
             times = check_ends(listeners, returned, SLACK_S)
             equal([each.name for each in listeners if each.has("after the revocation")], [])
@@ -53,14 +54,14 @@ def while_connected(command: str) -> harness.Part:
 
 def weak_read(site: Site, login: Login | None, node: int) -> HttpResponse:
     """A node serves this read without a majority."""
-    return site.http(login, "GET", f"{KEY_PATH}?read=eventual", node=node)
+    return site.cluster.http(login, "GET", f"{KEY_PATH}?read=eventual", node=node)
 
 
 def remove_without(site: Site, node: int) -> None:
     """Removes the user at the majority. The command must name the node that has not confirmed."""
-    others = [each for each in range(site.nodes) if each != node]
-    site.wait_leader(others)
-    endpoints = {"QUORATE_ENDPOINTS": ",".join(map(site.endpoint, others))}
+    others = [each for each in range(site.cluster.nodes) if each != node]
+    site.cluster.wait_leader(others)
+    endpoints = {"QUORATE_ENDPOINTS": ",".join(map(site.cluster.endpoint, others))}
     succeeded(site.cli(site.owner, "audit --timeout-ms 30000", **endpoints))
     removal = succeeded(site.cli(site.owner, "user remove ann --json --timeout-ms 30000", **endpoints))
     equal(json.loads(removal)["unconfirmed"], [node])
@@ -71,7 +72,7 @@ def wait_started(site: Site, login: Login | None, node: int) -> None:
 
     def answers() -> bool:
         try:
-            return site.http(login, "GET", "/v1/status", node=node).status == 200
+            return site.cluster.http(login, "GET", "/v1/status", node=node).status == 200
         except OSError:
             return False
 
@@ -91,10 +92,10 @@ def check_learns_of_removal(site: Site, relays: Relays, login: Login, node: int)
 
 def cut_off(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     relays = Relays()
-    with Site(options.binary, folder, nodes=3, relays=relays, tables="") as site:
+    with Site(options.binary, folder, nodes=3, relays=relays, settings="") as site:
         ann = site.add_user("ann", team_grants("shop"))
         succeeded(site.cli(site.owner, f"access set --stale-s {STALE_S}"))
-        node = site.wait_leader()
+        node = site.cluster.wait_leader()
         listeners = listen(site, ann, node, AT_ONE_NODE)
         relays.split({node})
         cut = time.monotonic()
@@ -110,22 +111,24 @@ def cut_off(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def restarted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A restart must not renew the time for which a cut-off node uses its copy of the users."""
     relays = Relays()
-    with Site(options.binary, folder, nodes=3, relays=relays, tables="") as site:
+    with Site(options.binary, folder, nodes=3, relays=relays, settings="") as site:
         ann, node = site.add_user("ann", team_grants("shop")), 2
         succeeded(site.cli(site.owner, f"access set --stale-s {STALE_S}"))
-        site.admin("PUT", KEY_PATH, site.value.encode())
+        site.cluster.admin("PUT", KEY_PATH, site.value.encode())
         wait_until("a read at the node", lambda: weak_read(site, ann, node).status == 200, WAIT_S)
         # The node's own disk must have the settings, which an orderly stop ensures.
-        site.processes[node].terminate()
-        equal(site.processes[node].wait(WAIT_S), 0)
+        site.cluster.processes[node].terminate()
+        equal(site.cluster.processes[node].wait(WAIT_S), 0)
         relays.split({node})
         stopped = time.monotonic()
         remove_without(site, node)
         wait_until("stale_s has passed", lambda: time.monotonic() > stopped + STALE_S, WAIT_S)
-        wait_started(site.start(node), site.owner, node)
+        site.cluster.start(node)
+        wait_started(site, site.owner, node)
         check_is_stale(site, ann, node)
-        site.kill(node)
-        wait_started(site.start(node), site.owner, node)
+        site.cluster.kill(node)
+        site.cluster.start(node)
+        wait_started(site, site.owner, node)
         check_is_stale(site, ann, node)
         check_learns_of_removal(site, relays, ann, node)
     return "a cut-off node rejects the user after an orderly restart and after a kill"
@@ -134,37 +137,38 @@ def restarted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def emptied_disk(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A node without data cannot know that access control is enforced."""
     relays = Relays()
-    with Site(options.binary, folder, nodes=3, relays=relays, tables="") as site:
+    with Site(options.binary, folder, nodes=3, relays=relays, settings="") as site:
         node = 2
-        site.admin("PUT", KEY_PATH, site.value.encode())
-        site.kill(node)
-        shutil.rmtree(f"{folder}/data-{node}")
+        site.cluster.admin("PUT", KEY_PATH, site.value.encode())
+        site.cluster.kill(node)
+        shutil.rmtree(site.cluster.data_dir(node))
         relays.split({node})
-        wait_started(site.start(node), None, node)
+        site.cluster.start(node)
+        wait_started(site, None, node)
         serializable = {"key": b64(KEY), "serializable": True}
-        with closing(site.redis(None, node)) as connection:
+        with closing(site.cluster.redis(None, node)) as connection:
             is_admitted = {
                 "SUBSCRIBE": not isinstance(connection.one("SUBSCRIBE", "news"), resp.Error),
-                "the ledger": site.http(None, "GET", "/v1/ledger", node=node).status == 200,
+                "the ledger": site.cluster.http(None, "GET", "/v1/ledger", node=node).status == 200,
                 "a read": weak_read(site, None, node).status in (200, 404),
-                "etcd's range": site.etcd(None, "kv/range", serializable, node).status == 200,
+                "etcd's range": site.cluster.etcd(None, "kv/range", serializable, node).status == 200,
             }
         admitted = [name for name, is_so in is_admitted.items() if is_so]
         assert not admitted, f"a node with an emptied disk admits an anonymous client: {', '.join(admitted)}"
-        site.kill(node)
+        site.cluster.kill(node)
     return "a node with an emptied disk serves only its status"
 
 
 def recreated(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder) as site:
         old = site.add_user("ann", team_grants("shop"))
-        equal(site.http(old, "PUT", KEY_PATH, site.value.encode()).status, 201)
+        equal(site.cluster.http(old, "PUT", KEY_PATH, site.value.encode()).status, 201)
         succeeded(site.cli(site.owner, "user remove ann"))
         new = site.add_user("ann", team_grants("shop"))
         equal(weak_read(site, new, 0).status, 200)
         status = weak_read(site, old, 0).status
         assert status == 401, f"the token of a removed user logs a new user in: {status}"
-        assert site.etcd(old, "kv/range", {"key": b64(KEY)}).status == 401
+        assert site.cluster.etcd(old, "kv/range", {"key": b64(KEY)}).status == 401
         assert "WRONGPASS" in site.redis_cli(old, f"GET {KEY}")
     return "a new user of the same name does not get the old token"
 

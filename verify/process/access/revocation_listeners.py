@@ -8,13 +8,14 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 
-from fixture import Login, b64, kafka_fields
+from fixture import Login  # Extends the search path for the other modules.
 from teams_site import Site
 
 # isort: split
 from confluent_kafka import KafkaError, TopicPartition
 
 import resp
+from api_clients import b64, kafka_fields
 from cluster import wait_until
 from parts import WAIT_S, equal
 
@@ -28,7 +29,7 @@ Source = Callable[[Site, Login, int], Iterator[bytes]]
 
 
 def http_watch(site: Site, login: Login, node: int) -> Iterator[bytes]:
-    with closing(HTTPConnection(*site.http_address(node))) as connection:
+    with closing(HTTPConnection(*site.cluster.http_address(node))) as connection:
         headers = {"Authorization": f"Bearer {login.token}"}
         connection.request("GET", "/v1/keyspaces/default/watch?prefix=shop/", headers=headers)
         response = connection.getresponse()
@@ -37,7 +38,7 @@ def http_watch(site: Site, login: Login, node: int) -> Iterator[bytes]:
 
 
 def etcd_watch(site: Site, login: Login, node: int) -> Iterator[bytes]:
-    with closing(HTTPConnection(*site.etcd_address(node))) as connection:
+    with closing(HTTPConnection(*site.cluster.etcd_address(node))) as connection:
         body = json.dumps({"create_request": {"key": b64(KEY)}})
         connection.request("POST", "/v3/watch", body, {"Authorization": login.token})
         response = connection.getresponse()
@@ -50,7 +51,7 @@ def etcd_watch(site: Site, login: Login, node: int) -> Iterator[bytes]:
 
 
 def subscription(site: Site, login: Login, node: int) -> Iterator[bytes]:
-    with closing(site.redis(login, node)) as connection:
+    with closing(site.cluster.redis(login, node)) as connection:
         equal(connection.one("SUBSCRIBE", CHANNEL), [b"subscribe", CHANNEL.encode(), 1])
         connection.socket.settimeout(None)
         yield b""
@@ -59,7 +60,7 @@ def subscription(site: Site, login: Login, node: int) -> Iterator[bytes]:
 
 
 def blocked_read(site: Site, login: Login, node: int) -> Iterator[bytes]:
-    with closing(site.redis(login, node)) as connection:
+    with closing(site.cluster.redis(login, node)) as connection:
         connection.socket.settimeout(None)
         last = b"0"
         yield b""
@@ -70,7 +71,7 @@ def blocked_read(site: Site, login: Login, node: int) -> Iterator[bytes]:
 
 def fetches(site: Site, login: Login, node: int) -> Iterator[bytes]:
     """Unlike librdkafka, this consumer stays with its node."""
-    with closing(site.kafka(login, node)) as connection:
+    with closing(site.cluster.kafka(login, node)) as connection:
         connection.socket.settimeout(None)
         offset = 0
         yield b""
@@ -126,16 +127,16 @@ class Listener:
 
 def publish(site: Site, value: str, node: int) -> None:
     """Sends a value to all kinds of listeners, as root."""
-    site.admin("PUT", f"/v1/keyspaces/default/keys/{KEY}", value.encode(), node)
-    site.admin("POST", f"/v1/keyspaces/default/streams/{TOPIC}/records", value.encode(), node)
-    with closing(site.redis(site.owner, node)) as connection:
+    site.cluster.admin("PUT", f"/v1/keyspaces/default/keys/{KEY}", value.encode(), node)
+    site.cluster.admin("POST", f"/v1/keyspaces/default/streams/{TOPIC}/records", value.encode(), node)
+    with closing(site.cluster.redis(site.owner, node)) as connection:
         assert isinstance(reply := connection.one("PUBLISH", CHANNEL, value), int), reply
         assert isinstance(reply := connection.one("XADD", EVENTS, "*", "value", value), bytes), reply
 
 
 def listen(site: Site, login: Login, node: int, sources: list[Source]) -> list[Listener]:
     """Returns listeners that have each received a value."""
-    site.admin("PUT", f"/v1/keyspaces/default/streams/{TOPIC}", node=node)
+    site.cluster.admin("PUT", f"/v1/keyspaces/default/streams/{TOPIC}", node=node)
     listeners = [Listener(source, site, login, node) for source in sources]
     publish(site, site.value, node)
     for listener in listeners:

@@ -7,8 +7,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypedDict
 
-from fixture import AccessCluster, Login
+from api_clients import Login
+from cluster import APIS
+from fixture import with_users
 from permissions import GROUP, KEY, LEASED_KEY, LOCK, NEIGHBOUR_KEYSPACE, OTHER_KEY, STREAM, Permission
+from ports import PEER, REDIS_CLUSTER
 
 # The value of keys and records. No request contains it.
 MARKER = "marker-value-of-the-shop"
@@ -28,17 +31,19 @@ class Reply:
     data: bytes
 
 
-class Shop(AccessCluster):
+class Shop:
     """One node, with the data of a shop and of a foreign team."""
 
-    has_cluster_port = True
     # Whether all samples of the Redis API go to the cluster port.
     prefers_cluster_port = False
 
     def __init__(self, binary: str, folder: str) -> None:
-        super().__init__(binary, folder, databases=("default", NEIGHBOUR_KEYSPACE))
+        self.cluster = with_users(
+            binary, folder, apis=(*APIS, REDIS_CLUSTER), databases=("default", NEIGHBOUR_KEYSPACE)
+        )
+        self.admin, self.http = self.cluster.admin, self.cluster.http
         # Numbers that are chosen at run time, by their placeholders in samples. `$port` is the node's port for peers.
-        self._numbers: dict[str, int] = {"$port": int(self.peer_address(0).split(":")[1])}
+        self._numbers: dict[str, int] = {"$port": self.cluster.port(0, PEER)}
 
     def stock(self) -> None:
         hour = {"ttl_ms": 3_600_000}
@@ -58,11 +63,11 @@ class Shop(AccessCluster):
             offsets = [{"stream": stream, "partition": 0, "next": 0}]
             self.admin("PUT", f"{DEFAULT}/groups/{group}/offsets", {"offsets": offsets})
         # The foreign team's user and role have no owner. Those of the shop belong to its keyspace.
-        self.add_user(FOREIGN, [{"action": "read", "keyspace": FOREIGN}])
+        self.cluster.add_user(FOREIGN, [{"action": "read", "keyspace": FOREIGN}])
         for role in "clerks", "porters":
             grants = [{"action": "read", "keyspace": "default", "kind": "keys", "name": KEY}]
             self.admin("PATCH", f"/v1/roles/{role}", {"owner": "default", "grant": grants})
-        self.add_user("clerk", owner="default", roles=["clerks"])
+        self.cluster.add_user("clerk", owner="default", roles=["clerks"])
         self._numbers["$token"] = self.admin("POST", "/v1/tokens", {"user": "clerk"})["token"]["id"]
 
     def fill(self, text: str) -> str:

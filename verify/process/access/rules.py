@@ -9,13 +9,14 @@ import time
 from contextlib import closing
 from random import Random
 
-from fixture import AccessCluster, Login, b64, kafka_bytes, kafka_fields  # Extends the search path.
+from fixture import Login, with_users  # Extends the search path for the other modules.
 
 # isort: split
 import harness
+from api_clients import b64, kafka_bytes, kafka_fields
+from cluster import wait_until
 from kafka_rows import NULL, first_error, in_topic, message_set
 from permissions import STREAM
-from servers import wait_until
 
 SHOP = [{"action": action, "keyspace": "default", "prefix": "shop/"} for action in ("read", "write")]
 EVERYTHING = [{"action": action, "keyspace": "default"} for action in ("read", "write")]
@@ -25,7 +26,7 @@ REQUESTS, REQUESTS_PER_S, BURST_S = 30, 20, 0.2
 
 
 def audit(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with AccessCluster(options.binary, folder) as cluster:
+    with with_users(options.binary, folder) as cluster:
 
         def has_record(resource: str, **fields: object) -> bool:
             records = [each["event"] for each in cluster.admin("GET", "/v1/audit")["records"]]
@@ -55,7 +56,7 @@ def audit(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with AccessCluster(options.binary, folder) as cluster, closing(cluster.redis(cluster.root)) as redis:
+    with with_users(options.binary, folder) as cluster, closing(cluster.redis(cluster.root)) as redis:
         cluster.admin("POST", "/v1/users", {"name": "ann", "owner": "default", "password": "first", "scram": True})
 
         def check_password(old: str, new: str) -> None:
@@ -87,7 +88,7 @@ def limits(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         seconds = time.monotonic() - began
         assert seconds >= REQUESTS / REQUESTS_PER_S - BURST_S, f"{what} took only {seconds:.2f} s"
 
-    with AccessCluster(options.binary, folder) as cluster:
+    with with_users(options.binary, folder) as cluster:
         cluster.admin("PUT", f"/v1/keyspaces/default/streams/{STREAM}")
         ann = cluster.add_user("ann", EVERYTHING, limits={"requests_per_s": REQUESTS_PER_S})
         increments = [("INCR", "n")] * REQUESTS

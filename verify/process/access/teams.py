@@ -10,12 +10,11 @@ import argparse
 import json
 import re
 import subprocess
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
-from fixture import Login
+from fixture import Login  # Extends the search path for the other modules.
 from teams_site import APIS, ETCD_DENIAL, Shell, Site, failed, rejected, succeeded, team_grants
 
 # isort: split
@@ -26,7 +25,7 @@ import teams_guards
 import teams_load
 import teams_tools
 import teams_upgrade
-from cluster import Cluster, wait_until
+from dev_process import DevProcess
 from parts import WAIT_S, equal
 from rdkafka import EAGER, checked, refused, result, send
 
@@ -48,18 +47,10 @@ MANUAL_FAILURES = [
 ]
 
 
-@contextmanager
-def unused_cluster(binary: str, folder: str) -> Iterator[Cluster]:
-    """A ready cluster that has had no client. The usual wait reads the status, which `access enable` would list."""
-    with Cluster(binary, str(Path(folder, "data"))).start(wait_ready=False) as cluster:
-        wait_until("nodes ready", lambda: all(cluster.is_ready(node) for node in range(3)), 60)
-        yield cluster
-
-
 def commands(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A newcomer's commands on `quorate dev`, before and after access control is enforced."""
-    with unused_cluster(options.binary, folder) as cluster:
-        shell = Shell(options.binary, folder, [f"http://127.0.0.1:{cluster.base + node}" for node in range(3)])
+    with DevProcess(options.binary, f"{folder}/data") as cluster:
+        shell = Shell(options.binary, folder, cluster.endpoints())
         shell.new_secret("admin.pw")
         shell.new_secret("ann.pw")
         for command in SETUP:
@@ -92,8 +83,8 @@ def manual(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     lines = [line for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) for line in block.splitlines()]
     table = page.split("| purpose |")[1].split("\n\n")[0].split("\n", 2)[2]
     lines += [f"quorate role grant example {grant}" for grant in re.findall("`(.*?)`", table)]
-    with unused_cluster(options.binary, folder) as cluster:
-        shell = Shell(options.binary, folder, [f"http://127.0.0.1:{cluster.base + node}" for node in range(3)])
+    with DevProcess(options.binary, f"{folder}/data") as cluster:
+        shell = Shell(options.binary, folder, cluster.endpoints())
         output = shell.ok("".join(f"{line}\necho exit code $?\n" for line in lines))
     codes = map(int, re.findall(r"exit code (\d+)", output))
     failures = [(line.split("#")[0].strip(), code) for line, code in zip(lines, codes, strict=True) if code]
@@ -122,8 +113,8 @@ def with_http(site: Site, team: Login, other: str) -> None:
         rejected("an append", lambda: keys.stream(f"{other}.topic").append("added"))
     never = {"key": f"{own}/key", "target": "version", "result": "equal", "value": 0}
     txn = json.dumps({"compares": [never], "then": [], "else": [{"get": {"key": f"{other}/key"}}]})
-    token = Login(own, site.admin("POST", "/v1/tokens", {"user": own})["secret"])
-    response = site.http(token, "POST", "/v1/keyspaces/default/txn", txn.encode())
+    token = Login(own, site.cluster.admin("POST", "/v1/tokens", {"user": own})["secret"])
+    response = site.cluster.http(token, "POST", "/v1/keyspaces/default/txn", txn.encode())
     assert response.status == 403, f"a read in a transaction's second branch was not rejected: {response}"
     failed(site.cli(team, "backup all.qbk"), "quorate role grant")
     failed(site.cli(team, "keyspace delete default --yes"), "quorate role grant")
@@ -249,7 +240,7 @@ def administrator(options: argparse.Namespace, folder: str, _dice: Random) -> st
             for user in ("admin", "bank"):
                 rejected(f"a new password for {user}", lambda: client.access.update_user(user, password=clerk.token))
             rejected("a get in another keyspace", lambda: client.keyspace().get("bank/key"))
-        before = site.admin("GET", "/v1/whoami")["revision"]
+        before = site.cluster.admin("GET", "/v1/whoami")["revision"]
         for arguments in (
             "token create --user admin",
             "user grant clerk root",
@@ -260,7 +251,7 @@ def administrator(options: argparse.Namespace, folder: str, _dice: Random) -> st
             "role grant anonymous read --keyspace shop",
         ):
             failed(site.cli(boss, arguments))
-        equal(site.admin("GET", "/v1/whoami")["revision"], before)
+        equal(site.cluster.admin("GET", "/v1/whoami")["revision"], before)
         # A user with a right outside the keyspace is no longer the administrator's to change.
         failed(site.cli(site.owner, "user grant clerk root"), "--no-owner --password-file")
         succeeded(site.cli(site.owner, "user set clerk --no-owner --role root --password-file new.pw"))

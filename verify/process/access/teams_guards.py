@@ -10,7 +10,7 @@ from random import Random
 from confluent_kafka import TopicPartition
 
 import harness
-from fixture import Login
+from api_clients import Login
 from parts import equal
 from rdkafka import refused, result, send
 from teams_site import Site, failed, rejected, succeeded
@@ -67,7 +67,7 @@ def backups(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         job = site.add_user("job", [{"action": "backup"}])
         for number in range(ETCD_USERS):
             succeeded(site.etcdctl(None, f"user add etcd-{number} --interactive=false", f"{site.shell.new_secret()}\n"))
-        partial, whole = (site.http(login, "GET", "/v1/keyspaces/default/backup") for login in (reader, job))
+        partial, whole = (site.cluster.http(login, "GET", "/v1/keyspaces/default/backup") for login in (reader, job))
         equal((partial.status, whole.status), (200, 200))
         difference = len(whole.body) - len(partial.body)
         assert difference >= ETCD_USERS * HASH_BYTES_MIN, f"a reader's backup has the users: {difference} bytes less"
@@ -80,11 +80,11 @@ def recover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder, nodes=3) as site:
         password = site.shell.new_secret("new.pw")
         site.shell.fails("quorate user set admin --password-file new.pw", "--token-file")
-        site.shell.ok("quorate access recover --data-dir data-1 > root.token")
+        site.shell.ok("quorate access recover --data-dir data/node-1 > root.token")
         site.shell.read_secret("root.token")
         site.shell.ok("quorate user set admin --password-file new.pw --token-file root.token")
         succeeded(site.cli(Login("admin", password), "role grant monitoring monitor"))
-        (token,) = (each for each in site.admin("GET", "/v1/tokens")["tokens"] if each["user"] != "admin")
+        (token,) = (each for each in site.cluster.admin("GET", "/v1/tokens")["tokens"] if each["user"] != "admin")
         assert 0 < token["expires_ms"] - token["created_ms"] <= 3_600_000, token
         site.wait_audited(token["user"], node=1, outcome="allowed")
         site.wait_audited("set the password", user=token["user"], outcome="allowed")
@@ -94,31 +94,35 @@ def recover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 def killed_leader(options: argparse.Namespace, folder: str, dice: Random) -> str:
     """Each leader is killed just after it has acknowledged a change. Another client adds users all the time."""
-    with Site(options.binary, folder, nodes=3, tables="") as site, ThreadPoolExecutor(1) as pool:
+    with Site(options.binary, folder, nodes=3, settings="") as site, ThreadPoolExecutor(1) as pool:
         ann, is_done = site.add_user("ann"), threading.Event()
 
         def add_users() -> None:
             for number in itertools.count():
                 with contextlib.suppress(OSError):
-                    site.http(site.owner, "POST", "/v1/users", {"name": f"user-{number}"}, node=dice.randrange(3))
+                    site.cluster.http(
+                        site.owner, "POST", "/v1/users", {"name": f"user-{number}"}, node=dice.randrange(3)
+                    )
                 if is_done.wait(0.05):
                     return
 
         adding = pool.submit(add_users)
         try:
             for kill in range(KILLS):
-                leader = site.wait_leader()
-                site.admin("PUT", f"/v1/keyspaces/default/streams/stream-{kill}", node=leader)
-                site.kill(leader)
+                leader = site.cluster.wait_leader()
+                site.cluster.admin("PUT", f"/v1/keyspaces/default/streams/stream-{kill}", node=leader)
+                site.cluster.kill(leader)
                 # The node of a denial must outlive its buffer, so each denial is awaited before the next kill.
                 failed(site.cli(ann, f"put key-{kill} {site.value} --timeout-ms 30000"), "quorate role grant")
                 site.wait_audited(f"key-{kill}", user="ann", api="http", outcome="denied")
-                site.start(leader).wait_ready()
+                site.cluster.start(leader).wait_ready()
         finally:
             is_done.set()
         adding.result()
 
-        users = [user["name"] for user in site.admin("GET", "/v1/users")["users"] if user["name"].startswith("user-")]
+        users = [
+            user["name"] for user in site.cluster.admin("GET", "/v1/users")["users"] if user["name"].startswith("user-")
+        ]
         assert users, "no user was added"
         changes = {f'add the user "{user}"' for user in users}
         changes |= {f"stream stream-{kill} in keyspace default" for kill in range(KILLS)}

@@ -11,9 +11,8 @@ from contextlib import closing
 from random import Random
 
 import harness
-from fixture import Login, b64
+from api_clients import Client, Login, b64, key_path
 from parts import WAIT_S, equal
-from servers import Client, key_path
 from teams_site import Site, team_grants
 
 ROUNDS, SECONDS = 3, 2
@@ -70,8 +69,8 @@ def compare(site: Site, calm: Login, flooding: Login, is_wrong: bool) -> tuple[s
     """Returns the figures, the statuses of the flood, and the time that all rounds took."""
     # With existing keys, each successful put has the status 200.
     for login in (calm, flooding):
-        site.admin("PUT", key_path(f"{login.user}/key"), b"first")
-    address, began = site.http_address(site.wait_leader()), time.monotonic()
+        site.cluster.admin("PUT", key_path(f"{login.user}/key"), b"first")
+    address, began = site.cluster.http_address(site.cluster.wait_leader()), time.monotonic()
     rounds: list[tuple[float, float]] = []
     statuses: Counter[int] = Counter()
     # In this process, the flood would delay the measured client by Python's global lock.
@@ -107,7 +106,7 @@ def wrong_passwords(options: argparse.Namespace, folder: str, _dice: Random) -> 
     with Site(options.binary, folder, nodes=3) as site:
         bank = site.with_password("bank", team_grants("bank"))
         wrong = Login("bank", site.shell.new_secret())
-        equal(site.http(None, "GET", key_path("bank/key"), headers=basic(wrong)).status, 401)
+        equal(site.cluster.http(None, "GET", key_path("bank/key"), headers=basic(wrong)).status, 401)
         figures, statuses, _ = compare(site, bank, wrong, is_wrong=True)
         assert statuses and statuses.keys() <= {ABANDONED, 401, 429}, statuses
         site.wait_audited("", user="bank", action="login", outcome="denied")

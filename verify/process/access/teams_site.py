@@ -11,9 +11,10 @@ import subprocess
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
-from fixture import AccessCluster, Grant, Login
+from api_clients import Grant, Login
+from fixture import with_users
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "kafka_clients"))
 
@@ -117,27 +118,32 @@ def team_grants(team: str) -> list[Grant]:
     return grants
 
 
-class Site(AccessCluster):
-    """The `token` of a login can also be a password, except where a method of `AccessCluster` takes the login."""
+class Site:
+    """The `token` of a login can also be a password, except where a method of `Cluster` takes the login."""
 
     def __init__(self, binary: str, folder: str, **options: Any) -> None:
         programs.need("etcdctl", "redis-cli")
-        super().__init__(binary, folder, **options)
-        self.shell = Shell(binary, folder, [self.endpoint(node) for node in range(self.nodes)])
+        self.cluster = with_users(binary, folder, **options)
+        self.shell = Shell(binary, folder, self.cluster.endpoints())
         # The value of all keys and records, which no log may have.
         self.value = secrets.token_hex(12)
+
+    def __enter__(self) -> Self:
+        self.cluster.launch()
+        self.shell.secrets.add(self.owner.token)
+        return self
 
     def __exit__(self, error_type: object = None, *_: object) -> None:
         try:
             if error_type is None:
                 self._check_nothing_leaks()
         finally:
-            self.stop()
+            self.cluster.close()
 
     def _check_nothing_leaks(self) -> None:
         texts = {"the audit log": self.shell.ok("quorate audit --json --timeout-ms 30000", **self.as_user(self.owner))}
-        for node, process in enumerate(self.processes):
-            texts[f"the log of node {node}"] = Path(self.log_path(node)).read_text(errors="replace")
+        for node, process in enumerate(self.cluster.processes):
+            texts[f"the log of node {node}"] = Path(self.cluster.log_path(node)).read_text(errors="replace")
             if process.poll() is None:
                 texts[f"the arguments of node {node}"] = Path(f"/proc/{process.pid}/cmdline").read_text()
         for place, text in texts.items():
@@ -148,20 +154,11 @@ class Site(AccessCluster):
     @property
     def owner(self) -> Login:
         """The login with the role `root`."""
-        assert self.root
-        return self.root
-
-    def ask_json(self, node: int, path: str, timeout: float = 2) -> Any:
-        """Lets `leader` and other methods of `Servers` log in."""
-        headers = {"Authorization": f"Bearer {self.root.token}"} if self.root else {}
-        try:
-            status, _, body = self.ask(node, "GET", path, headers=headers, timeout=timeout)
-        except OSError:
-            return None
-        return json.loads(body) if status == 200 else None
+        assert self.cluster.root
+        return self.cluster.root
 
     def add_user(self, name: str, grants: Sequence[Grant] = (), **fields: object) -> Login:
-        login = super().add_user(name, grants, **fields)
+        login = self.cluster.add_user(name, grants, **fields)
         self.shell.secrets.add(login.token)
         return login
 
@@ -173,19 +170,19 @@ class Site(AccessCluster):
 
     def as_user(self, login: Login) -> dict[str, str]:
         """Returns the variables with which `quorate` logs in."""
-        return {"QUORATE_USER": login.user, "QUORATE_PASSWORD_FILE": self.token_file(login)}
+        return {"QUORATE_USER": login.user, "QUORATE_PASSWORD_FILE": self.cluster.token_file(login)}
 
     def cli(self, login: Login, arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
         return self.shell.run(f"quorate {arguments}", **self.as_user(login), **variables)
 
     def python(self, login: Login) -> Client:
-        endpoints = [self.endpoint(node) for node in range(self.nodes)]
+        endpoints = self.cluster.endpoints()
         return Client(endpoints, deadline_s=WAIT_S, credentials=Credentials(user=login.user, password=login.token))
 
     def etcdctl(
         self, login: Login | None, arguments: str, stdin: str = "", node: int = 0
     ) -> subprocess.CompletedProcess[str]:
-        variables = {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": "{}:{}".format(*self.etcd_address(node))}
+        variables = {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": "{}:{}".format(*self.cluster.etcd_address(node))}
         variables |= {"ETCDCTL_DIAL_TIMEOUT": "20s", "ETCDCTL_COMMAND_TIMEOUT": "20s"}
         if login:
             variables["ETCDCTL_USER"] = f"{login.user}:{login.token}"
@@ -194,11 +191,11 @@ class Site(AccessCluster):
     def redis_cli(self, login: Login | None, line: str, node: int = 0, options: str = "") -> str:
         """Returns the reply to a command, also an error. The user `default` sends only a password."""
         user = f"--user {login.user}" if login and login.user != "default" else ""
-        command = f"redis-cli -p {self.redis_address(node)[1]} {user} {options}"
+        command = f"redis-cli -p {self.cluster.redis_address(node)[1]} {user} {options}"
         return self.shell.run(command, f"{line}\n", **({"REDISCLI_AUTH": login.token} if login else {})).stdout.strip()
 
     def librdkafka(self, login: Login, mechanism: str = "PLAIN") -> Kafka:
-        bootstrap = ",".join("{}:{}".format(*self.kafka_address(node)) for node in range(self.nodes))
+        bootstrap = ",".join("{}:{}".format(*self.cluster.kafka_address(node)) for node in range(self.cluster.nodes))
         settings = {"sasl.mechanism": mechanism, "sasl.username": login.user, "sasl.password": login.token}
         return Kafka(bootstrap, {"security.protocol": "SASL_PLAINTEXT", **settings})
 

@@ -17,7 +17,7 @@ from confluent_kafka.admin import (
 )
 
 import harness
-from fixture import Login
+from api_clients import Login
 from parts import WAIT_S, equal
 from rdkafka import refused, result, send
 from teams_site import ETCD_DENIAL, Site, failed, succeeded, team_grants
@@ -77,7 +77,7 @@ def with_librdkafka(site: Site, boss: Login, user: Login) -> None:
     credential = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_256, 4096)
     upsertion = UserScramCredentialUpsertion(user.user, credential, scram.token.encode())
     result(admin.admin.alter_user_scram_credentials([upsertion]))
-    assert site.admin("GET", f"/v1/users/{user.user}")["scram"]
+    assert site.cluster.admin("GET", f"/v1/users/{user.user}")["scram"]
     pattern = (ResourceType.TOPIC, f"{user.user}.", ResourcePatternType.PREFIXED, f"User:{user.user}", "*")
     write = AclBinding(*pattern, AclOperation.WRITE, AclPermissionType.ALLOW)
     kafka = site.librdkafka(scram, "SCRAM-SHA-256")
@@ -123,7 +123,7 @@ def certificates(options: argparse.Namespace, folder: str, _dice: Random) -> str
     """The authority of the Redis API signs a name that a user has only at the HTTP API."""
     tls = ["[redis.tls]", f'certificate = "{folder}/node-0.pem"', f'key = "{folder}/node-0.key"']
     tls += [f'client_authority = "{folder}/clients.pem"']
-    site = Site(options.binary, folder, tables="\n".join(tls))
+    site = Site(options.binary, folder, settings="\n".join(tls))
     issue = "openssl req -x509 -newkey ed25519 -noenc -days 2 -keyout {0}.key -out {0}.pem -subj /CN={0}"
     site.shell.ok(issue.format("clients") + " -addext basicConstraints=critical,CA:TRUE")
     with site:
@@ -144,7 +144,7 @@ def shared_key(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         shop, bank = (site.add_user(name, team_grants(name)) for name in ("shop", "bank"))
 
         def count_successes(login: Login) -> int:
-            connection = site.redis(login)
+            connection = site.cluster.redis(login)
             replies = [connection.one("INCR", "shop/count") for _ in range(INCREMENTS)]
             connection.close()
             assert all(isinstance(reply, int) or reply.startswith("NOPERM") for reply in replies), replies
@@ -161,13 +161,13 @@ def scripts(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A script declares none of its keys, so only the node that runs the script can check them."""
     with Site(options.binary, folder, nodes=3) as site:
         prices = {"action": "read", "keyspace": "default", "prefix": "prices/"}
-        shop, root = site.add_user("shop", [*team_grants("shop"), prices]), site.redis(site.owner)
+        shop, root = site.add_user("shop", [*team_grants("shop"), prices]), site.cluster.redis(site.owner)
         equal(root.one("MSET", "bank/a", "secret", "prices/a", 5, "shop/a", 1), "OK")
         forbidden = """GET bank/a, SET bank/a x, MGET shop/a bank/a, COPY bank/a shop/b, RENAME shop/a bank/b, DBSIZE,
             DEL prices/a, LMOVE shop/l bank/l LEFT LEFT, XREAD STREAMS bank/s 0, KEYS *, SCAN 0, PUBLISH bank/news x"""
         call = ["EVAL", "return redis.call(unpack(ARGV))", 0]
-        for node in range(site.nodes):
-            client = site.redis(shop, node)
+        for node in range(site.cluster.nodes):
+            client = site.cluster.redis(shop, node)
             equal(client.one(*call, "MGET", "shop/a", "prices/a"), [b"1", b"5"])
             equal(client.one(*call, "RPUSH", "shop/l", "job"), node + 1)
             equal(client.one(*call, "PUBLISH", "shop/news", "x"), 0)

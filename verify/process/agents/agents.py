@@ -32,8 +32,8 @@ def agents(options, scratch, _dice):
     folder = os.path.join(scratch, "venv")
     venv.create(folder, with_pip=True)
     run([os.path.join(folder, "bin", "pip"), "install", "--quiet", "mcp>=1.10,<3"])
-    with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
-        endpoints = [f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes)]
+    with Cluster(options.binary, os.path.join(scratch, "data")) as cluster:
+        endpoints = cluster.endpoints()
         stream = [options.binary, "--endpoints", ",".join(endpoints), "stream"]
         run([*stream, "create", "tasks"])
         run([*stream, "reset", "workers", "tasks", "--to", "earliest"])

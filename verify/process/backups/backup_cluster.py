@@ -14,14 +14,14 @@ from random import Random
 from typing import Any, Self
 
 ROOT = Path(__file__).resolve().parents[3]
-sys.path[1:1] = [str(ROOT / "verify/process" / folder) for folder in ("", "access", "kafka_clients")]
+sys.path[1:1] = [str(ROOT / "verify/process" / folder) for folder in ("", "kafka_clients")]
 sys.path.append(str(ROOT / "examples/orders"))
 
 from quorate import Client
 
 import programs
-from cluster import wait_until
-from fixture import ACCESS_VERSION, AccessCluster
+from cluster import ACCESS_VERSION, Cluster
+from configuration import STEADY_LEADER
 from parts import WAIT_S
 from relays import Relay, Relays
 
@@ -71,42 +71,36 @@ class Cli:
         assert all(word in said for word in words), f"{line} must say {words}: {said}"
 
 
-class BackupCluster(AccessCluster):
+class BackupSite:
     """The nodes run inside a `with` block. Their files are in `folder/name`, and `cli` runs in `folder`."""
 
     def __init__(
         self, binary: str, folder: str, name: str, nodes: int = 1, version: int = ACCESS_VERSION, **options: Any
     ) -> None:
-        super().__init__(binary, os.path.join(folder, name), nodes, **options)
+        options = {"databases": ["default"], "settings": STEADY_LEADER, **options}
+        self.cluster = Cluster(binary, os.path.join(folder, name), nodes, **options)
         self._version, self._clients = version, contextlib.ExitStack()
-        self.endpoints = [self.endpoint(node) for node in range(nodes)]
-        self.cli = Cli(self.binary, Path(folder), {"QUORATE_ENDPOINTS": ",".join(self.endpoints)})
+        self.cli = Cli(self.cluster.binary, Path(folder), {})
         for file, identity in ("own.key", IDENTITY), ("other.key", OTHER_IDENTITY):
             Path(folder, file).touch(0o600)
             Path(folder, file).write_text(f"{identity}\n")
 
     def __enter__(self) -> Self:
-        def has_version(node: int) -> bool:
-            return bool((self.ask_json(node, "/v1/upgrade") or {}).get("cluster_version", 0) >= self._version)
-
+        self.cli.environment |= self.cluster.launch().client_environment()
         try:
-            self.start().wait_ready()
-            wait_until("the cluster version", lambda: all(map(has_version, range(self.nodes))))
+            self.cluster.wait_version(self._version)
         except BaseException:
-            self.stop()
+            self.cluster.close()
             raise
         return self
 
     def __exit__(self, *_: object) -> None:
         with self._clients:
-            self.stop()
+            self.cluster.close()
 
     def client(self) -> Client:
         """Returns a new client, which is closed with the cluster."""
-        return self._clients.enter_context(Client(self.endpoints, deadline_s=WAIT_S))
-
-    def data_dir(self, node: int = 0) -> Path:
-        return Path(self.folder, f"data-{node}")
+        return self._clients.enter_context(Client(self.cluster.endpoints(), deadline_s=WAIT_S))
 
     def keys(self, keyspace: str = "default") -> dict[str, bytes | None]:
         return {item.key: item.value for item in self.client().keyspace(keyspace).scan("")}
@@ -127,7 +121,7 @@ class BackupCluster(AccessCluster):
 
     def etcdctl(self, *arguments: str) -> None:
         programs.need("etcdctl")
-        options = ["--endpoints={}:{}".format(*self.etcd_address()), f"--command-timeout={WAIT_S}s"]
+        options = ["--endpoints={}:{}".format(*self.cluster.etcd_address()), f"--command-timeout={WAIT_S}s"]
         programs.prepare(["etcdctl", *options, *arguments], env={"PATH": os.environ["PATH"], "ETCDCTL_API": "3"})
 
 
@@ -137,10 +131,7 @@ def last_object(output: str) -> Any:
 
 def relay_to(address: tuple[str, int]) -> Relay:
     """Returns a link to a server. Its delay gives a test the time to interrupt a command between two requests."""
-    relays = Relays()
-    relays.peer(lambda _: "{}:{}".format(*address))(0, 1)
-    link: Relay = relays.links[0, 1]
-    return link
+    return Relays().link(address)
 
 
 @contextlib.contextmanager

@@ -10,10 +10,10 @@ from random import Random
 
 import harness
 import lost_writes
-from backup_cluster import BackupCluster, Cli
+from api_clients import Login
+from backup_cluster import BackupSite, Cli
 from cluster import wait_until
 from degrade_sides import DEGRADE_AFTER_MS_MIN
-from fixture import Login
 from parts import WAIT_S, equal
 from relays import Relays
 
@@ -22,8 +22,8 @@ DEGRADE = {"on_partition": "degrade", "degrade_after_ms": DEGRADE_AFTER_MS_MIN}
 NEAR, FAR = 0, 2
 
 
-def last_backup_s(cluster: BackupCluster, node: int) -> float:
-    metrics = cluster.http(cluster.root, "GET", "/metrics", node=node).body.decode()
+def last_backup_s(site: BackupSite, node: int) -> float:
+    metrics = site.cluster.http(site.cluster.root, "GET", "/metrics", node=node).body.decode()
     (value,) = re.findall(r"^quorate_last_backup_timestamp_seconds (\S+)$", metrics, re.MULTILINE)
     return float(value)
 
@@ -31,19 +31,22 @@ def last_backup_s(cluster: BackupCluster, node: int) -> float:
 def users(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A user with only the permission `backup` takes the backup."""
     password = secrets.token_hex(12)
-    with BackupCluster(options.binary, folder, "old", nodes=3) as old:
-        old.root = old.add_user("admin", roles=["root"])
-        old.admin("POST", "/v1/access/enable", {"reject_unknown": True})
-        old.grant("clerks", [{"action": "read", "keyspace": "shop", "prefix": "open/"}])
-        ann, job = old.add_user("ann", roles=["clerks"], password=password), old.add_user("job", [{"action": "backup"}])
+    with BackupSite(options.binary, folder, "old", nodes=3) as old:
+        old.cluster.root = old.cluster.add_user("admin", roles=["root"])
+        old.cluster.admin("POST", "/v1/access/enable", {"reject_unknown": True})
+        old.cluster.grant("clerks", [{"action": "read", "keyspace": "shop", "prefix": "open/"}])
+        ann, job = (
+            old.cluster.add_user("ann", roles=["clerks"], password=password),
+            old.cluster.add_user("job", [{"action": "backup"}]),
+        )
         for path in "shop", "shop/streams/orders", "shop/protection", "shop/streams/orders/protection":
-            old.admin("PUT", f"{SPACES}/{path}")
+            old.cluster.admin("PUT", f"{SPACES}/{path}")
         for key in "open/a", "closed/a":
-            old.admin("PUT", f"{SPACES}/shop/keys/{key}", b"value")
-        protections = old.admin("GET", "/v1/protections")["protections"]
+            old.cluster.admin("PUT", f"{SPACES}/shop/keys/{key}", b"value")
+        protections = old.cluster.admin("GET", "/v1/protections")["protections"]
 
-        old.cli.using(QUORATE_TOKEN_FILE=old.token_file(ann)).fails("backup denied.qbk", "quorate role grant")
-        cli = old.cli.using(QUORATE_TOKEN_FILE=old.token_file(job))
+        old.cli.using(QUORATE_TOKEN_FILE=old.cluster.token_file(ann)).fails("backup denied.qbk", "quorate role grant")
+        cli = old.cli.using(QUORATE_TOKEN_FILE=old.cluster.token_file(job))
         cli.run("backup shop.qbk --keyspace shop")
         equal([last_backup_s(old, node) for node in range(3)], [0, 0, 0])
         began = int(time.time())
@@ -52,40 +55,41 @@ def users(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         wait_until("the metric", lambda: all(began <= last_backup_s(old, node) <= time.time() for node in range(3)))
         cli.fails("restore all.qbk --keyspace shop --as copy", "quorate role grant")
 
-    with BackupCluster(options.binary, folder, "new") as new:
+    with BackupSite(options.binary, folder, "new") as new:
         new.cli.run("restore all.qbk")
-        new.root = old.root
+        new.cluster.root = old.cluster.root
         reads = (ann, "open/a"), (ann, "closed/a"), (job, "open/a"), (None, "open/a")
         equal(
-            [new.http(login, "GET", f"{SPACES}/shop/keys/{key}").status for login, key in reads], [200, 403, 403, 401]
+            [new.cluster.http(login, "GET", f"{SPACES}/shop/keys/{key}").status for login, key in reads],
+            [200, 403, 403, 401],
         )
-        new.redis(Login("ann", password))
-        equal(new.admin("GET", "/v1/protections")["protections"], protections)
-        equal(new.http(new.root, "DELETE", f"{SPACES}/shop/streams/orders").json()["code"], "PROTECTED")
+        new.cluster.redis(Login("ann", password))
+        equal(new.cluster.admin("GET", "/v1/protections")["protections"], protections)
+        equal(new.cluster.http(new.cluster.root, "DELETE", f"{SPACES}/shop/streams/orders").json()["code"], "PROTECTED")
     return "users, roles, tokens, passwords and protections are restored; only a complete backup sets the metric"
 
 
-def cut_off_far_node(cluster: BackupCluster, relays: Relays) -> None:
+def cut_off_far_node(site: BackupSite, relays: Relays) -> None:
     def is_degraded() -> bool:
-        groups = cluster.admin("GET", "/v1/status", node=FAR)["groups"]
+        groups = site.cluster.admin("GET", "/v1/status", node=FAR)["groups"]
         return any(group["keyspace"] == "desk" and (group.get("provisional") or {}).get("degraded") for group in groups)
 
-    cluster.wait_same_hash("desk")
+    site.cluster.wait_same_hash("desk")
     wait_until("an earlier degradation has ended", lambda: not is_degraded(), WAIT_S)
     relays.split([FAR])
     wait_until("the node is degraded", is_degraded, WAIT_S)
-    cluster.wait_ready([NEAR, 1])
+    site.cluster.wait_ready([NEAR, 1])
 
 
-def superseded(cluster: BackupCluster, node: int = 0) -> list[tuple[str, str]]:
-    items = cluster.admin("GET", f"{SPACES}/likes/conflicts", node=node)["items"]
+def superseded(site: BackupSite, node: int = 0) -> list[tuple[str, str]]:
+    items = site.cluster.admin("GET", f"{SPACES}/likes/conflicts", node=node)["items"]
     return [(item["key"], item["value_xxh3_128"]) for item in items]
 
 
 def partitions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A first partition leaves a held write and a superseded write. The backup runs during a second partition."""
     relays = Relays()
-    with BackupCluster(options.binary, folder, "old", nodes=3, relays=relays, tables="") as old:
+    with BackupSite(options.binary, folder, "old", nodes=3, relays=relays, settings="") as old:
         contracts = {
             "stock": {**DEGRADE, "values": "counter", "reconcile": "merge", "at_least": 0},
             "desk": {**DEGRADE, "reconcile": "hold"},
@@ -93,84 +97,86 @@ def partitions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         }
         for node in range(3):
             for name, contract in contracts.items():
-                old.admin("PUT", f"{SPACES}/{name}", contract, node)
-        old.admin("PUT", "/v1/kafka/users/producer", {"password": secrets.token_hex(12)})
+                old.cluster.admin("PUT", f"{SPACES}/{name}", contract, node)
+        old.cluster.admin("PUT", "/v1/kafka/users/producer", {"password": secrets.token_hex(12)})
         old.cli.run("value incr pen 100 --keyspace stock")
-        old.admin("POST", f"{SPACES}/stock/reservations/pen", {"reserve": 30}, FAR)
-        equal(old.admin("GET", f"{SPACES}/stock/values/pen")["value"], 70)
+        old.cluster.admin("POST", f"{SPACES}/stock/reservations/pen", {"reserve": 30}, FAR)
+        equal(old.cluster.admin("GET", f"{SPACES}/stock/values/pen")["value"], 70)
 
         cut_off_far_node(old, relays)
         for node, value in (NEAR, b"near"), (FAR, b"far"):
-            old.admin("PUT", f"{SPACES}/likes/keys/shared", value, node)
-            written = old.admin("PUT", f"{SPACES}/desk/keys/shared", value, node)
+            old.cluster.admin("PUT", f"{SPACES}/likes/keys/shared", value, node)
+            written = old.cluster.admin("PUT", f"{SPACES}/desk/keys/shared", value, node)
         relays.heal()
-        old.wait_ready()
-        wait_until("the write is held", lambda: old.admin("GET", f"{SPACES}/desk/differences")["held"] == 1, WAIT_S)
+        old.cluster.wait_ready()
+        wait_until(
+            "the write is held", lambda: old.cluster.admin("GET", f"{SPACES}/desk/differences")["held"] == 1, WAIT_S
+        )
         wait_until("the write is superseded", lambda: all(superseded(old, node) for node in range(3)), WAIT_S)
         conflicts = superseded(old)
 
         cut_off_far_node(old, relays)
-        equal(old.http(None, "PUT", f"{SPACES}/desk/keys/pending", b"far", node=FAR).status, 202)
+        equal(old.cluster.http(None, "PUT", f"{SPACES}/desk/keys/pending", b"far", node=FAR).status, 202)
         old.cli.run("backup all.qbk")
 
-    with BackupCluster(options.binary, folder, "new") as new:
+    with BackupSite(options.binary, folder, "new") as new:
         new.cli.run("restore all.qbk")
-        equal(new.admin("GET", f"{SPACES}/stock/values/pen")["value"], 100)
+        equal(new.cluster.admin("GET", f"{SPACES}/stock/values/pen")["value"], 100)
         equal(superseded(new), conflicts)
         equal(new.keys("desk"), {"shared": b"near", "pending": b"far"})
         new.cli.run(f"provisional apply {written['provisional']['id']} --keyspace desk")
         equal(new.keys("desk")["shared"], b"far")
-        assert "producer" in json.dumps(new.admin("GET", "/v1/kafka/users")), "the Kafka API's user is missing"
+        assert "producer" in json.dumps(new.cluster.admin("GET", "/v1/kafka/users")), "the Kafka API's user is missing"
         for name, kind in ("desk", "provisional-writes"), ("likes", "superseded-writes"), ("stock", "reservations"):
             line = f"restore all.qbk --keyspace {name} --as {name}-wide --shards 3 --drop idempotency-keys"
             new.cli.fails(line, f"{kind}: 1 ")
             withheld = new.cli.json(f"{line},{kind}")["withheld"]
         equal((new.keys("desk-wide"), new.keys("likes-wide")), ({"shared": b"near"}, new.keys("likes")))
         equal([amount["command"] for amount in withheld], ["quorate value incr pen 30 --keyspace stock-wide"])
-        equal(new.admin("GET", f"{SPACES}/stock-wide/values/pen")["value"], 70)
+        equal(new.cluster.admin("GET", f"{SPACES}/stock-wide/values/pen")["value"], 70)
     return "the reserved counter is 100 again; held, pending and superseded writes and Kafka's users are restored"
 
 
 def missed_spends(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """Nodes 3 and 4 are cut off. Node 3 has a copy of node 4's first spend, and only the dead node 4 has the second."""
     relays, pen = Relays(), f"{SPACES}/stock/reservations/pen"
-    with BackupCluster(options.binary, folder, "old", nodes=5, relays=relays, tables="") as old:
+    with BackupSite(options.binary, folder, "old", nodes=5, relays=relays, settings="") as old:
         for node in range(5):
-            old.admin("PUT", f"{SPACES}/stock", {**DEGRADE, "values": "counter", "reconcile": "merge"}, node)
+            old.cluster.admin("PUT", f"{SPACES}/stock", {**DEGRADE, "values": "counter", "reconcile": "merge"}, node)
         old.cli.run("value incr pen 100 --keyspace stock")
         for node, amount in (3, 10), (4, 40):
-            old.admin("POST", pen, {"reserve": amount}, node)
-        old.wait_same_hash("stock")
+            old.cluster.admin("POST", pen, {"reserve": amount}, node)
+        old.cluster.wait_same_hash("stock")
         relays.split([3, 4])
-        first = old.admin("POST", pen, {"spend": 3}, 4)["provisional"]["id"]
+        first = old.cluster.admin("POST", pen, {"spend": 3}, 4)["provisional"]["id"]
         outcome = f"{SPACES}/stock/provisional/{first}"
-        wait_until("the copy", lambda: b'"pending"' in old.http(None, "GET", outcome, node=3).body, WAIT_S)
+        wait_until("the copy", lambda: b'"pending"' in old.cluster.http(None, "GET", outcome, node=3).body, WAIT_S)
         relays.split([4])
-        old.admin("POST", pen, {"spend": 5}, 4)
-        old.kill(4)
-        old.wait_ready(range(3))
+        old.cluster.admin("POST", pen, {"spend": 5}, 4)
+        old.cluster.kill(4)
+        old.cluster.wait_ready(range(3))
         equal([each["names"] for each in old.cli.json("backup all.qbk")["omitted"]], [["node 4"]])
-    with BackupCluster(options.binary, folder, "new") as new:
+    with BackupSite(options.binary, folder, "new") as new:
         notes = new.cli.run("restore all.qbk")[1]
-        equal(new.admin("GET", f"{SPACES}/stock/values/pen")["value"], 60)
-        equal(new.admin("GET", f"{SPACES}/stock/differences")["differences"], [])
+        equal(new.cluster.admin("GET", f"{SPACES}/stock/values/pen")["value"], 60)
+        equal(new.cluster.admin("GET", f"{SPACES}/stock/differences")["differences"], [])
         assert "`quorate value incr pen 37 --keyspace stock`" in notes, notes
     return "the known spend is applied, and the rest of the missed node's reservation stays subtracted"
 
 
 def lost(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    def listed(cluster: BackupCluster) -> list[tuple[str, str, str]]:
-        (items,) = wait_until("the list is settled", lambda: lost_writes.settled(cluster), WAIT_S)
+    def listed(site: BackupSite) -> list[tuple[str, str, str]]:
+        (items,) = wait_until("the list is settled", lambda: lost_writes.settled(site), WAIT_S)
         return sorted((item["keyspace"], item["key"], item["request_id"]) for item in items)
 
     relays = Relays()
-    with BackupCluster(options.binary, folder, "old", nodes=3, relays=relays) as old:
-        old.admin("PUT", f"{SPACES}/{lost_writes.KEYSPACE}", {"ack": "leader"})
+    with BackupSite(options.binary, folder, "old", nodes=3, relays=relays) as old:
+        old.cluster.admin("PUT", f"{SPACES}/{lost_writes.KEYSPACE}", {"ack": "leader"})
         lost_writes.one_loss(old, relays, 0, False, set(), set())
-        old.wait_same_hash(lost_writes.KEYSPACE)
+        old.cluster.wait_same_hash(lost_writes.KEYSPACE)
         before = wait_until("lost writes are listed", lambda: listed(old), WAIT_S)
         old.cli.run("backup all.qbk")
-    with BackupCluster(options.binary, folder, "new") as new:
+    with BackupSite(options.binary, folder, "new") as new:
         new.cli.run("restore all.qbk")
         equal(listed(new), before)
     return f"{len(before)} lost writes are still listed"
@@ -184,27 +190,27 @@ def open_account(cli: Cli) -> None:
 
 
 def last_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "old", nodes=3) as old:
+    with BackupSite(options.binary, folder, "old", nodes=3) as old:
 
         def files() -> dict[str, bytes]:
-            paths = (path for path in old.data_dir().rglob("*") if path.is_file())
+            paths = (path for path in old.cluster.data_dir().rglob("*") if path.is_file())
             return {str(path): hashlib.sha256(path.read_bytes()).digest() for path in paths}
 
         open_account(old.cli)
-        old.wait_same_hash()
-        old.kill(1)
-        old.kill(2)
-        wait_until("the node has no majority", lambda: old.http(None, "GET", "/readyz").status == 503, WAIT_S)
-        from_directory = f"backup stopped.qbk --data-dir {old.data_dir()}"
-        old.cli.fails(from_directory, str(old.data_dir()))
+        old.cluster.wait_same_hash()
+        old.cluster.kill(1)
+        old.cluster.kill(2)
+        wait_until("the node has no majority", lambda: old.cluster.http(None, "GET", "/readyz").status == 503, WAIT_S)
+        from_directory = f"backup stopped.qbk --data-dir {old.cluster.data_dir()}"
+        old.cli.fails(from_directory, str(old.cluster.data_dir()))
         reports = [old.cli.json("backup running.qbk --read eventual")]
-        old.kill(0)
+        old.cluster.kill(0)
         before = files()
         reports.append(old.cli.json(from_directory))
         equal(files(), before)
         assert all(report["may_lack"] and not report["is_reported"] for report in reports), reports
     for name in "running", "stopped":
-        with BackupCluster(options.binary, folder, name) as new:
+        with BackupSite(options.binary, folder, name) as new:
             assert new.cli.json(f"restore {name}.qbk")["may_lack"], "the restore does not say what may be missing"
             equal(new.keys(), {"account": b"100"})
             equal(new.cli.run("stream read orders --group billing --values")[0], "second\n")
@@ -214,18 +220,18 @@ def last_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     if not options.old:
         raise harness.NotRun("--old names no binary of release 0.2.0")
-    with BackupCluster(options.old, folder, "old", nodes=3, version=1) as old:
+    with BackupSite(options.old, folder, "old", nodes=3, version=1) as old:
         open_account(old.cli)
         old.cli.run("backup by-old.qbk")
         report = Cli(options.binary, old.cli.folder, old.cli.environment).json("backup by-new.qbk")
         omitted = {each["kind"]: each["names"] for each in report["omitted"]}
         equal((report["format"], omitted["stream"], omitted["consumer_group"]), (1, ["orders"], ["billing"]))
     for name in "by-old", "by-new":
-        with BackupCluster(options.binary, folder, name) as new:
+        with BackupSite(options.binary, folder, name) as new:
             new.cli.run(f"restore {name}.qbk")
             equal(new.keys(), {"account": b"100"})
             open_account(new.cli)
-            old_cli = Cli(old.binary, new.cli.folder, new.cli.environment)
+            old_cli = Cli(old.cluster.binary, new.cli.folder, new.cli.environment)
             append_once = "stream put orders third --idempotency-key order-3"
             new.cli.run(append_once)
             equal(old_cli.json("backup of-new.qbk --keyspace default")["keys"], 1)
@@ -238,8 +244,8 @@ def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def json_lines(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        cli = cluster.cli
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli = site.cli
         for stream in "events", "copy":
             cli.run(f"stream create {stream} --partitions 2")
         for record in (
@@ -248,7 +254,7 @@ def json_lines(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             "--key bo --tombstone",
         ):
             cli.run(f"stream put events {record}")
-        cluster.admin("POST", f"{SPACES}/default/streams/events/records", bytes(range(256)))
+        site.cluster.admin("POST", f"{SPACES}/default/streams/events/records", bytes(range(256)))
         printed = cli.run("stream read events --json")[0]
         cli.run("stream put copy --file - --format json", stdin=printed)
         equal(printed.count("\n"), 4)

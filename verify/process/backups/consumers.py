@@ -10,7 +10,7 @@ from random import Random
 from load import Customer, drained, findings
 
 import harness
-from backup_cluster import BackupCluster, Cli, repeating
+from backup_cluster import BackupSite, Cli, repeating
 from cluster import wait_until
 from parts import WAIT_S, equal
 from pipeline import PARTITIONS, Shop, Worker
@@ -25,12 +25,12 @@ TRANSACTION_TIMEOUT_MS = 900_000
 GIVE_UP_S = 120
 
 
-def kafka_of(cluster: BackupCluster) -> Kafka:
-    return Kafka(",".join("{}:{}".format(*cluster.kafka_address(node)) for node in range(cluster.nodes)))
+def kafka_of(site: BackupSite) -> Kafka:
+    return Kafka(",".join("{}:{}".format(*site.cluster.kafka_address(node)) for node in range(site.cluster.nodes)))
 
 
-def shop_of(cluster: BackupCluster) -> Shop:
-    return Shop(cluster.client().keyspace(), "shop")
+def shop_of(site: BackupSite) -> Shop:
+    return Shop(site.client().keyspace(), "shop")
 
 
 def begin_kafka(kafka: Kafka) -> None:
@@ -55,12 +55,12 @@ def continue_kafka(kafka: Kafka) -> None:
     equal(kafka.values("events", settings={"isolation.level": "read_uncommitted"}), [*EVENTS, b"open", b"new"])
 
 
-def sell(cluster: BackupCluster, back_up: Callable[[], object]) -> list[tuple[Customer, int]]:
+def sell(site: BackupSite, back_up: Callable[[], object]) -> list[tuple[Customer, int]]:
     """Takes a backup under load. Returns each customer with the number of its orders before the backup."""
-    shop = shop_of(cluster)
+    shop = shop_of(site)
     shop.create()
-    customers = [Customer(shop_of(cluster), f"customer{number}") for number in range(CUSTOMERS)]
-    workers = [Worker(shop_of(cluster), stage) for stage in shop.stages]
+    customers = [Customer(shop_of(site), f"customer{number}") for number in range(CUSTOMERS)]
+    workers = [Worker(shop_of(site), stage) for stage in shop.stages]
     with repeating(*(customer.buy for customer in customers), *(worker.step for worker in workers)):
         wait_until("all customers have orders", lambda: all(customer.placed for customer in customers), WAIT_S)
         wait_until("the first invoice", lambda: shop.keyspace.get("shop/revenue").exists, WAIT_S)
@@ -69,8 +69,8 @@ def sell(cluster: BackupCluster, back_up: Callable[[], object]) -> list[tuple[Cu
     return before
 
 
-def continue_selling(cluster: BackupCluster, before: list[tuple[Customer, int]]) -> str:
-    shop = shop_of(cluster)
+def continue_selling(site: BackupSite, before: list[tuple[Customer, int]]) -> str:
+    shop = shop_of(site)
     saved = Counter(record.key for partition in range(PARTITIONS) for record in shop.orders.scan(partition))
     for customer, acknowledged in before:
         count = saved[customer.name]
@@ -82,35 +82,35 @@ def continue_selling(cluster: BackupCluster, before: list[tuple[Customer, int]])
     workers = [Worker(shop, stage) for stage in shop.stages]
     wait_until("all records are committed", lambda: drained(shop, workers), 2 * WAIT_S)
     equal(findings(shop, [customer for customer, _ in before]), [])
-    return f"{saved.total()} orders are paid and invoiced once on {cluster.nodes} of formerly 3 nodes"
+    return f"{saved.total()} orders are paid and invoiced once on {site.cluster.nodes} of formerly 3 nodes"
 
 
 def survive(
-    binary: str, folder: str, nodes: int, back_up: Callable[[BackupCluster], object], restore: Callable[[Cli], object]
+    binary: str, folder: str, nodes: int, back_up: Callable[[BackupSite], object], restore: Callable[[Cli], object]
 ) -> str:
-    with BackupCluster(binary, folder, "old", nodes=3) as old:
+    with BackupSite(binary, folder, "old", nodes=3) as old:
         begin_kafka(kafka_of(old))
         before = sell(old, lambda: back_up(old))
-    shutil.rmtree(old.folder)
-    with BackupCluster(binary, folder, "new", nodes) as new:
+    shutil.rmtree(old.cluster.folder)
+    with BackupSite(binary, folder, "new", nodes) as new:
         restore(new.cli)
         continue_kafka(kafka_of(new))
         return continue_selling(new, before)
 
 
 def orders(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    def back_up(cluster: BackupCluster) -> None:
-        report = cluster.cli.json("backup all.qbk")
+    def back_up(site: BackupSite) -> None:
+        report = site.cli.json("backup all.qbk")
         equal((report["omitted"], report["may_lack"]), ([], []))
 
     return survive(options.binary, folder, 5, back_up, lambda cli: cli.run("restore all.qbk"))
 
 
 def orders_s3(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    def back_up(cluster: BackupCluster) -> None:
-        cli, line = s3.given_to(cluster.cli), f"backup --to {REPOSITORY}"
+    def back_up(site: BackupSite) -> None:
+        cli, line = s3.given_to(site.cli), f"backup --to {REPOSITORY}"
         first = cli.json(line)["repository"]["id"]
-        cluster.add_records("scans", 20, dice)
+        site.add_records("scans", 20, dice)
         with s3.midway(cli, line, "pieces") as process:
             s3.kill()
             _, errors = process.communicate(timeout=GIVE_UP_S)

@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 
 import harness
-from backup_cluster import BackupCluster
+from backup_cluster import BackupSite
 from parts import WAIT_S, equal
 from s3_server import REPOSITORY, RefusingProxy, S3Server
 
@@ -19,8 +19,8 @@ def links_and_pipes(options: argparse.Namespace, folder: str, _dice: Random) -> 
     target.parent.mkdir()
     link.symlink_to("disk/copy")
     os.mkfifo(pipe)
-    with BackupCluster(options.binary, folder, "cluster") as cluster, ThreadPoolExecutor() as pool:
-        cli = cluster.cli.using(QUORATE_ETCD_ENDPOINTS="{}:{}".format(*cluster.etcd_address()))
+    with BackupSite(options.binary, folder, "cluster") as site, ThreadPoolExecutor() as pool:
+        cli = site.cli.using(QUORATE_ETCD_ENDPOINTS="{}:{}".format(*site.cluster.etcd_address()))
         cli.run("put day monday")
         for command in "export --etcd-snapshot", "backup":
             cli.run(f"{command} link")
@@ -31,7 +31,7 @@ def links_and_pipes(options: argparse.Namespace, folder: str, _dice: Random) -> 
         cli.run("backup --check disk/copy")
         pool.submit(lambda: subprocess.check_output(["tee", pipe], input=reading.result(), timeout=WAIT_S))
         cli.run("restore pipe --keyspace default --as copy")
-        equal(cluster.keys("copy"), {"day": b"monday"})
+        equal(site.keys("copy"), {"day": b"monday"})
         with target.open("wb") as output, cli.started("backup /dev/fd/1", output) as process:
             equal(process.wait(WAIT_S), 0)
         cli.run("backup --check link")
@@ -41,10 +41,10 @@ def links_and_pipes(options: argparse.Namespace, folder: str, _dice: Random) -> 
 
 def pausing_reader(options: argparse.Namespace, folder: str, dice: Random) -> str:
     """The large shard waits in the node. The end of the small shard waits in the kernel, on an idle connection."""
-    with BackupCluster(options.binary, folder, "cluster") as cluster, ThreadPoolExecutor() as pool:
+    with BackupSite(options.binary, folder, "cluster") as site, ThreadPoolExecutor() as pool:
 
         def back_up(keyspace: str) -> None:
-            with cluster.cli.started(f"backup - --keyspace {keyspace}") as process:
+            with site.cli.started(f"backup - --keyspace {keyspace}") as process:
                 assert process.stdout and process.stderr
                 with open(process.stdout.fileno(), "rb", closefd=False) as pipe:
                     first = pipe.read(4096)
@@ -52,18 +52,18 @@ def pausing_reader(options: argparse.Namespace, folder: str, dice: Random) -> st
                     time.sleep(options.pause_s)
                     Path(folder, keyspace).write_bytes(first + pipe.read())
                 assert process.wait(WAIT_S) == 0, process.stderr.read()
-            cluster.cli.run(f"backup --check {keyspace}")
+            site.cli.run(f"backup --check {keyspace}")
 
         for keyspace, mib in ("large", 32), ("small", 4):
-            cluster.cli.run(f"keyspace create {keyspace}")
-            cluster.add_records("scans", mib, dice, keyspace)
+            site.cli.run(f"keyspace create {keyspace}")
+            site.add_records("scans", mib, dice, keyspace)
         list(pool.map(back_up, ("large", "small")))
     return f"backups outlast a pause of {options.pause_s} s"
 
 
 def refused_uploads(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with S3Server(folder) as s3, RefusingProxy(s3) as proxy, BackupCluster(options.binary, folder, "one") as cluster:
-        direct = s3.given_to(cluster.cli)
+    with S3Server(folder) as s3, RefusingProxy(s3) as proxy, BackupSite(options.binary, folder, "one") as site:
+        direct = s3.given_to(site.cli)
         cli = direct.using(AWS_ENDPOINT_URL=proxy.url, AWS_VIRTUAL_HOSTED_STYLE_REQUEST="true")
         proxy.refusals = [(400, "RequestTimeout"), (500, "InternalError"), (503, "SlowDown")]
         cli.run(f"backup --to {REPOSITORY}")

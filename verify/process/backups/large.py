@@ -15,7 +15,7 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
-from backup_cluster import COMMAND_S, MIB, BackupCluster, last_object
+from backup_cluster import COMMAND_S, MIB, BackupSite, last_object
 
 # isort: split
 import harness
@@ -41,14 +41,14 @@ class Measurement(NamedTuple):
     report: Any
 
 
-def measure(cluster: BackupCluster, line: str) -> Measurement:
+def measure(site: BackupSite, line: str) -> Measurement:
     """Runs a command, and checks the peak memory of the command and of the node."""
-    node, output, peaks = cluster.processes[0].pid, cluster.cli.folder / "output", [0]
+    node, output, peaks = site.cluster.processes[0].pid, site.cli.folder / "output", [0]
     os.sync()
     # This resets the node's peak to its present memory.
     Path(f"/proc/{node}/clear_refs").write_text("5")
     before, began = memory_mib(node, "VmRSS"), time.monotonic()
-    with output.open("w") as file, cluster.cli.started(f"{line} --json", file) as process:
+    with output.open("w") as file, site.cli.started(f"{line} --json", file) as process:
 
         def has_ended() -> bool:
             # A process that is exiting has no memory to report.
@@ -79,7 +79,7 @@ def backup(options: argparse.Namespace, folder: str, dice: Random) -> str:
     records, digest = int(options.gib * 1024 * MIB) // RECORD_BYTES, hashlib.sha256()
     # From 4 GiB on, segments have their default size.
     segment_bytes = min(128 * MIB, records * RECORD_BYTES // 32)
-    with BackupCluster(options.binary, folder, "old") as old:
+    with BackupSite(options.binary, folder, "old") as old:
         stream = old.client().keyspace().stream("large")
         stream.create({"segment_bytes": segment_bytes})
 
@@ -98,10 +98,10 @@ def backup(options: argparse.Namespace, folder: str, dice: Random) -> str:
     # Besides the keys and the new records, the second backup copies the segment that was open.
     allowed = whole - records * RECORD_BYTES + records // 100 * RECORD_BYTES + segment_bytes + MIB
     assert second <= allowed, f"the second backup stored {second} bytes, and may store {allowed}"
-    copy_s = copy_seconds(old.data_dir(), Path(folder, "copy"))
-    shutil.rmtree(old.folder)
+    copy_s = copy_seconds(old.cluster.data_dir(), Path(folder, "copy"))
+    shutil.rmtree(old.cluster.folder)
 
-    with BackupCluster(options.binary, folder, "new") as new:
+    with BackupSite(options.binary, folder, "new") as new:
         restore = measure(new, "restore --from repository")
         assert new.keys() == keys, "the restored keys differ"
         with Path(folder, "values").open("w+b") as values:
@@ -117,35 +117,35 @@ def backup(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
 
 def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        revision, before = put_keys(cluster, options.keys), cluster.keys()
+    with BackupSite(options.binary, folder, "cluster") as site:
+        revision, before = put_keys(site, options.keys), site.keys()
         for first in range(0, options.keys, KEYS_PER_DELETION):
-            cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": [{"delete": {"prefix": key(first)[:-3]}}]})
-        seconds, report = measure(cluster, f"{ALL} --to-revision {revision} --yes")
+            site.cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": [{"delete": {"prefix": key(first)[:-3]}}]})
+        seconds, report = measure(site, f"{ALL} --to-revision {revision} --yes")
         equal(report["rewound"], options.keys)
-        assert cluster.keys() == before, "the rewound keys differ"
+        assert site.keys() == before, "the rewound keys differ"
     return f"{options.keys} keys, {options.keys / seconds:.0f} per second"
 
 
 def reshard(options: argparse.Namespace, folder: str, dice: Random) -> str:
     """A tenth of the keys are lists, which hold `--gib` together."""
     lists = [f"list/{number}" for number in range(options.keys // 10)]
-    with BackupCluster(options.binary, folder, "cluster", databases=("default", "wide", "narrow")) as cluster:
-        put_keys(cluster, options.keys - len(lists))
+    with BackupSite(options.binary, folder, "cluster", databases=("default", "wide", "narrow")) as site:
+        put_keys(site, options.keys - len(lists))
         digest, item_bytes = hashlib.sha256(), int(options.gib * 1024 * MIB) // len(lists)
         batches = [lists[first : first + LISTS_PER_BATCH] for first in range(0, len(lists), LISTS_PER_BATCH)]
         for batch in batches:
             items = {name: dice.randbytes(item_bytes // 2).hex() for name in batch}
-            send(cluster, *(f"RPUSH {name} {item}" for name, item in items.items()))
+            send(site, *(f"RPUSH {name} {item}" for name, item in items.items()))
             digest.update("".join(items.values()).encode())
-        keys = cluster.keys()
+        keys = site.keys()
         for old, new, shards in ("default", "wide", 64), ("wide", "narrow", 3):
-            cluster.cli.run(f"backup one.qbk --keyspace {old}")
-            measure(cluster, f"restore one.qbk --keyspace {old} --as {new} --shards {shards} --drop idempotency-keys")
-        assert cluster.keys("narrow") == keys, "the moved keys differ"
+            site.cli.run(f"backup one.qbk --keyspace {old}")
+            measure(site, f"restore one.qbk --keyspace {old} --as {new} --shards {shards} --drop idempotency-keys")
+        assert site.keys("narrow") == keys, "the moved keys differ"
         moved = hashlib.sha256()
         for batch in batches:
-            moved.update(b"".join(send(cluster, *(f"LINDEX {name} 0" for name in batch), database=2)))
+            moved.update(b"".join(send(site, *(f"LINDEX {name} 0" for name in batch), database=2)))
         equal(moved.digest(), digest.digest())
     return f"{options.keys} keys with {options.gib} GiB move from 1 to 64 to 3 shards"
 

@@ -13,7 +13,7 @@ from typing import Any
 import etcd_servers
 import harness
 import resp
-from backup_cluster import BackupCluster, Cli, relay_to
+from backup_cluster import BackupSite, Cli, relay_to
 from cluster import wait_until
 from parts import WAIT_S, equal
 
@@ -38,20 +38,20 @@ READS = [
 ]
 
 
-def send(cluster: BackupCluster, *lines: str, database: int = 0) -> list[Any]:
+def send(site: BackupSite, *lines: str, database: int = 0) -> list[Any]:
     """Returns the replies to commands, none of which may fail."""
-    with contextlib.closing(cluster.redis(None)) as connection:
+    with contextlib.closing(site.cluster.redis(None)) as connection:
         replies = [connection.one(*line.split()) for line in (f"SELECT {database}", *lines)]
     equal([reply for reply in replies if isinstance(reply, resp.Error)], [])
     return replies[1:]
 
 
-def fill(cluster: BackupCluster, dice: Random, database: int = 0) -> None:
+def fill(site: BackupSite, dice: Random, database: int = 0) -> None:
     """The list needs several sections of a backup."""
-    cluster.cli.run(f"keyspace alter {DATABASES[database]} --collections paged")
+    site.cli.run(f"keyspace alter {DATABASES[database]} --collections paged")
     pairs = " ".join(f"{number} member-{number}" for number in range(MEMBERS))
     send(
-        cluster,
+        site,
         *(f"RPUSH list {' '.join(dice.randbytes(500).hex() for _ in range(500))}" for _ in range(6)),
         *(f"{command} {pairs}" for command in ("HSET hash", "SADD set", "ZADD zset", "RPUSH deleted")),
         *(f"XADD stream {number}-0 job {number}" for number in range(1, 10)),
@@ -67,32 +67,32 @@ def fill(cluster: BackupCluster, dice: Random, database: int = 0) -> None:
     )
 
 
-def contents(cluster: BackupCluster) -> list[list[Any]]:
-    return [send(cluster, *READS, database=database) for database in range(len(DATABASES))]
+def contents(site: BackupSite) -> list[list[Any]]:
+    return [send(site, *READS, database=database) for database in range(len(DATABASES))]
 
 
-def has_remaining_time(cluster: BackupCluster, key: str, since: float, database: int = 0) -> None:
+def has_remaining_time(site: BackupSite, key: str, since: float, database: int = 0) -> None:
     """Checks a key that got an hour after the monotonic time `since`."""
-    (left_ms,) = send(cluster, f"PTTL {key}", database=database)
+    (left_ms,) = send(site, f"PTTL {key}", database=database)
     assert HOUR_MS - (time.monotonic() - since) * 1000 <= left_ms <= HOUR_MS, (key, left_ms)
 
 
 def restores(options: argparse.Namespace, folder: str, dice: Random) -> str:
     since = time.monotonic()
-    with BackupCluster(options.binary, folder, "old", nodes=3, databases=DATABASES) as old:
+    with BackupSite(options.binary, folder, "old", nodes=3, databases=DATABASES) as old:
         old.cli.run("keyspace create sharded --shards 3")
         for database in range(len(DATABASES)):
             fill(old, dice, database)
         saved = contents(old)
         old.cli.run("backup running.qbk")
         old.cli.run("backup --to repository")
-        old.wait_same_hash()
-        old.kill(0)
-        old.cli.run(f"backup stopped.qbk --data-dir {old.data_dir()}")
+        old.cluster.wait_same_hash()
+        old.cluster.kill(0)
+        old.cli.run(f"backup stopped.qbk --data-dir {old.cluster.data_dir()}")
         for keyspace in old.cli.json("backup --check stopped.qbk")["keyspaces"]:
             totals = [sum(shard[name] for shard in keyspace["shards"]) for name in ("paged_keys", "deadlines")]
             equal(totals, [len(PAGED), 2])
-    with BackupCluster(options.binary, folder, "new", databases=DATABASES) as new:
+    with BackupSite(options.binary, folder, "new", databases=DATABASES) as new:
         for source in "running.qbk", "--from repository --replace", "stopped.qbk --replace":
             new.cli.run(f"restore {source}")
             assert contents(new) == saved, f"the keys of {source} differ"
@@ -106,54 +106,52 @@ def restores(options: argparse.Namespace, folder: str, dice: Random) -> str:
         new.cli.run("restore expiring.qbk --keyspace default --as copy")
         assert "list" in new.keys("copy"), "the list has expired early"
         wait_until("the restored list expires", lambda: "list" not in new.keys("copy"), WAIT_S)
-        new.admin("GET", "/v1/keyspaces/default/hash?verify=true")
+        new.cluster.admin("GET", "/v1/keyspaces/default/hash?verify=true")
     return "all types and remaining times return from a file, a repository and a stopped node"
 
 
 def interrupted(options: argparse.Namespace, folder: str, dice: Random) -> str:
     """The restore is killed between its pages and their keys."""
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
+    with BackupSite(options.binary, folder, "cluster") as site:
 
         def stored_bytes() -> int:
-            groups = cluster.ask_json(0, "/v1/status")["groups"]
+            groups = site.cluster.ask_json(0, "/v1/status")["groups"]
             return sum(group["bytes"] for group in groups if group["keyspace"] == "default")
 
-        fill(cluster, dice)
-        saved, link = send(cluster, *READS), relay_to(cluster.http_address(0))
-        cluster.cli.run("backup all.qbk")
-        slow = cluster.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
+        fill(site, dice)
+        saved, link = send(site, *READS), relay_to(site.cluster.http_address(0))
+        site.cli.run("backup all.qbk")
+        slow = site.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
         link.delay_s = 0.2
         for again in "restore all.qbk", "restore all.qbk --replace":
-            cluster.etcdctl("del", "--prefix", "")
+            site.etcdctl("del", "--prefix", "")
             wait_until("the pages are removed", lambda: stored_bytes() == 0, WAIT_S)
             with slow.started("restore all.qbk"):
                 wait_until("the first pages arrive", lambda: stored_bytes() > 100_000, WAIT_S)
-            equal(send(cluster, "EXISTS list"), [0])
-            cluster.cli.run(again)
-            assert send(cluster, *READS) == saved, f"the keys differ after `{again}`"
+            equal(send(site, "EXISTS list"), [0])
+            site.cli.run(again)
+            assert send(site, *READS) == saved, f"the keys differ after `{again}`"
     return "a killed restore continues, or is replaced"
 
 
 def exports(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        fill(cluster, dice)
-        for target in "files", "--etcd-snapshot etcd.db --etcd-endpoints {}:{}".format(*cluster.etcd_address()):
-            report = json.loads(cluster.cli.run(f"export {target} --json", code=1)[0].splitlines()[0])
+    with BackupSite(options.binary, folder, "cluster") as site:
+        fill(site, dice)
+        for target in "files", "--etcd-snapshot etcd.db --etcd-endpoints {}:{}".format(*site.cluster.etcd_address()):
+            report = json.loads(site.cli.run(f"export {target} --json", code=1)[0].splitlines()[0])
             equal([each["path"] for each in report["refused"]], PAGED)
     equal(sorted(path.name for path in Path(folder, "files").iterdir()), ["plain", "session", "small"])
-    with etcd_servers.Etcd(etcd_servers.find("etcd"), folder) as etcd:
+    etcd = etcd_servers.Etcd(etcd_servers.find("etcd"), folder)
 
-        def etcdctl(line: str) -> str:
-            command = ["etcdctl", f"--endpoints={etcd.endpoints()[0]}", *line.split()]
-            environment = {"PATH": os.environ["PATH"], "ETCDCTL_API": "3"}
-            return subprocess.run(
-                command, cwd=folder, env=environment, capture_output=True, text=True, check=True
-            ).stdout
+    def etcdctl(line: str) -> str:
+        command = ["etcdctl", f"--endpoints={etcd.etcd_endpoints()[0]}", *line.split()]
+        environment = {"PATH": os.environ["PATH"], "ETCDCTL_API": "3"}
+        return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=True).stdout
 
-        peer = f"http://127.0.0.1:{etcd.peers[0]}"
-        member = f"--name n0 --initial-cluster n0={peer} --initial-advertise-peer-urls {peer}"
-        etcdctl(f"snapshot restore etcd.db --data-dir n0 {member}")
-        etcd.start()
+    peer = f"http://127.0.0.1:{etcd.peers[0]}"
+    member = f"--name n0 --initial-cluster n0={peer} --initial-advertise-peer-urls {peer}"
+    etcdctl(f"snapshot restore etcd.db --data-dir n0 {member}")
+    with etcd:
         equal(etcdctl("get a --from-key --keys-only").split(), ["plain", "session", "small"])
         lease = json.loads(etcdctl("get session -w json"))["kvs"][0]["lease"]
         ttl_s = json.loads(etcdctl(f"lease timetolive {lease:x} -w json"))["granted-ttl"]
@@ -162,24 +160,22 @@ def exports(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
 
 def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
+    with BackupSite(options.binary, folder, "cluster") as site:
         since = time.monotonic()
-        send(cluster, "RPUSH list a", *(f"SET {key} 1 PX {HOUR_MS}" for key in ("counter", "session")))
-        send(cluster, "SET brief 1 PX 3000")
+        send(site, "RPUSH list a", *(f"SET {key} 1 PX {HOUR_MS}" for key in ("counter", "session")))
+        send(site, "SET brief 1 PX 3000")
         brief_until = time.monotonic() + 3
-        command = f"rewind --prefix '' --to-revision {cluster.client().keyspace().put('mark', 'x').revision} --json"
-        send(cluster, "INCR counter", "DEL brief list session")
+        command = f"rewind --prefix '' --to-revision {site.client().keyspace().put('mark', 'x').revision} --json"
+        send(site, "INCR counter", "DEL brief list session")
         wait_until("the deleted key's time has passed", lambda: time.monotonic() > brief_until)
-        events = [json.loads(line) for line in cluster.cli.run(f"{command} --yes", code=1)[0].splitlines()]
+        events = [json.loads(line) for line in site.cli.run(f"{command} --yes", code=1)[0].splitlines()]
         reasons = {event["key"]: event["reason"] for event in events if event["event"] == "difference"}
         equal(reasons, {"brief": "lease_ended", "counter": None, "list": "paged", "session": None})
-        equal(
-            (events[-1]["stranded"], send(cluster, "MGET counter session brief list")), (1, [[b"1"] * 2 + [None] * 2])
-        )
+        equal((events[-1]["stranded"], send(site, "MGET counter session brief list")), (1, [[b"1"] * 2 + [None] * 2]))
         for key in "counter", "session":
-            has_remaining_time(cluster, key, since)
-        cluster.cli.fails(command, "1 live key")
-        cluster.cli.run(command.replace("''", "brief"))
+            has_remaining_time(site, key, since)
+        site.cli.fails(command, "1 live key")
+        site.cli.run(command.replace("''", "brief"))
     return "a rewind brings back the deadlines that are ahead, and fails if a list stays behind"
 
 
@@ -187,7 +183,7 @@ def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     if not options.old:
         raise harness.NotRun("--old names no binary of release 0.2.0")
     since, keys = time.monotonic(), [f"session-{number}" for number in range(12)]
-    with BackupCluster(options.binary, folder, "new", databases=DATABASES) as new:
+    with BackupSite(options.binary, folder, "new", databases=DATABASES) as new:
         new.cli.run("keyspace create sharded --shards 3")
         send(new, *(f"SET {key} ann PX {HOUR_MS}" for key in keys), database=1)
         old_cli = Cli(options.old, new.cli.folder, new.cli.environment)
@@ -195,7 +191,7 @@ def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         send(new, "RPUSH list a")
         old_cli.fails("backup refused.qbk", "format 1")
     for name, binary in ("back", options.old), ("again", options.binary):
-        with BackupCluster(binary, folder, name, version=2, databases=DATABASES) as target:
+        with BackupSite(binary, folder, name, version=2, databases=DATABASES) as target:
             target.cli.run("restore by-old.qbk")
             for key in keys:
                 has_remaining_time(target, key, since, database=1)

@@ -10,7 +10,7 @@ from random import Random
 
 import harness
 import programs
-from backup_cluster import MIB, RECIPIENT, ROOT, BackupCluster, Cli
+from backup_cluster import MIB, RECIPIENT, ROOT, BackupSite, Cli
 from disk_space import Disks
 from parts import equal
 from s3_server import REPOSITORY, S3Server
@@ -25,13 +25,13 @@ def ids(cli: Cli, repository: str) -> list[str]:
 
 
 def repository(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    with S3Server(folder) as s3, BackupCluster(options.binary, folder, "cluster") as cluster:
-        cli, back_up = s3.given_to(cluster.cli), f"backup --to {REPOSITORY} --recipient {RECIPIENT}"
+    with S3Server(folder) as s3, BackupSite(options.binary, folder, "cluster") as site:
+        cli, back_up = s3.given_to(site.cli), f"backup --to {REPOSITORY} --recipient {RECIPIENT}"
         restore = f"restore --from {REPOSITORY} --identity own.key --keyspace default"
-        s3.given_to(cluster.cli, has_keys=False).fails(back_up, "AWS_ACCESS_KEY_ID", "missing", code=2)
+        s3.given_to(site.cli, has_keys=False).fails(back_up, "AWS_ACCESS_KEY_ID", "missing", code=2)
         cli.using(AWS_SECRET_ACCESS_KEY=dice.randbytes(12).hex()).fails(back_up, "check the keys")
 
-        kept, dropped = cluster.add_records("kept", 8, dice), cluster.add_records("dropped", 20, dice)
+        kept, dropped = site.add_records("kept", 8, dice), site.add_records("dropped", 20, dice)
         cli.run("put day monday")
         first = cli.json(back_up)["repository"]
         cli.run("stream delete dropped --yes")
@@ -41,13 +41,13 @@ def repository(options: argparse.Namespace, folder: str, dice: Random) -> str:
         stored = b"".join(piece.read_bytes() for piece in s3.objects("pieces"))
         assert len(stored) > 28 * MIB and kept[0][:32] not in stored, "the pieces are not encrypted"
 
-        cluster.add_records("late", 20, dice)
+        site.add_records("late", 20, dice)
         with s3.midway(cli, back_up, "pieces") as process:
             process.kill()
         equal(ids(cli, REPOSITORY), [first["id"], second["id"]])
         monday = cli.json(f"repository list {REPOSITORY}")["backups"][0]["time"]
         cli.run(f"{restore} --as monday --at {monday}")
-        equal((cluster.keys("monday"), cluster.records("dropped", "monday") == dropped), ({"day": b"monday"}, True))
+        equal((site.keys("monday"), site.records("dropped", "monday") == dropped), ({"day": b"monday"}, True))
         cli.fails(f"{restore} --as never --at 2001-01-01T00:00:00Z", "the oldest is from")
 
         prune = f"repository prune {REPOSITORY} --keep-last 1"
@@ -58,14 +58,14 @@ def repository(options: argparse.Namespace, folder: str, dice: Random) -> str:
         assert pruned["bytes"] >= 8 * MIB and not pruned["running_backups"], pruned
         equal(len(s3.objects("pieces")), cli.json(f"repository check {REPOSITORY}")["pieces"])
         cli.run(f"{restore} --as tuesday")
-        equal((cluster.keys("tuesday"), cluster.records("kept", "tuesday") == kept), ({"day": b"tuesday"}, True))
+        equal((site.keys("tuesday"), site.records("kept", "tuesday") == kept), ({"day": b"tuesday"}, True))
     return f"a killed backup and a killed prune leave the other backups whole; {pruned['pieces']} pieces pruned"
 
 
 def single_keyspace(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        cli, restore = cluster.cli, "restore --from repository --replace"
-        cluster.admin("PUT", "/v1/keyspaces/shop")
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli, restore = site.cli, "restore --from repository --replace"
+        site.cluster.admin("PUT", "/v1/keyspaces/shop")
 
         def back_up(day: str, flags: str) -> str:
             for keyspace in "default", "shop":
@@ -74,7 +74,7 @@ def single_keyspace(options: argparse.Namespace, folder: str, _dice: Random) -> 
 
         def restored_days(flags: str) -> list[bytes | None]:
             cli.run(f"{restore} {flags}")
-            return [cluster.keys(keyspace)["day"] for keyspace in ("default", "shop")]
+            return [site.keys(keyspace)["day"] for keyspace in ("default", "shop")]
 
         back_up("monday", "--keyspace shop")
         cli.fails(restore, "no backup of the whole cluster", "--keyspace shop")
@@ -103,8 +103,8 @@ DAMAGES: list[Callable[[Path, Random], None]] = [flip, truncate, lambda path, _:
 
 def damage(options: argparse.Namespace, folder: str, dice: Random) -> str:
     """Each restore has `--replace`, so a restore that began would remove the cluster's newer key and record."""
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        cli, saved, copy = cluster.cli, cluster.add_records("scans", 20, dice), Path(folder, "copy")
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli, saved, copy = site.cli, site.add_records("scans", 20, dice), Path(folder, "copy")
         cli.run("put day monday")
         for destination in "--to whole", "whole.qbk":
             cli.run(f"backup {destination} --recipient {RECIPIENT}")
@@ -114,7 +114,7 @@ def damage(options: argparse.Namespace, folder: str, dice: Random) -> str:
         def refused(source: str, *words: str) -> None:
             cli.fails(f"restore {source} --replace", *words)
             newest = cli.run(f"stream read scans --from {len(saved)} --values")[0]
-            equal((cluster.keys(), newest), ({"day": b"tuesday"}, "newer\n"))
+            equal((site.keys(), newest), ({"day": b"tuesday"}, "newer\n"))
 
         for source in "--from whole", "whole.qbk":
             refused(source, "--identity")
@@ -136,7 +136,7 @@ def damage(options: argparse.Namespace, folder: str, dice: Random) -> str:
         refused("--from copy --identity own.key", manifest.name)
 
         cli.run("restore whole.qbk --identity own.key --replace")
-        equal((cluster.keys(), cluster.records("scans") == saved), ({"day": b"monday"}, True))
+        equal((site.keys(), site.records("scans") == saved), ({"day": b"monday"}, True))
     return f"damage to each of {len(pieces)} pieces, to the manifest and to a file, and wrong keys, change nothing"
 
 
@@ -146,21 +146,21 @@ def full(options: argparse.Namespace, folder: str, dice: Random) -> str:
     disks = Disks([str(small)])
     try:
         disks.resize(12)
-        with BackupCluster(options.binary, folder, "cluster") as cluster:
-            cli, destinations = cluster.cli, ("--to small/repository", "small/all.qbk")
+        with BackupSite(options.binary, folder, "cluster") as site:
+            cli, destinations = site.cli, ("--to small/repository", "small/all.qbk")
 
             def files() -> dict[Path, bytes]:
                 return {path: path.read_bytes() for path in small.rglob("*") if path.is_file()}
 
             for destination in destinations:
                 cli.run(f"backup {destination}")
-            before, reported = files(), cluster.admin("GET", "/v1/backup/last")
-            cluster.add_records("scans", 20, dice)
+            before, reported = files(), site.cluster.admin("GET", "/v1/backup/last")
+            site.add_records("scans", 20, dice)
             for destination in destinations:
                 errors = cli.run(f"backup {destination}", code=1)[1]
                 assert re.search("is full|No space left", errors), errors
                 equal(files(), before)
-            equal(cluster.admin("GET", "/v1/backup/last"), reported)
+            equal(site.cluster.admin("GET", "/v1/backup/last"), reported)
     finally:
         disks.unmount()
     return "a full destination is named, and keeps exactly its earlier backups"
@@ -172,13 +172,12 @@ def units(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         text = (ROOT / "packaging" / name).read_text().replace("/usr/bin/quorate", options.binary)
         Path(folder, name).write_text(text)
     commands = re.findall(r"^ExecStart=(.*)", Path(folder, "quorate-backup.service").read_text(), re.MULTILINE)
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        own = f"REPOSITORY=repository QUORATE_ENDPOINTS={cluster.endpoint()}"
+    with BackupSite(options.binary, folder, "cluster") as site:
+        own = f"REPOSITORY=repository QUORATE_ENDPOINTS={site.cluster.endpoint()}"
         script = "\n".join([(ROOT / "packaging/backup.env").read_text(), own, *commands])
-        programs.prepare(["sh", "-aec", script], cwd=folder, env=cluster.cli.environment)
-        equal(len(ids(cluster.cli, "repository")), 1)
-    if not shutil.which("systemd-analyze"):
-        return "the service's commands work; systemd-analyze is not installed"
+        programs.prepare(["sh", "-aec", script], cwd=folder, env=site.cli.environment)
+        equal(len(ids(site.cli, "repository")), 1)
+    programs.need("systemd-analyze")
     verify = ["systemd-analyze", "verify", "./quorate-backup.service", "./quorate-backup.timer"]
     ran = subprocess.run(verify, cwd=folder, capture_output=True, text=True)
     # An unknown setting is only a warning.

@@ -8,9 +8,10 @@ from random import Random
 from typing import Any
 
 import harness
-from backup_cluster import RECIPIENT, BackupCluster, relay_to
+from backup_cluster import RECIPIENT, BackupSite, relay_to
 from cluster import wait_until
 from parts import WAIT_S, equal
+from ports import REDIS
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 
 DROP = "--drop idempotency-keys"
@@ -19,35 +20,25 @@ NAMES = [f"key-{number}" for number in range(32)]
 LISTS = [f"LRANGE {name} 0 -1" for name in NAMES]
 
 
-class ReleasedCluster(BackupCluster):
-    """A cluster with only those settings that release 0.1.0 accepts."""
-
-    def member_settings(self, member: int) -> list[str]:
-        return [line for line in super().member_settings(member) if not line.startswith(("etcd", "kafka"))]
-
-    def _api_tables(self, node: int) -> str:
-        return '[redis]\nlisten = "{}:{}"'.format(*self.redis_address(node))
+def revisions(site: BackupSite, keyspace: str) -> dict[str, int]:
+    return {item.key: item.mod_revision for item in site.client().keyspace(keyspace).scan("")}
 
 
-def revisions(cluster: BackupCluster, keyspace: str) -> dict[str, int]:
-    return {item.key: item.mod_revision for item in cluster.client().keyspace(keyspace).scan("")}
-
-
-def contract(cluster: BackupCluster, keyspace: str) -> Any:
-    return cluster.admin("GET", f"/v1/keyspaces/{keyspace}")["contract"]
+def contract(site: BackupSite, keyspace: str) -> Any:
+    return site.cluster.admin("GET", f"/v1/keyspaces/{keyspace}")["contract"]
 
 
 def redis_values(options: argparse.Namespace, folder: str, dice: Random) -> str:
     since, reads = time.monotonic(), [*READS, *LISTS, "HGETALL journal"]
-    with BackupCluster(options.binary, folder, "cluster", databases=("default", "sharded", "moved")) as cluster:
-        cli = cluster.cli
+    with BackupSite(options.binary, folder, "cluster", databases=("default", "sharded", "moved")) as site:
+        cli = site.cli
         cli.run("keyspace create sharded --shards 3")
         # The first collections of all shards have the same numbers.
-        send(cluster, *(f"RPUSH {name} {name}" for name in NAMES), database=1)
+        send(site, *(f"RPUSH {name} {name}" for name in NAMES), database=1)
         fields = " ".join(f"field-{number} {number}" for number in range(500))
-        send(cluster, f"HSET journal {fields}", "HSET journal a b", "HDEL journal field-7", database=1)
-        fill(cluster, dice, 1)
-        saved, before = send(cluster, *reads, database=1), revisions(cluster, "sharded")
+        send(site, f"HSET journal {fields}", "HSET journal a b", "HDEL journal field-7", database=1)
+        fill(site, dice, 1)
+        saved, before = send(site, *reads, database=1), revisions(site, "sharded")
         cli.run("backup all.qbk")
         cli.run(f"backup --to vault --recipient {RECIPIENT}")
         line = "restore --keyspace sharded --as moved --replace"
@@ -61,28 +52,28 @@ def redis_values(options: argparse.Namespace, folder: str, dice: Random) -> str:
             command, piped = [cli.binary, *f"{line} {flags}".split()], Path(folder, "all.qbk").read_bytes()
             done = subprocess.run(command, cwd=folder, env=cli.environment, input=piped, capture_output=True)
             assert done.returncode == 0, done.stderr
-            equal([contract(cluster, "moved").get(field) for field in ("shards", "hash")], [shards, key_hash])
-            equal(revisions(cluster, "moved"), before)
+            equal([contract(site, "moved").get(field) for field in ("shards", "hash")], [shards, key_hash])
+            equal(revisions(site, "moved"), before)
             # New collections must not take the pages of restored collections.
-            send(cluster, *(f"RPUSH new-{name} x" for name in NAMES), database=2)
-            assert send(cluster, *reads, database=2) == saved, f"the keys differ after {flags}"
+            send(site, *(f"RPUSH new-{name} x" for name in NAMES), database=2)
+            assert send(site, *reads, database=2) == saved, f"the keys differ after {flags}"
             for key in "list", "session":
-                has_remaining_time(cluster, key, since, database=2)
-            equal(send(cluster, "LPOP list", "HSET journal c d", database=2), [saved[0][0], 1])
+                has_remaining_time(site, key, since, database=2)
+            equal(send(site, "LPOP list", "HSET journal c d", database=2), [saved[0][0], 1])
     return "all types and remaining times move from a file, a repository and standard input"
 
 
 def growing_numbers(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """Each restore adds a billion revisions, so the second restore shows whether all shards follow the backup."""
-    with BackupCluster(options.binary, folder, "cluster", nodes=3) as cluster:
+    with BackupSite(options.binary, folder, "cluster", nodes=3) as site:
         for replication in "raft", "paxos":
-            cluster.cli.run(f"keyspace create {replication}-2 --replication {replication} --shards 2")
+            site.cli.run(f"keyspace create {replication}-2 --replication {replication} --shards 2")
             for old, new in (2, 3), (3, 4):
-                source, target = (cluster.client().keyspace(f"{replication}-{shards}") for shards in (old, new))
+                source, target = (site.client().keyspace(f"{replication}-{shards}") for shards in (old, new))
                 highest = max(source.put(name, f"{old} {name}").revision or 0 for name in NAMES + NAMES[:1] * 40)
-                cluster.cli.run("backup all.qbk")
+                site.cli.run("backup all.qbk")
                 names = f"--keyspace {replication}-{old} --as {replication}-{new}"
-                cluster.cli.run(f"restore all.qbk {names} --shards {new} {DROP}")
+                site.cli.run(f"restore all.qbk {names} --shards {new} {DROP}")
                 for name in NAMES:
                     equal(target.get(name).value, f"{old} {name}".encode())
                     revision = target.put(f"{new}-{name}", "x").revision or 0
@@ -91,8 +82,8 @@ def growing_numbers(options: argparse.Namespace, folder: str, _dice: Random) -> 
 
 
 def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        cli, keyspace = cluster.cli, cluster.client().keyspace()
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli, keyspace = site.cli, site.client().keyspace()
         keyspace.put("kept", "x" * 3000)
         for line in "stream create orders", "keyspace alter default --quota-bytes 8000", "keyspace create wide":
             cli.run(line)
@@ -106,35 +97,35 @@ def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         drop_all = f"{DROP},leases,streams"
         for flags in "", "--dry-run", DROP:
             cli.fails(f"{line} {flags}", "nothing was changed", "1 leased key ({job}/", f"{DROP},leases")
-        equal(cluster.keys("wide"), {"earlier": b"x"})
+        equal(site.keys("wide"), {"earlier": b"x"})
         cli.fails(f"{line} {drop_all}", "without 1 lease", "without 1 stream", "1 shard above the quota", code=0)
-        equal(list(cluster.keys("wide")), ["kept"])
+        equal(list(site.keys("wide")), ["kept"])
         cli.run("keyspace alter wide --quota-bytes 80000")
-        with cluster.client().keyspace("wide").lock("{job}") as lock:
+        with site.client().keyspace("wide").lock("{job}") as lock:
             assert lock.token > old_lock.token, (lock.token, old_lock.token)
         cli.run(f"restore all.qbk --keyspace default --as streams --shards 3 {DROP},leases")
         cli.run("stream show orders --keyspace streams")
         # With one shard, no hash moves a key.
         report = cli.json("restore all.qbk --keyspace default --as same --hash slots")
-        equal((report["keys"], report["streams"], contract(cluster, "same")["hash"]), (2, 1, "slots"))
+        equal((report["keys"], report["streams"], contract(site, "same")["hash"]), (2, 1, "slots"))
     return "data that cannot move is refused or dropped by name, and fencing tokens grow"
 
 
 def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The restore is killed when only some shards have their keys."""
-    with BackupCluster(options.binary, folder, "cluster", databases=("default", "wide")) as cluster:
-        cli, link = cluster.cli, relay_to(cluster.http_address(0))
+    with BackupSite(options.binary, folder, "cluster", databases=("default", "wide")) as site:
+        cli, link = site.cli, relay_to(site.cluster.http_address(0))
         cli.run("keyspace create wide --shards 24")
-        send(cluster, *(f"RPUSH {name} {name}" for name in NAMES))
+        send(site, *(f"RPUSH {name} {name}" for name in NAMES))
         cli.run("backup all.qbk")
         line, link.delay_s = "restore all.qbk --keyspace default --as wide --shards", 0.3
-        wide = cluster.client().keyspace("wide")
+        wide = site.client().keyspace("wide")
         with cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").started(f"{line} 24"):
             wait_until("the first keys arrive", lambda: list(wide.scan("")), 2 * WAIT_S)
-        assert len(cluster.keys("wide")) < len(NAMES), "the restore was not interrupted"
+        assert len(site.keys("wide")) < len(NAMES), "the restore was not interrupted"
         cli.fails(f"{line} 2", "nothing was restored", code=4)
         cli.run(f"{line} 24")
-        equal(send(cluster, *LISTS, database=1), send(cluster, *LISTS))
+        equal(send(site, *LISTS, database=1), send(site, *LISTS))
     return "a killed restore continues, but only with the same shards"
 
 
@@ -143,15 +134,15 @@ def releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     if not options.releases:
         raise harness.NotRun("--releases names no binaries")
     since, reads = time.monotonic(), ["HGETALL hash", "TTL hash", *(f"GET {name}" for name in NAMES)]
-    with BackupCluster(options.binary, folder, "new", databases=("default", "wide")) as new:
+    with BackupSite(options.binary, folder, "new", databases=("default", "wide")) as new:
         for number, binary in enumerate(options.releases):
-            with ReleasedCluster(binary, folder, f"old-{number}", version=0) as old:
+            with BackupSite(binary, folder, f"old-{number}", version=0, apis=[REDIS], databases=()) as old:
                 send(old, "HSET hash a b", *(f"SET {name} {number} PX {HOUR_MS}" for name in NAMES))
                 saved = send(old, *reads)
                 if "  backup " not in old.cli.run("--help")[0]:
-                    old.kill(0)
-                    old.binary = old.cli.binary = new.binary
-                    old.start().wait_ready()
+                    old.cluster.kill(0)
+                    old.cluster.binary = old.cli.binary = new.cluster.binary
+                    old.cluster.start().wait_ready()
                 old.cli.run("backup old.qbk")
             new.cli.run(f"restore old.qbk --keyspace default --as wide --replace --shards 3 {DROP}")
             equal(send(new, *reads, database=1), saved)

@@ -6,24 +6,27 @@ import signal
 from random import Random
 
 import harness
-from backup_cluster import BackupCluster, relay_to
+from backup_cluster import BackupSite, relay_to
 from cluster import wait_until
 from parts import WAIT_S, equal
 
 
 def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "old") as old:
-        old.root = old.add_user("admin", roles=["root"])
-        old.admin("POST", "/v1/access/enable", {"reject_unknown": True})
-        cli, ann = old.cli.using(QUORATE_TOKEN_FILE=old.token_file(old.root)), old.add_user("ann")
+    with BackupSite(options.binary, folder, "old") as old:
+        old.cluster.root = old.cluster.add_user("admin", roles=["root"])
+        old.cluster.admin("POST", "/v1/access/enable", {"reject_unknown": True})
+        cli, ann = (
+            old.cli.using(QUORATE_TOKEN_FILE=old.cluster.token_file(old.cluster.root)),
+            old.cluster.add_user("ann"),
+        )
         for line in "stream create orders", "keyspace create narrow --shards 2", "backup all.qbk", "user remove ann":
             cli.run(line)
-        bea = old.add_user("bea")
+        bea = old.cluster.add_user("bea")
         cli.run("token create --user admin")
         cli.run("stream alter orders --partitions 3")
 
         def logins() -> list[int]:
-            return [old.http(login, "GET", "/v1/whoami").status for login in (ann, bea)]
+            return [old.cluster.http(login, "GET", "/v1/whoami").status for login in (ann, bea)]
 
         stream = "stream orders of keyspace default gets the backup's contract: partitions: 3 -> 1"
         equal((cli.json("restore all.qbk --replace --keep-users")["changes"], logins()), ([stream], [401, 200]))
@@ -38,48 +41,48 @@ def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             cli.run(line)
         cli.run("backup all.qbk")
 
-    with BackupCluster(options.binary, folder, "new") as new:
+    with BackupSite(options.binary, folder, "new") as new:
         for line in "restore one.qbk", "restore all.qbk --replace --keep-users":
             lost = "default loses its access control", "keyspace protect default", "stream protect orders"
             new.cli.fails(line, *lost, code=0)
         said = "".join(new.cli.json("restore all.qbk --replace")["changes"])
         assert "now enforced" in said and "now protected" in said and "loses" not in said, said
-    with BackupCluster(options.binary, folder, "fresh") as fresh:
+    with BackupSite(options.binary, folder, "fresh") as fresh:
         said = fresh.cli.run("restore all.qbk")[1]
         assert 0 <= said.find("default is without its access control") < said.find("now enforced"), said
     return "changes to users and contracts, and lost protections, are named; --keep-users leaves the users alone"
 
 
 def own_schemes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        cluster.etcdctl("user", "add", f"root:{secrets.token_hex(8)}")
-        cluster.etcdctl("user", "grant-role", "root", "root")
-        cluster.admin("PUT", "/v1/kafka/users/app", {"password": secrets.token_hex(8)})
-        cluster.cli.run("backup all.qbk")
-        cluster.admin("PUT", "/v1/kafka/users/app", {"password": secrets.token_hex(8)})
-        cluster.etcdctl("auth", "enable")
-        equal(cluster.cli.json("restore all.qbk --replace --keep-users")["changes"], [])
+    with BackupSite(options.binary, folder, "cluster") as site:
+        site.etcdctl("user", "add", f"root:{secrets.token_hex(8)}")
+        site.etcdctl("user", "grant-role", "root", "root")
+        site.cluster.admin("PUT", "/v1/kafka/users/app", {"password": secrets.token_hex(8)})
+        site.cli.run("backup all.qbk")
+        site.cluster.admin("PUT", "/v1/kafka/users/app", {"password": secrets.token_hex(8)})
+        site.etcdctl("auth", "enable")
+        equal(site.cli.json("restore all.qbk --replace --keep-users")["changes"], [])
         said = "authentication is now disabled", 'Kafka user "app" was changed: password'
-        cluster.cli.fails("restore all.qbk --replace", *said, code=0)
+        site.cli.fails("restore all.qbk --replace", *said, code=0)
     return "changes to the own users of the etcd and Kafka APIs are named"
 
 
 def origins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "first") as first:
+    with BackupSite(options.binary, folder, "first") as first:
         first.cli.run("put day monday")
         whole, own = (
             first.cli.json("backup --to vault")["repository"]["id"],
-            first.admin("GET", "/v1/status")["cluster"],
+            first.cluster.admin("GET", "/v1/status")["cluster"],
         )
-        first.root = first.add_user("admin", roles=["root"])
-        first.admin("POST", "/v1/access/enable", {"reject_unknown": True})
-        first.admin("PUT", "/v1/keyspaces/team")
-        member = first.add_user("member", [{"action": "admin", "keyspace": "team"}])
-        first.cli.using(QUORATE_TOKEN_FILE=first.token_file(member)).run("backup --to vault")
-        with BackupCluster(options.binary, folder, "second") as second:
+        first.cluster.root = first.cluster.add_user("admin", roles=["root"])
+        first.cluster.admin("POST", "/v1/access/enable", {"reject_unknown": True})
+        first.cluster.admin("PUT", "/v1/keyspaces/team")
+        member = first.cluster.add_user("member", [{"action": "admin", "keyspace": "team"}])
+        first.cli.using(QUORATE_TOKEN_FILE=first.cluster.token_file(member)).run("backup --to vault")
+        with BackupSite(options.binary, folder, "second") as second:
             second.cli.run("backup --to vault")
             second.cli.fails("restore --from vault --replace", "several clusters", code=0)
-        cli = first.cli.using(QUORATE_TOKEN_FILE=first.token_file(first.root))
+        cli = first.cli.using(QUORATE_TOKEN_FILE=first.cluster.token_file(first.cluster.root))
         equal(cli.json("repository prune vault --keep-last 1")["removed"], [])
         cli.fails("repository prune vault --keep-last 1", f"{whole} stays, since the rules apply separately", code=0)
         cli.fails("restore --from vault --replace", "--cluster", code=2)
@@ -91,10 +94,10 @@ def origins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The user may not delete the keyspace, so `--replace` only empties it."""
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        cli, link = cluster.cli, relay_to(cluster.http_address(0))
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli, link = site.cli, relay_to(site.cluster.http_address(0))
         cli.run("keyspace create wide --shards 4")
-        wide = cluster.client().keyspace("wide")
+        wide = site.client().keyspace("wide")
 
         def put_all(name: str) -> dict[str, bytes]:
             keys = [f"{name}/{number}" for number in range(24)]
@@ -104,36 +107,36 @@ def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> s
 
         for key in put_all("saved"):
             wide.put(key, "second")
-        saved = cluster.keys("wide")
+        saved = site.keys("wide")
         cli.run("backup wide.qbk --keyspace wide")
-        owner = cluster.add_user("owner", [{"action": "admin", "keyspace": "wide"}])
-        cli = cli.using(QUORATE_TOKEN_FILE=cluster.token_file(owner))
+        owner = site.cluster.add_user("owner", [{"action": "admin", "keyspace": "wide"}])
+        cli = cli.using(QUORATE_TOKEN_FILE=site.cluster.token_file(owner))
         link.delay_s = 0.2
         for again in "", "--replace":
             later = put_all("later")
             with cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").started("restore wide.qbk --replace"):
                 wait_until("the keyspace is empty", lambda: not list(wide.scan("")), WAIT_S)
                 wait_until("the first shard is back", lambda: list(wide.scan("")), WAIT_S)
-            assert len(cluster.keys("wide")) < len(saved), "the restore was not interrupted"
+            assert len(site.keys("wide")) < len(saved), "the restore was not interrupted"
             cli.run(f"restore wide.qbk {again}")
             put_all("saved")
-            equal(cluster.keys("wide"), saved)
+            equal(site.keys("wide"), saved)
             put_all("later")
-            equal(cluster.keys("wide"), saved | later)
+            equal(site.keys("wide"), saved | later)
     return "a killed restore of four shards continues, and retries repeat only the writes that it has removed"
 
 
 def emptying(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        cli, link = cluster.cli, relay_to(cluster.http_address(0))
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli, link = site.cli, relay_to(site.cluster.http_address(0))
         cli.run("put saved yes")
         cli.run("backup one.qbk --keyspace default")
-        keyspace, link.delay_s = cluster.client().keyspace("default"), 0.15
+        keyspace, link.delay_s = site.client().keyspace("default"), 0.15
         slow = cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
         for stop in signal.SIGINT, signal.SIGTERM:
             for batch in range(45):
                 puts = [{"put": {"key": f"later/{batch:02}/{number}", "value": "x"}} for number in range(100)]
-                cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": puts})
+                site.cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": puts})
             with slow.started("restore one.qbk --replace") as restore:
                 wait_until("the second page", lambda: restore.poll() or not list(keyspace.scan("later/10/")), WAIT_S)
                 assert restore.poll() is None, restore.communicate()[1]
@@ -143,26 +146,26 @@ def emptying(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             for words in "deleting all keys of keyspace default", "has lost at least", "run the same command again":
                 assert words in said, said
             cli.run("restore one.qbk --replace")
-            equal(cluster.keys("default"), {"saved": b"yes"})
+            equal(site.keys("default"), {"saved": b"yes"})
         # One transaction cannot delete these values.
         for number in range(34):
             keyspace.put(f"large/{number}", "x" * 2**20)
         cli.run("restore one.qbk --replace")
-        equal(list(cluster.keys("default")), ["saved"])
+        equal(list(site.keys("default")), ["saved"])
     return "a restore announces its deletions, reports them after a signal, and continues"
 
 
 def distant(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The nodes refuse to delete `default`, and to create it with another contract. The restore needs both refusals."""
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        cli, link = cluster.cli, relay_to(cluster.http_address(0))
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli, link = site.cli, relay_to(site.cluster.http_address(0))
         for line in "put saved yes", "keyspace create other", "backup all.qbk", "put later x --keyspace other":
             cli.run(line)
         cli.run("put later x")
         cli.run("keyspace alter default --history-ttl-s 2h")
         link.delay_s = 0.3
         cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").run("restore all.qbk --replace")
-        equal((cluster.keys(), cluster.keys("other")), ({"saved": b"yes"}, {}))
+        equal((site.keys(), site.keys("other")), ({"saved": b"yes"}, {}))
     return "--replace works at a round trip of 600 ms"
 
 

@@ -9,7 +9,7 @@ from random import Random
 from quorate import txn
 
 import harness
-from backup_cluster import BackupCluster, relay_to
+from backup_cluster import BackupSite, relay_to
 from cluster import wait_until
 from parts import WAIT_S, equal
 
@@ -23,9 +23,9 @@ def key(number: int) -> str:
     return f"key/{number:09}"
 
 
-def put_keys(cluster: BackupCluster, count: int) -> int:
+def put_keys(site: BackupSite, count: int) -> int:
     """Returns the last revision."""
-    keyspace = cluster.client().keyspace()
+    keyspace = site.client().keyspace()
     for first in range(0, count, KEYS_PER_WRITE):
         numbers = range(first, min(first + KEYS_PER_WRITE, count))
         revision = keyspace.transact(then=[txn.put(key(number), f"value {number}") for number in numbers]).revision
@@ -38,23 +38,23 @@ def confirmed(printed: str) -> str:
 
 
 def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster", nodes=3) as cluster:
-        cli, revision, before = cluster.cli, put_keys(cluster, KEYS), cluster.keys()
+    with BackupSite(options.binary, folder, "cluster", nodes=3) as site:
+        cli, revision, before = site.cli, put_keys(site, KEYS), site.keys()
         # A rewind may also undo the last 0.5 s before its time.
         moment = datetime.now(UTC) + timedelta(seconds=1)
         wait_until("the moment has passed", lambda: time.time() > moment.timestamp() + 0.01)
-        cluster.etcdctl("del", "--prefix", "")
+        site.etcdctl("del", "--prefix", "")
         cli.run("put later x")
 
         cli.fails(f"{ALL} --to-revision {revision}", "--yes", code=2)
         cli.fails(f"{ALL} --to 2001-01-01T00:00:00Z --yes", "--to-revision")
         plan = cli.json(f"{ALL} --to-revision {revision} --dry-run")
-        equal((plan["create"], plan["update"], plan["delete"], cluster.keys()), (KEYS, 0, 1, {"later": b"x"}))
+        equal((plan["create"], plan["update"], plan["delete"], site.keys()), (KEYS, 0, 1, {"later": b"x"}))
         for target in f"--to-revision {revision}", f"--to {moment.isoformat()}":
             undo = cli.json(f"{ALL} {target} --yes")["undo"]
-            equal(cluster.keys(), before)
+            equal(site.keys(), before)
             cli.run(confirmed(undo))
-            equal(cluster.keys(), {"later": b"x"})
+            equal(site.keys(), {"later": b"x"})
 
         # The command cannot write before its differences are read, so these puts come between its two steps.
         concurrent = {key(number): b"concurrent" for number in (0, KEYS // 2, KEYS - 1)}
@@ -65,45 +65,45 @@ def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             events = [json.loads(line) for line in process.stdout]
             equal(process.wait(WAIT_S), 4)
         equal([event["key"] for event in events if event["event"] == "skipped"], list(concurrent))
-        equal(cluster.keys(), before | concurrent)
+        equal(site.keys(), before | concurrent)
     return f"{KEYS} keys return by revision and by time; a rewind is undone, and skips concurrent writes"
 
 
 def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        revision, before, keyspace = put_keys(cluster, KEYS), cluster.keys(), cluster.client().keyspace()
-        cluster.etcdctl("del", "--prefix", "")
-        link = relay_to(cluster.http_address(0))
-        slow = cluster.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
+    with BackupSite(options.binary, folder, "cluster") as site:
+        revision, before, keyspace = put_keys(site, KEYS), site.keys(), site.client().keyspace()
+        site.etcdctl("del", "--prefix", "")
+        link = relay_to(site.cluster.http_address(0))
+        slow = site.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
         link.delay_s = 0.2
         with slow.started(f"{ALL} --to-revision {revision} --yes --json") as process:
             assert process.stdout
             plan = next(event for event in map(json.loads, process.stdout) if event["event"] == "plan")
             wait_until("the first key is back", lambda: keyspace.get(key(0)).exists, WAIT_S)
-        link.delay_s, done = 0, len(cluster.keys())
+        link.delay_s, done = 0, len(site.keys())
         assert done < KEYS, "the rewind was not interrupted"
-        cluster.cli.run(f"put {key(KEYS - 1)} concurrent")
+        site.cli.run(f"put {key(KEYS - 1)} concurrent")
         for _ in range(2):
             equal(slow.json(confirmed(plan["resume"]), code=4)["changed"], 1)
-            equal(cluster.keys(), before | {key(KEYS - 1): b"concurrent"})
+            equal(site.keys(), before | {key(KEYS - 1): b"concurrent"})
     return f"a rewind that is killed after {done} of {KEYS} keys continues, and keeps a newer write"
 
 
 def protected(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupCluster(options.binary, folder, "cluster") as cluster:
-        cli = cluster.cli
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli = site.cli
         cli.run("keyspace create wide --shards 3")
         for name, empty in ("default", "0"), ("wide", "0,0,0"):
             for path in "keys/a", "keys/b", "keys/c", "protection":
-                cluster.admin("PUT", f"/v1/keyspaces/{name}/{path}")
+                site.cluster.admin("PUT", f"/v1/keyspaces/{name}/{path}")
             cli.fails(f"{ALL} --keyspace {name} --to-revision {empty} --yes", "unprotect", "nothing was changed")
             cli.run(f"rewind --prefix c --keyspace {name} --to-revision {empty} --yes")
-            equal(list(cluster.keys(name)), ["a", "b"])
+            equal(list(site.keys(name)), ["a", "b"])
         request = {"to": 0, "from": 4, "keys": ["a", "b"]}
-        equal(cluster.http(None, "POST", "/v1/keyspaces/default/rewind", request).json()["code"], "PROTECTED")
+        equal(site.cluster.http(None, "POST", "/v1/keyspaces/default/rewind", request).json()["code"], "PROTECTED")
         cli.run("delete a")
         cli.run(f"{ALL} --to-revision 1 --yes")
-        equal(list(cluster.keys()), ["a"])
+        equal(list(site.keys()), ["a"])
     return "a rewind repairs a protected keyspace, and does not empty it"
 
 

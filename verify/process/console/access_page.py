@@ -9,15 +9,16 @@ from urllib.parse import quote
 from playwright.sync_api import expect
 
 import harness
+from api_clients import Login
 from browser import HTML, open_console
-from fixture import AccessCluster, Login
+from fixture import with_users
 
 BASE = "/v1/keyspaces/default"
 PRIVATE = "classified"
 
 
 def access(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-    with AccessCluster(options.binary, scratch) as cluster:
+    with with_users(options.binary, scratch) as cluster:
         assert cluster.root
         with open_console(options, cluster.endpoint(), cluster.root.token) as tab:
             page, dialog = tab.page, tab.page.get_by_role("dialog")
@@ -86,7 +87,7 @@ def access(options: argparse.Namespace, scratch: str, _dice: random.Random) -> s
 
 
 def denied(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-    with AccessCluster(options.binary, scratch) as cluster:
+    with with_users(options.binary, scratch) as cluster:
         cluster.admin("PUT", f"/v1/keyspaces/{PRIVATE}", {"on_partition": "degrade"})
         cluster.admin("PUT", f"{BASE}/keys/{PRIVATE}", PRIVATE.encode())
         cluster.admin("PUT", f"{BASE}/streams/{PRIVATE}", {})

@@ -12,8 +12,8 @@ from cluster import Cluster
 
 def api(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     with (
-        Cluster(options.binary, f"{folder}/data", nodes=1).start() as cluster,
-        open_console(options, f"http://127.0.0.1:{cluster.base}") as tab,
+        Cluster(options.binary, f"{folder}/data", nodes=1) as cluster,
+        open_console(options, cluster.endpoint()) as tab,
     ):
         page = tab.page
         document = page.request.get(f"{tab.url}/v1/openapi.json").json()

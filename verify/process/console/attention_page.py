@@ -8,9 +8,9 @@ from playwright.sync_api import expect
 
 import harness
 from browser import HTML, open_console
-from fixture import AccessCluster
+from cluster import Cluster, wait_until
+from fixture import with_users
 from relays import Relays
-from servers import wait_until
 
 KEYSPACES = {
     "early": {"ack": "leader"},
@@ -31,7 +31,7 @@ def key_path(keyspace: str, name: str) -> str:
     return f"/v1/keyspaces/{keyspace}/keys/{quote(f'{name} {HTML}')}"
 
 
-def partition(cluster: AccessCluster, relays: Relays) -> None:
+def partition(cluster: Cluster, relays: Relays) -> None:
     """Cuts off the leader of `early`, writes the same keys on both sides, and heals the cluster."""
 
     def put(node: int, path: str, side: str, status: int | None = None) -> None:
@@ -67,7 +67,7 @@ def partition(cluster: AccessCluster, relays: Relays) -> None:
 
 def attention(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     relays = Relays()
-    with AccessCluster(options.binary, scratch, nodes=3, enforced=False, relays=relays) as cluster:
+    with with_users(options.binary, scratch, nodes=3, enforced=False, relays=relays) as cluster:
         for name, contract in KEYSPACES.items():
             cluster.admin("PUT", f"/v1/keyspaces/{name}", contract)
         cluster.wait_ready()

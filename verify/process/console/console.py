@@ -27,7 +27,7 @@ def main() -> None:
     except ModuleNotFoundError as error:
         if error.name != "playwright":
             raise
-        print("not run: console: playwright is not installed")
+        print(harness.not_run_line("console", "playwright is not installed"))
         return
 
     def add_arguments(parser: argparse.ArgumentParser) -> None:

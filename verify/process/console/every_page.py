@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 
 import harness
 from browser import HTML, Tab, open_console
-from fixture import AccessCluster
+from fixture import with_users
 
 
 def open_pages(tab: Tab) -> list[str]:
@@ -27,7 +27,7 @@ def open_pages(tab: Tab) -> list[str]:
 
 
 def smoke(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
-    with AccessCluster(options.binary, folder, nodes=3) as cluster:
+    with with_users(options.binary, folder, nodes=3) as cluster:
         assert cluster.root
         cluster.admin("PUT", f"/v1/keyspaces/default/keys/{urllib.parse.quote(HTML)}", b"value")
         with open_console(options, cluster.endpoint(), cluster.root.token) as tab:

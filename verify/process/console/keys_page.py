@@ -8,7 +8,8 @@ from playwright.sync_api import Locator, expect
 
 import harness
 from browser import HTML, Tab, open_console
-from fixture import AccessCluster
+from cluster import Cluster
+from fixture import with_users
 
 LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "eventual"}
 
@@ -42,7 +43,7 @@ def write(tab: Tab, opener: str, **inputs: str) -> None:
     expect(form).to_have_count(0)
 
 
-def browse(tab: Tab, cluster: AccessCluster) -> None:
+def browse(tab: Tab, cluster: Cluster) -> None:
     """Walks the tree with the keyboard, and shows a value in each form."""
     puts = [{"put": {"key": f"users/{number:03}", "value": "v"}} for number in range(60)]
     cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": puts})
@@ -71,7 +72,7 @@ def browse(tab: Tab, cluster: AccessCluster) -> None:
     expect(tab.page.locator(".receipt").last).to_contain_text('"requested": "eventual"')
 
 
-def change(tab: Tab, cluster: AccessCluster) -> None:
+def change(tab: Tab, cluster: Cluster) -> None:
     """Writes with conditions, watches, reads old revisions and deletes."""
     page, form = tab.page, tab.page.get_by_role("dialog")
     tab.go("keys", key="config")
@@ -107,7 +108,7 @@ def change(tab: Tab, cluster: AccessCluster) -> None:
     expect(entry(tab, "config")).to_have_count(0)
 
 
-def binary(tab: Tab, cluster: AccessCluster) -> None:
+def binary(tab: Tab, cluster: Cluster) -> None:
     """Bytes that are not text survive the form, the URL and a reload."""
     form = tab.page.get_by_role("dialog")
     tab.go("keys")
@@ -124,7 +125,7 @@ def binary(tab: Tab, cluster: AccessCluster) -> None:
     expect(tab.page.get_by_text("get a%00%fe --percent")).to_be_visible()
 
 
-def redis_types(tab: Tab, cluster: AccessCluster) -> None:
+def redis_types(tab: Tab, cluster: Cluster) -> None:
     client = cluster.redis(cluster.root)
     client.all(["ZADD", "ranks", 1.5, HTML], ["RPUSH", "jobs", "a", "b"], ["XADD", "events", "*", "kind", "paid"])
     client.close()
@@ -139,7 +140,7 @@ def redis_types(tab: Tab, cluster: AccessCluster) -> None:
     expect(tab.page.get_by_role("button", name="Hex")).to_have_count(0)
 
 
-def redis_pages(tab: Tab, cluster: AccessCluster) -> None:
+def redis_pages(tab: Tab, cluster: Cluster) -> None:
     # A hash or a set has several pages only above 1.5 MiB.
     client, names = cluster.redis(cluster.root), [f"{HTML} {number:02}".ljust(56_000, "x") for number in range(30)]
     for number, name in enumerate(names, 1):
@@ -165,7 +166,7 @@ def redis_pages(tab: Tab, cluster: AccessCluster) -> None:
     tab.review("keys-redis-list")
 
 
-def expiries(tab: Tab, cluster: AccessCluster) -> None:
+def expiries(tab: Tab, cluster: Cluster) -> None:
     client = cluster.redis(cluster.root)
     client.one("SET", "session", "ann", "EX", 3000)
     tab.go("keys", key="session")
@@ -184,7 +185,7 @@ def expiries(tab: Tab, cluster: AccessCluster) -> None:
 
 def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
-        AccessCluster(options.binary, scratch, enforced=False) as cluster,
+        with_users(options.binary, scratch, enforced=False) as cluster,
         open_console(options, cluster.endpoint()) as tab,
     ):
         browse(tab, cluster)
@@ -211,7 +212,7 @@ def kinds_of_keyspaces(options: argparse.Namespace, scratch: str, _dice: random.
         "siblings": ({"Value": HTML}, HTML),
     }
     with (
-        AccessCluster(options.binary, scratch, enforced=False) as cluster,
+        with_users(options.binary, scratch, enforced=False) as cluster,
         open_console(options, cluster.endpoint()) as tab,
     ):
         page = tab.page
@@ -258,7 +259,7 @@ def kinds_of_keyspaces(options: argparse.Namespace, scratch: str, _dice: random.
 
 
 def prefix_reader(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-    with AccessCluster(options.binary, scratch) as cluster:
+    with with_users(options.binary, scratch) as cluster:
         for key in "shop/cart", "payroll/ada":
             cluster.admin("PUT", key_path(key), f"value of {key}".encode())
         clerk = cluster.add_user("clerk", [{"action": "read", "keyspace": "default", "prefix": "shop/"}])

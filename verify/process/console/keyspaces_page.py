@@ -7,14 +7,14 @@ from playwright.sync_api import expect
 
 import harness
 from browser import HTML, open_console
-from fixture import AccessCluster
+from fixture import with_users
 
 ORDERS = "/v1/keyspaces/orders"
 
 
 def keyspaces(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
-        AccessCluster(options.binary, scratch, nodes=3, enforced=False) as cluster,
+        with_users(options.binary, scratch, nodes=3, enforced=False) as cluster,
         open_console(options, cluster.endpoint()) as tab,
     ):
         page, form = tab.page, tab.page.get_by_role("dialog")

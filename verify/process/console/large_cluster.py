@@ -8,7 +8,8 @@ from playwright.sync_api import expect
 
 import harness
 from browser import open_console
-from fixture import AccessCluster
+from cluster import Cluster
+from fixture import with_users
 
 NODES, KEYS, STREAMS = 5, 100_000, 1000
 KEYS_PER_TXN = 125
@@ -33,7 +34,7 @@ RESPONSE_SIZES = """performance.getEntriesByType('resource')
   .filter(({name}) => new URL(name).pathname.startsWith('/v1/')).map((entry) => entry.decodedBodySize)"""
 
 
-def fill(cluster: AccessCluster) -> None:
+def fill(cluster: Cluster) -> None:
     keys = [key for n in range(KEYS // 2) for key in (f"flat/{n:05}", f"nested/{n // 100:03}/{n:05}")]
     for first in range(0, KEYS, KEYS_PER_TXN):
         puts = [{"put": {"key": key, "value": "v" * 20}} for key in keys[first : first + KEYS_PER_TXN]]
@@ -43,7 +44,7 @@ def fill(cluster: AccessCluster) -> None:
 
 
 def large(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-    with AccessCluster(options.binary, scratch, nodes=NODES) as cluster:
+    with with_users(options.binary, scratch, nodes=NODES) as cluster:
         fill(cluster)
         assert cluster.root
         times_ms, costly = {}, []

@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 
 import harness
 from browser import HTML, open_console
-from fixture import AccessCluster
+from fixture import with_users
 
 BASE = "/v1/keyspaces/jobs"
 NAME = f"{{a}}/{HTML}"
@@ -17,7 +17,7 @@ LOCK = f"{BASE}/locks/{quote(NAME)}"
 
 def locks(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
-        AccessCluster(options.binary, scratch, enforced=False) as cluster,
+        with_users(options.binary, scratch, enforced=False) as cluster,
         open_console(options, cluster.endpoint()) as tab,
     ):
         page, dialog = tab.page, tab.page.get_by_role("dialog")

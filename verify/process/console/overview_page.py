@@ -10,8 +10,9 @@ from playwright.sync_api import Locator, expect
 
 import harness
 from browser import Tab, open_console
-from cluster import Cluster, free_base
-from fixture import AccessCluster
+from cluster import Cluster
+from dev_process import DevProcess
+from fixture import with_users
 from lab_process import WAIT_S, Lab
 from relays import Relays
 
@@ -38,8 +39,8 @@ def expect_healthy(tab: Tab, nodes: int) -> None:
 
 def overview(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     with (
-        Cluster(options.binary, str(Path(scratch, "dev")), restart=False).start() as cluster,
-        open_console(options, f"http://127.0.0.1:{cluster.base}") as tab,
+        Cluster(options.binary, scratch) as cluster,
+        open_console(options, cluster.endpoint()) as tab,
     ):
         tab.go("overview")
         expect_healthy(tab, 3)
@@ -114,7 +115,7 @@ def cut_off(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
 def minority_login(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     relays = Relays()
-    with AccessCluster(options.binary, scratch, nodes=3, relays=relays) as cluster:
+    with with_users(options.binary, scratch, nodes=3, relays=relays) as cluster:
         assert cluster.root
         cluster.admin("PUT", "/v1/keyspaces/registers", {"replication": "paxos"})
         cluster.admin("PUT", "/v1/keyspaces/default/streams/events", {})
@@ -140,8 +141,8 @@ def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         subprocess.run([options.binary, "dev", *arguments, "--data-dir", data_dir], check=True, timeout=WAIT_S)
 
     with (
-        Cluster(options.binary, data_dir, base=free_base(4)).start() as cluster,
-        open_console(options, f"http://127.0.0.1:{cluster.base}") as tab,
+        DevProcess(options.binary, data_dir) as cluster,
+        open_console(options, cluster.endpoint()) as tab,
     ):
         tab.go("overview")
         expect_healthy(tab, 3)

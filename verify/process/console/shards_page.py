@@ -7,15 +7,15 @@ from playwright.sync_api import expect
 
 import harness
 from browser import open_console
-from cluster import Cluster, free_base
+from dev_process import DevProcess
 from placer import Operator
 
 MOVES_MS = 90_000
 
 
 def shards(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
-    cluster = Cluster(options.binary, f"{scratch}/data", base=free_base(4), more=("--zones", "a,b,c"))
-    with cluster, open_console(options, f"http://127.0.0.1:{cluster.start().base}") as tab:
+    cluster = DevProcess(options.binary, f"{scratch}/data", "--zones=a,b,c")
+    with cluster, open_console(options, cluster.endpoint()) as tab:
         page, operator = tab.page, Operator(cluster)
         tab.go("shards")
         expect(page.get_by_text("No keyspace is balanced")).to_be_visible()

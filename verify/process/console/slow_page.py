@@ -7,10 +7,9 @@ from random import Random
 from playwright.sync_api import Locator, expect
 
 import harness
+from api_clients import HttpResponse, exchange, key_path
 from browser import HTML, Tab, open_console
-from fixture import HttpResponse, exchange
 from lab_process import Lab
-from servers import key_path
 
 TRACE = "5" * 32
 

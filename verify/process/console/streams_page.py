@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 
 import harness
 from browser import HTML, open_console
-from fixture import AccessCluster
+from fixture import with_users
 
 BASE = "/v1/keyspaces/default"
 GROUP = f"{BASE}/groups/{quote(HTML, safe='')}"
@@ -18,7 +18,7 @@ GROUP = f"{BASE}/groups/{quote(HTML, safe='')}"
 
 def streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
-        AccessCluster(options.binary, scratch, enforced=False) as cluster,
+        with_users(options.binary, scratch, enforced=False) as cluster,
         open_console(options, cluster.endpoint()) as tab,
     ):
         page, dialog = tab.page, tab.page.get_by_role("dialog")
@@ -87,7 +87,7 @@ def streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> 
 
 def wide_streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
-        AccessCluster(options.binary, scratch, enforced=False) as cluster,
+        with_users(options.binary, scratch, enforced=False) as cluster,
         open_console(options, cluster.endpoint()) as tab,
     ):
         page = tab.page
@@ -121,7 +121,7 @@ def wide_streams(options: argparse.Namespace, scratch: str, _dice: random.Random
 
 def sizes(options: argparse.Namespace, scratch: str, dice: random.Random) -> str:
     with (
-        AccessCluster(options.binary, scratch, enforced=False) as cluster,
+        with_users(options.binary, scratch, enforced=False) as cluster,
         open_console(options, cluster.endpoint()) as tab,
     ):
         cluster.admin("PUT", f"{BASE}/streams/photos", {})

@@ -9,8 +9,8 @@ from urllib.parse import quote
 from playwright.sync_api import expect
 
 import harness
+from api_clients import exchange
 from browser import HTML, Tab, open_console
-from fixture import exchange
 from lab_process import Lab
 
 HOT, HUGE = f"prices/{HTML}", b"exports/\xff\n"

@@ -45,10 +45,10 @@ def arguments(parser):
     parser.add_argument("--only-etcd", action="store_true", help="prove the programs, not Quorate")
 
 
-def program(language, command, system):
-    print(f"--- {language} at {system.name}", flush=True)
+def program(language, command, name, system):
+    print(f"--- {language} at {name}", flush=True)
     ran = subprocess.run(
-        [*command, system.endpoints()[0]],
+        [*command, system.etcd_endpoints()[0]],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -66,20 +66,18 @@ def run(options, scratch, _dice):
         try:
             commands[language] = LANGUAGES[language](os.path.join(scratch, language))
         except harness.NotRun as reason:
-            print(f"not run: {language}: {reason}", flush=True)
+            print(harness.not_run_line(language, reason), flush=True)
     if len(commands) < options.need:
         raise AssertionError(f"only {len(commands)} languages could be tried")
     # Each language has its own systems, so that no program finds the data of another.
     for language, command in commands.items():
-        with etcd_servers.Etcd(binary, os.path.join(scratch, f"etcd-{language}")).start() as etcd:
-            if not program(language, command, etcd):
+        with etcd_servers.Etcd(binary, os.path.join(scratch, f"etcd-{language}")) as etcd:
+            if not program(language, command, "etcd", etcd):
                 raise AssertionError(f"the program in {language} is wrong: real etcd fails it")
         if options.only_etcd:
             continue
-        with etcd_servers.Quorate(
-            options.binary, os.path.join(scratch, f"quorate-{language}"), nodes=1
-        ).start() as quorate:
-            if not program(language, command, quorate):
+        with etcd_servers.quorate(options.binary, os.path.join(scratch, f"quorate-{language}"), nodes=1) as quorate:
+            if not program(language, command, "quorate", quorate):
                 failed.append(language)
     if failed:
         raise AssertionError(f"Quorate fails: {', '.join(failed)}")

@@ -115,7 +115,7 @@ def run_step(program, endpoint, step, kept):
 
 
 def host_and_port(servers):
-    return servers.endpoints()[0].removeprefix("http://")
+    return servers.etcd_endpoints()[0].removeprefix("http://")
 
 
 def run_script(program, endpoint, scratch, slow):
@@ -135,20 +135,23 @@ def run(options, scratch, _dice):
     for number, given in enumerate(options.etcdctl or [None]):
         program = etcd_servers.find("etcdctl", given)
         folder = os.path.join(scratch, str(number))
-        with etcd_servers.Etcd(binary, os.path.join(folder, "etcd")).start() as etcd:
+        with etcd_servers.Etcd(binary, os.path.join(folder, "etcd")) as etcd:
             of_etcd = run_script(program, host_and_port(etcd), os.path.join(folder, "quorate-etcdctl-1"), options.slow)
         if options.only_etcd:
             other = etcd_servers.Etcd(binary, os.path.join(folder, "other"))
         else:
-            other = etcd_servers.Quorate(options.binary, os.path.join(folder, "quorate"), nodes=1)
-        with other.start():
+            other = etcd_servers.quorate(options.binary, os.path.join(folder, "quorate"), nodes=1)
+        with other:
             of_other = run_script(
                 program, host_and_port(other), os.path.join(folder, "quorate-etcdctl-2"), options.slow
             )
         differences = compare(of_etcd, of_other)
         unknown = [row for row in differences if options.only_etcd or options.list or row[0] not in MEANT]
         for step, one, two in unknown:
-            print(f"\n=== etcdctl {step}\n--- etcd\n{one}\n--- {other.name}\n{two}", flush=True)
+            print(
+                f"\n=== etcdctl {step}\n--- etcd\n{one}\n--- {'etcd' if options.only_etcd else 'quorate'}\n{two}",
+                flush=True,
+            )
         version = etcd_servers.version(program)
         said.append(f"etcdctl {version}: {len(of_etcd)} steps, {len(differences) - len(unknown)} differ as meant")
         gone = MEANT.keys() - {step for step, _, _ in differences}

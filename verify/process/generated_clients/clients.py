@@ -46,13 +46,13 @@ def typescript(document: Path, folder: Path) -> list[str]:
 def payment(
     build: Callable[[Path, Path], list[str]], options: argparse.Namespace, scratch: str, _dice: random.Random
 ) -> str:
-    with Cluster(options.binary, str(Path(scratch, "data")), nodes=1).start() as cluster:
-        endpoint, document = f"http://127.0.0.1:{cluster.base}", Path(scratch, "openapi.json")
-        document.write_bytes(cluster.http(0, "GET", "/v1/openapi.json")[2])
+    with Cluster(options.binary, str(Path(scratch, "data")), nodes=1) as cluster:
+        endpoint, document = cluster.endpoint(), Path(scratch, "openapi.json")
+        document.write_bytes(cluster.ask(0, "GET", "/v1/openapi.json")[2])
         command = build(document, Path(scratch, "client"))
 
         def call(method: str, path: str, body: str | None = None) -> bytes:
-            status, _, answer = cluster.http(0, method, f"/v1/keyspaces/default/{path}", body)
+            status, _, answer = cluster.ask(0, method, f"/v1/keyspaces/default/{path}", body)
             assert status < 300, answer
             return answer
 

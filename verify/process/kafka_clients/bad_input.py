@@ -42,7 +42,7 @@ LENGTH, MAGIC, CHECKSUM, ATTRIBUTES, LAST_OFFSET_DELTA, COUNT = 8, 16, 17, 21, 2
 
 
 def connect(brokers: Brokers) -> Connection:
-    return Connection(brokers.address(brokers.wait_leader()), ANSWER_S)
+    return Connection(brokers.cluster.kafka_address(brokers.cluster.wait_leader()), ANSWER_S)
 
 
 def altered(records: bytes, position: int, layout: str, value: int) -> bytes:
@@ -76,7 +76,7 @@ def batches(brokers: Brokers) -> None:
             equal(leader.produce(topic, batch([name.encode()])), offset)
         equal(leader.produce(topic, valid, partition=1), "UNKNOWN_TOPIC_OR_PART")
         equal(leader.produce("missing", valid), "UNKNOWN_TOPIC_OR_PART")
-    with Connection(brokers.address((brokers.wait_leader() + 1) % 3), ANSWER_S) as follower:
+    with Connection(brokers.cluster.kafka_address((brokers.cluster.wait_leader() + 1) % 3), ANSWER_S) as follower:
         equal(follower.produce(topic, valid), "NOT_LEADER_FOR_PARTITION")
     equal(brokers.kafka.values(topic), [name.encode() for name in cases])
 
@@ -203,7 +203,7 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     parts = Parts(options)
     with Brokers(options.binary, scratch) as brokers:
         parts.run(brokers, [stalled_member, stalled_transaction, batches, requests, sequences, delayed_end])
-        brokers.wait_ready().wait_same_hash()
+        brokers.cluster.wait_ready().wait_same_hash()
     return parts.verdict()
 
 

@@ -1,4 +1,4 @@
-"""Three nodes that serve the Kafka API."""
+"""A cluster that serves the Kafka API, with its clients."""
 
 import base64
 import functools
@@ -8,27 +8,30 @@ import secrets
 from typing import Any, Self
 
 import programs
+from cluster import Cluster
+from configuration import STEADY_LEADER
 from parts import WAIT_S
+from ports import KAFKA
 from rdkafka import Kafka
-from relays import Relays
-from servers import STEADY_LEADER, Servers
 
-KAFKA_PORT_OFFSET = 400
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 USER = "ann"
 
 
-class Brokers(Servers):
+class Brokers:
     """The nodes run inside a `with` block. If they are `secure`, clients need TLS and the password of `USER`."""
 
     def __init__(
-        self, binary: str, folder: str, secure: bool = False, relays: Relays | None = None, tables: str = STEADY_LEADER
+        self, binary: str, folder: str, secure: bool = False, settings: str = STEADY_LEADER, **options: Any
     ) -> None:
         self._secure = secure
         self.password = secrets.token_hex(12)
         self.authority = os.path.join(folder, "ca.pem")
-        super().__init__(binary, folder, relays=relays, extra=lambda node: f"{self._kafka_table(node)}\n{tables}")
-        self.bootstrap = ",".join(map(self._listener, range(self.nodes)))
+        if secure:
+            tls = f'[kafka.tls]\ncertificate = "{folder}/kafka.pem"\nkey = "{folder}/kafka.key"'
+            settings += f"\n[kafka]\nsasl = true\n{tls}"
+        self.cluster = Cluster(binary, folder, apis=[KAFKA], settings=settings, **options)
+        self.bootstrap = ",".join(self.cluster.address(node, KAFKA) for node in range(self.cluster.nodes))
         if secure:
             command = (
                 "openssl req -x509 -newkey ed25519 -noenc -keyout kafka.key -out kafka.pem -days 2 -subj /CN=kafka"
@@ -36,36 +39,23 @@ class Brokers(Servers):
             )
             programs.prepare(command.split(), cwd=folder)
 
-    def address(self, node: int) -> tuple[str, int]:
-        return "127.0.0.1", self.base + KAFKA_PORT_OFFSET + node
-
-    def _listener(self, node: int) -> str:
-        return "{}:{}".format(*self.address(node))
-
-    def member_settings(self, member: int) -> list[str]:
-        return [*super().member_settings(member), f'kafka = "{self._listener(member)}"']
-
-    def _kafka_table(self, node: int) -> str:
-        lines = ["[kafka]", f'listen = "{self._listener(node)}"', "initial_rebalance_delay_ms = 0"]
-        if self._secure:
-            lines += ["sasl = true", "[kafka.tls]", f'certificate = "{self.folder}/kafka.pem"']
-            lines += [f'key = "{self.folder}/kafka.key"']
-        return "\n".join(lines)
-
     def __enter__(self) -> Self:
+        self.cluster.launch()
         try:
-            self.start().wait_ready()
             if self._secure:
                 self.cli("kafka", "user", "add", USER)
         except BaseException:
-            self.stop()
+            self.cluster.close()
             raise
         return self
 
+    def __exit__(self, *_: object) -> None:
+        self.cluster.close()
+
     def cli(self, *arguments: str) -> None:
         """Runs a command of `quorate`, with the password as its input."""
-        endpoint = "http://{}:{}".format(*self.http_address(0))
-        programs.prepare([self.binary, *arguments, "--endpoints", endpoint], input=self.password)
+        environment = os.environ | self.cluster.client_environment([0])
+        programs.prepare([self.cluster.binary, *arguments], env=environment, input=self.password)
 
     def login(self) -> dict[str, str]:
         """Returns librdkafka's settings for a secure cluster."""
@@ -78,10 +68,10 @@ class Brokers(Servers):
 
     def api(self, method: str, path: str, document: object = None) -> Any:
         """Sends an HTTP request about the keyspace `default` to a running node. The request must succeed."""
-        node = next(node for node, process in enumerate(self.processes) if process.poll() is None)
+        node = self.cluster.running()[0]
         body = None if document is None else json.dumps(document)
         headers = {"Quorate-Timeout-Ms": str(WAIT_S * 1000)}
-        status, _, answer = self.ask(node, method, f"/v1/keyspaces/default/{path}", body, headers, WAIT_S)
+        status, _, answer = self.cluster.ask(node, method, f"/v1/keyspaces/default/{path}", body, headers, WAIT_S)
         assert status in (200, 201), f"{method} {path}: {status} {answer!r}"
         return json.loads(answer)
 

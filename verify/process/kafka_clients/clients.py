@@ -29,7 +29,7 @@ import with_aiokafka
 import with_http
 import with_kcat
 from brokers import USER, Brokers
-from cluster import Cluster
+from dev_process import DevProcess
 from parts import WAIT_S, Parts, add_arguments
 
 
@@ -41,18 +41,18 @@ def run_program(brokers: Brokers, command: list[str]) -> None:
 
 
 def kafkajs(brokers: Brokers) -> None:
-    run_program(brokers, programs.javascript(f"{HERE}/javascript", f"{brokers.folder}/javascript"))
+    run_program(brokers, programs.javascript(f"{HERE}/javascript", f"{brokers.cluster.folder}/javascript"))
 
 
 def sarama(brokers: Brokers) -> None:
     library, package = "github.com/Shopify/sarama", "golang-github-shopify-sarama-dev"
-    run_program(brokers, programs.go(f"{HERE}/go", f"{brokers.folder}/go", library, package))
+    run_program(brokers, programs.go(f"{HERE}/go", f"{brokers.cluster.folder}/go", library, package))
 
 
 def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     parts = Parts(options)
-    with Cluster(options.binary, f"{scratch}/dev") as cluster:
-        parts.run(cluster.start(), [with_kcat.session])
+    with DevProcess(options.binary, f"{scratch}/dev") as cluster:
+        parts.run(cluster, [with_kcat.session])
     with Brokers(options.binary, f"{scratch}/secure", secure=True) as brokers:
         parts.run(brokers, [kafkajs, sarama, with_aiokafka.sasl, *confluent_security.PARTS])
     with Brokers(options.binary, f"{scratch}/enforced") as brokers:

@@ -18,8 +18,11 @@ from rdkafka import numbered, refused, result, send
 
 def cluster(brokers: Brokers) -> None:
     described = brokers.kafka.admin.describe_cluster().result(WAIT_S)
-    equal({node.id: (node.host, node.port) for node in described.nodes}, {n: brokers.address(n) for n in range(3)})
-    equal(described.controller.id, brokers.wait_leader())
+    equal(
+        {node.id: (node.host, node.port) for node in described.nodes},
+        {n: brokers.cluster.kafka_address(n) for n in range(3)},
+    )
+    equal(described.controller.id, brokers.cluster.wait_leader())
 
 
 def topics(brokers: Brokers) -> None:

@@ -153,7 +153,7 @@ def failover(brokers: Brokers) -> None:
         with kafka.consumer(topic) as consumer:
             copier = consumer.consumer_group_metadata()
         producer.send_offsets_to_transaction([TopicPartition(topic, 0, 1)], copier, WAIT_S)
-        brokers.kill(brokers.wait_leader())
+        brokers.cluster.kill(brokers.cluster.wait_leader())
         send(producer, topic, [b"after"])
         # This call never returns if the metadata omits the dead node, which librdkafka has cached as coordinator.
         producer.send_offsets_to_transaction([TopicPartition(topic, 0, 2)], copier, WAIT_S)

@@ -30,7 +30,7 @@ def call(brokers: Brokers, method: str, path: str, document: object = None, user
     if user:
         headers["Authorization"] = "Basic " + base64.b64encode(f"{user}:{brokers.password}".encode()).decode()
     body = None if document is None else json.dumps(document)
-    status, _, answer = brokers.ask(0, method, path, body, headers, WAIT_S)
+    status, _, answer = brokers.cluster.ask(0, method, path, body, headers, WAIT_S)
     assert status in (200, 201), f"{method} {path}: {status} {answer!r}"
 
 

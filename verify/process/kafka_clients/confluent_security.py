@@ -32,7 +32,9 @@ def mechanisms(brokers: Brokers) -> None:
         send(kafka.producer(chosen), topic, [mechanism.encode()])
         for wrong in ("sasl.password", "sasl.username"):
             rejected(kafka, topic, {**chosen, wrong: "wrong"})
-    with Connection(brokers.address(brokers.wait_leader()), authority=brokers.authority) as anonymous:
+    with Connection(
+        brokers.cluster.kafka_address(brokers.cluster.wait_leader()), authority=brokers.authority
+    ) as anonymous:
         closes(anonymous, encode(produce_request(topic, batch([b"anonymous"]))))
     equal(kafka.values(topic), [mechanism.encode() for mechanism in MECHANISMS])
 

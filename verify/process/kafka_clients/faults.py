@@ -34,17 +34,17 @@ FAULT_S = 2.5
 
 def inject(fault: str, brokers: Brokers, relays: Relays) -> Callable[[], object]:
     """Starts a fault. Returns the function that ends it."""
-    leader = brokers.wait_leader(seconds=WAIT_S)
+    leader = brokers.cluster.wait_leader(seconds=WAIT_S)
     if fault == "pause the leader":
-        brokers.signal(leader, signal.SIGSTOP)
-        return lambda: brokers.signal(leader, signal.SIGCONT)
+        brokers.cluster.signal(leader, signal.SIGSTOP)
+        return lambda: brokers.cluster.signal(leader, signal.SIGCONT)
     if fault == "disconnect the leader":
         relays.split({leader})
         return relays.heal
-    nodes = [leader] if fault == "kill the leader" else range(brokers.nodes)
+    nodes = [leader] if fault == "kill the leader" else range(brokers.cluster.nodes)
     for node in nodes:
-        brokers.kill(node)
-    return lambda: brokers.start(*nodes)
+        brokers.cluster.kill(node)
+    return lambda: brokers.cluster.start(*nodes)
 
 
 def wait_for(what: str, condition: Callable[[], bool], clients: list[Future[None]]) -> None:
@@ -68,7 +68,7 @@ def drain(workload: Workload, members: list[Future[None]]) -> int:
 def under_faults(brokers: Brokers, relays: Relays, workload: Workload, faults: list[str], dice: Random) -> int:
     producers = [start(each, Random(dice.random())) for each in (workload.idempotent, workload.transactional)]
     members = [start(each, Random(dice.random())) for each in (workload.audit, workload.billing) * 2]
-    members += [start(workload.monitor, brokers.address(node)) for node in range(brokers.nodes)]
+    members += [start(workload.monitor, brokers.cluster.kafka_address(node)) for node in range(brokers.cluster.nodes)]
     try:
         wait_progress(workload, producers + members)
         for fault in faults:
@@ -76,7 +76,7 @@ def under_faults(brokers: Brokers, relays: Relays, workload: Workload, faults: l
             time.sleep(FAULT_S)
             heal()
             healed = time.monotonic()
-            brokers.wait_ready()
+            brokers.cluster.wait_ready()
             wait_progress(workload, producers + members)
             print(f"  {fault}: all clients continued {time.monotonic() - healed:.1f} s after its end", flush=True)
         workload.stop_producers.set()
@@ -94,14 +94,14 @@ def under_faults(brokers: Brokers, relays: Relays, workload: Workload, faults: l
 def run(options: argparse.Namespace, scratch: str, dice: Random) -> str:
     relays, history = Relays(), History(os.path.join(scratch, "history.jsonl"))
     faults = [fault for _ in range(options.rounds) for fault in dice.sample(FAULTS, len(FAULTS))]
-    with Brokers(options.binary, scratch, relays=relays, tables=LIMITS) as brokers:
+    with Brokers(options.binary, scratch, relays=relays, settings=LIMITS) as brokers:
         for topic in (ORDERS, INVOICES):
             brokers.cli("stream", "create", topic, f"--partitions={PARTITIONS}", f"--segment-bytes={SEGMENT_BYTES}")
         workload = Workload(brokers.kafka, history)
         orders = under_faults(brokers, relays, workload, faults, dice)
         for partition in range(PARTITIONS):
             workload.sum_invoices(partition)
-        brokers.wait_same_hash()
+        brokers.cluster.wait_same_hash()
     print(history.judge_with([options.binary, "check"]))
     return f"{orders} orders through {len(faults)} faults; operations: {history.said()}"
 

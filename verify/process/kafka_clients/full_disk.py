@@ -57,7 +57,7 @@ def shrink_and_grow(brokers: Brokers, disks: Disks) -> str:
 
 
 def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
-    disks = Disks([os.path.join(scratch, f"data-{node}") for node in range(3)])
+    disks = Disks([os.path.join(scratch, f"data/node-{node}") for node in range(3)])
     try:
         disks.resize(LARGE_MIB)
         with Brokers(options.binary, scratch) as brokers:

@@ -62,20 +62,20 @@ ADD_PARTITIONS: Api = 24, 5, Struct(each(TEXT, Int64, Int16, Boolean, PARTITIONS
 def ask(brokers: Brokers, node: int, api: Api, *fields: Any) -> Any:
     """Returns the response's fields after the throttle time."""
     key, version, request, response = api
-    with Connection(brokers.address(node)) as connection:
+    with Connection(brokers.cluster.kafka_address(node)) as connection:
         connection.send(frame(key, version, b"\0" + request.encode(fields)))
         return response.decode(io.BytesIO(connection.receive()[1:]))[1:]
 
 
 def log_dirs(brokers: Brokers) -> None:
-    topic, records, leader = brokers.kafka.create("log-dirs", 3), batch(numbered(9)), brokers.wait_leader()
-    with Connection(brokers.address(leader)) as connection:
+    topic, records, leader = brokers.kafka.create("log-dirs", 3), batch(numbered(9)), brokers.cluster.wait_leader()
+    with Connection(brokers.cluster.kafka_address(leader)) as connection:
         equal(connection.produce(topic, records, partition=1), 0)
     sizes = [(0, 0, 0, False), (1, len(records), 0, False), (2, 0, 0, False)]
     code, ((dir_code, path, listed, total, usable),) = ask(brokers, leader, DESCRIBE_LOG_DIRS, None)
     disk = os.statvfs(path)
     equal((code, dir_code, dict(listed)[topic], total), (0, 0, sizes, disk.f_blocks * disk.f_frsize))
-    assert 0 < usable <= total and path.startswith(os.path.abspath(brokers.folder)), (usable, path)
+    assert 0 < usable <= total and path.startswith(os.path.abspath(brokers.cluster.folder)), (usable, path)
     _, ((_, _, listed, _, _),) = ask(brokers, leader, DESCRIBE_LOG_DIRS, [(topic, [1, 7]), ("missing", [0])])
     equal(listed, [(topic, sizes[1:2])])
     equal(ask(brokers, leader, LIST_REASSIGNMENTS, 0, None), (0, None, []))
@@ -83,7 +83,7 @@ def log_dirs(brokers: Brokers) -> None:
 
 def transactions(brokers: Brokers) -> None:
     """An operator finds the transaction that holds back a partition, and aborts it by initializing its ID."""
-    kafka, leader, name = brokers.kafka, brokers.wait_leader(), "inspected"
+    kafka, leader, name = brokers.kafka, brokers.cluster.wait_leader(), "inspected"
     follower, topic, producer = (leader + 1) % 3, kafka.create(name, 2), kafka.transactional(name)
     send(kafka.producer({"enable.idempotence": False}), topic, [b"plain"], partition=0)
     began_ms = time.time() * 1000
@@ -122,9 +122,9 @@ def transactions(brokers: Brokers) -> None:
 
 def pages(brokers: Brokers) -> None:
     """The server reads 512 rows at a time. Its responses still have each producer and transactional ID once."""
-    count, leader = 520, brokers.wait_leader()
+    count, leader = 520, brokers.cluster.wait_leader()
     topic, names = brokers.kafka.create("pages", count), [f"page-{number:03}" for number in range(count)]
-    with Connection(brokers.address(leader)) as connection:
+    with Connection(brokers.cluster.kafka_address(leader)) as connection:
         for name in names:
             equal(connection.ask(InitProducerIdRequest_v0(name, 60_000)).error_code, 0)
         producer_id = connection.ask(InitProducerIdRequest_v0(None, 0)).producer_id

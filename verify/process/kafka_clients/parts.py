@@ -4,9 +4,12 @@ import argparse
 import threading
 import time
 import traceback
+from collections import Counter
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
+
+import harness
 
 # Deadline of every wait. Only a failing test reaches it, so it allows for a heavily loaded machine.
 WAIT_S = 60
@@ -43,7 +46,7 @@ class Parts:
 
     def __init__(self, options: argparse.Namespace) -> None:
         self._words = options.only
-        self._passed: list[str] = []
+        self._verdicts: list[str] = []
         self._failed: list[str] = []
 
     def run(self, target: Target, parts: Iterable[Callable[[Target], None]]) -> None:
@@ -53,18 +56,21 @@ class Parts:
     def _run_one(self, target: Target, part: Callable[[Target], None]) -> None:
         name = f"{part.__module__}.{part.__name__}".removeprefix("__main__.")
         if not any(word in name for word in self._words):
+            harness.deselect(name)
             return
         began = time.monotonic()
         try:
-            start(part, target).result(4 * WAIT_S)
+            with harness.check(name) as outcome:
+                start(part, target).result(4 * WAIT_S)
         except Exception:
             self._failed.append(name)
             print(f"  FAIL  {name}\n{traceback.format_exc()}", flush=True)
         else:
-            self._passed.append(name)
-            print(f"  ok    {name} [{time.monotonic() - began:.1f} s]\n", end="", flush=True)
+            self._verdicts.append(outcome.verdict)
+            if outcome.verdict == "passed":
+                print(f"  ok    {name} [{time.monotonic() - began:.1f} s]\n", end="", flush=True)
 
     def verdict(self) -> str:
         assert not self._failed, f"failed: {', '.join(self._failed)}"
-        assert self._passed, "--only matches no part"
-        return f"{len(self._passed)} parts passed"
+        assert self._verdicts, "--only matches no part"
+        return ", ".join(f"{count} parts {verdict}" for verdict, count in Counter(self._verdicts).items())

@@ -22,7 +22,7 @@ LATEST, EARLIEST = -1, -2
 
 
 def connect(brokers: Brokers) -> Connection:
-    return Connection(brokers.address(brokers.wait_leader()))
+    return Connection(brokers.cluster.kafka_address(brokers.cluster.wait_leader()))
 
 
 def ask(leader: Connection, request: Any) -> Any:
@@ -132,10 +132,10 @@ def first_versions(brokers: Brokers) -> None:
 def unserved_version(brokers: Brokers) -> None:
     """The log names the cause, although another bad request came just before."""
     for data in (b"GET / HTTP/1.1\r\n\r\n", frame(1, 99, b"")):
-        with Connection(brokers.address(0)) as node:
+        with Connection(brokers.cluster.kafka_address(0)) as node:
             closes(node, data)
     cause = "sent Fetch in version 99, and only the versions 0 to 17 are served"
-    wait_until("the log names the version", lambda: cause in Path(brokers.log_path(0)).read_text(), WAIT_S)
+    wait_until("the log names the version", lambda: cause in Path(brokers.cluster.log_path(0)).read_text(), WAIT_S)
 
 
 PARTS = [librdkafka, message_sets, marker_before_a_large_batch, first_versions, unserved_version]

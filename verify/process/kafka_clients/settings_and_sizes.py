@@ -57,7 +57,7 @@ def keyed_batch(records: Iterable[tuple[bytes | None, bytes, int]], codec: int =
 
 def refusal(brokers: Brokers, topic: str, records: bytes) -> tuple[str, dict[int, str], str]:
     """Returns the error of a batch, the messages about its records, and the message about the batch."""
-    with Connection(brokers.address(brokers.wait_leader())) as leader:
+    with Connection(brokers.cluster.kafka_address(brokers.cluster.wait_leader())) as leader:
         response = leader.ask(ProduceRequest_v8(None, -1, WAIT_S * 1000, [(topic, [(0, records)])]))
     code, *_, record_errors, message = only_partition(response.topics)
     return error_name(code), dict(record_errors), message
@@ -135,7 +135,7 @@ def large_request(brokers: Brokers) -> None:
     partitions, value = 104, bytes(1_000_000)
     topic, records = brokers.kafka.create("large-request", partitions), batch([value])
     request = ProduceRequest_v7(None, -1, WAIT_S * 1000, [(topic, [(n, records) for n in range(partitions)])])
-    with Connection(brokers.address(brokers.wait_leader())) as leader:
+    with Connection(brokers.cluster.kafka_address(brokers.cluster.wait_leader())) as leader:
         ((_, answers),) = leader.ask(request).topics
     equal([answer[:3] for answer in answers], [(n, 0, 0) for n in range(partitions)])
     equal(brokers.kafka.values(topic, partitions - 1), [value])
@@ -145,7 +145,7 @@ def expanding_batch(brokers: Brokers) -> None:
     """The batch is far below `max.message.bytes`, and has 80 MiB after decompression."""
     topic, now_ms = brokers.kafka.create("expanding-batch"), int(time.time() * 1000)
     records = keyed_batch([(None, bytes(MIB), now_ms)] * 80 + [(None, b"last", now_ms)], ZSTD)
-    with Connection(brokers.address(brokers.wait_leader())) as leader:
+    with Connection(brokers.cluster.kafka_address(brokers.cluster.wait_leader())) as leader:
         equal(leader.produce(topic, records), 0)
     page = brokers.api("GET", f"streams/{topic}/records?partition=0&from=80")
     equal([record["offset"] for record in page["records"]], [80])

@@ -3,15 +3,15 @@
 import json
 import subprocess
 
-from brokers import KAFKA_PORT_OFFSET
-from cluster import Cluster
 from confluent_records import CODECS
+from dev_process import DevProcess
 from parts import WAIT_S, equal
+from ports import KAFKA
 
 
-def session(cluster: Cluster) -> None:
-    addresses = [f"127.0.0.1:{cluster.base + KAFKA_PORT_OFFSET + node}" for node in range(cluster.nodes)]
-    follower = addresses[cluster.leader_node() - 1]
+def session(cluster: DevProcess) -> None:
+    addresses = [cluster.address(node, KAFKA) for node in range(cluster.nodes)]
+    follower = addresses[cluster.wait_leader() - 1]
 
     def kcat(arguments: str, lines: str = "") -> str:
         command = ["kcat", "-F", "/dev/null", "-b", follower, "-m", str(WAIT_S), *arguments.split()]

@@ -16,9 +16,9 @@ sys.path.insert(0, os.path.join(HERE, ".."))
 import harness
 import hostile
 from cluster import Cluster
+from ports import REDIS
 from resp import Connection
 
-REDIS_PORT_OFFSET = 300
 SILENT = "says nothing"
 LARGEST = 1_572_864
 # Largest memory for a connection that sends values. A request has nearly 8 MiB of arguments, in buffers that grow by
@@ -58,8 +58,8 @@ class Guest(hostile.Guest):
 
 
 def run(options, scratch, dice):
-    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1, restart=False).start() as cluster:
-        port = cluster.base + REDIS_PORT_OFFSET
+    with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1) as cluster:
+        port = cluster.port(0, REDIS)
         return hostile.besiege(
             cluster.pids[0], port, Guest(port), kinds(dice), options.each, (SILENT,), body_kib_max=REQUEST_KIB_MAX
         )

@@ -17,9 +17,9 @@ sys.path.insert(0, os.path.join(HERE, ".."))
 import harness
 import programs
 from cluster import Cluster
+from ports import REDIS
 from redis_server import RedisServer, find
 
-REDIS_PORT_OFFSET = 300
 RUN_SECONDS = 120
 
 CLI = """\
@@ -85,8 +85,8 @@ def benchmark(port, *flags):
 
 def run(options, scratch, _dice):
     commands = {language: LIBRARIES[language](os.path.join(scratch, language)) for language in options.only}
-    with RedisServer(scratch) as redis, Cluster(options.binary, os.path.join(scratch, "quorate")).start() as cluster:
-        ports = [cluster.base + REDIS_PORT_OFFSET + node for node in range(3)]
+    with RedisServer(scratch) as redis, Cluster(options.binary, os.path.join(scratch, "quorate")) as cluster:
+        ports = [cluster.port(node, REDIS) for node in range(3)]
         wanted, printed = cli(redis), cli(ports[0])
         if wanted != printed:
             raise AssertionError(f"redis-cli prints at redis-server\n{wanted}\nand at the door\n{printed}")

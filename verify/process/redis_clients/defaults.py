@@ -14,22 +14,23 @@ from random import Random
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "access"))
 
-from fixture import AccessCluster  # Extends the search path for the other modules.
+from fixture import with_users  # Extends the search path for the other modules.
 
 # isort: split
 import harness
-from cluster import wait_until
+from api_clients import key_path
+from cluster import Cluster, wait_until
+from configuration import timing
 from permissions import grant
 from queues import NODES, equal, fails
-from servers import key_path, timing
 
 
-def created(nodes: AccessCluster) -> list[str]:
+def created(nodes: Cluster) -> list[str]:
     names = (keyspace["name"] for keyspace in nodes.admin("GET", "/v1/keyspaces")["keyspaces"])
     return sorted(name for name in names if name.startswith("redis-"))
 
 
-def databases(nodes: AccessCluster) -> str:
+def databases(nodes: Cluster) -> str:
     client, other = nodes.redis(nodes.root, 0), nodes.redis(nodes.root, 1)
     equal(client.all(["SET", "job", 0], ["SELECT", 1], ["GET", "job"], ["FLUSHDB"]), ["OK", "OK", None, "OK"])
     equal(created(nodes), [])
@@ -74,7 +75,7 @@ def databases(nodes: AccessCluster) -> str:
     return "only permitted writers create a database, and no command reaches another keyspace"
 
 
-def subscribers(nodes: AccessCluster) -> str:
+def subscribers(nodes: Cluster) -> str:
     clients, listeners = ([nodes.redis(nodes.root, node) for node in NODES] for _ in range(2))
     for count, listener in enumerate(listeners, 1):
         listener.one("SUBSCRIBE", "news")
@@ -98,7 +99,7 @@ def subscribers(nodes: AccessCluster) -> str:
     return "each node counts all subscribers at once, also after a restart, and forgets those of a dead node"
 
 
-def paxos_watch(nodes: AccessCluster) -> str:
+def paxos_watch(nodes: Cluster) -> str:
     nodes.admin("PUT", "/v1/keyspaces/redis-1", {"replication": "paxos", "redis_database": True})
     client, reading = nodes.redis(nodes.root, 0), (["MULTI"], ["GET", "k"], ["EXEC"])
     equal(client.all(["SELECT", 1], ["WATCH", "k"], *reading)[-1], [None])
@@ -114,7 +115,7 @@ def loading(reply: object, outcome: str) -> None:
     assert re.match(f"LOADING [A-Z_]+ {outcome}", str(reply)), reply
 
 
-def outage(nodes: AccessCluster) -> str:
+def outage(nodes: Cluster) -> str:
     leader = nodes.wait_leader()
     client, worker, setter, adder = (nodes.redis(nodes.root, leader) for _ in range(4))
     worker.send(["BRPOP", "jobs", 0])
@@ -137,10 +138,10 @@ def outage(nodes: AccessCluster) -> str:
     return "errors have the code LOADING, unless a repetition could count twice, and PING fails meanwhile"
 
 
-def on_nodes(check: Callable[[AccessCluster], str], enforced: bool) -> harness.Part:
+def on_nodes(check: Callable[[Cluster], str], enforced: bool) -> harness.Part:
     def part(options: Namespace, folder: str, _dice: Random) -> str:
         tables = timing(election_min_ms=1000, no_quorum_after_ms=5000)
-        with AccessCluster(options.binary, folder, len(NODES), enforced, (), tables) as nodes:
+        with with_users(options.binary, folder, len(NODES), enforced, (), tables) as nodes:
             return check(nodes)
 
     return part

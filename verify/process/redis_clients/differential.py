@@ -26,10 +26,10 @@ import commands_queues
 import commands_scripts
 import harness
 from cluster import Cluster, wait_until
+from ports import REDIS
 from redis_server import RedisServer
 from resp import Connection, Error
 
-REDIS_PORT_OFFSET = 300
 # Scripts differ from Redis 7.0 here: they cannot select a database, their errors name a wrong subcommand, and their
 # blocking pops run without waiting.
 NOT_SCRIPTED = {"select", "xgroup", "xinfo", *commands_queues.BLOCKING}
@@ -214,8 +214,8 @@ def run(options, scratch, _dice):
     memory = tempfile.mkdtemp(prefix="quorate-redis-", dir="/dev/shm" if os.path.isdir("/dev/shm") else scratch)
     done = 0
     try:
-        with RedisServer(scratch) as port, Cluster(options.binary, memory, nodes=1).start() as cluster:
-            ports = [port, cluster.base + REDIS_PORT_OFFSET]
+        with RedisServer(scratch) as port, Cluster(options.binary, memory, nodes=1) as cluster:
+            ports = [port, cluster.port(0, REDIS)]
             with closing(Connection(port)) as redis:
                 # Redis notices the timeouts of blocked clients at this rate.
                 redis.one("CONFIG", "SET", "hz", 500)

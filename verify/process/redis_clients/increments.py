@@ -21,9 +21,9 @@ sys.path.insert(0, os.path.join(HERE, ".."))
 
 import harness
 from cluster import Cluster, wait_until
+from ports import REDIS
 from resp import Connection
 
-REDIS_PORT_OFFSET = 300
 NODES = 3
 CONTRACT = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
 # For each kind of value: the command that adds 1 to a key, and the command that reads the sum. Both lack the key.
@@ -71,15 +71,14 @@ def check_kind(clients: list[Connection], kind: str, dice: random.Random) -> Non
 
 
 def increments(options: Namespace, scratch: str, dice: random.Random) -> str:
-    databases = [f"--redis-database={number}={kind}" for number, kind in enumerate(COMMANDS, 1)]
-    with Cluster(options.binary, scratch, nodes=NODES, more=databases).start() as cluster:
-        clients = [Connection(cluster.base + REDIS_PORT_OFFSET + node) for node in range(NODES)]
+    with Cluster(options.binary, scratch, nodes=NODES, databases=["default", *COMMANDS]) as cluster:
+        clients = [Connection(cluster.port(node, REDIS)) for node in range(NODES)]
         for number, kind in enumerate(COMMANDS, 1):
-            created = cluster.http(0, "PUT", f"/v1/keyspaces/{kind}", json.dumps({**CONTRACT, "values": kind}))
+            created = cluster.ask(0, "PUT", f"/v1/keyspaces/{kind}", json.dumps({**CONTRACT, "values": kind}))
             assert created[0] == 201, created
             for node, client in enumerate(clients):
                 # A node looks for a keyspace that it does not know yet, before it answers an HTTP request.
-                cluster.http(node, "GET", f"/v1/keyspaces/{kind}/keys/none")
+                cluster.ask(node, "GET", f"/v1/keyspaces/{kind}/keys/none")
                 assert client.one("SELECT", number) == "OK"
             check_kind(clients, kind, dice)
     return f"{NODES * INCREMENTS} increments counted, and all windows ended, for {len(COMMANDS)} kinds of value"

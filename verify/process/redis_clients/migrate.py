@@ -13,8 +13,8 @@ from typing import Any
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import harness
-from clients import REDIS_PORT_OFFSET
 from cluster import Cluster, wait_until
+from ports import REDIS
 from redis_server import RedisServer
 from resp import Connection, Error
 
@@ -151,9 +151,9 @@ def check_login(sides: Sides, folder: str, port: int) -> None:
 def run(options: Namespace, scratch: str, dice: Random) -> str:
     with (
         RedisServer(scratch, "--databases", "20") as source,
-        Cluster(options.binary, f"{scratch}/quorate").start() as cluster,
+        Cluster(options.binary, f"{scratch}/quorate") as cluster,
     ):
-        target = cluster.base + REDIS_PORT_OFFSET
+        target = cluster.port(0, REDIS)
         sides = Sides(options.binary, source, target)
         fill(sides.redis, options.size, dice)
         Sides(options.binary, target, source).migrate("--resume", code=2, error="nothing was done")

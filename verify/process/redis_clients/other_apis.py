@@ -11,26 +11,25 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from queues import Nodes, equal, on_nodes  # Extends the search path for the other modules.
+from queues import equal, followers_of, on_nodes  # Extends the search path for the other modules.
 
 # isort: split
 import harness
-from cluster import wait_until
-from fixture import b64
-from servers import key_path
+from api_clients import b64, key_path
+from cluster import Cluster, wait_until
 
 
-def etcd(nodes: Nodes, path: str, **body: object) -> Any:
-    response = nodes.etcd(None, path, body, nodes.followers()[0])
+def etcd(nodes: Cluster, path: str, **body: object) -> Any:
+    response = nodes.etcd(None, path, body, followers_of(nodes)[0])
     assert response.status == 200, response.body
     return response.json()
 
 
-def quorate(nodes: Nodes, *arguments: str) -> None:
+def quorate(nodes: Cluster, *arguments: str) -> None:
     subprocess.run([nodes.binary, *arguments, "--endpoints", nodes.endpoint()], check=True, stdout=subprocess.DEVNULL)
 
 
-def values(nodes: Nodes) -> str:
+def values(nodes: Cluster) -> str:
     client, key, fields = nodes.redis(None), b64(b"hash"), {}
     create = json.dumps({"create_request": {"key": key, "prev_kv": True}}).encode()
     versions: dict[str, bytes] = {}
@@ -68,7 +67,7 @@ def values(nodes: Nodes) -> str:
     return "watches, compares, past reads, a rewind and a backup have the whole value of a hash with pages"
 
 
-def expiries(nodes: Nodes) -> str:
+def expiries(nodes: Cluster) -> str:
     client, key = nodes.redis(None), b64(b"session")
     equal(client.one("SET", "session", "ann", "EX", 600), "OK")
     ends_ms, lease = client.one("PEXPIRETIME", "session"), etcd(nodes, "kv/range", key=key)["kvs"][0]["lease"]

@@ -15,13 +15,14 @@ from random import Random
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "access"))
 
-from fixture import AccessCluster  # Extends the search path for the other modules.
+from fixture import with_users  # Extends the search path for the other modules.
 
 # isort: split
 import harness
-from cluster import wait_until
+from api_clients import key_path
+from cluster import Cluster, wait_until
+from configuration import timing
 from resp import Connection, Error
-from servers import key_path, timing
 
 NODES = range(3)
 # The default election timeout, which the scripts exceed. Requests outlast an election on a busy machine.
@@ -46,86 +47,83 @@ def fails(reply: object, text: str) -> None:
     assert isinstance(reply, Error) and text in reply, f"{reply!r} is no error with {text!r}"
 
 
-class Nodes(AccessCluster):
-    """Database 1 is the keyspace `other`, which a part may create."""
-
-    def __init__(self, binary: str, folder: str) -> None:
-        tables = f"{TIMING}\n[limits]\npending_requests_max = {REQUESTS_MAX}\nscript_cpu_ms = 500\n"
-        super().__init__(binary, folder, len(NODES), False, ("default", "other"), tables)
-
-    def one(self, node: int, *command: object) -> object:
-        connection = self.redis(None, node)
-        try:
-            return connection.one(*command)
-        finally:
-            connection.close()
-
-    def blocked(self, node: int) -> int:
-        return int(re.findall(r"blocked_clients:(\d+)", str(self.one(node, "INFO", "clients")))[0])
-
-    def worker(self, node: int, *command: object) -> Connection:
-        """Returns a connection whose command is blocked."""
-        before, connection = self.blocked(node), self.redis(None, node)
-        connection.send(command)
-        wait_until("a blocked client", lambda: self.blocked(node) > before, every=0.002)
-        return connection
-
-    def wait_for_waiters(self, leader: int, count: int) -> None:
-        def has_all() -> bool:
-            metrics = self.http(None, "GET", "/metrics", node=leader).body.decode()
-            return sum(map(int, re.findall(r"^quorate_redis_waiters\S* (\d+)", metrics, re.M))) == count
-
-        wait_until(f"{count} waiters at the leader", has_all)
-
-    def followers(self) -> list[int]:
-        leader = self.wait_leader()
-        return [node for node in NODES if node != leader]
+def one(nodes: Cluster, node: int, *command: object) -> object:
+    connection = nodes.redis(None, node)
+    try:
+        return connection.one(*command)
+    finally:
+        connection.close()
 
 
-def order(nodes: Nodes) -> str:
-    workers = [nodes.worker(number % 3, "BLPOP", "jobs", 0) for number in range(4 * REQUESTS_MAX)]
+def count_blocked(nodes: Cluster, node: int) -> int:
+    return int(re.findall(r"blocked_clients:(\d+)", str(one(nodes, node, "INFO", "clients")))[0])
+
+
+def block(nodes: Cluster, node: int, *command: object) -> Connection:
+    """Returns a connection whose command is blocked."""
+    before, connection = count_blocked(nodes, node), nodes.redis(None, node)
+    connection.send(command)
+    wait_until("a blocked client", lambda: count_blocked(nodes, node) > before, every=0.002)
+    return connection
+
+
+def wait_for_waiters(nodes: Cluster, leader: int, count: int) -> None:
+    def has_all() -> bool:
+        metrics = nodes.http(None, "GET", "/metrics", node=leader).body.decode()
+        return sum(map(int, re.findall(r"^quorate_redis_waiters\S* (\d+)", metrics, re.M))) == count
+
+    wait_until(f"{count} waiters at the leader", has_all)
+
+
+def followers_of(nodes: Cluster) -> list[int]:
+    leader = nodes.wait_leader()
+    return [node for node in NODES if node != leader]
+
+
+def order(nodes: Cluster) -> str:
+    workers = [block(nodes, number % 3, "BLPOP", "jobs", 0) for number in range(4 * REQUESTS_MAX)]
     workers.pop(1).close()
-    nodes.wait_for_waiters(nodes.wait_leader(), len(workers))
+    wait_for_waiters(nodes, nodes.wait_leader(), len(workers))
     for number, worker in enumerate(workers):
-        equal(nodes.one(number % 2, "RPUSH", "jobs", number), 1)
+        equal(one(nodes, number % 2, "RPUSH", "jobs", number), 1)
         equal(worker.read(), [b"jobs", b"%d" % number])
-    equal([nodes.blocked(node) for node in NODES], [0, 0, 0])
+    equal([count_blocked(nodes, node) for node in NODES], [0, 0, 0])
     return f"{len(workers)} workers were served in order, with a limit of {REQUESTS_MAX} requests on each node"
 
 
-def endings(nodes: Nodes) -> str:
-    node, other = nodes.followers()
+def endings(nodes: Cluster) -> str:
+    node, other = followers_of(nodes)
     client, began = nodes.redis(None, node), time.monotonic()
     equal(client.all(["BLPOP", "jobs", 0.3], ["PING"]), [None, "PONG"])
     assert time.monotonic() - began >= 0.3, "the timeout was early"
     equal(client.all(["MULTI"], ["BLPOP", "jobs", 0], ["EXEC"])[-1], [None])
     for way in "TIMEOUT", "ERROR":
         client.send(["CLIENT", "ID"], ["BZPOPMIN", "jobs", 0])
-        equal(nodes.one(node, "CLIENT", "UNBLOCK", client.read(), way), 1)
+        equal(one(nodes, node, "CLIENT", "UNBLOCK", client.read(), way), 1)
         equal(str(client.read()).split()[0], "None" if way == "TIMEOUT" else "UNBLOCKED")
 
     # The end of this connection is behind a further command, which must not run either.
-    gone = nodes.worker(node, "BLPOP", "jobs", 0)
+    gone = block(nodes, node, "BLPOP", "jobs", 0)
     gone.send(["LPOP", "jobs"])
     gone.close()
-    wait_until("the end of the wait", lambda: nodes.blocked(node) == 0)
-    worker = nodes.worker(node, "BLPOP", "jobs", 0)
+    wait_until("the end of the wait", lambda: count_blocked(nodes, node) == 0)
+    worker = block(nodes, node, "BLPOP", "jobs", 0)
     nodes.signal(node, signal.SIGTERM)
     equal(worker.file.read(), b"")
     equal(nodes.redis(None, other).all(["RPUSH", "jobs", "a"], ["BLPOP", "jobs", 5]), [1, [b"jobs", b"a"]])
     return "a timeout, CLIENT UNBLOCK, a closed connection and a shutdown each end a wait, and consume nothing"
 
 
-def failover(nodes: Nodes) -> str:
-    leader, followers = nodes.wait_leader(), nodes.followers()
+def failover(nodes: Cluster) -> str:
+    leader, followers = nodes.wait_leader(), followers_of(nodes)
     client, began = nodes.redis(None, followers[0]), time.monotonic()
     equal(client.all(["SET", "lock", 1, "EX", 10], ["SET", "session", 1, "EX", 1000]), ["OK", "OK"])
     acknowledged, ends_ms = time.monotonic(), client.one("PEXPIRETIME", "session")
-    sha = nodes.one(leader, "SCRIPT", "LOAD", "return redis.call('RPUSH', 'jobs', ARGV[1])")
-    workers = [nodes.worker(followers[number % 2], "BLPOP", "jobs", 0) for number in range(6)]
+    sha = one(nodes, leader, "SCRIPT", "LOAD", "return redis.call('RPUSH', 'jobs', ARGV[1])")
+    workers = [block(nodes, followers[number % 2], "BLPOP", "jobs", 0) for number in range(6)]
     wait_until("half of the time to live", lambda: client.one("PTTL", "lock") < 5000)
     nodes.kill(leader)
-    nodes.wait_for_waiters(nodes.wait_leader(followers), len(workers))
+    wait_for_waiters(nodes, nodes.wait_leader(followers), len(workers))
     for number, worker in enumerate(workers):
         equal(client.one("EVALSHA", sha, 0, number), 1)
         equal(worker.read(), [b"jobs", b"%d" % number])
@@ -137,7 +135,7 @@ def failover(nodes: Nodes) -> str:
     return f"workers keep their order, a loaded script stays, and a key of 10 s lived {lived_s:.2f} s"
 
 
-def runaways(nodes: Nodes) -> str:
+def runaways(nodes: Cluster) -> str:
     def terms() -> list[int]:
         return [group["term"] for node in NODES for group in nodes.ask_json(node, "/v1/status")["groups"]]
 
@@ -149,30 +147,30 @@ def runaways(nodes: Nodes) -> str:
             client.send(["EVAL", f"redis.call('SET', 'effect', 1) redis.call('PUBLISH', 'news', 'early') {script}", 0])
         for client in clients:
             fails(client.read(), "no effect")
-    equal(nodes.one(1, "EVAL", "redis.call('PUBLISH', 'news', 'last') return redis.call('EXISTS', 'effect')", 0), 0)
+    equal(one(nodes, 1, "EVAL", "redis.call('PUBLISH', 'news', 'last') return redis.call('EXISTS', 'effect')", 0), 0)
     equal(subscriber.read(), [b"message", b"news", b"last"])
     equal(terms(), before)
     return f"{len(RUNAWAYS) * len(clients)} scripts were stopped, without an effect or an election"
 
 
-def script_cache(nodes: Nodes) -> str:
-    sha = nodes.one(0, "SCRIPT", "LOAD", "return 7")
-    equal([nodes.one(node, "EVALSHA", sha, 0) for node in NODES], [7, 7, 7])
-    fails(nodes.one(0, "SCRIPT", "LOAD", "return ("), "compiling")
+def script_cache(nodes: Cluster) -> str:
+    sha = one(nodes, 0, "SCRIPT", "LOAD", "return 7")
+    equal([one(nodes, node, "EVALSHA", sha, 0) for node in NODES], [7, 7, 7])
+    fails(one(nodes, 0, "SCRIPT", "LOAD", "return ("), "compiling")
     nodes.stop()
     path = Path(nodes.folder, "node-2.toml")
     path.write_text(path.read_text().replace("[redis]", "[redis]\nscripts = false"))
     nodes.start().wait_ready()
     for command in ["EVAL", "return 1", 0], ["EVALSHA_RO", sha, 0], ["SCRIPT", "LOAD", "return 1"]:
-        fails(nodes.one(2, *command), "scripts = false")
+        fails(one(nodes, 2, *command), "scripts = false")
     equal(nodes.redis(None, 1).all(["MULTI"], ["EVALSHA", sha, 0], ["EXEC"])[-1], [7])
-    equal(nodes.one(0, "SCRIPT", "EXISTS", sha, "0" * 40, "short"), [1, 0, 0])
-    equal(nodes.one(0, "SCRIPT", "FLUSH"), "OK")
-    fails(nodes.one(0, "EVALSHA", sha, 0), "NOSCRIPT")
+    equal(one(nodes, 0, "SCRIPT", "EXISTS", sha, "0" * 40, "short"), [1, 0, 0])
+    equal(one(nodes, 0, "SCRIPT", "FLUSH"), "OK")
+    fails(one(nodes, 0, "EVALSHA", sha, 0), "NOSCRIPT")
     return "a loaded script reaches all nodes, and survives their restart"
 
 
-def shards(nodes: Nodes) -> str:
+def shards(nodes: Cluster) -> str:
     nodes.admin("PUT", "/v1/keyspaces/other", {"shards": 4})
     client, keys = nodes.redis(None), [f"key{number:02}" for number in range(40)]
     equal(client.one("SELECT", 1), "OK")
@@ -185,7 +183,7 @@ def shards(nodes: Nodes) -> str:
     return "a pipeline spans shards, and a command does not"
 
 
-def heads(nodes: Nodes) -> str:
+def heads(nodes: Cluster) -> str:
     client = nodes.redis(None)
     equal(client.all(["HSET", "large", "a", "x" * 2**20, "b", "x" * 2**20], ["RPUSH", "jobs", "a"]), [2, 1])
     nodes.admin("PUT", key_path("copy"), nodes.http(None, "GET", key_path("large")).body)
@@ -194,8 +192,8 @@ def heads(nodes: Nodes) -> str:
     return "a copy of a head is a string"
 
 
-def beyond_limits(nodes: Nodes) -> str:
-    client = nodes.redis(None, nodes.followers()[0])
+def beyond_limits(nodes: Cluster) -> str:
+    client = nodes.redis(None, followers_of(nodes)[0])
     equal(client.all(["SADD", "set", *range(20_000)], ["SET", "other", 1, "EX", 600]), [20_000, "OK"])
     union = ["SUNIONSTORE", "union", *["set"] * 160]
     equal(client.one(*union), 20_000)
@@ -214,7 +212,7 @@ def beyond_limits(nodes: Nodes) -> str:
     fails(client.one(*union), "the work exceeds the limit")
 
     # Behind this much input, the node would not notice the end of the connection.
-    worker = nodes.worker(0, "BLPOP", "jobs", 0)
+    worker = block(nodes, 0, "BLPOP", "jobs", 0)
     worker.send(*[["ECHO", b"x" * 2**20]] * 64)
     wait_until("the node has read the input", lambda: unread_bytes(worker) < 2**15)
     equal(client.one("RPUSH", "jobs", "job"), 1)
@@ -230,9 +228,11 @@ def unread_bytes(connection: Connection) -> int:
     return sum(int(queue, 16) for row in rows if port in row[1] + row[2] for queue in row[4].split(":"))
 
 
-def on_nodes(check: Callable[[Nodes], str]) -> harness.Part:
+def on_nodes(check: Callable[[Cluster], str]) -> harness.Part:
     def part(options: Namespace, folder: str, _dice: Random) -> str:
-        with Nodes(options.binary, folder) as nodes:
+        settings = f"{TIMING}\n[limits]\npending_requests_max = {REQUESTS_MAX}\nscript_cpu_ms = 500"
+        # Database 1 is the keyspace `other`, which a part may create.
+        with with_users(options.binary, folder, len(NODES), False, ("default", "other"), settings) as nodes:
             return check(nodes)
 
     return part

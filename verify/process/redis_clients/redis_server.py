@@ -10,6 +10,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 import harness
 from cluster import wait_until
+from ports import reserve_port
 
 
 def find(program):
@@ -24,9 +25,7 @@ class RedisServer:
     """Use it as `with RedisServer(folder) as port`."""
 
     def __init__(self, folder, *settings):
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self.port = free.getsockname()[1]
+        self.port = reserve_port()
         command = [find("redis-server"), "--port", str(self.port), "--bind", "127.0.0.1"]
         command += ["--save", "", "--appendonly", "no", "--dir", folder, "--daemonize", "no", *settings]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)

@@ -23,8 +23,8 @@ sys.path.insert(0, os.path.join(HERE, ".."))
 
 import harness
 from cluster import Cluster
+from ports import REDIS
 
-REDIS_PORT_OFFSET = 300
 UNIT_SECONDS = 900
 UNITS = [
     "type/string",
@@ -107,11 +107,11 @@ def run(options, scratch, _dice):
     total, surprises = 0, []
     memory = tempfile.mkdtemp(prefix="quorate-redis-", dir="/dev/shm" if os.path.isdir("/dev/shm") else scratch)
     try:
-        with Cluster(options.binary, memory, nodes=options.nodes).start() as cluster:
+        with Cluster(options.binary, memory, nodes=options.nodes) as cluster:
             for unit in units:
                 here = {name: reason for (of, name), reason in known.items() if of == unit}
                 left_out = [name for name, reason in here.items() if reason.startswith("not run:")]
-                passed, failed = run_unit(scratch, cluster.base + REDIS_PORT_OFFSET, unit, left_out)
+                passed, failed = run_unit(scratch, cluster.port(0, REDIS), unit, left_out)
                 print(f"{unit}: {len(passed)} pass, {len(failed)} differ, {len(left_out)} are not run", flush=True)
                 total += len(passed)
                 surprises += [f"{unit} | {name} | {said}" for name, said in failed.items() if name not in here]

@@ -30,11 +30,13 @@ from confluent_kafka.admin import ConfigResource, NewPartitions, OffsetSpec
 
 import harness
 import wire
+from api_clients import Client, key_path
+from cluster import WAIT_S, Cluster, wait_until
 from parts import equal
+from ports import ETCD, KAFKA, REDIS
 from rdkafka import Kafka, checked, refused, result, send
 from resp import Connection
-from servers import Client, key_path, wait_until
-from topology_cluster import ETCD, FOUNDERS, KAFKA, REDIS, WAIT_S, ChangingCluster
+from topology_cluster import FOUNDERS, with_spares
 
 DATA_NODE, SHARDS = 3, 4
 PLACED = "placed"
@@ -44,17 +46,17 @@ PATH = f"/v1/keyspaces/{PLACED}"
 logging.disable(logging.ERROR)
 
 
-def cli(cluster: ChangingCluster, line: str) -> str:
+def cli(cluster: Cluster, line: str) -> str:
     return cluster.cli(*line.split(), at=[DATA_NODE])
 
 
-def call(cluster: ChangingCluster, method: str, path: str, body: str | None = None) -> Any:
+def call(cluster: Cluster, method: str, path: str, body: str | None = None) -> Any:
     status, _, said = cluster.ask(DATA_NODE, method, path, body)
     assert status < 300, (path, said)
     return json.loads(said)
 
 
-def http_api(cluster: ChangingCluster) -> None:
+def http_api(cluster: Cluster) -> None:
     equal([group["keyspace"] for group in call(cluster, "GET", "/v1/status")["groups"]], ["meta"])
     for keyspace in "default", PLACED, "paxos", "leaderless":
         cli(cluster, f"put greeting hello --keyspace {keyspace}")
@@ -77,7 +79,7 @@ def http_api(cluster: ChangingCluster) -> None:
     equal(cli(cluster, "get undone").strip(), "earlier")
 
 
-def etcd_api(cluster: ChangingCluster) -> None:
+def etcd_api(cluster: Cluster) -> None:
     def post(path: str, node: int = DATA_NODE, **fields: Any) -> list[Any]:
         client = Client(("127.0.0.1", cluster.port(node, ETCD)), WAIT_S)
         status, _, said = client.request("POST", f"/v3/{path}", json.dumps(fields))
@@ -100,7 +102,7 @@ def etcd_api(cluster: ChangingCluster) -> None:
     assert b"\netcd_server_has_leader 1" in probes.request("GET", "/metrics")[2]
 
 
-def redis_api(cluster: ChangingCluster) -> None:
+def redis_api(cluster: Cluster) -> None:
     redis, blocked = (Connection(cluster.port(DATA_NODE, REDIS)) for _ in range(2))
     blocked.send(["BLPOP", "jobs", 0])
     redis.all(["SET", "session", "x", "EX", 3600], ["RPUSH", "jobs", "job"])
@@ -111,7 +113,7 @@ def redis_api(cluster: ChangingCluster) -> None:
         assert counts in info, info
 
 
-def kafka_api(cluster: ChangingCluster) -> None:
+def kafka_api(cluster: Cluster) -> None:
     kafka = Kafka(cluster.address(DATA_NODE, KAFKA))
     kafka.create("spread", SHARDS)
     kafka.create("whole", 2, {"quorate.spread": "false"})
@@ -153,7 +155,7 @@ async def refuse_aiokafka(bootstrap: str) -> None:
         equal(type(outcomes[1].__cause__), PolicyViolationError)
 
 
-def refused_transactions(cluster: ChangingCluster) -> None:
+def refused_transactions(cluster: Cluster) -> None:
     kafka, setting = Kafka(cluster.address(DATA_NODE, KAFKA)), "quorate.spread=false"
     asyncio.run(asyncio.wait_for(refuse_aiokafka(cluster.address(DATA_NODE, KAFKA)), WAIT_S))
     producer = kafka.transactional("refused")
@@ -177,18 +179,18 @@ def refused_transactions(cluster: ChangingCluster) -> None:
     equal(kafka.values("spread", 1, {"isolation.level": "read_uncommitted"}), [b"1"] * 2)
 
 
-def append_and_commit(cluster: ChangingCluster, keyspace: str) -> None:
+def append_and_commit(cluster: Cluster, keyspace: str) -> None:
     for at in range(SHARDS):
         call(cluster, "POST", f"/v1/keyspaces/{keyspace}/streams/orders/records?partition={at}", f"order-{at}")
     cli(cluster, f"stream reset billing orders --to latest --keyspace {keyspace}")
 
 
-def orders(cluster: ChangingCluster, keyspace: str) -> list[list[str]]:
+def orders(cluster: Cluster, keyspace: str) -> list[list[str]]:
     path = f"/v1/keyspaces/{keyspace}/streams/orders/records?from=earliest&partition="
     return [[each["value_base64"] for each in call(cluster, "GET", f"{path}{at}")["records"]] for at in range(SHARDS)]
 
 
-def proxied_backup(cluster: ChangingCluster, name: str, capture: Callable[[str, dict[str, str]], Any]) -> None:
+def proxied_backup(cluster: Cluster, name: str, capture: Callable[[str, dict[str, str]], Any]) -> None:
     """Takes a backup through a proxy. `capture` gets the path and query of each request for a shard, and responds."""
 
     class Proxy(http.server.BaseHTTPRequestHandler):
@@ -211,7 +213,7 @@ def proxied_backup(cluster: ChangingCluster, name: str, capture: Callable[[str, 
         proxy.shutdown()
 
 
-def offsets_ahead(cluster: ChangingCluster, name: str, is_planted: bool) -> int:
+def offsets_ahead(cluster: Cluster, name: str, is_planted: bool) -> int:
     """Counts the restored offsets that are beyond their records, if a group progresses after each captured shard.
 
     A proxy makes that progress. For the bug offsets-captured-last, it also captures the other shards before shard 0.
@@ -236,12 +238,12 @@ def offsets_ahead(cluster: ChangingCluster, name: str, is_planted: bool) -> int:
     return sum(offset["committed"] > len(records[offset["partition"]]) for offset in offsets)
 
 
-def capture_order(cluster: ChangingCluster) -> None:
+def capture_order(cluster: Cluster) -> None:
     equal(offsets_ahead(cluster, "correct", is_planted=False), 0)
     assert offsets_ahead(cluster, "planted", is_planted=True) > 0, "offsets-captured-last was not caught"
 
 
-def deletion_during_backup(cluster: ChangingCluster) -> None:
+def deletion_during_backup(cluster: Cluster) -> None:
     stream = f"{PATH}/streams/brief"
     call(cluster, "PUT", stream, json.dumps({"partitions": SHARDS}))
 
@@ -257,7 +259,7 @@ def deletion_during_backup(cluster: ChangingCluster) -> None:
     cli(cluster, "keyspace delete torn --yes")
 
 
-def backups(cluster: ChangingCluster) -> None:
+def backups(cluster: Cluster) -> None:
     file, saved = f"{cluster.folder}/all.qbk", orders(cluster, PLACED)
     cli(cluster, f"put kept value --keyspace {PLACED}")
     cli(cluster, f"shard move 1 --keyspace {PLACED} --from 0 --to {DATA_NODE}")
@@ -284,7 +286,7 @@ def backups(cluster: ChangingCluster) -> None:
         equal((name, contract["placement"], contract["replicas"]), (name, "balanced", 3))
 
 
-STEPS: list[Callable[[ChangingCluster], None]] = [
+STEPS: list[Callable[[Cluster], None]] = [
     http_api,
     etcd_api,
     redis_api,
@@ -296,7 +298,7 @@ STEPS: list[Callable[[ChangingCluster], None]] = [
 ]
 
 
-def set_up(cluster: ChangingCluster) -> None:
+def set_up(cluster: Cluster) -> None:
     cluster.cli("keyspace", "create", PLACED, "--shards", str(SHARDS), "--placement", "balanced")
     cluster.cli("keyspace", "create", "paxos", "--replication", "paxos")
     cluster.cli("keyspace", "create", "leaderless", "--replication", "leaderless", "--read", "eventual")
@@ -309,7 +311,7 @@ def set_up(cluster: ChangingCluster) -> None:
 
 
 def any_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder, f'kafka.keyspace = "{PLACED}"') as cluster:
+    with with_spares(options.binary, folder, f'kafka.keyspace = "{PLACED}"') as cluster:
         set_up(cluster)
         for step in STEPS:
             print(f"      {step.__name__}", flush=True)

@@ -16,11 +16,11 @@ from random import Random
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import harness
+from cluster import WAIT_S, Cluster, wait_until
 from history import History
-from servers import wait_until
 from topology import Killer, request, upgrade
 from topology_clients import Clients
-from topology_cluster import FOUNDERS, WAIT_S, ChangingCluster
+from topology_cluster import FOUNDERS, with_spares
 
 NODES, VOTERS_MAX = 9, 7
 PLACED = ("default", "sharded")
@@ -29,12 +29,12 @@ REPLICAS = 36
 REMOVED = (8, 0, 1, 7, 2, 3)
 
 
-def wait_members(cluster: ChangingCluster, nodes: list[int]) -> None:
+def wait_members(cluster: Cluster, nodes: list[int]) -> None:
     """A data node takes the place of a removed voter."""
     cluster.wait_voters(nodes[:VOTERS_MAX], data_nodes=nodes[VOTERS_MAX:])
 
 
-def check_even(cluster: ChangingCluster, nodes: list[int]) -> None:
+def check_even(cluster: Cluster, nodes: list[int]) -> None:
     """Checks the placer's plan, and that each node runs exactly its planned replicas."""
     shards = [shard for shard in cluster.wait_placed()["shards"] if shard["keyspace"] == "sharded"]
     counts = collections.Counter(replica["node"] for shard in shards for replica in shard["replicas"])
@@ -46,7 +46,7 @@ def check_even(cluster: ChangingCluster, nodes: list[int]) -> None:
 
 def grow_and_shrink(options: argparse.Namespace, folder: str, dice: Random) -> str:
     history, nodes = History(os.path.join(folder, "history.jsonl")), list(FOUNDERS)
-    with ChangingCluster(options.old or options.binary, folder, nodes=NODES) as cluster:
+    with with_spares(options.old or options.binary, folder, nodes=NODES) as cluster:
         with Clients(cluster, history, dice) as clients:
 
             def begin(phase: str) -> None:

@@ -13,7 +13,8 @@ from typing import Any
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import harness
-from topology_cluster import FOUNDERS, WAIT_S, ChangingCluster
+from cluster import WAIT_S, Cluster
+from topology_cluster import FOUNDERS, with_spares
 
 DATA_NODE = 3
 KEYSPACES = {
@@ -25,8 +26,8 @@ KEYS = [f"key-{number}" for number in range(8)]
 
 
 class OlderCommandLine:
-    def __init__(self, binary: str, cluster: ChangingCluster) -> None:
-        self._binary, self._endpoints = binary, cluster.endpoints(cluster.running())
+    def __init__(self, binary: str, cluster: Cluster) -> None:
+        self._binary, self._endpoints = binary, ",".join(cluster.endpoints(cluster.running()))
         self.release = self.cli("--version").split()[1]
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -40,11 +41,11 @@ class OlderCommandLine:
         return ran.stdout
 
 
-def contract(cluster: ChangingCluster, name: str) -> Any:
+def contract(cluster: Cluster, name: str) -> Any:
     return json.loads(cluster.cli("keyspace", "show", name, "--json"))["contract"]
 
 
-def fill(cluster: ChangingCluster, old: OlderCommandLine) -> None:
+def fill(cluster: Cluster, old: OlderCommandLine) -> None:
     for name, flags in KEYSPACES.items():
         cluster.cli("keyspace", "create", name, *flags.split())
         for key in KEYS:
@@ -66,7 +67,7 @@ def check_reads(old: OlderCommandLine) -> None:
     assert "orders" in plan["not_planned"], plan
 
 
-def check_changes(cluster: ChangingCluster, old: OlderCommandLine) -> None:
+def check_changes(cluster: Cluster, old: OlderCommandLine) -> None:
     expected = {name: contract(cluster, name) | {"history_ttl_s": 77} for name in KEYSPACES}
     file = Path(cluster.folder, "contracts.toml")
     file.write_text("[keyspaces.slots]\nshards = 2\nhistory_ttl_s = 77\n[keyspaces.redis-1]\nhistory_ttl_s = 77\n")
@@ -78,12 +79,12 @@ def check_changes(cluster: ChangingCluster, old: OlderCommandLine) -> None:
     assert found == expected, found
 
 
-def check_copy(cluster: ChangingCluster, name: str, copy: str) -> None:
+def check_copy(cluster: Cluster, name: str, copy: str) -> None:
     assert contract(cluster, copy) == contract(cluster, name), copy
     assert cluster.cli("list", "--keyspace", copy).split() == KEYS, copy
 
 
-def check_backup(cluster: ChangingCluster, old: OlderCommandLine) -> None:
+def check_backup(cluster: Cluster, old: OlderCommandLine) -> None:
     file = os.path.join(cluster.folder, "backup")
     old.cli("backup", file)
     old.cli("backup", "--check", file)
@@ -102,7 +103,7 @@ def check_backup(cluster: ChangingCluster, old: OlderCommandLine) -> None:
 
 
 def test(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with ChangingCluster(options.binary, folder) as cluster:
+    with with_spares(options.binary, folder) as cluster:
         cluster.invite(DATA_NODE, "--data")
         cluster.start(DATA_NODE)
         cluster.wait_voters(FOUNDERS, data_nodes=[DATA_NODE])

@@ -25,9 +25,10 @@ from confluent_kafka import Message
 
 import harness
 import programs
+from cluster import WAIT_S, Cluster, wait_until
+from ports import KAFKA
 from rdkafka import Kafka, checked
-from servers import wait_until
-from topology_cluster import KAFKA, WAIT_S, ChangingCluster
+from topology_cluster import with_spares
 
 NODES, SHARDS, PARTITIONS = tuple(range(6)), 6, 6
 KEYSPACE = "topics"
@@ -105,7 +106,7 @@ def kafkajs(topic: Topic, program: subprocess.Popen[bytes]) -> None:
     assert program.wait() == 0
 
 
-def begin_move(cluster: ChangingCluster, shard: int, dice: Random) -> int:
+def begin_move(cluster: Cluster, shard: int, dice: Random) -> int:
     """Moves a shard away from its leader. Returns that leader."""
     [found] = [
         each for each in cluster.wait_placed()["shards"] if (each["keyspace"], each["shard"]) == (KEYSPACE, shard)
@@ -122,7 +123,7 @@ def spread(options: argparse.Namespace, folder: str, dice: Random) -> str:
     command = programs.javascript(f"{HERE}/javascript", f"{folder}/javascript")
     stopping = threading.Event()
     topics = [Topic(name, stopping) for name in ("librdkafka", "aiokafka", "kafkajs")]
-    with ChangingCluster(options.binary, folder, f'kafka.keyspace = "{KEYSPACE}"', founders=NODES) as cluster:
+    with with_spares(options.binary, folder, f'kafka.keyspace = "{KEYSPACE}"', founders=NODES) as cluster:
         cluster.cli("keyspace", "create", KEYSPACE, "--shards", str(SHARDS), "--placement", "balanced")
         bootstrap = ",".join(cluster.address(node, KAFKA) for node in NODES)
         kafka = Kafka(bootstrap)

@@ -28,9 +28,11 @@ from confluent_kafka import Producer
 
 import harness
 import resp
+from api_clients import Client
 from bulk import MIB, memory_mib
-from servers import Client
-from topology_cluster import ETCD, FOUNDERS, KAFKA, REDIS, ChangingCluster
+from cluster import Cluster
+from ports import ETCD, KAFKA, REDIS
+from topology_cluster import FOUNDERS, with_spares
 
 DEFAULT = "/v1/keyspaces/default"
 LIFE_S = 10
@@ -63,7 +65,7 @@ def pairs(dice: Random) -> list[dict[str, str]]:
     return [{"key": key, "value": value} for key, value in zip(texts(dice, 24), texts(dice, VALUE_BYTES), strict=True)]
 
 
-def http(cluster: ChangingCluster, dice: Random) -> Round:
+def http(cluster: Cluster, dice: Random) -> Round:
     call, live = caller(cluster.port(0)), deque[list[dict[str, str]]]([[]] * 100)
 
     def run() -> None:
@@ -74,7 +76,7 @@ def http(cluster: ChangingCluster, dice: Random) -> Round:
     return run
 
 
-def etcd(cluster: ChangingCluster, dice: Random) -> Round:
+def etcd(cluster: Cluster, dice: Random) -> Round:
     call = caller(cluster.port(1, ETCD))
 
     def run() -> None:
@@ -84,7 +86,7 @@ def etcd(cluster: ChangingCluster, dice: Random) -> Round:
     return run
 
 
-def redis(cluster: ChangingCluster, dice: Random) -> Round:
+def redis(cluster: Cluster, dice: Random) -> Round:
     connection, scores = resp.Connection(cluster.port(2, REDIS)), itertools.count()
 
     def run() -> None:
@@ -101,7 +103,7 @@ def redis(cluster: ChangingCluster, dice: Random) -> Round:
     return run
 
 
-def kafka(cluster: ChangingCluster, dice: Random) -> Round:
+def kafka(cluster: Cluster, dice: Random) -> Round:
     producer = Producer({"bootstrap.servers": cluster.address(0, KAFKA), "enable.idempotence": True})
 
     def run() -> None:
@@ -113,12 +115,12 @@ def kafka(cluster: ChangingCluster, dice: Random) -> Round:
     return run
 
 
-def health(cluster: ChangingCluster, _dice: Random) -> Round:
+def health(cluster: Cluster, _dice: Random) -> Round:
     client = Client(cluster.http_address(0))
     return lambda: client.request("GET", "/readyz")
 
 
-def sizes(cluster: ChangingCluster) -> dict[str, float]:
+def sizes(cluster: Cluster) -> dict[str, float]:
     disk = 0
     for path in cluster.data_dir(0).parent.rglob("*"):
         with contextlib.suppress(FileNotFoundError):
@@ -147,7 +149,7 @@ def churn(options: argparse.Namespace, folder: str, dice: Random) -> str:
             has_failed.set()
             raise
 
-    def timed(api: Callable[[ChangingCluster, Random], Round]) -> Callable[[], dict[str, float]]:
+    def timed(api: Callable[[Cluster, Random], Round]) -> Callable[[], dict[str, float]]:
         run = api(cluster, Random(dice.random()))
 
         def measure() -> dict[str, float]:
@@ -158,7 +160,7 @@ def churn(options: argparse.Namespace, folder: str, dice: Random) -> str:
         return measure
 
     apis = (http, etcd, redis, kafka)
-    with ChangingCluster(options.binary, folder) as cluster, ThreadPoolExecutor(len(apis) + 2) as pool:
+    with with_spares(options.binary, folder) as cluster, ThreadPoolExecutor(len(apis) + 2) as pool:
         call = caller(cluster.port(0))
         call("PATCH", DEFAULT, {"history_ttl_s": LIFE_S, "idempotency_ttl_s": LIFE_S})
         call("PUT", f"{DEFAULT}/streams/events", {"retention_s": LIFE_S, "segment_s": LIFE_S // 2})

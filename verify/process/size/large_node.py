@@ -12,7 +12,6 @@ import hashlib
 import json
 import os
 import shutil
-import subprocess
 import sys
 import threading
 import time
@@ -20,17 +19,17 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from random import Random
-from typing import Any, Self
+from typing import Any
 
 sys.path[1:1] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("", "access", "console")]
 
 from playwright.sync_api import expect
 
 import harness
+from api_clients import Client, key_path
 from browser import open_console
 from bulk import MIB, memory_mib
-from servers import Client, key_path, wait_until
-from topology_cluster import ChangingCluster
+from cluster import Cluster, wait_until
 
 DEFAULT = "/v1/keyspaces/default"
 NODE_MIB_MAX = 768
@@ -39,44 +38,32 @@ CLIENTS, KEYS_PER_REQUEST = 4, 100
 SAMPLES = 1000
 
 
-class GrowingCluster(ChangingCluster):
-    """Node 0 is the only founder."""
+@contextlib.contextmanager
+def one_founder(binary: str, folder: str) -> Iterator[Cluster]:
+    with Cluster(binary, folder, nodes=1, spares=1) as cluster:
+        # With `join`, a node that has founded its cluster opens the port for peers.
+        path = cluster.config_path(0)
+        path.write_text(f'join = ["{cluster.peer_address(0)}"]\n{path.read_text()}')
+        cluster.crash(0)
+        yield cluster.wait_ready()
 
-    def configure(self, node: int, members: tuple[int, ...]) -> None:
-        super().configure(node, members[:1] if node == 0 else ())
 
-    def __enter__(self) -> Self:
-        try:
-            self.start(0).wait_ready([0])
-            # With `join`, a node that has founded its cluster opens the port for peers.
-            self.kill(0)
-            path = Path(self.folder, "node-0.toml")
-            path.write_text(f'join = ["{self.peer_address(0)}"]\n{path.read_text()}')
-            self.start(0).wait_ready([0])
-        except BaseException:
-            self.stop()
-            raise
-        return self
+def call(cluster: Cluster, method: str, path: str, body: object = None, node: int = 0) -> Any:
+    status, _, answer = cluster.ask(node, method, path, json.dumps(body) if body else None, timeout=JOB_S)
+    assert status in (200, 201), f"{method} {path}: {status} {answer[:500]!r}"
+    return json.loads(answer)
 
-    def call(self, method: str, path: str, body: object = None, node: int = 0) -> Any:
-        status, _, answer = self.ask(node, method, path, body and json.dumps(body), timeout=JOB_S)
-        assert status in (200, 201), f"{method} {path}: {status} {answer[:500]!r}"
-        return json.loads(answer)
 
-    def run_job(self, *arguments: str) -> None:
-        command = [self.binary, *arguments, "--endpoints", self.endpoints(self.running())]
-        ran = subprocess.run(command, capture_output=True, text=True, timeout=JOB_S)
-        assert ran.returncode == 0, f"{arguments}: {ran.stderr}"
+def add_voter(cluster: Cluster) -> None:
+    cluster.invite(1)
+    cluster.start(1)
+    # A second node votes only on request, which is refused until it has caught up.
+    wait_until("the promotion", lambda: cluster.run("node", "promote", "1", at=[0]).returncode == 0, JOB_S, 1)
+    cluster.wait_voters([0, 1], JOB_S)
 
-    def add_voter(self) -> None:
-        self.invite(1)
-        self.start(1)
-        # A second node votes only on request, which is refused until it has caught up.
-        wait_until("the promotion", lambda: self.run("node", "promote", "1", at=[0]).returncode == 0, JOB_S, 1)
-        self.wait_voters([0, 1], JOB_S)
 
-    def group(self) -> Any:
-        return next(group for group in self.call("GET", "/v1/status")["groups"] if group["keyspace"] == "default")
+def default_group(cluster: Cluster) -> Any:
+    return next(group for group in call(cluster, "GET", "/v1/status")["groups"] if group["keyspace"] == "default")
 
 
 def key(number: int) -> str:
@@ -87,24 +74,24 @@ def value(name: str) -> str:
     return name * 6
 
 
-def put(cluster: GrowingCluster, numbers: range) -> None:
+def put(cluster: Cluster, numbers: range) -> None:
     puts = [{"put": {"key": name, "value": value(name)}} for name in map(key, numbers)]
-    cluster.call("POST", f"{DEFAULT}/txn", {"then": puts})
+    call(cluster, "POST", f"{DEFAULT}/txn", {"then": puts})
 
 
-def put_once(cluster: GrowingCluster, numbers: range) -> list[Any]:
+def put_once(cluster: Cluster, numbers: range) -> list[Any]:
     """Puts each key with an idempotency key of its own. Returns the receipts."""
     requests = [
         {"method": "PUT", "path": f"{DEFAULT}/keys/{name}", "headers": {"Idempotency-Key": name}, "text": value(name)}
         for name in map(key, numbers)
     ]
-    answers = cluster.call("POST", "/v1/batch", {"requests": requests})["answers"]
+    answers = call(cluster, "POST", "/v1/batch", {"requests": requests})["answers"]
     failed = [answer for answer in answers if answer["status"] != 201]
     assert not failed, failed[0]
     return [answer["receipt"] for answer in answers]
 
 
-def fill(cluster: GrowingCluster, numbers: range, write: Callable[[GrowingCluster, range], object]) -> None:
+def fill(cluster: Cluster, numbers: range, write: Callable[[Cluster, range], object]) -> None:
     def client(place: int) -> None:
         for first in range(place * KEYS_PER_REQUEST, len(numbers), CLIENTS * KEYS_PER_REQUEST):
             write(cluster, numbers[first : first + KEYS_PER_REQUEST])
@@ -114,7 +101,7 @@ def fill(cluster: GrowingCluster, numbers: range, write: Callable[[GrowingCluste
 
 
 @contextlib.contextmanager
-def job(cluster: GrowingCluster, name: str) -> Iterator[None]:
+def job(cluster: Cluster, name: str) -> Iterator[None]:
     """Writes to another keyspace during the block, and checks the term and the memory afterwards."""
     has_ended = threading.Event()
 
@@ -130,7 +117,7 @@ def job(cluster: GrowingCluster, name: str) -> Iterator[None]:
     for node in cluster.running():
         # This resets the node's peak to its present memory.
         Path(f"/proc/{cluster.processes[node].pid}/clear_refs").write_text("5")
-    term, began = cluster.group()["term"], time.monotonic()
+    term, began = default_group(cluster)["term"], time.monotonic()
     with ThreadPoolExecutor(1) as pool:
         slowest = pool.submit(probe)
         try:
@@ -139,11 +126,11 @@ def job(cluster: GrowingCluster, name: str) -> Iterator[None]:
             has_ended.set()
     peak = max(memory_mib(cluster.processes[node].pid, "VmHWM") for node in cluster.running())
     print(f"  {name}: {time.monotonic() - began:.0f} s, {peak} MiB, slowest write {slowest.result():.2f} s", flush=True)
-    assert cluster.group()["term"] == term, f"{name} caused an election"
+    assert default_group(cluster)["term"] == term, f"{name} caused an election"
     assert peak <= NODE_MIB_MAX, f"{name} needs too much memory"
 
 
-def check(cluster: GrowingCluster, options: argparse.Namespace, dice: Random, first_key: str = "") -> None:
+def check(cluster: Cluster, options: argparse.Namespace, dice: Random, first_key: str = "") -> None:
     """Checks a sample of the keys, of which those below `first_key` are deleted, and the oldest idempotency keys."""
     for name in map(key, dice.sample(range(options.keys), SAMPLES)):
         status, _, body = cluster.ask(cluster.running()[-1], "GET", key_path(name))
@@ -151,26 +138,26 @@ def check(cluster: GrowingCluster, options: argparse.Namespace, dice: Random, fi
     assert all(receipt["deduplicated"] for receipt in put_once(cluster, range(KEYS_PER_REQUEST)))
 
 
-def open_pages(cluster: GrowingCluster, options: argparse.Namespace) -> None:
+def open_pages(cluster: Cluster, options: argparse.Namespace) -> None:
     views: list[tuple[str, dict[str, str], str]] = [
         ("overview", {}, "default"),
         ("keyspaces", {}, f"{options.keys:,}"),
         ("keys", {}, "u/"),
     ]
-    with open_console(options, cluster.endpoints([0])) as tab:
+    with open_console(options, cluster.endpoint()) as tab:
         for page, selection, text in [*views, ("keys", {"prefix": "u/"}, "000")]:
             tab.go(page, **selection)
             expect(tab.page.locator("main")).to_contain_text(text)
             expect(tab.page.locator("main [data-problem]")).to_have_count(0)
 
 
-def disk(cluster: GrowingCluster) -> str:
-    usage = cluster.call("GET", "/v1/status").get("disk_usage", {})
+def disk(cluster: Cluster) -> str:
+    usage = call(cluster, "GET", "/v1/status").get("disk_usage", {})
     taken = sum(path.stat().st_blocks * 512 for path in cluster.data_dir(0).rglob("state.redb"))
     return ", ".join(f"{name} {size // MIB} MiB" for name, size in {**usage, "on disk": taken}.items())
 
 
-def evict(cluster: GrowingCluster) -> None:
+def evict(cluster: Cluster) -> None:
     """Removes the state files from the operating system's cache."""
     for node in cluster.running():
         with next(cluster.data_dir(node).rglob("state.redb")).open("rb") as file:
@@ -180,7 +167,7 @@ def evict(cluster: GrowingCluster) -> None:
 
 def large(options: argparse.Namespace, folder: str, dice: Random) -> str:
     backup = os.path.join(folder, "backup.qbk")
-    with GrowingCluster(options.binary, os.path.join(folder, "old")) as cluster:
+    with one_founder(options.binary, os.path.join(folder, "old")) as cluster:
         cluster.cli("keyspace", "create", "beside")
         with job(cluster, "puts with idempotency keys"):
             fill(cluster, range(options.idempotency_keys), put_once)
@@ -189,29 +176,29 @@ def large(options: argparse.Namespace, folder: str, dice: Random) -> str:
         print(f"  {disk(cluster)}", flush=True)
         evict(cluster)
         with job(cluster, "join"):
-            cluster.add_voter()
+            add_voter(cluster)
         check(cluster, options, dice)
         evict(cluster)
         with job(cluster, "backup"):
-            cluster.run_job("backup", "--keyspace", "default", backup)
+            cluster.cli("backup", "--keyspace", "default", backup, timeout=JOB_S)
         with job(cluster, "console"):
             open_pages(cluster, options)
         with job(cluster, "deletion of half the keys"):
             for first in range(0x800):
-                cluster.call("POST", f"{DEFAULT}/txn", {"then": [{"delete": {"prefix": f"u/{first:03x}"}}]})
-        assert abs(cluster.group()["keys"] / options.keys - 0.5) < 0.05
+                call(cluster, "POST", f"{DEFAULT}/txn", {"then": [{"delete": {"prefix": f"u/{first:03x}"}}]})
+        assert abs(default_group(cluster)["keys"] / options.keys - 0.5) < 0.05
         with job(cluster, "compaction and defragmentation"):
-            cluster.run_job("compact", "--revision", str(cluster.group()["revision"]))
-            cluster.run_job("defragment")
+            cluster.cli("compact", "--revision", str(default_group(cluster)["revision"]), timeout=JOB_S)
+            cluster.cli("defragment", timeout=JOB_S)
         print(f"  {disk(cluster)}", flush=True)
         check(cluster, options, dice, "u/8")
     shutil.rmtree(cluster.folder)
-    with GrowingCluster(options.binary, os.path.join(folder, "new")) as cluster:
+    with one_founder(options.binary, os.path.join(folder, "new")) as cluster:
         cluster.cli("keyspace", "create", "beside")
-        cluster.add_voter()
+        add_voter(cluster)
         with job(cluster, "restore"):
-            cluster.run_job("restore", backup)
-        assert cluster.group()["keys"] == options.keys
+            cluster.cli("restore", backup, timeout=JOB_S)
+        assert default_group(cluster)["keys"] == options.keys
         check(cluster, options, dice)
     return f"{options.keys} keys and {options.idempotency_keys} idempotency keys"
 

@@ -22,27 +22,25 @@ sys.path[1:1] = [str(HERE.parents[1] / folder) for folder in ("", "access", "red
 import harness
 import programs
 from clients import RUN_SECONDS, benchmark  # type: ignore[attr-defined]  # mypy finds the module of Kafka's tests.
-from cluster import Cluster, free_base, wait_until
-from fixture import REDIS_CLUSTER_PORT_OFFSET, REDIS_PORT_OFFSET, AccessCluster
+from cluster import APIS, Cluster, wait_until
+from dev_process import DevProcess
+from fixture import with_users
+from ports import OFFSETS, REDIS, REDIS_CLUSTER, reserve
 from redis_server import find
 from resp import Connection
 
 SHARDS = 6
 
 
-def port_of(cluster: Cluster, node: int) -> int:
-    return int(cluster.base + REDIS_CLUSTER_PORT_OFFSET + node)
-
-
 def leaders(cluster: Cluster, node: int) -> list[int]:
-    return list(json.loads(cluster.http(node, "GET", "/v1/keyspaces/jobs/leaders")[2])["leaders"])
+    return list(json.loads(cluster.ask(node, "GET", "/v1/keyspaces/jobs/leaders")[2])["leaders"])
 
 
 def settled_leaders(cluster: Cluster) -> list[int]:
     """Waits until all nodes know the same leaders and masters."""
 
     def agreed() -> list[int] | None:
-        maps = [Connection(port_of(cluster, node)).one("CLUSTER", "SLOTS") for node in range(3)]
+        maps = [Connection(cluster.port(node, REDIS_CLUSTER)).one("CLUSTER", "SLOTS") for node in range(3)]
         known = leaders(cluster, 0)
         is_agreed = all(maps[node] == maps[0] and leaders(cluster, node) == known for node in (1, 2))
         return known if is_agreed and None not in known else None
@@ -52,7 +50,7 @@ def settled_leaders(cluster: Cluster) -> list[int]:
 
 @contextlib.contextmanager
 def running(binary: str, folder: str, shards: int) -> Iterator[Cluster]:
-    with Cluster(binary, folder, restart=False, more=["--redis-database", "0=jobs"]).start() as cluster:
+    with Cluster(binary, folder, apis=(*APIS, REDIS_CLUSTER), databases=["jobs"]) as cluster:
         cluster.cli("keyspace", "create", "jobs", *(["--shards", str(shards), "--hash", "slots"] if shards > 1 else []))
         settled_leaders(cluster)
         yield cluster
@@ -74,7 +72,7 @@ def check_redirections(cluster: Cluster, nodes: list[Connection], plain: Connect
     tags = [tag_in(nodes[0], shard, SHARDS) for shard in range(SHARDS)]
     for shard, tag in enumerate(tags):
         leader = settled_leaders(cluster)[shard]
-        moved = f"MOVED {nodes[0].one('CLUSTER', 'KEYSLOT', tag)} 127.0.0.1:{port_of(cluster, leader)}"
+        moved = f"MOVED {nodes[0].one('CLUSTER', 'KEYSLOT', tag)} 127.0.0.1:{cluster.port(leader, REDIS_CLUSTER)}"
         assert [node.one("INCR", tag) for node in nodes] == [1 if node == leader else moved for node in range(3)]
         _, queued, ended = nodes[leader - 1].all(["MULTI"], ["INCR", tag], ["EXEC"])
         assert queued == moved and ended.startswith("EXECABORT")
@@ -83,15 +81,15 @@ def check_redirections(cluster: Cluster, nodes: list[Connection], plain: Connect
         assert plain.one("GET", tag) == b"1", "a refused command has no effect"
         # The leader's entry names the hash, with which all replicas choose the lease's shard.
         grant = json.dumps({"ttl_ms": 600_000, "beside": str(tag)})
-        lease = json.loads(cluster.http(0, "POST", "/v1/keyspaces/jobs/leases", grant)[2])["id"]
-        assert cluster.http(1, "PUT", f"/v1/keyspaces/jobs/keys/{tag}?lease={lease}", "1")[0] == 200
+        lease = json.loads(cluster.ask(0, "POST", "/v1/keyspaces/jobs/leases", grant)[2])["id"]
+        assert cluster.ask(1, "PUT", f"/v1/keyspaces/jobs/keys/{tag}?lease={lease}", "1")[0] == 200
     assert nodes[0].one("MGET", *tags).startswith("CROSSSLOT")
     assert nodes[0].all(["SELECT", 1], ["SELECT", 0]) == ["ERR SELECT is not allowed in cluster mode", "OK"]
     assert plain.one("CLUSTER", "SLOTS") == "ERR This instance has cluster support disabled"
 
 
 def check_channels(cluster: Cluster, nodes: list[Connection]) -> None:
-    subscriber = Connection(port_of(cluster, 0))
+    subscriber = Connection(cluster.port(0, REDIS_CLUSTER))
     assert subscriber.all(["PSUBSCRIBE", "*"], ["SSUBSCRIBE", "c"])[1] == [b"ssubscribe", b"c", 1]
     assert [node.one("PUBSUB", "SHARDNUMSUB", "c")[1] for node in nodes] == [1, 0, 0]
     assert nodes[1].all(["SPUBLISH", "c", "s"], ["PUBLISH", "c", "p"]) == [1, 1]
@@ -109,11 +107,11 @@ def check_all_keys(cluster: Cluster, nodes: list[Connection], plain: Connection)
     assert scan(plain) == sorted(key for node in nodes for key in node.one("KEYS", "*")) == keys
     assert plain.one("RANDOMKEY") in keys
 
-    backup = os.path.join(cluster.data_dir, "jobs.qbk")
+    backup = os.path.join(cluster.folder, "jobs.qbk")
     cluster.cli("backup", backup, "--keyspace", "jobs")
     cluster.cli("restore", backup, "--keyspace", "jobs", "--as", "copy")
     for key, *_ in by_shard:
-        assert cluster.cli("get", "--keyspace", "copy", key.decode()).stdout.strip() == key.decode()
+        assert cluster.cli("get", "--keyspace", "copy", key.decode()).strip() == key.decode()
 
     # The shards move to nodes that the client has already scanned.
     last = settled_leaders(cluster)[0]
@@ -136,8 +134,8 @@ def check_all_keys(cluster: Cluster, nodes: list[Connection], plain: Connection)
 
 def protocol(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     with running(options.binary, folder, SHARDS) as cluster:
-        nodes = [Connection(port_of(cluster, node)) for node in range(3)]
-        plain = Connection(cluster.base + REDIS_PORT_OFFSET)
+        nodes = [Connection(cluster.port(node, REDIS_CLUSTER)) for node in range(3)]
+        plain = Connection(cluster.port(0, REDIS))
         check_redirections(cluster, nodes, plain)
         check_channels(cluster, nodes)
         check_all_keys(cluster, nodes, plain)
@@ -165,9 +163,9 @@ def clients(options: argparse.Namespace, folder: str, _dice: random.Random) -> s
     javascript = programs.javascript(str(HERE / "javascript"), f"{folder}/javascript")
     for shards in 1, SHARDS:
         with running(options.binary, f"{folder}/{shards}", shards) as cluster:
-            check_tools(port_of(cluster, (leaders(cluster, 0)[0] + 1) % 3))
+            check_tools(cluster.port((leaders(cluster, 0)[0] + 1) % 3, REDIS_CLUSTER))
             victim = settled_leaders(cluster)[0]
-            port = port_of(cluster, victim)
+            port = cluster.port(victim, REDIS_CLUSTER)
             arguments = port, cluster.pids[victim], tag_in(Connection(port), 0, shards), options.jobs
             with subprocess.Popen([*python, str(port)], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as redis_py:
                 assert redis_py.stdout and redis_py.stdout.readline() == b"ready\n"
@@ -178,12 +176,8 @@ def clients(options: argparse.Namespace, folder: str, _dice: random.Random) -> s
     return f"tools, redis-py, ioredis, and {options.jobs} jobs of BullMQ through a failover, on 1 and {SHARDS} shards"
 
 
-class GuardedCluster(AccessCluster):
-    has_cluster_port = True
-
-
 def access(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
-    with GuardedCluster(options.binary, folder) as cluster:
+    with with_users(options.binary, folder, apis=(*APIS, REDIS_CLUSTER)) as cluster:
         grants = [{"action": action, "keyspace": "default", "prefix": "shop/"} for action in ("read", "write")]
         login = cluster.add_user("ann", grants, limits={"connections": 1, "requests_per_s": 10})
         ann = cluster.redis(login, at_cluster_port=True)
@@ -203,13 +197,15 @@ def access(options: argparse.Namespace, folder: str, _dice: random.Random) -> st
 
 
 def neighbours(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
-    base = free_base(50)
-    low, high = (Cluster(options.binary, f"{folder}/{at}", 1, base + at, restart=False) for at in (0, 50))
-    shared = port_of(low, 0)
-    with low.start():
+    base = reserve(offset + at for offset in OFFSETS for at in (0, 50))
+    low, high = (
+        DevProcess(options.binary, f"{folder}/{at}", "--no-restart", nodes=1, base=base + at) for at in (0, 50)
+    )
+    shared = low.port(0, REDIS_CLUSTER)
+    with low:
         client = Connection(shared)
         assert b"cluster" in client.one("HELLO")
-        with high.start():
+        with high:
             assert b"standalone" in Connection(shared).one("HELLO") and low.is_ready(0)
             low.stop()
             low.start()

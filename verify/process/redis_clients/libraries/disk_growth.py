@@ -11,8 +11,8 @@ import libraries  # Extends the search path for the other modules.
 
 # isort: split
 import harness
-from clients import REDIS_PORT_OFFSET
 from cluster import Cluster, wait_until
+from ports import REDIS
 from resp import Connection
 
 GROWTH_MIB_MAX = 50
@@ -21,7 +21,7 @@ CELERY = "from with_celery import square\nfor number in range(500): square.apply
 
 
 def disk_mib(cluster: Cluster) -> float:
-    return sum(path.stat().st_blocks for path in Path(cluster.data_dir, "node-0").rglob("*")) / 2048
+    return sum(path.stat().st_blocks for path in cluster.data_dir().rglob("*")) / 2048
 
 
 def run(library: str, options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
@@ -30,8 +30,8 @@ def run(library: str, options: argparse.Namespace, folder: str, _dice: random.Ra
         producer, key, jobs = [python, "-c", CELERY], "unacked_index", 500
     else:
         producer, worker, key, jobs = ["ruby", "-rsidekiq", "-e", SIDEKIQ], None, "schedule", 2000
-    with Cluster(options.binary, str(Path(folder, "quorate"))).start() as cluster, contextlib.ExitStack() as clients:
-        port = cluster.base + REDIS_PORT_OFFSET
+    with Cluster(options.binary, str(Path(folder, "quorate"))) as cluster, contextlib.ExitStack() as clients:
+        port = cluster.port(0, REDIS)
         urls = [f"redis://127.0.0.1:{port + node}/0" for node in range(3)]
         connection = clients.enter_context(contextlib.closing(Connection(port)))
         before = disk_mib(cluster)

@@ -22,8 +22,8 @@ sys.path[:0] = [str(HERE.parent), str(HERE.parents[1])]
 
 import harness
 import programs
-from clients import REDIS_PORT_OFFSET
 from cluster import Cluster, wait_until
+from ports import REDIS
 from redis_server import RedisServer
 from resp import Connection
 
@@ -87,8 +87,8 @@ def ports(options: argparse.Namespace, folder: str) -> Iterator[list[int]]:
         with RedisServer(folder) as port:
             yield [port] * 3
     else:
-        with Cluster(options.binary, os.path.join(folder, "quorate")).start() as cluster:
-            yield [cluster.base + REDIS_PORT_OFFSET + node for node in range(3)]
+        with Cluster(options.binary, os.path.join(folder, "quorate")) as cluster:
+            yield [cluster.port(node, REDIS) for node in range(3)]
 
 
 @contextlib.contextmanager
@@ -125,8 +125,8 @@ def run(library: Callable[[Path], Commands], options: argparse.Namespace, folder
 
 def outage(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     """Idle workers lose the majority until each has logged an error. They must then pass their library's test."""
-    with Cluster(options.binary, os.path.join(folder, "quorate")).start() as cluster, contextlib.ExitStack() as clients:
-        port, tests, workers = cluster.base + REDIS_PORT_OFFSET, [], {}
+    with Cluster(options.binary, os.path.join(folder, "quorate")) as cluster, contextlib.ExitStack() as clients:
+        port, tests, workers = cluster.port(0, REDIS), [], {}
         for database, library in enumerate((celery, rq), 1):
             (test, worker), urls = library(Path(folder).parent), [f"redis://127.0.0.1:{port}/{database}"] * 3
             assert worker

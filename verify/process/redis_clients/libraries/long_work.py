@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests that long scripts and large commands succeed on `quorate dev`, and that no leader changes meanwhile.
+"""Tests that long scripts and large commands succeed on three nodes, and that no leader changes meanwhile.
 
 Each part has a new cluster, and an option for its size. The default sizes need an optimized binary.
 """
@@ -18,8 +18,8 @@ import libraries  # Extends the search path for the other modules.
 
 # isort: split
 import harness
-from clients import REDIS_PORT_OFFSET
 from cluster import Cluster, wait_until
+from ports import REDIS
 from resp import Connection
 
 RUN_SECONDS = 1_800
@@ -113,10 +113,10 @@ def terms(cluster: Cluster) -> list[int]:
 def run(name: str, options: argparse.Namespace, folder: str, dice: random.Random) -> str:
     (check, _, unit), size = PARTS[name], getattr(options, name)
     with (
-        Cluster(options.binary, os.path.join(folder, "quorate")).start() as cluster,
+        Cluster(options.binary, os.path.join(folder, "quorate")) as cluster,
         busy_processors(len(os.sched_getaffinity(0)) if options.busy else 0),
     ):
-        ports, before = [cluster.base + REDIS_PORT_OFFSET + node for node in range(cluster.nodes)], terms(cluster)
+        ports, before = [cluster.port(node, REDIS) for node in range(cluster.nodes)], terms(cluster)
         check(Path(folder), dice.sample(ports, len(ports)), size)
         assert (after := terms(cluster)) == before, f"a leader changed: the terms were {before}, and are {after}"
     return f"{size} {unit}"

@@ -1,0 +1,19 @@
+"""Tests wait for a condition with a deadline, never for a fixed time."""
+
+import time
+
+
+class Timeout(Exception):
+    """A condition did not become true in time."""
+
+
+def wait_until(what, condition, seconds=30.0, every=0.02):
+    """Polls until `condition()` is truthy, and returns its value."""
+    deadline = time.monotonic() + seconds
+    while True:
+        value = condition()
+        if value:
+            return value
+        if time.monotonic() > deadline:
+            raise Timeout(f"{what}: not within {seconds} s")
+        time.sleep(every)
