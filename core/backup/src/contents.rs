@@ -1,6 +1,7 @@
 //! Totals of a backup, added up while it is read, and the check that its sections follow each other in a valid
 //! order.
 
+use serde_json::{Map, Value, json};
 use types::{
     Contract,
     contract::Replication,
@@ -60,8 +61,10 @@ impl OpenShard {
 pub struct KeyspaceContent {
     /// Name of the keyspace.
     pub name: String,
-    /// Contract of the keyspace.
+    /// Contract of the keyspace, with defaults in place of the later settings.
     pub contract: Contract,
+    /// The fields of the contract whose name or value only a later release knows.
+    pub later_settings: Map<String, Value>,
     /// Number of nodes of its cluster.
     pub nodes: u32,
     /// Whether it has users of the etcd API.
@@ -70,6 +73,25 @@ pub struct KeyspaceContent {
     pub origin: Option<Origin>,
     /// Its shards. A keyspace with `replication = paxos` has a part from each node that was read.
     pub shards: Vec<ShardContent>,
+}
+
+impl KeyspaceContent {
+    /// The contract with its later settings.
+    pub fn whole_contract(&self) -> Value {
+        let mut whole = json!(self.contract);
+        for (name, value) in &self.later_settings {
+            whole[name] = value.clone();
+        }
+        whole
+    }
+}
+
+/// Divides a contract into the settings that this release knows, and the later settings.
+fn split_contract(text: &str) -> serde_json::Result<(Contract, Map<String, Value>)> {
+    let (known, later) = serde_json::from_str::<Map<String, Value>>(text)?
+        .into_iter()
+        .partition(|(name, value)| serde_json::from_value::<Contract>(json!({ name: value })).is_ok());
+    Ok((serde_json::from_value(Value::Object(known))?, later))
 }
 
 /// Content of a shard.
@@ -257,12 +279,15 @@ impl Contents {
         if self.cluster_kind.is_some() {
             return Err("a shard follows the sections of the whole cluster".to_owned());
         }
-        let contract: Contract = serde_json::from_str(head.whole_contract.as_ref().unwrap_or(&head.contract))
-            .map_err(|error| format!("the contract of keyspace {:?} is invalid: {error}", head.keyspace))?;
+        let (contract, later_settings) =
+            split_contract(head.whole_contract.as_ref().unwrap_or(&head.contract)).map_err(|error| {
+                format!("the contract of keyspace {:?} is invalid: {error}", head.keyspace)
+            })?;
         if head.shard >= contract.shards {
             return Err(format!("keyspace {:?} has no shard {}", head.keyspace, head.shard));
         }
-        let is_raft = contract.replication == Replication::Raft;
+        let is_raft =
+            contract.replication == Replication::Raft && !later_settings.contains_key("replication");
         let restored_revision = is_raft.then(|| head.restored_revision()).transpose()?;
         let is_new = self.keyspaces.last().is_none_or(|last| last.name != head.keyspace);
         if is_new && self.keyspaces.iter().any(|keyspace| keyspace.name == head.keyspace) {
@@ -273,6 +298,7 @@ impl Contents {
             self.keyspaces.push(KeyspaceContent {
                 name,
                 contract,
+                later_settings,
                 nodes,
                 users: false,
                 origin,

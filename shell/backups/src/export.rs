@@ -9,7 +9,10 @@ use backup::{Kind, LocalCopy, Origin, Section, SectionBuilder, Shard, Users};
 use node::backup::ShardView;
 use prost::Message;
 use storage::{ReadRows, StoreError};
-use types::{Contract, ErrorCode, Problem, contract::Replication};
+use types::{
+    Contract, ErrorCode, Problem,
+    contract::{ReleaseNumber, Replication},
+};
 
 use crate::{
     majority::Majority,
@@ -67,8 +70,8 @@ pub(crate) struct ShardExport<'a> {
     pub view: &'a ShardView,
     /// The format whose kinds of sections the receiver reads.
     pub format: u32,
-    /// Whether the client rejects the contract fields of releases after 0.3.0.
-    pub is_older_client: bool,
+    /// The client's release, if it rejects the contract fields of later releases.
+    pub strict_release: Option<ReleaseNumber>,
     /// The users of the etcd API.
     pub users: Option<Vec<u8>>,
     /// Digests of the closed segments that the receiver has.
@@ -117,10 +120,11 @@ pub(crate) fn emit_all(
     records.finish()
 }
 
-/// A contract that release 0.3.0 can parse. The later fields have their defaults, which are never written.
-pub fn without_later_fields(contract: Contract) -> Contract {
-    let Contract { hash, placement, redis_database, .. } = Contract::default();
-    Contract { hash, placement, redis_database, ..contract }
+/// The contract that an older command line can parse, and with which it can create a keyspace. A keyspace on all voters
+/// cannot have the number of replicas of a balanced keyspace.
+fn readable_by(contract: Contract, release: ReleaseNumber) -> Contract {
+    let seen = contract.seen_by(release);
+    Contract { replicas: seen.replicas.filter(|_| seen.placement == contract.placement), ..seen }
 }
 
 impl ShardExport<'_> {
@@ -164,7 +168,8 @@ impl ShardExport<'_> {
             })
         };
         let json = |contract: Contract| serde_json::to_string(&contract).expect("a contract is plain data");
-        let readable = if self.is_older_client { without_later_fields(view.contract) } else { view.contract };
+        let readable =
+            self.strict_release.map_or(view.contract, |release| readable_by(view.contract, release));
         Ok(Shard {
             keyspace: self.keyspace.to_owned(),
             contract: json(readable),

@@ -3,14 +3,19 @@
 //! The entry points return boxed futures, so their code is compiled here and not in the callers.
 
 mod export;
+mod hidden_fields;
 mod majority;
+mod notes;
+pub mod offsets;
+pub mod plan;
 mod rebuilt;
 mod restore;
 mod running;
 mod state;
 pub mod stopped;
+pub mod withheld;
 
-pub use export::{Emit, ExportError, without_later_fields};
+pub use export::{Emit, ExportError};
 pub use restore::{Target, restore_shard};
 pub use running::{CLIENT_PAUSE_MAX, SectionStream, ShardRequest, export_shard};
 pub use state::{

@@ -16,10 +16,14 @@ use quorate_api::backup::SectionReport;
 use tokio::time::{Instant, sleep};
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem,
-    contract::{Ack, Read, Replication},
+    contract::{Ack, Read, ReleaseNumber, Replication},
 };
 
-use crate::state::{idempotency, keys, leaderless, leases, paxos, provisional, redis, streams};
+use crate::{
+    hidden_fields,
+    plan::saved_contract,
+    state::{idempotency, keys, leaderless, leases, paxos, provisional, redis, streams},
+};
 
 /// Keys of one section that are written concurrently in a Paxos or leaderless keyspace, where each is a request.
 pub(crate) const KEYS_AT_ONCE: usize = 32;
@@ -39,6 +43,8 @@ pub struct Target<'a> {
     pub backup: String,
     /// Whether existing users and streams are replaced.
     pub replace: bool,
+    /// The client's release, if it rejects the contract fields of later releases.
+    pub strict_release: Option<ReleaseNumber>,
     /// The deadline for the whole section.
     pub deadline: Instant,
 }
@@ -69,23 +75,11 @@ async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -
         )));
     }
     match section.kind() {
-        Kind::Shard => {
-            let head: Shard = section.record().map_err(damaged)?;
-            if target.replace {
-                target.node.check_unprotected(&target.keyspace, None).await?;
-            }
-            // The gate audits only the restore of a Raft shard by itself.
-            if replication != Replication::Raft {
-                let what = format!("restore shard {} of keyspace {}", target.shard, target.keyspace);
-                target.node.check_admin(&[target.need()], &what).await?;
-            }
-            target.begin(&info).await?;
-            if replication == Replication::Raft {
-                target.begin_shard(head.restored_revision().map_err(inconsistent)?).await?;
-            }
+        Kind::Shard => return take_head(target, &info, section, skipped).await.map(|()| 1),
+        Kind::End => {
+            report.changes = target.finish(&info).await?;
             return Ok(1);
         }
-        Kind::End => return target.finish(&info).await.map(|()| 1),
         _ => target.check_begun(&info).await?,
     }
     match section.kind().subject() {
@@ -116,6 +110,41 @@ async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -
     }
 }
 
+/// Begins the restore of a shard.
+async fn take_head(
+    target: &Target<'_>,
+    info: &KeyspaceInfo,
+    section: &Section,
+    skipped: &mut Vec<String>,
+) -> Result<(), Problem> {
+    let head: Shard = section.record().map_err(damaged)?;
+    let is_raft = info.contract.replication == Replication::Raft;
+    // A head that a client has made itself has no contract.
+    let text = Some(head.whole_contract.as_ref().unwrap_or(&head.contract)).filter(|text| !text.is_empty());
+    let saved = text.map(|text| saved_contract(&target.keyspace, text)).transpose()?;
+    if target.replace {
+        target.node.check_unprotected(&target.keyspace, None).await?;
+    }
+    // The gate audits only the restore of a Raft shard by itself.
+    if !is_raft {
+        let what = format!("restore shard {} of keyspace {}", target.shard, target.keyspace);
+        target.node.check_admin(&[target.need()], &what).await?;
+    }
+    target.begin(info).await?;
+    if let (Some(saved), Some(release), Some(_)) = (saved, target.strict_release, &head.whole_contract) {
+        skipped.extend(Box::pin(hidden_fields::restore(target, info, saved, release)).await?);
+        // The keyspace may have been created again, and the mark names its group.
+        target.begin(&target.info().await?).await?;
+    }
+    if !is_raft {
+        return Ok(());
+    }
+    if head.local.is_some() {
+        target.note(|notes| notes.local_copies.extend([(target.shard, head.node)])).await?;
+    }
+    target.begin_shard(head.restored_revision().map_err(inconsistent)?).await
+}
+
 fn unsupported(replication: Replication) -> Problem {
     invalid(format!("a keyspace with replication = {replication} has no such records"))
 }
@@ -144,11 +173,16 @@ pub(crate) fn inconsistent(message: String) -> Problem {
 
 impl Target<'_> {
     /// The permission for a restore.
-    fn need(&self) -> Need<'static> {
+    pub(crate) fn need(&self) -> Need<'static> {
         Need::Admin(self.keyspace.clone().into())
     }
 
-    fn time_left(&self) -> Duration {
+    /// The node, for requests that need only the permission for a restore.
+    pub(crate) fn as_admin(&self) -> NodeHandle {
+        self.node.under(vec![self.need()])
+    }
+
+    pub(crate) fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
     }
 
@@ -196,7 +230,7 @@ impl Target<'_> {
         Ok(self.node.fact(Scope::new(self.mark_name(), self.time_left()), op).await?.0)
     }
 
-    fn mark_name(&self) -> String {
+    pub(crate) fn mark_name(&self) -> String {
         format!("restore/{}", self.keyspace)
     }
 
@@ -204,21 +238,35 @@ impl Target<'_> {
         format!("{} {}", self.backup, info.group.0).into_bytes()
     }
 
+    /// The number of this restore: the revision of the record that marks it as running.
+    pub(crate) async fn run(&self) -> Result<u64, Problem> {
+        let mark = self.mark(FactOp::Get).await?;
+        // If the restore has ended meanwhile, a late copy of its first section must not begin another.
+        mark.value
+            .starts_with(self.backup.as_bytes())
+            .then_some(mark.revision)
+            .ok_or_else(|| stream::Refusal::NoRestore.into())
+    }
+
     async fn begin(&self, info: &KeyspaceInfo) -> Result<(), Problem> {
-        let value = self.mark_value(info);
-        let known = self.mark(FactOp::Get).await?;
-        if known.value == value {
-            return Ok(());
+        let (value, known) = (self.mark_value(info), self.check_own_keys(info).await?);
+        if known.value != value {
+            self.mark(FactOp::Put { value, revision: known.revision }).await?;
         }
-        if self.holds_keys(info).await? {
+        Ok(())
+    }
+
+    /// Fails if the keyspace has keys, unless this backup's restore is running. Returns the keyspace's mark.
+    pub(crate) async fn check_own_keys(&self, info: &KeyspaceInfo) -> Result<Fact, Problem> {
+        let known = self.mark(FactOp::Get).await?;
+        if known.value != self.mark_value(info) && self.holds_keys(info).await? {
             return Err(Problem::not_applied(
                 ErrorCode::Conflict,
                 format!("the keyspace {:?} contains keys that are not from this backup", self.keyspace),
                 "restore under another name with --as, or replace the keyspace with --replace",
             ));
         }
-        self.mark(FactOp::Put { value, revision: known.revision }).await?;
-        Ok(())
+        Ok(known)
     }
 
     async fn check_begun(&self, info: &KeyspaceInfo) -> Result<(), Problem> {
@@ -273,30 +321,31 @@ impl Target<'_> {
         ))
     }
 
-    async fn finish(&self, info: &KeyspaceInfo) -> Result<(), Problem> {
-        let value = self.mark_value(info);
+    /// Ends the restore, and returns a sentence for each offset that was moved back.
+    async fn finish(&self, info: &KeyspaceInfo) -> Result<Vec<String>, Problem> {
+        let (value, mut moves) = (self.mark_value(info), Vec::new());
         let known = self.mark(FactOp::Get).await?;
         if known.value != value {
-            return Ok(());
+            return Ok(moves);
         }
         if info.contract.replication == Replication::Raft {
             for shard in 0..info.contract.shards {
                 let end = || self.command(Command::Restore { shard, restore: Restore::End });
                 while matches!(end().await?, Outcome::Conflict { current: 1.., .. }) {}
             }
-            streams::finish(self, info.contract.shards).await?;
+            moves = Box::pin(streams::finish(self, info.contract.shards)).await?;
         }
-        self.mark(FactOp::Put { value: Vec::new(), revision: known.revision }).await.map(drop)
+        self.clear_records(known.revision).await.map(|()| moves)
     }
 
-    async fn holds_keys(&self, info: &KeyspaceInfo) -> Result<bool, Problem> {
+    pub(crate) async fn holds_keys(&self, info: &KeyspaceInfo) -> Result<bool, Problem> {
         let read = match info.contract.replication {
             Replication::Raft => Read::Strong,
             Replication::Leaderless => Read::Eventual,
             // The keys of a Paxos keyspace cannot be listed. Every node that was present when they were written has
             // them.
             Replication::Paxos => {
-                let status = self.node.under(vec![self.need()]).status().await?;
+                let status = self.as_admin().status().await?;
                 let replicas: Result<Vec<_>, _> =
                     self.node.replicas(&status, &self.keyspace).await.into_iter().collect();
                 return Ok(replicas?.iter().any(|replica| replica.keys > 0));

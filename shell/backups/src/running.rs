@@ -15,7 +15,10 @@ use tokio::{
     sync::{OwnedSemaphorePermit, mpsc},
     time::Instant,
 };
-use types::{ClusterId, ErrorCode, Problem, SessionToken, contract::Replication};
+use types::{
+    ClusterId, ErrorCode, Problem, SessionToken,
+    contract::{ReleaseNumber, Replication},
+};
 
 use crate::{
     export::{Authority, ExportError, ShardExport},
@@ -41,8 +44,8 @@ pub struct ShardRequest {
     pub shard: u32,
     /// The format whose kinds of sections the client reads.
     pub format: u32,
-    /// Whether the client rejects the contract fields of releases after 0.3.0.
-    pub is_older_client: bool,
+    /// The client's release, if it rejects the contract fields of later releases.
+    pub strict_release: Option<ReleaseNumber>,
     /// Whether the node sends its own copy, without asking a majority.
     pub is_eventual: bool,
     /// The users of the etcd API.
@@ -70,7 +73,7 @@ async fn stream(
     deadline: Instant,
     place: OwnedSemaphorePermit,
 ) -> Result<SectionStream, Problem> {
-    let ShardRequest { cluster, keyspace, shard, format, is_older_client, is_eventual, users, known } =
+    let ShardRequest { cluster, keyspace, shard, format, strict_release, is_eventual, users, known } =
         request;
     let needs = [Need::Copy(keyspace.clone().into())];
     let (node, runtime) = (node.under(needs.to_vec()), Handle::current());
@@ -110,7 +113,7 @@ async fn stream(
             shard,
             view: &view,
             format,
-            is_older_client,
+            strict_release,
             users,
             known: &known,
             authority,

@@ -40,7 +40,7 @@ pub fn export_shard(
         shard,
         view: &view,
         format: FORMAT,
-        is_older_client: false,
+        strict_release: None,
         users,
         known,
         authority,

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::{
     Client, Keyspace, ReadCall, WriteCall, answers,
     api::{
-        backup::SectionRestored,
+        backup::{RestoreContents, RestorePlan, SectionRestored},
         conflicts::Conflicts,
         keys::{Compacted, Compaction},
         keyspaces::{ContractChecked, KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails},
@@ -53,6 +53,20 @@ impl Client {
     ) -> Result<Incoming, AttemptError> {
         let path = if is_eventual { "/v1/backup?read=eventual" } else { "/v1/backup" };
         self.open_sections(endpoint, path, Bytes::new()).await
+    }
+
+    /// Asks whether a backup with these contents can be restored, and changes nothing. `backup` is the backup's ID in
+    /// hexadecimal digits. With `replace`, the restore may replace existing data. Nodes serve this call from 0.5.0 on.
+    pub fn check_restore(
+        &self,
+        backup: &str,
+        replace: bool,
+        contents: &RestoreContents,
+    ) -> ReadCall<RestorePlan> {
+        let outgoing = Outgoing::new("", Class::Read, Method::POST, "/v1/restore/check".to_owned());
+        ReadCall::new(self.clone(), Outgoing { alone: true, ..outgoing.json(contents) }, answers::json)
+            .parameter("backup", backup)
+            .parameter("replace", replace.to_string())
     }
 
     /// Restores one section with state of the whole cluster. With `replace`, the section replaces existing users.

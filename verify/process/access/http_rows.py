@@ -103,6 +103,7 @@ COMPARE = "compares: [{key: shop/a, target: version, result: greater, value: 0}]
 PUT = "{put: {key: shop/a, value: new}}"
 AT = "group: shop.billing, stream: shop.orders, partition: 0"
 OFFSETS = "{offsets: [{stream: shop.orders, partition: 0, next: 1}]}"
+CONTENTS = "{keyspaces: [{name: default, contract: damaged, nodes: 1, shards: 1}]}"
 POLL, COMMIT = "{member: m, stream: shop.orders}", "{stream: shop.orders, partition: 0, token: 99, next: 1}"
 PIPELINE = "{get: [shop/link], follow: [{times: 1}]}"
 BATCH = f"{{requests: [{{method: GET, path: {DEFAULT}/keys/{KEY}}}]}}"
@@ -285,6 +286,7 @@ ROWS = [
     row("GET /v1/backup?read=eventual", BACKUP, case="without a majority"),
     row("PUT /v1/backup/last", BACKUP),
     row("GET /v1/backup/last", BACKUP_OR_MONITOR),
+    row("POST /v1/restore/check?backup=ab", ADMIN, body=CONTENTS, error="INVALID_ARGUMENT"),
     row("POST /v1/restore", ROOT, body="damaged", error="422"),
     row("POST /v1/defragment", OPERATE),
     row("GET /v1/upgrade", MONITOR),

@@ -43,7 +43,7 @@ const ALLOWED: [(&str, &[&str]); 23] = [
     ),
     ("lab", &["gateway", "server", "quorate-console", "survey", "cli-support"]),
     ("cli-support", &["survey"]),
-    ("backup-commands", &["cli-support", "server"]),
+    ("backup-commands", &["backups", "cli-support", "server"]),
     ("transfer", &["cli-support", "etcd", "redis"]),
     ("mcp", &["cli-support", "server"]),
     ("supervisor", &["cli-support", "server"]),

@@ -1,6 +1,7 @@
 //! Exports shards as sections of a backup file, and restores such sections. `quorate backup` and `quorate restore`
 //! use it.
 
+mod check;
 mod cluster;
 mod last;
 
@@ -98,6 +99,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .errors(WRITE_ERRORS)
         .errors(&[409])
         .not_in_batches(),
+        check::route(),
     ];
     routes.extend(last::routes());
     routes.extend(cluster::routes());
@@ -145,13 +147,12 @@ async fn read_increment(
             "use another node, or wait until a backup ends",
         )
     })?;
-    let is_older_client = older_clients::is_older(&headers);
     let request = ShardRequest {
         cluster: state.cluster(),
         keyspace,
         shard,
         format,
-        is_older_client,
+        strict_release: older_clients::strict_release(&headers),
         is_eventual,
         users,
         known,
@@ -194,12 +195,9 @@ async fn restore(
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;
     let shard = query.shard()?;
-    let id = query.hex("backup")?.filter(|id| id.len() <= ID_BYTES_MAX);
+    let backup = backup_id(&mut query)?;
     let replace = query.flag("replace")?;
     query.end("backup, shard, replace")?;
-    let id = id.ok_or_else(|| {
-        HttpProblem::invalid("the parameter `backup` is missing", "send the ID of the backup: backup=HEX")
-    })?;
     let node = state.node()?;
     node.check(&[Need::Admin(keyspace.as_str().into())]).await?;
     let body = body::read(&state, &headers, body, deadline, CONTENT_BYTES_MAX).await?;
@@ -215,11 +213,17 @@ async fn restore(
             changes: Vec::new(),
         }));
     }
-    if older_clients::is_older(&headers) {
-        older_clients::restore_hidden_fields(&node, &keyspace, &section, deadline).await?;
-    }
-    let target = Target { node: &node, keyspace, shard, backup: crate::list::hex(&id), replace, deadline };
+    let strict_release = older_clients::strict_release(&headers);
+    let target = Target { node: &node, keyspace, shard, backup, replace, strict_release, deadline };
     Ok(Json(backups::restore_shard(&target, section).await?))
+}
+
+/// Reads the parameter [`BACKUP`].
+fn backup_id(query: &mut params::Query) -> Result<String, HttpProblem> {
+    let id = query.hex("backup")?.filter(|id| id.len() <= ID_BYTES_MAX).ok_or_else(|| {
+        HttpProblem::invalid("the parameter `backup` is missing", "send the ID of the backup: backup=HEX")
+    })?;
+    Ok(crate::list::hex(&id))
 }
 
 /// Reads the parameter [`READ`].

@@ -6,6 +6,7 @@ use backup::{
     Contents, Kind, LocatedSection, ShardContent, ShardEnd,
     stream_records::{GroupRecord, StreamCounts, StreamRecord},
 };
+use backups::{offsets::PartitionEnds, withheld::PendingDraws};
 use cli_support::{
     failure::{Failure, note},
     output::say,
@@ -16,9 +17,7 @@ use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::{
-    caveats::Caveats, input::Input, offsets::PartitionEnds, spread::SpreadStreams, withheld::PendingDraws,
-};
+use super::{caveats::Caveats, input::Input, spread::SpreadStreams};
 
 /// A backup that was read to its end without an error.
 #[derive(Default)]
@@ -29,8 +28,8 @@ pub struct VerifiedBackup {
     pub contents: Contents,
     /// Further facts about each keyspace, by its name.
     pub details: BTreeMap<String, KeyspaceDetails>,
-    /// The cluster version that the sections of the whole cluster need; `None` without such sections.
-    pub cluster_state_version: Option<u32>,
+    /// The kinds of the sections of the whole cluster.
+    pub cluster_kinds: BTreeSet<u32>,
 }
 
 /// The facts about a keyspace's backup that a restore needs before it begins.
@@ -40,8 +39,8 @@ pub struct KeyspaceDetails {
     pub streams: BTreeMap<String, String>,
     /// Names of the consumer groups.
     pub groups: BTreeSet<String>,
-    /// The cluster version that the sections need.
-    pub cluster_version: u32,
+    /// The kinds of the sections.
+    pub section_kinds: BTreeSet<u32>,
     /// Size of all sections in bytes.
     pub bytes: u64,
     /// The highest revision of a key.
@@ -50,23 +49,24 @@ pub struct KeyspaceDetails {
     pub draws: PendingDraws,
     /// The ends of spread partitions, which bound the groups' offsets.
     pub ends: PartitionEnds,
-    /// The extent of a balanced keyspace that lacks shards, as in "12 of 24 shards of keyspace orders".
-    pub partial: Option<String>,
+    /// Number of the shards that the backup has.
+    pub shards: u32,
+    /// Number of the shards that the backup lacks.
+    pub missing_shards: u32,
 }
 
 impl VerifiedBackup {
     /// Adds a section that the totals have accepted.
     fn add(&mut self, LocatedSection { section, bytes, .. }: &LocatedSection) {
         if section.kind().is_cluster() {
-            self.cluster_state_version =
-                self.cluster_state_version.max(Some(section.kind().cluster_version()));
+            self.cluster_kinds.insert(section.kind() as u32);
         }
         let is_of_shard = !self.contents.is_whole() || section.kind() == Kind::ShardEnd;
         let Some(keyspace) = self.contents.keyspaces.last().filter(|_| is_of_shard) else {
             return;
         };
         let details = self.details.entry(keyspace.name.clone()).or_default();
-        details.cluster_version = details.cluster_version.max(section.kind().cluster_version());
+        details.section_kinds.insert(section.kind() as u32);
         details.bytes += bytes.len() as u64;
         details.ends.add(section, keyspace);
         match section.kind() {
@@ -82,9 +82,8 @@ impl VerifiedBackup {
             Kind::ShardEnd => {
                 let revision = section.record::<ShardEnd>().map_or(0, |end| end.revision);
                 details.newest_key_revision = details.newest_key_revision.max(revision);
-                let (saved, all) = (keyspace.shards.len(), keyspace.contract.shards as usize);
-                details.partial = (keyspace.contract.is_placed() && saved < all)
-                    .then(|| format!("{saved} of {all} shards of keyspace {}", keyspace.name));
+                details.shards = keyspace.shards.len() as u32;
+                details.missing_shards = keyspace.contract.shards.saturating_sub(details.shards);
             }
             Kind::Pending => details.draws.add(section),
             Kind::ProvisionalEnd => details.draws.add_disks(section),
@@ -143,8 +142,8 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
     if json {
         let keyspaces = contents.keyspaces.iter().map(|keyspace| {
             json!({
-                "name": keyspace.name, "contract": keyspace.contract, "nodes": keyspace.nodes, "users": keyspace.users,
-                "shards": keyspace.shards.iter().map(shard_json).collect::<Vec<_>>(),
+                "name": keyspace.name, "contract": keyspace.whole_contract(), "nodes": keyspace.nodes,
+                "users": keyspace.users, "shards": keyspace.shards.iter().map(shard_json).collect::<Vec<_>>(),
             })
         });
         let keyspaces: Vec<_> = keyspaces.collect();
@@ -163,7 +162,11 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
     let size = HumanBytes(contents.bytes() + stream_total(contents, |streams| streams.bytes));
     let keys = counted(contents.keys(), "key");
     let streams = counted(stream_total(contents, |streams| streams.streams), "stream");
-    let partial = Vec::from_iter(verified.details.values().filter_map(|details| details.partial.as_deref()));
+    let balanced = contents.keyspaces.iter().filter(|keyspace| keyspace.contract.is_placed());
+    let partial = Vec::from_iter(balanced.filter_map(|keyspace| {
+        let (saved, all) = (keyspace.shards.len(), keyspace.contract.shards as usize);
+        (saved < all).then(|| format!("{saved} of {all} shards of keyspace {}", keyspace.name))
+    }));
     let extent = match partial.is_empty() {
         true => "a complete backup".to_owned(),
         false => format!("a backup with only {}", partial.join(" and ")),
@@ -220,7 +223,7 @@ fn table(contents: &Contents) -> Table {
         for shard in &keyspace.shards {
             table.add_row([
                 keyspace.name.clone(),
-                keyspace.contract.replication.to_string(),
+                keyspace.whole_contract()["replication"].as_str().unwrap_or_default().to_owned(),
                 shard.shard.to_string(),
                 if shard.revision == 0 { String::new() } else { shard.revision.to_string() },
                 shard.keys.to_string(),

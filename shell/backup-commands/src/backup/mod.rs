@@ -11,11 +11,10 @@ mod deletion;
 mod file;
 mod input;
 mod interruption;
-mod offsets;
 mod output;
 mod parts;
 mod paxos_floors;
-mod placement;
+mod plan;
 mod prepare;
 mod reshard;
 mod restore;
@@ -29,7 +28,7 @@ mod withheld;
 
 use std::time::Duration;
 
-use cli_support::{client::Call, failure::Failure};
+use cli_support::{client::Call, contract::ReportedContract, failure::Failure};
 use quorate::{Client, Read};
 use types::Contract;
 
@@ -47,7 +46,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ExistingKeyspace {
     /// Name of the keyspace.
     pub name: String,
-    /// Contract of the keyspace.
+    /// The settings of the contract that this release knows. A backup gets the whole contract from the nodes.
     pub contract: Contract,
 }
 
@@ -68,14 +67,11 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
 async fn keyspaces(client: &Client, is_eventual: bool) -> Result<(Vec<ExistingKeyspace>, u32), Failure> {
     let call = if is_eventual { client.keyspaces().read(Read::Eventual) } else { client.keyspaces() };
     let found = call.send().await?.into_result();
-    let known = found.keyspaces.into_iter().map(|keyspace| {
-        let contract = serde_json::from_value(serde_json::json!(keyspace.contract)).map_err(|error| {
-            Failure::error(format!("the contract of keyspace {:?} is invalid: {error}", keyspace.name))
-                .next("use a binary of the cluster's release")
-        })?;
-        Ok(ExistingKeyspace { name: keyspace.name, contract })
+    let known = found.keyspaces.into_iter().map(|keyspace| ExistingKeyspace {
+        contract: ReportedContract::from(&keyspace.contract).known,
+        name: keyspace.name,
     });
-    Ok((known.collect::<Result<_, Failure>>()?, found.receipt.acks.of))
+    Ok((known.collect(), found.receipt.acks.of))
 }
 
 /// The keyspaces that `--keyspace` selects.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use backup::{Kind, Section, Shard, Subject, Window};
+use backup::{Kind, Section, Shard, Subject, Window, state_records::Reservation};
 use bytes::Bytes;
 use cli_support::{
     failure::{Failure, note},
@@ -24,7 +24,7 @@ use super::{
     reshard::{Census, KeyspaceFilter, Moves, Pass, Resharding, RoutedSection, Router},
     restrictions::{RestoredAccess, Restrictions},
     target::Target,
-    withheld::{WithheldAmount, has_reconciled_spends},
+    withheld::WithheldAmount,
 };
 use crate::args::Restore;
 
@@ -100,19 +100,20 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     }
     let restrictions = Restrictions::of(&client).await?;
     let target = Target::new(client, &id, args.replace);
-    let cluster_state_version = verified.cluster_state_version.filter(|_| only.is_none());
+    let has_cluster_state = !verified.cluster_kinds.is_empty();
+    let cluster_kinds = verified.cluster_kinds.iter().copied().filter(|_| only.is_none()).collect();
     let (mut notes, mut interruption) =
-        prepare(&target, &chosen, cluster_state_version, &restrictions, changes, json).await?;
+        prepare(&target, &chosen, cluster_kinds, &restrictions, changes, json).await?;
     changes.add(resharding.iter().flat_map(|plan| plan.changes.clone()));
     notes.extend(input.notes.clone());
-    if verified.cluster_state_version.is_some() && only.is_some() {
+    if has_cluster_state && only.is_some() {
         notes.push(format!("{CLUSTER_STATE_NOUNS} were not restored, since --keyspace selects one keyspace"));
     }
     let caveats = Caveats::of(&verified.contents, only);
     if !json {
         caveats.print();
     }
-    let sends_users = cluster_state_version.is_some() && !args.keep_users;
+    let sends_users = has_cluster_state && only.is_none() && !args.keep_users;
     for KeyspaceRestore { content, name, .. } in &chosen {
         if !sends_users {
             changes.add(restrictions.lost(content, verified.contents.cluster, name, RestoredAccess::Nothing));
@@ -283,7 +284,9 @@ impl Transfer<'_> {
                 let Some(source) = filter.source_of(&found)? else { continue };
                 progress.add_bytes(found.bytes.len() as u64);
                 if (pass, found.section.kind()) == (Pass::RowsAndPages, Kind::Reservations) {
-                    self.withheld.extend(details.draws.dropped(&found.section, name));
+                    let saved = found.section.records::<Reservation>().flatten();
+                    let rests = saved.filter_map(|saved| details.draws.rest_of(&saved));
+                    self.withheld.extend(rests.map(|rest| WithheldAmount::of(rest, name, true)));
                 }
                 self.send_routed(router.add(source, &found.section)?).await?;
             }
@@ -336,9 +339,9 @@ impl Transfer<'_> {
             });
         } else if kind == Kind::Reservations {
             let KeyspaceRestore { content, details, .. } = self.chosen[place];
-            let (sections, withheld) =
-                details.draws.split(section, name, |node| has_reconciled_spends(content, shard, node));
-            self.withheld.extend(withheld);
+            let local = content.shards.iter().find(|copy| copy.shard == shard && copy.local.is_some());
+            let (sections, withheld) = details.draws.split(section, local.map(|copy| copy.node));
+            self.withheld.extend(withheld.into_iter().map(|rest| WithheldAmount::of(rest, name, false)));
             for section in sections {
                 self.target.section(name, shard, section.encode().into()).await?;
             }

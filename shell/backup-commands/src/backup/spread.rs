@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup::{Contents, Kind, Section, stream_records::StreamRecord};
-use stream::{Contract, shard_of};
+use backups::offsets::is_spread;
+use serde_json::Value;
+use stream::shard_of;
 
 /// The spread streams of the keyspace that is being written.
 #[derive(Default)]
@@ -25,10 +27,11 @@ impl SpreadStreams {
             (Kind::Shard, _) => self.copied.clear(),
             (Kind::Streams, 0) => {
                 for record in section.records::<StreamRecord>().flatten() {
-                    if let Ok(contract) = serde_json::from_str::<Contract>(&record.contract)
-                        && contract.spread() == Some(true)
+                    if let Ok(contract) = serde_json::from_str::<Value>(&record.contract)
+                        && let Some(partitions) = contract["partitions"].as_u64()
+                        && is_spread(&record.contract)
                     {
-                        self.listed.insert(record.id, (record.name, contract.partitions));
+                        self.listed.insert(record.id, (record.name, partitions as u32));
                     }
                 }
             }

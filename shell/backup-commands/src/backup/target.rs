@@ -7,8 +7,11 @@ use cli_support::{
     failure::Failure,
     progress::Progress,
 };
-use quorate::{Client, Condition, Response, WriteCall, api::backup::SectionRestored};
-use types::{Contract, contract::Replication};
+use quorate::{
+    Client, Condition, Response, WriteCall,
+    api::{backup::SectionRestored, keyspaces::Contract},
+};
+use types::contract::Replication;
 
 use super::{changes::Changes, deletion::delete_keys};
 
@@ -37,6 +40,11 @@ impl Target {
     /// The client for other requests to the cluster.
     pub fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// The backup's ID, in hexadecimal digits.
+    pub fn id(&self) -> &str {
+        &self.id
     }
 
     /// Whether the restore replaces existing data.

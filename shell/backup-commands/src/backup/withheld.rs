@@ -1,31 +1,12 @@
-//! Withholds the reservations whose spends a backup may lack.
-//!
-//! The nodes return each restored reservation to its counter. If the holder had spent from it unseen, the counter would
-//! then be too high. Such a reservation is therefore restored only with the amount that the backup's pending spends and
-//! releases take. The rest stays subtracted from the counter, until an operator returns it.
+//! Reports the amounts that a restore has [withheld](backups::withheld).
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use backup::{
-    KeyspaceContent, Kind, Section, SectionBuilder,
-    state_records::{PendingWrite, ProvisionalEnd, Reservation},
-};
+use backup::state_records::Reservation;
 use cli_support::output::readable;
-use keyspace::provisional::Write;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
 
 /// Bytes of a key that are escaped in a command. The shell and the parser of options interpret no other byte.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b':').remove(b'-');
-
-/// A keyspace's pending spends and releases.
-#[derive(Default)]
-pub struct PendingDraws {
-    /// The sum for each reservation: by counter, node and disk.
-    sums: BTreeMap<(Vec<u8>, u64, u64), u64>,
-    /// The disks whose pending writes the backup has. A disk has another random number in each shard.
-    disks: BTreeSet<u64>,
-}
 
 /// The part of a reservation that did not return to its counter.
 pub struct WithheldAmount {
@@ -38,69 +19,16 @@ pub struct WithheldAmount {
     is_dropped: bool,
 }
 
-impl PendingDraws {
-    /// Adds a section of pending writes. The nodes reject the writes that cannot be read here.
-    pub fn add(&mut self, section: &Section) {
-        let records = section.records::<PendingWrite>().flatten();
-        for write in records.filter_map(|pending| Write::decode(&pending.write).ok()) {
-            if let Some(draw) = write.draw {
-                let sum = self.sums.entry((write.key().to_vec(), write.id.node.0, draw.disk)).or_default();
-                *sum = sum.saturating_add(draw.amount);
-            }
-        }
-    }
-
-    /// Adds the section that ends a shard's pending writes.
-    pub fn add_disks(&mut self, section: &Section) {
-        self.disks.extend(section.records::<ProvisionalEnd>().flatten().flat_map(|end| end.disks));
-    }
-
-    /// Splits a section of reservations into the sections to restore, and the amounts to withhold from `keyspace`.
-    /// `has_reconciled` says whether the backup has all reconciled spends of a node.
-    pub fn split(
-        &self,
-        section: &Section,
-        keyspace: &str,
-        has_reconciled: impl Fn(u64) -> bool,
-    ) -> (Vec<Section>, Vec<WithheldAmount>) {
-        let (mut filling, mut sections, mut withheld) =
-            (SectionBuilder::new(Kind::Reservations), Vec::new(), Vec::new());
-        for mut reservation in section.records::<Reservation>().flatten() {
-            let (key, node) = (reservation.key.clone(), reservation.node);
-            let drawn = self.sums.get(&(key.clone(), node, reservation.disk)).copied().unwrap_or(0);
-            let has_spends = self.disks.contains(&reservation.disk) && has_reconciled(node);
-            if drawn < reservation.remaining && !has_spends {
-                let amount = reservation.remaining - drawn;
-                withheld.push(WithheldAmount {
-                    keyspace: keyspace.to_owned(),
-                    key,
-                    node,
-                    amount,
-                    is_dropped: false,
-                });
-                reservation.remaining = drawn;
-            }
-            if reservation.remaining > 0 {
-                sections.extend(filling.push(&reservation));
-            }
-        }
-        sections.extend(filling.finish());
-        (sections, withheld)
-    }
-
-    /// The amounts of a section of reservations that is not restored.
-    pub fn dropped(&self, section: &Section, keyspace: &str) -> Vec<WithheldAmount> {
-        let (_, amounts) = self.split(section, keyspace, |_| false);
-        amounts.into_iter().map(|amount| WithheldAmount { is_dropped: true, ..amount }).collect()
-    }
-}
-
-/// Whether a shard's copy has all spends that are no longer pending on a node. A copy without a majority may lack some.
-pub fn has_reconciled_spends(content: &KeyspaceContent, shard: u32, node: u64) -> bool {
-    content.shards.iter().any(|copy| copy.shard == shard && (copy.local.is_none() || copy.node == node))
-}
-
 impl WithheldAmount {
+    /// The amount of a reservation's withheld part.
+    pub fn of(
+        Reservation { key, node, remaining, .. }: Reservation,
+        keyspace: &str,
+        is_dropped: bool,
+    ) -> WithheldAmount {
+        WithheldAmount { keyspace: keyspace.to_owned(), key, node, amount: remaining, is_dropped }
+    }
+
     /// The command that returns the whole amount.
     fn command(&self) -> String {
         let mut key = percent_encode(&self.key, ESCAPED).to_string();

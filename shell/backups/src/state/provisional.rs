@@ -26,6 +26,7 @@ use types::{
 use crate::{
     export::{Emit, ExportError, emit_all},
     restore::{Target, all, damaged, inconsistent, misplaced},
+    withheld,
 };
 
 /// Reservations that one read of the checkpoint returns.
@@ -109,7 +110,7 @@ fn pending_write(write: &Write) -> PendingWrite {
 }
 
 /// Restores a section, and returns the number of its records. `skipped` gets a sentence for each
-/// reservation that its counter refuses.
+/// reservation that is withheld, or that its counter refuses.
 pub(crate) async fn restore(
     target: &Target<'_>,
     contract: &Contract,
@@ -134,7 +135,9 @@ pub(crate) async fn restore(
             (decisions.len(), vec![RestoreStep::Decisions(decisions)])
         }
         Kind::Reservations => {
-            let reservations: Vec<_> = all(section)?.into_iter().map(saved_reservation).collect();
+            let saved = all(section)?;
+            withheld::note_holders(target, &saved).await?;
+            let reservations: Vec<_> = saved.into_iter().map(saved_reservation).collect();
             (reservations.len(), vec![RestoreStep::Reservations(reservations)])
         }
         Kind::Pending => {
@@ -148,7 +151,10 @@ pub(crate) async fn restore(
                 all(section)?.into_iter().map(step).collect::<Result<_, _>>().map_err(unreadable)?;
             (steps.len(), steps)
         }
-        Kind::ProvisionalEnd => return return_reservations(target, skipped).await,
+        Kind::ProvisionalEnd => {
+            withheld::withhold(target, section, skipped).await?;
+            return return_reservations(target, skipped).await;
+        }
         _ => return Err(misplaced()),
     };
     for step in steps {
@@ -178,7 +184,7 @@ async fn return_reservations(target: &Target<'_>, skipped: &mut Vec<String>) -> 
     Ok(returned)
 }
 
-async fn run(target: &Target<'_>, step: RestoreStep) -> Result<Outcome, Problem> {
+pub(crate) async fn run(target: &Target<'_>, step: RestoreStep) -> Result<Outcome, Problem> {
     let command = Command::Provisional(ProvisionalCommand::Restore { shard: target.shard, step });
     match target.command(command).await? {
         Outcome::Conflict { .. } => Err(target.not_begun()),

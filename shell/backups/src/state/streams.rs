@@ -9,13 +9,18 @@ use backup::{Kind, Section};
 use futures_util::future::join_all;
 use gateway::unexpected;
 use keyspace::{Command, Outcome};
-use node::{FactOp, Options, backup::ShardView};
-use stream::{Answer, BlockRun, Change, ChangeResult, Query, Refusal, RestoreStep};
+use node::{Options, backup::ShardView};
+use stream::{Answer, BlockRun, Change, ChangeResult, Query, Refusal, RestoreStep, Stream};
 use tokio::time::{Instant, sleep};
-use types::{ErrorCode, Problem, contract::Read};
+use types::{
+    ClusterVersion, Contract, ErrorCode, Feature, Problem,
+    contract::{Read, Replication},
+};
 
 use crate::{
     export::{Emit, ExportError},
+    offsets,
+    plan::StreamNames,
     restore::Target,
 };
 
@@ -34,7 +39,7 @@ pub(crate) fn export(
 
 /// Restores a section of streams, and returns the number of its records.
 pub(crate) async fn restore(target: &Target<'_>, section: Section) -> Result<u64, Problem> {
-    let run = if section.kind() == Kind::StreamCounters { run_of(target).await? } else { 0 };
+    let run = if section.kind() == Kind::StreamCounters { target.run().await? } else { 0 };
     let (steps, records) = RestoreStep::of_section(&section, run)?;
     // The steps have their own copy of the batches, and may wait long for a checkpoint.
     drop(section);
@@ -68,12 +73,18 @@ pub(crate) async fn restore(target: &Target<'_>, section: Section) -> Result<u64
 }
 
 /// Makes the restored streams of a Raft keyspace visible, if the backup has any.
-/// Shard 0 lists the streams, so it is last.
-pub(crate) async fn finish(target: &Target<'_>, shards: u32) -> Result<(), Problem> {
-    for shard in (0..shards).rev() {
+/// Shard 0 lists the streams, so it is last. Returns a sentence for each offset that was moved back.
+pub(crate) async fn finish(target: &Target<'_>, shards: u32) -> Result<Vec<String>, Problem> {
+    for shard in (1..shards).rev() {
         finish_shard(&Target { shard, ..target.clone() }).await?;
     }
-    Ok(())
+    let first = &Target { node: &target.as_admin(), shard: 0, ..target.clone() };
+    if shards == 1 || !target.node.cluster_version().has(Feature::SpreadStreams) {
+        return finish_shard(first).await.map(|()| Vec::new());
+    }
+    let ends = offsets::note_ends(first, shards).await?;
+    finish_shard(first).await?;
+    offsets::move_back(first, shards, &ends).await
 }
 
 async fn finish_shard(target: &Target<'_>) -> Result<(), Problem> {
@@ -136,23 +147,63 @@ async fn restored_bytes(target: &Target<'_>, run: &BlockRun) -> Result<Option<u6
     }
 }
 
-async fn query(target: &Target<'_>, shard: u32, query: Query) -> Result<Answer, Problem> {
+pub(crate) async fn query(target: &Target<'_>, shard: u32, query: Query) -> Result<Answer, Problem> {
     let options = Options { shard: Some(shard), read: Some(Read::Strong), ..Options::default() };
-    Ok(target.node.query_streams(target.scope().with(options), query).await?.0?)
+    Ok(target.as_admin().query_streams(target.scope().with(options), query).await?.0?)
 }
 
-/// The number of this restore: the revision of the record that marks it as running.
-async fn run_of(target: &Target<'_>) -> Result<u64, Problem> {
-    let mark = target.mark(FactOp::Get).await?;
-    // If the restore has ended meanwhile, a late copy of its first section must not begin another.
-    mark.value
-        .starts_with(target.backup.as_bytes())
-        .then_some(mark.revision)
-        .ok_or_else(|| Refusal::NoRestore.into())
+/// The names in a keyspace with this contract. There are none if the keyspace cannot have streams.
+pub(crate) async fn names(target: &Target<'_>, contract: &Contract) -> Result<StreamNames, Problem> {
+    if contract.replication != Replication::Raft {
+        return Ok(StreamNames::default());
+    }
+    let streams = match streams_of(target, 0).await {
+        Err(problem)
+            if matches!(problem.code, ErrorCode::InvalidArgument | ErrorCode::UnsupportedVersion) =>
+        {
+            return Ok(StreamNames::default());
+        }
+        streams => streams?.into_iter().map(|stream| stream.name).collect(),
+    };
+    Ok(StreamNames { streams, groups: groups_of(target).await? })
+}
+
+/// The visible streams of a shard.
+pub(crate) async fn streams_of(target: &Target<'_>, shard: u32) -> Result<Vec<Stream>, Problem> {
+    let mut all = Vec::<Stream>::new();
+    loop {
+        let page = Query::Streams { after: all.last().map(|last| last.name.clone()) };
+        let Answer::Streams { streams, more } = query(target, shard, page).await? else {
+            return Err(unexpected());
+        };
+        all.extend(streams);
+        if !more {
+            return Ok(all);
+        }
+    }
+}
+
+/// The names of the keyspace's consumer groups.
+pub(crate) async fn groups_of(target: &Target<'_>) -> Result<Vec<String>, Problem> {
+    let mut all = Vec::new();
+    loop {
+        let page = Query::Groups { after: all.last().cloned() };
+        let Answer::Groups { groups, more } = query(target, 0, page).await? else { return Err(unexpected()) };
+        all.extend(groups.into_iter().map(|(name, _)| name));
+        if !more {
+            return Ok(all);
+        }
+    }
 }
 
 async fn apply(target: &Target<'_>, step: RestoreStep) -> Result<Result<ChangeResult, Refusal>, Problem> {
-    let change = Change::Restore { backup: target.backup.clone(), step };
+    change(target, Change::Restore { backup: target.backup.clone(), step }).await
+}
+
+pub(crate) async fn change(
+    target: &Target<'_>,
+    change: Change,
+) -> Result<Result<ChangeResult, Refusal>, Problem> {
     match target.command(Command::Stream(change.into())).await? {
         Outcome::Stream { result, .. } => Ok(result),
         _ => Err(unexpected()),

@@ -124,6 +124,31 @@ async fn a_reservation_of_a_node_that_the_backup_missed_does_not_return_by_itsel
     }
 }
 
+#[tokio::test]
+async fn a_backup_keeps_the_settings_of_a_later_release_and_its_restore_deletes_nothing() {
+    use backup::{End, Kind, Section, Shard, ShardEnd, Start};
+
+    let (cluster, _) = Cluster::single(1);
+    cluster.run(0, "put witness 1").await;
+    let contract = json!({"later_setting": true, "ack": "later_level"}).to_string();
+    let sections = [
+        Section::of(Kind::Start, &Start { id: vec![1], ..Start::default() }),
+        Section::of(Kind::Shard, &Shard { keyspace: "default".to_owned(), contract, ..Shard::default() }),
+        Section::of(Kind::ShardEnd, &ShardEnd::default()),
+    ];
+    let mut bytes = backup::preamble().to_vec();
+    bytes.extend(sections.iter().flat_map(Section::encode));
+    let digest = xxhash_rust::xxh3::xxh3_128(&bytes).to_le_bytes().to_vec();
+    bytes.extend(Section::of(Kind::End, &End { sections: 3, digest }).encode());
+    std::fs::write(cluster.path("later.qbk"), bytes).unwrap();
+
+    let shown = cluster.json(0, "backup --check later.qbk").await["keyspaces"][0]["contract"].take();
+    assert_eq!((&shown["later_setting"], &shown["ack"]), (&json!(true), &json!("later_level")));
+    let refused = cluster.run(1, "restore later.qbk --replace").await;
+    assert!(refused.contains("nothing was changed") && refused.contains("later_level"), "{refused}");
+    assert_eq!(cluster.run(0, "get witness").await, "1");
+}
+
 async fn only_a_whole_backup_is_reported(cluster: &Cluster) {
     let client = quorate::Client::new(&cluster.endpoints).unwrap();
     let part = cluster.json(0, "backup shop.qbk --keyspace shop").await;
@@ -232,16 +257,17 @@ async fn an_unfinished_restore_is_not_continued(cluster: &Cluster) {
     cluster.run(0, "put kept 1").await;
     cluster.run(0, "backup newer.qbk").await;
     cluster.run(0, "delete kept").await;
-    // This begins in `default`, and stops at the keys of another keyspace.
+    // Another keyspace has keys.
     cluster.run(4, "restore newer.qbk").await;
-    // The rows arrive, as in a restore that is interrupted before its end.
+    // The head and the rows arrive, as in a restore that is interrupted before its end.
     let file = std::fs::read(cluster.path("newer.qbk")).unwrap();
     let (mut sections, mut contents) = (backup::Sections::of_file(), backup::Contents::default());
     sections.push(&file);
     let client = quorate::Client::new(&cluster.endpoints).unwrap();
     while let Some(found) = sections.take().unwrap() {
         contents.take(&found).unwrap();
-        if found.section.kind() == backup::Kind::Rows && contents.keyspaces.last().unwrap().name == "default"
+        if matches!(found.section.kind(), backup::Kind::Shard | backup::Kind::Rows)
+            && contents.keyspaces.last().unwrap().name == "default"
         {
             let id = contents.start.as_ref().unwrap().id.iter().map(|byte| format!("{byte:02x}"));
             client.keyspace("default").restore(&id.collect::<String>(), 0, false, found.bytes).await.unwrap();

@@ -45,8 +45,11 @@ async fn a_restore_replaces_an_unfinished_one(cluster: &Cluster) {
     create(cluster, "wide", "--shards 2").await;
     cluster.run(0, "put taken 1 --keyspace wide").await;
     cluster.run(0, "backup all.qbk").await;
-    // This begins in `default`, which is empty, and stops at the key in `wide`.
     cluster.run(4, "restore all.qbk").await;
+    // This restore begins in `default`, which is empty, and never ends.
+    let head = backup::Section::of(backup::Kind::Shard, &backup::Shard::default());
+    let client = quorate::Client::new(&cluster.endpoints).unwrap();
+    client.keyspace("default").restore("ab", 0, false, head.encode().into()).await.unwrap();
     cluster.run(0, "put kept 1").await;
     cluster.run(0, "backup newer.qbk --keyspace default").await;
     cluster.run(0, "put kept 2").await;

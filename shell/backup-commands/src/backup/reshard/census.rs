@@ -169,6 +169,14 @@ impl<'a> Census<'a> {
         };
         let (name, contract) =
             (self.args.name.as_deref().unwrap_or(&saved.name), self.contract(saved.contract));
+        let mut later = saved.later_settings.iter();
+        if let Some((field, value)) =
+            later.find(|(field, _)| ["replication", "shards", "hash"].contains(&field.as_str()))
+        {
+            let message =
+                format!("nothing was changed: this release cannot move keys with {field} = {value}");
+            return Err(Failure::error(message).next("use the command line of the backup's cluster"));
+        }
         if contract == saved.contract {
             return Ok(None);
         }
@@ -189,7 +197,7 @@ impl<'a> Census<'a> {
             }
         }
         if self.moves.has_redis_keys {
-            details.cluster_version = details.cluster_version.max(Kind::RedisKeys.cluster_version());
+            details.section_kinds.insert(Kind::RedisKeys as u32);
         }
         // The numbers of restored collections must be below the shard's revision.
         let revision =

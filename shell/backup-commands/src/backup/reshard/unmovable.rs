@@ -1,6 +1,7 @@
 //! The data that belongs to a shard instead of a key, and therefore cannot move.
 
 use backup::{KeyspaceContent, ShardContent};
+use backups::offsets::is_spread;
 use clap::ValueEnum;
 use cli_support::{
     failure::Failure,
@@ -102,9 +103,6 @@ fn described(
 }
 
 fn spread_streams(details: &KeyspaceDetails) -> Vec<&String> {
-    let is_spread = |json: &str| {
-        serde_json::from_str::<stream::Contract>(json).is_ok_and(|contract| contract.spread() == Some(true))
-    };
     details.streams.iter().filter(|(_, contract)| is_spread(contract)).map(|(name, _)| name).collect()
 }
 

@@ -1,0 +1,139 @@
+//! Sends a restore's list of contents to a node, which accepts or refuses it.
+//!
+//! A node up to release 0.4.0 takes no list. The command then reads the cluster's facts, and applies the same rules.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use backups::plan::{ClusterFacts, StreamNames, missing_grant};
+use cli_support::{
+    client::{Call, for_long_requests, only},
+    failure::{Exit, Failure},
+    streams::{group_names, stream_names},
+    upgrade,
+};
+use quorate::{
+    Client, Read,
+    api::{
+        backup::{CONTENTS_BYTES_MAX, RestoreContents, RestorePlan},
+        nodes::{Membership, Node},
+    },
+    wire::AttemptError,
+};
+use tokio::time::{sleep, timeout};
+use types::{ClusterVersion, ErrorCode, Feature, Problem};
+
+use super::{PROBE_TIMEOUT, keyspaces, restrictions::Restrictions, target::Target};
+
+/// Time for the nodes to learn of a cluster version that was just raised.
+const LAG_PAUSE: Duration = Duration::from_secs(1);
+/// The response of the releases up to 0.4.0. Its code is also that of most refusals.
+const NO_ROUTE: &str = "the path /v1/restore/check does not exist";
+
+/// The plan of an accepted restore.
+///
+/// # Errors
+/// If the restore is refused, or the cluster does not respond. Nothing was changed.
+pub async fn request(
+    target: &Target,
+    contents: &RestoreContents,
+    restrictions: &Restrictions,
+) -> Result<RestorePlan, Failure> {
+    let client = target.client();
+    let plan = request_from(client, target, contents, restrictions).await;
+    if plan.as_ref().is_err_and(|failure| failure.code.as_deref() == Some("UNSUPPORTED_VERSION")) {
+        // A node that lags reports an old version. The version is never lowered, so any node's consent counts.
+        sleep(LAG_PAUSE).await;
+        for endpoint in client.endpoints() {
+            let node = only(client, endpoint);
+            if let Ok(Ok(plan)) =
+                timeout(PROBE_TIMEOUT, request_from(&node, target, contents, restrictions)).await
+            {
+                return Ok(plan);
+            }
+        }
+    }
+    plan
+}
+
+async fn request_from(
+    client: &Client,
+    target: &Target,
+    contents: &RestoreContents,
+    restrictions: &Restrictions,
+) -> Result<RestorePlan, Failure> {
+    if serde_json::to_vec(contents).is_ok_and(|list| list.len() <= CONTENTS_BYTES_MAX) {
+        match for_long_requests(client).check_restore(target.id(), target.replaces(), contents).send().await {
+            Ok(plan) => return Ok(plan.into_result()),
+            Err(error) => match &error.error {
+                AttemptError::Problem(problem) if problem.detail == NO_ROUTE => {}
+                _ => return Err(error.into()),
+            },
+        }
+    }
+    Box::pin(facts_of(client, contents, restrictions))
+        .await?
+        .plan(contents, target.replaces())
+        .map_err(refused)
+}
+
+async fn facts_of(
+    client: &Client,
+    contents: &RestoreContents,
+    restrictions: &Restrictions,
+) -> Result<ClusterFacts, Failure> {
+    let (known, voters) = keyspaces(client, false).await?;
+    let contracts: BTreeMap<_, _> =
+        known.into_iter().map(|keyspace| (keyspace.name, keyspace.contract)).collect();
+    let mut names = BTreeMap::new();
+    for saved in &contents.keyspaces {
+        let name = &saved.name;
+        if !restrictions.allows("admin", Some(name)) {
+            return Err(refused(missing_grant(name, &format!("admin --keyspace {name}"))));
+        }
+        if contracts.contains_key(name) {
+            let (streams, groups) = (stream_names(client, name).await?, group_names(client, name).await?);
+            names.insert(name.clone(), StreamNames { streams, groups });
+        }
+    }
+    let mut version = cluster_version(client).await?;
+    // An existing contract proves the version that it needs.
+    for contract in contracts.values() {
+        version = version.max(contract.cluster_version());
+    }
+    Ok(ClusterFacts {
+        version,
+        voters,
+        hosts: if version.has(Feature::Placement) { hosts(client).await? } else { voters },
+        may_operate: restrictions.allows("operate", None),
+        protections: restrictions.protections.clone(),
+        contracts,
+        names,
+    })
+}
+
+/// The failure for a refusal by the rules.
+pub fn refused(problem: Problem) -> Failure {
+    let exit = if problem.code == ErrorCode::Conflict { Exit::Conflict } else { Exit::Error };
+    Failure { code: Some(problem.code.name().to_owned()), ..Failure::new(exit, problem.message) }
+        .next(problem.next_step)
+}
+
+/// Number of the nodes that can get shards of a balanced keyspace.
+async fn hosts(client: &Client) -> Result<u32, Failure> {
+    let listed = client.nodes_in_detail(false).read(Read::Strong).send().await?.into_result();
+    let is_host = |node: &&Node| match node.membership {
+        Membership::Voter => true,
+        Membership::Learner => listed.data_nodes.contains(&node.node) && !node.changing,
+        _ => false,
+    };
+    Ok(listed.cluster.nodes.iter().filter(is_host).count() as u32)
+}
+
+/// The cluster's version. Only a cluster with users denies the status of upgrades, and every release with users has
+/// pages.
+async fn cluster_version(client: &Client) -> Result<u32, Failure> {
+    match upgrade::ask(client, Client::upgrade).await {
+        Err(failure) if failure.code.as_deref() == Some("PERMISSION_DENIED") => Ok(Feature::Pages.since()),
+        status => Ok(status?.cluster_version),
+    }
+}

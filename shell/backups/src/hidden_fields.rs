@@ -1,0 +1,74 @@
+//! An older `quorate restore` creates a keyspace without the contract's fields that are hidden from its release. The
+//! node takes these fields from the head of a shard, before the first keys arrive.
+
+use node::{CatalogOp, ContractChange, KeyspaceInfo, PlacerOp};
+use types::{Contract, ErrorCode, Problem, contract::ReleaseNumber};
+
+use crate::{
+    plan::{StreamNames, placement, unalterable},
+    restore::Target,
+    state::streams,
+};
+
+/// Gives the keyspace the hidden fields of `saved`. Returns a sentence about a setting that the keyspace cannot get.
+pub(crate) async fn restore(
+    target: &Target<'_>,
+    found: &KeyspaceInfo,
+    saved: Contract,
+    release: ReleaseNumber,
+) -> Result<Option<String>, Problem> {
+    let old = found.contract;
+    let whole = old.with_hidden_of(&saved, release, |_| false);
+    if whole == old {
+        return Ok(None);
+    }
+    let topology = target.node.show_nodes(false, target.time_left()).await?.0.topology;
+    let altered = Contract { placement: old.placement, ..whole };
+    let wanted = match whole.is_placed() && !old.is_placed() {
+        true => placement::on_hosts(
+            Contract { replicas: saved.replicas, ..whole },
+            topology.hosts().count() as u32,
+        ),
+        false => Contract { replicas: found.fixed_replicas, ..altered },
+    };
+    wanted.admit(topology.size_for(&wanted), target.node.cluster_version())?;
+    let change = |op| target.node.catalog(target.scope(), op);
+    let mut is_placed = wanted.is_placed();
+    if let Some((field, _)) = old.refuses_change(&altered) {
+        delete_empty(target, found, field).await?;
+        change(CatalogOp::Create(wanted)).await?;
+    } else {
+        if altered != old {
+            change(CatalogOp::Alter { to: ContractChange::Whole(altered), version: Some(found.version) })
+                .await?;
+        }
+        if is_placed && !old.is_placed() {
+            match change(CatalogOp::Placer(PlacerOp::Place { replicas: wanted.replicas })).await {
+                // The old keys are deleted by now, and the backup's keys fit any placement.
+                Err(problem) if problem.code == ErrorCode::PermissionDenied => is_placed = false,
+                placed => drop(placed?),
+            }
+        }
+    }
+    Ok((whole.is_placed() && !is_placed && target.shard == 0).then(|| {
+        let name = &target.keyspace;
+        format!(
+            "placement = balanced, which needs three nodes and `operate`; run `quorate keyspace place {name}`"
+        )
+    }))
+}
+
+/// Deletes a keyspace whose `field` cannot be changed, unless it has data.
+async fn delete_empty(target: &Target<'_>, found: &KeyspaceInfo, field: &str) -> Result<(), Problem> {
+    if target.holds_keys(found).await?
+        || streams::names(target, &found.contract).await? != StreamNames::default()
+    {
+        return Err(unalterable(&target.keyspace, field, "it has keys, streams or consumer groups"));
+    }
+    match target.node.catalog(target.scope(), CatalogOp::Delete { version: Some(found.version) }).await {
+        Err(problem) if problem.code == ErrorCode::InvalidArgument => {
+            Err(unalterable(&target.keyspace, field, &problem.message))
+        }
+        deleted => deleted.map(drop),
+    }
+}

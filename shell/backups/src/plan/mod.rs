@@ -1,0 +1,344 @@
+//! The rules that accept or refuse a restore, by its list of contents.
+//!
+//! Guarantee: contracts, versions, permissions, protections and existing data are checked for all keyspaces before any
+//! data is deleted. No plan deletes a stream or consumer group that the backup lacks.
+//!
+//! The rules do no I/O. A node gathers their facts itself, and the command line does so for a node up to release 0.4.0.
+
+mod on_node;
+pub(crate) mod placement;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use backup::Kind;
+use quorate_api::{
+    access::Protection,
+    backup::{KeyspacePreparation, RestoreContents, RestorePlan, SavedKeyspace},
+};
+use serde_json::json;
+use types::{
+    Contract, ErrorCode, Feature, Problem, SYSTEM_KEYSPACE,
+    contract::check_name,
+    limits::{GROUPS_MAX, KEYSPACES_MAX},
+    versions,
+};
+
+pub use on_node::check_restore;
+
+/// Most names of streams or groups in a message.
+const NAMES_SHOWN: usize = 20;
+
+/// The cluster before a restore, as the caller sees it.
+#[derive(Debug)]
+pub struct ClusterFacts {
+    /// The cluster version.
+    pub version: u32,
+    /// Number of voters.
+    pub voters: u32,
+    /// Number of the nodes that can get shards of a balanced keyspace.
+    pub hosts: u32,
+    /// Whether the caller may create and delete keyspaces.
+    pub may_operate: bool,
+    /// The protected keyspaces and streams.
+    pub protections: Vec<Protection>,
+    /// The contract of each keyspace, by its name.
+    pub contracts: BTreeMap<String, Contract>,
+    /// The streams and groups of each listed keyspace that exists.
+    pub names: BTreeMap<String, StreamNames>,
+}
+
+/// The names of a keyspace's streams and consumer groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamNames {
+    /// Names of the streams.
+    pub streams: Vec<String>,
+    /// Names of the consumer groups.
+    pub groups: Vec<String>,
+}
+
+impl ClusterFacts {
+    /// Plans the restore of a caller who administers all listed keyspaces.
+    ///
+    /// # Errors
+    /// If the restore cannot succeed, or would remove data that must stay.
+    pub fn plan(&self, contents: &RestoreContents, replaces: bool) -> Result<RestorePlan, Problem> {
+        check_names(contents)?;
+        let contracts = contents.keyspaces.iter().map(|saved| saved_contract(&saved.name, &saved.contract));
+        let contracts = contracts.collect::<Result<Vec<_>, _>>().map_err(unchanged)?;
+        let wanted: Vec<_> = contents.keyspaces.iter().zip(contracts).collect();
+        self.check_version(&wanted, &contents.section_kinds).map_err(unchanged)?;
+        self.check_totals(&wanted).map_err(unchanged)?;
+        let keyspaces = wanted.iter().map(|(saved, contract)| self.prepare(saved, *contract, replaces));
+        Ok(RestorePlan { keyspaces: keyspaces.collect::<Result<_, _>>()? })
+    }
+
+    fn prepare(
+        &self,
+        saved: &SavedKeyspace,
+        original: Contract,
+        replaces: bool,
+    ) -> Result<KeyspacePreparation, Problem> {
+        let (name, old) = (&saved.name, self.contracts.get(&saved.name).copied());
+        if replaces && old.is_some() {
+            check_whole(saved, original).map_err(unchanged)?;
+        }
+        let contract = match original.is_placed() {
+            true => placement::on_hosts(original, self.hosts),
+            false => placement::of_existing(
+                placement::on_voters(original, saved.nodes, self.voters),
+                old.filter(Contract::is_placed),
+            ),
+        };
+        let (altered, resolved) = (placement::of_existing(contract, old), contract.resolved(self.voters));
+        let has_contract = old == Some(resolved);
+        if !has_contract && !self.may_operate {
+            return Err(missing_grant(name, "operate"));
+        }
+        if replaces || !has_contract {
+            self.check_protections(saved).and_then(|()| self.admit(name, contract)).map_err(unchanged)?;
+        }
+        let settings =
+            |contract| serde_json::from_value(json!(contract)).expect("both types have the same JSON");
+        let fixed = old.and_then(|old| old.refuses_change(&altered.resolved(self.voters)));
+        let mut plan = KeyspacePreparation {
+            contract: settings(contract),
+            altered_contract: settings(altered),
+            exists: old.is_some(),
+            has_contract,
+            fixed_field: fixed.map(|(field, _)| field.to_owned()),
+            kept: None,
+            replaces_streams: false,
+            changes: changes(name, old, original.resolved(saved.nodes), resolved),
+        };
+        self.check_streams(saved, replaces, &mut plan).map(|()| plan)
+    }
+
+    fn admit(&self, name: &str, contract: Contract) -> Result<(), Problem> {
+        let nodes = if contract.is_placed() { self.hosts } else { self.voters };
+        contract.admit(nodes, self.version).map_err(|problem| Problem {
+            message: format!("this cluster cannot keep the contract of keyspace {name}: {}", problem.message),
+            next_step: "restore the keyspace into a cluster like that of its backup".to_owned(),
+            ..problem
+        })
+    }
+
+    /// Fails if the cluster's version does not allow a contract or a section of the backup.
+    fn check_version(
+        &self,
+        wanted: &[(&SavedKeyspace, Contract)],
+        cluster_kinds: &BTreeSet<u32>,
+    ) -> Result<(), Problem> {
+        let mut highest = (version_of(cluster_kinds)?, "the restore of users".to_owned());
+        for (SavedKeyspace { name, streams, section_kinds, .. }, contract) in wanted {
+            for (stream, text) in streams {
+                serde_json::from_str::<stream::Contract>(text)
+                    .map_err(|error| unreadable(&format!("stream {stream:?} of keyspace {name}"), &error))?;
+            }
+            let mut needed =
+                version_of(section_kinds)?.max(contract.cluster_version()).max(contract.restore_version());
+            if contract.shards > 1 && !streams.is_empty() {
+                needed = needed.max(Feature::SpreadStreams.since());
+            }
+            highest = highest.max((needed, format!("keyspace {name}")));
+        }
+        versions::require(&highest.1, highest.0, self.version).map_err(|problem| Problem {
+            next_step: "finalize the upgrade with `quorate upgrade finalize`, then restore again".to_owned(),
+            ..problem
+        })
+    }
+
+    /// Fails if the keyspaces that the caller sees would exceed a limit after the restore.
+    fn check_totals(&self, wanted: &[(&SavedKeyspace, Contract)]) -> Result<(), Problem> {
+        let mut after = self.contracts.clone();
+        after.extend(wanted.iter().map(|(saved, contract)| (saved.name.clone(), *contract)));
+        let shards: u64 = after.values().map(|contract| u64::from(contract.shards)).sum();
+        if shards > GROUPS_MAX {
+            let message = format!("the cluster would have {shards} shards, more than {GROUPS_MAX}");
+            return Err(refusal(message, "delete a keyspace, or pass a smaller --shards"));
+        }
+        after.remove(SYSTEM_KEYSPACE);
+        if after.len() > KEYSPACES_MAX {
+            let message =
+                format!("the cluster would have {} keyspaces, more than {KEYSPACES_MAX}", after.len());
+            return Err(refusal(message, "delete a keyspace"));
+        }
+        Ok(())
+    }
+
+    fn check_protections(&self, SavedKeyspace { name, streams, .. }: &SavedKeyspace) -> Result<(), Problem> {
+        let exists = self.contracts.contains_key(name);
+        for protection in self.protections.iter().filter(|protection| exists && protection.keyspace == *name)
+        {
+            let (subject, command) = match &protection.stream {
+                None => (format!("keyspace {name}"), format!("keyspace unprotect {name}")),
+                Some(stream) if streams.contains_key(stream) => (
+                    format!("stream {stream} of keyspace {name}"),
+                    format!("stream unprotect {stream} --keyspace {name}"),
+                ),
+                Some(_) => continue,
+            };
+            return Err(Problem::not_applied(
+                ErrorCode::Protected,
+                format!("the restore would replace {subject}, which is protected"),
+                format!("restore under another name with --as, or run `quorate {command}`"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Finds the existing streams and groups that stay, and fails if the restore cannot keep them.
+    fn check_streams(
+        &self,
+        saved: &SavedKeyspace,
+        replaces: bool,
+        plan: &mut KeyspacePreparation,
+    ) -> Result<(), Problem> {
+        let name = &saved.name;
+        let StreamNames { streams, mut groups } = self.names.get(name).cloned().unwrap_or_default();
+        let (common, streams): (Vec<_>, Vec<_>) =
+            streams.into_iter().partition(|it| saved.streams.contains_key(it));
+        if !replaces && let Some(common) = listed("stream", &common) {
+            return Err(Problem::not_applied(
+                ErrorCode::Conflict,
+                format!("nothing was restored: keyspace {name} already has {common} of the backup"),
+                "restore under another name with --as, or add --replace, which replaces these streams and \
+                 deletes all keys of the keyspace first",
+            ));
+        }
+        plan.replaces_streams = !common.is_empty();
+        groups.retain(|group| !replaces || !saved.groups.contains(group));
+        let lists = [listed("stream", &streams), listed("consumer group", &groups)];
+        plan.kept = lists.into_iter().flatten().reduce(|streams, groups| format!("{streams} and {groups}"));
+        let Some(kept) = &plan.kept else { return Ok(()) };
+        if let Some(field) = &plan.fixed_field {
+            return Err(unalterable(
+                name,
+                field,
+                &format!("its deletion would delete {kept}; no keys were changed"),
+            ));
+        }
+        if replaces || plan.has_contract {
+            return Ok(());
+        }
+        Err(refusal(
+            format!(
+                "nothing was restored: keyspace {name} has streams, and another contract than in the backup"
+            ),
+            "restore it under another name with --as, or add --replace, which replaces its keys and its contract, and \
+             keeps the streams that the backup lacks",
+        ))
+    }
+}
+
+fn check_names(contents: &RestoreContents) -> Result<(), Problem> {
+    let mut names = BTreeSet::new();
+    for SavedKeyspace { name, .. } in &contents.keyspaces {
+        check_name(name).map_err(unchanged)?;
+        if !names.insert(name) || names.len() > KEYSPACES_MAX {
+            let message =
+                format!("the list has keyspace {name} twice, or more than {KEYSPACES_MAX} keyspaces");
+            return Err(unchanged(refusal(message, "list each keyspace of one backup once")));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the backup lacks shards of a balanced keyspace.
+fn check_whole(
+    SavedKeyspace { name, shards: saved, missing_shards, .. }: &SavedKeyspace,
+    contract: Contract,
+) -> Result<(), Problem> {
+    let all = missing_shards.map_or(contract.shards, |missing| saved.saturating_add(missing));
+    if !contract.is_placed() || *saved >= all {
+        return Ok(());
+    }
+    Err(refusal(
+        format!(
+            "the backup has only {saved} of {all} shards of keyspace {name}, but --replace would delete all its keys"
+        ),
+        format!(
+            "restore it under a new name with --keyspace and --as; to give up all its present data, first run \
+             `quorate keyspace delete {name}`"
+        ),
+    ))
+}
+
+/// The cluster version that sections of these kinds need.
+fn version_of(kinds: &BTreeSet<u32>) -> Result<u32, Problem> {
+    kinds.iter().try_fold(versions::FIRST, |version, number| {
+        let kind = Kind::ALL.iter().find(|kind| **kind as u32 == *number);
+        let unknown = || of_later_release(format!("this release knows no sections of kind {number}"));
+        Ok(version.max(kind.ok_or_else(unknown)?.cluster_version()))
+    })
+}
+
+/// Parses a keyspace's contract in a backup. A node cannot keep a setting that it does not know.
+pub(crate) fn saved_contract(name: &str, text: &str) -> Result<Contract, Problem> {
+    serde_json::from_str(text).map_err(|error| unreadable(&format!("keyspace {name}"), &error))
+}
+
+/// Describes the contract after the restore, compared with the `old` contract and with the backup. All are resolved.
+fn changes(name: &str, old: Option<Contract>, saved: Contract, new: Contract) -> Vec<String> {
+    let fields = old.map(|old| old.differences(&new)).unwrap_or_default();
+    let mut lines = Vec::from_iter(replaced_contract(&format!("keyspace {name}"), &fields));
+    if let (Some(before), Some(after)) = (saved.replicas, new.replicas)
+        && after < before
+    {
+        lines.push(format!("keyspace {name} has fewer replicas than in the backup: {before} -> {after}"));
+    }
+    if saved.is_placed() && !new.is_placed() {
+        lines.push(format!(
+            "keyspace {name} is no longer balanced, since the cluster is too small; after adding nodes, run \
+             `quorate keyspace place {name}`"
+        ));
+    }
+    lines
+}
+
+/// The sentence about the changed fields of a contract; `None` without such fields.
+pub fn replaced_contract(subject: &str, fields: &[String]) -> Option<String> {
+    (!fields.is_empty()).then(|| format!("{subject} gets the backup's contract: {}", fields.join(", ")))
+}
+
+/// Counts and names items; `None` if there are no items.
+fn listed(noun: &str, names: &[String]) -> Option<String> {
+    let shown: Vec<_> = names.iter().take(NAMES_SHOWN).map(|name| spelling::printable(name)).collect();
+    let (count, more) = (names.len(), if names.len() > NAMES_SHOWN { ", ..." } else { "" });
+    let plural = if count == 1 { "" } else { "s" };
+    (count > 0).then(|| format!("{count} {noun}{plural} ({}{more})", shown.join(", ")))
+}
+
+/// The refusal of a caller who lacks a grant.
+pub fn missing_grant(name: &str, grant: &str) -> Problem {
+    unchanged(Problem::not_applied(
+        ErrorCode::PermissionDenied,
+        format!("the restore of keyspace {name} needs the grant `{grant}`"),
+        format!("an administrator can run `quorate role grant ROLE {grant}`"),
+    ))
+}
+
+/// The refusal of a keyspace that can neither be deleted nor get the backup's value of `field`.
+pub fn unalterable(name: &str, field: &str, obstacle: &str) -> Problem {
+    refusal(
+        format!(
+            "keyspace {name} differs from the backup in `{field}`, which cannot be changed, and {obstacle}"
+        ),
+        "restore it under another name with --keyspace and --as",
+    )
+}
+
+fn unreadable(subject: &str, error: &serde_json::Error) -> Problem {
+    of_later_release(format!("this cluster cannot keep the contract of {subject}: {error}"))
+}
+
+fn of_later_release(message: String) -> Problem {
+    refusal(message, "upgrade the cluster to the release of the backup's cluster, then restore again")
+}
+
+fn refusal(message: String, next_step: impl Into<String>) -> Problem {
+    Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
+}
+
+fn unchanged(problem: Problem) -> Problem {
+    Problem { message: format!("nothing was changed: {}", problem.message), ..problem }
+}

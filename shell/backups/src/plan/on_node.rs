@@ -1,0 +1,85 @@
+//! Gathers the facts for a restore's plan on a node.
+
+use std::collections::BTreeMap;
+
+use access::{Action, Need, Protected};
+use futures_util::future::BoxFuture;
+use gateway::{NodeHandle, unexpected};
+use node::{CatalogAnswer, CatalogOp};
+use quorate_api::{
+    access::Protection,
+    backup::{RestoreContents, RestorePlan},
+};
+use tokio::time::Instant;
+use types::{ErrorCode, Problem};
+
+use super::{ClusterFacts, check_names, unchanged};
+use crate::{restore::Target, state::streams};
+
+/// Accepts or refuses the restore of the backup with this ID. The call changes nothing.
+///
+/// # Errors
+/// If the restore cannot succeed, or would remove data that must stay.
+pub fn check_restore<'a>(
+    node: &'a NodeHandle,
+    contents: &'a RestoreContents,
+    backup: String,
+    replace: bool,
+    deadline: Instant,
+) -> BoxFuture<'a, Result<RestorePlan, Problem>> {
+    Box::pin(async move {
+        check_names(contents)?;
+        let cluster = Target {
+            node,
+            keyspace: String::new(),
+            shard: 0,
+            backup,
+            replace,
+            strict_release: None,
+            deadline,
+        };
+        let (mut facts, mut existing) = (facts_of(&cluster).await?, Vec::new());
+        for saved in &contents.keyspaces {
+            let target = Target { keyspace: saved.name.clone(), ..cluster.clone() };
+            node.check(&[target.need()]).await.map_err(unchanged)?;
+            if let Some(contract) = facts.contracts.get(&saved.name) {
+                facts.names.insert(saved.name.clone(), streams::names(&target, contract).await?);
+                existing.push(target);
+            }
+        }
+        let plan = facts.plan(contents, replace)?;
+        if !replace {
+            for target in &existing {
+                target.check_own_keys(&target.info().await?).await.map_err(|problem| match problem.code {
+                    ErrorCode::Conflict => {
+                        Problem { message: format!("nothing was restored: {}", problem.message), ..problem }
+                    }
+                    _ => problem,
+                })?;
+            }
+        }
+        Ok(plan)
+    })
+}
+
+async fn facts_of(cluster: &Target<'_>) -> Result<ClusterFacts, Problem> {
+    let node = cluster.node;
+    let (CatalogAnswer::Listed(keyspaces), _) = node.catalog(cluster.scope(), CatalogOp::List).await? else {
+        return Err(unexpected());
+    };
+    let topology = node.show_nodes(false, cluster.time_left()).await?.0.topology;
+    let protected =
+        if node.access_revision() > 0 { node.users().await?.protected } else { Default::default() };
+    Ok(ClusterFacts {
+        version: node.cluster_version(),
+        voters: topology.size(),
+        hosts: topology.hosts().count() as u32,
+        may_operate: node.may(&Need::Cluster(Action::Operate)),
+        protections: protected
+            .into_iter()
+            .map(|Protected { keyspace, stream }| Protection { keyspace, stream })
+            .collect(),
+        contracts: keyspaces.into_iter().map(|keyspace| (keyspace.name, keyspace.contract)).collect(),
+        names: BTreeMap::new(),
+    })
+}
