@@ -76,6 +76,8 @@ class Cluster(NodeApis):
         self.shape = shape or shapes.selected()
         self.founders = range(self.shape.voters or nodes)
         self.data_nodes = range(len(self.founders), len(self.founders) + self.shape.data_nodes)
+        # The node for a client with one address. A data node has the fewest replicas, so it forwards the most.
+        self.entry_node = max(self.data_nodes, default=0)
         total = self.data_nodes.stop + spares
         super().__init__(binary, folder, self.data_nodes.stop, ports.reserve_nodes(total), network)
         self.etcd_keyspace = etcd_keyspace or ("etcd" if self.shape.is_balanced else "default")
@@ -257,6 +259,10 @@ class Cluster(NodeApis):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+        # Other nodes and clients' retries can hide a panic from the test.
+        for node in range(len(self.processes)):
+            _, panic, rest = self.log(node).partition("' panicked at ")
+            assert not panic, f"node {node} panicked at {rest[:2000]}"
 
     def wait_ready(self, nodes: Iterable[int] | None = None, seconds: float = 60) -> Self:
         def is_ready(node: int) -> bool:
