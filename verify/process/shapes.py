@@ -1,10 +1,12 @@
 """The shapes of a cluster. The variable QUORATE_SHAPE selects a shape for a test and its child programs."""
 
+import binascii
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 VARIABLE = "QUORATE_SHAPE"
+SLOTS = 16384
 
 
 @dataclass(frozen=True)
@@ -25,6 +27,10 @@ class Shape:
         """Returns the contract of a keyspace under test. `fields` are added, and override those of the shape."""
         own = {"shards": self.shards, "placement": "balanced", "hash": "slots"} if self.is_balanced else {}
         return {**own, **(fields or {})}
+
+    def shard_of(self, key: str) -> int:
+        """Returns the shard of a key without a tag, under that contract."""
+        return binascii.crc_hqx(key.encode(), 0) % SLOTS * self.shards // SLOTS
 
     def flags(self) -> list[str]:
         """Returns that contract as flags of `quorate keyspace create`."""
