@@ -7,6 +7,7 @@ import random
 import shutil
 import sys
 import tempfile
+import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping
@@ -76,6 +77,18 @@ def _judged(listed_name: str, name: str) -> Iterator[Outcome]:
         grown_exceptions.excuse(listed_name, None)
 
 
+def _collect_thread_errors() -> list[BaseException | None]:
+    """Returns a list that receives each exception which ends a thread. Python itself would only print it."""
+    errors: list[BaseException | None] = []
+
+    def collect(failure: threading.ExceptHookArgs) -> None:
+        errors.append(failure.exc_value)
+        threading.__excepthook__(failure)
+
+    threading.excepthook = collect
+    return errors
+
+
 def check(name: str) -> contextlib.AbstractContextManager[Outcome]:
     """Names a block of the running script or part. The test continues after the block if the block raises `NotRun`,
     or fails as grown_exceptions.toml expects. Checks may run concurrently.
@@ -108,10 +121,11 @@ def main(name: str, description: str | None, test: Part, add_arguments: AddArgum
     listed = grown_exceptions.within(script)
     _say(f"{name}: seed {options.seed}, shape {options.shape.name}")
     scratch = tempfile.mkdtemp(prefix=f"quorate-{name}-")
-    began = time.monotonic()
+    began, thread_errors = time.monotonic(), _collect_thread_errors()
     try:
         with _judged(script, name) as outcome:
             said = test(options, scratch, random.Random(options.seed))
+        assert not thread_errors, f"threads of the test ended with {thread_errors}"
         if unknown := listed - _accounted:
             raise grown_exceptions.no_such_tests(sorted(unknown))
     except Exception:

@@ -16,6 +16,10 @@ def name_of(item: pytest.Item) -> str:
     return f"{grown_exceptions.name_of(item.path)}::{item.nodeid.partition('::')[2]}"
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("filterwarnings", "error::pytest.PytestUnhandledThreadExceptionWarning")
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
     made = yield

@@ -10,6 +10,8 @@ import pytest
 
 MODULES = ("harness", "shapes", "grown_exceptions", "pytest_harness")
 SAMPLE = """
+import threading
+
 import harness
 
 pytest_plugins = ["pytest_harness"]
@@ -23,15 +25,22 @@ def test_fails(*_):
 def test_lacks(*_):
     raise harness.NotRun("no tool")
 
+def test_thread(*_):
+    thread = threading.Thread(target=test_fails)
+    thread.start()
+    thread.join()
+
 def checks(*_):
     with harness.check("inner"):
         test_fails()
 
 if __name__ == "__main__":
-    harness.main_of_parts("sample", "", {each.__name__: each for each in (test_passes, test_fails, test_lacks, checks)})
+    parts = (test_passes, test_fails, test_lacks, test_thread, checks)
+    harness.main_of_parts("sample", "", {each.__name__: each for each in parts})
 """
 # The selected test, the listed names with their texts, whether the run passes, and a part of its output.
 CASES = [
+    ("test_thread", {}, False, "two shards"),
     ("test_fails", {}, False, "two shards"),
     ("test_fails", {"test_fails": "two shards"}, True, "xfail"),
     ("test_fails", {"test_fails": "another text"}, False, "fails without 'another text'"),
