@@ -10,7 +10,7 @@ import tempfile
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, NoReturn
@@ -139,14 +139,20 @@ def main(name: str, description: str | None, test: Part, add_arguments: AddArgum
 
 
 def main_of_parts(
-    name: str, description: str | None, parts: Mapping[str, Part], add_arguments: AddArguments | None = None
+    name: str,
+    description: str | None,
+    parts: Mapping[str, Part],
+    add_arguments: AddArguments | None = None,
+    small_only: Collection[str] = (),
 ) -> NoReturn:
     """Like `main`, for independent parts that `--only` selects. A failed part prints the end of each of its logs, and
-    does not stop the other parts.
+    does not stop the other parts. The parts `small_only` test a fixed layout or need no cluster, so other shapes do not
+    repeat them.
     """
+    assert parts.keys() >= set(small_only), f"small_only names unknown parts: {small_only}"
 
     def arguments(parser: argparse.ArgumentParser) -> None:
-        parser.add_argument("--only", nargs="+", choices=list(parts), default=list(parts), help="run only these parts")
+        parser.add_argument("--only", nargs="+", choices=list(parts), help="run only these parts")
         if add_arguments:
             add_arguments(parser)
 
@@ -171,7 +177,10 @@ def main_of_parts(
         return outcome.verdict
 
     def test(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-        for part in parts.keys() - options.only:
+        suited = [part for part in parts if options.shape is shapes.SMALL or part not in small_only]
+        options.only = options.only or suited
+        assert set(options.only) <= set(suited), f"the shape {options.shape.name} has only the parts {suited}"
+        for part in set(suited) - set(options.only):
             deselect(part)
         verdicts = {part: run(part, options, Path(scratch, part)) for part in options.only}
         failed = [part for part, verdict in verdicts.items() if verdict == "failed"]
