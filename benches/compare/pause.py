@@ -4,7 +4,8 @@ keyspace and of a leaderless one.
 
 usage: pause.py BINARY [--out FILE.svg] [--kills N]
 
-Fails if a write to the last two kinds takes longer than one request's timeout, a second.
+Fails if a write to the last two kinds takes longer than one request's timeout, a second. A write to the raft
+keyspace may also wait for three elections.
 
 A write begins every 10 ms, at each node in turn, whatever became of the earlier ones. If its node is down or does not
 respond within the timeout, the write goes to the next node. Ends only processes that it started, by pid.
@@ -25,6 +26,8 @@ from cluster import Cluster, wait_until
 from keyspaces import CONTRACTS, create, leader_of
 
 TIMEOUT_S = 1.0
+# An election takes up to 0.8 s, and two of them may split the votes.
+ELECTIONS_S = 3 * 0.8
 EVERY_S = 0.01
 BEFORE_S, AFTER_S = 1.0, 3.0
 
@@ -79,9 +82,8 @@ def pause(options, scratch, dice):
                 wait_until("a leader", lambda: leader_of(servers, "raft") is not None)
             # Writes that were active when the node was killed are included.
             longest = max(ms for second, ms in found if second * 1000 + ms > 0)
-            assert keyspace == "raft" or longest <= TIMEOUT_S * 1000, (
-                f"{keyspace}: a write took {longest:.0f} ms, more than its timeout"
-            )
+            limit_ms = (TIMEOUT_S + (ELECTIONS_S if keyspace == "raft" else 0)) * 1000
+            assert longest <= limit_ms, f"{keyspace}: a write took {longest:.0f} ms, more than {limit_ms:.0f} ms"
             who = "its leader is killed" if keyspace == "raft" else "each node is killed in turn"
             said.append(f"{keyspace} {longest:.0f} ms")
             rows.append([Panel(keyspace, who, found)])

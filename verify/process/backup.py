@@ -6,18 +6,21 @@ usage: backup.py BINARY [--seed N] [--golden FILE]
 
 import base64
 import http.client
+import itertools
 import json
 import os
 import shutil
 import signal
 import subprocess
-import threading
 import time
 import urllib.parse
 from pathlib import Path
 
 import harness
+from api_clients import Client
 from cluster import Cluster, wait_until
+from recorded_load import LoadClient, RecordedLoad
+from relays import Relays
 
 PAIRS = 16
 LARGE, LARGE_BYTES, AT_ONCE = 1_000, 8_000, 50
@@ -33,27 +36,14 @@ def path(keyspace, key, kind="keys"):
     return f"/v1/keyspaces/{keyspace}/{kind}/" + urllib.parse.quote(key, safe="")
 
 
-class Writer(threading.Thread):
-    """Writes pairs of keys, each pair in one transaction, and records the acknowledged pairs."""
-
-    def __init__(self, cluster, number):
-        super().__init__(daemon=True)
-        self.cluster, self.number, self.acknowledged, self.ends = cluster, number, 0, False
-
-    def run(self):
-        connection = http.client.HTTPConnection(
-            "127.0.0.1", self.cluster.base + self.number % self.cluster.nodes, timeout=20
-        )
-        count = 0
-        while not self.ends:
-            count += 1
-            puts = [{"put": {"key": f"pair/{side}/{self.number}", "value": str(count)}} for side in ("left", "right")]
-            connection.request("POST", "/v1/keyspaces/default/txn", json.dumps({"then": puts}))
-            answer = connection.getresponse()
-            said = answer.read()
-            assert answer.status == 200, said
-            self.acknowledged = count
-        connection.close()
+def write_pair(cluster: Cluster, number: int) -> LoadClient:
+    """Counts in a pair of keys, which change in one transaction."""
+    client = Client(cluster.http_address(number % cluster.nodes), timeout=20)
+    for count in itertools.count(1):
+        puts = [{"put": {"key": f"pair/{side}/{number}", "value": str(count)}} for side in ("left", "right")]
+        status, _, said = client.request("POST", "/v1/keyspaces/default/txn", json.dumps({"then": puts}))
+        assert status == 200, said
+        yield "written", count
 
 
 def ask(cluster, method, where, body=None, headers=None, expected=(200, 201)):
@@ -207,20 +197,21 @@ def damaged(cluster, whole, scratch, dice):
 
 def interrupted(cluster, file):
     """Stops a restore in the middle. The cluster must report that, and the restore must be able to continue."""
-    endpoints = cluster.endpoint()
-    command = [cluster.binary, "restore", file, "--endpoints", endpoints]
+    # A slow link keeps the restore from ending before the signal.
+    link = Relays().link(cluster.http_address())
+    link.delay_s = 0.1
+    command = [cluster.binary, "restore", file, "--endpoints", f"http://127.0.0.1:{link.port}"]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
     def begun():
         status, _, said = cluster.ask(0, "GET", "/v1/keyspaces/wide/keys?limit=1")
         return process.poll() is not None or (status == 200 and json.loads(said)["items"])
 
-    wait_until("the restore has begun", begun)
+    wait_until("the restore has begun", begun, 120)
     process.send_signal(signal.SIGINT)
     _, errors = process.communicate(timeout=60)
-    if process.returncode != 0:
-        assert "the restore stopped" in errors and "run the same command again" in errors, errors
-    return process.returncode != 0
+    assert process.returncode != 0, "the restore ended in spite of the signal"
+    assert "the restore stopped" in errors and "run the same command again" in errors, errors
 
 
 def redis_values(binary, scratch):
@@ -323,19 +314,14 @@ def backup(options, scratch, dice):
     file = os.path.join(scratch, "cluster.qbk")
     with Cluster(options.binary, os.path.join(scratch, "from")) as cluster:
         lease = fill(cluster, dice)
-        writers = [Writer(cluster, number) for number in range(PAIRS)]
-        for writer in writers:
-            writer.start()
-        wait_until("all write", lambda: all(writer.acknowledged > 3 for writer in writers))
-        acknowledged = [writer.acknowledged for writer in writers]
-        began = time.monotonic()
-        said = cluster.cli("backup", file)
-        took = time.monotonic() - began
-        written = sum(writer.acknowledged for writer in writers) - sum(acknowledged)
-        for writer in writers:
-            writer.ends = True
-        for writer in writers:
-            writer.join(30)
+        with RecordedLoad(*(write_pair(cluster, number) for number in range(PAIRS))) as load:
+            wait_until("all write", lambda: all(len(load.operations("written", pair)) > 3 for pair in range(PAIRS)))
+            acknowledged = [load.details("written", pair)[-1] for pair in range(PAIRS)]
+            began = time.monotonic()
+            said = cluster.cli("backup", file)
+            took = time.monotonic() - began
+            written = len(load.operations("written", since=began))
+        assert written, "no transaction was acknowledged during the backup"
         assert os.stat(file).st_mode & 0o777 == 0o600
         keyspaces = ("wide", "texts", "default")
         before = {name: dict(held(cluster, name).items()) for name in keyspaces}
@@ -348,14 +334,12 @@ def backup(options, scratch, dice):
         assert held(cluster, "wide-again") == before["wide"]
         refusal = cluster.run("restore", file, "--keyspace", "wide")
         assert refusal.returncode == 4 and "contains keys" in refusal.stderr, refusal.stderr
-    stopped = False
     for nodes in (1, 3):
         with Cluster(options.binary, os.path.join(scratch, f"to-{nodes}"), nodes=nodes) as cluster:
             if nodes == 1:
                 damaged(cluster, file, scratch, dice)
-                stopped = interrupted(cluster, file)
-            if nodes == 3 or stopped:
-                cluster.cli("restore", file)
+                interrupted(cluster, file)
+            cluster.cli("restore", file)
             compare(cluster, expected, lease, acknowledged)
             assert cluster.run("restore", file).returncode == 4, "a second restore is refused"
             if options.golden and nodes == 3:
@@ -368,10 +352,7 @@ def backup(options, scratch, dice):
     merged_beyond_limit(options.binary, scratch)
     if options.keep:
         shutil.copy(file, options.keep)
-    state = "interrupted once" if stopped else "too quick to be interrupted"
-    return (
-        f"{said.strip()}; {written} transactions in the {took:.1f} s that it took; restored into 1 and 3 nodes, {state}"
-    )
+    return f"{said.strip()}; {written} transactions in the {took:.1f} s that it took; restored into 1 and 3 nodes"
 
 
 def arguments(parser):

@@ -14,7 +14,6 @@ import json
 import os
 import signal
 import subprocess
-import threading
 import time
 
 import harness
@@ -34,10 +33,11 @@ def load(options, servers, hurt, *flags):
         text=True,
         env={**os.environ, "QUORATE_ENDPOINTS": endpoints},
     )
-    hurting = threading.Thread(target=hurt)
-    hurting.start()
-    said, _ = process.communicate(timeout=SECONDS + 60)
-    hurting.join()
+    try:
+        hurt()
+        said, _ = process.communicate(timeout=SECONDS + 60)
+    finally:
+        process.kill()
     assert process.returncode == 0, "the load failed"
     return json.loads(said)
 
@@ -76,6 +76,7 @@ def bad_node(options, scratch, dice):
     print("| | answered within 1 s | median ms | p99 ms | p99.9 ms | requests per call |\n|---|---|---|---|---|---|")
     for name, seen in rows.items():
         print(row(name, seen))
+        assert seen["answered"], f"{name}: no call was answered"
         # Retries may be a tenth of the calls and 100 more, hedges a twentieth and 50 more.
         assert seen["requests"] <= 1.15 * seen["calls"] + 150, f"{name}: over the budgets"
     dead = rows["dead node"]

@@ -11,17 +11,19 @@ libfaketime.
 
 import datetime
 import glob
+import itertools
 import json
 import os
 import re
-import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import harness
 from api_clients import Client, key_path
 from cluster import Cluster, wait_until
 from configuration import timing
 from history import History, Register
+from recorded_load import LoadClient, RecordedLoad
 
 HOUR_S = 3600
 # Most that a hybrid clock may differ from the wall clocks of the majority.
@@ -76,79 +78,30 @@ def assert_the_clock_is_faked(servers, node, offset_s):
     assert abs(seen - offset_s) < 60, f"node {node} is to be {offset_s} s off, its log is {seen:.0f} s off"
 
 
-class Load(threading.Thread):
-    """A client that writes and reads through one node."""
-
-    def __init__(self, servers, history, process):
-        super().__init__(daemon=True)
-        self.register = Register(history, process, Client(servers.http_address(process % servers.nodes)))
-        self.state = 0
-        self.stopping = False
-        self.failure = None
-
-    def run(self):
-        try:
-            turn = 0
-            while not self.stopping:
-                turn += 1
-                key = f"s{self.state}-k{turn % 3}"
-                (self.register.write if turn % 2 else self.register.read)(key)
-                time.sleep(0.01)
-        except Exception as error:
-            self.failure = error
-
-
-class Lease(threading.Thread):
-    """A lease granted through a node, with the time at which it expires."""
-
-    def __init__(self, servers, node):
-        super().__init__(daemon=True)
-        self.servers, self.node, self.lived_s, self.failure = servers, node, None, None
-        self.grant_s = None
-
-    def run(self):
-        try:
-            client = Client(self.servers.http_address(self.node))
-            body = json.dumps({"ttl_ms": LEASE_TTL_MS})
-            path = "/v1/keyspaces/default/leases"
-            sent = time.monotonic()
-            status, _, said = client.request("POST", path, body, {"Content-Type": "application/json"})
-            granted = time.monotonic()
-            self.grant_s = granted - sent
-            assert status == 201, said
-            lease = json.loads(said)["id"]
-            key = f"leased-{lease}"
-            status, _, said = client.request("PUT", f"{key_path(key)}?lease={lease}", b"here")
-            assert status == 201, said
-            wait_until("the lease ends", lambda: client.request("GET", key_path(key))[0] == 404, 30)
-            self.lived_s = time.monotonic() - granted
-        except Exception as error:
-            self.failure = error
-
-    def check(self, where):
-        self.join(40)
-        if self.failure:
-            raise self.failure
-        # G-LEASE counts from the time at which the grant was sent.
-        early = self.grant_s + self.lived_s < LEASE_TTL_MS / 1000 - 0.01
-        late = self.lived_s > LEASE_TTL_MS / 1000 + LEASE_LATE_S
-        assert not early and not late, f"{where}: a lease of {LEASE_TTL_MS} ms lived {self.lived_s:.2f} s"
-        return self.lived_s
-
-
-def has_leases(servers):
-    status, _, said = servers.ask(0, "POST", "/v1/keyspaces/default/leases", json.dumps({"ttl_ms": 1000}))
-    return status == 201, said
+def lease_life_s(servers: Cluster, node: int, where: str) -> float:
+    """Grants a lease through a node, and checks the time until it expires."""
+    client, body = Client(servers.http_address(node)), json.dumps({"ttl_ms": LEASE_TTL_MS})
+    sent = time.monotonic()
+    status, _, said = client.request("POST", "/v1/keyspaces/default/leases", body)
+    granted = time.monotonic()
+    assert status == 201, said
+    lease = json.loads(said)["id"]
+    path = key_path(f"leased-{lease}")
+    status, _, said = client.request("PUT", f"{path}?lease={lease}", b"here")
+    assert status == 201, said
+    wait_until("the lease ends", lambda: client.request("GET", path)[0] == 404, 30)
+    ended, ttl_s = time.monotonic(), LEASE_TTL_MS / 1000
+    # G-LEASE counts from the time at which the grant was sent.
+    is_punctual = sent + ttl_s - 0.01 <= ended <= granted + ttl_s + LEASE_LATE_S
+    assert is_punctual, f"{where}: a lease of {LEASE_TTL_MS} ms lived {ended - granted:.2f} s"
+    return ended - granted
 
 
 def receipt_clock_ms(servers, node):
-    """Returns the physical part of the hybrid timestamp in a write's receipt, in milliseconds; None without a
-    receipt.
-    """
+    """Returns the physical part of the hybrid timestamp in a write's receipt, in milliseconds."""
     status, _, said = servers.ask(node, "PUT", key_path("hlc"), b"x")
     assert status in (200, 201), said
-    hlc = json.loads(said)["receipt"].get("hlc")
-    return None if hlc is None else int(str(hlc).split(".")[0])
+    return int(str(json.loads(said)["receipt"]["hlc"]).split(".")[0])
 
 
 def clock_jump(options, scratch, dice):
@@ -160,48 +113,34 @@ def clock_jump(options, scratch, dice):
         clocks[2].set(HOUR_S)
         assert_the_clock_is_faked(servers, 2, HOUR_S)
         clocks[2].set(0)
-        leases, why_not = has_leases(servers)
         history = History(os.path.join(scratch, "history.jsonl"))
-        loads = [Load(servers, history, process) for process in range(6)]
-        for load in loads:
-            load.start()
         lives, drifts, jumps = [], [], 0
         leader = servers.wait_leader()
         term = servers.ask_json(leader, "/v1/status")["term"]
         follower = (leader + 1) % 3
-        for victim in (leader, follower):
-            for offset_s in (HOUR_S, -HOUR_S, 0):
-                lease = Lease(servers, dice.randrange(3)) if leases else None
-                if lease:
-                    lease.start()
-                    time.sleep(0.5)
+
+        def client(process: int) -> LoadClient:
+            register = Register(history, process, Client(servers.http_address(process % servers.nodes)))
+            for turn in itertools.count(1):
+                yield register.operate(f"s{jumps}-k{turn % 3}", writes=turn % 2 == 1)
+
+        with RecordedLoad(*map(client, range(6)), pause_s=0.01), ThreadPoolExecutor(1) as pool:
+            for victim, offset_s in itertools.product((leader, follower), (HOUR_S, -HOUR_S, 0)):
+                life = pool.submit(lease_life_s, servers, dice.randrange(3), f"node {victim} at {offset_s:+d} s")
+                time.sleep(0.5)
                 jumps += 1
-                for load in loads:
-                    load.state = jumps
                 clocks[victim].set(offset_s)
                 time.sleep(STATE_S)
-                if lease:
-                    lives.append(lease.check(f"node {victim} at {offset_s:+d} s"))
-                clock_ms = receipt_clock_ms(servers, dice.randrange(3))
-                if clock_ms is not None:
-                    drifts.append(clock_ms / 1000 - time.time())
-        for load in loads:
-            load.stopping = True
-        for load in loads:
-            load.join(30)
-            if load.failure:
-                raise load.failure
+                lives.append(life.result())
+                drifts.append(receipt_clock_ms(servers, dice.randrange(3)) / 1000 - time.time())
         status = servers.ask_json(leader, "/v1/status")
         assert (status["role"], status["term"]) == ("leader", term), f"the jumps cost the leader its office: {status}"
         assert history.counts["unknown"] == history.counts["fail"] == 0, history.said()
         servers.wait_same_hash()
         verdict = history.judge(options)
     said = [f"{jumps} jumps of an hour or two, no election; {history.said()}; linearizable: {verdict}"]
-    if lives:
-        said.append(f"leases of {LEASE_TTL_MS / 1000:.0f} s lived {min(lives):.2f} to {max(lives):.2f} s")
-    else:
-        said.append(f"leases not tried: {why_not[:80]!r}")
-    assert drifts and max(map(abs, drifts)) <= OFF_S_MAX, f"the receipts' clock was off by {drifts} s"
+    said.append(f"leases of {LEASE_TTL_MS / 1000:.0f} s lived {min(lives):.2f} to {max(lives):.2f} s")
+    assert max(map(abs, drifts)) <= OFF_S_MAX, f"the receipts' clock was off by {drifts} s"
     said.append(f"receipts' clock was {min(drifts):.1f} to {max(drifts):.1f} s off")
     return "; ".join(said)
 

@@ -261,7 +261,7 @@ class Cluster(NodeApis):
         self.close()
         # Other nodes and clients' retries can hide a panic from the test.
         for node in range(len(self.processes)):
-            _, panic, rest = self.log(node).partition("' panicked at ")
+            panic, rest = self.log(node).partition("' panicked at ")[1:]
             assert not panic, f"node {node} panicked at {rest[:2000]}"
 
     def wait_ready(self, nodes: Iterable[int] | None = None, seconds: float = 60) -> Self:

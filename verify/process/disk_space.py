@@ -10,17 +10,18 @@ follower. The other nodes must continue, and must not send it data forever for w
 `mount`.
 """
 
+import itertools
 import json
 import os
 import re
 import subprocess
-import threading
 import time
 from random import Random
 
 import harness
 from api_clients import Client, key_path
 from cluster import Cluster, wait_until
+from recorded_load import LoadClient, Outcome, RecordedLoad, slowest_s
 
 DISK_MIB = 512
 VALUE_BYTES = 512 * 1024
@@ -63,29 +64,12 @@ class Disks:
             subprocess.run(["umount", "--lazy", folder], check=False)
 
 
-class Waits(threading.Thread):
-    """A client that reads and writes continuously, and records its longest waits."""
-
-    def __init__(self, servers: Cluster, node: int) -> None:
-        super().__init__(daemon=True)
-        self.client = Client(servers.http_address(node))
-        self.ended = threading.Event()
-        self.longest_ms = {"GET": 0.0, "PUT": 0.0}
-        self.failed: str | None = None
-
-    def run(self) -> None:
-        while not self.ended.is_set():
-            for method, body in (("PUT", b"x"), ("GET", None)):
-                began = time.monotonic()
-                try:
-                    status, _, said = self.client.request(method, key_path("waits"), body)
-                except OSError as error:
-                    self.failed = str(error)
-                    return
-                if status not in (200, 201):
-                    self.failed = f"{method}: {status} {said[:300]!r}"
-                    return
-                self.longest_ms[method] = max(self.longest_ms[method], (time.monotonic() - began) * 1000)
+def write_and_read(servers: Cluster, node: int) -> LoadClient:
+    client = Client(servers.http_address(node))
+    for method, body in itertools.cycle([("PUT", b"x"), ("GET", None)]):
+        status, _, said = client.request(method, key_path("waits"), body)
+        assert status in (200, 201), f"{method}: {status} {said[:300]!r}"
+        yield "written" if body else "read", None
 
 
 def put(servers: Cluster, node: int, key: str, value: bytes) -> tuple[int, str]:
@@ -153,7 +137,7 @@ def disk_space(options, scratch: str, dice: Random) -> str:
 
 def way_out(servers: Cluster, disks: Disks, dice: Random) -> str:
     leader = servers.wait_leader()
-    pids = [process.pid for process in servers.processes]
+    pids = servers.pids
     keys = fill(servers, leader, dice)
     # A leader with a nearly full disk transfers its leadership, so this node may be a follower from here on.
     status, said = wait_until("the node knows a leader", lambda: readiness(servers, leader))
@@ -181,7 +165,7 @@ def way_out(servers: Cluster, disks: Disks, dice: Random) -> str:
     # Compacted versions are removed in small steps in the background.
     after = wait_until("state files are short", shortened, 60)
     wait_until("puts are accepted again", lambda: put(servers, leader, "again", b"x")[0] in (200, 201), 30)
-    assert [process.pid for process in servers.processes] == pids, "no node was started again"
+    assert servers.pids == pids, "a node has ended"
     print(f"  a state file of {before >> 20} MiB became one of {after >> 20} MiB", flush=True)
 
     waits = longest_waits(servers, dice)
@@ -197,23 +181,20 @@ def longest_waits(servers: Cluster, dice: Random) -> str:
         assert put(servers, leader, key, dice.randbytes(VALUE_BYTES))[0] == 201
     for key in values[::2]:
         assert servers.ask(leader, "DELETE", key_path(key))[0] == 200
-    waits = Waits(servers, leader)
-    waits.start()
-    time.sleep(1.0)
-    usual = dict(waits.longest_ms)
-    waits.longest_ms = {"GET": 0.0, "PUT": 0.0}
-    began = time.monotonic()
-    status, _, body = servers.ask(leader, "POST", "/v1/defragment", timeout=120)
-    took_s = time.monotonic() - began
-    waits.ended.set()
-    waits.join()
+    with RecordedLoad(write_and_read(servers, leader)) as load:
+        wait_until("the client is served", lambda: len(load.operations()) >= 200)
+        began = time.monotonic()
+        status, _, body = servers.ask(leader, "POST", "/v1/defragment", timeout=120)
+        ended = time.monotonic()
+        wait_until("the client is still served", lambda: len(load.operations(since=ended)) >= 2)
     assert status == 200, body
-    assert waits.failed is None, waits.failed
-    longest = waits.longest_ms
-    return (
-        f"meanwhile ({took_s:.1f} s) reads waited {longest['GET']:.0f} ms at most and puts {longest['PUT']:.0f} ms,"
-        f" before {usual['GET']:.0f} and {usual['PUT']:.0f} ms"
-    )
+
+    def waits(outcome: Outcome) -> str:
+        before = slowest_s(one for one in load.operations(outcome) if one.ended < began)
+        meanwhile = slowest_s(one for one in load.operations(outcome) if one.ended >= began)
+        return f"{meanwhile * 1000:.0f} ms (before: {before * 1000:.0f} ms)"
+
+    return f"meanwhile ({ended - began:.1f} s) reads waited at most {waits('read')}, and puts {waits('written')}"
 
 
 def full_follower(servers: Cluster, disks: Disks, dice: Random) -> str:

@@ -13,13 +13,14 @@ import os
 import signal
 import socket
 import subprocess
-import threading
 import time
+from random import Random
 
 import etcd_servers
 import harness
 from cluster import Cluster, wait_until
 from ports import ETCD, reserve
+from recorded_load import LoadClient, RecordedLoad
 
 KEYS = 20_000
 LEASED = 20
@@ -210,31 +211,15 @@ def fill(etcd, dice):
         etcdctl(etcd.etcdctl, etcd.access, "put", f"leased{number}", "v", f"--lease={lease}")
 
 
-class Writer(threading.Thread):
-    """A client that puts, replaces and deletes keys until it is stopped."""
-
-    def __init__(self, etcd, dice):
-        super().__init__()
-        self.etcd, self.dice, self.stopping, self.written, self.failed = etcd, dice, threading.Event(), 0, None
-
-    def run(self):
-        try:
-            while not self.stopping.is_set():
-                lines = {}
-                for _ in range(20):
-                    key = f"key{self.dice.randrange(2 * KEYS):06}"
-                    lines[key] = (
-                        f"put {key} {self.dice.randbytes(20).hex()}" if self.dice.random() < 0.7 else f"del {key}"
-                    )
-                etcdctl(self.etcd.etcdctl, self.etcd.access, "txn", text="\n" + "\n".join(lines.values()) + "\n\n\n")
-                self.written += len(lines)
-        except AssertionError as error:
-            self.failed = error
-
-    def end(self):
-        self.stopping.set()
-        self.join()
-        assert self.failed is None, self.failed
+def change_keys(etcd: Etcd, dice: Random) -> LoadClient:
+    """Puts, replaces and deletes keys. The detail is the number of keys in the transaction."""
+    while True:
+        lines = {}
+        for _ in range(20):
+            key = f"key{dice.randrange(2 * KEYS):06}"
+            lines[key] = f"put {key} {dice.randbytes(20).hex()}" if dice.random() < 0.7 else f"del {key}"
+        etcdctl(etcd.etcdctl, etcd.access, "txn", text="\n" + "\n".join(lines.values()) + "\n\n\n")
+        yield "written", len(lines)
 
 
 def migrate(options, target, etcd, *more):
@@ -285,9 +270,7 @@ def move(options, scratch, dice, folder, name, files):
         cluster, target = open_target(options, os.path.join(scratch, f"{name}.quorate"), etcd)
         if files:
             target.know_users(etcd.etcdctl)
-        writer = Writer(etcd, dice)
-        writer.start()
-        try:
+        with RecordedLoad(change_keys(etcd, Random(dice.random()))) as load:
             # The migration is killed in the middle of the copy. The next one continues with the keys that it wrote.
             killed = migrate(options, target, etcd)
             until(killed, "copying")
@@ -296,10 +279,8 @@ def move(options, scratch, dice, folder, name, files):
             killed.wait()
             process = migrate(options, target, etcd, "--resume")
             until(process, "following")
-            before = writer.written
-            wait_until("the writer continues", lambda: writer.failed or writer.written > before + 1_500, 120)
-        finally:
-            writer.end()
+            following = time.monotonic()
+            wait_until("the writer continues", lambda: sum(load.details("written", since=following)) > 1_500, 120)
         for _ in range(IDLE_LEASES):
             etcdctl(etcd.etcdctl, etcd.access, "lease", "grant", str(TTL_S))
         process.send_signal(signal.SIGINT)

@@ -11,7 +11,6 @@ must never stop by itself, and must catch up once there is space. Needs root, fo
 import argparse
 import json
 import os
-import threading
 from random import Random
 
 import harness
@@ -19,6 +18,7 @@ from api_clients import key_path
 from cluster import Cluster, wait_until
 from disk_space import DISK_MIB, VALUE_BYTES, Disks
 from events import await_saved, recorded
+from recorded_load import LoadClient, RecordedLoad
 
 SMALL = 2
 
@@ -54,17 +54,16 @@ def fill_during_checkpoint(servers: Cluster, disks: Disks, dice: Random) -> str:
     """Fills the disk as soon as the state file begins to take space. Returns the file that does so."""
     state_file = os.path.join(disks.mounted[0], "state.redb")
     filler = os.path.join(disks.mounted[0], "filler")
-    blocks, done = os.stat(state_file).st_blocks, threading.Event()
+    blocks = os.stat(state_file).st_blocks
 
-    def write() -> None:
-        while not done.is_set():
-            put(servers, 0, key_path(f"k{dice.random()}"), dice.randbytes(VALUE_BYTES))
+    def write() -> LoadClient:
+        while True:
+            status = put(servers, 0, key_path(f"k{dice.random()}"), dice.randbytes(VALUE_BYTES))
+            yield "written" if status == 201 else "failed", status
 
-    writer = threading.Thread(target=write)
-    writer.start()
-    try:
+    with RecordedLoad(write()) as load:
         while os.stat(state_file).st_blocks <= blocks:
-            assert writer.is_alive() and servers.processes[SMALL].poll() is None
+            assert load.is_running() and servers.processes[SMALL].poll() is None
         # Allocating is much faster than writing, so the disk is full before the checkpoint ends.
         with open(filler, "wb", buffering=0) as file:
             for bytes_at_once in (16 << 20, 1 << 20, 4096):
@@ -73,9 +72,6 @@ def fill_during_checkpoint(servers: Cluster, disks: Disks, dice: Random) -> str:
                         os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, bytes_at_once)
                 except OSError:
                     pass
-    finally:
-        done.set()
-        writer.join()
     return filler
 
 

@@ -7,6 +7,7 @@ import threading
 import time
 
 from api_clients import key_path
+from recorded_load import Outcome
 
 # Meaning of the checker's exit codes.
 VERDICTS = {0: "valid", 1: "invalid", 2: "unusable", 3: "undecided"}
@@ -43,6 +44,7 @@ class History:
     def judge_with(self, command):
         """Runs a checker. Any verdict except `valid` is an error."""
         self.file.close()
+        assert self.counts["ok"], f"a history without a successful operation proves nothing: {self.said()}"
         ran = subprocess.run([*command, self.path], capture_output=True, text=True, timeout=300)
         verdict = VERDICTS.get(ran.returncode, "crashed")
         assert verdict == "valid", f"{verdict}: {ran.stdout}{ran.stderr} ({self.path})"
@@ -94,3 +96,10 @@ class Register:
             return {"value": said.decode(), "revision": int(headers["quorate-mod-revision"])}
 
         return self._do({"f": "read", "key": key}, "GET", None, told)
+
+    def operate(self, key: str, writes: bool) -> tuple[Outcome, object]:
+        """Writes or reads the key as one operation of a `RecordedLoad`."""
+        kind, detail = self.write(key) if writes else self.read(key)
+        if kind != "ok":
+            return "failed", detail
+        return "written" if writes else "read", detail

@@ -13,12 +13,12 @@ import json
 import os
 import selectors
 import socket
-import threading
 import time
 
 import harness
 from bulk import memory_mib
 from cluster import Cluster
+from recorded_load import LoadClient, RecordedLoad, slowest_s
 
 # Longest time that the server waits for anything: a ping's interval and its response (55 s), or a message (30 s),
 # with a margin for a busy machine.
@@ -106,25 +106,16 @@ def turn(selector, hostile, now):
     return ended
 
 
-class Guest(threading.Thread):
+class Guest:
     """A normal client that puts and reads a key repeatedly, each time on a new connection."""
 
     def __init__(self, port):
-        super().__init__(daemon=True)
-        self.port, self.over = port, threading.Event()
-        self.served, self.slowest, self.failed = 0, 0.0, None
+        self.port = port
 
-    def run(self):
-        while not self.over.is_set():
-            began = time.monotonic()
-            try:
-                self.once()
-            except (OSError, AssertionError, http.client.HTTPException) as error:
-                self.failed = error
-                return
-            self.slowest = max(self.slowest, time.monotonic() - began)
-            self.served += 1
-            self.over.wait(0.1)
+    def visits(self) -> LoadClient:
+        while True:
+            self.once()
+            yield "written", None
 
     def once(self):
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=2 * ANSWER_SECONDS_MAX)
@@ -143,38 +134,36 @@ def besiege(pid, port, guest, sent_by_kind, each, may_stay=(), body_kib_max=BODY
     """Opens this number of connections of each kind, while a normal client uses the server. All must end, except for
     kinds that may stay.
     """
-    guest.start()
-    before = peak = memory_mib(pid, "VmRSS")
-    selector = selectors.DefaultSelector()
-    open_, longest = [], {}
-    for kind, sent in sent_by_kind.items():
-        for _ in range(each):
-            one = Hostile(kind, sent, port)
-            selector.register(one.sock, selectors.EVENT_READ, one)
-            open_.append(one)
-    many, began = len(open_), time.monotonic()
-    while any(one.kind not in may_stay for one in open_) and time.monotonic() - began < CLOSED_SECONDS_MAX:
-        now = time.monotonic()
-        for one in turn(selector, open_, now):
-            longest[one.kind] = max(longest.get(one.kind, 0.0), now - one.began)
-            selector.unregister(one.sock)
-            one.sock.close()
-            open_.remove(one)
-        peak = max(peak, memory_mib(pid, "VmRSS"))
-    guest.over.set()
-    guest.join(4 * ANSWER_SECONDS_MAX)
+    with RecordedLoad(guest.visits(), pause_s=0.1) as load:
+        before = peak = memory_mib(pid, "VmRSS")
+        selector = selectors.DefaultSelector()
+        open_, longest = [], {}
+        for kind, sent in sent_by_kind.items():
+            for _ in range(each):
+                one = Hostile(kind, sent, port)
+                selector.register(one.sock, selectors.EVENT_READ, one)
+                open_.append(one)
+        many, began = len(open_), time.monotonic()
+        while any(one.kind not in may_stay for one in open_) and time.monotonic() - began < CLOSED_SECONDS_MAX:
+            now = time.monotonic()
+            for one in turn(selector, open_, now):
+                longest[one.kind] = max(longest.get(one.kind, 0.0), now - one.began)
+                selector.unregister(one.sock)
+                one.sock.close()
+                open_.remove(one)
+            peak = max(peak, memory_mib(pid, "VmRSS"))
+    slowest = slowest_s(load.operations())
     for kind, seconds in longest.items():
         print(f"      {kind}: ended after at most {seconds:.0f} s", flush=True)
     left = sorted({one.kind for one in open_}.difference(may_stay))
-    assert guest.failed is None and not guest.is_alive(), f"the normal client was not served: {guest.failed!r}"
-    assert guest.slowest <= ANSWER_SECONDS_MAX, f"the normal client waited {guest.slowest:.1f} s"
+    assert slowest <= ANSWER_SECONDS_MAX, f"the normal client waited {slowest:.1f} s"
     assert not left, f"still open after {CLOSED_SECONDS_MAX} s: {left}"
     most = (each * body_kib_max + many * OTHER_KIB_MAX) // 1024
     assert peak - before <= most, f"{many} connections took {peak - before} MiB, beyond {most}"
     return (
         f"{many} hostile connections ended within {max(longest.values()):.0f} s and took +{peak - before} MiB "
         f"over {before}; "
-        f"meanwhile {guest.served} writes and reads, the slowest in {guest.slowest * 1000:.0f} ms"
+        f"meanwhile {len(load.operations())} writes and reads, the slowest in {slowest * 1000:.0f} ms"
     )
 
 

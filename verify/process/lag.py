@@ -8,37 +8,21 @@ lag of that follower in the leader's status must grow and shrink with the delay,
 stay small.
 """
 
+import itertools
 import statistics
-import threading
 import time
 
 import harness
-from api_clients import Client, key_path
+from api_clients import key_path
 from cluster import Cluster
 from configuration import STEADY_LEADER
+from recorded_load import RecordedLoad, puts
 from relays import Relays
 
 DELAYS_MS = [0, 100, 250, 0]
 SAMPLES = 40
 # Time that the lag may exceed the delay by: a heartbeat (60 ms) and its response, ticks of 20 ms, and a busy machine.
 SLACK_MS = 150
-
-
-class Load(threading.Thread):
-    def __init__(self, servers, node):
-        super().__init__(daemon=True)
-        self.client, self.stopping, self.failure = Client(servers.http_address(node)), False, None
-
-    def run(self):
-        try:
-            number = 0
-            while not self.stopping:
-                number += 1
-                status, _, said = self.client.request("PUT", key_path(f"k{number % 10}"), b"x")
-                assert status in (200, 201), said
-                time.sleep(0.01)
-        except Exception as error:
-            self.failure = error
 
 
 def lags_ms(servers, leader):
@@ -54,30 +38,25 @@ def lag(options, scratch, dice):
     with Cluster(options.binary, scratch, relays=relays, settings=STEADY_LEADER, apis=()) as servers:
         leader = servers.wait_leader()
         slow, other = dice.sample([node for node in range(3) if node != leader], 2)
-        load = Load(servers, leader)
-        load.start()
-        told = []
-        for delay_ms in DELAYS_MS:
-            for link in relays.of(slow):
-                link.delay_s = delay_ms / 1000
-            time.sleep(2.0)
-            samples = []
-            for _ in range(SAMPLES):
-                samples.append(lags_ms(servers, leader))
-                time.sleep(0.03)
-            assert servers.leader() == leader, "the leader changed: this machine is too busy for this test"
-            slow_ms = statistics.median(sample[slow] for sample in samples)
-            other_ms = statistics.median(sample[other] for sample in samples)
-            told.append(f"{delay_ms} ms each way: {slow_ms:.0f} ms (the other {other_ms:.0f} ms)")
-            print(f"  {told[-1]}", flush=True)
-            # An entry that was sent is acknowledged after a round trip. An entry that still waits is younger than
-            # that.
-            assert delay_ms * 0.8 <= slow_ms <= 2 * delay_ms + SLACK_MS, told[-1]
-            assert other_ms <= SLACK_MS, told[-1]
-        load.stopping = True
-        load.join(20)
-        if load.failure:
-            raise load.failure
+        told, paths = [], itertools.cycle(key_path(f"k{number}") for number in range(10))
+        with RecordedLoad(puts(servers.http_address(leader), paths), pause_s=0.01):
+            for delay_ms in DELAYS_MS:
+                for link in relays.of(slow):
+                    link.delay_s = delay_ms / 1000
+                time.sleep(2.0)
+                samples = []
+                for _ in range(SAMPLES):
+                    samples.append(lags_ms(servers, leader))
+                    time.sleep(0.03)
+                assert servers.leader() == leader, "the leader changed: this machine is too busy for this test"
+                slow_ms = statistics.median(sample[slow] for sample in samples)
+                other_ms = statistics.median(sample[other] for sample in samples)
+                told.append(f"{delay_ms} ms each way: {slow_ms:.0f} ms (the other {other_ms:.0f} ms)")
+                print(f"  {told[-1]}", flush=True)
+                # An entry that was sent is acknowledged after a round trip. An entry that still waits is younger than
+                # that.
+                assert delay_ms * 0.8 <= slow_ms <= 2 * delay_ms + SLACK_MS, told[-1]
+                assert other_ms <= SLACK_MS, told[-1]
     return "; ".join(told)
 
 

@@ -9,14 +9,14 @@ every missing write that was acknowledged must be listed. No existing write may 
 ones only writes without a response.
 """
 
+import itertools
 import json
-import threading
-import time
 import urllib.parse
 
 import harness
 from api_clients import Client, key_path
 from cluster import Cluster, wait_until
+from recorded_load import LoadClient, RecordedLoad
 from relays import Relays
 
 KEYSPACE = "fast"
@@ -29,27 +29,18 @@ BEFORE, AFTER = 40, 80
 HEAL_BOUND_S = 60
 
 
-class Writer(threading.Thread):
-    """Writes its own keys to one node until it is stopped."""
-
-    def __init__(self, servers, node, name):
-        super().__init__(daemon=True)
-        self.client, self.name_of = Client(servers.http_address(node), timeout=5), name
-        self.stopping, self.acknowledged, self.unanswered, self.failure = False, set(), set(), None
-
-    def run(self):
-        number = 0
-        while not self.stopping:
-            number += 1
-            key = f"{self.name_of}-{number}"
-            headers = {"quorate-client": "lost_writes.py", "quorate-request-id": key, "quorate-timeout-ms": "1000"}
-            try:
-                status, _, _ = self.client.request("PUT", key_path(key, KEYSPACE) + "?ack=leader", b"x", headers)
-            except OSError:
-                self.unanswered.add(key)
-                return
-            (self.acknowledged if status in (200, 201, 202) else self.unanswered).add(key)
-            time.sleep(PACE_S)
+def write_keys(servers: Cluster, node: int, prefix: str) -> LoadClient:
+    """Writes new keys to one node, until its connection fails."""
+    client = Client(servers.http_address(node), timeout=5)
+    for number in itertools.count(1):
+        key = f"{prefix}-{number}"
+        headers = {"quorate-client": "lost_writes.py", "quorate-request-id": key, "quorate-timeout-ms": "1000"}
+        try:
+            status, _, _ = client.request("PUT", key_path(key, KEYSPACE) + "?ack=leader", b"x", headers)
+        except OSError:
+            yield "failed", key
+            return
+        yield "written" if status in (200, 201, 202) else "failed", key
 
 
 def keys(servers, node):
@@ -85,50 +76,29 @@ def settled(servers):
     return (items,)
 
 
-def leader_of(servers, nodes):
-    def led(node):
-        status = servers.ask_json(node, "/v1/status")
-        groups = status["groups"] if status else []
-        return next(((g["term"], node) for g in groups if g["keyspace"] == KEYSPACE and g["role"] == "leader"), None)
-
-    leaders = [found for found in map(led, nodes) if found]
-    return max(leaders)[1] if leaders else None
-
-
-def found(leader):
-    return None if leader is None else (leader,)
-
-
 def one_loss(servers, relays, number, kill, acknowledged, unanswered):
-    everyone = list(range(servers.nodes))
-    leader = wait_until("a leader", lambda: found(leader_of(servers, everyone)), 30)[0]
-    writers = [Writer(servers, leader, f"r{number}-w{writer}") for writer in range(WRITERS)]
-    for writer in writers:
-        writer.start()
+    leader = servers.wait_leader(keyspace=KEYSPACE)
+    writers = [write_keys(servers, leader, f"r{number}-w{writer}") for writer in range(WRITERS)]
 
     def count():
-        return sum(len(writer.acknowledged) for writer in writers)
+        return len(load.operations("written"))
 
-    wait_until("some writes are acknowledged", lambda: count() >= BEFORE, 30)
-    for link in relays.of(leader):
-        link.silent = True
-    cut_at = count()
-    # The leader may step down first; then there are fewer.
-    wait_until(
-        "the leader acknowledges what nobody else has, or steps down",
-        lambda: count() >= cut_at + AFTER or leader_of(servers, [leader]) is None,
-        30,
-    )
-    if kill:
-        servers.kill(leader)
-    for writer in writers:
-        writer.stopping = True
-    for writer in writers:
-        writer.join(20)
-        acknowledged |= writer.acknowledged
-        unanswered |= writer.unanswered
-    others = [node for node in everyone if node != leader]
-    wait_until("another leader", lambda: leader_of(servers, others) is not None, 30)
+    with RecordedLoad(*writers, pause_s=PACE_S) as load:
+        wait_until("some writes are acknowledged", lambda: count() >= BEFORE, 30)
+        for link in relays.of(leader):
+            link.silent = True
+        cut_at = count()
+        # The leader may step down first; then there are fewer.
+        wait_until(
+            "the leader acknowledges what nobody else has, or steps down",
+            lambda: count() >= cut_at + AFTER or servers.leader([leader], KEYSPACE) is None,
+            30,
+        )
+        if kill:
+            servers.kill(leader)
+    acknowledged.update(load.details("written"))
+    unanswered.update(load.details("failed"))
+    servers.wait_leader([node for node in range(servers.nodes) if node != leader], keyspace=KEYSPACE)
     for link in relays.of(leader):
         link.restore()
     if kill:

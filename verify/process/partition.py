@@ -9,16 +9,19 @@ below, and all nodes must serve after the network heals. The results of all clie
 Needs root and `ip`; prints `not run` without them.
 """
 
+import itertools
 import os
 import statistics
-import threading
 import time
+from collections.abc import Iterable
+from random import Random
 
 import harness
 import namespaces
 from api_clients import Client
 from cluster import Cluster, wait_until
 from history import History, Register
+from recorded_load import LoadClient, RecordedLoad, slowest_s
 
 # A leader that hears no other node continues for up to two of its checks, 400 ms each. Only then do followers that
 # still hear it miss it. A follower waits 400 to 800 ms before an election (20 to 40 ticks of 20 ms). Two followers
@@ -35,40 +38,8 @@ PROMPT_BOUND_S = 1.0
 HEAL_BOUND_S = 15.0
 CUT_S = 6.0
 KEYS = 4
-
-
-class Beside(threading.Thread):
-    """A client in one node's namespace that only uses that node. It records the times of the responses."""
-
-    def __init__(self, servers, history, process, node, timeout_ms, writes_only):
-        super().__init__(daemon=True)
-        self.servers, self.node, self.writes_only = servers, node, writes_only
-        self.register = Register(history, process, Client(servers.http_address(node)), timeout_ms)
-        self.round = 0
-        self.stopping = False
-        self.failure = None
-        self.answers = []
-
-    def run(self):
-        try:
-            namespaces.enter(self.servers.network.name(self.node))
-            turn = 0
-            while not self.stopping:
-                turn += 1
-                key = f"r{self.round}-k{(turn + self.node) % KEYS}"
-                began = time.monotonic()
-                work = self.register.write if self.writes_only or turn % 3 else self.register.read
-                kind, said = work(key)
-                self.answers.append((began, time.monotonic(), work.__name__, kind, said))
-                if kind != "ok":
-                    time.sleep(0.02)
-                else:
-                    time.sleep(0.005)
-        except Exception as error:
-            self.failure = error
-
-    def after(self, moment):
-        return [answer for answer in list(self.answers) if answer[0] >= moment]
+PAUSE_S, BACKOFF_S = 0.005, 0.015
+CASES = [("leader", "silent"), ("leader", "mute"), ("leader", "deaf"), ("follower", "silent")]
 
 
 def cut_links(network, case, victim):
@@ -80,14 +51,9 @@ def cut_links(network, case, victim):
                 network.cut(other, victim)
 
 
-def first_ok(clients, moment):
-    ends = [
-        end
-        for client in clients
-        for (_, end, name, kind, _) in client.after(moment)
-        if name == "write" and kind == "ok"
-    ]
-    return min(ends, default=None)
+def first_ok(probes: RecordedLoad, nodes: Iterable[int], since: float) -> float | None:
+    """Returns the time at which one of these nodes first acknowledged a later write."""
+    return min((write.ended for node in nodes for write in probes.operations("written", node, since)), default=None)
 
 
 def links_up(servers):
@@ -107,26 +73,22 @@ def one_cut(servers, network, patient, probes, case, victim, victim_led, measure
     others = [node for node in range(network.nodes) if node != victim]
     cut_links(network, case, victim)
     cut_at = time.monotonic()
-    majority = [probes[node] for node in others]
-    resumed = wait_until("the majority resumes", lambda: first_ok(majority, cut_at), 20) - cut_at
+    resumed = wait_until("the majority resumes", lambda: first_ok(probes, others, cut_at), 20) - cut_at
     if victim_led:
         measured["writes resumed without the leader"].append(resumed)
     time.sleep(max(0.0, cut_at + CUT_S - time.monotonic()))
-    refused = [
-        (begin, end)
-        for (begin, end, _, kind, said) in patient[victim].after(cut_at - 5)
-        if end > cut_at and said == "NO_QUORUM"
-    ]
-    assert refused, f"node {victim} never said NO_QUORUM: {patient[victim].after(cut_at)[-5:]}"
-    measured["first refusal"].append(refused[0][1] - cut_at)
-    measured["later refusals"].append(max((end - begin for begin, end in refused[1:]), default=0.0))
-    late = [answer for answer in probes[victim].after(cut_at + 1.0) if answer[3] == "ok"]
+    answers = [one for one in patient.operations(client=victim, since=cut_at - 5) if one.ended > cut_at]
+    refused = [one for one in answers if one.detail == "NO_QUORUM"]
+    assert len(refused) > 1, f"node {victim} did not keep saying NO_QUORUM: {answers[-5:]}"
+    measured["first refusal"].append(refused[0].ended - cut_at)
+    measured["later refusals"].append(slowest_s(refused[1:]))
+    late = probes.operations("written", victim, cut_at + 1.0)
     assert not late, f"node {victim}, cut off, acknowledged writes: {late[:3]}"
     network.heal()
     healed_at = time.monotonic()
 
     def all_serve():
-        return all(first_ok([probe], healed_at) for probe in probes)
+        return all(first_ok(probes, [node], healed_at) for node in range(network.nodes))
 
     wait_until("all serve after the network healed", all_serve, HEAL_BOUND_S)
     measured["healed"].append(time.monotonic() - healed_at)
@@ -140,41 +102,45 @@ def one_cut(servers, network, patient, probes, case, victim, victim_led, measure
     assert later <= PROMPT_BOUND_S, f"{case}: a later NO_QUORUM took {later:.2f} s"
 
 
+def cut_under_load(
+    servers: Cluster, history: History, cases: list[tuple[str, str]], dice: Random
+) -> dict[str, list[float]]:
+    """Makes each cut while two clients run beside each node. Returns the measured times."""
+    names = ["writes resumed without the leader", "first refusal", "later refusals", "healed", "all links up"]
+    measured: dict[str, list[float]] = {name: [] for name in names}
+    network, cut = servers.network, 0
+
+    def beside(node: int, process: int, timeout_ms: int, reads: bool) -> LoadClient:
+        namespaces.enter(network.name(node))
+        register = Register(history, process, Client(servers.http_address(node)), timeout_ms)
+        for turn in itertools.count(1):
+            outcome, detail = register.operate(f"r{cut}-k{(turn + node) % KEYS}", writes=not reads or turn % 3 > 0)
+            yield outcome, detail
+            if outcome == "failed":
+                time.sleep(BACKOFF_S)
+
+    probes = RecordedLoad(*(beside(node, node, PROBE_TIMEOUT_MS, reads=False) for node in range(3)), pause_s=PAUSE_S)
+    patient = RecordedLoad(*(beside(node, 3 + node, 8000, reads=True) for node in range(3)), pause_s=PAUSE_S)
+    with probes, patient:
+        wait_until("all serve", lambda: all(first_ok(probes, [node], 0) for node in range(3)), 30)
+        for cut, (role, case) in enumerate(cases, 1):
+            leader = servers.wait_leader()
+            victim = leader if role == "leader" else dice.choice([n for n in range(3) if n != leader])
+            one_cut(servers, network, patient, probes, case, victim, role == "leader", measured)
+            line = ", ".join(
+                f"{name} {measured[name][-1]:.2f} s" for name in (names if role == "leader" else names[1:])
+            )
+            print(f"  cut {cut}, {role} {victim} {case}: {line}", flush=True)
+    return measured
+
+
 def partition(options, scratch, dice):
+    cases = [case for _ in range(options.rounds) for case in dice.sample(CASES, len(CASES))]
     network = namespaces.Network(3)
     try:
         with Cluster(options.binary, scratch, network=network, apis=()) as servers:
             history = History(os.path.join(scratch, "history.jsonl"))
-            probes = [Beside(servers, history, node, node, PROBE_TIMEOUT_MS, True) for node in range(3)]
-            patient = [Beside(servers, history, 3 + node, node, 8000, False) for node in range(3)]
-            for client in [*probes, *patient]:
-                client.start()
-            wait_until("all serve", lambda: all(first_ok([probe], 0) for probe in probes), 30)
-            names = ["writes resumed without the leader", "first refusal", "later refusals", "healed", "all links up"]
-            measured = {name: [] for name in names}
-            cuts = 0
-            for round_number in range(options.rounds):
-                cases = [("leader", case) for case in ("silent", "mute", "deaf")] + [("follower", "silent")]
-                dice.shuffle(cases)
-                for role, case in cases:
-                    cuts += 1
-                    leader = servers.wait_leader()
-                    victim = leader if role == "leader" else dice.choice([n for n in range(3) if n != leader])
-                    for client in [*probes, *patient]:
-                        client.round = cuts
-                    one_cut(servers, network, patient, probes, case, victim, role == "leader", measured)
-                    shown = [(name, values) for name, values in measured.items() if values]
-                    shown = [
-                        pair for pair in shown if role == "leader" or pair[0] != "writes resumed without the leader"
-                    ]
-                    line = ", ".join(f"{name} {values[-1]:.2f} s" for name, values in shown)
-                    print(f"  round {round_number} {role} {victim} {case}: {line}", flush=True)
-            for client in [*probes, *patient]:
-                client.stopping = True
-            for client in [*probes, *patient]:
-                client.join(30)
-                if client.failure:
-                    raise client.failure
+            measured = cut_under_load(servers, history, cases, dice)
             servers.wait_same_hash()
             verdict = history.judge(options)
     finally:
@@ -182,7 +148,7 @@ def partition(options, scratch, dice):
     figures = ", ".join(
         f"{name} {statistics.median(values):.2f} s (at most {max(values):.2f} s)" for name, values in measured.items()
     )
-    return f"{cuts} cuts; {figures}; {history.said()}; linearizable: {verdict}"
+    return f"{len(cases)} cuts; {figures}; {history.said()}; linearizable: {verdict}"
 
 
 def add_arguments(parser):

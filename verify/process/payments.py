@@ -15,12 +15,12 @@ import collections
 import json
 import os
 import random
-import threading
 import time
 
 import harness
 from api_clients import Client
 from cluster import Cluster
+from recorded_load import LoadClient, RecordedLoad
 
 ACCOUNTS = 20
 DEADLINE_S = 150
@@ -65,50 +65,32 @@ class Charge:
         return True
 
 
-class Payer(threading.Thread):
-    """Sends its charges one after another, each until it gets a response."""
-
-    def __init__(self, cluster, charges, seed, until):
-        super().__init__(daemon=True)
-        self.charges, self.dice, self.until = charges, random.Random(seed), until
-        self.clients = [Client(("127.0.0.1", cluster.base + node), timeout=4) for node in range(cluster.nodes)]
-        self.sent = self.failed = 0
-        self.failure = None
-
-    def run(self):
-        try:
-            for charge in self.charges:
-                self._pay(charge)
-                if self.dice.random() < 0.05:
-                    self._pay(charge)
-        except Exception as error:
-            self.failure = error
-
-    def _pay(self, charge):
-        while True:
-            assert time.monotonic() < self.until, f"charge {charge.number} was not answered in time"
-            self.sent += 1
-            if charge.send(self.dice.choice(self.clients)):
-                return
-            self.failed += 1
-            time.sleep(self.dice.uniform(0.005, 0.05))
+def payer(cluster: Cluster, charges: list[Charge], dice: random.Random, until: float) -> LoadClient:
+    """Sends its charges one after another, each until it gets a response, and some of them twice."""
+    clients = [Client(cluster.http_address(node), timeout=4) for node in range(cluster.nodes)]
+    for charge in charges:
+        missing = 2 if dice.random() < 0.05 else 1
+        while missing:
+            assert time.monotonic() < until, f"charge {charge.number} was not answered in time"
+            if charge.send(dice.choice(clients)):
+                missing -= 1
+                yield "written", charge.number
+            else:
+                yield "failed", charge.number
+                time.sleep(dice.uniform(0.005, 0.05))
 
 
 def pay(cluster, charges, dice, clients, disturb=None):
     """Sends all charges on this number of threads, and calls `disturb` until they are done. Returns (sent, failed)."""
     until = time.monotonic() + DEADLINE_S
-    payers = [Payer(cluster, charges[n::clients], dice.random(), until) for n in range(clients)]
-    for payer in payers:
-        payer.start()
-    while any(payer.is_alive() for payer in payers) and not any(payer.failure for payer in payers):
-        if disturb:
-            disturb()
-        else:
-            time.sleep(0.02)
-    for payer in payers:
-        if payer.failure:
-            raise payer.failure
-    return sum(payer.sent for payer in payers), sum(payer.failed for payer in payers)
+    payers = [payer(cluster, charges[n::clients], random.Random(dice.random()), until) for n in range(clients)]
+    with RecordedLoad(*payers) as load:
+        while load.is_running():
+            if disturb:
+                disturb()
+            else:
+                time.sleep(0.02)
+    return len(load.operations()), len(load.operations("failed"))
 
 
 def read_numbers(cluster, prefix):

@@ -9,73 +9,45 @@ the restart. Then all nodes are killed and one starts. Clients that watch and re
 correct response.
 """
 
+import itertools
 import json
 import secrets
 import signal
 import statistics
-import threading
 import time
 
 import harness
 from api_clients import Client, key_path
 from cluster import Cluster, wait_until
+from recorded_load import RecordedLoad, puts, slowest_s
 
 ROUNDS = 5
 # An election takes 400 to 800 ms, or about 360 ms after a lost connection. A transfer of leadership needs three
 # messages and a sync.
 TRANSFER_MS_MAX = 250
-
-
-class Writer(threading.Thread):
-    """Writes one key repeatedly, and records the time of the slowest write. No write may fail.
-
-    After a leader was killed, the outcome of a write is unknown. With idempotency keys the node repeats the write
-    itself.
-    """
-
-    def __init__(self, servers, node, with_keys):
-        super().__init__(daemon=True)
-        self.with_keys = with_keys
-        self.client, self.stopping = Client(servers.http_address(node)), False
-        self.slowest_ms, self.failure = 0.0, None
-
-    def run(self):
-        try:
-            while not self.stopping:
-                began = time.monotonic()
-                headers = {"Idempotency-Key": secrets.token_hex(16)} if self.with_keys else {}
-                status, _, said = self.client.request("PUT", key_path("k"), b"x", headers)
-                assert status in (200, 201), said
-                self.slowest_ms = max(self.slowest_ms, (time.monotonic() - began) * 1000)
-        except Exception as error:
-            self.failure = error
-
-    def end(self):
-        self.stopping = True
-        self.join(20)
-        if self.failure:
-            raise self.failure
-        return self.slowest_ms
+# After a kill, the median may take two of the longest elections.
+FAILOVER_MS_MAX = 1600
 
 
 def slowest_ms(servers, number=None):
     """Returns the slowest write in two seconds. If a signal is given, the leader ends by it in that time, and is
     started again.
     """
+
+    def headers() -> dict[str, str]:
+        """A kill leaves the outcome of a write unknown. With an idempotency key, the node repeats the write itself."""
+        return {"Idempotency-Key": secrets.token_hex(16)} if number == signal.SIGKILL else {}
+
     leader = servers.wait_leader()
-    writer = Writer(servers, (leader + 1) % 3, with_keys=number == signal.SIGKILL)
-    writer.start()
-    time.sleep(0.5)
-    if number is None:
+    with RecordedLoad(puts(servers.http_address((leader + 1) % 3), itertools.repeat(key_path("k")), headers)) as load:
+        time.sleep(0.5)
+        if number:
+            servers.signal(leader, number)
+            servers.processes[leader].wait(20)
         time.sleep(1.5)
-        return writer.end()
-    process = servers.processes[leader]
-    process.send_signal(number)
-    process.wait(20)
-    time.sleep(1.5)
-    slowest = writer.end()
-    servers.start(leader).wait_ready()
-    return slowest
+    if number:
+        servers.start(leader).wait_ready()
+    return slowest_s(load.operations()) * 1000
 
 
 def ask(servers, node, path):
@@ -128,6 +100,7 @@ def restart(options, scratch, dice):
         f"{asked_ms:.0f} ms when the leader is asked to stop, {killed_ms:.0f} ms when it is killed"
     )
     assert asked_ms - usual_ms <= TRANSFER_MS_MAX, said
+    assert killed_ms - usual_ms <= FAILOVER_MS_MAX, said
     return said
 
 

@@ -10,8 +10,6 @@ import argparse
 import json
 import os
 import subprocess
-import threading
-from concurrent.futures import Future
 from random import Random
 
 from confluent_kafka import KafkaException, Producer, TopicPartition
@@ -19,6 +17,7 @@ from confluent_kafka import KafkaException, Producer, TopicPartition
 import harness
 import programs
 from cluster import WAIT_S, Cluster, wait_until
+from kafka_clients.parts import start
 from ports import ETCD
 from topology_clients import kafka_of
 from topology_cluster import FOUNDERS, with_spares
@@ -173,17 +172,9 @@ def kafka_transactions(options: argparse.Namespace, folder: str, _dice: Random) 
                     cluster.wait_voters(voters)
             return values if commit(producer) else []
 
-        outcomes: Future[list[list[bytes]]] = Future()
-
-        def work() -> None:
-            try:
-                outcomes.set_result([transact(number, number == 5) for number in range(11)])
-            except Exception as error:
-                outcomes.set_exception(error)
-
+        committed: list[list[bytes]] = []
         # The library can block beyond its own timeouts when it has lost its coordinator.
-        threading.Thread(target=work, daemon=True).start()
-        committed = outcomes.result(3 * WAIT_S)
+        start(committed.extend, (transact(number, number == 5) for number in range(11))).result(3 * WAIT_S)
         assert all(committed[:5] + committed[6:]), f"only the interrupted transaction may be aborted: {committed}"
         expected = [value for values in committed for value in values]
         for partition in range(2):
@@ -214,11 +205,9 @@ def kafka_offsets(options: argparse.Namespace, folder: str, _dice: Random) -> st
         cluster.wait_exit(coordinator)
         # The idle producer learns of the new brokers while its cache still has the old coordinator.
         producer.list_topics(timeout=WAIT_S)
-        committing = threading.Thread(target=commit_offset, args=(2,), daemon=True)
-        committing.start()
-        committing.join(WAIT_S)
+        start(commit_offset, 2).result(WAIT_S)
         later = kafka_of(cluster, voters)
-        assert later.committed("billing", topic) == 2, "the producer hangs"
+        assert later.committed("billing", topic) == 2
         listed = later.admin.list_consumer_groups(request_timeout=WAIT_S).result()
         assert ([found.group_id for found in listed.valid], listed.errors) == (["billing"], []), listed.errors
     return "a producer commits offsets after its coordinator was removed, and all listed brokers answer"

@@ -35,7 +35,9 @@ def lessons() -> dict[int, list[Step]]:
 
 def check_served(lab: Lab, steps: dict[int, list[Step]]) -> None:
     """The Run buttons must have the commands that this test replays."""
-    for lesson in lab.get("/lab/lessons")["lessons"]:
+    all_served = lab.get("/lab/lessons")["lessons"]
+    assert steps.keys() <= {lesson["number"] for lesson in all_served}, "the lab lacks a lesson"
+    for lesson in all_served:
         served = [step for block in lesson["blocks"] for step in block.get("commands", [])]
         written = [
             {"command": command, "expected": "\n".join(expected)}
@@ -51,6 +53,7 @@ def check_election(transcript: str) -> None:
 
 
 def replay(lab: Lab, number: int, steps: list[Step]) -> None:
+    assert steps, f"lesson {number} has no commands"
     transcript = ""
     for place, command, expected in steps:
         print(f"      lesson {number}, line {place}: $ {command.splitlines()[0]}", flush=True)

@@ -37,6 +37,7 @@ def snapshot(tree):
 def assert_same(left, right):
     """Checks that two trees are identical, including links."""
     one, two = snapshot(left), snapshot(right)
+    assert one, f"{left} is empty; name another --tree"
     assert one.keys() == two.keys(), f"paths differ: {sorted(one.keys() ^ two.keys())[:5]}"
     for relative, (kind, value) in one.items():
         other_kind, other = two[relative]

@@ -23,13 +23,13 @@ import random
 import re
 import signal
 import subprocess
-import threading
 import time
 
 import harness
 from api_clients import Client, key_path
 from cluster import Cluster, wait_until
 from ports import REDIS
+from recorded_load import LoadClient, RecordedLoad
 from upgrade_redis import PROGRAMS_VERSION, RedisKeys
 
 NODES = 3
@@ -44,42 +44,28 @@ TOPOLOGY_VERSION = 7
 WRITES_PER_STEP = 10
 
 
-class Writer(threading.Thread):
-    """Writes its own keys, each once, at any node, and records the acknowledged ones."""
+def write_keys(servers: Cluster, dice: random.Random) -> LoadClient:
+    """Writes new keys at any node. The detail is the keyspace with the key, or the cause of a failure."""
+    clients = [Client(servers.http_address(node), timeout=6) for node in range(NODES)]
+    for number in itertools.count():
+        keyspace, key = dice.choice(["default", *CONTRACTS]), f"key-{number}"
+        try:
+            status, _, _ = dice.choice(clients).request("PUT", key_path(key, keyspace), key.encode())
+        except OSError as error:
+            yield "failed", type(error).__name__
+        else:
+            yield ("written", (keyspace, key)) if status in (200, 201) else ("failed", str(status))
 
-    def __init__(self, servers: Cluster, seed: int) -> None:
-        super().__init__(daemon=True)
-        self.clients = [Client(servers.http_address(node), timeout=6) for node in range(NODES)]
-        self.dice, self.stopping = random.Random(seed), False
-        self.acknowledged: list[tuple[str, str]] = []
-        self.failures: collections.Counter[str] = collections.Counter()
 
-    def run(self) -> None:
-        for number in itertools.count():
-            if self.stopping:
-                return
-            keyspace, key = self.dice.choice(["default", *CONTRACTS]), f"key-{number}"
-            try:
-                status, _, _ = self.dice.choice(self.clients).request("PUT", key_path(key, keyspace), key.encode())
-            except OSError as error:
-                self.failures[type(error).__name__] += 1
-                time.sleep(0.05)
-                continue
-            if status in (200, 201):
-                self.acknowledged.append((keyspace, key))
-            else:
-                self.failures[str(status)] += 1
-            time.sleep(0.005)
+def wait_for_writes(load: RecordedLoad) -> None:
+    """Waits until every keyspace has acknowledged further writes."""
+    began = time.monotonic()
 
-    def wait_for_writes(self) -> None:
-        """Waits until every keyspace has acknowledged further writes."""
-        first = len(self.acknowledged)
+    def written() -> bool:
+        counts = collections.Counter(keyspace for keyspace, _ in load.details("written", since=began))
+        return all(counts[keyspace] >= WRITES_PER_STEP for keyspace in ("default", *CONTRACTS))
 
-        def written() -> bool:
-            counts = collections.Counter(keyspace for keyspace, _ in self.acknowledged[first:])
-            return all(counts[keyspace] >= WRITES_PER_STEP for keyspace in ("default", *CONTRACTS))
-
-        wait_until("writes to every keyspace", written, 60)
+    wait_until("writes to every keyspace", written, 60)
 
 
 def create_keyspaces(servers: Cluster) -> None:
@@ -217,11 +203,11 @@ def finalize_excludes(servers: Cluster, node: int, old: str, newest: int) -> Non
     wait_until("the node has caught up", lambda: upgrade_of(servers, node)["cluster_version"] == newest)
 
 
-def check_data(servers: Cluster, writer: Writer, records: list[bytes]) -> None:
+def check_data(servers: Cluster, written: list[tuple[str, str]], records: list[bytes]) -> None:
     """Checks that every node returns all acknowledged keys and records, and that the replicas are equal."""
     for node in range(NODES):
         reader = Client(servers.http_address(node))
-        for keyspace, key in writer.acknowledged:
+        for keyspace, key in written:
             path = key_path(key, keyspace)
             # A leaderless replica receives the writes that it missed in the background.
             if keyspace == "leaderless":
@@ -242,57 +228,55 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
         records: list[bytes] = []
         if before >= STREAMS_VERSION:
             create_stream(servers, 0)
-        writer = Writer(servers, dice.randrange(1 << 32))
-        writer.start()
-        writer.wait_for_writes()
 
         def switch(node: int, binary: str) -> None:
             restart(servers, node, binary)
-            writer.wait_for_writes()
+            wait_for_writes(load)
             redis.step(node)
             if before >= PROGRAMS_VERSION:
                 redis.runs_programs()
             if before >= STREAMS_VERSION:
                 append(servers, node, records)
 
-        order = dice.sample(range(NODES), NODES)
-        for node in order:
-            switch(node, new)
+        with RecordedLoad(write_keys(servers, random.Random(dice.random())), pause_s=0.005) as load:
+            wait_for_writes(load)
+            order = dice.sample(range(NODES), NODES)
+            for node in order:
+                switch(node, new)
+                if before < STREAMS_VERSION:
+                    refuses_streams(servers, node)
+                if before < TOPOLOGY_VERSION:
+                    refuses_changes_of_nodes(servers, node)
+                if before < PROGRAMS_VERSION:
+                    redis.refuses_pages(node)
+                renews_concurrent_leases(servers, node)
+            newest = upgrade_of(servers, 0)["members"][0]["newest_version"]
+            wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
+            assert cluster_versions(servers) == {before}
+            restore_changes_nothing(servers, before)
+
+            switch(order[0], old)
+            if newest > before:
+                finalize_waits_for(servers, order[0], order[1], before)
+            for node in order[1:]:
+                switch(node, old)
+            for node in order:
+                switch(node, new)
+            wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
+            redis.before_finalization(order[0])
+            if newest > before:
+                finalize_excludes(servers, order[0], old, newest)
+            # Not earlier: the old release may apply a stream's entry before the version, and stop with another error.
             if before < STREAMS_VERSION:
-                refuses_streams(servers, node)
-            if before < TOPOLOGY_VERSION:
-                refuses_changes_of_nodes(servers, node)
-            if before < PROGRAMS_VERSION:
-                redis.refuses_pages(node)
-            renews_concurrent_leases(servers, node)
-        newest = upgrade_of(servers, 0)["members"][0]["newest_version"]
-        wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
-        assert cluster_versions(servers) == {before}
-        restore_changes_nothing(servers, before)
+                create_stream(servers, order[0])
+            append(servers, order[0], records)
+            redis.after_finalization(order[0])
 
-        switch(order[0], old)
-        if newest > before:
-            finalize_waits_for(servers, order[0], order[1], before)
-        for node in order[1:]:
-            switch(node, old)
-        for node in order:
-            switch(node, new)
-        wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
-        redis.before_finalization(order[0])
-        if newest > before:
-            finalize_excludes(servers, order[0], old, newest)
-        # Not earlier: the old release may apply the entry of a stream before the version, and stop with another error.
-        if before < STREAMS_VERSION:
-            create_stream(servers, order[0])
-        append(servers, order[0], records)
-        redis.after_finalization(order[0])
-
-        writer.stopping = True
-        writer.join(20)
-        check_data(servers, writer, records)
+        written, failures = load.details("written"), collections.Counter(load.details("failed"))
+        check_data(servers, written, records)
         return (
-            f"from cluster version {before} to {newest}: all nodes have the {len(writer.acknowledged)} acknowledged "
-            f"keys and {len(records)} records; failed writes: {dict(writer.failures)}"
+            f"from cluster version {before} to {newest}: all nodes have the {len(written)} acknowledged "
+            f"keys and {len(records)} records; failed writes: {dict(failures)}"
         )
 
 

@@ -12,21 +12,23 @@ Whether its connection was kept or was closed for its silence, it resumes from t
 then have received everything, once and in order.
 """
 
+import itertools
+import json
 import os
 import re
 import resource
 import selectors
 import socket
-import threading
 import time
 
 import harness
 from api_clients import Client, key_path
 from cluster import Cluster, wait_until
+from recorded_load import LoadClient, RecordedLoad
 
 WRITES = 120
 LARGE_BYTES = 1024 * 1024
-PAUSE_S = 0.06
+PAUSE_S = 0.03
 # 1,000 connections with their tasks and buffers (about 30 KiB each), and 192 KiB for the one that does not read. The
 # rest is for memory that the node's allocator keeps, and for a checkpoint more or less than the other follower has in
 # memory.
@@ -78,33 +80,20 @@ class Watch:
         return True
 
 
-class Writer(threading.Thread):
-    def __init__(self, address):
-        super().__init__(daemon=True)
-        self.client, self.failure = Client(address), None
-        self.small, self.all = [], []
+def write_values(address: tuple[str, int]) -> LoadClient:
+    """Writes a small and a large value in turn. The detail is the revision."""
+    client, values = Client(address), {"small": b"x" * 100, "large": os.urandom(LARGE_BYTES)}
 
-    def run(self):
-        try:
-            large = os.urandom(LARGE_BYTES)
-            for number in range(WRITES):
-                self.small.append(self.put(f"small/{number % 10}", b"x" * 100))
-                self.put(f"large/{number % 10}", large)
-                time.sleep(PAUSE_S)
-        except Exception as error:
-            self.failure = error
+    def admitted(key: str, value: bytes) -> tuple[int, bytes] | None:
+        """The small memtable fills during a slow checkpoint, and the leader then rejects writes with 429."""
+        status, _, said = client.request("PUT", key_path(key), value)
+        return None if status == 429 else (status, said)
 
-    def put(self, key, value):
-        def admitted():
-            """The small memtable fills during a slow checkpoint, and the leader then rejects writes with 429."""
-            status, _, said = self.client.request("PUT", key_path(key), value)
-            return None if status == 429 else (status, said)
-
-        status, said = wait_until(f"the write of {key} is admitted", admitted)
+    for number, size in itertools.product(range(WRITES), values):
+        key = f"{size}/{number % 10}"
+        status, said = wait_until(f"the write of {key} is admitted", lambda: admitted(key, values[size]))
         assert status in (200, 201), said
-        revision = int(re.search(rb'"revision":(\d+)', said)[1])
-        self.all.append(revision)
-        return revision
+        yield "written", json.loads(said)["revision"]
 
 
 def read_all(watches, done):
@@ -154,22 +143,21 @@ def watch(options, scratch, dice):
         stalled = Watch(address, "", receive_bytes=4096)
         # A watch that starts after the first write would not receive that write.
         read_all([*watches, stalled], lambda: stalled.started and all(one.started for one in watches))
-        writer = Writer(servers.http_address(leader))
         most = 0
-        writer.start()
 
         def done():
             nonlocal most
             most = max(most, rss(pids[watched]) - rss(pids[other]))
-            assert writer.failure is None, writer.failure
-            return not writer.is_alive() and all(len(one.ids) >= WRITES for one in watches)
+            return not load.is_running() and all(len(one.ids) >= WRITES for one in watches)
 
         began = time.monotonic()
-        read_all(watches, done)
+        with RecordedLoad(write_values(servers.http_address(leader)), pause_s=PAUSE_S) as load:
+            read_all(watches, done)
+        revisions = load.details("written")
         took = time.monotonic() - began
         for one in watches:
-            assert one.ids == writer.small, f"a watch received {one.ids}, not {writer.small}"
-        how = catch_up(stalled, address, writer.all)
+            assert one.ids == revisions[::2], f"a watch received {one.ids}, not {revisions[::2]}"
+        how = catch_up(stalled, address, revisions)
         most = max(most, rss(pids[watched]) - rss(pids[other]))
         wait_until("the replica that is watched is ready", lambda: servers.ask(watched, "GET", "/readyz")[0] == 200)
         mib = 1024 * 1024

@@ -9,11 +9,11 @@ The join and the backup begin with a cold page cache.
 import argparse
 import contextlib
 import hashlib
+import itertools
 import json
 import os
 import shutil
 import sys
-import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -26,10 +26,11 @@ sys.path[1:1] = [str(Path(__file__).resolve().parents[1] / folder) for folder in
 from playwright.sync_api import expect
 
 import harness
-from api_clients import Client, key_path
+from api_clients import key_path
 from browser import open_console
 from bulk import MIB, memory_mib
 from cluster import Cluster, wait_until
+from recorded_load import RecordedLoad, puts, slowest_s
 
 DEFAULT = "/v1/keyspaces/default"
 NODE_MIB_MAX = 768
@@ -75,8 +76,8 @@ def value(name: str) -> str:
 
 
 def put(cluster: Cluster, numbers: range) -> None:
-    puts = [{"put": {"key": name, "value": value(name)}} for name in map(key, numbers)]
-    call(cluster, "POST", f"{DEFAULT}/txn", {"then": puts})
+    then = [{"put": {"key": name, "value": value(name)}} for name in map(key, numbers)]
+    call(cluster, "POST", f"{DEFAULT}/txn", {"then": then})
 
 
 def put_once(cluster: Cluster, numbers: range) -> list[Any]:
@@ -103,29 +104,16 @@ def fill(cluster: Cluster, numbers: range, write: Callable[[Cluster, range], obj
 @contextlib.contextmanager
 def job(cluster: Cluster, name: str) -> Iterator[None]:
     """Writes to another keyspace during the block, and checks the term and the memory afterwards."""
-    has_ended = threading.Event()
-
-    def probe() -> float:
-        client, slowest = Client(cluster.http_address(0)), 0.0
-        while not has_ended.wait(0.05):
-            sent = time.monotonic()
-            status, _, said = client.request("PUT", key_path("probe", "beside"), b"value")
-            assert status in (200, 201), f"a write fails during {name}: {said!r}"
-            slowest = max(slowest, time.monotonic() - sent)
-        return slowest
-
     for node in cluster.running():
         # This resets the node's peak to its present memory.
         Path(f"/proc/{cluster.processes[node].pid}/clear_refs").write_text("5")
     term, began = default_group(cluster)["term"], time.monotonic()
-    with ThreadPoolExecutor(1) as pool:
-        slowest = pool.submit(probe)
-        try:
-            yield
-        finally:
-            has_ended.set()
+    probe = puts(cluster.http_address(), itertools.repeat(key_path("probe", "beside")))
+    with RecordedLoad(probe, pause_s=0.05) as load:
+        yield
+    slowest = slowest_s(load.operations())
     peak = max(memory_mib(cluster.processes[node].pid, "VmHWM") for node in cluster.running())
-    print(f"  {name}: {time.monotonic() - began:.0f} s, {peak} MiB, slowest write {slowest.result():.2f} s", flush=True)
+    print(f"  {name}: {time.monotonic() - began:.0f} s, {peak} MiB, slowest write {slowest:.2f} s", flush=True)
     assert default_group(cluster)["term"] == term, f"{name} caused an election"
     assert peak <= NODE_MIB_MAX, f"{name} needs too much memory"
 
