@@ -36,7 +36,8 @@ def test_a_malformed_endpoint_is_rejected(named: Any) -> None:
     ("call", "says"),
     [
         (lambda keys: keys.put("k", 5), "str or bytes, but got int"),
-        (lambda keys: keys.put("k", None), "got NoneType"),
+        (lambda keys: keys.put("k", ["a", 1]), "got list"),
+        (lambda keys: keys.put(None, "v"), "got NoneType"),
         (lambda keys: keys.put("k", {"a": 1}), "got dict"),
         (lambda keys: keys.put("k", "\ud800"), "UTF-8"),
         (lambda keys: keys.put("k", "v", idempotency_key=uuid.UUID(int=1)), "got UUID"),
@@ -47,7 +48,7 @@ def test_a_malformed_endpoint_is_rejected(named: Any) -> None:
         (lambda keys: keys.put_many([("k", "v")]), "mapping"),
         (lambda keys: keys.get(17), "got int"),
         (lambda keys: keys.get("k", deadline_s="1"), "deadline_s"),
-        (lambda keys: keys.get_many("key"), "list of keys"),
+        (lambda keys: keys.get_many(b"key"), "list of keys"),
         (lambda keys: keys.set("k").add(["a"]), "got list"),
         (lambda keys: keys.counter("k").increment(decimal.Decimal(1)), "Decimal"),
         (lambda keys: keys.stream("s").append(1.5), "got float"),

@@ -8,6 +8,7 @@ from typing import Any
 
 from ._bytes import member, member_text
 
+_WORDS = ("action", "keyspace", "kind")
 _NAMES = ("name", "prefix", "start", "end")
 
 
@@ -26,17 +27,21 @@ class Grant:
     start: str | None = None
     end: str | None = None
     """The first name after the range that begins with `start`."""
+    unknown_fields: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    """The fields of a later release, as JSON. They may narrow the grant."""
 
     def document(self) -> dict[str, object]:
         """Returns the grant as the HTTP API takes it."""
-        words = {"action": self.action, "keyspace": self.keyspace, "kind": self.kind}
+        words = {key: word for key in _WORDS if (word := getattr(self, key)) is not None}
         names = {key: member(name) for key in _NAMES if (name := getattr(self, key)) is not None}
-        return {**{key: word for key, word in words.items() if word is not None}, **names}
+        return {**self.unknown_fields, **words, **names}
 
     @staticmethod
     def parse(said: Mapping[str, Any]) -> Grant:
-        """Parses a grant. An unknown field is an error, since the grant would seem wider without it."""
-        return Grant(**{key: member_text(value) for key, value in said.items() if value is not None})
+        """Parses a grant. It keeps unknown fields, since a copy without them could permit more."""
+        rest = {key: value for key, value in said.items() if value is not None}
+        known = {key: member_text(rest.pop(key)) for key in _WORDS + _NAMES if key in rest}
+        return Grant(**known, unknown_fields=rest)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,8 @@ from typing import Any
 
 import httpx
 
-from ._errors import invalid, wrong_type
+from ._deprecated import warn
+from ._errors import InvalidArgumentError, invalid, wrong_type
 
 LEARNED_MAX = 256
 """Most addresses that a client learns. Beyond it, a new node takes the number of a node that has left."""
@@ -138,11 +139,19 @@ def named_endpoints(named: str | Sequence[str] | None) -> list[str]:
     """Returns the URLs of the endpoints that the program names, or else the environment."""
     if named is None:
         named = os.environ.get("QUORATE_ENDPOINTS", "").strip() or "http://127.0.0.1:7400"
-    urls = []
+    urls, malformed = [], []
     for text in named if isinstance(named, Iterable) and not isinstance(named, str | bytes) else [named]:
         if not isinstance(text, str):
             raise wrong_type(text, "str as an endpoint", 'write "HOST:PORT"')
-        urls += [endpoint_url(part) for part in text.split(",") if part.strip()]
+        for part in filter(str.strip, text.split(",")):
+            try:
+                urls.append(endpoint_url(part))
+            except InvalidArgumentError as wrong:
+                malformed.append(wrong)
+    for each in malformed:
+        if not urls:
+            raise each
+        warn(f"{each.problem.detail}, and naming it beside valid endpoints", each.next_step)
     if not urls:
         raise invalid("a client needs an endpoint", "name at least one node, or better all nodes")
     return urls

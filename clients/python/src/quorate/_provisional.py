@@ -133,7 +133,8 @@ class LoggedWrite:
 
 def _value(said: Mapping[str, Any]) -> Any:
     value = said.get("value")
-    return to_bytes(member_text(value)) if isinstance(value, str | dict) else value
+    is_bytes = isinstance(value, str) or (isinstance(value, dict) and "base64" in value)
+    return to_bytes(member_text(value)) if is_bytes else value
 
 
 @dataclass(frozen=True, slots=True)

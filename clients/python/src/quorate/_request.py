@@ -10,7 +10,7 @@ import time
 import urllib.parse
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Generic, Literal, TypeVar, get_args
 
 from ._bytes import Bytes, to_bytes
 from ._errors import Applied, Problem, error, invalid, wrong_type
@@ -128,7 +128,7 @@ def problem(said: Mapping[str, Any], retry_after: str = "") -> Problem:
     after_s = float(retry_after) if retry_after.isdecimal() else None
     return Problem(
         code=said["code"],
-        applied=said["applied"],
+        applied=said["applied"] if said["applied"] in get_args(Applied) else "unknown",
         detail=said["detail"],
         next_step=said["next_step"],
         retry_safe=said["retry_safe"],

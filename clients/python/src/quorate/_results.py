@@ -13,6 +13,7 @@ from ._errors import QuorateError
 from ._receipt import Receipt
 
 T = TypeVar("T")
+_OPERATIONS = ("put", "increment", "get", "range", "delete", "append", "commit_offset", "txn")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -169,8 +170,11 @@ class Done:
 
     @classmethod
     def parse(cls, said: Mapping[str, Any]) -> Done:
-        """Parses the server's JSON: an object whose one field names the operation."""
-        ((operation, done),) = said.items()
+        """Parses the server's JSON: an object with a field that names the operation. An unknown operation has only
+        its name, since its fields may have other meanings.
+        """
+        operation = max(said, key=lambda name: name in _OPERATIONS)
+        done = said[operation] if operation in _OPERATIONS else {}
         found, next_key = done.get("item"), done.get("next_base64")
         return cls(
             operation=operation,
@@ -206,7 +210,7 @@ class Event:
     kind: Literal["put", "delete"]
     key: str
     now: Version | None
-    """The key's new content; None if it was deleted."""
+    """The key's new content; None if it was deleted, or if `kind` is of a later release."""
     prev_revision: int
     """Revision of the key's previous version; 0 if there was none."""
 

@@ -47,7 +47,7 @@ class Routes:
             return
         self._nodes[endpoint], _, rest = header.partition(";")
         leaders, _, level = rest.partition(";")
-        self._leaders[path[1]] = leaders.split(","), level
+        self._leaders[path[1]] = leaders.split(","), level.partition(";")[0]
         if len(self._leaders) > KEYSPACES_MAX:
             del self._leaders[next(iter(self._leaders))]
 

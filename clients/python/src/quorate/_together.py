@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._bytes import Bytes, member, to_text
+from ._deprecated import warn
 from ._errors import wrong_type
 from ._receipt import Receipt
 from ._request import Answer
@@ -42,8 +43,10 @@ class Followed:
 
 def document(keys: Sequence[Bytes], steps: Sequence[Follow]) -> dict[str, Any]:
     """Returns the document that the server accepts for a pipeline."""
-    if isinstance(keys, str | bytes):
+    if isinstance(keys, bytes):
         raise wrong_type(keys, "a list of keys", "put the key into a list")
+    if isinstance(keys, str):
+        warn("str as a list of keys, which reads each character as a key,", "put the key into a list")
     follow = [
         {"pointer": step.pointer, "prefix": step.prefix, "suffix": step.suffix, "times": step.times} for step in steps
     ]

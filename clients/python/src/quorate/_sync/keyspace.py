@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._bytes import Bytes, member, to_bytes, to_text
+from .._deprecated import is_chunks, prefix_bytes, warn
 from .._errors import Applied, QuorateError, at_least, error, wrong_type
 from .._policy import outcome_after
 from .._provisional import Reconcile, final_json, provisional_error
@@ -184,7 +185,7 @@ class Keyspace:
             _written,
             params={"ack": ack, "reconcile": reconcile, "lease": lease.id if isinstance(lease, Lease) else lease},
             headers={**self.write_headers(), **_condition(if_revision)},
-            body=to_bytes(value),
+            body=_body(value),
             changes=True,
             keyed=self.resend == "keyed" and ack not in ("none", "leader"),
             repeatable=self.resend == "always",
@@ -237,7 +238,7 @@ class Keyspace:
             f"{self.path}/keys",
             lambda answer: Page(tuple(map(item, answer.json["items"])), answer.json["next"], answer.receipt),
             params={
-                "prefix": None if prefix is None else to_bytes(prefix) or None,
+                "prefix": prefix_bytes(prefix),
                 "start": start,
                 "end": end,
                 "limit": limit,
@@ -383,6 +384,21 @@ class Keyspace:
 
     def _key(self, key: Bytes) -> str:
         return f"{self.path}/keys/{segment(key)}"
+
+
+def _body(value: Any) -> bytes:
+    """Converts the value of a put. Chunks are joined at once, so that a retry has all of them."""
+    if value is None:
+        warn("None as a value", 'pass b"" for an empty value')
+        return b""
+    if not is_chunks(value):
+        return to_bytes(value)
+    try:
+        body = b"".join([chunk for chunk in value] if isinstance(value, Iterable) else value)
+    except TypeError:
+        raise wrong_type(value, "str or bytes", "convert it, for example with json.dumps()") from None
+    warn(f"{type(value).__name__} as a value", 'pass bytes, for example with b"".join()')
+    return body
 
 
 def _condition(revision: int | None) -> dict[str, str | None]:

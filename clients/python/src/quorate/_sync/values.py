@@ -241,7 +241,10 @@ def _fields(said: Any) -> dict[str, str | int | frozenset[str]]:
     return {member_text(each["field"]): _field(each["kind"], each["value"]) for each in said["value"]}
 
 
-def _field(kind: str, value: Any) -> str | int | frozenset[str]:
+def _field(kind: str, value: Any) -> Any:
+    """Parses a field's value. A kind of a later release stays JSON."""
     if kind == "counter":
         return int(value)
-    return frozenset(map(member_text, value)) if kind == "set" else member_text(value)
+    if kind == "set":
+        return frozenset(map(member_text, value))
+    return member_text(value) if kind == "register" else value
