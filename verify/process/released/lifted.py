@@ -1,0 +1,45 @@
+"""The released checks that expect a refusal which a later release has lifted or reworded. No other check may fail."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+# Each check's name, with the description of its failure, or None if it passed.
+Failures = Mapping[str, str | None]
+
+
+@dataclass(frozen=True)
+class LiftedRefusal:
+    commit: str
+    part: str
+    # The name of a test, or PAGE:LINE of a command.
+    check: str
+    # A text in the failure, so that the entry hides no other failure of the check.
+    fails_with: str
+    reason: str
+
+
+LIFTED = [
+    LiftedRefusal(
+        commit="2b346ad",
+        part="manual",
+        check="docs/reference/contracts.md:514",
+        fails_with="revisions of its own\n    |   next: stop the writers, back up, and run quorate restore",
+        reason="a restore can change the number of shards, so the refusal names it as the next step",
+    ),
+]
+
+
+def verdict(commit: str, part: str, failures: Failures) -> str:
+    """Requires that exactly the listed checks of a part have failed."""
+    assert failures, "no check has run"
+    listed = {entry.check: entry for entry in LIFTED if (entry.commit, entry.part) == (commit, part)}
+    wrong = [f"{check} fails:\n{text}" for check, text in failures.items() if text is not None and check not in listed]
+    for check, entry in listed.items():
+        if (text := failures.get(check)) is None:
+            wrong.append(f"{check} passes or does not exist: remove it from lifted.py")
+        elif entry.fails_with not in text:
+            wrong.append(f"{check} fails without {entry.fails_with!r}:\n{text}")
+        else:
+            print(f"      left out: {check}: {entry.reason}", flush=True)
+    assert not wrong, "\n".join(wrong)
+    return f"{len(failures) - len(listed)} checks pass, {len(listed)} left out"
