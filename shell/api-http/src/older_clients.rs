@@ -26,19 +26,14 @@ pub(crate) fn strict_release(headers: &HeaderMap) -> Option<ReleaseNumber> {
     Some([number()?, number()?, number()?]).filter(|release| *release < FIRST_TOLERANT)
 }
 
-/// Whether a request without `User-Agent` has the form of releases up to 0.3.0, which send a time limit before `Host`.
-/// HTTP libraries begin with `Host`, or add `Connection`, `Accept` or `Accept-Encoding`.
+/// Whether a request without `User-Agent` has the form of releases up to 0.3.0. They always send a time limit, and
+/// none of the headers that HTTP libraries add.
 fn is_unnamed_release(headers: &HeaderMap) -> bool {
     let has_any = |names: &[&str]| names.iter().any(|name| headers.contains_key(*name));
-    if !headers.contains_key(params::TIMEOUT) || has_any(&["accept", "accept-encoding"]) {
-        return false;
-    }
-    // A proxy writes its own `Host` and `Connection`, which say nothing about the client.
-    if has_any(&["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"]) {
-        return true;
-    }
-    let mut from_time_limit = headers.keys().skip_while(|name| **name != params::TIMEOUT);
-    from_time_limit.any(|name| *name == header::HOST) && !headers.contains_key(header::CONNECTION)
+    // Node's library adds only this header. Behind a proxy, the header says nothing about the client.
+    let keeps_alive = headers.get(header::CONNECTION).is_some_and(|value| value == "keep-alive")
+        && !has_any(&["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"]);
+    headers.contains_key(params::TIMEOUT) && !has_any(&["accept", "accept-encoding"]) && !keeps_alive
 }
 
 /// The client's release, if any field is hidden from it.

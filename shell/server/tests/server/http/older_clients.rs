@@ -47,11 +47,11 @@ async fn only_older_command_lines_miss_fields_and_their_changes_keep_them() {
 
     let clients: [(&[&str], &Value); 6] = [
         (UNNAMED, &older),
-        (&[HOST, "x-forwarded-for: 127.0.0.1", "connection: close", LIMIT], &older),
+        (&[HOST, "x-forwarded-for: 127.0.0.1", "connection: keep-alive", LIMIT], &older),
         (&[LIMIT, "user-agent: quorate/0.4.0", HOST], &whole),
         (&[LIMIT, HOST, "connection: keep-alive"], &whole),
         (&[LIMIT, "accept: */*", HOST], &whole),
-        (&[HOST, LIMIT], &whole),
+        (&[HOST, "connection: close", LIMIT], &older),
     ];
     for (headers, expected) in clients {
         let listed = exchange(node, "GET /v1/keyspaces", headers, "").await;
@@ -69,7 +69,7 @@ async fn only_older_command_lines_miss_fields_and_their_changes_keep_them() {
 
     (older["history_ttl_s"], whole["history_ttl_s"]) = (json!(77), json!(77));
     exchange(node, "PUT /v1/keyspaces/wide", &[LIMIT, "if-match: *", HOST], &older.to_string()).await;
-    assert_eq!(exchange(node, "GET /v1/keyspaces/wide", &[HOST, LIMIT], "").await["contract"], whole);
+    assert_eq!(exchange(node, "GET /v1/keyspaces/wide", &[HOST], "").await["contract"], whole);
     for node in nodes {
         node.stop().await;
     }
