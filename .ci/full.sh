@@ -71,6 +71,7 @@ step_packages() {
     "$usr/bin/quorate" version
     ls "$usr"/lib/systemd/system/quorate-backup.{service,timer} \
         "$usr"/share/quorate/{backup.env,monitoring/{alerts.yml,dashboard.json}}
+    unshare --net --mount true || { echo "not run: packaged: namespaces need root" && return; }
     # The namespaces have only loopback, and empty folders in place of the pages' and the lessons' sources.
     local isolate='ip link set lo up; mount -t tmpfs none shell/console; mount -t tmpfs none docs; exec "$@"'
     unshare --net --mount sh -ec "$isolate" sh "$venv/python3" verify/process/packaged.py "$usr/bin/quorate"
@@ -82,10 +83,10 @@ step_failover() {
     python3 benches/compare/pause.py "$quorate" --kills 1
 }
 
-step faults works 30 "partitions, lost writes, kills, clock jumps, lag, watches, hostile connections" \
+step faults works 30 "partitions, lost writes, kills, clock jumps, lag, watches" \
     release programs ip faketime
 step_faults() {
-    each process partition leaderless lost_writes payments clock_jump lag watch fencing across_apis hostile \
+    each process partition leaderless lost_writes payments clock_jump lag watch fencing across_apis \
         redis_clients/increments
 }
 
@@ -94,9 +95,9 @@ step_top() {
     process top
 }
 
-step besieged waits 10 "hostile connections to the Redis API" release
+step besieged alone 10 "the latency of ordinary clients beside hostile connections to the HTTP and Redis APIs" release
 step_besieged() {
-    process redis_clients/besieged
+    each process hostile redis_clients/besieged
 }
 
 step degrade waits 15 "old reads and provisional writes on five nodes that are cut 3|2" release ip
@@ -175,7 +176,7 @@ step_kafka() {
     each process_in_venv kafka_clients/{clients,bad_input,full_disk,faults}
 }
 
-step agents waits 10 "an agent calls every tool" release
+step agents waits 10 "an agent calls every tool" release markdown
 step_agents() {
     process agents/agents
 }
@@ -197,7 +198,7 @@ step_console() {
     process_in_venv console/console
 }
 
-step large_ui works 15 "the console's pages with 100,000 keys, 1,000 streams and five nodes" release "${browser[@]}"
+step large_ui alone 15 "the console's pages with 100,000 keys, 1,000 streams and five nodes" release "${browser[@]}"
 step_large_ui() {
     process_in_venv console/console --only large
 }
@@ -267,9 +268,9 @@ step_upgrade() {
 # The last release whose nodes cannot change.
 fixed_release=66cad2e
 
-# `with_old_release SCRIPT` runs a test that starts from that release.
+# `with_old_release SCRIPT ARGUMENT...` runs a test that starts from that release.
 with_old_release() {
-    process_in_venv "$1" --old "target/releases/quorate-$fixed_release"
+    process_in_venv "$1" --old "target/releases/quorate-$fixed_release" "${@:2}"
 }
 
 step nodes waits 30 "the pages about changes of nodes, refused nodes, and disks before an upgrade is finalized" \
@@ -301,7 +302,7 @@ step_teams() {
     process access/rules
 }
 
-step revocation waits 10 "revocations end watches, subscriptions and consumers, also at a cut-off node" \
+step revocation alone 10 "revocations end watches, subscriptions and consumers, also at a cut-off node" \
     release "${team_clients[@]}"
 step_revocation() {
     process_in_venv access/revocation
@@ -315,7 +316,13 @@ step_access_bugs() {
 step topology works 15 "three nodes grow to five and shrink to three others, under load" \
     release programs kafka-libraries releases
 step_topology() {
-    with_old_release topology
+    with_old_release topology --only kills
+}
+
+step calm_topology alone 15 "the same changes without kills cause no long pause" \
+    release programs kafka-libraries releases
+step_calm_topology() {
+    with_old_release topology --only calm
 }
 
 step any_node waits 15 "a data node serves all four APIs, backups and restores" release kafka-libraries
@@ -344,7 +351,7 @@ step_spread_topics() {
 }
 
 step backups waits 30 "consumers continue after a restore; S3, damaged backups, users, the last node, rewinds" \
-    release python-client kafka-libraries etcd etcdctl rclone mount releases
+    release python-client kafka-libraries etcd etcdctl rclone mount systemd-analyze releases
 step_backups() {
     process_in_venv backups/backups --old "target/releases/quorate-$fixed_release" \
         --releases "${releases[@]/#/target/releases/quorate-}"

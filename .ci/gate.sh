@@ -15,9 +15,11 @@ python_tests() {
     (cd clients/python && PATH="$venv:$PATH" QUORATE_BINARY=$quorate pytest -q "$@")
 }
 
-# `chaos SCENARIO MINUTES ARGUMENT...` injects faults into the binary under test.
+# `chaos SCENARIO MINUTES ARGUMENT...` injects faults into the binary under test. Of the skipped faults, only those
+# that the machine prevents count as `not run`. The others exist only in the simulator.
 chaos() {
-    "$quorate" chaos run "$1" --minutes "$2" --seed "$QUORATE_SEED" --report "target/chaos-$chosen-$1.html" "${@:3}"
+    "$quorate" chaos run "$1" --minutes "$2" --seed "$QUORATE_SEED" --report "target/chaos-$chosen-$1.html" "${@:3}" |
+        sed -E '/libfaketime|its file cannot|only root|mount/ s/^skipped: /not run: /'
 }
 
 step format works 10 "rustfmt, and ruff's formatter and linter" ruff
@@ -71,9 +73,10 @@ step_tidy() {
     target/ci/xtask tidy
 }
 
-step runner waits 10 "the runner of these steps" pytest
+step runner waits 10 "the runner of these steps, and the harness of the end-to-end tests" pytest
 step_runner() {
     "$venv/pytest" -q -p no:cacheprovider .ci/runner
+    "$venv/pytest" -q -p no:cacheprovider verify/process/test_*.py
 }
 
 # `without_warnings COMMAND...` repeats a build, and fails if it has warnings. Clippy is the compiler of these builds,
@@ -108,7 +111,7 @@ step_clients() {
 # The needs of the tests that drive a browser.
 browser=(chromium playwright npm console-packages)
 
-step browser works 10 "one short pass through the console, in Chromium" quorate "${browser[@]}"
+step browser works 10 "one short pass through the console, in Chromium" quorate markdown "${browser[@]}"
 step_browser() {
     process_in_venv console/console --only smoke
 }

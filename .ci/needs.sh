@@ -21,6 +21,7 @@ declare -A debian=(
     [redis-cli]="redis-tools"
     [redis-server]="redis-server"
     [sidekiq]="ruby-sidekiq"
+    [systemd-analyze]="systemd"
     [tclsh]="tcl"
     [zstd]="zstd"
     [/usr/share/gocode/src/github.com/Shopify/sarama]="golang-github-shopify-sarama-dev"

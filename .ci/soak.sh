@@ -73,6 +73,11 @@ step_capacity() {
         --writes 60000
 }
 
+step large_streams works 60 "restarts and reads at two sizes of a stream" release python-client
+step_large_streams() {
+    process_in_venv streams --scale 512
+}
+
 step late_retries works 30 "payments are retried after a million other writes" release python-client
 step_late_retries() {
     "$venv/python" examples/payments/load.py --under-fire "$quorate" --other-writes 1000000

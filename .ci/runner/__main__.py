@@ -79,7 +79,9 @@ def run(names: tuple[str, ...], chosen: Sequence[Step], steps: Mapping[str, Step
     verdicts = recorded(chosen, record) if names == ("full",) else {step.name: of_run.get(step.name) for step in chosen}
     report.totals(verdicts)
     # The gate tolerates what the machine does not permit, and the soak what its time does not.
-    tolerated: list[Verdict | None] = [Verdict.NOT_RUN] if not names else [None] if names == ("soak",) else []
+    tolerated: list[Verdict | None] = [] if names else [Verdict.NOT_RUN]
+    if names == ("soak",) and not scheduler.is_stopped:
+        tolerated.append(None)
     failures = [verdict for verdict in of_run.values() if verdict is Verdict.FAILED]
     return exit_code([*failures, *(verdict for verdict in verdicts.values() if verdict not in tolerated)])
 

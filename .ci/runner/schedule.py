@@ -35,7 +35,7 @@ class Scheduler:
         self.results: list[StepResult] = []
         self._record, self._minutes, self._stops_at_failure = record, minutes, stops_at_failure
         self._began = time.monotonic()
-        self._is_stopped = False
+        self.is_stopped = False
         for which in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(which, self._stop)
 
@@ -43,7 +43,7 @@ class Scheduler:
         return time.monotonic() - self._began
 
     def may_start(self) -> bool:
-        return not self._is_stopped and self.elapsed_s() < self._minutes * 60
+        return not self.is_stopped and self.elapsed_s() < self._minutes * 60
 
     def run(self, planned: Sequence[Step]) -> None:
         """Runs the steps. A step gets no verdict if one of its builds fails, or if the run stops first."""
@@ -53,7 +53,7 @@ class Scheduler:
         waiting = list(planned)
         running: list[RunningStep] = []
         try:
-            while not self._is_stopped:
+            while not self.is_stopped:
                 for step in list(waiting):
                     if self.may_start() and not step.needs & unbuilt and fits(step, [one.step for one in running]):
                         waiting.remove(step)
@@ -79,4 +79,4 @@ class Scheduler:
                 time.sleep(POLL_S)
 
     def _stop(self, *_: object) -> None:
-        self._is_stopped = True
+        self.is_stopped = True
