@@ -36,7 +36,7 @@ def test_keys_with_later_fields(keyspace: Keyspace) -> None:
         keyspace.put("k", "v", if_revision=0)
     [nested] = keyspace.transact(then=[txn.nested(then=[txn.get("n"), txn.increment("n", 3)])]).answers
     assert [(done.operation, done.number) for done in nested.answers] == [("get", None), ("increment", 3)]
-    with keyspace.lock("k"):
+    with keyspace.lock("{k}"):
         assert keyspace.delete("l").existed
 
 
