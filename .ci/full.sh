@@ -265,6 +265,16 @@ step_upgrade() {
     each upgrade_from "${releases[@]}"
 }
 
+programs_of() {
+    process_in_venv released/released --old "target/releases/quorate-$1" --commit "$1"
+}
+
+step released works 50 "the Python tests, recipes and command lines of the last two releases" \
+    release releases python-client pytest curl jq etcdctl redis-cli kcat
+step_released() {
+    each programs_of "${releases[@]: -2}"
+}
+
 # The last release whose nodes cannot change.
 fixed_release=66cad2e
 
