@@ -1,9 +1,14 @@
 """Prepares test programs that use other systems' client libraries. Each language's function returns a command."""
 
+import fcntl
+import hashlib
 import os
 import shutil
 import subprocess
+import sys
 import venv
+from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import harness
@@ -11,6 +16,8 @@ import harness
 # The folder of Debian's Go libraries.
 GO_PATH = "/usr/share/gocode"
 PREPARE_SECONDS = 1800
+# Keeps the libraries from PyPI and npm between runs. Go has its own cache.
+LIBRARIES = Path(__file__).resolve().parents[2] / "target/client-libraries"
 
 
 def need(*tools: str) -> None:
@@ -24,18 +31,41 @@ def prepare(command: list[str], **options: Any) -> None:
     assert ran.returncode == 0, f"{command}: exit {ran.returncode}\n{ran.stdout}\n{ran.stderr}"
 
 
-def python(script: str, folder: str, requirement: str) -> list[str]:
-    """Installs a library from PyPI into `folder`."""
-    venv.create(folder, with_pip=True)
-    prepare([os.path.join(folder, "bin", "pip"), "install", "--quiet", requirement])
-    return [os.path.join(folder, "bin", "python"), script]
+def _installed(description: str, install: Callable[[Path], None]) -> Path:
+    """Returns the folder of the described libraries. The first caller installs them, while other callers wait."""
+    folder = LIBRARIES / hashlib.sha256(description.encode()).hexdigest()[:16]
+    LIBRARIES.mkdir(parents=True, exist_ok=True)
+    with folder.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / "installed").exists():
+            shutil.rmtree(folder, ignore_errors=True)
+            folder.mkdir()
+            install(folder)
+            (folder / "installed").write_text(description)
+    return folder
+
+
+def python(script: str, *requirements: str) -> list[str]:
+    """Provides an interpreter with these libraries from PyPI."""
+
+    def install(folder: Path) -> None:
+        venv.create(folder, with_pip=True)
+        prepare([str(folder / "bin/pip"), "install", "--quiet", *requirements])
+
+    return [str(_installed("\n".join([sys.version, *requirements]), install) / "bin/python"), script]
 
 
 def javascript(source: str, folder: str) -> list[str]:
-    """Copies the package in `source` to `folder`, and installs its dependencies there."""
+    """Copies the package in `source` to `folder`, and links its dependencies there."""
     need("node", "npm")
+    package = Path(source, "package.json")
+
+    def install(shared: Path) -> None:
+        shutil.copy(package, shared)
+        prepare(["npm", "install", "--no-audit", "--no-fund", "--silent"], cwd=shared)
+
     shutil.copytree(source, folder)
-    prepare(["npm", "install", "--no-audit", "--no-fund", "--silent"], cwd=folder)
+    Path(folder, "node_modules").symlink_to(_installed(package.read_text(), install) / "node_modules")
     return ["node", os.path.join(folder, "with_javascript.js")]
 
 

@@ -3,7 +3,7 @@
 
 For each language, a small program here uses the features of its library and checks every response. It first runs
 against real etcd, which proves that the program is correct, then against a cluster of Quorate. If a machine lacks the
-tools of a language, the test names the language; with `--need` it fails.
+tools of a language, the test names the language; with `--need` it fails. Only the small shape includes real etcd.
 """
 
 import os
@@ -16,13 +16,15 @@ sys.path.insert(0, os.path.join(HERE, ".."))
 import etcd_servers
 import harness
 import programs
+import shapes
+from cluster import Cluster
 
 RUN_SECONDS = 300
 
 
-def python(folder):
+def python(_folder):
     """Prepares aetcd from PyPI."""
-    return programs.python(os.path.join(HERE, "with_python.py"), folder, "aetcd>=1.0,<2")
+    return programs.python(os.path.join(HERE, "with_python.py"), "aetcd>=1.0,<2")
 
 
 def javascript(folder):
@@ -45,23 +47,23 @@ def arguments(parser):
     parser.add_argument("--only-etcd", action="store_true", help="prove the programs, not Quorate")
 
 
-def program(language, command, name, system):
-    print(f"--- {language} at {name}", flush=True)
+def program(command: list[str], endpoint: str, variables: dict[str, str]) -> None:
     ran = subprocess.run(
-        [*command, system.etcd_endpoints()[0]],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=RUN_SECONDS,
+        [*command, endpoint], env=os.environ | variables, capture_output=True, text=True, timeout=RUN_SECONDS
     )
-    print(ran.stdout, end="", flush=True)
-    return ran.returncode == 0
+    assert ran.returncode == 0, f"{command} exits with {ran.returncode}:\n{ran.stdout}{ran.stderr}"
+
+
+def variables_of(cluster: Cluster) -> dict[str, str]:
+    """Returns the variables that tell a program the number of members, and its login if the cluster has users."""
+    login = {"ETCD_USER": cluster.root.user, "ETCD_PASSWORD": cluster.root.token} if cluster.root else {}
+    return {"ETCD_MEMBERS": str(cluster.nodes), **login}
 
 
 def run(options, scratch, _dice):
     binary = etcd_servers.find("etcd", options.etcd)
     chosen = options.only.split(",") if options.only else list(LANGUAGES)
-    commands, failed = {}, []
+    commands = {}
     for language in chosen:
         try:
             commands[language] = LANGUAGES[language](os.path.join(scratch, language))
@@ -69,18 +71,20 @@ def run(options, scratch, _dice):
             print(harness.not_run_line(language, reason), flush=True)
     if len(commands) < options.need:
         raise AssertionError(f"only {len(commands)} languages could be tried")
+    for language in LANGUAGES.keys() - commands.keys():
+        harness.deselect(language)
     # Each language has its own systems, so that no program finds the data of another.
     for language, command in commands.items():
-        with etcd_servers.Etcd(binary, os.path.join(scratch, f"etcd-{language}")) as etcd:
-            if not program(language, command, "etcd", etcd):
-                raise AssertionError(f"the program in {language} is wrong: real etcd fails it")
+        if options.shape is shapes.SMALL or options.only_etcd:
+            print(f"--- {language} at etcd", flush=True)
+            with etcd_servers.Etcd(binary, os.path.join(scratch, f"etcd-{language}")) as etcd:
+                program(command, etcd.etcd_endpoints()[0], {"ETCD_MEMBERS": "1"})
         if options.only_etcd:
             continue
-        with etcd_servers.quorate(options.binary, os.path.join(scratch, f"quorate-{language}"), nodes=1) as quorate:
-            if not program(language, command, "quorate", quorate):
-                failed.append(language)
-    if failed:
-        raise AssertionError(f"Quorate fails: {', '.join(failed)}")
+        print(f"--- {language} at Quorate", flush=True)
+        folder = os.path.join(scratch, f"quorate-{language}")
+        with etcd_servers.quorate(options.binary, folder, nodes=1) as quorate, harness.check(language):
+            program(command, quorate.etcd_endpoints()[quorate.entry_node], variables_of(quorate))
     return f"{', '.join(commands)} work"
 
 

@@ -4,7 +4,7 @@ output is compared step by step.
 
 IDs, ports, sizes, times and terms must differ between two clusters and are masked first. `MEANT` lists the intended
 differences, each with its reason. The test fails for a difference that is not listed, and for a listed difference
-that no longer exists.
+that no longer exists. The grown shape runs the commands for data, with a login and at a data node.
 """
 
 import os
@@ -16,7 +16,9 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 import etcd_servers
 import harness
-from etcd_clients.etcdctl_script import STEPS
+import shapes
+from cluster import Cluster
+from etcd_clients.etcdctl_script import DATA_STEPS, SINGLE_MEMBER_STEPS
 
 # The words of each step, and the reason why Quorate prints something else.
 MEANT = {
@@ -82,13 +84,12 @@ def masked(text):
     return "\n".join(line.rstrip() for line in text.strip().splitlines())
 
 
-def run_step(program, endpoint, step, kept):
+def run_step(program, flags, step, kept):
     """Returns the output that a user sees: both streams, masked, and the exit status."""
     asked, options = words(step)
     command = [
         program,
-        "--endpoints",
-        endpoint,
+        *flags,
         *(word.format(**kept) if "{" in word and word[0] != "$" else word for word in asked),
     ]
     process = subprocess.Popen(
@@ -114,15 +115,17 @@ def run_step(program, endpoint, step, kept):
     return "\n".join(part for part in (masked(out), masked(err), ended) if part)
 
 
-def host_and_port(servers):
-    return servers.etcd_endpoints()[0].removeprefix("http://")
+def flags_for(servers: Cluster | etcd_servers.Etcd) -> list[str]:
+    """Returns the flags with one member's address, and with the login if the cluster has users."""
+    node, root = (servers.entry_node, servers.root) if isinstance(servers, Cluster) else (0, None)
+    login = [f"--user={root.user}:{root.token}"] if root else []
+    return ["--endpoints", servers.etcd_endpoints()[node].removeprefix("http://"), *login]
 
 
-def run_script(program, endpoint, scratch, slow):
+def run_script(program, flags, scratch, steps):
     kept = {"scratch": scratch}
-    steps = [step for step in STEPS if slow or not words(step)[1].get("slow")]
     os.makedirs(scratch, exist_ok=True)
-    return [(" ".join(words(step)[0]), run_step(program, endpoint, step, kept)) for step in steps]
+    return [(" ".join(words(step)[0]), run_step(program, flags, step, kept)) for step in steps]
 
 
 def compare(of_etcd, of_other):
@@ -131,20 +134,22 @@ def compare(of_etcd, of_other):
 
 def run(options, scratch, _dice):
     binary = etcd_servers.find("etcd", options.etcd)
-    said = []
+    said, steps, meant = [], DATA_STEPS, set(MEANT)
+    if options.shape is shapes.SMALL:
+        steps = steps + [step for step in SINGLE_MEMBER_STEPS if options.slow or not words(step)[1].get("slow")]
+    else:
+        meant -= {" ".join(words(step)[0]) for step in SINGLE_MEMBER_STEPS}
     for number, given in enumerate(options.etcdctl or [None]):
         program = etcd_servers.find("etcdctl", given)
         folder = os.path.join(scratch, str(number))
         with etcd_servers.Etcd(binary, os.path.join(folder, "etcd")) as etcd:
-            of_etcd = run_script(program, host_and_port(etcd), os.path.join(folder, "quorate-etcdctl-1"), options.slow)
+            of_etcd = run_script(program, flags_for(etcd), os.path.join(folder, "quorate-etcdctl-1"), steps)
         if options.only_etcd:
             other = etcd_servers.Etcd(binary, os.path.join(folder, "other"))
         else:
             other = etcd_servers.quorate(options.binary, os.path.join(folder, "quorate"), nodes=1)
         with other:
-            of_other = run_script(
-                program, host_and_port(other), os.path.join(folder, "quorate-etcdctl-2"), options.slow
-            )
+            of_other = run_script(program, flags_for(other), os.path.join(folder, "quorate-etcdctl-2"), steps)
         differences = compare(of_etcd, of_other)
         unknown = [row for row in differences if options.only_etcd or options.list or row[0] not in MEANT]
         for step, one, two in unknown:
@@ -154,7 +159,7 @@ def run(options, scratch, _dice):
             )
         version = etcd_servers.version(program)
         said.append(f"etcdctl {version}: {len(of_etcd)} steps, {len(differences) - len(unknown)} differ as meant")
-        gone = MEANT.keys() - {step for step, _, _ in differences}
+        gone = meant - {step for step, _, _ in differences}
         if gone and not (options.only_etcd or options.list):
             raise AssertionError(f"etcdctl {version}: no longer differ: {', '.join(sorted(gone))}")
         if unknown:

@@ -7,7 +7,7 @@ command is stopped, since it would run forever). `{name}` in a word is replaced 
 
 LEASE = r"lease ([0-9a-f]+) granted"
 
-STEPS = [
+DATA_STEPS = [
     (["version"], {}),
     # Keys.
     ["put", "a", "1"],
@@ -88,6 +88,10 @@ STEPS = [
     ["lock", "mutex", "--ttl=5", "echo", "held again"],
     (["elect", "leader", "first"], {"seconds": 2}),
     (["elect", "leader", "--listen"], {"seconds": 2}),
+]
+
+# The output of these steps describes a single member that starts without users.
+SINGLE_MEMBER_STEPS = [
     # The cluster.
     ["member", "list"],
     ["member", "list", "-w", "table"],

@@ -2,12 +2,13 @@
 """Tests an etcd API with the Python client `aetcd` (`pip install aetcd`): keys, transactions, watches, leases, locks,
 maintenance, and features of gRPC itself.
 
-with_python.py HOST:PORT
+ETCD_MEMBERS=N [ETCD_USER=... ETCD_PASSWORD=...] with_python.py HOST:PORT
 
 Prints each check, and exits with 1 at the first failure.
 """
 
 import asyncio
+import os
 import sys
 
 import aetcd
@@ -107,7 +108,7 @@ async def maintenance(client):
     status = await client.status()
     check("status", bool(status.version) and status.raft_term > 0)
     members = [member async for member in client.members()]
-    check("members", len(members) == 1)
+    check("members", len(members) == int(os.environ["ETCD_MEMBERS"]))
     check("no alarms", [alarm async for alarm in client.list_alarms()] == [])
     revision = (await client.put(b"py/compact", b"1")).header.revision
     await client.put(b"py/compact", b"2")
@@ -125,7 +126,9 @@ async def transport(client, address):
 
     async with stub() as plain, stub(grpc.Compression.Gzip) as zipped, stub(grpc.Compression.Deflate) as deflated:
         try:
-            await rpc.KVStub(plain).Put(rpc.PutRequest(key=b"py/large", value=b"x" * 2_200_000))
+            await rpc.KVStub(plain).Put(
+                rpc.PutRequest(key=b"py/large", value=b"x" * 2_200_000), metadata=client.metadata
+            )
             refused = None
         except grpc.RpcError as error:
             refused = error.code(), error.details()
@@ -139,11 +142,11 @@ async def transport(client, address):
         # etcd 3.4 does not support compression.
         if (await client.status()).version.startswith("3.4."):
             return
-        await rpc.KVStub(zipped).Put(rpc.PutRequest(key=b"py/zipped", value=b"z" * 5_000))
-        got = await rpc.KVStub(zipped).Range(rpc.RangeRequest(key=b"py/zipped"))
+        await rpc.KVStub(zipped).Put(rpc.PutRequest(key=b"py/zipped", value=b"z" * 5_000), metadata=client.metadata)
+        got = await rpc.KVStub(zipped).Range(rpc.RangeRequest(key=b"py/zipped"), metadata=client.metadata)
         check("messages compressed by gzip", got.kvs[0].value == b"z" * 5_000)
         try:
-            await rpc.KVStub(deflated).Range(rpc.RangeRequest(key=b"py/zipped"))
+            await rpc.KVStub(deflated).Range(rpc.RangeRequest(key=b"py/zipped"), metadata=client.metadata)
             refused = None
         except grpc.RpcError as error:
             refused = error.code(), error.details()
@@ -156,7 +159,8 @@ async def transport(client, address):
 
 async def main():
     host, port = sys.argv[1].rsplit("/", 1)[-1].rsplit(":", 1)
-    async with aetcd.Client(host=host, port=int(port)) as client:
+    login = {"username": os.environ.get("ETCD_USER"), "password": os.environ.get("ETCD_PASSWORD")}
+    async with aetcd.Client(host=host, port=int(port), **login) as client:
         for part in (keys, transactions, watches, leases, locks, maintenance):
             await part(client)
         await transport(client, f"{host}:{port}")

@@ -47,9 +47,8 @@ def payment(
     build: Callable[[Path, Path], list[str]], options: argparse.Namespace, scratch: str, _dice: random.Random
 ) -> str:
     with Cluster(options.binary, str(Path(scratch, "data")), nodes=1) as cluster:
-        endpoint, document = cluster.endpoint(), Path(scratch, "openapi.json")
+        endpoint, document = cluster.endpoint(cluster.entry_node), Path(scratch, "openapi.json")
         document.write_bytes(cluster.ask(0, "GET", "/v1/openapi.json")[2])
-        command = build(document, Path(scratch, "client"))
 
         def call(method: str, path: str, body: str | None = None) -> bytes:
             status, _, answer = cluster.ask(0, method, f"/v1/keyspaces/default/{path}", body)
@@ -58,8 +57,10 @@ def payment(
 
         revision = json.loads(call("PUT", "keys/balance", str(BALANCE)))["revision"]
         fence = json.loads(call("POST", "locks/till", '{"ttl_ms": 600000}'))["fence"]
+        command = build(document, Path(scratch, "client"))
+        login = [cluster.root.token] if cluster.root else []
         said = [
-            subprocess.check_output([*command, endpoint, str(revision), token], text=True, timeout=60).strip()
+            subprocess.check_output([*command, endpoint, str(revision), token, *login], text=True, timeout=60).strip()
             for token in ("till:1", fence, fence)
         ]
         assert said == ["FENCED not_applied", f"{BALANCE - 30} false", f"{BALANCE - 30} true"], said

@@ -13,6 +13,7 @@ from configuration import STEADY_LEADER
 from parts import WAIT_S
 from ports import KAFKA
 from rdkafka import Kafka
+from wire import Connection
 
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 USER = "ann"
@@ -43,6 +44,8 @@ class Brokers:
         self.cluster.launch()
         try:
             if self._secure:
+                if self.cluster.root:
+                    self.cluster.add_user(USER, roles=["root"])
                 self.cli("kafka", "user", "add", USER)
         except BaseException:
             self.cluster.close()
@@ -58,17 +61,33 @@ class Brokers:
         programs.prepare([self.cluster.binary, *arguments], env=environment, input=self.password)
 
     def login(self) -> dict[str, str]:
-        """Returns librdkafka's settings for a secure cluster."""
-        tls = {"security.protocol": "SASL_SSL", "ssl.ca.location": self.authority}
-        return {**tls, "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": USER, "sasl.password": self.password}
+        """Returns librdkafka's settings for the login that the cluster requires, if any."""
+        if self._secure:
+            tls = {"security.protocol": "SASL_SSL", "ssl.ca.location": self.authority}
+            return {**tls, "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": USER, "sasl.password": self.password}
+        if root := self.cluster.root:
+            plain = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
+            return {**plain, "sasl.username": root.user, "sasl.password": root.token}
+        return {}
 
     @functools.cached_property
     def kafka(self) -> Kafka:
-        return Kafka(self.bootstrap, self.login() if self._secure else {})
+        return Kafka(self.bootstrap, self.login())
+
+    def connect(self, node: int) -> Connection:
+        """Returns a connection without TLS, which has logged in if the cluster has users."""
+        connection = Connection(self.cluster.kafka_address(node))
+        if self.cluster.root:
+            connection.log_in(self.cluster.root)
+        return connection
+
+    def connect_to_leader(self, topic: str) -> Connection:
+        """Connects to the leader of the topic's first partition."""
+        return self.connect(self.kafka.leaders(topic)[0])
 
     def api(self, method: str, path: str, document: object = None) -> Any:
         """Sends an HTTP request about the keyspace `default` to a running node. The request must succeed."""
-        node = self.cluster.running()[0]
+        node = self.cluster.running()[-1 if self.cluster.data_nodes else 0]
         body = None if document is None else json.dumps(document)
         headers = {"Quorate-Timeout-Ms": str(WAIT_S * 1000)}
         status, _, answer = self.cluster.ask(node, method, f"/v1/keyspaces/default/{path}", body, headers, WAIT_S)

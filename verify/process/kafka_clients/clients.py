@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests that Kafka's clients work unchanged with the Kafka API of three nodes.
+"""Tests that Kafka's clients work unchanged with the Kafka API of a cluster.
 
 The clients are confluent-kafka and aiokafka (see requirements.txt), kafkajs from npm, and kcat and Sarama from Debian.
 """
@@ -25,6 +25,7 @@ import operators
 import pinned_versions
 import programs
 import settings_and_sizes
+import shapes
 import with_aiokafka
 import with_http
 import with_kcat
@@ -33,15 +34,20 @@ from dev_process import DevProcess
 from parts import WAIT_S, Parts, add_arguments
 
 
-def run_program(brokers: Brokers, command: list[str]) -> None:
+def run_program(brokers: Brokers, command: list[str], *arguments: str) -> None:
     environment = {**os.environ, "KAFKA_PASSWORD": brokers.password}
-    command = [*command, brokers.bootstrap, brokers.authority, USER]
+    command = [*command, brokers.bootstrap, brokers.authority, USER, *arguments]
     ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=2 * WAIT_S)
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
 def kafkajs(brokers: Brokers) -> None:
     run_program(brokers, programs.javascript(f"{HERE}/javascript", f"{brokers.cluster.folder}/javascript"))
+
+
+def kafkajs_transactions(brokers: Brokers) -> None:
+    command = programs.javascript(f"{HERE}/javascript", f"{brokers.cluster.folder}/javascript-transactions")
+    run_program(brokers, command, "transactions")
 
 
 def sarama(brokers: Brokers) -> None:
@@ -51,30 +57,37 @@ def sarama(brokers: Brokers) -> None:
 
 def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     parts = Parts(options)
-    with DevProcess(options.binary, f"{scratch}/dev") as cluster:
-        parts.run(cluster, [with_kcat.session])
-    with Brokers(options.binary, f"{scratch}/secure", secure=True) as brokers:
-        parts.run(brokers, [kafkajs, sarama, with_aiokafka.sasl, *confluent_security.PARTS])
-    with Brokers(options.binary, f"{scratch}/enforced") as brokers:
-        confluent_permissions.enforce(brokers)
-        parts.run(brokers, confluent_permissions.PARTS)
-    with Brokers(options.binary, f"{scratch}/plain") as brokers:
-        modules = (
-            confluent_groups,
-            confluent_records,
-            confluent_transactions,
-            confluent_admin,
-            settings_and_sizes,
-            migrations,
-            operators,
-            pinned_versions,
-            with_aiokafka,
-            with_http,
-        )
-        parts.run(brokers, [part for module in modules for part in module.PARTS])
-        for part in settings_and_sizes.LARGE_PARTS:
-            parts.run(brokers, [part])
-        parts.run(brokers, [confluent_groups.failover])
+    if options.shape is shapes.SMALL and parts.select([with_kcat.session]):
+        with DevProcess(options.binary, f"{scratch}/dev") as cluster:
+            parts.run(cluster, [with_kcat.session])
+    if secure := parts.select([kafkajs, kafkajs_transactions, sarama, with_aiokafka.sasl, *confluent_security.PARTS]):
+        with Brokers(options.binary, f"{scratch}/secure", secure=True) as brokers:
+            parts.run(brokers, secure)
+    if enforced := parts.select(confluent_permissions.PARTS):
+        with Brokers(options.binary, f"{scratch}/enforced") as brokers:
+            confluent_permissions.enforce(brokers)
+            parts.run(brokers, enforced)
+    modules = (
+        confluent_groups,
+        confluent_records,
+        confluent_transactions,
+        confluent_admin,
+        settings_and_sizes,
+        migrations,
+        operators,
+        pinned_versions,
+        with_aiokafka,
+        with_http,
+    )
+    together = parts.select(part for module in modules for part in module.PARTS)
+    if not options.shape.enforces_users:
+        together += parts.select(pinned_versions.ANONYMOUS_PARTS)
+    alone = parts.select([*settings_and_sizes.LARGE_PARTS, confluent_groups.failover])
+    if together or alone:
+        with Brokers(options.binary, f"{scratch}/plain") as brokers:
+            parts.run(brokers, together)
+            for part in alone:
+                parts.run(brokers, [part])
     return parts.verdict()
 
 

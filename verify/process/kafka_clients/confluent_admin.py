@@ -20,7 +20,7 @@ def cluster(brokers: Brokers) -> None:
     described = brokers.kafka.admin.describe_cluster().result(WAIT_S)
     equal(
         {node.id: (node.host, node.port) for node in described.nodes},
-        {n: brokers.cluster.kafka_address(n) for n in range(3)},
+        {n: brokers.cluster.kafka_address(n) for n in range(brokers.cluster.nodes)},
     )
     equal(described.controller.id, brokers.cluster.wait_leader())
 
@@ -33,7 +33,7 @@ def topics(brokers: Brokers) -> None:
         "TOPIC_ALREADY_EXISTS": NewTopic(topic, 2),
         "TOPIC_EXCEPTION": NewTopic("no spaces", 1),
         "INVALID_PARTITIONS": NewTopic("invalid", 2000),
-        "INVALID_REPLICATION_FACTOR": NewTopic("invalid", 1, 4),
+        "INVALID_REPLICATION_FACTOR": NewTopic("invalid", 1, brokers.cluster.nodes + 1),
         "INVALID_CONFIG": NewTopic("invalid", 1, config={"no.such.setting": "1"}),
     }.items():
         with refused(error):

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from confluent_kafka import Consumer, ConsumerGroupState, TopicPartition
 from confluent_kafka.admin import NewPartitions
 
+import harness
 from brokers import Brokers
 from cluster import wait_until
 from parts import WAIT_S, equal
@@ -137,9 +138,25 @@ def static_member(brokers: Brokers) -> None:
         equal(group.revoked, revoked)
 
 
+def commit_across(brokers: Brokers, fault: Callable[[], None]) -> None:
+    kafka = brokers.kafka
+    topic, producer = kafka.create("failover"), kafka.transactional("failover")
+    producer.begin_transaction()
+    send(producer, topic, [b"before"])
+    with kafka.consumer(topic) as consumer:
+        copier = consumer.consumer_group_metadata()
+    producer.send_offsets_to_transaction([TopicPartition(topic, 0, 1)], copier, WAIT_S)
+    fault()
+    send(producer, topic, [b"after"])
+    # This call never returns if the metadata omits the dead node, which librdkafka has cached as coordinator.
+    producer.send_offsets_to_transaction([TopicPartition(topic, 0, 2)], copier, WAIT_S)
+    producer.commit_transaction(WAIT_S)
+    equal(kafka.committed(topic, topic), 2)
+    equal(kafka.values(topic), [b"before", b"after"])
+
+
 def failover(brokers: Brokers) -> None:
     """The leader is killed. Members keep their partitions and generation, and an open transaction commits."""
-    kafka = brokers.kafka
     with Group(brokers, "failover-eager", EAGER) as classic, Group(brokers, "failover-848", KIP_848) as modern:
         groups = (classic, modern)
         for group in groups * 2:
@@ -147,19 +164,12 @@ def failover(brokers: Brokers) -> None:
         for group in groups:
             group.work(2, 2)
         before = [(group.generation(), group.revoked) for group in groups]
-        topic, producer = kafka.create("failover"), kafka.transactional("failover")
-        producer.begin_transaction()
-        send(producer, topic, [b"before"])
-        with kafka.consumer(topic) as consumer:
-            copier = consumer.consumer_group_metadata()
-        producer.send_offsets_to_transaction([TopicPartition(topic, 0, 1)], copier, WAIT_S)
-        brokers.cluster.kill(brokers.cluster.wait_leader())
-        send(producer, topic, [b"after"])
-        # This call never returns if the metadata omits the dead node, which librdkafka has cached as coordinator.
-        producer.send_offsets_to_transaction([TopicPartition(topic, 0, 2)], copier, WAIT_S)
-        producer.commit_transaction(WAIT_S)
-        equal(kafka.committed(topic, topic), 2)
-        equal(kafka.values(topic), [b"before", b"after"])
+        leader = brokers.cluster.wait_leader()
+        with harness.check("confluent_groups.failover::transaction"):
+            commit_across(brokers, lambda: brokers.cluster.kill(leader))
+        # A transaction that fails as listed has not reached the kill.
+        if leader in brokers.cluster.running():
+            brokers.cluster.kill(leader)
         for group in groups:
             group.work(2, 2)
         equal([(group.generation(), group.revoked) for group in groups], before)

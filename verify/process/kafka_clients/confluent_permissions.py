@@ -22,7 +22,7 @@ from cluster import wait_until
 from parts import WAIT_S, equal
 from rdkafka import EAGER, KIP_848, Kafka, checked, refused, result, send
 
-ADMIN = "admin"
+ADMIN = "operator"
 
 
 def call(brokers: Brokers, method: str, path: str, document: object = None, user: str | None = ADMIN) -> None:

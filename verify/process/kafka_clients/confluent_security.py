@@ -49,6 +49,10 @@ def users(brokers: Brokers) -> None:
     described = kafka.admin.describe_user_scram_credentials(["bob"])
     assert isinstance(described, dict)
     equal([each.iterations for each in result(described).scram_credential_infos], [5000])
+    if brokers.cluster.root:
+        brokers.cluster.grant(
+            "user:bob", [{"action": "write", "keyspace": "default", "kind": "streams", "prefix": topic}]
+        )
     send(kafka.producer(login), topic, [b"accepted"])
     brokers.cli("kafka", "user", "remove", "bob")
     rejected(kafka, topic, login)

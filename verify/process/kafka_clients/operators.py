@@ -12,7 +12,7 @@ from aiokafka.protocol.types import Boolean, CompactArray, CompactString, Int16,
 from brokers import Brokers
 from parts import WAIT_S, equal
 from rdkafka import numbered, send
-from wire import Connection, batch, error_name, frame
+from wire import batch, error_name, frame
 
 TEXT = CompactString("utf-8")
 TRANSACTIONAL_ID_NOT_FOUND = 105
@@ -62,23 +62,26 @@ ADD_PARTITIONS: Api = 24, 5, Struct(each(TEXT, Int64, Int16, Boolean, PARTITIONS
 def ask(brokers: Brokers, node: int, api: Api, *fields: Any) -> Any:
     """Returns the response's fields after the throttle time."""
     key, version, request, response = api
-    with Connection(brokers.cluster.kafka_address(node)) as connection:
+    with brokers.connect(node) as connection:
         connection.send(frame(key, version, b"\0" + request.encode(fields)))
         return response.decode(io.BytesIO(connection.receive()[1:]))[1:]
 
 
 def log_dirs(brokers: Brokers) -> None:
-    topic, records, leader = brokers.kafka.create("log-dirs", 3), batch(numbered(9)), brokers.cluster.wait_leader()
-    with Connection(brokers.cluster.kafka_address(leader)) as connection:
+    topic, records = brokers.kafka.create("log-dirs", 3), batch(numbered(9))
+    leader = brokers.kafka.leaders(topic)[1]
+    with brokers.connect(leader) as connection:
         equal(connection.produce(topic, records, partition=1), 0)
     sizes = [(0, 0, 0, False), (1, len(records), 0, False), (2, 0, 0, False)]
+    partitions = brokers.kafka.admin.list_topics(topic, WAIT_S).topics[topic].partitions
+    local = [size for size in sizes if leader in partitions[size[0]].replicas]
     code, ((dir_code, path, listed, total, usable),) = ask(brokers, leader, DESCRIBE_LOG_DIRS, None)
     disk = os.statvfs(path)
-    equal((code, dir_code, dict(listed)[topic], total), (0, 0, sizes, disk.f_blocks * disk.f_frsize))
+    equal((code, dir_code, dict(listed)[topic], total), (0, 0, local, disk.f_blocks * disk.f_frsize))
     assert 0 < usable <= total and path.startswith(os.path.abspath(brokers.cluster.folder)), (usable, path)
     _, ((_, _, listed, _, _),) = ask(brokers, leader, DESCRIBE_LOG_DIRS, [(topic, [1, 7]), ("missing", [0])])
     equal(listed, [(topic, sizes[1:2])])
-    equal(ask(brokers, leader, LIST_REASSIGNMENTS, 0, None), (0, None, []))
+    equal(ask(brokers, brokers.cluster.wait_leader(), LIST_REASSIGNMENTS, 0, None), (0, None, []))
 
 
 def transactions(brokers: Brokers) -> None:
@@ -124,12 +127,16 @@ def pages(brokers: Brokers) -> None:
     """The server reads 512 rows at a time. Its responses still have each producer and transactional ID once."""
     count, leader = 520, brokers.cluster.wait_leader()
     topic, names = brokers.kafka.create("pages", count), [f"page-{number:03}" for number in range(count)]
-    with Connection(brokers.cluster.kafka_address(leader)) as connection:
+    with brokers.connect(leader) as connection:
         for name in names:
             equal(connection.ask(InitProducerIdRequest_v0(name, 60_000)).error_code, 0)
         producer_id = connection.ask(InitProducerIdRequest_v0(None, 0)).producer_id
-        batches = [(partition, batch([b""], (producer_id, 0), 0)) for partition in range(count)]
-        connection.ask(ProduceRequest_v7(None, -1, WAIT_S * 1000, [(topic, batches)]))
+    leaders = brokers.kafka.leaders(topic)
+    for node in set(leaders):
+        own = [partition for partition in range(count) if leaders[partition] == node]
+        batches = [(partition, batch([b""], (producer_id, 0), 0)) for partition in own]
+        with brokers.connect(node) as connection:
+            connection.ask(ProduceRequest_v7(None, -1, WAIT_S * 1000, [(topic, batches)]))
     _, _, listed = ask(brokers, leader, LIST_TRANSACTIONS, [], [], -1)
     equal([name for name, *_ in listed if name.startswith("page-")], names)
     (((_, partitions),),) = ask(brokers, leader, DESCRIBE_PRODUCERS, [(topic, list(range(count)))])

@@ -41,6 +41,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only", nargs="+", default=[""], help="run only parts whose names contain one of these words")
 
 
+def name_of(part: Callable[..., None]) -> str:
+    return f"{part.__module__}.{part.__name__}".removeprefix("__main__.")
+
+
 class Parts:
     """The outcomes of a test's parts. A failed part does not stop the other parts."""
 
@@ -49,15 +53,22 @@ class Parts:
         self._verdicts: list[str] = []
         self._failed: list[str] = []
 
+    def select(self, parts: Iterable[Callable[[Target], None]]) -> list[Callable[[Target], None]]:
+        """Returns the parts that `--only` includes."""
+        selected = []
+        for part in parts:
+            if any(word in name_of(part) for word in self._words):
+                selected.append(part)
+            else:
+                harness.deselect(name_of(part))
+        return selected
+
     def run(self, target: Target, parts: Iterable[Callable[[Target], None]]) -> None:
         with ThreadPoolExecutor(CONCURRENT_MAX) as pool:
-            list(pool.map(lambda part: self._run_one(target, part), parts))
+            list(pool.map(lambda part: self._run_one(target, part), self.select(parts)))
 
     def _run_one(self, target: Target, part: Callable[[Target], None]) -> None:
-        name = f"{part.__module__}.{part.__name__}".removeprefix("__main__.")
-        if not any(word in name for word in self._words):
-            harness.deselect(name)
-            return
+        name = name_of(part)
         began = time.monotonic()
         try:
             with harness.check(name) as outcome:

@@ -21,10 +21,6 @@ PRODUCES = [produce.ProduceRequest_v0, produce.ProduceRequest_v1, produce.Produc
 LATEST, EARLIEST = -1, -2
 
 
-def connect(brokers: Brokers) -> Connection:
-    return Connection(brokers.cluster.kafka_address(brokers.cluster.wait_leader()))
-
-
 def ask(leader: Connection, request: Any) -> Any:
     """Returns the response, which must have no bytes beyond its version's fields."""
     leader.send(encode(request))
@@ -67,7 +63,7 @@ def librdkafka(brokers: Brokers) -> None:
 def message_sets(brokers: Brokers) -> None:
     """Each version of Produce sends messages of format 1 with another codec: gzip, Snappy and LZ4."""
     topic = brokers.kafka.create("message-sets")
-    with connect(brokers) as leader:
+    with brokers.connect_to_leader(topic) as leader:
         for version, request in enumerate(PRODUCES):
             builder = LegacyRecordBatchBuilder(1, version + 1, 1 << 20)
             for index in range(2):
@@ -87,7 +83,7 @@ def marker_before_a_large_batch(brokers: Brokers) -> None:
     producer.begin_transaction()
     send(producer, topic, [b"first"])
     producer.commit_transaction(WAIT_S)
-    with connect(brokers) as leader:
+    with brokers.connect_to_leader(topic) as leader:
         equal(messages(leader, 0, topic, 1), [])
         equal(leader.produce(topic, batch([bytes(2000)])), 2)
         equal(messages(leader, 0, topic, 1, max_bytes=2050), [(2, None, bytes(2000))])
@@ -108,34 +104,40 @@ def epoch_end(leader: Connection, version: int, topic: str, epoch: int) -> Any:
 
 def first_versions(brokers: Brokers) -> None:
     topic = group = "first-versions"
-    with connect(brokers) as leader:
+    with brokers.connect(brokers.cluster.wait_leader()) as leader:
         new: list[tuple[object, ...]] = [(topic, 1, 3, [], [])]
         equal(ask(leader, admin.CreateTopicsRequest_v1(new, 0, True)).topic_errors, [(topic, 0, None)])
         equal(ask(leader, admin.CreateTopicsRequest_v0(new, 0)).topic_errors, [(topic, 0)])
-        equal(leader.produce(topic, batch(numbered(3))), 0)
-        for time_ms, expected in ((EARLIEST, 0), (LATEST, 3), (0, 0), (int(time.time() + 3600) * 1000, 3)):
-            response = ask(leader, offset.OffsetRequest_v0(-1, [(topic, [(0, time_ms, 1)])]))
-            equal(only_partition(response.topics), (0, [expected]))
-        equal([epoch_end(leader, version, topic, 0) for version in (0, 1)], [(0, 0, 0), (0, 0, 0, 0)])
+        brokers.kafka.wait_partitions(topic, 1)
+        with brokers.connect_to_leader(topic) as owner:
+            equal(owner.produce(topic, batch(numbered(3))), 0)
+            for time_ms, expected in ((EARLIEST, 0), (LATEST, 3), (0, 0), (int(time.time() + 3600) * 1000, 3)):
+                response = ask(owner, offset.OffsetRequest_v0(-1, [(topic, [(0, time_ms, 1)])]))
+                equal(only_partition(response.topics), (0, [expected]))
+            equal([epoch_end(owner, version, topic, 0) for version in (0, 1)], [(0, 0, 0), (0, 0, 0, 0)])
         equal(only_partition(ask(leader, commit.OffsetCommitRequest_v0(group, [(topic, [(0, 2, "m")])])).topics), (0,))
         equal(only_partition(ask(leader, commit.OffsetFetchRequest_v0(group, [(topic, [0])])).topics), (2, "m", 0))
+        if brokers.cluster.root:
+            brokers.cluster.add_user("ann")
         acl = (2, topic, "User:ann", "*", 3, 3)
         codes = [
             ask(leader, admin.DescribeAclsRequest_v0(*acl)).error_code,
             ask(leader, admin.CreateAclsRequest_v0([acl])).creation_responses[0][0],
             ask(leader, admin.DeleteAclsRequest_v0([acl])).filter_responses[0][0],
         ]
-        equal(set(map(error_name, codes)), {"SECURITY_DISABLED"})
+        equal(set(map(error_name, codes)), {"NO_ERROR" if brokers.cluster.root else "SECURITY_DISABLED"})
         equal(ask(leader, admin.DeleteTopicsRequest_v0([topic], 0)).topic_error_codes, [(topic, 0)])
 
 
 def unserved_version(brokers: Brokers) -> None:
     """The log names the cause, although another bad request came just before."""
     for data in (b"GET / HTTP/1.1\r\n\r\n", frame(1, 99, b"")):
-        with Connection(brokers.cluster.kafka_address(0)) as node:
+        with brokers.connect(0) as node:
             closes(node, data)
     cause = "sent Fetch in version 99, and only the versions 0 to 17 are served"
     wait_until("the log names the version", lambda: cause in Path(brokers.cluster.log_path(0)).read_text(), WAIT_S)
 
 
-PARTS = [librdkafka, message_sets, marker_before_a_large_batch, first_versions, unserved_version]
+# Kafka has had SASL PLAIN only since 0.10, so older clients cannot log in.
+ANONYMOUS_PARTS = [librdkafka]
+PARTS = [message_sets, marker_before_a_large_batch, first_versions, unserved_version]

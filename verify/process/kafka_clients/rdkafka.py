@@ -47,13 +47,25 @@ def checked(message: Message) -> Message:
     return message
 
 
+@contextlib.contextmanager
+def cause_reported(producer: Producer) -> Iterator[None]:
+    """Raises the broker's error if a transaction has failed. librdkafka reports it only when it refuses the commit."""
+    try:
+        yield
+    except KafkaException as error:
+        if error.args[0].name() in ("_PURGE_QUEUE", "_STATE"):
+            producer.commit_transaction(WAIT_S)
+        raise
+
+
 def send(producer: Producer, topic: str, values: Iterable[bytes | None], **fields: Any) -> list[Message]:
     """Produces the values, and returns their delivery reports."""
     reports: list[Message] = []
-    for value in values:
-        producer.produce(topic, value, on_delivery=lambda _, report: reports.append(report), **fields)
-    equal(producer.flush(WAIT_S), 0)
-    return [checked(report) for report in reports]
+    with cause_reported(producer):
+        for value in values:
+            producer.produce(topic, value, on_delivery=lambda _, report: reports.append(report), **fields)
+        equal(producer.flush(WAIT_S), 0)
+        return [checked(report) for report in reports]
 
 
 class Kafka:
@@ -88,6 +100,11 @@ class Kafka:
             return (len(found.partitions) if found else 0) == count
 
         wait_until(f"{topic} has {count} partitions", listed, WAIT_S)
+
+    def leaders(self, topic: str) -> list[int]:
+        """Returns the leader of each partition."""
+        partitions = self.admin.list_topics(topic, WAIT_S).topics[topic].partitions
+        return [partitions[number].leader for number in range(len(partitions))]
 
     def read(
         self, topic: str, partition: int = 0, start: int = OFFSET_BEGINNING, settings: Settings = DEFAULTS

@@ -12,8 +12,8 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from brokers import Brokers
 from cluster import wait_until
 from parts import WAIT_S, equal
-from rdkafka import numbered, result, send
-from wire import Connection, batch, error_name, only_partition
+from rdkafka import cause_reported, numbered, result, send
+from wire import batch, error_name, only_partition
 
 ZSTD = 4
 MIB = 1 << 20
@@ -57,7 +57,7 @@ def keyed_batch(records: Iterable[tuple[bytes | None, bytes, int]], codec: int =
 
 def refusal(brokers: Brokers, topic: str, records: bytes) -> tuple[str, dict[int, str], str]:
     """Returns the error of a batch, the messages about its records, and the message about the batch."""
-    with Connection(brokers.cluster.kafka_address(brokers.cluster.wait_leader())) as leader:
+    with brokers.connect_to_leader(topic) as leader:
         response = leader.ask(ProduceRequest_v8(None, -1, WAIT_S * 1000, [(topic, [(0, records)])]))
     code, *_, record_errors, message = only_partition(response.topics)
     return error_name(code), dict(record_errors), message
@@ -132,20 +132,23 @@ def invalid_records(brokers: Brokers) -> None:
 
 def large_request(brokers: Brokers) -> None:
     """The request is just below Kafka's limit of 100 MiB."""
-    partitions, value = 104, bytes(1_000_000)
-    topic, records = brokers.kafka.create("large-request", partitions), batch([value])
-    request = ProduceRequest_v7(None, -1, WAIT_S * 1000, [(topic, [(n, records) for n in range(partitions)])])
-    with Connection(brokers.cluster.kafka_address(brokers.cluster.wait_leader())) as leader:
+    count, value = 104, bytes(1_000_000)
+    topic, records = brokers.kafka.create("large-request", count * brokers.cluster.shape.shards), batch([value])
+    leaders = brokers.kafka.leaders(topic)
+    partitions = [n for n, node in enumerate(leaders) if node == leaders[0]][:count]
+    equal(len(partitions), count)
+    request = ProduceRequest_v7(None, -1, WAIT_S * 1000, [(topic, [(n, records) for n in partitions])])
+    with brokers.connect_to_leader(topic) as leader:
         ((_, answers),) = leader.ask(request).topics
-    equal([answer[:3] for answer in answers], [(n, 0, 0) for n in range(partitions)])
-    equal(brokers.kafka.values(topic, partitions - 1), [value])
+    equal([answer[:3] for answer in answers], [(n, 0, 0) for n in partitions])
+    equal(brokers.kafka.values(topic, partitions[-1]), [value])
 
 
 def expanding_batch(brokers: Brokers) -> None:
     """The batch is far below `max.message.bytes`, and has 80 MiB after decompression."""
     topic, now_ms = brokers.kafka.create("expanding-batch"), int(time.time() * 1000)
     records = keyed_batch([(None, bytes(MIB), now_ms)] * 80 + [(None, b"last", now_ms)], ZSTD)
-    with Connection(brokers.cluster.kafka_address(brokers.cluster.wait_leader())) as leader:
+    with brokers.connect_to_leader(topic) as leader:
         equal(leader.produce(topic, records), 0)
     page = brokers.api("GET", f"streams/{topic}/records?partition=0&from=80")
     equal([record["offset"] for record in page["records"]], [80])
@@ -156,9 +159,10 @@ def wide_transaction(brokers: Brokers) -> None:
     topics = [kafka.create(f"wide-transaction-{n}", partitions) for n in range(2)]
     producer = kafka.transactional("wide-transaction", {"transaction.timeout.ms": 3 * WAIT_S * 1000})
     producer.begin_transaction()
-    for topic in topics:
-        for partition in range(partitions):
-            producer.produce(topic, b"committed", partition=partition)
+    with cause_reported(producer):
+        for topic in topics:
+            for partition in range(partitions):
+                producer.produce(topic, b"committed", partition=partition)
     producer.commit_transaction(2 * WAIT_S)
     for topic in topics:
         equal([each["stable"] for each in brokers.api("GET", f"streams/{topic}")["partitions"]], [2] * partitions)

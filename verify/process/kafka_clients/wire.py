@@ -7,11 +7,13 @@ import time
 from collections.abc import Iterable
 from typing import Any, Self
 
+from aiokafka.protocol.admin import SaslAuthenticateRequest_v0, SaslHandShakeRequest_v1
 from aiokafka.protocol.produce import ProduceRequest_v7
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
 from confluent_kafka import KafkaError
 
-from parts import WAIT_S
+from api_clients import Login
+from parts import WAIT_S, equal
 
 # A producer's ID and epoch.
 Identity = tuple[int, int]
@@ -81,6 +83,10 @@ class Connection:
     def ask(self, request: Any) -> Any:
         self.send(encode(request))
         return request.RESPONSE_TYPE.decode(self.receive())
+
+    def log_in(self, login: Login) -> None:
+        equal(self.ask(SaslHandShakeRequest_v1("PLAIN")).error_code, 0)
+        equal(self.ask(SaslAuthenticateRequest_v0(f"\0{login.user}\0{login.token}".encode())).error_code, 0)
 
     def produce(self, topic: str, records: bytes, partition: int = 0, transaction: str | None = None) -> int | str:
         """Returns the batch's offset, or the name of the error."""

@@ -24,13 +24,25 @@ def blocking(part: Callable[[Brokers], Awaitable[None]]) -> Callable[[Brokers], 
     return functools.wraps(part)(lambda brokers: asyncio.run(asyncio.wait_for(part(brokers), 2 * WAIT_S)))
 
 
+def access_to(brokers: Brokers) -> dict[str, str]:
+    """Returns the addresses, and the login if the cluster has users."""
+    settings = {"bootstrap_servers": brokers.bootstrap}
+    if root := brokers.cluster.root:
+        settings |= {
+            "security_protocol": "SASL_PLAINTEXT",
+            "sasl_plain_username": root.user,
+            "sasl_plain_password": root.token,
+        }
+    return settings
+
+
 def consumer_of(brokers: Brokers, *topics: str, **settings: Any) -> AIOKafkaConsumer:
     own = {"auto_offset_reset": "earliest", "enable_auto_commit": False, "isolation_level": "read_committed"}
-    return AIOKafkaConsumer(*topics, bootstrap_servers=brokers.bootstrap, heartbeat_interval_ms=300, **own, **settings)
+    return AIOKafkaConsumer(*topics, heartbeat_interval_ms=300, **access_to(brokers), **own, **settings)
 
 
 def producer_of(brokers: Brokers, **settings: Any) -> AIOKafkaProducer:
-    return AIOKafkaProducer(bootstrap_servers=brokers.bootstrap, enable_idempotence=True, **settings)
+    return AIOKafkaProducer(enable_idempotence=True, **(access_to(brokers) | settings))
 
 
 async def take(consumer: AIOKafkaConsumer, count: int) -> list[bytes]:
@@ -127,7 +139,7 @@ async def exactly_once(brokers: Brokers) -> None:
 @blocking
 async def admin(brokers: Brokers) -> None:
     topic, partition = "aio-admin", TopicPartition("aio-admin", 0)
-    client = AIOKafkaAdminClient(bootstrap_servers=brokers.bootstrap)
+    client = AIOKafkaAdminClient(**access_to(brokers))
     await client.start()
     try:
         await client.create_topics([NewTopic(topic, 1, 1)])

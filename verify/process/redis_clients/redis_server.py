@@ -1,4 +1,4 @@
-"""The machine's redis-server, without files and on a free port. It is ended by its process ID."""
+"""The servers for Redis' clients: a node's URL, and the machine's redis-server without files on a free port."""
 
 import os
 import shutil
@@ -9,8 +9,8 @@ import sys
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 import harness
-from cluster import wait_until
-from ports import reserve_port
+from cluster import Cluster, wait_until
+from ports import REDIS, reserve_port
 
 
 def find(program):
@@ -19,6 +19,12 @@ def find(program):
     if path is None:
         raise harness.NotRun(f"there is no {program} here (apt install redis-server redis-tools)")
     return path
+
+
+def url_of(cluster: Cluster, node: int, api: int = REDIS, database: int = 0) -> str:
+    """Returns the URL of a node's database, with the login if the cluster has users."""
+    login = f"{cluster.root.user}:{cluster.root.token}@" if cluster.root else ""
+    return f"redis://{login}{cluster.address(node, api)}/{database}"
 
 
 class RedisServer:

@@ -2,14 +2,16 @@
 """Tests a Redis API with the Python client `redis`: connections, types, pipelines, transactions, expiry, scans,
 queues, scripts, errors.
 
-with_python.py PORT
+with_python.py URL
 
-Prints each check, and exits with 1 at the first failure.
+Prints a JSON object with the errors of each part. A part ends at its first error.
 """
 
+import json
 import sys
-import threading
 import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
 
 import redis
 
@@ -17,9 +19,7 @@ EXPIRY_MS = 400
 
 
 def check(what, held):
-    print(f"{'ok  ' if held else 'FAIL'}  {what}", flush=True)
-    if not held:
-        sys.exit(1)
+    assert held, what
 
 
 def strings(client):
@@ -30,7 +30,6 @@ def strings(client):
     check(
         "counters", client.incr("py:n", 5) == 5 and client.decr("py:n") == 4 and client.incrbyfloat("py:f", 0.1) == 0.1
     )
-    check("many", client.mset({"py:x": 1, "py:y": 2}) and client.mget("py:x", "py:none", "py:y") == ["1", None, "2"])
     check("a type per key", client.type("py:a") == "string" and client.type("py:none") == "none")
 
 
@@ -82,29 +81,33 @@ def pipelines(client):
             "stored and published",
             pipe.setex("py:result", 100, "done").publish("py:result", "done").execute() == [True, 0],
         )
+
+
+def several_keys(client: redis.Redis) -> None:
+    check("many", client.mset({"py:x": 1, "py:y": 2}) and client.mget("py:x", "py:none", "py:y") == ["1", None, "2"])
     many = {f"py:more:{number}": str(number) for number in range(1200)}
     check("1200 keys in one command", client.mset(many) and client.mget(*many) == list(many.values()))
     check("and gone with one", client.delete(*many) == 1200)
 
+
+def transfers(client: redis.Redis) -> None:
     def add():
-        own = redis.Redis(port=client.connection_pool.connection_kwargs["port"], decode_responses=True)
+        own = redis.Redis.from_url(sys.argv[1], decode_responses=True)
         for _ in range(20):
-            own.transaction(lambda pipe: transfer(pipe), "py:one", "py:other")
+            own.transaction(lambda pipe: transfer(pipe), "py:one", "py:two")
         own.close()
 
     def transfer(pipe):
-        one, other = int(pipe.get("py:one")), int(pipe.get("py:other"))
+        one, other = int(pipe.get("py:one")), int(pipe.get("py:two"))
         pipe.multi()
         pipe.set("py:one", one - 1)
-        pipe.set("py:other", other + 1)
+        pipe.set("py:two", other + 1)
 
-    client.mset({"py:one": 100, "py:other": 0})
-    threads = [threading.Thread(target=add) for _ in range(4)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    check("80 transfers by 4 clients, under WATCH", client.mget("py:one", "py:other") == ["20", "80"])
+    client.mset({"py:one": 100, "py:two": 0})
+    with ThreadPoolExecutor(4) as threads:
+        for added in [threads.submit(add) for _ in range(4)]:
+            added.result()
+    check("80 transfers by 4 clients, under WATCH", client.mget("py:one", "py:two") == ["20", "80"])
 
 
 def expiry(client):
@@ -148,7 +151,6 @@ def others(client):
     check("the client's name", client.client_setname("trial") and client.client_getname() == "trial")
     check("no eviction", client.info()["maxmemory_policy"] == "noeviction" and client.info()["used_memory"] > 0)
     check("the list of clients", "trial" in [each["name"] for each in client.client_list()])
-    check("wait", client.wait(0, 100) >= 0)
     told = client.info()
     check(
         "info counts",
@@ -162,14 +164,23 @@ def others(client):
     check("and the connection lives on", client.ping())
 
 
+def wait(client: redis.Redis) -> None:
+    check("wait", client.wait(0, 100) >= 0)
+
+
 def main():
+    parts = strings, collections, channels, pipelines, several_keys, transfers, expiry, queues, scripts, others, wait
+    errors = {part.__name__: "" for part in parts}
     for protocol in (2, 3):
-        client = redis.Redis(port=int(sys.argv[1]), decode_responses=True, protocol=protocol)
+        client = redis.Redis.from_url(sys.argv[1], decode_responses=True, protocol=protocol)
         client.flushdb()
-        print(f"with RESP{protocol}")
-        for part in (strings, collections, channels, pipelines, expiry, queues, scripts, others):
-            part(client)
+        for part in parts:
+            try:
+                part(client)
+            except Exception:
+                errors[part.__name__] += f"with RESP{protocol}: {traceback.format_exc()}"
         client.close()
+    print(json.dumps(errors))
 
 
 if __name__ == "__main__":

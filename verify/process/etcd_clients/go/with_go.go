@@ -3,7 +3,7 @@
 //
 //	GO111MODULE=off GOPATH=/usr/share/gocode go run with_go.go HOST:PORT
 //
-// Prints each check, and exits with 1 at the first failure.
+// Logs in with ETCD_USER and ETCD_PASSWORD, if they are set. Prints each check, and exits with 1 at the first failure.
 package main
 
 import (
@@ -256,7 +256,12 @@ func users(c *clientv3.Client, endpoint string) {
 	check("a wrong password is refused", err == rpctypes.ErrAuthFailed)
 	root, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second, Username: "root", Password: "root"})
 	must("log in", err)
-	_, err = root.AuthDisable(ctx)
+	// If the cluster enforces its own users, only its administrator may open the keyspace to everybody.
+	administrator := root
+	if c.Username != "" {
+		administrator = c
+	}
+	_, err = administrator.AuthDisable(ctx)
 	must("disable", err)
 	for _, name := range []string{"go-ann", "root"} {
 		_, err = c.UserDelete(ctx, name)
@@ -272,7 +277,8 @@ func users(c *clientv3.Client, endpoint string) {
 
 func main() {
 	endpoint := strings.TrimPrefix(os.Args[1], "http://")
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second})
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second,
+		Username: os.Getenv("ETCD_USER"), Password: os.Getenv("ETCD_PASSWORD")})
 	must("connect", err)
 	keys(c)
 	transactions(c)

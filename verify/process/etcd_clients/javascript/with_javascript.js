@@ -1,12 +1,14 @@
 // Tests an etcd API with the JavaScript client `etcd3` (npm): keys, transactions, watches, leases, locks, elections, users.
 //
-//     node with_javascript.js HOST:PORT
+//     [ETCD_USER=... ETCD_PASSWORD=...] node with_javascript.js HOST:PORT
 //
 // Prints each check, and exits with 1 at the first failure.
 import { Etcd3 } from "etcd3";
 
 const hosts = process.argv[2].replace(/^http:\/\//, "");
-const client = new Etcd3({ hosts: `http://${hosts}` });
+const { ETCD_USER: username, ETCD_PASSWORD: password } = process.env;
+const login = username && { username, password };
+const client = new Etcd3({ hosts: `http://${hosts}`, auth: login });
 
 function check(what, held) {
   console.log(`${held ? "ok  " : "FAIL"}  ${what}`);
@@ -148,8 +150,11 @@ async function users() {
   check("may read what is open", (await ann.get("js/open/1").string()) === null);
   check("and nothing else", /permission denied/.test(String(await refused(ann.get("js/a").string()))));
   check("nor write", /permission denied/.test(String(await refused(ann.put("js/open/1").value("1").exec()))));
-  check("without a name nothing", (await refused(client.get("js/open/1").string())) !== null);
-  const chief = new Etcd3({ hosts: `http://${hosts}`, auth: { username: "root", password: "root" } });
+  const nobody = new Etcd3({ hosts: `http://${hosts}` });
+  check("without a name nothing", (await refused(nobody.get("js/open/1").string())) !== null);
+  nobody.close();
+  // If the cluster enforces its own users, only its administrator may open the keyspace to everybody.
+  const chief = new Etcd3({ hosts: `http://${hosts}`, auth: login ?? { username: "root", password: "root" } });
   await chief.auth.authDisable();
   for (const name of ["root", "js-ann"]) await client.user(name).delete();
   for (const name of ["root", "js-reader"]) await refused(client.role(name).delete());

@@ -1,4 +1,4 @@
-// Charges an order with a generated client. Arguments: endpoint, the balance's revision, fencing token.
+// Charges an order with a generated client. Arguments: endpoint, the balance's revision, fencing token, API token.
 package main
 
 import (
@@ -15,6 +15,10 @@ import (
 func main() {
 	config := quorate.NewConfiguration()
 	config.Servers = quorate.ServerConfigurations{{URL: os.Args[1]}}
+	ctx := context.Background()
+	if len(os.Args) > 4 {
+		ctx = context.WithValue(ctx, quorate.ContextAccessToken, os.Args[4])
+	}
 	api := quorate.NewAPIClient(config).DefaultAPI
 	revision, err := strconv.ParseInt(os.Args[2], 10, 64)
 	if err != nil {
@@ -31,7 +35,7 @@ func main() {
 			{TxnOpOneOf: quorate.NewTxnOpOneOf(quorate.TxnOpOneOfPut{Key: &paid, Value: &amount})},
 		},
 	}
-	request := api.RunTransaction(context.Background(), "default").QuorateFence(os.Args[3]).Txn(payment)
+	request := api.RunTransaction(ctx, "default").QuorateFence(os.Args[3]).Txn(payment)
 	done, _, err := request.IdempotencyKey("order-17").Execute()
 
 	var rejected *quorate.GenericOpenAPIError

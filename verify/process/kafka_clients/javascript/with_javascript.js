@@ -1,6 +1,6 @@
 // Tests a Kafka API with kafkajs over TLS: SASL, records, a rebalance, transactions, admin calls.
 //
-//   KAFKA_PASSWORD=... node with_javascript.js HOST:PORT,... AUTHORITY.pem USER
+//   KAFKA_PASSWORD=... node with_javascript.js HOST:PORT,... AUTHORITY.pem USER [transactions]
 //
 // Exits with 1 at the first failure.
 import assert from "node:assert/strict";
@@ -9,7 +9,7 @@ import { readFileSync } from "node:fs";
 import kafkajs from "kafkajs";
 
 const { CompressionTypes, ConfigResourceTypes, Kafka, Partitioners, logLevel } = kafkajs;
-const [brokers, authority, username] = process.argv.slice(2);
+const [brokers, authority, username, part] = process.argv.slice(2);
 const WAIT_MS = 60_000;
 
 function client(mechanism, password = process.env.KAFKA_PASSWORD) {
@@ -62,7 +62,7 @@ async function sasl() {
   for (const mechanism of ["plain", "scram-sha-256", "scram-sha-512"]) {
     const accepted = client(mechanism).admin();
     await accepted.connect();
-    assert.equal((await accepted.describeCluster()).brokers.length, 3);
+    assert.equal((await accepted.describeCluster()).brokers.length, brokers.split(",").length);
     await accepted.disconnect();
     await assert.rejects(client(mechanism, "wrong").admin().connect(), { name: "KafkaJSSASLAuthenticationError" });
   }
@@ -150,6 +150,10 @@ async function administration() {
 }
 
 await admin.connect();
-await Promise.all([sasl(), records(), rebalance(), transactions()]);
-await administration();
+if (part === "transactions") {
+  await transactions();
+} else {
+  await Promise.all([sasl(), records(), rebalance()]);
+  await administration();
+}
 await admin.disconnect();

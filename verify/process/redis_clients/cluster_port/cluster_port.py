@@ -25,11 +25,15 @@ from clients import RUN_SECONDS, benchmark  # type: ignore[attr-defined]  # mypy
 from cluster import APIS, Cluster, wait_until
 from dev_process import DevProcess
 from fixture import with_users
-from ports import OFFSETS, REDIS, REDIS_CLUSTER, reserve
-from redis_server import find
+from ports import OFFSETS, REDIS_CLUSTER, reserve
+from redis_server import find, url_of
 from resp import Connection
 
 SHARDS = 6
+
+
+def connect(cluster: Cluster, node: int) -> Connection:
+    return cluster.redis(cluster.root, node, at_cluster_port=True)
 
 
 def leaders(cluster: Cluster, node: int) -> list[int]:
@@ -40,18 +44,20 @@ def settled_leaders(cluster: Cluster) -> list[int]:
     """Waits until all nodes know the same leaders and masters."""
 
     def agreed() -> list[int] | None:
-        maps = [Connection(cluster.port(node, REDIS_CLUSTER)).one("CLUSTER", "SLOTS") for node in range(3)]
+        maps = [connect(cluster, node).one("CLUSTER", "SLOTS") for node in range(cluster.nodes)]
         known = leaders(cluster, 0)
-        is_agreed = all(maps[node] == maps[0] and leaders(cluster, node) == known for node in (1, 2))
+        is_agreed = all(maps[node] == maps[0] and leaders(cluster, node) == known for node in range(1, cluster.nodes))
         return known if is_agreed and None not in known else None
 
+    if cluster.shape.is_balanced:
+        cluster.wait_placed()
     return list(wait_until("agreement on the leaders", agreed, every=0.2))
 
 
 @contextlib.contextmanager
 def running(binary: str, folder: str, shards: int) -> Iterator[Cluster]:
     with Cluster(binary, folder, apis=(*APIS, REDIS_CLUSTER), databases=["jobs"]) as cluster:
-        cluster.cli("keyspace", "create", "jobs", *(["--shards", str(shards), "--hash", "slots"] if shards > 1 else []))
+        cluster.create_keyspace("jobs", {"shards": shards, "hash": "slots"} if shards > 1 else {})
         settled_leaders(cluster)
         yield cluster
 
@@ -73,7 +79,9 @@ def check_redirections(cluster: Cluster, nodes: list[Connection], plain: Connect
     for shard, tag in enumerate(tags):
         leader = settled_leaders(cluster)[shard]
         moved = f"MOVED {nodes[0].one('CLUSTER', 'KEYSLOT', tag)} 127.0.0.1:{cluster.port(leader, REDIS_CLUSTER)}"
-        assert [node.one("INCR", tag) for node in nodes] == [1 if node == leader else moved for node in range(3)]
+        assert [node.one("INCR", tag) for node in nodes] == [
+            1 if node == leader else moved for node in range(cluster.nodes)
+        ]
         _, queued, ended = nodes[leader - 1].all(["MULTI"], ["INCR", tag], ["EXEC"])
         assert queued == moved and ended.startswith("EXECABORT")
         *_, queued, ended = nodes[leader].all(["MULTI"], ["INCR", tag], ["INCR", tags[shard - 1]], ["EXEC"])
@@ -89,9 +97,9 @@ def check_redirections(cluster: Cluster, nodes: list[Connection], plain: Connect
 
 
 def check_channels(cluster: Cluster, nodes: list[Connection]) -> None:
-    subscriber = Connection(cluster.port(0, REDIS_CLUSTER))
+    subscriber = connect(cluster, 0)
     assert subscriber.all(["PSUBSCRIBE", "*"], ["SSUBSCRIBE", "c"])[1] == [b"ssubscribe", b"c", 1]
-    assert [node.one("PUBSUB", "SHARDNUMSUB", "c")[1] for node in nodes] == [1, 0, 0]
+    assert [node.one("PUBSUB", "SHARDNUMSUB", "c")[1] for node in nodes] == [1] + [0] * (cluster.nodes - 1)
     assert nodes[1].all(["SPUBLISH", "c", "s"], ["PUBLISH", "c", "p"]) == [1, 1]
     assert [subscriber.read(), subscriber.read()] == [[b"smessage", b"c", b"s"], [b"pmessage", b"*", b"c", b"p"]]
     assert subscriber.one("SUNSUBSCRIBE") == [b"sunsubscribe", b"c", 0]
@@ -115,27 +123,28 @@ def check_all_keys(cluster: Cluster, nodes: list[Connection], plain: Connection)
 
     # The shards move to nodes that the client has already scanned.
     last = settled_leaders(cluster)[0]
-    found = {key for node in range(3) if node != last for key in scan(nodes[node])}
+    found = {key for node in range(cluster.nodes) if node != last for key in scan(nodes[node])}
     os.kill(cluster.pids[last], signal.SIGSTOP)
     try:
-        wait_until("new leaders", lambda: not {last, None} & set(leaders(cluster, (last + 1) % 3)))
+        wait_until("new leaders", lambda: not {last, None} & set(leaders(cluster, (last + 1) % cluster.nodes)))
     finally:
         os.kill(cluster.pids[last], signal.SIGCONT)
     settled_leaders(cluster)
     assert found < found | set(scan(nodes[last])) == set(keys)
-    for node in range(3):
+    for node in range(cluster.nodes):
         assert plain.all(*(["SET", key, key] for key, *_ in by_shard)) == ["OK"] * SHARDS
         assert nodes[node].one("FLUSHALL") == "OK"
         assert plain.one("DBSIZE") == 0, "each master empties all shards"
     for first, _, (_, port, *_) in nodes[0].one("CLUSTER", "SLOTS"):
         key = next(key for key in map(b"%d".__mod__, range(10**6)) if binascii.crc_hqx(key, 0) % 16384 == first)
-        assert Connection(port).one("INCR", key) == 1, "a master serves each of its slots, also without a shard"
+        master = connect(cluster, port - cluster.port(0, REDIS_CLUSTER))
+        assert master.one("INCR", key) == 1, "a master serves each of its slots, also without a shard"
 
 
 def protocol(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     with running(options.binary, folder, SHARDS) as cluster:
-        nodes = [Connection(cluster.port(node, REDIS_CLUSTER)) for node in range(3)]
-        plain = Connection(cluster.port(0, REDIS))
+        nodes = [connect(cluster, node) for node in range(cluster.nodes)]
+        plain = cluster.redis(cluster.root, cluster.entry_node)
         check_redirections(cluster, nodes, plain)
         check_channels(cluster, nodes)
         check_all_keys(cluster, nodes, plain)
@@ -150,38 +159,42 @@ def protocol(options: argparse.Namespace, folder: str, _dice: random.Random) -> 
     return "redirections, sharded channels, and commands on all keys"
 
 
-def check_tools(port: int) -> None:
+def check_tools(url: str) -> None:
     script = "".join(f"INCRBY cli:{number} {number}\n" for number in range(20))
-    command = [find("redis-cli"), "-c", "-p", str(port)]
+    command = [find("redis-cli"), "-c", "--no-auth-warning", "-u", url]
     printed = subprocess.check_output(command, input=script, text=True, timeout=RUN_SECONDS).splitlines()
     assert [line for line in printed if "Redirected" not in line] == list(map(str, range(20))), printed
-    assert len(benchmark(port, "--cluster", "-t", "set,get,incr,lpush", "-n", "300", "-c", "6")) == 4
+    assert len(benchmark(url, "--cluster", "-t", "set,get,incr,lpush", "-n", "300", "-c", "6")) == 4
 
 
 def clients(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
-    python = programs.python(str(HERE / "with_python.py"), f"{folder}/python", "redis==8.2.1")
+    python = programs.python(str(HERE / "with_python.py"), "redis==8.2.1")
     javascript = programs.javascript(str(HERE / "javascript"), f"{folder}/javascript")
-    for shards in 1, SHARDS:
+    counts = sorted({options.shape.shards, SHARDS})
+    for shards in counts:
         with running(options.binary, f"{folder}/{shards}", shards) as cluster:
-            check_tools(cluster.port((leaders(cluster, 0)[0] + 1) % 3, REDIS_CLUSTER))
+            check_tools(url_of(cluster, (leaders(cluster, 0)[0] + 1) % cluster.nodes, REDIS_CLUSTER))
             victim = settled_leaders(cluster)[0]
-            port = cluster.port(victim, REDIS_CLUSTER)
-            arguments = port, cluster.pids[victim], tag_in(Connection(port), 0, shards), options.jobs
-            with subprocess.Popen([*python, str(port)], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as redis_py:
+            url = url_of(cluster, victim, REDIS_CLUSTER)
+            arguments = url, cluster.pids[victim], tag_in(connect(cluster, victim), 0, shards), options.jobs
+            with subprocess.Popen(
+                [*python, url, str(cluster.nodes)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            ) as redis_py:
                 assert redis_py.stdout and redis_py.stdout.readline() == b"ready\n"
                 subprocess.run([*javascript, *map(str, arguments)], check=True, timeout=RUN_SECONDS)
                 assert not cluster.is_ready(victim)
                 redis_py.communicate(b"\n", RUN_SECONDS)
             assert redis_py.returncode == 0
-    return f"tools, redis-py, ioredis, and {options.jobs} jobs of BullMQ through a failover, on 1 and {SHARDS} shards"
+    return f"tools, redis-py, ioredis, and {options.jobs} jobs of BullMQ through a failover, on {counts} shards"
 
 
 def access(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     with with_users(options.binary, folder, apis=(*APIS, REDIS_CLUSTER)) as cluster:
         grants = [{"action": action, "keyspace": "default", "prefix": "shop/"} for action in ("read", "write")]
         login = cluster.add_user("ann", grants, limits={"connections": 1, "requests_per_s": 10})
-        ann = cluster.redis(login, at_cluster_port=True)
-        assert "connections" in cluster.redis(None).one("AUTH", "ann", login.token), "both ports share the limit"
+        node = cluster.wait_leader(shard=cluster.shape.shard_of("shop/a"))
+        ann = cluster.redis(login, node, at_cluster_port=True)
+        assert "connections" in cluster.redis(None, node).one("AUTH", "ann", login.token), "both ports share the limit"
         assert ann.one("GET", "vault").startswith("NOPERM")
         began = time.monotonic()
         assert ann.all(*[["INCR", "shop/a"]] * 40)[-1] == 40
@@ -219,4 +232,4 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 if __name__ == "__main__":
     parts = {"protocol": protocol, "clients": clients, "access": access, "neighbours": neighbours}
-    harness.main_of_parts("cluster_port", __doc__, parts, add_arguments)
+    harness.main_of_parts("cluster_port", __doc__, parts, add_arguments, small_only=["neighbours"])

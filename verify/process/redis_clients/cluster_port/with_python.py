@@ -1,4 +1,7 @@
-"""redis-py's cluster client, with one address. After a line of input, the node at that address is dead."""
+"""redis-py's cluster client, with one address. After a line of input, the node at that address is dead.
+
+with_python.py URL NODES
+"""
 
 import sys
 
@@ -17,7 +20,7 @@ def exercise(client: RedisCluster) -> None:
     assert client.lmpop(1, "{py}b", direction="LEFT") == ["{py}b", ["x"]]
     with client.lock("py:lock", timeout=60):
         assert client.eval("return redis.call('get', KEYS[1])", 1, "py:7") == "7"
-    assert len(client.cluster_shards()) == len(client.cluster_nodes()) == 3
+    assert len(client.cluster_shards()) == len(client.cluster_nodes()) == int(sys.argv[2])
     assert client.publish("unheard", "hello") == 0
     with client.pubsub() as subscriber:
         subscriber.ssubscribe("orders")
@@ -27,7 +30,7 @@ def exercise(client: RedisCluster) -> None:
         assert subscriber.get_sharded_message(timeout=20, target_node=node)["data"] == "hello"
 
 
-clients = [RedisCluster("127.0.0.1", int(sys.argv[1]), protocol=version, decode_responses=True) for version in (2, 3)]
+clients = [RedisCluster.from_url(sys.argv[1], protocol=version, decode_responses=True) for version in (2, 3)]
 for each in clients:
     exercise(each)
 print("ready", flush=True)

@@ -1,20 +1,20 @@
 // Tests a Redis API with the JavaScript client `ioredis`: its start, strings, pipelines, transactions, scans, errors.
 //
-//     node with_javascript.js PORT
+//     node with_javascript.js URL
 //
-// Prints each check, and exits with 1 at the first failure.
+// Prints a JSON object with the error of each check, which is empty after a pass.
 import assert from "node:assert/strict";
 import Redis from "ioredis";
 
-const redis = new Redis(Number(process.argv[2]), "127.0.0.1", { connectionName: "trial" });
+const redis = new Redis(process.argv[2], { connectionName: "trial" });
+const errors = {};
 
 async function check(what, wanted, got) {
   try {
     assert.deepEqual(await got, wanted);
-    console.log(`ok    ${what}`);
+    errors[what] = "";
   } catch (error) {
-    console.log(`FAIL  ${what}: ${error.message}`);
-    process.exit(1);
+    errors[what] = String(error);
   }
 }
 
@@ -35,7 +35,10 @@ await other.set("js:n", "changed");
 await check("a transaction whose key changed", null, redis.multi().set("js:n", "mine").exec());
 await check("nothing of it happened", "changed", redis.get("js:n"));
 
-await redis.mset(Object.fromEntries(Array.from({ length: 60 }, (_, at) => [`js:scan:${at}`, at])));
+const numbered = (prefix) => Array.from({ length: 60 }, (_, at) => `${prefix}:${at}`);
+const many = numbered("js:many");
+await check("several keys", many, redis.mset(Object.fromEntries(many.map((key) => [key, key]))).then(() => redis.mget(many)));
+await Promise.all(numbered("js:scan").map((key) => redis.set(key, 1)));
 const found = new Set();
 for await (const keys of redis.scanStream({ match: "js:scan:*", count: 7 })) keys.forEach((key) => found.add(key));
 await check("a scan", 60, found.size);
@@ -43,3 +46,4 @@ await check("a script", 1, redis.eval("return 1", 0));
 await check("a refusal with its reason", true, redis.call("FCALL", "f", 0).catch((error) => /functions are not supported/.test(error.message)));
 await check("quit", "OK", other.quit());
 await redis.quit();
+console.log(JSON.stringify(errors));

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Tests that job queues, locks and rate limiters for Redis work unchanged on a cluster of three nodes.
+"""Tests that job queues, locks and rate limiters for Redis work unchanged on a cluster.
 
-Each queue has its producer on one node, and a worker on each other node. The Python libraries come from
+Each queue has its producer on one node, and a worker on each of two other nodes. The Python libraries come from
 PyPI, BullMQ and Socket.IO from npm, and Sidekiq from Debian (`ruby-sidekiq`).
 """
 
@@ -23,37 +23,34 @@ sys.path[:0] = [str(HERE.parent), str(HERE.parents[1])]
 import harness
 import programs
 from cluster import Cluster, wait_until
-from ports import REDIS
-from redis_server import RedisServer
-from resp import Connection
+from redis_server import RedisServer, url_of
 
 RUN_SECONDS = 180
 # Workers log some errors of the server, and continue.
-SERVER_ERROR = re.compile(r"ResponseError|ReplyError|CommandError|\bERR |not carried out")
+SERVER_ERROR = re.compile(r"ResponseError|ReplyError|CommandError|\bERR |CROSSSLOT|not carried out")
 
 # The commands of a library's test and of its worker, if it has workers.
 Commands = tuple[list[str], list[str] | None]
 
 
-@functools.cache
-def python(scratch: Path) -> str:
-    """Installs the Python libraries once, and returns their interpreter."""
-    return programs.python("", str(scratch / "venv"), f"--requirement={HERE / 'requirements.txt'}")[0]
+def python() -> str:
+    """Returns an interpreter with the Python libraries."""
+    return programs.python("", *(HERE / "requirements.txt").read_text().split())[0]
 
 
-def celery(scratch: Path) -> Commands:
+def celery(_scratch: Path) -> Commands:
     worker = ["-m", "celery", "--app=with_celery", "worker", "--concurrency=2", "--hostname=node{node}@test"]
-    return [python(scratch), "with_celery.py"], [python(scratch), *worker]
+    return [python(), "with_celery.py"], [python(), *worker]
 
 
-def rq(scratch: Path) -> Commands:
+def rq(_scratch: Path) -> Commands:
     worker = ["-m", "rq.cli", "worker", "--with-scheduler", "--url={url}", "default", "node{node}"]
-    return [python(scratch), "with_rq.py"], [python(scratch), *worker]
+    return [python(), "with_rq.py"], [python(), *worker]
 
 
-def arq(scratch: Path) -> Commands:
+def arq(_scratch: Path) -> Commands:
     # arq needs an older redis-py than the other libraries.
-    command = programs.python("with_arq.py", str(scratch / "arq-venv"), "arq==0.28.0")
+    command = programs.python("with_arq.py", "arq==0.28.0")
     return command, [command[0], "-m", "arq", "with_arq.WorkerSettings"]
 
 
@@ -68,27 +65,27 @@ def bullmq(scratch: Path) -> Commands:
     return command, [*command, "worker"]
 
 
-def lock(scratch: Path) -> Commands:
-    return [python(scratch), "with_lock.py"], None
+def lock(_scratch: Path) -> Commands:
+    return [python(), "with_lock.py"], None
 
 
 def socketio(scratch: Path) -> Commands:
     return programs.javascript(str(HERE / "socketio"), str(scratch / "npm-socketio")), None
 
 
-def limits(scratch: Path) -> Commands:
-    return [python(scratch), "with_limits.py"], None
+def limits(_scratch: Path) -> Commands:
+    return [python(), "with_limits.py"], None
 
 
 @contextlib.contextmanager
-def ports(options: argparse.Namespace, folder: str) -> Iterator[list[int]]:
-    """Starts the server, and yields the Redis port of each node."""
+def servers(options: argparse.Namespace, folder: str) -> Iterator[list[str]]:
+    """Starts the server, and yields the URLs of its last three nodes, which include any data nodes."""
     if options.on_redis:
         with RedisServer(folder) as port:
-            yield [port] * 3
+            yield [f"redis://127.0.0.1:{port}/0"] * 3
     else:
         with Cluster(options.binary, os.path.join(folder, "quorate")) as cluster:
-            yield [cluster.port(node, REDIS) for node in range(3)]
+            yield [url_of(cluster, node) for node in range(cluster.nodes)[-3:]]
 
 
 @contextlib.contextmanager
@@ -107,28 +104,33 @@ def started(command: list[str], urls: list[str], node: int, log: Path) -> Iterat
                 os.killpg(process.pid, signal.SIGKILL)
 
 
+def logged_errors(logs: list[Path]) -> list[str]:
+    lines = [line for log in logs if log.exists() for line in log.read_text(errors="replace").splitlines()]
+    return [line for line in lines if SERVER_ERROR.search(line)]
+
+
 def run(library: Callable[[Path], Commands], options: argparse.Namespace, folder: str, dice: random.Random) -> str:
     test, worker = library(Path(folder).parent)
     logs = [Path(folder, f"{name}.log") for name in ("test", "worker-1", "worker-2")]
-    with ports(options, folder) as nodes, contextlib.ExitStack() as clients:
-        urls = [f"redis://127.0.0.1:{port}/0" for port in dice.sample(nodes, len(nodes))]
+    with servers(options, folder) as nodes, contextlib.ExitStack() as clients:
+        urls = dice.sample(nodes, len(nodes))
         if worker:
             for node in (1, 2):
                 clients.enter_context(started(worker, urls, node, logs[node]))
-        status = clients.enter_context(started(test, urls, 0, logs[0])).wait(RUN_SECONDS)
-    assert status == 0, f"the test ended with {status}"
-    lines = [line for log in logs if log.exists() for line in log.read_text().splitlines()]
-    errors = [line for line in lines if SERVER_ERROR.search(line)]
-    assert not errors, f"the clients logged errors: {errors[:5]}"
+        process = clients.enter_context(started(test, urls, 0, logs[0]))
+        # After a worker's error, the test would wait for its jobs until its deadline.
+        wait_until("the test's end", lambda: process.poll() is not None or logged_errors(logs), RUN_SECONDS, 0.2)
+    assert not (errors := logged_errors(logs)), f"the clients logged errors: {errors[:5]}"
+    assert process.returncode == 0, f"the test ended with {process.returncode}"
     return logs[0].read_text().splitlines()[-1]
 
 
 def outage(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     """Idle workers lose the majority until each has logged an error. They must then pass their library's test."""
     with Cluster(options.binary, os.path.join(folder, "quorate")) as cluster, contextlib.ExitStack() as clients:
-        port, tests, workers = cluster.port(0, REDIS), [], {}
+        tests, workers = [], {}
         for database, library in enumerate((celery, rq), 1):
-            (test, worker), urls = library(Path(folder).parent), [f"redis://127.0.0.1:{port}/{database}"] * 3
+            (test, worker), urls = library(Path(folder).parent), [url_of(cluster, 0, database=database)] * 3
             assert worker
             if library is rq:
                 # RQ's scheduler ends at any lost connection, and its worker restarts it at the next maintenance.
@@ -137,7 +139,7 @@ def outage(options: argparse.Namespace, folder: str, _dice: random.Random) -> st
             for node in (1, 2):
                 log = Path(folder, f"{library.__name__}-{node}.log")
                 workers[log] = clients.enter_context(started(worker, urls, node, log))
-        probe = clients.enter_context(contextlib.closing(Connection(port)))
+        probe = clients.enter_context(contextlib.closing(cluster.redis(cluster.root)))
         wait_until("idle workers", lambda: b"blocked_clients:4" in probe.one("INFO", "clients"), RUN_SECONDS, 0.2)
         with contextlib.ExitStack() as pause:
             for node in (1, 2):
@@ -157,4 +159,5 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 if __name__ == "__main__":
     libraries = celery, rq, arq, sidekiq, bullmq, lock, limits, socketio
     parts = {**{one.__name__: functools.partial(run, one) for one in libraries}, "outage": outage}
-    harness.main_of_parts("redis_libraries", __doc__, parts, arguments)
+    # `outage` uses the databases that a node creates on first use, with one shard on three voters.
+    harness.main_of_parts("redis_libraries", __doc__, parts, arguments, small_only=["outage"])

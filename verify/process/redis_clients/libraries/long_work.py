@@ -35,8 +35,8 @@ def bullmq(scratch: Path) -> list[str]:
     return [node, str(Path(script).with_name("large.js"))]
 
 
-def rq(scratch: Path) -> list[str]:
-    return [libraries.python(scratch), "large_rq.py"]
+def rq(_scratch: Path) -> list[str]:
+    return [libraries.python(), "large_rq.py"]
 
 
 def of_library(library: Callable[[Path], list[str]], name: str) -> Check:

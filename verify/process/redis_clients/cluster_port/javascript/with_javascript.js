@@ -1,13 +1,15 @@
 // ioredis' cluster client and BullMQ, with one address. The node at that address is killed while jobs run.
-// Arguments: the port, the node's process ID, a hash tag that the node leads, and the number of jobs.
+// Arguments: the URL, the node's process ID, a hash tag that the node leads, and the number of jobs.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
 import { Cluster } from "ioredis";
 
-const [port, pid, tag, count] = process.argv.slice(2).map(Number);
-const connect = (options) => new Cluster([{ host: "127.0.0.1", port }], options).on("error", () => {});
+const { hostname: host, port, username, password } = new URL(process.argv[2]);
+const [pid, tag, count] = process.argv.slice(3).map(Number);
+const connect = (options) =>
+  new Cluster([{ host, port: Number(port) }], { redisOptions: { username, password }, ...options }).on("error", () => {});
 
 const redis = connect();
 const keys = Array.from({ length: 40 }, (_, number) => `io:${number}`);
