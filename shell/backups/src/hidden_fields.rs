@@ -10,20 +10,20 @@ use crate::{
     state::streams,
 };
 
-/// Gives the keyspace the hidden fields of `saved`. Returns a sentence about a setting that the keyspace cannot get.
+/// Gives the keyspace the hidden fields of `saved`. Returns a sentence about each setting that the keyspace cannot get.
 pub(crate) async fn restore(
     target: &Target<'_>,
     found: &KeyspaceInfo,
     saved: Contract,
     release: ReleaseNumber,
-) -> Result<Option<String>, Problem> {
+) -> Result<Vec<String>, Problem> {
     let old = found.contract;
     let whole = old.with_hidden_of(&saved, release, |_| false);
     if whole == old {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let topology = target.node.show_nodes(false, target.time_left()).await?.0.topology;
-    let altered = Contract { placement: old.placement, ..whole };
+    let mut altered = Contract { placement: old.placement, ..whole };
     let wanted = match whole.is_placed() && !old.is_placed() {
         true => placement::on_hosts(
             Contract { replicas: saved.replicas, ..whole },
@@ -33,9 +33,21 @@ pub(crate) async fn restore(
     };
     wanted.admit(topology.size_for(&wanted), target.node.cluster_version())?;
     let change = |op| target.node.catalog(target.scope(), op);
-    let mut is_placed = wanted.is_placed();
+    let (mut is_placed, mut is_deleted, mut missing) = (wanted.is_placed(), false, Vec::new());
     if let Some((field, _)) = old.refuses_change(&altered) {
-        delete_empty(target, found, field).await?;
+        match delete_empty(target, found, field).await {
+            Ok(()) => is_deleted = true,
+            // The old keys are deleted by now, and every hash puts the backup's keys into the only shard.
+            Err(Problem {
+                code: ErrorCode::InvalidArgument | ErrorCode::PermissionDenied, message, ..
+            }) if (field, old.shards) == ("hash", 1) => {
+                altered.hash = old.hash;
+                missing.push(format!("hash = {}: {message}", saved.hash.name()));
+            }
+            Err(problem) => return Err(problem),
+        }
+    }
+    if is_deleted {
         change(CatalogOp::Create(wanted)).await?;
     } else {
         if altered != old {
@@ -50,12 +62,13 @@ pub(crate) async fn restore(
             }
         }
     }
-    Ok((whole.is_placed() && !is_placed && target.shard == 0).then(|| {
+    missing.extend((whole.is_placed() && !is_placed && target.shard == 0).then(|| {
         let name = &target.keyspace;
         format!(
             "placement = balanced, which needs three nodes and `operate`; run `quorate keyspace place {name}`"
         )
-    }))
+    }));
+    Ok(missing)
 }
 
 /// Deletes a keyspace whose `field` cannot be changed, unless it has data.

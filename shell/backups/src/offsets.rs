@@ -12,7 +12,6 @@ use backup::{
     KeyspaceContent, Kind, Section, SectionBuilder,
     stream_records::{OffsetRecord, PartitionRecord, StreamRecord},
 };
-use futures_util::future::try_join_all;
 use gateway::unexpected;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -22,12 +21,9 @@ use stream::{
 use types::{Problem, limits::SHARDS_MAX};
 
 use crate::{
-    restore::Target,
+    restore::{Target, look_up_all},
     state::streams::{change, groups_of, query, streams_of},
 };
-
-/// Groups whose offsets are checked concurrently.
-const GROUPS_AT_ONCE: usize = 16;
 
 /// The ends of the partitions of a keyspace's spread streams.
 #[derive(Default)]
@@ -161,6 +157,7 @@ pub(crate) async fn note_ends(
     if hidden.is_empty() {
         return Ok(notes.ends);
     }
+    let mut lookups = Vec::new();
     for shard in 1..shards {
         for copy in streams_of(target, shard).await? {
             let Some(restored) = hidden.get_mut(&copy.id) else { continue };
@@ -168,18 +165,27 @@ pub(crate) async fn note_ends(
                 restored.current |= 1 << shard;
             } else if (0..copy.contract.partitions).any(|partition| copy.shard_of(partition, shards) == shard)
             {
-                let Answer::Stream { partitions, .. } =
-                    query(target, shard, Query::Stream { stream: copy.name }).await?
-                else {
-                    return Err(unexpected());
-                };
-                restored
-                    .ends
-                    .extend((0..).zip(partitions.iter().map(|it| it.end)).filter(|(_, end)| *end > 0));
+                lookups.push(ends_in(target, shard, copy.id, copy.name));
             }
         }
     }
+    for (id, ends) in look_up_all(lookups).await? {
+        hidden.entry(id).or_default().ends.extend(ends);
+    }
     Ok(target.note(|notes| notes.ends.extend(hidden.clone())).await?.ends)
+}
+
+/// A stream's ID, with the ends above 0 of its partitions in a shard.
+async fn ends_in(
+    target: &Target<'_>,
+    shard: u32,
+    id: u64,
+    stream: String,
+) -> Result<(u64, Vec<(u32, u64)>), Problem> {
+    let Answer::Stream { partitions, .. } = query(target, shard, Query::Stream { stream }).await? else {
+        return Err(unexpected());
+    };
+    Ok((id, (0..).zip(partitions.iter().map(|it| it.end)).filter(|(_, end)| *end > 0).collect()))
 }
 
 /// Moves the offsets back to the noted ends, and returns a sentence for each. Shard 0 has finished, since no query
@@ -189,7 +195,7 @@ pub(crate) async fn move_back(
     shards: u32,
     noted: &BTreeMap<u64, RestoredEnds>,
 ) -> Result<Vec<String>, Problem> {
-    let (mut doubtful, mut moves) = (BTreeMap::new(), Vec::new());
+    let mut doubtful = BTreeMap::new();
     for stream in streams_of(target, 0).await? {
         let Some(RestoredEnds { current, ends }) = noted.get(&stream.id) else { continue };
         for partition in 0..stream.contract.partitions {
@@ -202,13 +208,12 @@ pub(crate) async fn move_back(
             }
         }
     }
-    if !doubtful.is_empty() {
-        for groups in groups_of(target).await?.chunks(GROUPS_AT_ONCE) {
-            let moving: Vec<_> = groups.iter().map(|group| move_group(target, group, &doubtful)).collect();
-            moves.extend(try_join_all(moving).await?.concat());
-        }
+    if doubtful.is_empty() {
+        return Ok(Vec::new());
     }
-    Ok(moves)
+    let groups = groups_of(target).await?;
+    let moving: Vec<_> = groups.iter().map(|group| move_group(target, group, &doubtful)).collect();
+    Ok(look_up_all(moving).await?.concat())
 }
 
 async fn move_group(

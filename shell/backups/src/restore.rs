@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use access::Need;
 use backup::{Kind, Section, SectionError, Shard, Subject, Users};
-use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, future::BoxFuture};
 use gateway::{NodeHandle, Scope, unexpected};
 use keyspace::{Command, LeaseOutcome, Outcome, Query, QueryAnswer, Restore};
 use node::{Fact, FactOp, KeyspaceInfo, Options};
@@ -27,6 +27,8 @@ use crate::{
 
 /// Keys of one section that are written concurrently in a Paxos or leaderless keyspace, where each is a request.
 pub(crate) const KEYS_AT_ONCE: usize = 32;
+/// Keyspaces, streams or groups that are examined concurrently.
+const LOOKUPS_AT_ONCE: usize = 32;
 /// Interval for checking whether the old history has been removed.
 const HISTORY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -143,6 +145,14 @@ async fn take_head(
         target.note(|notes| notes.local_copies.extend([(target.shard, head.node)])).await?;
     }
     target.begin_shard(head.restored_revision().map_err(inconsistent)?).await
+}
+
+/// Runs lookups concurrently, and returns their results in order. A repeated request begins its lookups again, so all
+/// must fit into one deadline.
+pub(crate) async fn look_up_all<T>(
+    lookups: Vec<impl Future<Output = Result<T, Problem>>>,
+) -> Result<Vec<T>, Problem> {
+    futures_util::stream::iter(lookups).buffered(LOOKUPS_AT_ONCE).try_collect().await
 }
 
 fn unsupported(replication: Replication) -> Problem {

@@ -14,7 +14,10 @@ use tokio::time::Instant;
 use types::{ErrorCode, Problem};
 
 use super::{ClusterFacts, check_names, unchanged};
-use crate::{restore::Target, state::streams};
+use crate::{
+    restore::{Target, look_up_all},
+    state::streams,
+};
 
 /// Accepts or refuses the restore of the backup with this ID. The call changes nothing.
 ///
@@ -42,24 +45,28 @@ pub fn check_restore<'a>(
         for saved in &contents.keyspaces {
             let target = Target { keyspace: saved.name.clone(), ..cluster.clone() };
             node.check(&[target.need()]).await.map_err(unchanged)?;
-            if let Some(contract) = facts.contracts.get(&saved.name) {
-                facts.names.insert(saved.name.clone(), streams::names(&target, contract).await?);
-                existing.push(target);
-            }
+            existing.extend(facts.contracts.get(&saved.name).map(|contract| (target, *contract)));
         }
+        let lookups: Vec<_> =
+            existing.iter().map(|(target, contract)| streams::names(target, contract)).collect();
+        let names = look_up_all(lookups).await?;
+        facts.names = existing.iter().map(|(target, _)| target.keyspace.clone()).zip(names).collect();
         let plan = facts.plan(contents, replace)?;
         if !replace {
-            for target in &existing {
-                target.check_own_keys(&target.info().await?).await.map_err(|problem| match problem.code {
-                    ErrorCode::Conflict => {
-                        Problem { message: format!("nothing was restored: {}", problem.message), ..problem }
-                    }
-                    _ => problem,
-                })?;
-            }
+            let checks: Vec<_> = existing.iter().map(|(target, _)| check_keys(target)).collect();
+            look_up_all(checks).await?;
         }
         Ok(plan)
     })
+}
+
+async fn check_keys(target: &Target<'_>) -> Result<(), Problem> {
+    match target.check_own_keys(&target.info().await?).await {
+        Err(problem) if problem.code == ErrorCode::Conflict => {
+            Err(Problem { message: format!("nothing was restored: {}", problem.message), ..problem })
+        }
+        checked => checked.map(drop),
+    }
 }
 
 async fn facts_of(cluster: &Target<'_>) -> Result<ClusterFacts, Problem> {

@@ -182,5 +182,13 @@ async fn the_restore_of_an_older_command_line_gets_the_hidden_fields_from_the_ba
     change(&node, Method::PUT, "used/streams/orders", json!({})).await;
     problem(send_section(&node, "used", 0, &first[0], OLDER).await, 400, "INVALID_ARGUMENT").await;
     assert_eq!(get(&node, "/v1/keyspaces/used/streams/orders", &[]).await.status(), 200);
+
+    // The configuration prevents the deletion of `default`, but its only shard takes the keys of any hash.
+    change(&node, Method::PUT, "narrow", json!({"hash": "slots"})).await;
+    change(&node, Method::PUT, "narrow/keys/saved", json!(1)).await;
+    let only = back_up(&node, "narrow", "shard=0", OLDER).await;
+    let skipped = restore(&node, "default", &[&only], OLDER).await;
+    assert!(skipped[0].starts_with("hash = slots"), "{skipped:?}");
+    assert_eq!(show(&node, "default/keys/saved").await, 1);
     node.stop().await;
 }
