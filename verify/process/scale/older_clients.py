@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""Runs the command line of a release against balanced keyspaces, a Redis database, a spread stream and a data node."""
+"""Runs the command line of a release against balanced keyspaces, a Redis database, a spread stream and a data node.
+
+Today's command line also restores a backup into a node of that release.
+"""
 
 import argparse
 import json
@@ -29,6 +32,9 @@ class OlderCommandLine:
     def __init__(self, binary: str, cluster: Cluster) -> None:
         self._binary, self._endpoints = binary, ",".join(cluster.endpoints(cluster.running()))
         self.release = self.cli("--version").split()[1]
+        self.has_backups = self.release != "0.1.0"
+        self.saves_streams = self.release not in ("0.1.0", "0.2.0")
+        self.sees_placement = self.release not in ("0.1.0", "0.2.0", "0.3.0")
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         environment = {**os.environ, "QUORATE_ENDPOINTS": self._endpoints}
@@ -57,20 +63,29 @@ def fill(cluster: Cluster, old: OlderCommandLine) -> None:
     assert contract(cluster, "orders")["placement"] == "balanced"
 
 
-def check_reads(old: OlderCommandLine) -> None:
+def check_reads(cluster: Cluster, old: OlderCommandLine) -> None:
     old.cli("status")
     for name in KEYSPACES:
         assert name in old.cli("keyspace", "list")
         assert name in old.cli("keyspace", "show", name)
         old.cli("lease", "list", "--keyspace", name)
+    listed = {each["name"]: each["contract"] for each in json.loads(old.cli("keyspace", "list", "--json"))["keyspaces"]}
+    for name in KEYSPACES:
+        assert listed[name].items() <= contract(cluster, name).items(), f"an invented value: {listed[name]}"
+    assert listed["orders"]["replicas"] == len(FOUNDERS), listed
+    assert ("placement" in listed["orders"]) == old.sees_placement, listed
     plan = json.loads(old.cli("plan", "--lose", f"0,{DATA_NODE}", "--json"))
-    assert "orders" in plan["not_planned"], plan
+    assert KEYSPACES.keys() <= {each["keyspace"] for each in plan["keyspaces"]}, plan
 
 
 def check_changes(cluster: Cluster, old: OlderCommandLine) -> None:
     expected = {name: contract(cluster, name) | {"history_ttl_s": 77} for name in KEYSPACES}
     file = Path(cluster.folder, "contracts.toml")
-    file.write_text("[keyspaces.slots]\nshards = 2\nhistory_ttl_s = 77\n[keyspaces.redis-1]\nhistory_ttl_s = 77\n")
+    slots, redis = ('hash = "slots"', "redis_database = true") if old.sees_placement else ("", "")
+    file.write_text(
+        f"[keyspaces.slots]\nshards = 2\nhistory_ttl_s = 77\n{slots}\n"
+        f"[keyspaces.redis-1]\nhistory_ttl_s = 77\n{redis}\n"
+    )
     old.cli("apply", str(file))
     changed = json.loads(old.cli("keyspace", "show", "orders", "--json"))["contract"] | {"history_ttl_s": 77}
     status, _, body = cluster.ask(0, "PUT", "/v1/keyspaces/orders", json.dumps(changed), {"If-Match": "*"})
@@ -79,27 +94,62 @@ def check_changes(cluster: Cluster, old: OlderCommandLine) -> None:
     assert found == expected, found
 
 
-def check_copy(cluster: Cluster, name: str, copy: str) -> None:
-    assert contract(cluster, copy) == contract(cluster, name), copy
-    assert cluster.cli("list", "--keyspace", copy).split() == KEYS, copy
+def check_keyspace(cluster: Cluster, name: str, saved: Any) -> None:
+    assert contract(cluster, name) == saved, name
+    assert cluster.cli("list", "--keyspace", name).split() == KEYS, name
+    # Unlike a list, a read misses a key in the wrong shard.
+    for key in KEYS:
+        assert cluster.cli("get", key, "--keyspace", name).strip() == "value", (name, key)
+
+
+def check_records(cluster: Cluster, name: str) -> None:
+    records = cluster.cli("stream", "read", "events", "--values", "--keyspace", name)
+    assert sorted(records.split()) == KEYS, records
 
 
 def check_backup(cluster: Cluster, old: OlderCommandLine) -> None:
     file = os.path.join(cluster.folder, "backup")
     old.cli("backup", file)
     old.cli("backup", "--check", file)
-    old.cli("restore", file, "--keyspace", "redis-1", "--as", "redis-2")
-    check_copy(cluster, "redis-1", "redis-2")
-    for name in ("orders", "slots"):
-        restore = ["restore", file, "--keyspace", name, "--as", f"{name}-copy"]
-        refused = old.run(*restore)
-        assert refused.returncode != 0 and "this client does not know" in refused.stderr, refused
-        cluster.cli(*restore, "--replace")
-        check_copy(cluster, name, f"{name}-copy")
-    # Backups of 0.2.0 have no streams, and say so.
-    if old.release != "0.2.0":
-        records = cluster.cli("stream", "read", "events", "--keyspace", "orders-copy")
-        assert all(key in records for key in KEYS), records
+    for name in KEYSPACES:
+        saved, copy = contract(cluster, name), "redis-2" if name == "redis-1" else f"{name}-copy"
+        restore = ["restore", file, "--keyspace", name, "--as", copy]
+        for run, flags in (old.cli, []), (old.cli, ["--replace"]), (cluster.cli, ["--replace"]):
+            run(*restore, *flags)
+            check_keyspace(cluster, copy, saved)
+            if name == "orders" and old.saves_streams:
+                check_records(cluster, copy)
+            cluster.cli("put", "later", "value", "--keyspace", copy)
+
+
+def check_restore_into_release(options: argparse.Namespace, folder: str, has_streams: bool) -> None:
+    """A node up to 0.4.0 takes no list of contents, so today's command applies the rules itself."""
+    with Cluster(options.old, os.path.join(folder, "release"), 1, apis=()) as cluster:
+        # The node keeps running its release.
+        cluster.binary, file = options.binary, os.path.join(cluster.folder, "backup")
+        cluster.cli("keyspace", "create", "wide", "--shards", "2")
+        saved = {name: contract(cluster, name) for name in ("default", "wide")}
+        if has_streams:
+            cluster.cli("stream", "create", "events")
+        for key in KEYS:
+            for name in saved:
+                cluster.cli("put", key, "value", "--keyspace", name)
+            if has_streams:
+                cluster.cli("stream", "put", "events", key)
+        cluster.cli("backup", file)
+        for name in saved:
+            cluster.cli("put", "later", "value", "--keyspace", name)
+            cluster.cli("keyspace", "alter", name, "--history-ttl-s", "77")
+        if has_streams:
+            cluster.cli("stream", "put", "events", "later")
+        refused = cluster.run("restore", file, "--keyspace", "wide", "--as", "default", "--replace")
+        assert refused.returncode == 1 and "no keys were changed" in refused.stderr, refused
+        assert cluster.cli("list").split() == [*KEYS, "later"]
+        cluster.cli("restore", file, "--replace")
+        for name, expected in saved.items():
+            check_keyspace(cluster, name, expected)
+        if has_streams:
+            check_records(cluster, "default")
 
 
 def test(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -109,11 +159,12 @@ def test(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cluster.wait_voters(FOUNDERS, data_nodes=[DATA_NODE])
         old = OlderCommandLine(options.old, cluster)
         fill(cluster, old)
-        check_reads(old)
+        check_reads(cluster, old)
         check_changes(cluster, old)
-        # Release 0.1.0 has no backups.
-        if old.release != "0.1.0":
+        if old.has_backups:
             check_backup(cluster, old)
+    if old.has_backups:
+        check_restore_into_release(options, folder, old.saves_streams)
     return f"the command line of {old.release} works, and no contract loses a field"
 
 
