@@ -5,8 +5,8 @@ mod backups;
 mod folders;
 mod keyspaces;
 mod locks;
-mod restores;
 mod older_clients;
+mod restores;
 
 use reqwest::{Client, Method, Response, StatusCode};
 use serde_json::Value;
