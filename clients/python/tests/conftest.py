@@ -8,6 +8,7 @@ import pathlib
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 
+import httpx
 import pytest
 
 from quorate import Client, Keyspace
@@ -15,11 +16,20 @@ from quorate import Client, Keyspace
 ROOT = pathlib.Path(__file__).parents[3]
 sys.path.insert(0, str(ROOT / "verify" / "process"))
 
+import shapes  # noqa: E402
 from cluster import Cluster  # noqa: E402
+from node_apis import authorization  # noqa: E402
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.import_plugin("pytest_harness")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
+    """Leaves the tests without a cluster to the small shape."""
+    if shapes.selected() is not shapes.SMALL:
+        config.hook.pytest_deselected(items=[item for item in items if "cluster" not in item.fixturenames])
+        items[:] = [item for item in items if "cluster" in item.fixturenames]
 
 
 def binary() -> str:
@@ -33,10 +43,10 @@ def binary() -> str:
 
 
 def create_everywhere(endpoints: Iterable[str], name: str, contract: Mapping[str, object] | None = None) -> None:
-    """Creates a keyspace through every node. Otherwise a node may report it as missing for up to a second."""
+    """Creates a keyspace of the shape through every node. Otherwise a node may miss it for up to a second."""
     for endpoint in endpoints:
         with Client(endpoint) as client:
-            client.create_keyspace(name, contract)
+            client.create_keyspace(name, shapes.selected().contract(contract))
 
 
 @pytest.fixture(scope="session")
@@ -48,6 +58,21 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 @pytest.fixture(scope="session")
 def endpoints(cluster: Cluster) -> list[str]:
     return list(cluster.endpoints())
+
+
+@pytest.fixture(autouse=True)
+def login(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes the clients of a test log in, if the test has a cluster with users."""
+    if "cluster" in request.fixturenames and (running := request.getfixturevalue("cluster")).root:
+        monkeypatch.setenv("QUORATE_TOKEN_FILE", running.token_file(running.root))
+
+
+@pytest.fixture
+def http(cluster: Cluster) -> Iterator[httpx.Client]:
+    """Sends plain requests to one node."""
+    url = cluster.endpoint(cluster.entry_node)
+    with httpx.Client(base_url=url, headers=authorization(cluster.root), trust_env=False) as opened:
+        yield opened
 
 
 @pytest.fixture

@@ -1,12 +1,14 @@
-"""Logins, denials and the calls about users, against a node that enforces its users."""
+"""Logins, denials and the calls about users, against a cluster that enforces its users."""
 
 import asyncio
 import json
 import pathlib
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 import pytest
+import shapes
 from cluster import Cluster
 from conftest import binary
 
@@ -33,16 +35,25 @@ def logged_in(endpoints: list[str], user: str) -> Client:
 
 
 @pytest.fixture(scope="module")
-def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
-    with Cluster(binary(), str(tmp_path_factory.mktemp("access") / "data"), nodes=1) as running:
-        # `enable` lists this client, which has no login.
-        assert running.status(0)
-        with Client(running.endpoints(), deadline_s=30) as first:
-            first.access.add_user("admin", password=WORD, roles=["root"])
-        with logged_in(running.endpoints(), "admin") as client:
-            enabled = client.access.enable(reject_unknown=True)
-            assert (enabled.enforced, enabled.locked_out, enabled.silent) == (True, [("http", "127.0.0.1")], [])
-            yield client
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    # The client under test turns the enforcement on.
+    shape = replace(shapes.selected(), enforces_users=False)
+    with Cluster(binary(), str(tmp_path_factory.mktemp("access") / "data"), nodes=1, shape=shape) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def admin(cluster: Cluster) -> Iterator[Client]:
+    endpoints = [cluster.endpoint(cluster.entry_node)]
+    # `enable` lists this client, which has no login, once for each node.
+    assert all(map(cluster.status, cluster.running()))
+    anonymous = [("http", "127.0.0.1")] * cluster.nodes
+    with Client(endpoints, deadline_s=30) as first:
+        first.access.add_user("admin", password=WORD, roles=["root"])
+    with logged_in(endpoints, "admin") as client:
+        enabled = client.access.enable(reject_unknown=True)
+        assert (enabled.enforced, enabled.locked_out, enabled.silent) == (True, anonymous, [])
+        yield client
 
 
 def test_a_denial_is_final_ends_a_watch_and_is_audited(admin: Client) -> None:
@@ -97,8 +108,8 @@ def test_users_roles_and_tokens_are_administered(admin: Client) -> None:
     assert access.status().stale_s == 600
 
 
-def test_a_protected_keyspace_is_not_deleted(admin: Client) -> None:
-    admin.create_keyspace("books")
+def test_a_protected_keyspace_is_not_deleted(admin: Client, cluster: Cluster) -> None:
+    admin.create_keyspace("books", cluster.shape.contract())
     admin.access.protect("books")
     assert admin.access.protections() == [("books", None)]
     delete = Request("DELETE", "/v1/keyspaces/books", lambda answer: answer.status, changes=True)

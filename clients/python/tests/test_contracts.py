@@ -18,7 +18,7 @@ Create = Callable[..., Keyspace]
 
 @pytest.fixture
 def relay(cluster: Cluster) -> Iterator[Relay]:
-    with contextlib.closing(Relay(cluster.base)) as opened:
+    with contextlib.closing(Relay(cluster.port(cluster.entry_node))) as opened:
         yield opened
 
 
@@ -82,14 +82,15 @@ def test_siblings_are_kept_until_they_are_merged(create: Create) -> None:
     assert cart.unset(merged).value == 0
 
 
-def test_a_put_with_a_time_to_live_has_one_lease(create: Create, relay: Relay) -> None:
+def test_a_put_with_a_time_to_live_has_one_lease(create: Create, relay: Relay, cluster: Cluster) -> None:
     keys = create("expiring")
     relay.lose = 1
     first, again = (keys.put("code", "1234", ttl_s=3600, idempotency_key="k" * 255) for _ in range(2))
     assert (again.revision, again.receipt.deduplicated) == (first.revision, True)
     with pytest.raises(ConflictError):
         keys.put("code", "5678", ttl_s=7200, if_revision=0)
-    assert [(lease["ttl_ms"], lease["keys"]) for lease in fetch(keys, "/leases")["leases"]] == [(3_600_000, 1)]
+    pages = [fetch(keys, f"/leases?shard={shard}") for shard in range(cluster.shape.shards)]
+    assert [(lease["ttl_ms"], lease["keys"]) for page in pages for lease in page["leases"]] == [(3_600_000, 1)]
     assert keys.get("code").text == "1234"
 
 

@@ -1,4 +1,4 @@
-"""Keyspaces with `on_partition = degrade`, in a cluster whose last node is cut off."""
+"""Keyspaces with `on_partition = degrade`, in a cluster whose last voter is cut off."""
 
 import asyncio
 import contextlib
@@ -18,6 +18,7 @@ from quorate import (
     AsyncClient,
     Client,
     ConflictError,
+    Credentials,
     InvalidArgumentError,
     Keyspace,
     NoQuorumError,
@@ -56,12 +57,22 @@ class Sides:
 
 
 @pytest.fixture(scope="module")
-def sides(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sides]:
-    relays = Relays()
-    with Cluster(binary(), str(tmp_path_factory.mktemp("sides")), relays=relays) as servers:
-        nodes = ["http://{}:{}".format(*servers.http_address(node)) for node in range(3)]
-        with Client(nodes[:2]) as majority, Client(nodes[2]) as minority:
-            yield Sides(relays, majority, minority)
+def relays() -> Relays:
+    return Relays()
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory, relays: Relays) -> Iterator[Cluster]:
+    with Cluster(binary(), str(tmp_path_factory.mktemp("sides")), relays=relays) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def sides(cluster: Cluster, relays: Relays) -> Iterator[Sides]:
+    root = Credentials(token=cluster.root and cluster.root.token)
+    near, far = cluster.endpoints([0, 1, *cluster.data_nodes]), cluster.endpoint(2)
+    with Client(near, credentials=root) as majority, Client(far, credentials=root) as minority:
+        yield Sides(relays, majority, minority)
 
 
 def accepted(write: Callable[[], object]) -> Provisional:

@@ -5,13 +5,24 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
 from cluster import Cluster
 from conftest import create_everywhere
 
-from quorate import Client, ConflictError, DeadlineExceededError, Keyspace, QuorateError, UnavailableError, ops, txn
+from quorate import (
+    Client,
+    ConflictError,
+    DeadlineExceededError,
+    InvalidArgumentError,
+    Keyspace,
+    QuorateError,
+    UnavailableError,
+    ops,
+    txn,
+)
 from quorate._request import Request
 
 PAYERS, CHARGES = 4, 60
@@ -79,7 +90,7 @@ def test_charges_happen_once_while_leaders_are_killed(cluster: Cluster, keyspace
                         keyspace.transact(then=charge, idempotency_key=f"charge-{number}")
                         break
                     except QuorateError as error:
-                        if not error.retry_safe:
+                        if not error.retry_safe or isinstance(error, InvalidArgumentError):
                             raise
                 done.append(number)
                 time.sleep(0.02)
@@ -93,6 +104,8 @@ def test_charges_happen_once_while_leaders_are_killed(cluster: Cluster, keyspace
     for part in (0.2, 0.6):
         while len(done) < part * CHARGES and not failures:
             time.sleep(0.01)
+        if failures:
+            raise failures[0]
         cluster.crash(cluster.wait_leader())
         kills += 1
         cluster.wait_ready()
@@ -108,7 +121,7 @@ def test_charges_happen_once_while_leaders_are_killed(cluster: Cluster, keyspace
 
 
 def test_a_write_whose_answer_was_lost_happens_once(cluster: Cluster, keyspace: Keyspace) -> None:
-    relay = Relay(cluster.base, lose=2)
+    relay = Relay(cluster.port(cluster.entry_node), lose=2)
     with Client(relay.endpoint) as client:
         there = client.keyspace(keyspace.name)
         added = there.transact(then=[txn.increment("n", 5)])
@@ -128,7 +141,7 @@ def test_a_poll_whose_answer_was_lost_makes_no_dead_letter(cluster: Cluster, key
     failed.create()
     jobs.create({"attempts_max": 1, "dead_letter": "failed"})
     jobs.append_many(["innocent"])
-    relay = Relay(cluster.base, lose=1)
+    relay = Relay(cluster.port(cluster.entry_node), lose=1)
     with Client(relay.endpoint) as client:
         delivery = client.keyspace(keyspace.name).group("workers").consumer("jobs").poll(wait_s=0)
     relay.close()
@@ -137,7 +150,7 @@ def test_a_poll_whose_answer_was_lost_makes_no_dead_letter(cluster: Cluster, key
 
 
 def test_a_conflict_with_the_calls_own_write_has_an_unknown_outcome(cluster: Cluster, keyspace: Keyspace) -> None:
-    relay = Relay(cluster.base, lose=1)
+    relay = Relay(cluster.port(cluster.entry_node), lose=1)
     with Client(relay.endpoint) as client, pytest.raises(ConflictError) as conflict:
         client.keyspace(keyspace.name, resend="always").put("seat", "ann", if_revision=0)
     relay.close()
@@ -151,8 +164,8 @@ def test_a_lost_change_of_a_stream_is_repeated_with_its_key(keyspace: Keyspace) 
 
 
 def test_a_watch_tries_every_node_before_it_gives_up(cluster: Cluster, keyspace: Keyspace) -> None:
-    written, relay = keyspace.put("k", "v"), Relay(cluster.base, lose=1)
-    with Client(cluster.endpoint()) as direct:
+    written, relay = keyspace.put("k", "v"), Relay(cluster.port(cluster.entry_node), lose=1)
+    with Client(cluster.endpoint(cluster.entry_node)) as direct:
         direct.keyspace(keyspace.name).get("k")
     with Client([relay.endpoint, relay.endpoint]) as client:
         watch = client.keyspace(keyspace.name).watch("k", from_revision=written.revision, patience_s=0)
@@ -233,14 +246,13 @@ def test_a_watch_goes_on_at_another_node(cluster: Cluster, keyspace: Keyspace) -
             if told[-1][0] == last:
                 return
 
-    watcher = threading.Thread(target=follow)
-    watcher.start()
+    watcher = ThreadPoolExecutor().submit(follow)
     for number in range(1, last + 1):
         keyspace.put(f"n/{number}", "x")
         if number in (20, 40):
             cluster.crash(keyspace.client.pick_node())
             cluster.wait_ready()
-    watcher.join(30)
+    watcher.result(30)
     assert told == [(number, f"n/{number}") for number in range(1, last + 1)]
 
 
@@ -255,7 +267,7 @@ def test_an_endpoint_that_is_no_node(cluster: Cluster) -> None:
 
 
 def test_a_rejection_in_a_repeated_batch_does_not_settle_the_lost_attempt(cluster: Cluster) -> None:
-    relay = Relay(cluster.base, lose=1)
+    relay = Relay(cluster.port(cluster.entry_node), lose=1)
     with Client(relay.endpoint) as client:
         for applied in ("unknown", "not_applied"):
             (rejected,) = client.keyspace("deleted-meanwhile").put_many({"a": "1"})

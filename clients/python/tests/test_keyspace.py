@@ -5,6 +5,7 @@ import io
 from typing import Literal
 
 import pytest
+from cluster import Cluster
 from conftest import create_everywhere
 
 from quorate import (
@@ -54,7 +55,7 @@ def test_any_bytes_are_a_key(keyspace: Keyspace) -> None:
 
 
 def test_a_scan_takes_as_many_pages_as_it_needs(keyspace: Keyspace) -> None:
-    keyspace.transact(then=[txn.put(f"user/{number:03}", str(number)) for number in range(120)])
+    keyspace.put_many({f"user/{number:03}": str(number) for number in range(120)})
     keyspace.put("zebra", "")
     page = keyspace.list("user/", limit=50)
     assert len(page.items) == 50
@@ -153,7 +154,7 @@ def test_a_session_carries_what_was_seen_to_another_client(
 ) -> None:
     for number in range(30):
         keyspace.put("post", str(number))
-        with Client(endpoints[number % 3], session=Session(client.session.export())) as other:
+        with Client(endpoints[number % len(endpoints)], session=Session(client.session.export())) as other:
             seen = other.keyspace(keyspace.name).get("post", read="causal")
         assert seen.text == str(number)
         assert seen.receipt.requested == "causal"
@@ -176,19 +177,20 @@ def test_a_leaderless_keyspace_remembers_no_idempotency_keys(client: Client, end
     for number in range(30):
         resend: Literal["never", "always"] = "always" if number % 2 else "never"
         assert client.keyspace("crowd", resend=resend).set("all").add(str(number)).value == 1
-        with Client(endpoints[number % 3], session=Session(client.session.export())) as other:
+        with Client(endpoints[number % len(endpoints)], session=Session(client.session.export())) as other:
             seen = other.keyspace("crowd").set("all").get().value
         assert seen == {str(member) for member in range(number + 1)}
 
 
-def test_a_keyspace_that_is_not_there(client: Client) -> None:
+def test_a_keyspace_that_is_not_there(client: Client, cluster: Cluster) -> None:
     with pytest.raises(NotFoundError) as missing:
         client.keyspace("nowhere").get("a")
     assert missing.value.code == "KEYSPACE_NOT_FOUND"
-    assert client.create_keyspace("somewhere", {"idempotency_ttl_s": 3600}).created
-    assert not client.create_keyspace("somewhere", {"idempotency_ttl_s": 3600}).created
+    contract = cluster.shape.contract({"idempotency_ttl_s": 3600})
+    assert client.create_keyspace("somewhere", contract).created
+    assert not client.create_keyspace("somewhere", contract).created
     with pytest.raises(ConflictError):
-        client.create_keyspace("somewhere")
+        client.create_keyspace("somewhere", cluster.shape.contract())
 
 
 def test_async_calls_run_concurrently(keyspace: Keyspace, endpoints: list[str]) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import httpx
@@ -24,7 +25,7 @@ def test_a_lease_lives_as_long_as_its_with(keyspace: Keyspace) -> None:
     assert lease.left_s == 0
 
 
-def test_a_lease_can_be_revoked_inside_its_with(keyspace: Keyspace) -> None:
+def test_a_lease_can_be_revoked_inside_its_with(keyspace: Keyspace, http: httpx.Client) -> None:
     with keyspace.lease() as lease:
         keyspace.put("services/a", "10.0.0.1", lease=lease)
         assert lease.revoke()
@@ -32,7 +33,7 @@ def test_a_lease_can_be_revoked_inside_its_with(keyspace: Keyspace) -> None:
     with keyspace.lock("job") as lock:
         assert lock.lease.revoke()
     with pytest.raises(LeaseLostError), lease:  # The loss of a later grant is still reported.
-        httpx.delete(f"{keyspace.client.endpoints[0]}{keyspace.path}/leases/{lease.id}", trust_env=False)
+        http.delete(f"{keyspace.path}/leases/{lease.id}")
 
 
 def test_a_key_can_expire(keyspace: Keyspace) -> None:
@@ -58,22 +59,20 @@ def test_holders_follow_one_another_with_rising_tokens(keyspace: Keyspace) -> No
             lock.keyspace.put("last", str(lock.token))
             inside.pop()
 
-    workers = [threading.Thread(target=work) for _ in range(6)]
-    for worker in workers:
-        worker.start()
-    for worker in workers:
-        worker.join(30)
+    with ThreadPoolExecutor(6) as pool:
+        for worker in [pool.submit(work) for _ in range(6)]:
+            worker.result(30)
     assert len(tokens) == 6
     assert tokens == sorted(set(tokens))
     assert keyspace.get("last").text == str(tokens[-1])
 
 
-def test_a_lost_lock_refuses_late_writes_and_says_so(keyspace: Keyspace) -> None:
+def test_a_lost_lock_refuses_late_writes_and_says_so(keyspace: Keyspace, http: httpx.Client) -> None:
     with pytest.raises(LeaseLostError):  # noqa: PT012, SIM117
         with keyspace.lock("job", ttl_s=5) as lock:
             lock.keyspace.put("guarded", "mine")
             path = f"{keyspace.path}/leases/{lock.lease.id}"
-            httpx.delete(keyspace.client.endpoints[0] + path, trust_env=False).raise_for_status()
+            http.delete(path).raise_for_status()
             with keyspace.lock("job", ttl_s=5) as newer:
                 newer.keyspace.put("guarded", "theirs")
                 with pytest.raises(FencedError) as fenced:

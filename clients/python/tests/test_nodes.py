@@ -1,6 +1,7 @@
 """Tests of the calls about nodes, and of the endpoints that a client learns."""
 
 import pytest
+from cluster import Cluster
 
 from quorate import Client, InvalidArgumentError
 from quorate._nodes import LEARNED_MAX, Endpoints
@@ -39,17 +40,19 @@ def test_a_client_of_one_node_learns_the_others(endpoints: list[str]) -> None:
         assert (client.endpoints, client.current_endpoints) == (endpoints[:1], endpoints)
 
 
-def test_dry_runs_describe_or_refuse_a_change_and_make_none(client: Client) -> None:
-    invited = client.nodes.add(3, "127.0.0.1:1", zone="west", dry_run=True)
+def test_dry_runs_describe_or_refuse_a_change_and_make_none(client: Client, cluster: Cluster) -> None:
+    new = cluster.nodes
+    invited = client.nodes.add(new, "127.0.0.1:1", zone="west", dry_run=True)
     assert (invited.changed, invited.token) == (True, None)
-    assert (invited.cluster.nodes[3].membership, invited.cluster.nodes[3].zone) == ("invited", "west")
+    assert (invited.cluster.nodes[new].membership, invited.cluster.nodes[new].zone) == ("invited", "west")
     assert client.nodes.update(0, zone="east", dry_run=True).cluster.nodes[0].zone == "east"
     assert not client.nodes.promote(0, dry_run=True).changed
     with pytest.raises(InvalidArgumentError, match="fewer than three voters"):
         client.nodes.remove(2, dry_run=True)
     assert client.nodes.remove(2, below_three=True, dry_run=True).cluster.nodes[2].membership == "leaving"
-    with pytest.raises(InvalidArgumentError, match="node 3 is neither invited nor a learner"):
-        client.nodes.replace(2, 3, dry_run=True)
+    with pytest.raises(InvalidArgumentError, match=f"node {new} is neither invited nor a learner"):
+        client.nodes.replace(2, new, dry_run=True)
     listed = client.nodes.list(read="strong")
-    assert {node.node: node.membership for node in listed.nodes.values()} == {0: "voter", 1: "voter", 2: "voter"}
+    members = dict.fromkeys(cluster.founders, "voter") | dict.fromkeys(cluster.data_nodes, "learner")
+    assert {node.node: node.membership for node in listed.nodes.values()} == members
     assert (listed.changing, listed.progress) == (False, 1.0)

@@ -12,11 +12,13 @@ def test_a_balanced_keyspace_is_shown_and_steered(endpoints: list[str]) -> None:
         assert created.contract["hash"] == "slots"
         assert client.placer.hold().is_held
         assert not client.placer.release().is_held
-        assert [list(shard.replicas) for shard in client.placer.place("balanced").shards] == [[0, 1, 2]] * 2
+        # Data node 3 shares its zone with node 0, and data node 4 with node 1.
+        placed = client.placer.place("balanced").shards
+        assert [sorted(node % 3 for node in shard.replicas) for shard in placed] == [[0, 1, 2]] * 2
         client.placer.prefer_leader("balanced", 1, 2)
         assert client.placer.show("balanced", read="strong").shards[1].preferred_leader == 2
         with pytest.raises(InvalidArgumentError, match="node 7"):
-            client.placer.move("balanced", 0, source=0, target=7)
+            client.placer.move("balanced", 0, source=2, target=7)
         with pytest.raises(InvalidArgumentError, match="no shard 2"):
             client.placer.unpin("balanced", 2)
         # Its fixed replicas would change how other tests' removals of nodes are refused.

@@ -11,25 +11,25 @@ from cluster import Cluster
 
 README = pathlib.Path(__file__).parents[1] / "README.md"
 PROGRAMS = re.findall(r"```python\n(.*?)```", README.read_text(encoding="utf-8"), re.DOTALL)
-PRINTS = [
-    r"True \d+ [23]\n",
-    r"1\.0842 \d+ 0\nsomebody was faster: revision \d+\nprice/EURUSD 1\.0842\n",
-    r"True\nFalse 70\n",
-    r"3 current\n",
-    r"\['post/7', 'post/8'\] Bob 1\n",
-    r"",
-    r"\d+ \[\('put', 'user/ann'\)\]\n",
-    r"5\n",
-    r"42\n",
-    r"7\ncommitted: 29\n",
-    r"\['n/0', .*'n/9'\]\n",
-]
+PRINTS = {
+    "first_program": r"True \d+ [23]\n",
+    "keys": r"1\.0842 \d+ 0\nsomebody was faster: revision \d+\nprice/EURUSD 1\.0842\n",
+    "transaction": r"True\nFalse 70\n",
+    "fallback": r"3 current\n",
+    "batches": r"\['post/7', 'post/8'\] Bob 1\n",
+    "lock": r"",
+    "watch": r"\d+ \[\('put', 'user/ann'\)\]\n",
+    "counter": r"5\n",
+    "streams": r"42\n",
+    "degrade": r"7\ncommitted: 29\n",
+    "asyncio": r"\['n/0', .*'n/9'\]\n",
+}
 
 
-@pytest.mark.parametrize(("program", "prints"), list(zip(PROGRAMS, PRINTS, strict=True)))
+@pytest.mark.parametrize(("program", "prints"), list(zip(PROGRAMS, PRINTS.values(), strict=True)), ids=list(PRINTS))
 def test_a_program_of_the_readme(program: str, prints: str, cluster: Cluster) -> None:
     moved = re.sub(r"127\.0\.0\.1:740(\d)", lambda port: f"127.0.0.1:{cluster.base + int(port[1])}", program)
-    environment = os.environ | {"QUORATE_ENDPOINTS": f"127.0.0.1:{cluster.base}"}
+    environment = os.environ | {"QUORATE_ENDPOINTS": cluster.address(cluster.entry_node)}
     ran = subprocess.run(
         [sys.executable, "-c", moved], env=environment, capture_output=True, text=True, timeout=30, check=False
     )

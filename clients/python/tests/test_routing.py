@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import httpx
 import pytest
+from cluster import Cluster
 from conftest import create_everywhere
 
 from quorate import Client, txn
@@ -14,9 +15,10 @@ KEYS = [f"{{{number}}}/a b" for number in range(12)]
 
 
 @pytest.fixture
-def receivers(endpoints: list[str], monkeypatch: pytest.MonkeyPatch) -> list[int]:
+def receivers(cluster: Cluster, endpoints: list[str], monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """The nodes that requests are sent to, after the creation of the keyspace `routed`."""
     create_everywhere(endpoints, "routed", {"shards": 8, "hash": "slots"})
+    cluster.wait_placed()
     nodes, send = [], httpx.Client.send
 
     def record(http: httpx.Client, request: httpx.Request) -> httpx.Response:
