@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import pathlib
 import random
 import sys
@@ -17,10 +18,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
-from quorate import Client, QuorateError
+from quorate import Client, Credentials, InvalidArgumentError, QuorateError
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "verify" / "process"))
 
+import shapes
 from cluster import Cluster
 from cluster import wait_until as wait_until
 from harness import default_seed
@@ -43,13 +45,29 @@ def options(about: str, broken: str, broken_help: str, *more: argparse.ArgumentP
 
 
 @contextlib.contextmanager
+def _started(given: argparse.Namespace, relays: Relays | None = None) -> Iterator[Cluster]:
+    """Starts a cluster. If it has users, the clients of this process and of its children log in."""
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Cluster(given.under_fire, folder, given.nodes, relays=relays) as cluster,
+    ):
+        os.environ.update(cluster.client_environment())
+        yield cluster
+
+
+def login_headers() -> dict[str, str]:
+    """Returns the headers with which plain HTTP requests use the clients' token."""
+    file = Credentials.from_env().token_file
+    return {"Authorization": f"Bearer {pathlib.Path(file).read_text().strip()}"} if file else {}
+
+
+@contextlib.contextmanager
 def nodes(given: argparse.Namespace, kills: Counter[str] | None = None) -> Iterator[list[str]]:
     """The nodes to work on. `kills` counts the killed nodes under "leader" and "follower"."""
     if not given.under_fire:
         yield given.endpoints.split(",")
         return
-    binary = str(pathlib.Path(given.under_fire).resolve())
-    with tempfile.TemporaryDirectory() as folder, Cluster(binary, f"{folder}/data", given.nodes) as cluster:
+    with _started(given) as cluster:
         ended, kills = threading.Event(), Counter() if kills is None else kills
         killer = threading.Thread(target=_kill, args=(cluster, random.Random(given.seed), ended, kills))
         killer.start()
@@ -76,10 +94,7 @@ def _kill(cluster: Cluster, dice: random.Random, ended: threading.Event, kills: 
 def _relayed(given: argparse.Namespace) -> Iterator[tuple[list[str], Cluster, Relays]]:
     """Starts a cluster whose links can be cut."""
     relays = Relays()
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        Cluster(given.under_fire, folder, given.nodes, relays=relays) as servers,
-    ):
+    with _started(given, relays) as servers:
         yield servers.endpoints(), servers, relays
 
 
@@ -130,14 +145,15 @@ class Sites:
 
     def __init__(self, endpoints: list[str], servers: Cluster | None = None, relays: Relays | None = None) -> None:
         self._endpoints, self._servers, self._relays = endpoints, servers, relays
-        quorum = len(endpoints) // 2 + 1
-        self.majority, self.minority = endpoints[:quorum], endpoints[quorum:] or endpoints
+        voters = len(servers.founders if servers else endpoints)
+        quorum = voters // 2 + 1
+        self.majority, self.minority = endpoints[:quorum] + endpoints[voters:], endpoints[quorum:voters] or endpoints
 
     @contextlib.contextmanager
     def cut(self) -> Iterator[None]:
         """Cuts the links between the sites for the time of a `with` block."""
         if self._relays:
-            self._relays.split(range(len(self.majority)))
+            self._relays.split([self._endpoints.index(endpoint) for endpoint in self.majority])
         yield
         if self._relays and self._servers:
             self._relays.heal()
@@ -164,13 +180,14 @@ def create(nodes: list[str], name: str, contract: Mapping[str, object]) -> None:
     """A keyspace that can be used at every node: each answers once it can be used there."""
     for node in nodes:
         with Client(node) as client:
-            client.create_keyspace(name, contract)
+            client.create_keyspace(name, shapes.selected().contract(contract))
 
 
 def at_once(count: int, seconds: float, work: Callable[[int], object]) -> tuple[int, int]:
     """`work(client)` again and again in so many threads, for so long.
 
-    Answers how often it was done, and how often the store refused it, as it may while a leader is missing.
+    Answers how often it was done, and how often the store refused it, as it may while a leader is missing. An
+    invalid request ends the load, since a load without any effect would satisfy every invariant.
     """
     until, done, refused, failures = time.monotonic() + seconds, [0] * count, [0] * count, list[Exception]()
 
@@ -180,6 +197,8 @@ def at_once(count: int, seconds: float, work: Callable[[int], object]) -> tuple[
                 try:
                     work(client)
                     done[client] += 1
+                except InvalidArgumentError:
+                    raise
                 except QuorateError:
                     refused[client] += 1
         except Exception as failure:

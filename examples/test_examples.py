@@ -1,6 +1,6 @@
 """Each example holds its invariant while nodes are killed, three or five; its check notices when its idea is left out.
 
-The binary is `$QUORATE_BINARY`.
+The binary is `$QUORATE_BINARY`, and the shape is `$QUORATE_SHAPE`.
 """
 
 import os
@@ -11,8 +11,12 @@ import sys
 import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "verify" / "process"))
+
+import shapes
+
 pytest_plugins = ["pytest_harness"]
 
+SHAPE = shapes.selected()
 EXAMPLES = {
     "feed": "--without-token",
     "jobs": "--on-redis",
@@ -30,7 +34,7 @@ def load(example: str, *more: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=90, check=False)
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", [SHAPE.voters] if SHAPE.voters else [3, 5])
 @pytest.mark.parametrize("example", EXAMPLES)
 def test_the_invariant_holds_under_fire(example: str, nodes: int) -> None:
     ran = load(example, "--seconds=4", f"--nodes={nodes}")
@@ -38,8 +42,11 @@ def test_the_invariant_holds_under_fire(example: str, nodes: int) -> None:
     assert "the invariant holds" in ran.stdout
 
 
-@pytest.mark.parametrize(("example", "left_out"), EXAMPLES.items())
-def test_the_check_notices_when_it_is_broken(example: str, left_out: str) -> None:
-    ran = load(example, "--seconds=3", left_out)
-    assert (ran.returncode, ran.stderr) == (1, ""), ran.stdout + ran.stderr
-    assert "BROKEN" in ran.stdout
+# The subject of this test is the check, which is the same on every shape.
+if SHAPE is shapes.SMALL:
+
+    @pytest.mark.parametrize(("example", "left_out"), EXAMPLES.items())
+    def test_the_check_notices_when_it_is_broken(example: str, left_out: str) -> None:
+        ran = load(example, "--seconds=3", left_out)
+        assert (ran.returncode, ran.stderr) == (1, ""), ran.stdout + ran.stderr
+        assert "BROKEN" in ran.stdout

@@ -33,8 +33,8 @@ def store(given: argparse.Namespace, folder: str) -> contextlib.AbstractContextM
     if given.under_fire:
         return stores.quorate(given.under_fire, given.nodes, folder)
     node = urllib.parse.urlsplit(given.endpoints.split(",")[0])
-    address = node.hostname, node.port + stores.REDIS
-    return contextlib.nullcontext((address, lambda: None))
+    url = f"redis://{node.hostname}:{node.port + stores.REDIS}"
+    return contextlib.nullcontext((url, lambda: None))
 
 
 def install(folder: str) -> None:
@@ -52,8 +52,14 @@ def mailer(folder: str, role: str, *arguments: str) -> Iterator[Callable[[], lis
     command = ["node", "mailer.js", role, *arguments]
     with jobs.open("w") as out, log.open("w") as errors:
         process = subprocess.Popen(command, cwd=folder, stdout=out, stderr=errors)
+
+    def printed() -> list[str]:
+        # BullMQ repeats a rejected script forever.
+        assert "can use only one shard" not in log.read_text(), "the store rejects the queue's scripts"
+        return jobs.read_text().split()
+
     try:
-        yield lambda: jobs.read_text().split()
+        yield printed
     except Exception:
         print(log.read_text()[-2000:], file=sys.stderr)
         raise
@@ -73,9 +79,8 @@ def main() -> int:
     given = fire.options(__doc__, "--on-redis", "use redis-server with a promoted replica instead: it loses jobs")
     queue, dice, failovers = f"mails-{given.seed:08x}", random.Random(given.seed), 0
     print(f"seed {given.seed}")
-    with tempfile.TemporaryDirectory() as folder, store(given, folder) as (address, fail_over):
+    with tempfile.TemporaryDirectory() as folder, store(given, folder) as (url, fail_over):
         install(folder)
-        url = "redis://{}:{}".format(*address)
         with mailer(folder, "work", url, queue, str(4 * given.clients)) as sent:
             with mailer(folder, "produce", url, queue, str(given.clients)) as acknowledged:
                 wait_for_more(sent)
@@ -87,7 +92,7 @@ def main() -> int:
                         failovers += 1
                     wait_for_more(acknowledged)
             unfinished = "EXISTS " + " ".join(f"bull:{queue}:{state}" for state in ("delayed", "wait", "active"))
-            fire.wait_until("the queue is empty", lambda: stores.ask(address, unfinished) == ":0", DRAIN_SECONDS)
+            fire.wait_until("the queue is empty", lambda: stores.ask(url, unfinished) == ":0", DRAIN_SECONDS)
         jobs, runs = acknowledged(), Counter(sent())
     lost = [f"{job} was acknowledged and never sent" for job in jobs if job not in runs]
     repeated = sum(count > 1 for count in runs.values())

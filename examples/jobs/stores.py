@@ -10,6 +10,7 @@ import socket
 import subprocess
 import tempfile
 import time
+import urllib.parse
 from collections.abc import Callable, Iterator
 
 from cluster import Cluster, wait_until
@@ -21,17 +22,23 @@ HOST = "127.0.0.1"
 # Time between the loss of the leader's links and its death.
 ISOLATED_SECONDS = 0.3
 
-# The address for the application, and a function that causes one failover.
-Store = tuple[tuple[str, int], Callable[[], None]]
+# The URL for the application, and a function that causes one failover.
+Store = tuple[str, Callable[[], None]]
 
 
-def ask(address: tuple[str, int], command: str) -> str:
+def ask(url: str, command: str) -> str:
     """Returns the encoded reply to a command; an empty text if the server cannot be reached."""
-    with contextlib.suppress(OSError), socket.create_connection(address, timeout=10) as connection:
-        connection.sendall(f"{command}\r\n".encode())
-        with connection.makefile("rb") as replies:
+    server = urllib.parse.urlsplit(url)
+    login = [f"AUTH {server.username} {server.password}"] if server.password else []
+    with (
+        contextlib.suppress(OSError),
+        socket.create_connection((server.hostname, server.port or 6379), timeout=10) as connection,
+        connection.makefile("rb") as replies,
+    ):
+        for each in *login, command:
+            connection.sendall(f"{each}\r\n".encode())
             line = replies.readline()
-            return (replies.read(int(line[1:])) if line.startswith(b"$") else line).decode().strip()
+        return (replies.read(int(line[1:])) if line.startswith(b"$") else line).decode().strip()
     return ""
 
 
@@ -51,7 +58,8 @@ def quorate(binary: str, nodes: int, folder: str) -> Iterator[Store]:
             front.target = servers.redis_address(servers.wait_leader())
             servers.start(leader).wait_ready()
 
-        yield (HOST, front.port), fail_over
+        login = f"{servers.root.user}:{servers.root.token}@" if servers.root else ""
+        yield f"redis://{login}{HOST}:{front.port}", fail_over
 
 
 class _RedisServer:
@@ -66,7 +74,7 @@ class _RedisServer:
         wait_until("redis-server answers", lambda: self.ask("PING") == "+PONG")
 
     def ask(self, command: str) -> str:
-        return ask((HOST, self.port), command)
+        return ask(f"redis://{HOST}:{self.port}", command)
 
     def follow(self, link: Relay) -> None:
         self.ask(f"REPLICAOF {HOST} {link.port}")
@@ -92,4 +100,4 @@ def redis(folder: str) -> Iterator[Store]:
             primary, replica, link = replica, _RedisServer(folder, running), relays.link((HOST, replica.port))
             replica.follow(link)
 
-        yield (HOST, front.port), fail_over
+        yield f"redis://{HOST}:{front.port}", fail_over

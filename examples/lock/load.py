@@ -44,6 +44,7 @@ class Worker:
 
     def thinks(self) -> bool:
         """Whether it holds the lock, and is between its read and its write."""
+        assert self.process.poll() is None, "a worker has exited"
         return bool(self.said) and self.said[-1][0] == "thinks"
 
     def end(self) -> None:

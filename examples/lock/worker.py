@@ -13,7 +13,7 @@ import select
 import sys
 import time
 
-from quorate import Client, FencedError, Keyspace, LeaseLostError, QuorateError
+from quorate import Client, FencedError, InvalidArgumentError, Keyspace, LeaseLostError, QuorateError
 
 TTL_S = 1.0
 
@@ -66,6 +66,8 @@ def main() -> None:
                 add_line(client.keyspace(), given.page, given.name, given.think_s, fenced=not given.without_fencing)
             except LeaseLostError:
                 continue  # said already, by `refused`
+            except InvalidArgumentError as failure:
+                sys.exit(f"{given.name}: {failure}")
             except QuorateError as failure:
                 print(f"{given.name}: {failure}", file=sys.stderr)
 

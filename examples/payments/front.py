@@ -11,7 +11,7 @@ import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-from quorate import Client, IdempotencyKeyReusedError, Keyspace, QuorateError, txn
+from quorate import Client, IdempotencyKeyReusedError, InvalidArgumentError, Keyspace, QuorateError, txn
 
 
 def charge(bank: Keyspace, order: str, account: str, amount: int) -> tuple[dict[str, Any], bool]:
@@ -70,6 +70,8 @@ class Charges(BaseHTTPRequestHandler):
             told, again = charge(self.server.bank, order, account, amount)
         except IdempotencyKeyReusedError:
             return self.answer(422, {"error": f"order {order} was another charge"})
+        except InvalidArgumentError as error:
+            return self.answer(400, {"error": str(error), "charged": error.applied})
         except QuorateError as error:
             # Not even `unknown` is a problem: the shopper sends the same order again.
             return self.answer(503, {"error": str(error), "charged": error.applied}, {"Retry-After": "1"})

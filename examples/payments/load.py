@@ -71,13 +71,14 @@ class Shopper:
             )
         except httpx.TransportError:
             return False
+        assert answer.status_code != 400, f"no retry can help: {answer.text}"
         if is_final := answer.status_code in (201, 402):
             self.answers[order].append(answer.text)
         return is_final
 
 
 def write_others(nodes: list[str], run: str, count: int) -> None:
-    """Writes other keys of the same shard, each time under a new idempotency key."""
+    """Writes other keys of the same keyspace, each time under a new idempotency key."""
 
     def put(number: int) -> dict[str, object]:
         path, headers = f"/v1/keyspaces/default/keys/other/{number % 1000}", {"Idempotency-Key": f"{run}-{number}"}
@@ -97,7 +98,7 @@ def write_others(nodes: list[str], run: str, count: int) -> None:
 
         fire.wait_until("a batch of other writes", is_written, seconds=120)
 
-    with httpx.Client(trust_env=False) as http, ThreadPoolExecutor(8) as pool:
+    with httpx.Client(headers=fire.login_headers(), trust_env=False) as http, ThreadPoolExecutor(8) as pool:
         list(pool.map(write_batch, range(0, count, BATCH)))
 
 
