@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Runs an agent on a cluster of three nodes through `quorate mcp`, with the protocol's own client library.
+"""Runs an agent on a cluster through `quorate mcp`, with the protocol's own client library.
 
-usage: agents.py BINARY [--seed N]
+usage: agents.py BINARY [--seed N] [--shape grown]
 
 The library (`mcp`, PyPI) starts the server like agents' programs do, and uses its standard input and output.
 """
@@ -21,8 +21,8 @@ from cluster import Cluster
 RUN_SECONDS = 300
 
 
-def run(command):
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECONDS, check=False)
+def run(command, environment=None):
+    ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=RUN_SECONDS, check=False)
     if ran.returncode != 0:
         raise AssertionError(f"{command}: exit {ran.returncode}\n{ran.stdout}\n{ran.stderr}")
     return ran.stdout
@@ -33,14 +33,14 @@ def agents(options, scratch, _dice):
     venv.create(folder, with_pip=True)
     run([os.path.join(folder, "bin", "pip"), "install", "--quiet", "mcp>=1.10,<3"])
     with Cluster(options.binary, os.path.join(scratch, "data")) as cluster:
-        endpoints = cluster.endpoints()
-        stream = [options.binary, "--endpoints", ",".join(endpoints), "stream"]
-        run([*stream, "create", "tasks"])
-        run([*stream, "reset", "workers", "tasks", "--to", "earliest"])
-        run([options.binary, "--endpoints", ",".join(endpoints), "keyspace", "create", "wide", "--shards", "2"])
-        python = os.path.join(folder, "bin", "python")
-        said = run([python, os.path.join(HERE, "with_python.py"), options.binary, ",".join(endpoints)])
-        ledger = json.loads(run([options.binary, "ledger", "--json", "--endpoints", ",".join(endpoints)]))
+        shards = max(2, cluster.shape.shards)
+        cluster.cli("stream", "create", "tasks")
+        cluster.cli("stream", "reset", "workers", "tasks", "--to", "earliest")
+        cluster.create_keyspace("wide", {"shards": shards})
+        command = [os.path.join(folder, "bin", "python"), os.path.join(HERE, "with_python.py"), options.binary]
+        endpoints = ",".join(cluster.endpoints(cluster.data_nodes or cluster.founders))
+        said = run([*command, endpoints, str(shards)], os.environ | cluster.client_environment())
+        ledger = json.loads(cluster.cli("ledger", "--json"))
         known = {client["client"] for node in ledger["nodes"] for client in node["clients"]}
         assert "trial" in known, ledger
     return f"{said.count('ok ')} checks"

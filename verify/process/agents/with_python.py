@@ -1,11 +1,14 @@
 """An agent's client, with the protocol's own library (`mcp`, PyPI). It starts `quorate mcp` and calls every tool.
 
-usage: with_python.py BINARY ENDPOINTS
+usage: with_python.py BINARY ENDPOINTS SHARDS
+
+The keyspace `wide` has SHARDS shards. The environment has the login.
 """
 
 import asyncio
 import itertools
 import json
+import os
 import re
 import sys
 
@@ -13,10 +16,12 @@ from mcp import ClientSession, StdioServerParameters
 from mcp.client.stdio import stdio_client
 
 CALLS_PER_MINUTE = 60
+BINARY, ENDPOINTS, SHARDS = sys.argv[1:]
 
 
-def server(binary, endpoints, *flags):
-    return StdioServerParameters(command=binary, args=["mcp", "--endpoints", endpoints, "--agent", "trial", *flags])
+def server(*flags):
+    arguments = ["mcp", "--endpoints", ENDPOINTS, "--agent", "trial", *flags]
+    return StdioServerParameters(command=BINARY, args=arguments, env=dict(os.environ))
 
 
 async def call(session, tool, **arguments):
@@ -67,7 +72,7 @@ async def watch(session):
 
 async def shards_and_session(session):
     written = await call(session, "write", key="a", value="1", keyspace="wide")
-    for shard in itertools.cycle((0, 1)):
+    for shard in itertools.cycle(range(int(SHARDS))):
         told = await call(session, "watch", prefix="", keyspace="wide", shard=shard, from_revision=1, wait_ms=500)
         if changes := told["changes"]:
             break
@@ -122,7 +127,6 @@ async def only_reads(session):
 
 
 async def main():
-    binary, endpoints = sys.argv[1:]
     few = ["--calls-per-minute", str(CALLS_PER_MINUTE)]
     for flags, checks in [
         ([], [tools, write_and_read, read_what_is_named, watch, hints, shards_and_session, streams]),
@@ -131,7 +135,7 @@ async def main():
         (["--read-only"], [only_reads]),
     ]:
         async with (
-            stdio_client(server(binary, endpoints, *flags)) as (reads, writes),
+            stdio_client(server(*flags)) as (reads, writes),
             ClientSession(reads, writes) as session,
         ):
             await session.initialize()

@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 
 import harness
 from api_clients import Login
-from browser import HTML, open_console
+from browser import HTML, console_of
 from fixture import with_users
 
 BASE = "/v1/keyspaces/default"
@@ -20,7 +20,7 @@ PRIVATE = "classified"
 def access(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with with_users(options.binary, scratch) as cluster:
         assert cluster.root
-        with open_console(options, cluster.endpoint(), cluster.root.token) as tab:
+        with console_of(options, cluster, cluster.root) as tab:
             page, dialog = tab.page, tab.page.get_by_role("dialog")
 
             def submit(action: str, name: str | None = None) -> None:
@@ -88,12 +88,16 @@ def access(options: argparse.Namespace, scratch: str, _dice: random.Random) -> s
 
 def denied(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with with_users(options.binary, scratch) as cluster:
-        cluster.admin("PUT", f"/v1/keyspaces/{PRIVATE}", {"on_partition": "degrade"})
+        with harness.check("degrade") as outcome:
+            cluster.create_keyspace(PRIVATE, {"on_partition": "degrade"})
+        if outcome.verdict != "passed":
+            cluster.create_keyspace(PRIVATE)
         cluster.admin("PUT", f"{BASE}/keys/{PRIVATE}", PRIVATE.encode())
         cluster.admin("PUT", f"{BASE}/streams/{PRIVATE}", {})
         offsets = [{"stream": PRIVATE, "partition": 0, "next": 0}]
         cluster.admin("PUT", f"{BASE}/groups/{PRIVATE}/offsets", {"offsets": offsets})
-        cluster.admin("POST", f"{BASE}/locks/{PRIVATE}", {"ttl_ms": 600_000})
+        with harness.check("lock"):
+            cluster.admin("POST", f"{BASE}/locks/{PRIVATE}", {"ttl_ms": 600_000})
         cluster.grant(PRIVATE, [{"action": "monitor"}])
         cluster.add_user(PRIVATE, roles=[PRIVATE])
         # The page, its selection, and the text that names the missing permission.
@@ -110,7 +114,7 @@ def denied(options: argparse.Namespace, scratch: str, _dice: random.Random) -> s
             ("access", {"tab": "tokens"}, "the permission admin"),
             ("access", {"tab": "audit"}, "lacks audit"),
         ]
-        with open_console(options, cluster.endpoint(), cluster.add_user("guest").token) as tab:
+        with console_of(options, cluster, cluster.add_user("guest")) as tab:
             tab.allow(403)
             main = tab.page.get_by_role("main")
             for name, selection, permission in pages:

@@ -6,17 +6,17 @@ import random
 from playwright.sync_api import expect
 
 import harness
-from browser import open_console
+from browser import console_of
 from cluster import Cluster
 
 
 def api(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     with (
         Cluster(options.binary, f"{folder}/data", nodes=1) as cluster,
-        open_console(options, cluster.endpoint()) as tab,
+        console_of(options, cluster) as tab,
     ):
         page = tab.page
-        document = page.request.get(f"{tab.url}/v1/openapi.json").json()
+        document = cluster.admin("GET", "/v1/openapi.json")
         title = page.get_by_role("heading", level=2)
         for path, item in document["paths"].items():
             for method in item.keys() - {"parameters"}:

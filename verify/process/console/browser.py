@@ -7,16 +7,20 @@ import shutil
 import tempfile
 import urllib.parse
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
 from playwright.sync_api import ConsoleMessage, Dialog, Error, Locator, Page, Request, Route, expect, sync_playwright
 
 import harness
 import programs
+from api_clients import Login
+from cluster import Cluster
 
 # Text for keys, names and values. A page that parses it as HTML gets an element with the attribute `data-injected`.
 HTML = "<img src=x onerror=alert(1) data-injected>"
+# This node has a replica of every shard, since no other node shares its zone. It can serve pages while it is cut off.
+FULL_NODE = 2
 WAIT_MS = 20_000
 WIDE, NARROW, HEIGHT = 1360, 380, 860
 # Most presses of the Tab key on the way to a control.
@@ -174,3 +178,12 @@ def open_console(options: argparse.Namespace, url: str, token: str | None = None
             raise
         finally:
             browser.close()
+
+
+def console_of(
+    options: argparse.Namespace, cluster: Cluster, login: Login | None = None, node: int | None = None
+) -> AbstractContextManager[Tab]:
+    """Opens a node's console, by default the entry node's. Without `login`, the shape decides whether root logs in."""
+    login = login or (cluster.root if cluster.shape.enforces_users else None)
+    url = cluster.endpoint(cluster.entry_node if node is None else node)
+    return open_console(options, url, login.token if login else None)

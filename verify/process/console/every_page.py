@@ -7,7 +7,7 @@ import urllib.parse
 from playwright.sync_api import expect
 
 import harness
-from browser import HTML, Tab, open_console
+from browser import HTML, Tab, console_of
 from fixture import with_users
 
 
@@ -30,7 +30,7 @@ def smoke(options: argparse.Namespace, folder: str, _dice: random.Random) -> str
     with with_users(options.binary, folder, nodes=3) as cluster:
         assert cluster.root
         cluster.admin("PUT", f"/v1/keyspaces/default/keys/{urllib.parse.quote(HTML)}", b"value")
-        with open_console(options, cluster.endpoint(), cluster.root.token) as tab:
+        with console_of(options, cluster, cluster.root) as tab:
             names = open_pages(tab)
             tab.go("keys", keyspace="default")
             expect(tab.page.get_by_text(HTML).first).to_be_visible()

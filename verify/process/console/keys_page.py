@@ -1,16 +1,18 @@
 """The page Keys."""
 
 import argparse
+import binascii
 import random
 import urllib.parse
 
 from playwright.sync_api import Locator, expect
 
 import harness
-from browser import HTML, Tab, open_console
+from browser import HTML, Tab, console_of
 from cluster import Cluster
 from fixture import with_users
 
+SLOTS = 16_384
 LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "eventual"}
 
 
@@ -45,8 +47,8 @@ def write(tab: Tab, opener: str, **inputs: str) -> None:
 
 def browse(tab: Tab, cluster: Cluster) -> None:
     """Walks the tree with the keyboard, and shows a value in each form."""
-    puts = [{"put": {"key": f"users/{number:03}", "value": "v"}} for number in range(60)]
-    cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": puts})
+    for number in range(60):
+        cluster.admin("PUT", key_path(f"users/{number:03}"), b"v")
     cluster.admin("PUT", key_path(f"{HTML}/{HTML}"), HTML.encode())
     cluster.admin("PUT", key_path("config"), b'{"retries":3,"id":12345678901234567890}')
     tab.go("keys")
@@ -77,6 +79,12 @@ def change(tab: Tab, cluster: Cluster) -> None:
     page, form = tab.page, tab.page.get_by_role("dialog")
     tab.go("keys", key="config")
     press(tab, "Watch")
+    with harness.check("watch") as outcome:
+        assert not page.get_by_role("combobox", name="Shard").count(), "the watch covers only one shard"
+    if outcome.verdict != "passed":
+        shard = binascii.crc_hqx(b"config", 0) % SLOTS * cluster.shape.shards // SLOTS
+        with page.expect_response(lambda response: "/watch?" in response.url and f"shard={shard}" in response.url):
+            page.get_by_role("combobox", name="Shard").select_option(str(shard))
     expect(page.locator(".card", has_text="Live changes").locator(".receipt")).to_be_visible()
     press(tab, "Edit")
     cluster.admin("PUT", key_path("config"), b"theirs")
@@ -186,7 +194,7 @@ def expiries(tab: Tab, cluster: Cluster) -> None:
 def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
         with_users(options.binary, scratch, enforced=False) as cluster,
-        open_console(options, cluster.endpoint()) as tab,
+        console_of(options, cluster) as tab,
     ):
         browse(tab, cluster)
         change(tab, cluster)
@@ -195,11 +203,31 @@ def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str
         expiries(tab, cluster)
         binary(tab, cluster)
         with tab.expecting(offline=True):
-            cluster.kill(0)
+            cluster.kill(cluster.entry_node)
             expect(tab.page.get_by_text("does not respond")).to_be_visible()
             expect(value(tab)).to_contain_text("00 ff 0d")
             tab.page.goto("about:blank")
     return "keys are listed, read, written, watched and deleted"
+
+
+def edit_and_watch(tab: Tab, cluster: Cluster, keyspace: str) -> None:
+    write(tab, "New key", Key="a", Value="first")
+    expect(value(tab)).to_contain_text("first")
+    write(tab, "Edit", Value="second")
+    expect(value(tab)).to_contain_text("second")
+    press(tab, "Watch")
+    cluster.admin("PUT", key_path("a", keyspace), b"third")
+    expect(value(tab)).to_contain_text("third")
+
+
+def merge_siblings(tab: Tab, cluster: Cluster) -> None:
+    cluster.admin("POST", key_path("k", "siblings", "values"), {"operations": [{"set": {"value": "other"}}]})
+    press(tab, "Refresh")
+    expect(tab.page.get_by_text("written concurrently")).to_be_visible()
+    tab.review("keys-siblings")
+    write(tab, "Edit", Value="merged")
+    siblings = cluster.admin("GET", key_path("k", "siblings", "values"))["value"]
+    assert [sibling["value"] for sibling in siblings] == ["merged"], siblings
 
 
 def kinds_of_keyspaces(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
@@ -213,49 +241,39 @@ def kinds_of_keyspaces(options: argparse.Namespace, scratch: str, _dice: random.
     }
     with (
         with_users(options.binary, scratch, enforced=False) as cluster,
-        open_console(options, cluster.endpoint()) as tab,
+        console_of(options, cluster) as tab,
     ):
         page = tab.page
-        cluster.admin("PUT", "/v1/keyspaces/paxos", {"replication": "paxos"})
-        cluster.admin("PUT", "/v1/keyspaces/leaderless", LEADERLESS)
-        for kind in typed:
-            cluster.admin("PUT", f"/v1/keyspaces/{kind}", {"values": kind} | (LEADERLESS if kind == "siblings" else {}))
+        contracts = {"paxos": {"replication": "paxos"}, "leaderless": LEADERLESS}
+        contracts |= {kind: {"values": kind} | (LEADERLESS if kind == "siblings" else {}) for kind in typed}
+        created = []
+        for keyspace, contract in contracts.items():
+            with harness.check(keyspace):
+                cluster.create_keyspace(keyspace, contract)
+                created.append(keyspace)
 
-        def choose(keyspace: str) -> None:
+        tab.go("keys", keyspace=created[0])
+        if "paxos" in created:
+            expect(page.get_by_text("has no listing")).to_be_visible()
+        for keyspace in created:
             page.get_by_label("Keyspace").select_option(keyspace)
             expect(page.get_by_role("button", name="Refresh")).to_be_visible()
             expect(page.get_by_text("No key is selected")).to_be_visible()
-
-        tab.go("keys", keyspace="paxos")
-        expect(page.get_by_text("has no listing")).to_be_visible()
-        for keyspace in "paxos", "leaderless":
-            choose(keyspace)
-            write(tab, "New key", Key="a", Value="first")
-            expect(value(tab)).to_contain_text("first")
-            write(tab, "Edit", Value="second")
-            expect(value(tab)).to_contain_text("second")
-            press(tab, "Watch")
-            cluster.admin("PUT", key_path("a", keyspace), b"third")
-            expect(value(tab)).to_contain_text("third")
-
-        for kind, (inputs, shown) in typed.items():
-            choose(kind)
-            write(tab, "New key", Key="k", **inputs)
-            expect(page.locator(".stat, table").first).to_contain_text(shown)
-        cluster.admin("POST", key_path("k", "siblings", "values"), {"operations": [{"set": {"value": "other"}}]})
-        press(tab, "Refresh")
-        expect(page.get_by_text("written concurrently")).to_be_visible()
-        tab.review("keys-siblings")
-        write(tab, "Edit", Value="merged")
-        siblings = cluster.admin("GET", key_path("k", "siblings", "values"))["value"]
-        assert [sibling["value"] for sibling in siblings] == ["merged"], siblings
+            if keyspace in typed:
+                inputs, shown = typed[keyspace]
+                write(tab, "New key", Key="k", **inputs)
+                expect(page.locator(".stat, table").first).to_contain_text(shown)
+            else:
+                edit_and_watch(tab, cluster, keyspace)
+            if keyspace == "siblings":
+                merge_siblings(tab, cluster)
 
         members = [f"m{number:02}" for number in range(30)]
         cluster.admin("POST", key_path("many", "set", "values"), {"operations": [{"add": {"members": members}}]})
         tab.go("keys", keyspace="set", key="many")
         press(tab, "Next")
         expect(page.get_by_role("table").get_by_role("cell")).to_have_text(members[25:])
-    return "Paxos and leaderless keyspaces, and five kinds of typed values"
+    return f"values are written and shown in these kinds of keyspaces: {', '.join(created)}"
 
 
 def prefix_reader(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
@@ -263,7 +281,7 @@ def prefix_reader(options: argparse.Namespace, scratch: str, _dice: random.Rando
         for key in "shop/cart", "payroll/ada":
             cluster.admin("PUT", key_path(key), f"value of {key}".encode())
         clerk = cluster.add_user("clerk", [{"action": "read", "keyspace": "default", "prefix": "shop/"}])
-        with open_console(options, cluster.endpoint(), clerk.token) as tab:
+        with console_of(options, cluster, clerk) as tab:
             page = tab.page
             tab.allow(403)
             tab.go("keys")

@@ -6,7 +6,7 @@ import random
 from playwright.sync_api import expect
 
 import harness
-from browser import HTML, open_console
+from browser import HTML, console_of
 from fixture import with_users
 
 ORDERS = "/v1/keyspaces/orders"
@@ -15,13 +15,16 @@ ORDERS = "/v1/keyspaces/orders"
 def keyspaces(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
         with_users(options.binary, scratch, nodes=3, enforced=False) as cluster,
-        open_console(options, cluster.endpoint()) as tab,
+        console_of(options, cluster) as tab,
     ):
         page, form = tab.page, tab.page.get_by_role("dialog")
-        cluster.admin("PUT", "/v1/keyspaces/small", {"quota_bytes": 1000})
-        cluster.admin("PUT", "/v1/keyspaces/small/keys/k", b"x" * 499)
+        cluster.create_keyspace("small", {"quota_bytes": 1000})
+        cluster.admin("PUT", "/v1/keyspaces/small/keys/k", b"x" * 99)
         tab.go("keyspaces")
-        expect(page.get_by_role("row", name="small")).to_contain_text("50% of")
+        expect(page.get_by_role("row", name="small")).to_contain_text("10% of")
+        with harness.check("quota"):
+            cluster.admin("PUT", "/v1/keyspaces/small/keys/k", b"x" * 499)
+            expect(page.get_by_role("row", name="small")).to_contain_text("50% of")
         tab.review("keyspaces")
 
         tab.press_until(page.get_by_role("button", name="New keyspace"))

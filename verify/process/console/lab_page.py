@@ -164,4 +164,4 @@ def other_site(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     return "another site can link to the console, but cannot read it, frame it or use the lab"
 
 
-PARTS: dict[str, harness.Part] = {"lab": faults, "lessons": lessons, "other_site": other_site}
+SHAPELESS_PARTS: dict[str, harness.Part] = {"lab": faults, "lessons": lessons, "other_site": other_site}

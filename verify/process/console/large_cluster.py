@@ -7,7 +7,7 @@ import time
 from playwright.sync_api import expect
 
 import harness
-from browser import open_console
+from browser import console_of
 from cluster import Cluster
 from fixture import with_users
 
@@ -48,7 +48,7 @@ def large(options: argparse.Namespace, scratch: str, _dice: random.Random) -> st
         fill(cluster)
         assert cluster.root
         times_ms, costly = {}, []
-        with open_console(options, cluster.endpoint(), cluster.root.token) as tab:
+        with console_of(options, cluster, cluster.root) as tab:
             main = tab.page.locator("main")
             for view, (page, selection, text) in VIEWS.items():
                 # Each view loads the whole document.

@@ -7,7 +7,7 @@ from urllib.parse import quote
 from playwright.sync_api import expect
 
 import harness
-from browser import HTML, open_console
+from browser import HTML, console_of
 from fixture import with_users
 
 BASE = "/v1/keyspaces/jobs"
@@ -18,14 +18,14 @@ LOCK = f"{BASE}/locks/{quote(NAME)}"
 def locks(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
         with_users(options.binary, scratch, enforced=False) as cluster,
-        open_console(options, cluster.endpoint()) as tab,
+        console_of(options, cluster) as tab,
     ):
         page, dialog = tab.page, tab.page.get_by_role("dialog")
 
         def grant(beside: str) -> str:
             return str(cluster.admin("POST", f"{BASE}/leases", {"ttl_ms": 600_000, "beside": beside})["id"])
 
-        cluster.admin("PUT", BASE, {"shards": 3})
+        cluster.create_keyspace("jobs", {"shards": max(3, cluster.shape.shards)})
         holder, waiter = grant(NAME), grant(NAME)
         token = cluster.admin("POST", LOCK, {"lease": holder, "value": HTML})["token"]
         queued = cluster.http(

@@ -9,7 +9,7 @@ from random import Random
 from playwright.sync_api import Locator, expect
 
 import harness
-from browser import Tab, open_console
+from browser import FULL_NODE, Tab, console_of, open_console
 from cluster import Cluster
 from dev_process import DevProcess
 from fixture import with_users
@@ -40,10 +40,10 @@ def expect_healthy(tab: Tab, nodes: int) -> None:
 def overview(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     with (
         Cluster(options.binary, scratch) as cluster,
-        open_console(options, cluster.endpoint()) as tab,
+        console_of(options, cluster) as tab,
     ):
         tab.go("overview")
-        expect_healthy(tab, 3)
+        expect_healthy(tab, cluster.nodes)
         tab.review("overview")
 
         tab.press_until(drawn(tab, 1))
@@ -59,7 +59,8 @@ def overview(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         expect(drawn(tab, 2)).to_contain_text("silent")
         expect(answer(tab, SAFETY)).to_have_text("Yes, with fewer copies")
         expect(answer(tab, TOLERANCE)).to_have_text("No node")
-        warning = re.compile(r"Nodes 0 and 1 have not heard from node 2 for [\d.]+ m?s\.")
+        *others, last = map(str, cluster.running())
+        warning = re.compile(rf"Nodes {', '.join(others)} and {last} have not heard from node 2 for [\d.]+ m?s\.")
         expect(tab.page.locator(".findings li", has_text="node 2")).to_have_text([warning])
         expect(answer(tab, "What needs me?")).to_have_text("Node 2")
         expect(in_lane(tab, 2, "[data-bar='silent']")).to_be_visible()
@@ -72,7 +73,7 @@ def overview(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         expect(drawn(tab, 2)).to_contain_text("silent")
 
         with tab.expecting(503, offline=True):
-            cluster.kill(0)
+            cluster.kill(cluster.entry_node)
             expect(tab.page.locator("#banner")).to_contain_text(re.compile("does not respond.* ago"))
             expect(drawn(tab, 1)).to_be_visible()
             tab.screenshot("overview-lost")
@@ -117,17 +118,19 @@ def minority_login(options: argparse.Namespace, scratch: str, _dice: Random) -> 
     relays = Relays()
     with with_users(options.binary, scratch, nodes=3, relays=relays) as cluster:
         assert cluster.root
-        cluster.admin("PUT", "/v1/keyspaces/registers", {"replication": "paxos"})
+        with harness.check("paxos") as paxos:
+            cluster.create_keyspace("registers", {"replication": "paxos"})
         cluster.admin("PUT", "/v1/keyspaces/default/streams/events", {})
         cluster.admin("POST", "/v1/keyspaces/default/streams/events/records", b"first")
-        cluster.admin("GET", "/v1/keyspaces/default/streams/events")
-        relays.split([0])
-        with open_console(options, cluster.endpoint()) as tab:
+        cluster.wait_same_hash()
+        relays.split([FULL_NODE])
+        with open_console(options, cluster.endpoint(FULL_NODE)) as tab:
             tab.allow(503, 504)
             tab.log_in(cluster.root.token)
             tab.go("overview")
             expect(answer(tab, SAFETY)).to_have_text("No majority in reach")
-            expect(tab.page.get_by_role("row", name="registers")).to_contain_text("no majority in reach")
+            if paxos.verdict == "passed":
+                expect(tab.page.get_by_role("row", name="registers")).to_contain_text("no majority in reach")
             tab.go("streams", keyspace="default")
             expect(tab.page.get_by_role("table", name="Records")).to_contain_text("first")
             expect(tab.page.locator("#banner")).to_be_empty()
@@ -158,9 +161,5 @@ def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     return "the open page shows a node that joins, and drops a node that leaves"
 
 
-PARTS: dict[str, harness.Part] = {
-    "overview": overview,
-    "cut_off": cut_off,
-    "minority_login": minority_login,
-    "members": members,
-}
+PARTS: dict[str, harness.Part] = {"overview": overview, "minority_login": minority_login}
+SHAPELESS_PARTS: dict[str, harness.Part] = {"cut_off": cut_off, "members": members}

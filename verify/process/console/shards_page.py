@@ -36,4 +36,4 @@ def shards(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     return "six of twelve shards moved to the new node of their zone"
 
 
-PARTS: dict[str, harness.Part] = {"shards": shards}
+SHAPELESS_PARTS: dict[str, harness.Part] = {"shards": shards}

@@ -58,4 +58,4 @@ def slow(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     return "a slow link shows as `forward`, and a paused follower with ack = all as `quorum`"
 
 
-PARTS: dict[str, harness.Part] = {"slow": slow}
+SHAPELESS_PARTS: dict[str, harness.Part] = {"slow": slow}

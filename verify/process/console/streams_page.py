@@ -9,7 +9,7 @@ from urllib.parse import quote
 from playwright.sync_api import expect
 
 import harness
-from browser import HTML, open_console
+from browser import HTML, console_of
 from fixture import with_users
 
 BASE = "/v1/keyspaces/default"
@@ -19,7 +19,7 @@ GROUP = f"{BASE}/groups/{quote(HTML, safe='')}"
 def streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
         with_users(options.binary, scratch, enforced=False) as cluster,
-        open_console(options, cluster.endpoint()) as tab,
+        console_of(options, cluster) as tab,
     ):
         page, dialog = tab.page, tab.page.get_by_role("dialog")
 
@@ -33,18 +33,23 @@ def streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> 
         tab.go("streams", keyspace="default")
         expect(page.get_by_text("No streams in default")).to_be_visible()
         cluster.admin("PUT", f"{BASE}/streams/failed", {})
-        cluster.admin("PUT", f"{BASE}/streams/jobs", {"attempts_max": 1, "dead_letter": "failed"})
+        with harness.check("dead_letters") as outcome:
+            cluster.admin("PUT", f"{BASE}/streams/jobs", {"attempts_max": 1, "dead_letter": "failed"})
+        if not (has_dead_letters := outcome.verdict == "passed"):
+            cluster.admin("PUT", f"{BASE}/streams/jobs", {})
         append(HTML, *(f"job {number}" for number in range(1, 30)))
         # The first record fails its only attempt, so the second poll moves it to the dead letters.
         poll = {"stream": "jobs", "member": HTML, "max": 1}
         token = cluster.admin("POST", f"{GROUP}/poll", poll)["token"]
-        cluster.admin("POST", f"{GROUP}/commit", {"stream": "jobs", "partition": 0, "token": token, "retry_in_ms": 0})
+        result = {"retry_in_ms": 0} if has_dead_letters else {"next": 1}
+        cluster.admin("POST", f"{GROUP}/commit", {"stream": "jobs", "partition": 0, "token": token, **result})
         cluster.admin("POST", f"{GROUP}/poll", {**poll, "wait_ms": 5000})
 
         tab.go("streams", keyspace="default", stream="jobs")
         records = page.get_by_role("table", name="Records")
         expect(records).to_contain_text("job 29")
-        expect(page.get_by_role("table", name="Dead letters")).to_contain_text(f"jobs 0:0, group {HTML}")
+        if has_dead_letters:
+            expect(page.get_by_role("table", name="Dead letters")).to_contain_text(f"jobs 0:0, group {HTML}")
         append("tailed")
         expect(records).to_contain_text("tailed")
         tab.review("streams")
@@ -60,7 +65,8 @@ def streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> 
         command = shlex.split(dialog.locator(".command code").inner_text())
         dialog.get_by_role("button", name="Append").click()
         expect(records.get_by_text(f"-it's {HTML}")).to_have_count(1)
-        subprocess.run([options.binary, *command[1:]], check=True, capture_output=True, timeout=30)
+        login = ["--token-file", cluster.token_file(cluster.root)] if cluster.shape.enforces_users else []
+        subprocess.run([options.binary, *login, *command[1:]], check=True, capture_output=True, timeout=30)
         expect(records.get_by_text(f"-it's {HTML}")).to_have_count(2)
 
         page.get_by_role("button", name="Consumer groups").click()
@@ -88,7 +94,7 @@ def streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> 
 def wide_streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
         with_users(options.binary, scratch, enforced=False) as cluster,
-        open_console(options, cluster.endpoint()) as tab,
+        console_of(options, cluster) as tab,
     ):
         page = tab.page
         names = {f"s-{number:02}": 1 for number in range(45)} | {"wide": 1024}
@@ -122,7 +128,7 @@ def wide_streams(options: argparse.Namespace, scratch: str, _dice: random.Random
 def sizes(options: argparse.Namespace, scratch: str, dice: random.Random) -> str:
     with (
         with_users(options.binary, scratch, enforced=False) as cluster,
-        open_console(options, cluster.endpoint()) as tab,
+        console_of(options, cluster) as tab,
     ):
         cluster.admin("PUT", f"{BASE}/streams/photos", {})
         cluster.admin("PUT", f"{BASE}/keys/index", dice.randbytes(100 * 1024))
@@ -132,7 +138,7 @@ def sizes(options: argparse.Namespace, scratch: str, dice: random.Random) -> str
                 tab.go(name)
                 expect(tab.page.get_by_role("table", name="Keyspaces")).to_contain_text(size)
             # The verification takes a checkpoint, which moves the record into a file.
-            cluster.admin("GET", f"{BASE}/hash?verify=true")
+            cluster.wait_same_hash()
         tab.go("keyspaces", keyspace="default")
         expect(tab.page.locator(".stat", has_text="Size")).to_contain_text("400 KiB in streams")
         cluster.admin("DELETE", f"{BASE}/streams/photos")

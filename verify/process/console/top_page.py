@@ -70,4 +70,4 @@ def top(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     return "the hot key and the huge value lead their lists, and link to their values"
 
 
-PARTS: dict[str, harness.Part] = {"top": top}
+SHAPELESS_PARTS: dict[str, harness.Part] = {"top": top}
