@@ -74,7 +74,11 @@ def socketio(scratch: Path) -> Commands:
 
 
 def limits(_scratch: Path) -> Commands:
-    return [python(), "with_limits.py"], None
+    return [python(), "with_limits.py", "limit"], None
+
+
+def limits_reset(_scratch: Path) -> Commands:
+    return [python(), "with_limits.py", "reset"], None
 
 
 @contextlib.contextmanager
@@ -157,7 +161,7 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    libraries = celery, rq, arq, sidekiq, bullmq, lock, limits, socketio
+    libraries = celery, rq, arq, sidekiq, bullmq, lock, limits, limits_reset, socketio
     parts = {**{one.__name__: functools.partial(run, one) for one in libraries}, "outage": outage}
     # `outage` uses the databases that a node creates on first use, with one shard on three voters.
     harness.main_of_parts("redis_libraries", __doc__, parts, arguments, small_only=["outage"])

@@ -1,6 +1,7 @@
-"""Each strategy of the rate limiter `limits`, with clients on all nodes."""
+"""Each strategy of the rate limiter `limits`, with clients on all nodes. The argument is `limit` or `reset`."""
 
 import os
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import limits
@@ -8,7 +9,7 @@ from limits.strategies import STRATEGIES, RateLimiter
 from waiting import until
 
 
-def check(name: str, limiters: list[RateLimiter]) -> None:
+def limit(name: str, limiters: list[RateLimiter]) -> None:
     daily, brief = limits.parse("50/day"), limits.parse("1/second")
     with ThreadPoolExecutor(9) as threads:
         admitted = sum(threads.map(lambda limiter: limiter.hit(daily, name), 40 * limiters))
@@ -21,11 +22,16 @@ def check(name: str, limiters: list[RateLimiter]) -> None:
     until("the limit is reached", lambda: not limiters[0].hit(brief, name))
     until("the window passes", lambda: limiters[1].hit(brief, name))
 
+
+def reset(name: str, limiters: list[RateLimiter]) -> None:
+    daily = limits.parse("50/day")
+    assert limiters[1].hit(daily, name, cost=daily.amount) and not limiters[0].test(daily, name)
     assert limiters[2].storage.reset() > 0
     assert limiters[0].test(daily, name)
 
 
 def main() -> None:
+    check = {"limit": limit, "reset": reset}[sys.argv[1]]
     storages = [limits.storage.storage_from_string(url) for url in os.environ["REDIS_URLS"].split()]
     for name, strategy in STRATEGIES.items():
         check(name, [strategy(storage) for storage in storages])
