@@ -13,16 +13,14 @@ use backup::{
     stream_records::{OffsetRecord, PartitionRecord, StreamRecord},
 };
 use gateway::unexpected;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use stream::{
-    Answer, Change, ChangeResult, Commit, CommittedOffset, GroupOffset, Partition, Query, shard_of,
-};
-use types::{Problem, limits::SHARDS_MAX};
+use stream::{Answer, Query, RestoreStep, shard_of};
+use types::Problem;
 
 use crate::{
-    restore::{Target, look_up_all},
-    state::streams::{change, groups_of, query, streams_of},
+    notes::RestoreNotes,
+    restore::{Target, all, look_up_all},
+    state::streams::{apply, query, restored_id, streams_of},
 };
 
 /// The ends of the partitions of a keyspace's spread streams.
@@ -71,30 +69,33 @@ impl PartitionEnds {
     pub fn clamp(&self, section: &Section, keyspace: &KeyspaceContent) -> (Vec<Section>, Vec<String>) {
         let (mut filling, mut sections, mut moves) =
             (SectionBuilder::new(Kind::Offsets), Vec::new(), Vec::new());
+        let is_local =
+            |shard: u32| keyspace.shards.iter().any(|copy| copy.shard == shard && copy.local.is_some());
         for mut record in section.records::<OffsetRecord>().flatten() {
-            if let Some(end) = self.doubtful_end(&record, keyspace) {
-                if let Some(next) = record.next.filter(|next| *next > end) {
-                    moves.push(moved(&record.group, &record.stream, record.partition, next, end));
-                }
-                cut_off(&mut record, end);
-            }
+            moves.extend(self.clamp_one(&mut record, keyspace.contract.shards, is_local));
             sections.extend(filling.push(&record));
         }
         sections.extend(filling.finish());
         (sections, moves)
     }
 
-    /// The end of an offset's partition, if its copy may be older than the offset. Other offsets stay, since Kafka's
-    /// tools commit beyond the end on purpose.
-    fn doubtful_end(&self, record: &OffsetRecord, keyspace: &KeyspaceContent) -> Option<u64> {
-        let id = *self.ids.get(&record.stream).filter(|_| keyspace.contract.shards > 1)?;
-        let shard = shard_of(id, record.partition, keyspace.contract.shards);
-        let is_local =
-            |shard: u32| keyspace.shards.iter().any(|copy| copy.shard == shard && copy.local.is_some());
+    /// Cuts an offset off at the end of its partition, if that copy may be older than the offset. Other offsets stay,
+    /// since Kafka's tools commit beyond the end on purpose. Returns a sentence if the committed offset moves.
+    fn clamp_one(
+        &self,
+        record: &mut OffsetRecord,
+        shards: u32,
+        is_local: impl Fn(u32) -> bool,
+    ) -> Option<String> {
+        let id = *self.ids.get(&record.stream).filter(|_| shards > 1)?;
+        let shard = shard_of(id, record.partition, shards);
         if shard == 0 || is_current(shard, is_local) && self.copied.contains(&(shard, id)) {
             return None;
         }
-        Some(self.ends.get(&(id, record.partition)).copied().unwrap_or(0))
+        let end = self.ends.get(&(id, record.partition)).copied().unwrap_or(0);
+        let ahead = record.next.filter(|next| *next > end);
+        cut_off(record, end);
+        ahead.map(|next| moved(&record.group, &record.stream, record.partition, next, end))
     }
 }
 
@@ -129,121 +130,86 @@ fn moved(group: &str, stream: &str, partition: u32, next: u64, end: u64) -> Stri
     )
 }
 
-/// The partitions of a restored stream outside shard 0, before clients could append to them.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct RestoredEnds {
-    /// A bit for each shard with a current copy.
-    current: u64,
-    /// The ends above 0 in the other shards, by partition.
-    ends: BTreeMap<u32, u64>,
+/// Notes the spread streams of a section of shard 0, or keeps its offsets in such streams. The other shards' records
+/// arrive later, and no query shows the offsets of a hidden stream.
+pub(crate) async fn note(target: &Target<'_>, section: &Section) -> Result<(), Problem> {
+    if section.kind() == Kind::Streams {
+        let mut streams: Vec<StreamRecord> = all(section)?;
+        streams.retain(|stream| is_spread(&stream.contract));
+        target.note(|notes| notes.spread.extend(streams.iter().map(|it| (it.name.clone(), it.id)))).await?;
+    } else if section.kind() == Kind::Offsets {
+        let (mut offsets, spread) = (all::<OffsetRecord>(section)?, target.notes().await?.spread);
+        offsets.retain(|offset| spread.contains_key(&offset.stream));
+        target.keep_offsets(&offsets).await?;
+    }
+    Ok(())
 }
 
-const _: () = assert!(SHARDS_MAX <= u64::BITS);
+/// Restores the kept offsets again if they must move, and returns a sentence for each move. The other shards have
+/// finished, but shard 0 still hides the streams, so no consumer sees an offset before its move.
+pub(crate) async fn move_back(target: &Target<'_>, shards: u32) -> Result<Vec<String>, Problem> {
+    let (notes, mut moves) = (target.notes().await?, Vec::new());
+    if notes.offset_pages.is_empty() {
+        return Ok(moves);
+    }
+    let is_local = |shard: u32| notes.local_copies.contains_key(&shard);
+    let ends = restored_ends(target, shards, &notes).await?;
+    // A page is forgotten once it is done, so a repeated request continues with the others.
+    for page in (0..notes.offset_pages.len()).rev() {
+        let mut offsets = target.kept_offsets(&notes, page).await?;
+        offsets.retain_mut(|offset| {
+            let before = offset.clone();
+            moves.extend(ends.clamp_one(offset, shards, is_local));
+            *offset != before
+        });
+        if !offsets.is_empty() {
+            apply(target, RestoreStep::Offsets(offsets)).await??;
+        }
+        target.forget_offsets(page).await?;
+    }
+    Ok(moves)
+}
 
-/// Notes the ends of the streams that shard 0 still hides, and returns all noted ends. The other shards have finished.
-pub(crate) async fn note_ends(
+/// Asks the shards for the restored streams, which may have new IDs.
+async fn restored_ends(
     target: &Target<'_>,
     shards: u32,
-) -> Result<BTreeMap<u64, RestoredEnds>, Problem> {
-    let Answer::Copies(all) = query(target, 0, Query::Copies { with_starts: false }).await? else {
-        return Err(unexpected());
-    };
-    let mut hidden: BTreeMap<_, _> =
-        all.streams.into_iter().map(|(id, _)| (id, RestoredEnds::default())).collect();
-    for visible in streams_of(target, 0).await? {
-        hidden.remove(&visible.id);
-    }
-    let notes = target.notes().await?;
-    if hidden.is_empty() {
-        return Ok(notes.ends);
-    }
+    notes: &RestoreNotes,
+) -> Result<PartitionEnds, Problem> {
+    let mut restored = PartitionEnds::default();
+    let lookups: Vec<_> = notes.spread.values().map(|id| restored_id(target, *id)).collect();
+    let ids = look_up_all(lookups).await?;
+    restored.ids = notes.spread.keys().cloned().zip(ids).collect();
     let mut lookups = Vec::new();
     for shard in 1..shards {
+        let is_current = is_current(shard, |shard| notes.local_copies.contains_key(&shard));
         for copy in streams_of(target, shard).await? {
-            let Some(restored) = hidden.get_mut(&copy.id) else { continue };
-            if is_current(shard, |shard| notes.local_copies.contains_key(&shard)) {
-                restored.current |= 1 << shard;
-            } else if (0..copy.contract.partitions).any(|partition| copy.shard_of(partition, shards) == shard)
+            restored.copied.insert((shard, copy.id));
+            if !is_current
+                && restored.ids.get(&copy.name) == Some(&copy.id)
+                && (0..copy.contract.partitions).any(|partition| copy.shard_of(partition, shards) == shard)
             {
                 lookups.push(ends_in(target, shard, copy.id, copy.name));
             }
         }
     }
-    for (id, ends) in look_up_all(lookups).await? {
-        hidden.entry(id).or_default().ends.extend(ends);
-    }
-    Ok(target.note(|notes| notes.ends.extend(hidden.clone())).await?.ends)
+    restored.ends = look_up_all(lookups).await?.into_iter().flatten().collect();
+    Ok(restored)
 }
 
-/// A stream's ID, with the ends above 0 of its partitions in a shard.
+/// The ends above 0 of a stream's partitions in a shard.
 async fn ends_in(
     target: &Target<'_>,
     shard: u32,
     id: u64,
     stream: String,
-) -> Result<(u64, Vec<(u32, u64)>), Problem> {
+) -> Result<Vec<((u64, u32), u64)>, Problem> {
     let Answer::Stream { partitions, .. } = query(target, shard, Query::Stream { stream }).await? else {
         return Err(unexpected());
     };
-    Ok((id, (0..).zip(partitions.iter().map(|it| it.end)).filter(|(_, end)| *end > 0).collect()))
-}
-
-/// Moves the offsets back to the noted ends, and returns a sentence for each. Shard 0 has finished, since no query
-/// shows the offsets of a hidden stream.
-pub(crate) async fn move_back(
-    target: &Target<'_>,
-    shards: u32,
-    noted: &BTreeMap<u64, RestoredEnds>,
-) -> Result<Vec<String>, Problem> {
-    let mut doubtful = BTreeMap::new();
-    for stream in streams_of(target, 0).await? {
-        let Some(RestoredEnds { current, ends }) = noted.get(&stream.id) else { continue };
-        for partition in 0..stream.contract.partitions {
-            let shard = stream.shard_of(partition, shards);
-            if shard > 0 && current & (1 << shard) == 0 {
-                doubtful.insert(
-                    Partition::new(&stream.name, partition),
-                    ends.get(&partition).copied().unwrap_or(0),
-                );
-            }
-        }
-    }
-    if doubtful.is_empty() {
-        return Ok(Vec::new());
-    }
-    let groups = groups_of(target).await?;
-    let moving: Vec<_> = groups.iter().map(|group| move_group(target, group, &doubtful)).collect();
-    Ok(look_up_all(moving).await?.concat())
-}
-
-async fn move_group(
-    target: &Target<'_>,
-    group: &str,
-    ends: &BTreeMap<Partition, u64>,
-) -> Result<Vec<String>, Problem> {
-    let (mut moves, mut after) = (Vec::new(), None);
-    loop {
-        let page = query(target, 0, Query::Offsets { group: group.to_owned(), after }).await?;
-        let Answer::Offsets { offsets: found, next } = page else { return Err(unexpected()) };
-        let mut offsets = Vec::new();
-        for GroupOffset { at, committed, .. } in found {
-            if let (Some(offset), Some(&end)) = (committed, ends.get(&at))
-                && offset.next > end
-            {
-                moves.push(moved(group, &at.stream, at.partition, offset.next, end));
-                offsets.push(Commit { at, offset: CommittedOffset { next: end, ..offset } });
-            }
-        }
-        if !offsets.is_empty() {
-            let commit = Change::Commit { group: group.to_owned(), offsets, reset: true };
-            let ChangeResult::Each(results) = change(target, commit).await?? else {
-                return Err(unexpected());
-            };
-            results.into_iter().collect::<Result<(), _>>()?;
-        }
-        after = next;
-        if after.is_none() {
-            return Ok(moves);
-        }
-    }
+    Ok((0..)
+        .zip(&partitions)
+        .map(|(number, it)| ((id, number), it.end))
+        .filter(|(_, end)| *end > 0)
+        .collect())
 }

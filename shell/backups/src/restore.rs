@@ -20,7 +20,7 @@ use types::{
 };
 
 use crate::{
-    hidden_fields,
+    hidden_fields, offsets,
     plan::saved_contract,
     state::{idempotency, keys, leaderless, leases, paxos, provisional, redis, streams},
 };
@@ -105,7 +105,12 @@ async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -
         Subject::Leases => leases::restore(target, section).await,
         Subject::Redis => redis::restore(target, &info, section).await,
         Subject::Idempotency => idempotency::restore(target, section).await,
-        Subject::Streams => streams::restore(target, owned).await,
+        Subject::Streams => {
+            if target.shard == 0 && info.contract.shards > 1 {
+                Box::pin(offsets::note(target, section)).await?;
+            }
+            streams::restore(target, owned).await
+        }
         Subject::Provisional => provisional::restore(target, &info.contract, section, skipped).await,
         Subject::LeaseTimes => leases::restore_times(target, section).await,
         Subject::Frame | Subject::Cluster => Err(misplaced()),

@@ -13,7 +13,7 @@ use node::{Options, backup::ShardView};
 use stream::{Answer, BlockRun, Change, ChangeResult, Query, Refusal, RestoreStep, Stream};
 use tokio::time::{Instant, sleep};
 use types::{
-    ClusterVersion, Contract, ErrorCode, Feature, Problem,
+    Contract, ErrorCode, Problem,
     contract::{Read, Replication},
 };
 
@@ -50,12 +50,7 @@ pub(crate) async fn restore(target: &Target<'_>, section: Section) -> Result<u64
             RestoreStep::Stream { mut stream, .. } => {
                 // The ID decides the shards of the partitions, and shard 0 may have assigned a new ID.
                 if target.shard > 0 {
-                    let Answer::RestoredId(id) =
-                        query(target, 0, Query::RestoredId { id: stream.id }).await?
-                    else {
-                        return Err(unexpected());
-                    };
-                    stream.id = id;
+                    stream.id = restored_id(target, stream.id).await?;
                 }
                 let step = |replaces| RestoreStep::Stream { stream: stream.clone(), replaces };
                 // Only the second command is checked against protections, and audited.
@@ -79,12 +74,16 @@ pub(crate) async fn finish(target: &Target<'_>, shards: u32) -> Result<Vec<Strin
         finish_shard(&Target { shard, ..target.clone() }).await?;
     }
     let first = &Target { node: &target.as_admin(), shard: 0, ..target.clone() };
-    if shards == 1 || !target.node.cluster_version().has(Feature::SpreadStreams) {
-        return finish_shard(first).await.map(|()| Vec::new());
+    let moves = offsets::move_back(first, shards).await?;
+    finish_shard(first).await.map(|()| moves)
+}
+
+/// The ID that shard 0 has given to the stream with this ID in the backup.
+pub(crate) async fn restored_id(target: &Target<'_>, id: u64) -> Result<u64, Problem> {
+    match query(target, 0, Query::RestoredId { id }).await? {
+        Answer::RestoredId(id) => Ok(id),
+        _ => Err(unexpected()),
     }
-    let ends = offsets::note_ends(first, shards).await?;
-    finish_shard(first).await?;
-    offsets::move_back(first, shards, &ends).await
 }
 
 async fn finish_shard(target: &Target<'_>) -> Result<(), Problem> {
@@ -184,7 +183,7 @@ pub(crate) async fn streams_of(target: &Target<'_>, shard: u32) -> Result<Vec<St
 }
 
 /// The names of the keyspace's consumer groups.
-pub(crate) async fn groups_of(target: &Target<'_>) -> Result<Vec<String>, Problem> {
+async fn groups_of(target: &Target<'_>) -> Result<Vec<String>, Problem> {
     let mut all = Vec::new();
     loop {
         let page = Query::Groups { after: all.last().cloned() };
@@ -196,14 +195,11 @@ pub(crate) async fn groups_of(target: &Target<'_>) -> Result<Vec<String>, Proble
     }
 }
 
-async fn apply(target: &Target<'_>, step: RestoreStep) -> Result<Result<ChangeResult, Refusal>, Problem> {
-    change(target, Change::Restore { backup: target.backup.clone(), step }).await
-}
-
-pub(crate) async fn change(
+pub(crate) async fn apply(
     target: &Target<'_>,
-    change: Change,
+    step: RestoreStep,
 ) -> Result<Result<ChangeResult, Refusal>, Problem> {
+    let change = Change::Restore { backup: target.backup.clone(), step };
     match target.command(Command::Stream(change.into())).await? {
         Outcome::Stream { result, .. } => Ok(result),
         _ => Err(unexpected()),
