@@ -58,7 +58,8 @@ def row(method: str, path: str, sample: str, *needs: Permission, lines: int = 1,
     text = re.sub(r'"@([^"]*)"', lambda word: f'"{b64(word[1])}"', quoted(f"{{{sample}}}"))
 
     def send(shop: Shop, login: Login | None) -> Reply:
-        with contextlib.closing(http.client.HTTPConnection(*shop.cluster.etcd_address(), timeout=WAIT_S)) as connection:
+        address = shop.cluster.etcd_address(shop.node)
+        with contextlib.closing(http.client.HTTPConnection(*address, timeout=WAIT_S)) as connection:
             connection.request("POST", f"/v3/{path}", shop.fill(text), {"Authorization": login.token} if login else {})
             response, data, code, message = connection.getresponse(), b"", 0, ""
             for _ in range(lines):
@@ -78,7 +79,7 @@ def grpc_row(method: str, message: bytes, *needs: Permission, **options: Unpack[
     def send(shop: Shop, login: Login | None) -> Reply:
         sent, received = Path(shop.cluster.folder, "grpc-request"), Path(shop.cluster.folder, "grpc-headers")
         sent.write_text(f"content-type: application/grpc\nte: trailers\n{f'token: {login.token}' if login else ''}")
-        url = "http://{}:{}/etcdserverpb.{}".format(*shop.cluster.etcd_address(), method)
+        url = "http://{}:{}/etcdserverpb.{}".format(*shop.cluster.etcd_address(shop.node), method)
         command = ["curl", "-sS", "--noproxy", "*", "--http2-prior-knowledge", "-H", f"@{sent}", "-D", str(received)]
         frame = b"\0" + len(message).to_bytes(4) + message
         run = subprocess.run([*command, "--data-binary", "@-", url], input=frame, capture_output=True, timeout=WAIT_S)
@@ -91,8 +92,15 @@ def grpc_row(method: str, message: bytes, *needs: Permission, **options: Unpack[
 
 def send_metrics(shop: Shop, login: Login | None) -> Reply:
     headers = {"Authorization": f"Bearer {login.token}"} if login else {}
-    response = exchange(shop.cluster.etcd_address(), "GET", "/metrics", None, headers)
+    response = exchange(shop.cluster.etcd_address(shop.node), "GET", "/metrics", None, headers)
     return reply(login, *((0, "") if response.status == 200 else status_of(response.json())), response.body)
+
+
+def send_move_leader(shop: Shop, login: Login | None) -> Reply:
+    """Only the leader takes this call. The sample names the leader itself, whose member ID is its number plus 1."""
+    leader = shop.leader()
+    response = shop.cluster.etcd(login, "maintenance/transfer-leadership", {"targetID": leader + 1}, leader)
+    return reply(login, *status_of(response.json()), response.body)
 
 
 def txn(case: str, sample: str, *needs: Permission, reads: bool = False) -> Row:
@@ -148,7 +156,7 @@ ROWS = [
     grpc_row("Maintenance/Hash", b"", COPY),
     row("Maintenance/HashKV", "maintenance/hash", "", COPY),
     row("Maintenance/Defragment", "maintenance/defragment", "", ADMIN_OR_OPERATE),
-    row("Maintenance/MoveLeader", "maintenance/transfer-leadership", "targetID: 1", ADMIN_OR_OPERATE),
+    Row("Maintenance/MoveLeader", [ADMIN_OR_OPERATE], send_move_leader),
     row("Maintenance/Downgrade", "maintenance/downgrade", "version: v3.4", ADMIN_OR_OPERATE, error="version"),
     row("Cluster/MemberList", "cluster/member/list", "", USER),
     row("Cluster/MemberUpdate", "cluster/member/update", f"ID: 9, {PEER}", OPERATE, error="already exists"),
@@ -176,6 +184,7 @@ ROWS = [
 
 
 def stock(shop: Shop) -> None:
+    shop.stock_leases()
     shop.admin("PATCH", "/v1/users/clerk", {"password": "correct-horse"})
 
 
@@ -183,4 +192,4 @@ INTRODUCTION = """The keyspace is the one that the API serves. A denial is `perm
 without a login. The probes and `/version` need no login. `AuthEnable` needs `root` to take back the grants of
 `AuthDisable`."""
 
-API = Api("etcd", INTRODUCTION, ROWS, calls, stock)
+API = Api("etcd", INTRODUCTION, ROWS, calls, stock, etcd_keyspace="default")

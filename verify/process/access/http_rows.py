@@ -48,7 +48,7 @@ from rows import DEFAULT, FOREIGN, Api, Options, Reply, Row, Shop, quoted
 
 PROVISIONAL_ID = "p-0-0-9f3a2c10b7e4-17"
 # The values of the paths' parameters, unless a sample has its own.
-PARAMETERS = {"keyspace": "default", "key": KEY, "name": LOCK, "lease": "a1", "stream": STREAM, "group": GROUP}
+PARAMETERS = {"keyspace": "default", "key": KEY, "name": LOCK, "lease": "a0", "stream": STREAM, "group": GROUP}
 PARAMETERS |= {"id": PROVISIONAL_ID, "node": "0", "user": "clerk", "role": "clerks", "code": "CONFLICT", "shard": "0"}
 
 
@@ -64,7 +64,7 @@ def row(
     def send(shop: Shop, login: Login | None) -> Reply:
         headers = dict([shop.fill(header).split(": ")]) if header else {}
         data = shop.fill(quoted(body)).encode() if body else None
-        response = shop.http(login, method, shop.fill(path), data, headers)
+        response = shop.http(login, method, shop.fill(path), data, headers, shop.node)
         status, code = response.status, response.headers.get("quorate-error")
         if target == "/v1/batch" and status == 200:
             (answer,) = response.json()["answers"]
@@ -76,11 +76,12 @@ def row(
     return Row(f"{method} {target.split('?')[0]}", needs, send, **options)
 
 
-def txn(case: str, body: str, *needs: Permission, reads: bool = False) -> Row:
-    return row("POST ~/txn", *needs, body=f"{{{body}}}", case=case, reads=reads)
+def txn(case: str, body: str, *needs: Permission, reads: bool = False, feature: str = "") -> Row:
+    return row("POST ~/txn", *needs, body=f"{{{body}}}", case=case, reads=reads, feature=feature)
 
 
 def stock(shop: Shop) -> None:
+    shop.stock_leases()
     shop.admin("PUT", "/v1/keyspaces/counts", {"values": "counter", "on_partition": "degrade"})
     shop.admin("POST", f"/v1/keyspaces/counts/values/{KEY}", {"operations": [{"increment": {"by": 9}}]})
     shop.admin("PUT", "/v1/keyspaces/likes", {"replication": "leaderless", "read": "eventual"})
@@ -135,26 +136,32 @@ ROWS = [
     row("POST ~/backup?format=2", COPY, body=UNKNOWN_DIGEST),
     row("GET ~/backup/pending keyspace=counts", copy_of("counts")),
     row("GET ~/revision?at_ms=1", VISIBLE),
-    row("GET ~/rewind?prefix=shop/&to=1", READ_RANGE, reads=True),
+    row("GET ~/rewind?prefix=shop/&to=1&shard=$shard", READ_RANGE, reads=True),
     # Transactions.
     txn("a compare", COMPARE, READ_KEY),
     txn("`get`", "then: [{get: {key: shop/a}}]", READ_KEY, reads=True),
-    txn("`range`", "then: [{range: {prefix: shop/}}]", READ_RANGE, reads=True),
+    txn("`range`", "then: [{range: {prefix: shop/}}]", READ_RANGE, reads=True, feature="range-in-txn"),
     txn("`put`", f"then: [{PUT}]", WRITE_KEY),
     txn("a compare, and `put` in `else`", f"{COMPARE}, else: [{PUT}]", READ_KEY, WRITE_KEY),
     txn("a nested `put`", f"then: [{{txn: {{then: [{PUT}]}}}}]", WRITE_KEY),
-    txn("`put` with a lease", "then: [{put: {key: shop/a, value: 1x, lease: a1}}]", WRITE_KEY, WRITE_LEASED),
+    txn("`put` with a lease", "then: [{put: {key: shop/a, value: 1x, lease: a0}}]", WRITE_KEY, WRITE_LEASED),
     txn("`delete`", "then: [{delete: {key: shop/a}}]", WRITE_KEY),
     txn("`increment`", "then: [{increment: {key: shop/a, by: 1}}]", READ_KEY, WRITE_KEY),
     txn("`append`", "then: [{append: {stream: shop.orders, value: new}}]", WRITE_STREAM),
     txn("`commit_offset`", f"then: [{{commit_offset: {{{AT}, next: 0}}}}]", READ_GROUP, READ_STREAM),
     # Writes of keys.
     row("PUT ~/keys/{key}", WRITE_KEY, body="new"),
-    row("PUT ~/keys/{key}", WRITE_KEY, READ_FENCE, body="new", header=FENCE, case="with a fence"),
-    row("PUT ~/keys/{key}?lease=a1", WRITE_KEY, WRITE_LEASED, body="new", case="with a lease"),
+    row("PUT ~/keys/{key}", WRITE_KEY, READ_FENCE, body="new", header=FENCE, case="with a fence", feature="locks"),
+    row("PUT ~/keys/{key}?lease=a0", WRITE_KEY, WRITE_LEASED, body="new", case="with a lease"),
     row("POST ~/values/{key}", WRITE_KEY, body=SET, case="`set`"),
     row("POST ~/values/{key} keyspace=counts", READ_COUNT, WRITE_COUNT, body=INCREMENT, case="`increment`"),
-    row("POST ~/rewind", READ_KEY, WRITE_KEY, body="{to: 1, from: 2, keys: [shop/a]}", case="for each key"),
+    row(
+        "POST ~/rewind",
+        READ_KEY,
+        WRITE_KEY,
+        body="{shard: $shard, to: 1, from: 2, keys: [shop/a]}",
+        case="for each key",
+    ),
     row("DELETE ~/keys/{key}", WRITE_KEY),
     # Leases, locks and elections.
     row("POST ~/leases", LEASES, body="{ttl_ms: 600000}"),
@@ -162,14 +169,14 @@ ROWS = [
     row("GET ~/leases/{lease} lease=f1", LEASES, filters=True),
     row("POST ~/leases/{lease}/keepalive", LEASES),
     row("DELETE ~/leases/{lease}", WRITE_LEASED),
-    row("GET ~/locks/{name}", READ_LOCK, reads=True),
-    row("GET ~/elections/{name}", READ_LOCK, reads=True),
-    row("POST ~/locks/{name}", WRITE_LOCK, body="{lease: b1}"),
-    row("POST ~/elections/{name}", WRITE_LOCK, body="{lease: b1}"),
+    row("GET ~/locks/{name}", READ_LOCK, reads=True, feature="locks"),
+    row("GET ~/elections/{name}", READ_LOCK, reads=True, feature="locks"),
+    row("POST ~/locks/{name}", WRITE_LOCK, body="{lease: b1}", feature="locks"),
+    row("POST ~/elections/{name}", WRITE_LOCK, body="{lease: b1}", feature="locks"),
     row("PUT ~/elections/{name}", READ_LOCK, WRITE_LOCK, body="{lease: b1, token: $fence, value: new}"),
     row("DELETE ~/locks/{name}?lease=b1", WRITE_LOCK),
     row("DELETE ~/elections/{name}?lease=b1", WRITE_LOCK),
-    txn("`delete` of a range", "then: [{delete: {prefix: shop/}}]", WRITE_RANGE),
+    txn("`delete` of a range", "then: [{delete: {prefix: shop/}}]", WRITE_RANGE, feature="range-in-txn"),
     # Streams and groups.
     row("GET ~/streams", VISIBLE, filters=True),
     row("GET ~/streams/{stream}", SEE_STREAM),
@@ -223,7 +230,7 @@ ROWS = [
     row("PATCH ~", ADMIN, body="{idempotency_ttl_s: 9000}", case="other fields"),
     row("POST ~/compact", ADMIN, body="{revision: 1}"),
     row("POST ~/restore?backup=" + "0" * 32, ADMIN, body="damaged", error="422"),
-    row("POST ~/rebuild", OPERATE, error="INVALID_ARGUMENT"),
+    row("POST ~/rebuild keyspace=likes", OPERATE, error="INVALID_ARGUMENT"),
     row("GET /v1/protections", USER, filters=True),
     row("PUT ~/protection", ADMIN_OR_OPERATE),
     row("DELETE ~/protection", ADMIN_OR_OPERATE),
@@ -270,7 +277,7 @@ ROWS = [
     row("POST /v1/plan", MONITOR),
     row("GET /v1/ledger", ROOT),
     row("GET /v1/nodes", USER),
-    row("PUT /v1/nodes/{node} node=1", OPERATE, body=f"{{{DRY}, {PEER}}}", error="400"),
+    row("PUT /v1/nodes/{node} node=9", OPERATE, body=f"{{{DRY}, {PEER}}}", error="400"),
     row("PATCH /v1/nodes/{node}", OPERATE, body=f"{{{DRY}, zone: west}}"),
     row("POST /v1/nodes/{node}/promote", OPERATE, body=f"{{{DRY}}}"),
     row("POST /v1/nodes/{node}/remove", OPERATE, body=f"{{{DRY}}}", error="400"),
@@ -278,9 +285,9 @@ ROWS = [
     row("GET /v1/placer", MONITOR_OR_OPERATE),
     row("PUT /v1/placer/hold", OPERATE),
     row("DELETE /v1/placer/hold", OPERATE),
-    row("POST ~/place", OPERATE, error="422"),
-    row("POST ~/shards/{shard}/move", OPERATE, body="{from: 0, to: 1}", error="422"),
-    row("PUT ~/shards/{shard}/leader", OPERATE, body="{node: 0}", error="422"),
+    row("POST ~/place", OPERATE, body="{replicas: 7}", error="422"),
+    row("POST ~/shards/{shard}/move", OPERATE, body="{from: 0, to: 9}", error="422"),
+    row("PUT ~/shards/{shard}/leader", OPERATE, body="{node: 9}", error="422"),
     row("DELETE ~/shards/{shard}/pin", OPERATE),
     row("GET /v1/backup", BACKUP),
     row("GET /v1/backup?read=eventual", BACKUP, case="without a majority"),

@@ -7,6 +7,7 @@ import zlib
 from typing import Unpack
 
 from api_clients import KafkaConnection, Login, kafka_bytes, kafka_fields
+from cluster import Cluster
 from permissions import (
     ADMIN,
     ALTER_STREAM,
@@ -29,8 +30,10 @@ from rows import FOREIGN, Api, Options, Reply, Row, Shop
 
 # The errors for a topic, a group, the cluster and a transactional ID.
 DENIALS = (29, 30, 31, 53)
-API_VERSIONS, INIT_PRODUCER_ID = 18, 22
+METADATA, API_VERSIONS, INIT_PRODUCER_ID = 3, 18, 22
 NULL = b"\xff\xff"
+# The requests that go to the leader of their partition. The leader of shard 0 is coordinator and controller.
+OF_PARTITION = ("Produce", "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "DescribeProducers", "DeleteRecords")
 # The name of each request that has a row, by its key.
 NAMES: dict[int, str] = {}
 
@@ -45,7 +48,7 @@ def i64(number: int) -> bytes:
 
 def first_error(response: bytes, layout: str, compact: bool) -> int:
     """Follows a response to its first error code. In the layout, a digit skips as many bytes, `s` skips a string, `[`
-    enters an array, and `!` is a code.
+    enters an array, `B` skips the list of brokers, and `!` is a code.
     """
     data = io.BytesIO(response)
 
@@ -57,8 +60,20 @@ def first_error(response: bytes, layout: str, compact: bool) -> int:
             return int(code)
         if step == "[" and length(4) <= 0:
             break
+        for _ in range(length(4) if step == "B" else 0):
+            data.read(4)
+            data.read(length(2) + 4)
         data.read(max(length(2), 0) if step == "s" else int(step) if step.isdigit() else 0)
     return 0
+
+
+def partition_leader(cluster: Cluster) -> int:
+    """Returns the broker that leads the topic's partition 0."""
+    with contextlib.closing(cluster.kafka(cluster.root)) as connection:
+        response = connection.ask(METADATA, 0, kafka_fields([STREAM]))
+    error, partition, leader = struct.unpack_from(">4xhii", response.partition(STREAM.encode())[2])
+    assert (error, partition) == (0, 0), response
+    return int(leader)
 
 
 def row(request: str, fields: tuple[object, ...], *needs: Permission, **options: Unpack[Options]) -> Row:
@@ -67,8 +82,9 @@ def row(request: str, fields: tuple[object, ...], *needs: Permission, **options:
     NAMES[int(key)], compact = name, version.endswith("c")
 
     def send(shop: Shop, login: Login | None) -> Reply:
+        node = partition_leader(shop.cluster) if name in OF_PARTITION else shop.leader()
         # A connection logs in only once.
-        with contextlib.closing(shop.cluster.kafka(None if name.startswith("Sasl") else login)) as connection:
+        with contextlib.closing(shop.cluster.kafka(None if name.startswith("Sasl") else login, node)) as connection:
             if name == "SaslAuthenticate":
                 connection.ask(17, 1, kafka_fields("PLAIN"))
             try:
@@ -95,7 +111,7 @@ def message_set() -> bytes:
 
 def stock(shop: Shop) -> None:
     shop.admin("PATCH", "/v1/users/clerk", {"password": "correct-horse", "scram": True})
-    with contextlib.closing(shop.cluster.kafka(shop.cluster.root)) as connection:
+    with contextlib.closing(shop.cluster.kafka(shop.cluster.root, shop.leader())) as connection:
         response = connection.ask(INIT_PRODUCER_ID, 0, kafka_fields(FOREIGN, 600_000))
         assert first_error(response, "4!", compact=False) == 0, response
 
@@ -128,8 +144,8 @@ ROWS = [
     row("SaslAuthenticate 36 0 !", (kafka_bytes(b"\0clerk\0correct-horse"),)),
     row("DescribeCluster 60 0c 4!", (i8(0),), USER),
     row("ListPartitionReassignments 46 0c 4!", (5000, b"\0"), USER),
-    row("Metadata 3 0 [4s4[!", ([STREAM],), DESCRIBE_STREAM),
-    row("Metadata 3 0 [4s4[!", ([],), USER, filters=True, case="all topics"),
+    row("Metadata 3 0 B[!", ([STREAM],), DESCRIBE_STREAM),
+    row("Metadata 3 0 B[!", ([],), USER, filters=True, case="all topics"),
     row("Fetch 1 0 [s[4!", (-1, 0, 0, in_topic(i64(0), 9000)), READ_STREAM, reads=True),
     row("ListOffsets 2 1 [s[4!", (-1, in_topic(i64(-1))), DESCRIBE_STREAM),
     row("ListOffsets 2 1 [s[4!", (-1, in_topic(i64(1))), DESCRIBE_STREAM, case="by time"),

@@ -65,14 +65,24 @@ def describe(roles: Roles) -> str:
     return f"with [{'; '.join(grants)}]"
 
 
+def unlisted(row: Row, faults: Sequence[str]) -> Iterator[str]:
+    """Compares each fault of a row with grown_exceptions.toml, so that a listed fault hides no other fault."""
+    for fault in faults or [""]:
+        try:
+            with harness.check(row.check_name):
+                assert not fault, fault
+        except AssertionError as error:
+            yield f"{row}: {fault or error}"
+
+
 class Trial:
-    """The samples of one API on one node."""
+    """The samples of one API on one cluster."""
 
     def __init__(self, shop: Shop, api: Api, rows: Sequence[Row]) -> None:
         self._shop, self._api, self._rows = shop, api, rows
         self.sent = 0
-        # The row whose denied calls were running when an entry was applied, by the entry's group and index.
-        self._row_of_entry: dict[tuple[int, int], Row] = {}
+        # The row whose denied calls were running when an entry was applied, by the entry's node, group and index.
+        self._row_of_entry: dict[tuple[int, int, int], Row] = {}
         # Samples share their users, and users share their roles. No grant is ever revoked.
         users = dict.fromkeys(roles for row in rows for roles in permitted(row) + denied(row) if roles is not None)
         names = {role: f"role-{number}" for number, role in enumerate(dict.fromkeys(itertools.chain(*users)))}
@@ -85,21 +95,22 @@ class Trial:
 
     def faults(self) -> Iterator[str]:
         """All denied calls come first, so they find the data that they must not change or return."""
-        before = self._applied()
+        before, of_denials = self._applied(), []
         for row in self._rows:
-            yield from (f"{row}: {fault}" for fault in self._check_denied(row))
+            of_denials.append(list(self._check_denied(row)))
             after = self._applied()
-            for group, last in after.items():
-                self._row_of_entry |= {(group, index + 1): row for index in range(before.get(group, 0), last)}
+            for group, (last, node) in after.items():
+                first = before[group][0] if group in before else 0
+                self._row_of_entry |= {(node, group, index + 1): row for index in range(first, last)}
             before = after
-        for row in self._rows:
-            yield from (f"{row}: {fault}" for fault in self._check_permitted(row))
+        for row, faults in zip(self._rows, of_denials, strict=True):
+            yield from unlisted(row, [*faults, *self._check_permitted(row)])
 
-    def changes(self, data_dir: Path) -> Iterator[str]:
-        """The entries of denied calls in the stopped node's log. State hashes cannot show them: timers change those."""
-        entries = wal.entries(data_dir)
-        for (group, index), row in self._row_of_entry.items():
-            if not wal.is_of_timer(entry := entries[group, index]):
+    def changes(self) -> Iterator[str]:
+        """The denied calls' entries in the stopped nodes' logs. State hashes cannot show them: timers change those."""
+        logs = [wal.entries(self._shop.cluster.data_dir(node)) for node in range(self._shop.cluster.nodes)]
+        for (node, group, index), row in self._row_of_entry.items():
+            if not wal.is_of_timer(entry := logs[node][group, index]):
                 yield f"{row}: a denied call wrote entry {index} of group {group}: {entry[:100]!r}"
 
     def _send(self, row: Row, login: fixture.Login | None) -> Reply:
@@ -135,15 +146,23 @@ class Trial:
             if (reply := self._send(row, self._logins[roles])).is_denial or (reply.error and not reply.data):
                 yield f"denied {describe(roles)}: {reply.error} {reply.data[:300]!r}"
 
-    def _applied(self) -> dict[int, int]:
-        """The applied indexes of `meta` and of the keyspaces, by group."""
-        groups = self._shop.admin("GET", "/v1/status")["groups"]
-        return {group["group"]: group["applied_index"] for group in groups if group["keyspace"] != SYSTEM_KEYSPACE}
+    def _applied(self) -> dict[int, tuple[int, int]]:
+        """The highest applied index of `meta` and of each shard, with a node that has applied it, by group."""
+        replicas = sorted(
+            (group["applied_index"], node, group["group"])
+            for node in range(self._shop.cluster.nodes)
+            for group in self._shop.admin("GET", "/v1/status", node=node)["groups"]
+            if group["keyspace"] != SYSTEM_KEYSPACE
+        )
+        return {group: (index, node) for index, node, group in replicas}
 
 
 def check_api(api: Api, options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     rows = [row for row in api.rows if options.rows in str(row)]
-    shop = Shop(options.binary, folder)
+    for row in api.rows:
+        if row not in rows:
+            harness.deselect(row.check_name)
+    shop = Shop(options.binary, folder, api.etcd_keyspace)
     with shop.cluster:
         shop.stock()
         api.stock(shop)
@@ -152,7 +171,7 @@ def check_api(api: Api, options: argparse.Namespace, folder: str, _dice: random.
         faults += [f"{call}: the call does not exist" for call in sorted(covered - calls)]
         trial = Trial(shop, api, rows)
         faults += trial.faults()
-    faults += trial.changes(shop.cluster.data_dir())
+    faults += trial.changes()
     assert not faults, "".join([f"{len(faults)} faults", *(f"\nFAIL  {api.title}: {fault}" for fault in faults)])
     return f"{len(calls)} calls, {len(rows)} rows, {trial.sent} requests"
 
@@ -173,4 +192,4 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 if __name__ == "__main__":
     parts: dict[str, harness.Part] = {name: functools.partial(check_api, api) for name, api in APIS.items()}
     parts["redis_cluster"] = functools.partial(check_api, redis_rows.CLUSTER_API)
-    harness.main_of_parts("matrix", __doc__, {"page": check_page, **parts}, add_arguments)
+    harness.main_of_parts("matrix", __doc__, {"page": check_page, **parts}, add_arguments, small_only=["page"])

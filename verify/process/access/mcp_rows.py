@@ -28,7 +28,7 @@ HELLO = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"na
 
 def ask(shop: Shop, login: Login | None, method: str, parameters: object) -> Any:
     """Starts `quorate mcp` with the user's token, and returns the result of one request."""
-    command = [shop.cluster.binary, "mcp", "--endpoints", shop.cluster.endpoint()]
+    command = [shop.cluster.binary, "mcp", "--endpoints", shop.cluster.endpoint(shop.node)]
     command += ["--token-file", shop.cluster.token_file(login)] if login else []
     messages: list[dict[str, object]] = [
         {"id": 1, "method": "initialize", "params": HELLO},

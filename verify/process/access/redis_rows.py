@@ -26,6 +26,7 @@ from permissions import (
     on,
     on_any,
 )
+from ports import REDIS_CLUSTER
 from resp import Error
 from rows import MARKER, Api, Options, Reply, Row, Shop
 
@@ -39,10 +40,18 @@ SHA = hashlib.sha1(SCRIPT.encode(), usedforsecurity=False).hexdigest()
 def row(sample: str, *needs: Permission, at_cluster_port: bool = False, **options: Unpack[Options]) -> Row:
     """The sample's commands are separated by ` > `. The last command is the call, and the first error counts."""
     commands = [[KEYS.get(word, word) for word in command.split()] for command in sample.split(" > ")]
+    if set(KEYS) <= set(sample.split()):
+        options["feature"] = "two-keys"
 
     def send(shop: Shop, login: Login | None) -> Reply:
+        reply = send_to(shop, login, shop.node)
+        if reply.error and reply.error.startswith("MOVED"):
+            return send_to(shop, login, int(reply.error.rpartition(":")[2]) - shop.cluster.port(0, REDIS_CLUSTER))
+        return reply
+
+    def send_to(shop: Shop, login: Login | None, node: int) -> Reply:
         with contextlib.closing(
-            shop.cluster.redis(login, 0, at_cluster_port or shop.prefers_cluster_port)
+            shop.cluster.redis(login, node, at_cluster_port or shop.prefers_cluster_port)
         ) as connection:
             replies = connection.all(*commands)
         error = next((reply for reply in replies if isinstance(reply, Error)), None)
@@ -78,7 +87,7 @@ def prepare(shop: Shop, sample: Row) -> None:
         fill = ["SADD", MARKER]
     name, *arguments = fill
     with contextlib.closing(shop.cluster.redis(shop.cluster.root)) as connection:
-        connection.all(["DEL", *KEYS.values()], *([name, key, *arguments] for key in KEYS.values()))
+        connection.all(*(["DEL", key] for key in KEYS.values()), *([name, key, *arguments] for key in KEYS.values()))
         if name == "XADD":
             connection.all(*(["XGROUP", "CREATE", key, "g", 0] for key in KEYS.values()))
         if sample.call.startswith("EVALSHA"):

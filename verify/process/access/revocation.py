@@ -14,7 +14,7 @@ from contextlib import closing
 from random import Random
 
 from fixture import Login  # Extends the search path for the other modules.
-from teams_site import Site, succeeded, team_grants
+from teams_site import Site, succeeded
 
 # isort: split
 import harness
@@ -36,7 +36,7 @@ def while_connected(command: str) -> harness.Part:
 
     def part(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         with Site(options.binary, folder, nodes=3) as site:
-            site.cluster.grant("shop", team_grants("shop"))
+            site.cluster.grant("shop", site.team_grants("shop"))
             ann, node = site.add_user("ann", roles=["shop"]), site.cluster.wait_leader()
             listeners = listen(site, ann, node, [*AT_ONE_NODE, librdkafka])
             other = (node + 1) % site.cluster.nodes
@@ -93,9 +93,9 @@ def check_learns_of_removal(site: Site, relays: Relays, login: Login, node: int)
 def cut_off(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     relays = Relays()
     with Site(options.binary, folder, nodes=3, relays=relays, settings="") as site:
-        ann = site.add_user("ann", team_grants("shop"))
+        ann = site.add_user("ann", site.team_grants("shop"))
         succeeded(site.cli(site.owner, f"access set --stale-s {STALE_S}"))
-        node = site.cluster.wait_leader()
+        node = site.cluster.wait_leader(shard=options.shape.shard_of(KEY))
         listeners = listen(site, ann, node, AT_ONE_NODE)
         relays.split({node})
         cut = time.monotonic()
@@ -112,7 +112,7 @@ def restarted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A restart must not renew the time for which a cut-off node uses its copy of the users."""
     relays = Relays()
     with Site(options.binary, folder, nodes=3, relays=relays, settings="") as site:
-        ann, node = site.add_user("ann", team_grants("shop")), 2
+        ann, node = site.add_user("ann", site.team_grants("shop")), site.cluster.nodes - 1
         succeeded(site.cli(site.owner, f"access set --stale-s {STALE_S}"))
         site.cluster.admin("PUT", KEY_PATH, site.value.encode())
         wait_until("a read at the node", lambda: weak_read(site, ann, node).status == 200, WAIT_S)
@@ -161,12 +161,12 @@ def emptied_disk(options: argparse.Namespace, folder: str, _dice: Random) -> str
 
 def recreated(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder) as site:
-        old = site.add_user("ann", team_grants("shop"))
+        old = site.add_user("ann", site.team_grants("shop"))
         equal(site.cluster.http(old, "PUT", KEY_PATH, site.value.encode()).status, 201)
         succeeded(site.cli(site.owner, "user remove ann"))
-        new = site.add_user("ann", team_grants("shop"))
-        equal(weak_read(site, new, 0).status, 200)
-        status = weak_read(site, old, 0).status
+        new = site.add_user("ann", site.team_grants("shop"))
+        equal(weak_read(site, new, site.node).status, 200)
+        status = weak_read(site, old, site.node).status
         assert status == 401, f"the token of a removed user logs a new user in: {status}"
         assert site.cluster.etcd(old, "kv/range", {"key": b64(KEY)}).status == 401
         assert "WRONGPASS" in site.redis_cli(old, f"GET {KEY}")

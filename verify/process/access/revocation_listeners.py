@@ -14,12 +14,14 @@ from teams_site import Site
 # isort: split
 from confluent_kafka import KafkaError, TopicPartition
 
+import harness
 import resp
 from api_clients import b64, kafka_fields
 from cluster import wait_until
 from parts import WAIT_S, equal
 
 KEY, EVENTS, CHANNEL, TOPIC = "shop/key", "shop/events", "shop/news", "shop.topic"
+TOPIC_PATH = f"/v1/keyspaces/default/streams/{TOPIC}"
 FETCH, FETCH_VERSION, TOPIC_AUTHORIZATION_FAILED = 1, 4, 29
 # Longer than any test, so that only the node's own decision ends a wait in time.
 FETCH_WAIT_MS = 30_000
@@ -28,13 +30,17 @@ FETCH_WAIT_MS = 30_000
 Source = Callable[[Site, Login, int], Iterator[bytes]]
 
 
-def http_watch(site: Site, login: Login, node: int) -> Iterator[bytes]:
+def http_watch(site: Site, login: Login, node: int, query: str = "prefix=shop/") -> Iterator[bytes]:
     with closing(HTTPConnection(*site.cluster.http_address(node))) as connection:
         headers = {"Authorization": f"Bearer {login.token}"}
-        connection.request("GET", "/v1/keyspaces/default/watch?prefix=shop/", headers=headers)
+        connection.request("GET", f"/v1/keyspaces/default/watch?{query}", headers=headers)
         response = connection.getresponse()
-        equal(response.status, 200)
+        assert response.status == 200, response.read()
         yield from response
+
+
+def http_key_watch(site: Site, login: Login, node: int) -> Iterator[bytes]:
+    return http_watch(site, login, node, f"key={KEY}")
 
 
 def etcd_watch(site: Site, login: Login, node: int) -> Iterator[bytes]:
@@ -70,19 +76,20 @@ def blocked_read(site: Site, login: Login, node: int) -> Iterator[bytes]:
 
 
 def fetches(site: Site, login: Login, node: int) -> Iterator[bytes]:
-    """Unlike librdkafka, this consumer stays with its node."""
+    """Unlike librdkafka, this consumer stays with its node. It looks for a partition that the node leads."""
     with closing(site.cluster.kafka(login, node)) as connection:
         connection.socket.settimeout(None)
-        offset = 0
+        partition, offset = 0, 0
         yield b""
         while True:
-            topics = [(TOPIC, [(0, offset.to_bytes(8), 1 << 20)])]
+            topics = [(TOPIC, [(partition, offset.to_bytes(8), 1 << 20)])]
             response = connection.ask(FETCH, FETCH_VERSION, kafka_fields(-1, FETCH_WAIT_MS, 1, 1 << 20, b"\0", topics))
             # The throttle time, one topic and one partition precede the error code and the high watermark.
             error, end = struct.unpack_from(">hq", response, 18 + len(TOPIC))
             if error == TOPIC_AUTHORIZATION_FAILED:
                 return
             if error:
+                partition = (partition + 1) % site.cluster.shape.shards
                 time.sleep(0.1)
             else:
                 offset = end
@@ -104,7 +111,7 @@ def librdkafka(site: Site, login: Login, _node: int) -> Iterator[bytes]:
                     yield message.value() or b""
 
 
-AT_ONE_NODE: list[Source] = [http_watch, etcd_watch, subscription, blocked_read, fetches]
+AT_ONE_NODE: list[Source] = [http_watch, http_key_watch, etcd_watch, subscription, blocked_read, fetches]
 
 
 class Listener:
@@ -127,8 +134,10 @@ class Listener:
 
 def publish(site: Site, value: str, node: int) -> None:
     """Sends a value to all kinds of listeners, as root."""
-    site.cluster.admin("PUT", f"/v1/keyspaces/default/keys/{KEY}", value.encode(), node)
-    site.cluster.admin("POST", f"/v1/keyspaces/default/streams/{TOPIC}/records", value.encode(), node)
+    for keyspace in site.keyspaces:
+        site.cluster.admin("PUT", f"/v1/keyspaces/{keyspace}/keys/{KEY}", value.encode(), node)
+    for partition in range(site.cluster.shape.shards):
+        site.cluster.admin("POST", f"{TOPIC_PATH}/records?partition={partition}", value.encode(), node)
     with closing(site.cluster.redis(site.owner, node)) as connection:
         assert isinstance(reply := connection.one("PUBLISH", CHANNEL, value), int), reply
         assert isinstance(reply := connection.one("XADD", EVENTS, "*", "value", value), bytes), reply
@@ -136,8 +145,11 @@ def publish(site: Site, value: str, node: int) -> None:
 
 def listen(site: Site, login: Login, node: int, sources: list[Source]) -> list[Listener]:
     """Returns listeners that have each received a value."""
-    site.cluster.admin("PUT", f"/v1/keyspaces/default/streams/{TOPIC}", node=node)
-    listeners = [Listener(source, site, login, node) for source in sources]
+    site.cluster.admin("PUT", TOPIC_PATH, {"partitions": site.cluster.shape.shards}, node)
+    listeners = []
+    for source in sources:
+        with harness.check(source.__name__):
+            listeners.append(Listener(source, site, login, node))
     publish(site, site.value, node)
     for listener in listeners:
         wait_until(f"{listener.name} receives a value", lambda: listener.has(site.value), WAIT_S)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypedDict
 
+import harness
 from api_clients import Login
 from cluster import APIS
 from fixture import with_users
@@ -17,8 +18,9 @@ from ports import PEER, REDIS_CLUSTER
 MARKER = "marker-value-of-the-shop"
 # The name and the value of things for which no sample has a permission.
 FOREIGN = "foreign-team-of-the-zoo"
-# IDs of leases: with `LEASED_KEY`, with the lock, and with a foreign key.
-KEY_LEASE, LOCK_LEASE, FOREIGN_LEASE = 0xA1, 0xB1, 0xF1
+# IDs of leases: with `LEASED_KEY`, with the lock, and with a foreign key. With six shards, the IDs select the shards
+# of these two keys.
+KEY_LEASE, LOCK_LEASE, FOREIGN_LEASE = 0xA0, 0xB1, 0xF1
 DEFAULT = "/v1/keyspaces/default"
 
 
@@ -32,33 +34,31 @@ class Reply:
 
 
 class Shop:
-    """One node, with the data of a shop and of a foreign team."""
+    """A cluster with the data of a shop and of a foreign team."""
 
     # Whether all samples of the Redis API go to the cluster port.
     prefers_cluster_port = False
 
-    def __init__(self, binary: str, folder: str) -> None:
-        self.cluster = with_users(
-            binary, folder, apis=(*APIS, REDIS_CLUSTER), databases=("default", NEIGHBOUR_KEYSPACE)
-        )
+    def __init__(self, binary: str, folder: str, etcd_keyspace: str | None) -> None:
+        apis, databases = (*APIS, REDIS_CLUSTER), ("default", NEIGHBOUR_KEYSPACE)
+        self.cluster = with_users(binary, folder, apis=apis, databases=databases, etcd_keyspace=etcd_keyspace)
+        # Receives the samples, unless their API directs them to a leader.
+        self.node = self.cluster.entry_node
         self.admin, self.http = self.cluster.admin, self.cluster.http
-        # Numbers that are chosen at run time, by their placeholders in samples. `$port` is the node's port for peers.
-        self._numbers: dict[str, int] = {"$port": self.cluster.port(0, PEER)}
+        # Numbers that are chosen at run time, by their placeholders in samples. `$port` is node 0's port for peers,
+        # and `$shard` is the shard of `KEY`.
+        self._numbers = {"$port": self.cluster.port(0, PEER), "$fence": 1, "$shard": self.cluster.shape.shard_of(KEY)}
 
     def stock(self) -> None:
-        hour = {"ttl_ms": 3_600_000}
-        self.admin("PUT", f"/v1/keyspaces/{NEIGHBOUR_KEYSPACE}")
-        self.admin("PUT", f"/v1/keyspaces/{FOREIGN}")
+        self.cluster.create_keyspace(NEIGHBOUR_KEYSPACE)
+        self.cluster.create_keyspace(FOREIGN)
         for key in KEY, OTHER_KEY, "shop/z":
             self.admin("PUT", f"{DEFAULT}/keys/{key}", MARKER.encode())
-        for lease in KEY_LEASE, LOCK_LEASE, FOREIGN_LEASE:
-            self.admin("POST", f"{DEFAULT}/leases", {"id": f"{lease:x}", **hour})
-        self.admin("PUT", f"{DEFAULT}/keys/{LEASED_KEY}?lease={KEY_LEASE:x}", MARKER.encode())
-        self.admin("PUT", f"{DEFAULT}/keys/{FOREIGN}?lease={FOREIGN_LEASE:x}", FOREIGN.encode())
-        lock = self.admin("POST", f"{DEFAULT}/locks/{LOCK}", {"lease": f"{LOCK_LEASE:x}", "value": MARKER})
-        self._numbers |= {"$fence": lock["token"], "$etcd_fence": lock["token"] + 1}
+        self.admin("PUT", f"{DEFAULT}/keys/{FOREIGN}", FOREIGN.encode())
+        self.admin("PUT", f"{DEFAULT}/streams/{STREAM}")
+        # Each broker stores a foreign partition.
+        self.admin("PUT", f"{DEFAULT}/streams/{FOREIGN}", {"partitions": self.cluster.shape.shards})
         for stream, group, value in (STREAM, GROUP, MARKER), (FOREIGN, FOREIGN, FOREIGN):
-            self.admin("PUT", f"{DEFAULT}/streams/{stream}")
             self.admin("POST", f"{DEFAULT}/streams/{stream}/records", value.encode())
             offsets = [{"stream": stream, "partition": 0, "next": 0}]
             self.admin("PUT", f"{DEFAULT}/groups/{group}/offsets", {"offsets": offsets})
@@ -69,6 +69,19 @@ class Shop:
             self.admin("PATCH", f"/v1/roles/{role}", {"owner": "default", "grant": grants})
         self.cluster.add_user("clerk", owner="default", roles=["clerks"])
         self._numbers["$token"] = self.admin("POST", "/v1/tokens", {"user": "clerk"})["token"]["id"]
+
+    def stock_leases(self) -> None:
+        for lease in KEY_LEASE, LOCK_LEASE, FOREIGN_LEASE:
+            self.admin("POST", f"{DEFAULT}/leases", {"id": f"{lease:x}", "ttl_ms": 3_600_000})
+        self.admin("PUT", f"{DEFAULT}/keys/{LEASED_KEY}?lease={KEY_LEASE:x}", MARKER.encode())
+        self.admin("PUT", f"{DEFAULT}/keys/{FOREIGN}?lease={FOREIGN_LEASE:x}", FOREIGN.encode())
+        with harness.check("locks"):
+            lock = self.admin("POST", f"{DEFAULT}/locks/{LOCK}", {"lease": f"{LOCK_LEASE:x}", "value": MARKER})
+            self._numbers |= {"$fence": lock["token"], "$etcd_fence": lock["token"] + 1}
+
+    def leader(self) -> int:
+        """Returns the leader of shard 0 of `default`."""
+        return int(self.admin("GET", f"{DEFAULT}/leaders")["leaders"][0])
 
     def fill(self, text: str) -> str:
         """Replaces the placeholders in a sample. A JSON string that is only a placeholder becomes a number."""
@@ -92,6 +105,12 @@ class Row:
     reads: bool = False
     # Whether the response has foreign names only for `root`.
     filters: bool = False
+    # Rows that use one feature share an entry of grown_exceptions.toml.
+    feature: str = ""
+
+    @property
+    def check_name(self) -> str:
+        return self.feature or str(self)
 
     def __str__(self) -> str:
         return f"{self.call}, {self.case}" if self.case else self.call
@@ -104,6 +123,7 @@ class Options(TypedDict, total=False):
     error: str
     reads: bool
     filters: bool
+    feature: str
 
 
 @dataclass(frozen=True)
@@ -119,6 +139,8 @@ class Api:
     stock: Callable[[Shop], None] = lambda shop: None
     # Precedes each permitted sample.
     prepare: Callable[[Shop, Row], None] = lambda shop, row: None
+    # The name of the etcd API's keyspace, if the samples depend on it.
+    etcd_keyspace: str | None = None
 
 
 def contains(data: bytes, text: str) -> bool:

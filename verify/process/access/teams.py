@@ -15,7 +15,7 @@ from pathlib import Path
 from random import Random
 
 from fixture import Login  # Extends the search path for the other modules.
-from teams_site import APIS, ETCD_DENIAL, Shell, Site, failed, rejected, succeeded, team_grants
+from teams_site import APIS, ETCD_DENIAL, Shell, Site, failed, rejected, succeeded
 
 # isort: split
 from confluent_kafka import TopicPartition
@@ -114,7 +114,7 @@ def with_http(site: Site, team: Login, other: str) -> None:
     never = {"key": f"{own}/key", "target": "version", "result": "equal", "value": 0}
     txn = json.dumps({"compares": [never], "then": [], "else": [{"get": {"key": f"{other}/key"}}]})
     token = Login(own, site.cluster.admin("POST", "/v1/tokens", {"user": own})["secret"])
-    response = site.cluster.http(token, "POST", "/v1/keyspaces/default/txn", txn.encode())
+    response = site.cluster.http(token, "POST", "/v1/keyspaces/default/txn", txn.encode(), node=site.node)
     assert response.status == 403, f"a read in a transaction's second branch was not rejected: {response}"
     failed(site.cli(team, "backup all.qbk"), "quorate role grant")
     failed(site.cli(team, "keyspace delete default --yes"), "quorate role grant")
@@ -159,7 +159,11 @@ def fill(site: Site, team: Login) -> None:
     with site.python(team) as client:
         client.keyspace().put(key, "first")
     succeeded(site.etcdctl(team, f"put {key} second"))
-    equal(site.redis_cli(team, f"SET {key} {site.value} GET"), "second")
+    earlier = site.redis_cli(team, f"SET {key} {site.value} GET")
+    with harness.check("etcd-shares-keys") as outcome:
+        assert earlier == "second", f"Redis reads {earlier!r} after etcd's put"
+    if outcome.verdict != "passed":
+        succeeded(site.etcdctl(team, f"put {key} {site.value}"))
     send(kafka.producer(), kafka.create(topic), [site.value.encode()])
     with kafka.consumer(f"{team.user}.group", EAGER) as consumer:
         consumer.subscribe([topic])
@@ -171,7 +175,7 @@ def fill(site: Site, team: Login) -> None:
 
 def separation(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder, nodes=3) as site:
-        shop, bank = (site.with_password(name, team_grants(name)) for name in ("shop", "bank"))
+        shop, bank = (site.with_password(name, site.team_grants(name)) for name in ("shop", "bank"))
         fill(site, shop)
         fill(site, bank)
         for team, other in ((shop, bank), (bank, shop)):
@@ -212,7 +216,7 @@ def denials(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             (redis(r'GET "\x00\xff"'), 1),
             (redis("PUBLISH news tea"), 1),
             (cli("audit"), 1),
-            (cli("keyspace create more"), 1),
+            (cli(" ".join(["keyspace create more", *options.shape.flags()])), 1),
         ]
         for attempt, missing in requests:
             for _ in range(missing):
@@ -227,9 +231,12 @@ def denials(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def administrator(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder) as site:
         site.shell.new_secret("new.pw")
-        for arguments in ("keyspace create shop", "role grant shop-admin admin --keyspace shop"):
-            succeeded(site.cli(site.owner, arguments))
-        boss, bank = site.with_password("boss", roles=["shop-admin"]), site.with_password("bank", team_grants("bank"))
+        site.cluster.create_keyspace("shop")
+        succeeded(site.cli(site.owner, "role grant shop-admin admin --keyspace shop"))
+        boss, bank = (
+            site.with_password("boss", roles=["shop-admin"]),
+            site.with_password("bank", site.team_grants("bank")),
+        )
         clerk = Login("clerk", site.shell.new_secret("clerk.pw"))
         succeeded(site.cli(boss, "role grant cashier read,write --keyspace shop --prefix till/"))
         succeeded(site.cli(boss, "user add clerk --role cashier --password-file clerk.pw"))
@@ -276,6 +283,8 @@ PARTS: dict[str, harness.Part] = {
     **teams_upgrade.PARTS,
     **teams_load.PARTS,
 }
+# These parts are about `quorate dev`, or about a cluster that does not enforce users yet.
+SMALL_ONLY = ("commands", "manual", "backups", "upgrade")
 
 if __name__ == "__main__":
-    harness.main_of_parts("teams", __doc__, PARTS, arguments)
+    harness.main_of_parts("teams", __doc__, PARTS, arguments, SMALL_ONLY)

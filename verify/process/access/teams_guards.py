@@ -25,9 +25,9 @@ def protections(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder, nodes=3, databases=("default", "orders")) as site:
         root, kafka = site.owner, site.librdkafka(site.owner)
         send(kafka.producer(), kafka.create("events"), [site.value.encode()])
-        for arguments in ("keyspace create orders", "backup empty.qbk --keyspace orders"):
-            succeeded(site.cli(root, arguments))
-        for keyspace in ("default", "orders"):
+        site.cluster.create_keyspace("orders")
+        succeeded(site.cli(root, "backup empty.qbk --keyspace orders"))
+        for keyspace in (*site.keyspaces, "orders"):
             succeeded(site.cli(root, f"put key {site.value} --keyspace {keyspace}"))
         for arguments in ("stream protect events", "keyspace protect orders"):
             succeeded(site.cli(root, arguments))
@@ -44,15 +44,15 @@ def protections(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             failed(site.cli(root, arguments), "quorate keyspace unprotect orders")
         assert "protected" in site.redis_cli(root, "FLUSHDB", options="-n 1")
         assert "protected" in site.redis_cli(root, "FLUSHALL")
-        succeeded(site.cli(root, "keyspace protect default"))
+        succeeded(site.cli(root, f"keyspace protect {site.cluster.etcd_keyspace}"))
         failed(site.etcdctl(root, "del '' --from-key"), "protected")
         failed(site.cli(root, "stream delete audit --keyspace quorate.system --yes"))
 
         equal(kafka.values("events"), [site.value.encode()])
         for database in (0, 1):
             equal(site.redis_cli(root, "GET key", options=f"-n {database}"), site.value)
-        for arguments in ("keyspace unprotect default", "stream unprotect events", "keyspace unprotect orders"):
-            succeeded(site.cli(root, arguments))
+        for kind, name in ("keyspace", site.cluster.etcd_keyspace), ("stream", "events"), ("keyspace", "orders"):
+            succeeded(site.cli(root, f"{kind} unprotect {name}"))
         result(kafka.admin.delete_topics(["events"]))
         equal(site.redis_cli(root, "FLUSHALL"), "OK")
         site.wait_audited('add the user "admin"', outcome="allowed")
@@ -78,15 +78,15 @@ def backups(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 def recover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder, nodes=3) as site:
-        password = site.shell.new_secret("new.pw")
+        password, node = site.shell.new_secret("new.pw"), site.cluster.nodes - 1
         site.shell.fails("quorate user set admin --password-file new.pw", "--token-file")
-        site.shell.ok("quorate access recover --data-dir data/node-1 > root.token")
+        site.shell.ok(f"quorate access recover --data-dir data/node-{node} > root.token")
         site.shell.read_secret("root.token")
         site.shell.ok("quorate user set admin --password-file new.pw --token-file root.token")
         succeeded(site.cli(Login("admin", password), "role grant monitoring monitor"))
         (token,) = (each for each in site.cluster.admin("GET", "/v1/tokens")["tokens"] if each["user"] != "admin")
         assert 0 < token["expires_ms"] - token["created_ms"] <= 3_600_000, token
-        site.wait_audited(token["user"], node=1, outcome="allowed")
+        site.wait_audited(token["user"], node=node, outcome="allowed")
         site.wait_audited("set the password", user=token["user"], outcome="allowed")
         site.shell.fails("quorate access recover --data-dir bin", "data directory")
     return "a data directory gives an audited root token for an hour"
@@ -99,10 +99,9 @@ def killed_leader(options: argparse.Namespace, folder: str, dice: Random) -> str
 
         def add_users() -> None:
             for number in itertools.count():
+                node = dice.randrange(site.cluster.nodes)
                 with contextlib.suppress(OSError):
-                    site.cluster.http(
-                        site.owner, "POST", "/v1/users", {"name": f"user-{number}"}, node=dice.randrange(3)
-                    )
+                    site.cluster.http(site.owner, "POST", "/v1/users", {"name": f"user-{number}"}, node=node)
                 if is_done.wait(0.05):
                     return
 

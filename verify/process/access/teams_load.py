@@ -13,7 +13,7 @@ from random import Random
 import harness
 from api_clients import Client, Login, b64, key_path
 from parts import WAIT_S, equal
-from teams_site import Site, team_grants
+from teams_site import Site
 
 ROUNDS, SECONDS = 3, 2
 # Pause between the requests of the measured client.
@@ -93,8 +93,8 @@ def compare(site: Site, calm: Login, flooding: Login, is_wrong: bool) -> tuple[s
 
 def limit(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder, nodes=3) as site:
-        bank = site.with_password("bank", team_grants("bank"))
-        shop = site.with_password("shop", team_grants("shop"), limits={"requests_per_s": REQUESTS_PER_S})
+        bank = site.with_password("bank", site.team_grants("bank"))
+        shop = site.with_password("shop", site.team_grants("shop"), limits={"requests_per_s": REQUESTS_PER_S})
         figures, statuses, seconds = compare(site, bank, shop, is_wrong=False)
         assert statuses.keys() <= {200, 429}, statuses
         assert 0 < statuses[200] <= REQUESTS_PER_S * (seconds + 1), f"{statuses[200]} puts in {seconds:.1f} s"
@@ -104,7 +104,7 @@ def limit(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def wrong_passwords(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The wrong passwords name the very user whose latency is measured."""
     with Site(options.binary, folder, nodes=3) as site:
-        bank = site.with_password("bank", team_grants("bank"))
+        bank = site.with_password("bank", site.team_grants("bank"))
         wrong = Login("bank", site.shell.new_secret())
         equal(site.cluster.http(None, "GET", key_path("bank/key"), headers=basic(wrong)).status, 401)
         figures, statuses, _ = compare(site, bank, wrong, is_wrong=True)

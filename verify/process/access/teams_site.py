@@ -106,25 +106,17 @@ def rejected(what: str, call: Callable[[], object], code: str = "PERMISSION_DENI
         raise AssertionError(f"{what} was not rejected: {result!r:.500}")
 
 
-def team_grants(team: str) -> list[Grant]:
-    """The keys and channels `TEAM/…`, and the streams and groups `TEAM.…`."""
-    grants: list[Grant] = []
-    for action in ("read", "write"):
-        grants.append({"action": action, "keyspace": "default", "prefix": f"{team}/"})
-        grants.append({"action": action, "kind": "channels", "prefix": f"{team}/"})
-    for action in ("read", "write", "manage"):
-        for kind in ("streams", "groups"):
-            grants.append({"action": action, "keyspace": "default", "kind": kind, "prefix": f"{team}."})
-    return grants
-
-
 class Site:
     """The `token` of a login can also be a password, except where a method of `Cluster` takes the login."""
 
     def __init__(self, binary: str, folder: str, **options: Any) -> None:
         programs.need("etcdctl", "redis-cli")
         self.cluster = with_users(binary, folder, **options)
-        self.shell = Shell(binary, folder, self.cluster.endpoints())
+        self.node = self.cluster.entry_node
+        self._endpoints = self.cluster.endpoints([*self.cluster.data_nodes, *self.cluster.founders])
+        self.shell = Shell(binary, folder, self._endpoints)
+        # The keyspaces that the APIs serve.
+        self.keyspaces = sorted({"default", self.cluster.etcd_keyspace})
         # The value of all keys and records, which no log may have.
         self.value = secrets.token_hex(12)
 
@@ -138,7 +130,7 @@ class Site:
             if error_type is None:
                 self._check_nothing_leaks()
         finally:
-            self.cluster.close()
+            self.cluster.__exit__()
 
     def _check_nothing_leaks(self) -> None:
         texts = {"the audit log": self.shell.ok("quorate audit --json --timeout-ms 30000", **self.as_user(self.owner))}
@@ -156,6 +148,18 @@ class Site:
         """The login with the role `root`."""
         assert self.cluster.root
         return self.cluster.root
+
+    def team_grants(self, team: str) -> list[Grant]:
+        """The keys and channels `TEAM/…`, and the streams and groups `TEAM.…`."""
+        grants: list[Grant] = []
+        for action in ("read", "write"):
+            for keyspace in self.keyspaces:
+                grants.append({"action": action, "keyspace": keyspace, "prefix": f"{team}/"})
+            grants.append({"action": action, "kind": "channels", "prefix": f"{team}/"})
+        for action in ("read", "write", "manage"):
+            for kind in ("streams", "groups"):
+                grants.append({"action": action, "keyspace": "default", "kind": kind, "prefix": f"{team}."})
+        return grants
 
     def add_user(self, name: str, grants: Sequence[Grant] = (), **fields: object) -> Login:
         login = self.cluster.add_user(name, grants, **fields)
@@ -176,20 +180,22 @@ class Site:
         return self.shell.run(f"quorate {arguments}", **self.as_user(login), **variables)
 
     def python(self, login: Login) -> Client:
-        endpoints = self.cluster.endpoints()
-        return Client(endpoints, deadline_s=WAIT_S, credentials=Credentials(user=login.user, password=login.token))
+        credentials = Credentials(user=login.user, password=login.token)
+        return Client(self._endpoints, deadline_s=WAIT_S, credentials=credentials)
 
     def etcdctl(
-        self, login: Login | None, arguments: str, stdin: str = "", node: int = 0
+        self, login: Login | None, arguments: str, stdin: str = "", node: int | None = None
     ) -> subprocess.CompletedProcess[str]:
+        node = self.node if node is None else node
         variables = {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": "{}:{}".format(*self.cluster.etcd_address(node))}
         variables |= {"ETCDCTL_DIAL_TIMEOUT": "20s", "ETCDCTL_COMMAND_TIMEOUT": "20s"}
         if login:
             variables["ETCDCTL_USER"] = f"{login.user}:{login.token}"
         return self.shell.run(f"etcdctl {arguments}", stdin, **variables)
 
-    def redis_cli(self, login: Login | None, line: str, node: int = 0, options: str = "") -> str:
+    def redis_cli(self, login: Login | None, line: str, node: int | None = None, options: str = "") -> str:
         """Returns the reply to a command, also an error. The user `default` sends only a password."""
+        node = self.node if node is None else node
         user = f"--user {login.user}" if login and login.user != "default" else ""
         command = f"redis-cli -p {self.cluster.redis_address(node)[1]} {user} {options}"
         return self.shell.run(command, f"{line}\n", **({"REDISCLI_AUTH": login.token} if login else {})).stdout.strip()

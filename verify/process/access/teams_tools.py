@@ -20,7 +20,7 @@ import harness
 from api_clients import Login
 from parts import WAIT_S, equal
 from rdkafka import refused, result, send
-from teams_site import ETCD_DENIAL, Site, failed, succeeded, team_grants
+from teams_site import ETCD_DENIAL, Site, failed, succeeded
 
 INCREMENTS, CONNECTIONS = 100, 3
 
@@ -95,7 +95,7 @@ def with_librdkafka(site: Site, boss: Login, user: Login) -> None:
 
 def tools(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder, nodes=3) as site:
-        boss = site.with_password("boss", [{"action": "admin", "keyspace": "default"}])
+        boss = site.with_password("boss", [{"action": "admin", "keyspace": name} for name in site.keyspaces])
         eve, rob = with_etcdctl(site, boss), with_redis_cli(site, boss)
         with_librdkafka(site, boss, eve)
         equal(succeeded(site.etcdctl(boss, "user list")).split(), ["eve", "rob"])
@@ -130,7 +130,7 @@ def certificates(options: argparse.Namespace, folder: str, _dice: Random) -> str
         replies = {}
         for team, api in (("shop", "redis"), ("bank", "http")):
             site.shell.ok(issue.format(team) + " -CA clients.pem -CAkey clients.key -addext basicConstraints=CA:FALSE")
-            site.add_user(team, team_grants(team), certificates=[{"api": api, "name": team}])
+            site.add_user(team, site.team_grants(team), certificates=[{"api": api, "name": team}])
             flags = f"--tls --cacert ca.pem --cert {team}.pem --key {team}.key"
             replies[api] = site.redis_cli(None, f"SET {team}/key x", options=flags)
         equal(replies["redis"], "OK")
@@ -141,10 +141,10 @@ def certificates(options: argparse.Namespace, folder: str, _dice: Random) -> str
 def shared_key(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """Concurrent increments of one key each run with the rights of their own user."""
     with Site(options.binary, folder) as site:
-        shop, bank = (site.add_user(name, team_grants(name)) for name in ("shop", "bank"))
+        shop, bank = (site.add_user(name, site.team_grants(name)) for name in ("shop", "bank"))
 
         def count_successes(login: Login) -> int:
-            connection = site.cluster.redis(login)
+            connection = site.cluster.redis(login, site.node)
             replies = [connection.one("INCR", "shop/count") for _ in range(INCREMENTS)]
             connection.close()
             assert all(isinstance(reply, int) or reply.startswith("NOPERM") for reply in replies), replies
@@ -161,22 +161,24 @@ def scripts(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A script declares none of its keys, so only the node that runs the script can check them."""
     with Site(options.binary, folder, nodes=3) as site:
         prices = {"action": "read", "keyspace": "default", "prefix": "prices/"}
-        shop, root = site.add_user("shop", [*team_grants("shop"), prices]), site.cluster.redis(site.owner)
-        equal(root.one("MSET", "bank/a", "secret", "prices/a", 5, "shop/a", 1), "OK")
+        shop, root = site.add_user("shop", [*site.team_grants("shop"), prices]), site.cluster.redis(site.owner)
+        equal(root.all(["SET", "bank/a", "secret"], ["SET", "prices/a", 5], ["SET", "shop/a", 1]), ["OK"] * 3)
         forbidden = """GET bank/a, SET bank/a x, MGET shop/a bank/a, COPY bank/a shop/b, RENAME shop/a bank/b, DBSIZE,
             DEL prices/a, LMOVE shop/l bank/l LEFT LEFT, XREAD STREAMS bank/s 0, KEYS *, SCAN 0, PUBLISH bank/news x"""
         call = ["EVAL", "return redis.call(unpack(ARGV))", 0]
         for node in range(site.cluster.nodes):
             client = site.cluster.redis(shop, node)
-            equal(client.one(*call, "MGET", "shop/a", "prices/a"), [b"1", b"5"])
-            equal(client.one(*call, "RPUSH", "shop/l", "job"), node + 1)
+            with harness.check("undeclared-keys"):
+                equal(client.one(*call, "MGET", "shop/a", "prices/a"), [b"1", b"5"])
+                equal(client.one(*call, "RPUSH", "shop/l", "job"), node + 1)
             equal(client.one(*call, "PUBLISH", "shop/news", "x"), 0)
             for command in map(str.split, forbidden.split(",")):
                 alone, _, _, (queued,) = client.all([*call, *command], ["MULTI"], [*call, *command], ["EXEC"])
                 for reply in alone, queued:
                     assert "NOPERM" in str(reply), f"a script left its user's grants: {command} returned {reply!r}"
             equal(client.one("CLIENT", "LIST").count(b"user=shop\n"), client.one("CLIENT", "LIST").count(b"\n"))
-        equal(root.one("MGET", "bank/a", "bank/b", "prices/a", "shop/b"), [b"secret", None, b"5", None])
+        values = [root.one("GET", key) for key in ("bank/a", "bank/b", "prices/a", "shop/b")]
+        equal(values, [b"secret", None, b"5", None])
     return "scripts reach only the keys and channels of their user, through each node"
 
 
