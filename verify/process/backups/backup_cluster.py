@@ -1,4 +1,4 @@
-"""A cluster without users, the commands that run against it, and data to back up."""
+"""A cluster, the commands that run against it, and data to back up."""
 
 import contextlib
 import json
@@ -7,7 +7,7 @@ import shlex
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from random import Random
@@ -17,16 +17,20 @@ ROOT = Path(__file__).resolve().parents[3]
 sys.path[1:1] = [str(ROOT / "verify/process" / folder) for folder in ("", "kafka_clients")]
 sys.path.append(str(ROOT / "examples/orders"))
 
-from quorate import Client
+from quorate import Client, Credentials, txn
 
 import programs
+from api_clients import Login
 from cluster import ACCESS_VERSION, Cluster
 from configuration import STEADY_LEADER
-from parts import WAIT_S
+from parts import WAIT_S, equal
 from relays import Relay, Relays
 
 MIB = 1024 * 1024
 COMMAND_S = 3600
+KEYS_PER_WRITE = 100
+# This node has every shard: with zones, it is the only node of its zone.
+COMPLETE_NODE = 2
 # Two key pairs of age that protect nothing but the data of tests.
 IDENTITY = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX"
 RECIPIENT = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
@@ -80,13 +84,16 @@ class BackupSite:
         options = {"databases": ["default"], "settings": STEADY_LEADER, **options}
         self.cluster = Cluster(binary, os.path.join(folder, name), nodes, **options)
         self._version, self._clients = version, contextlib.ExitStack()
+        # Clients begin at a data node, if there is one.
+        self._nodes = [*self.cluster.data_nodes, *self.cluster.founders]
+        self.node = self.cluster.entry_node
         self.cli = Cli(self.cluster.binary, Path(folder), {})
         for file, identity in ("own.key", IDENTITY), ("other.key", OTHER_IDENTITY):
             Path(folder, file).touch(0o600)
             Path(folder, file).write_text(f"{identity}\n")
 
     def __enter__(self) -> Self:
-        self.cli.environment |= self.cluster.launch().client_environment()
+        self.cli.environment |= self.cluster.launch().client_environment(self._nodes)
         try:
             self.cluster.wait_version(self._version)
         except BaseException:
@@ -96,11 +103,59 @@ class BackupSite:
 
     def __exit__(self, *_: object) -> None:
         with self._clients:
-            self.cluster.close()
+            self.cluster.__exit__()
 
     def client(self) -> Client:
         """Returns a new client, which is closed with the cluster."""
-        return self._clients.enter_context(Client(self.cluster.endpoints(), deadline_s=WAIT_S))
+        credentials = Credentials(token=self.cluster.root.token) if self.cluster.root else None
+        client = Client(self.cluster.endpoints(self._nodes), deadline_s=WAIT_S, credentials=credentials)
+        return self._clients.enter_context(client)
+
+    def log_in(self, root: Login | None) -> None:
+        """Later requests and commands use this login."""
+        self.cluster.root = root
+        self.cli.environment |= self.cluster.client_environment(self._nodes)
+
+    def etcd_cli(self) -> Cli:
+        """Returns a command line that also reaches the etcd API."""
+        login = {"QUORATE_ETCD_USER": f"{root.user}:{root.token}"} if (root := self.cluster.root) else {}
+        return self.cli.using(QUORATE_ETCD_ENDPOINTS="{}:{}".format(*self.cluster.etcd_address(self.node)), **login)
+
+    def enforce_users(self) -> None:
+        if not self.cluster.shape.enforces_users:
+            self.log_in(self.cluster.add_user("admin", roles=["root"]))
+            self.cluster.admin("POST", "/v1/access/enable", {"reject_unknown": True})
+
+    def restore_line(self, source: str) -> str:
+        """Returns the command that restores another cluster's backup, and leaves the login valid."""
+        return f"restore {source} --keep-users" if self.cluster.root else f"restore {source}"
+
+    def create_sharded(self, name: str, shards_min: int) -> int:
+        """Creates a keyspace with the shape's contract, and returns its number of shards."""
+        shards = max(shards_min, self.cluster.shape.shards)
+        self.cluster.create_keyspace(name, {"shards": shards})
+        return shards
+
+    def put_all(self, values: Mapping[str, str]) -> None:
+        """Fills `default` with few requests."""
+        keyspace, shape = self.client().keyspace(), self.cluster.shape
+        for shard in range(shape.shards):
+            keys = [key for key in values if shape.shard_of(key) == shard]
+            for first in range(0, len(keys), KEYS_PER_WRITE):
+                keyspace.transact(then=[txn.put(key, values[key]) for key in keys[first : first + KEYS_PER_WRITE]])
+
+    def delete_all(self) -> None:
+        """Deletes the keys of `default`, with etcdctl if its API serves that keyspace."""
+        if self.cluster.etcd_keyspace == "default":
+            self.etcdctl("del", "--prefix", "")
+        else:
+            with contextlib.closing(self.cluster.redis(self.cluster.root, self.node)) as connection:
+                equal(connection.one("FLUSHDB"), "OK")
+
+    def revisions(self) -> str:
+        """Returns the present revisions of `default`, as the value of `--to-revision`."""
+        replicas = sorted((replica["shard"], replica["revision"]) for _, replica in self.cluster.replicas("default"))
+        return ",".join(map(str, dict(replicas).values()))
 
     def keys(self, keyspace: str = "default") -> dict[str, bytes | None]:
         return {item.key: item.value for item in self.client().keyspace(keyspace).scan("")}

@@ -20,6 +20,9 @@ import resharding
 import restores
 import rewinds
 
+# These parts are about clusters without users, five voters, or the nodes of earlier releases.
+SMALL_ONLY = ("lost-access", "own-schemes", "missed-spends", "old-release", "redis-old-release", "reshard-releases")
+
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--old", type=os.path.abspath, metavar="BINARY", help="the binary of release 0.2.0")
@@ -30,4 +33,4 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 if __name__ == "__main__":
     parts = consumers.PARTS | repositories.PARTS | cluster_state.PARTS | rewinds.PARTS | redis_keys.PARTS
     parts |= destinations.PARTS | restores.PARTS | resharding.PARTS
-    harness.main_of_parts("backups", __doc__, parts, add_arguments)
+    harness.main_of_parts("backups", __doc__, parts, add_arguments, SMALL_ONLY)

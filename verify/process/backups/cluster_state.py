@@ -10,9 +10,9 @@ from random import Random
 
 import harness
 import lost_writes
-from api_clients import Login
-from backup_cluster import BackupSite, Cli
-from cluster import wait_until
+from api_clients import Login, key_path
+from backup_cluster import COMPLETE_NODE, BackupSite, Cli
+from cluster import Cluster, wait_until
 from degrade_sides import DEGRADE_AFTER_MS_MIN
 from parts import WAIT_S, equal
 from relays import Relays
@@ -32,14 +32,15 @@ def users(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A user with only the permission `backup` takes the backup."""
     password = secrets.token_hex(12)
     with BackupSite(options.binary, folder, "old", nodes=3) as old:
-        old.cluster.root = old.cluster.add_user("admin", roles=["root"])
-        old.cluster.admin("POST", "/v1/access/enable", {"reject_unknown": True})
+        old.enforce_users()
+        old.cluster.create_keyspace("shop")
+        nodes = range(old.cluster.nodes)
         old.cluster.grant("clerks", [{"action": "read", "keyspace": "shop", "prefix": "open/"}])
         ann, job = (
             old.cluster.add_user("ann", roles=["clerks"], password=password),
             old.cluster.add_user("job", [{"action": "backup"}]),
         )
-        for path in "shop", "shop/streams/orders", "shop/protection", "shop/streams/orders/protection":
+        for path in "shop/streams/orders", "shop/protection", "shop/streams/orders/protection":
             old.cluster.admin("PUT", f"{SPACES}/{path}")
         for key in "open/a", "closed/a":
             old.cluster.admin("PUT", f"{SPACES}/shop/keys/{key}", b"value")
@@ -48,19 +49,19 @@ def users(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         old.cli.using(QUORATE_TOKEN_FILE=old.cluster.token_file(ann)).fails("backup denied.qbk", "quorate role grant")
         cli = old.cli.using(QUORATE_TOKEN_FILE=old.cluster.token_file(job))
         cli.run("backup shop.qbk --keyspace shop")
-        equal([last_backup_s(old, node) for node in range(3)], [0, 0, 0])
+        equal([last_backup_s(old, node) for node in nodes], [0] * len(nodes))
         began = int(time.time())
         report = cli.json("backup all.qbk")
         equal((report["omitted"], report["is_reported"]), ([], True))
-        wait_until("the metric", lambda: all(began <= last_backup_s(old, node) <= time.time() for node in range(3)))
+        wait_until("the metric", lambda: all(began <= last_backup_s(old, node) <= time.time() for node in nodes))
         cli.fails("restore all.qbk --keyspace shop --as copy", "quorate role grant")
 
     with BackupSite(options.binary, folder, "new") as new:
-        new.cli.run("restore all.qbk")
-        new.cluster.root = old.cluster.root
+        new.cli.run("restore all.qbk --replace" if new.cluster.root else "restore all.qbk")
+        new.log_in(old.cluster.root)
         reads = (ann, "open/a"), (ann, "closed/a"), (job, "open/a"), (None, "open/a")
         equal(
-            [new.cluster.http(login, "GET", f"{SPACES}/shop/keys/{key}").status for login, key in reads],
+            [new.cluster.http(login, "GET", f"{SPACES}/shop/keys/{key}", node=new.node).status for login, key in reads],
             [200, 403, 403, 401],
         )
         new.cluster.redis(Login("ann", password))
@@ -95,9 +96,8 @@ def partitions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             "desk": {**DEGRADE, "reconcile": "hold"},
             "likes": {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"},
         }
-        for node in range(3):
-            for name, contract in contracts.items():
-                old.cluster.admin("PUT", f"{SPACES}/{name}", contract, node)
+        for name, contract in contracts.items():
+            old.cluster.create_keyspace(name, contract)
         old.cluster.admin("PUT", "/v1/kafka/users/producer", {"password": secrets.token_hex(12)})
         old.cli.run("value incr pen 100 --keyspace stock")
         old.cluster.admin("POST", f"{SPACES}/stock/reservations/pen", {"reserve": 30}, FAR)
@@ -116,7 +116,7 @@ def partitions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         conflicts = superseded(old)
 
         cut_off_far_node(old, relays)
-        equal(old.cluster.http(None, "PUT", f"{SPACES}/desk/keys/pending", b"far", node=FAR).status, 202)
+        equal(old.cluster.http(old.cluster.root, "PUT", f"{SPACES}/desk/keys/pending", b"far", node=FAR).status, 202)
         old.cli.run("backup all.qbk")
 
     with BackupSite(options.binary, folder, "new") as new:
@@ -164,20 +164,35 @@ def missed_spends(options: argparse.Namespace, folder: str, _dice: Random) -> st
     return "the known spend is applied, and the rest of the missed node's reservation stays subtracted"
 
 
+def lose_writes(cluster: Cluster, relays: Relays) -> None:
+    """The leader of shard 0 acknowledges writes while it is cut off, and returns after an election."""
+    keyspace = lost_writes.KEYSPACE
+    first, *later = [key_path(key, keyspace) for key in map(str, range(99)) if cluster.shape.shard_of(key) == 0][:6]
+    # A shard's first write needs a majority.
+    cluster.admin("PUT", first, b"kept")
+    leader = cluster.wait_leader(keyspace=keyspace)
+    relays.split([leader])
+    for number, path in enumerate(later):
+        equal(cluster.ask(leader, "PUT", path, b"lost", {"Quorate-Request-Id": f"lost-{number}"})[0], 202)
+    successor = cluster.wait_leader([node for node in cluster.running() if node != leader], keyspace=keyspace)
+    cluster.admin("GET", f"{SPACES}/{keyspace}/keys?read=strong", node=successor)
+    relays.heal()
+
+
 def lost(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     def listed(site: BackupSite) -> list[tuple[str, str, str]]:
-        (items,) = wait_until("the list is settled", lambda: lost_writes.settled(site), WAIT_S)
+        (items,) = wait_until("the list is settled", lambda: lost_writes.settled(site.cluster), WAIT_S)
         return sorted((item["keyspace"], item["key"], item["request_id"]) for item in items)
 
     relays = Relays()
     with BackupSite(options.binary, folder, "old", nodes=3, relays=relays) as old:
-        old.cluster.admin("PUT", f"{SPACES}/{lost_writes.KEYSPACE}", {"ack": "leader"})
-        lost_writes.one_loss(old, relays, 0, False, set(), set())
+        old.cluster.create_keyspace(lost_writes.KEYSPACE, {"ack": "leader"})
+        lose_writes(old.cluster, relays)
         old.cluster.wait_same_hash(lost_writes.KEYSPACE)
         before = wait_until("lost writes are listed", lambda: listed(old), WAIT_S)
         old.cli.run("backup all.qbk")
     with BackupSite(options.binary, folder, "new") as new:
-        new.cli.run("restore all.qbk")
+        new.cli.run(new.restore_line("all.qbk"))
         equal(listed(new), before)
     return f"{len(before)} lost writes are still listed"
 
@@ -193,25 +208,30 @@ def last_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "old", nodes=3) as old:
 
         def files() -> dict[str, bytes]:
-            paths = (path for path in old.cluster.data_dir().rglob("*") if path.is_file())
+            paths = (path for path in old.cluster.data_dir(COMPLETE_NODE).rglob("*") if path.is_file())
             return {str(path): hashlib.sha256(path.read_bytes()).digest() for path in paths}
 
         open_account(old.cli)
         old.cluster.wait_same_hash()
-        old.cluster.kill(1)
-        old.cluster.kill(2)
-        wait_until("the node has no majority", lambda: old.cluster.http(None, "GET", "/readyz").status == 503, WAIT_S)
-        from_directory = f"backup stopped.qbk --data-dir {old.cluster.data_dir()}"
-        old.cli.fails(from_directory, str(old.cluster.data_dir()))
+        for node in set(old.cluster.running()) - {COMPLETE_NODE}:
+            old.cluster.kill(node)
+        wait_until(
+            "the node has no majority",
+            lambda: old.cluster.http(None, "GET", "/readyz", node=COMPLETE_NODE).status == 503,
+            WAIT_S,
+        )
+        from_directory = f"backup stopped.qbk --data-dir {old.cluster.data_dir(COMPLETE_NODE)}"
+        old.cli.fails(from_directory, str(old.cluster.data_dir(COMPLETE_NODE)))
         reports = [old.cli.json("backup running.qbk --read eventual")]
-        old.cluster.kill(0)
+        old.cluster.kill(COMPLETE_NODE)
         before = files()
         reports.append(old.cli.json(from_directory))
         equal(files(), before)
         assert all(report["may_lack"] and not report["is_reported"] for report in reports), reports
     for name in "running", "stopped":
         with BackupSite(options.binary, folder, name) as new:
-            assert new.cli.json(f"restore {name}.qbk")["may_lack"], "the restore does not say what may be missing"
+            report = new.cli.json(new.restore_line(f"{name}.qbk"))
+            assert report["may_lack"], "the restore does not say what may be missing"
             equal(new.keys(), {"account": b"100"})
             equal(new.cli.run("stream read orders --group billing --values")[0], "second\n")
     return "the last node gives a backup while it runs, and after it was killed"

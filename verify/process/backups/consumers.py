@@ -7,13 +7,15 @@ from collections import Counter
 from collections.abc import Callable
 from random import Random
 
+from confluent_kafka import KafkaException
 from load import Customer, drained, findings
 
 import harness
-from backup_cluster import BackupSite, Cli, repeating
+from backup_cluster import BackupSite, repeating
 from cluster import wait_until
 from parts import WAIT_S, equal
 from pipeline import PARTITIONS, Shop, Worker
+from ports import KAFKA
 from rdkafka import Kafka, checked, numbered, send
 from s3_server import REPOSITORY, S3Server
 
@@ -26,15 +28,19 @@ GIVE_UP_S = 120
 
 
 def kafka_of(site: BackupSite) -> Kafka:
-    return Kafka(",".join("{}:{}".format(*site.cluster.kafka_address(node)) for node in range(site.cluster.nodes)))
+    settings = {}
+    if root := site.cluster.root:
+        settings = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
+        settings |= {"sasl.username": root.user, "sasl.password": root.token}
+    return Kafka(",".join(site.cluster.address(node, KAFKA) for node in range(site.cluster.nodes)), settings)
 
 
 def shop_of(site: BackupSite) -> Shop:
     return Shop(site.client().keyspace(), "shop")
 
 
-def begin_kafka(kafka: Kafka) -> None:
-    """Leaves a group in the middle of a topic, and a transaction open."""
+def begin_kafka(kafka: Kafka) -> list[bytes]:
+    """Leaves a group in the middle of a topic, and a transaction open. Returns the transaction's records."""
     send(kafka.producer(), kafka.create("events"), EVENTS)
     with kafka.consumer("readers") as consumer:
         consumer.subscribe(["events"])
@@ -42,17 +48,24 @@ def begin_kafka(kafka: Kafka) -> None:
         consumer.commit(asynchronous=False)
     producer = kafka.transactional("till", {"transaction.timeout.ms": TRANSACTION_TIMEOUT_MS})
     producer.begin_transaction()
-    send(producer, "events", [b"open"])
+    with harness.check("open-transaction") as outcome:
+        try:
+            send(producer, "events", [b"open"])
+        except KafkaException:
+            # The record's report only says that it was purged. The commit raises the cause.
+            producer.commit_transaction(WAIT_S)
+            raise
+    return [b"open"] if outcome.verdict == "passed" else []
 
 
-def continue_kafka(kafka: Kafka) -> None:
+def continue_kafka(kafka: Kafka, uncommitted: list[bytes]) -> None:
     """A transaction that is still open would hide the new record."""
     send(kafka.producer(), "events", [b"new"])
     rest = [*EVENTS[CONSUMED:], b"new"]
     with kafka.consumer("readers") as consumer:
         consumer.subscribe(["events"])
         equal([checked(message).value() for message in consumer.consume(len(rest), WAIT_S)], rest)
-    equal(kafka.values("events", settings={"isolation.level": "read_uncommitted"}), [*EVENTS, b"open", b"new"])
+    equal(kafka.values("events", settings={"isolation.level": "read_uncommitted"}), [*EVENTS, *uncommitted, b"new"])
 
 
 def sell(site: BackupSite, back_up: Callable[[], object]) -> list[tuple[Customer, int]]:
@@ -86,16 +99,23 @@ def continue_selling(site: BackupSite, before: list[tuple[Customer, int]]) -> st
 
 
 def survive(
-    binary: str, folder: str, nodes: int, back_up: Callable[[BackupSite], object], restore: Callable[[Cli], object]
+    binary: str,
+    folder: str,
+    nodes: int,
+    back_up: Callable[[BackupSite], object],
+    restore: Callable[[BackupSite], object],
 ) -> str:
     with BackupSite(binary, folder, "old", nodes=3) as old:
-        begin_kafka(kafka_of(old))
-        before = sell(old, lambda: back_up(old))
+        uncommitted, before = begin_kafka(kafka_of(old)), None
+        with harness.check("exactly-once"):
+            before = sell(old, lambda: back_up(old))
+        if before is None:
+            back_up(old)
     shutil.rmtree(old.cluster.folder)
     with BackupSite(binary, folder, "new", nodes) as new:
-        restore(new.cli)
-        continue_kafka(kafka_of(new))
-        return continue_selling(new, before)
+        restore(new)
+        continue_kafka(kafka_of(new), uncommitted)
+        return "Kafka's consumer continues" if before is None else continue_selling(new, before)
 
 
 def orders(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -103,7 +123,7 @@ def orders(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         report = site.cli.json("backup all.qbk")
         equal((report["omitted"], report["may_lack"]), ([], []))
 
-    return survive(options.binary, folder, 5, back_up, lambda cli: cli.run("restore all.qbk"))
+    return survive(options.binary, folder, 5, back_up, lambda site: site.cli.run(site.restore_line("all.qbk")))
 
 
 def orders_s3(options: argparse.Namespace, folder: str, dice: Random) -> str:
@@ -120,10 +140,11 @@ def orders_s3(options: argparse.Namespace, folder: str, dice: Random) -> str:
         cli.run(line)
         equal(cli.json(f"repository check {REPOSITORY}")["backups"], 2)
 
+    def restore(site: BackupSite) -> None:
+        s3.given_to(site.cli).run(site.restore_line(f"--from {REPOSITORY}"))
+
     with S3Server(folder) as s3:
-        return survive(
-            options.binary, folder, 1, back_up, lambda cli: s3.given_to(cli).run(f"restore --from {REPOSITORY}")
-        )
+        return survive(options.binary, folder, 1, back_up, restore)
 
 
 PARTS: dict[str, harness.Part] = {"orders": orders, "orders-s3": orders_s3}

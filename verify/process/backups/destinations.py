@@ -20,7 +20,7 @@ def links_and_pipes(options: argparse.Namespace, folder: str, _dice: Random) -> 
     link.symlink_to("disk/copy")
     os.mkfifo(pipe)
     with BackupSite(options.binary, folder, "cluster") as site, ThreadPoolExecutor() as pool:
-        cli = site.cli.using(QUORATE_ETCD_ENDPOINTS="{}:{}".format(*site.cluster.etcd_address()))
+        cli = site.etcd_cli()
         cli.run("put day monday")
         for command in "export --etcd-snapshot", "backup":
             cli.run(f"{command} link")
@@ -55,7 +55,7 @@ def pausing_reader(options: argparse.Namespace, folder: str, dice: Random) -> st
             site.cli.run(f"backup --check {keyspace}")
 
         for keyspace, mib in ("large", 32), ("small", 4):
-            site.cli.run(f"keyspace create {keyspace}")
+            site.cluster.create_keyspace(keyspace)
             site.add_records("scans", mib, dice, keyspace)
         list(pool.map(back_up, ("large", "small")))
     return f"backups outlast a pause of {options.pause_s} s"

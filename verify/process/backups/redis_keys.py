@@ -13,7 +13,7 @@ from typing import Any
 import etcd_servers
 import harness
 import resp
-from backup_cluster import BackupSite, Cli, relay_to
+from backup_cluster import COMPLETE_NODE, BackupSite, Cli, relay_to
 from cluster import wait_until
 from parts import WAIT_S, equal
 
@@ -40,7 +40,7 @@ READS = [
 
 def send(site: BackupSite, *lines: str, database: int = 0) -> list[Any]:
     """Returns the replies to commands, none of which may fail."""
-    with contextlib.closing(site.cluster.redis(None)) as connection:
+    with contextlib.closing(site.cluster.redis(site.cluster.root, site.node)) as connection:
         replies = [connection.one(*line.split()) for line in (f"SELECT {database}", *lines)]
     equal([reply for reply in replies if isinstance(reply, resp.Error)], [])
     return replies[1:]
@@ -80,21 +80,22 @@ def has_remaining_time(site: BackupSite, key: str, since: float, database: int =
 def restores(options: argparse.Namespace, folder: str, dice: Random) -> str:
     since = time.monotonic()
     with BackupSite(options.binary, folder, "old", nodes=3, databases=DATABASES) as old:
-        old.cli.run("keyspace create sharded --shards 3")
+        old.create_sharded("sharded", 3)
         for database in range(len(DATABASES)):
             fill(old, dice, database)
         saved = contents(old)
         old.cli.run("backup running.qbk")
         old.cli.run("backup --to repository")
-        old.cluster.wait_same_hash()
-        old.cluster.kill(0)
-        old.cli.run(f"backup stopped.qbk --data-dir {old.cluster.data_dir()}")
+        for name in DATABASES:
+            old.cluster.wait_same_hash(name)
+        old.cluster.kill(COMPLETE_NODE)
+        old.cli.run(f"backup stopped.qbk --data-dir {old.cluster.data_dir(COMPLETE_NODE)}")
         for keyspace in old.cli.json("backup --check stopped.qbk")["keyspaces"]:
             totals = [sum(shard[name] for shard in keyspace["shards"]) for name in ("paged_keys", "deadlines")]
-            equal(totals, [len(PAGED), 2])
+            equal(totals, [len(PAGED), 2] if keyspace["name"] in DATABASES else [0, 0])
     with BackupSite(options.binary, folder, "new", databases=DATABASES) as new:
         for source in "running.qbk", "--from repository --replace", "stopped.qbk --replace":
-            new.cli.run(f"restore {source}")
+            new.cli.run(new.restore_line(source))
             assert contents(new) == saved, f"the keys of {source} differ"
             for database in range(len(DATABASES)):
                 for key in "list", "session":
@@ -106,7 +107,7 @@ def restores(options: argparse.Namespace, folder: str, dice: Random) -> str:
         new.cli.run("restore expiring.qbk --keyspace default --as copy")
         assert "list" in new.keys("copy"), "the list has expired early"
         wait_until("the restored list expires", lambda: "list" not in new.keys("copy"), WAIT_S)
-        new.cluster.admin("GET", "/v1/keyspaces/default/hash?verify=true")
+        new.cluster.wait_same_hash()
     return "all types and remaining times return from a file, a repository and a stopped node"
 
 
@@ -115,16 +116,16 @@ def interrupted(options: argparse.Namespace, folder: str, dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
 
         def stored_bytes() -> int:
-            groups = site.cluster.ask_json(0, "/v1/status")["groups"]
-            return sum(group["bytes"] for group in groups if group["keyspace"] == "default")
+            replicas = site.cluster.replicas("default")
+            return max(each["bytes"] for _, each in replicas if each["shard"] == options.shape.shard_of("list"))
 
         fill(site, dice)
-        saved, link = send(site, *READS), relay_to(site.cluster.http_address(0))
+        saved, link = send(site, *READS), relay_to(site.cluster.http_address(site.node))
         site.cli.run("backup all.qbk")
         slow = site.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
         link.delay_s = 0.2
         for again in "restore all.qbk", "restore all.qbk --replace":
-            site.etcdctl("del", "--prefix", "")
+            site.delete_all()
             wait_until("the pages are removed", lambda: stored_bytes() == 0, WAIT_S)
             with slow.started("restore all.qbk"):
                 wait_until("the first pages arrive", lambda: stored_bytes() > 100_000, WAIT_S)
@@ -137,10 +138,10 @@ def interrupted(options: argparse.Namespace, folder: str, dice: Random) -> str:
 def exports(options: argparse.Namespace, folder: str, dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
         fill(site, dice)
-        for target in "files", "--etcd-snapshot etcd.db --etcd-endpoints {}:{}".format(*site.cluster.etcd_address()):
-            report = json.loads(site.cli.run(f"export {target} --json", code=1)[0].splitlines()[0])
+        for target in "files", "--etcd-snapshot etcd.db --keyspace default":
+            report = json.loads(site.etcd_cli().run(f"export {target} --json", code=1)[0].splitlines()[0])
             equal([each["path"] for each in report["refused"]], PAGED)
-    equal(sorted(path.name for path in Path(folder, "files").iterdir()), ["plain", "session", "small"])
+            equal(sorted(path.name for path in Path(folder, "files").iterdir()), ["plain", "session", "small"])
     etcd = etcd_servers.Etcd(etcd_servers.find("etcd"), folder)
 
     def etcdctl(line: str) -> str:
@@ -165,13 +166,14 @@ def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         send(site, "RPUSH list a", *(f"SET {key} 1 PX {HOUR_MS}" for key in ("counter", "session")))
         send(site, "SET brief 1 PX 3000")
         brief_until = time.monotonic() + 3
-        command = f"rewind --prefix '' --to-revision {site.client().keyspace().put('mark', 'x').revision} --json"
-        send(site, "INCR counter", "DEL brief list session")
+        command = f"rewind --prefix '' --to-revision {site.revisions()} --json"
+        send(site, "INCR counter", "DEL brief", "DEL list", "DEL session")
         wait_until("the deleted key's time has passed", lambda: time.monotonic() > brief_until)
         events = [json.loads(line) for line in site.cli.run(f"{command} --yes", code=1)[0].splitlines()]
         reasons = {event["key"]: event["reason"] for event in events if event["event"] == "difference"}
         equal(reasons, {"brief": "lease_ended", "counter": None, "list": "paged", "session": None})
-        equal((events[-1]["stranded"], send(site, "MGET counter session brief list")), (1, [[b"1"] * 2 + [None] * 2]))
+        values = send(site, "GET counter", "GET session", "GET brief", "GET list")
+        equal((events[-1]["stranded"], values), (1, [b"1", b"1", None, None]))
         for key in "counter", "session":
             has_remaining_time(site, key, since)
         site.cli.fails(command, "1 live key")

@@ -65,7 +65,7 @@ def repository(options: argparse.Namespace, folder: str, dice: Random) -> str:
 def single_keyspace(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
         cli, restore = site.cli, "restore --from repository --replace"
-        site.cluster.admin("PUT", "/v1/keyspaces/shop")
+        site.cluster.create_keyspace("shop")
 
         def back_up(day: str, flags: str) -> str:
             for keyspace in "default", "shop":
@@ -173,7 +173,7 @@ def units(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         Path(folder, name).write_text(text)
     commands = re.findall(r"^ExecStart=(.*)", Path(folder, "quorate-backup.service").read_text(), re.MULTILINE)
     with BackupSite(options.binary, folder, "cluster") as site:
-        own = f"REPOSITORY=repository QUORATE_ENDPOINTS={site.cluster.endpoint()}"
+        own = f"REPOSITORY=repository QUORATE_ENDPOINTS={site.cluster.endpoint(site.node)}"
         script = "\n".join([(ROOT / "packaging/backup.env").read_text(), own, *commands])
         programs.prepare(["sh", "-aec", script], cwd=folder, env=site.cli.environment)
         equal(len(ids(site.cli, "repository")), 1)

@@ -32,7 +32,9 @@ def redis_values(options: argparse.Namespace, folder: str, dice: Random) -> str:
     since, reads = time.monotonic(), [*READS, *LISTS, "HGETALL journal"]
     with BackupSite(options.binary, folder, "cluster", databases=("default", "sharded", "moved")) as site:
         cli = site.cli
-        cli.run("keyspace create sharded --shards 3")
+        old_shards, old_hash = site.create_sharded("sharded", 3), options.shape.contract().get("hash")
+        # A contract omits the default hash.
+        other_hash = None if old_hash else "slots"
         # The first collections of all shards have the same numbers.
         send(site, *(f"RPUSH {name} {name}" for name in NAMES), database=1)
         fields = " ".join(f"field-{number} {number}" for number in range(500))
@@ -45,9 +47,9 @@ def redis_values(options: argparse.Namespace, folder: str, dice: Random) -> str:
         plan = cli.json(f"{line} all.qbk --shards 5 --dry-run")["shards"]
         equal((len(plan), sum(shard["keys"] for shard in plan)), (5, len(before)))
         for flags, shards, key_hash in (
-            ("all.qbk --shards 5", 5, None),
-            ("--from vault --identity own.key --shards 1", 1, None),
-            ("- --hash slots", 3, "slots"),
+            ("all.qbk --shards 5", 5, old_hash),
+            ("--from vault --identity own.key --shards 1", 1, old_hash),
+            (f"- --hash {other_hash or 'xxh3'}", old_shards, other_hash),
         ):
             command, piped = [cli.binary, *f"{line} {flags}".split()], Path(folder, "all.qbk").read_bytes()
             done = subprocess.run(command, cwd=folder, env=cli.environment, input=piped, capture_output=True)
@@ -67,7 +69,10 @@ def growing_numbers(options: argparse.Namespace, folder: str, _dice: Random) -> 
     """Each restore adds a billion revisions, so the second restore shows whether all shards follow the backup."""
     with BackupSite(options.binary, folder, "cluster", nodes=3) as site:
         for replication in "raft", "paxos":
-            site.cli.run(f"keyspace create {replication}-2 --replication {replication} --shards 2")
+            with harness.check(replication) as outcome:
+                site.cluster.create_keyspace(f"{replication}-2", {"replication": replication, "shards": 2})
+            if outcome.verdict != "passed":
+                continue
             for old, new in (2, 3), (3, 4):
                 source, target = (site.client().keyspace(f"{replication}-{shards}") for shards in (old, new))
                 highest = max(source.put(name, f"{old} {name}").revision or 0 for name in NAMES + NAMES[:1] * 40)
@@ -78,15 +83,16 @@ def growing_numbers(options: argparse.Namespace, folder: str, _dice: Random) -> 
                     equal(target.get(name).value, f"{old} {name}".encode())
                     revision = target.put(f"{new}-{name}", "x").revision or 0
                     assert revision > highest + 10**9, (replication, revision, highest)
-    return "every new Raft and Paxos shard continues above the highest revision"
+    return "every new shard continues above the highest revision"
 
 
 def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
         cli, keyspace = site.cli, site.client().keyspace()
         keyspace.put("kept", "x" * 3000)
-        for line in "stream create orders", "keyspace alter default --quota-bytes 8000", "keyspace create wide":
+        for line in "stream create orders", "keyspace alter default --quota-bytes 8000":
             cli.run(line)
+        site.cluster.create_keyspace("wide")
         cli.run("put earlier x --keyspace wide")
         with keyspace.lock("{job}", ttl_s=600) as old_lock:
             cli.run("backup all.qbk")
@@ -98,14 +104,16 @@ def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         for flags in "", "--dry-run", DROP:
             cli.fails(f"{line} {flags}", "nothing was changed", "1 leased key ({job}/", f"{DROP},leases")
         equal(site.keys("wide"), {"earlier": b"x"})
-        cli.fails(f"{line} {drop_all}", "without 1 lease", "without 1 stream", "1 shard above the quota", code=0)
+        stream = "spread stream" if options.shape.shards > 1 else "stream"
+        cli.fails(f"{line} {drop_all}", "without 1 lease", f"without 1 {stream}", "1 shard above the quota", code=0)
         equal(list(site.keys("wide")), ["kept"])
         cli.run("keyspace alter wide --quota-bytes 80000")
         with site.client().keyspace("wide").lock("{job}") as lock:
             assert lock.token > old_lock.token, (lock.token, old_lock.token)
-        cli.run(f"restore all.qbk --keyspace default --as streams --shards 3 {DROP},leases")
-        cli.run("stream show orders --keyspace streams")
-        # With one shard, no hash moves a key.
+        with harness.check("streams"):
+            cli.run(f"restore all.qbk --keyspace default --as streams --shards 3 {DROP},leases")
+            cli.run("stream show orders --keyspace streams")
+        # With one shard, no hash moves a key. A balanced shape already has this hash.
         report = cli.json("restore all.qbk --keyspace default --as same --hash slots")
         equal((report["keys"], report["streams"], contract(site, "same")["hash"]), (2, 1, "slots"))
     return "data that cannot move is refused or dropped by name, and fencing tokens grow"
@@ -114,8 +122,8 @@ def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The restore is killed when only some shards have their keys."""
     with BackupSite(options.binary, folder, "cluster", databases=("default", "wide")) as site:
-        cli, link = site.cli, relay_to(site.cluster.http_address(0))
-        cli.run("keyspace create wide --shards 24")
+        cli, link = site.cli, relay_to(site.cluster.http_address(site.node))
+        site.create_sharded("wide", 24)
         send(site, *(f"RPUSH {name} {name}" for name in NAMES))
         cli.run("backup all.qbk")
         line, link.delay_s = "restore all.qbk --keyspace default --as wide --shards", 0.3

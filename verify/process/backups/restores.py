@@ -13,13 +13,10 @@ from parts import WAIT_S, equal
 
 def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "old") as old:
-        old.cluster.root = old.cluster.add_user("admin", roles=["root"])
-        old.cluster.admin("POST", "/v1/access/enable", {"reject_unknown": True})
-        cli, ann = (
-            old.cli.using(QUORATE_TOKEN_FILE=old.cluster.token_file(old.cluster.root)),
-            old.cluster.add_user("ann"),
-        )
-        for line in "stream create orders", "keyspace create narrow --shards 2", "backup all.qbk", "user remove ann":
+        old.enforce_users()
+        cli, ann = old.cli, old.cluster.add_user("ann")
+        old.cluster.create_keyspace("narrow", {"shards": 2})
+        for line in "stream create orders", "backup all.qbk", "user remove ann":
             cli.run(line)
         bea = old.cluster.add_user("bea")
         cli.run("token create --user admin")
@@ -35,8 +32,17 @@ def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         equal((restored["changes"], logins()), (users, [200, 401]))
         assert "quorate access recover" in "".join(restored["notes"]), restored
         equal(cli.json("restore all.qbk --replace")["changes"], [])
-        cli.run("keyspace create wide --shards 4")
-        cli.fails("restore all.qbk --keyspace narrow --as wide", "shards: 4 -> 2", code=0)
+        shards = old.create_sharded("wide", 4)
+        cli.fails("restore all.qbk --keyspace narrow --as wide", f"shards: {shards} -> 2", code=0)
+    return "changes to users and contracts are named; --keep-users leaves the users alone"
+
+
+def lost_access(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The backup of a cluster with users goes to clusters without users."""
+    with BackupSite(options.binary, folder, "old") as old:
+        old.enforce_users()
+        cli = old.cli
+        cli.run("stream create orders")
         for line in "keyspace protect default", "stream protect orders", "backup one.qbk --keyspace default":
             cli.run(line)
         cli.run("backup all.qbk")
@@ -50,7 +56,7 @@ def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "fresh") as fresh:
         said = fresh.cli.run("restore all.qbk")[1]
         assert 0 <= said.find("default is without its access control") < said.find("now enforced"), said
-    return "changes to users and contracts, and lost protections, are named; --keep-users leaves the users alone"
+    return "the loss and the return of access control and protections are named"
 
 
 def own_schemes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -74,15 +80,14 @@ def origins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             first.cli.json("backup --to vault")["repository"]["id"],
             first.cluster.admin("GET", "/v1/status")["cluster"],
         )
-        first.cluster.root = first.cluster.add_user("admin", roles=["root"])
-        first.cluster.admin("POST", "/v1/access/enable", {"reject_unknown": True})
-        first.cluster.admin("PUT", "/v1/keyspaces/team")
+        first.enforce_users()
+        first.cluster.create_keyspace("team")
         member = first.cluster.add_user("member", [{"action": "admin", "keyspace": "team"}])
         first.cli.using(QUORATE_TOKEN_FILE=first.cluster.token_file(member)).run("backup --to vault")
         with BackupSite(options.binary, folder, "second") as second:
             second.cli.run("backup --to vault")
             second.cli.fails("restore --from vault --replace", "several clusters", code=0)
-        cli = first.cli.using(QUORATE_TOKEN_FILE=first.cluster.token_file(first.cluster.root))
+        cli = first.cli
         equal(cli.json("repository prune vault --keep-last 1")["removed"], [])
         cli.fails("repository prune vault --keep-last 1", f"{whole} stays, since the rules apply separately", code=0)
         cli.fails("restore --from vault --replace", "--cluster", code=2)
@@ -95,8 +100,8 @@ def origins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The user may not delete the keyspace, so `--replace` only empties it."""
     with BackupSite(options.binary, folder, "cluster") as site:
-        cli, link = site.cli, relay_to(site.cluster.http_address(0))
-        cli.run("keyspace create wide --shards 4")
+        cli, link = site.cli, relay_to(site.cluster.http_address(site.node))
+        shards = site.create_sharded("wide", 4)
         wide = site.client().keyspace("wide")
 
         def put_all(name: str) -> dict[str, bytes]:
@@ -123,20 +128,21 @@ def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> s
             equal(site.keys("wide"), saved)
             put_all("later")
             equal(site.keys("wide"), saved | later)
-    return "a killed restore of four shards continues, and retries repeat only the writes that it has removed"
+    return f"a killed restore of {shards} shards continues, and retries repeat only the writes that it has removed"
 
 
 def emptying(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
-        cli, link = site.cli, relay_to(site.cluster.http_address(0))
+        cli, link = site.cli, relay_to(site.cluster.http_address(site.node))
         cli.run("put saved yes")
         cli.run("backup one.qbk --keyspace default")
+        if site.cluster.etcd_keyspace != "default":
+            # The configuration does not name the keyspace, so only a newer stream prevents its deletion.
+            cli.run("stream create newer")
         keyspace, link.delay_s = site.client().keyspace("default"), 0.15
         slow = cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
         for stop in signal.SIGINT, signal.SIGTERM:
-            for batch in range(45):
-                puts = [{"put": {"key": f"later/{batch:02}/{number}", "value": "x"}} for number in range(100)]
-                site.cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": puts})
+            site.put_all({f"later/{batch:02}/{number}": "x" for batch in range(45) for number in range(100)})
             with slow.started("restore one.qbk --replace") as restore:
                 wait_until("the second page", lambda: restore.poll() or not list(keyspace.scan("later/10/")), WAIT_S)
                 assert restore.poll() is None, restore.communicate()[1]
@@ -158,8 +164,9 @@ def emptying(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def distant(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The nodes refuse to delete `default`, and to create it with another contract. The restore needs both refusals."""
     with BackupSite(options.binary, folder, "cluster") as site:
-        cli, link = site.cli, relay_to(site.cluster.http_address(0))
-        for line in "put saved yes", "keyspace create other", "backup all.qbk", "put later x --keyspace other":
+        cli, link = site.cli, relay_to(site.cluster.http_address(site.node))
+        site.cluster.create_keyspace("other")
+        for line in "put saved yes", "backup all.qbk", "put later x --keyspace other":
             cli.run(line)
         cli.run("put later x")
         cli.run("keyspace alter default --history-ttl-s 2h")
@@ -171,6 +178,7 @@ def distant(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 PARTS: dict[str, harness.Part] = {
     "changes": changes,
+    "lost-access": lost_access,
     "own-schemes": own_schemes,
     "emptying": emptying,
     "distant": distant,

@@ -6,8 +6,6 @@ import time
 from datetime import UTC, datetime, timedelta
 from random import Random
 
-from quorate import txn
-
 import harness
 from backup_cluster import BackupSite, relay_to
 from cluster import wait_until
@@ -15,7 +13,6 @@ from parts import WAIT_S, equal
 
 # The differences of so many keys fill a pipe several times, and their rewind needs twelve requests.
 KEYS = 3000
-KEYS_PER_WRITE = 100
 ALL = "rewind --prefix ''"
 
 
@@ -23,13 +20,10 @@ def key(number: int) -> str:
     return f"key/{number:09}"
 
 
-def put_keys(site: BackupSite, count: int) -> int:
-    """Returns the last revision."""
-    keyspace = site.client().keyspace()
-    for first in range(0, count, KEYS_PER_WRITE):
-        numbers = range(first, min(first + KEYS_PER_WRITE, count))
-        revision = keyspace.transact(then=[txn.put(key(number), f"value {number}") for number in numbers]).revision
-    return revision
+def put_keys(site: BackupSite, count: int) -> str:
+    """Returns the last revision of each shard."""
+    site.put_all({key(number): f"value {number}" for number in range(count)})
+    return site.revisions()
 
 
 def confirmed(printed: str) -> str:
@@ -43,7 +37,7 @@ def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         # A rewind may also undo the last 0.5 s before its time.
         moment = datetime.now(UTC) + timedelta(seconds=1)
         wait_until("the moment has passed", lambda: time.time() > moment.timestamp() + 0.01)
-        site.etcdctl("del", "--prefix", "")
+        site.delete_all()
         cli.run("put later x")
 
         cli.fails(f"{ALL} --to-revision {revision}", "--yes", code=2)
@@ -57,7 +51,9 @@ def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             equal(site.keys(), {"later": b"x"})
 
         # The command cannot write before its differences are read, so these puts come between its two steps.
-        concurrent = {key(number): b"concurrent" for number in (0, KEYS // 2, KEYS - 1)}
+        # Its first line shows only that it has chosen the later revision of shard 0.
+        names = [name for name in before if options.shape.shard_of(name) == 0]
+        concurrent = {names[at]: b"concurrent" for at in (0, len(names) // 2, -1)}
         with cli.started(f"{ALL} --to-revision {revision} --yes --json") as process:
             assert process.stdout and process.stdout.readline(), process.communicate()
             for name in concurrent:
@@ -72,38 +68,47 @@ def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
         revision, before, keyspace = put_keys(site, KEYS), site.keys(), site.client().keyspace()
-        site.etcdctl("del", "--prefix", "")
-        link = relay_to(site.cluster.http_address(0))
+        site.delete_all()
+        first, *_, last = sorted(before, key=options.shape.shard_of)
+        link = relay_to(site.cluster.http_address(site.node))
         slow = site.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
         link.delay_s = 0.2
         with slow.started(f"{ALL} --to-revision {revision} --yes --json") as process:
             assert process.stdout
             plan = next(event for event in map(json.loads, process.stdout) if event["event"] == "plan")
-            wait_until("the first key is back", lambda: keyspace.get(key(0)).exists, WAIT_S)
+            wait_until("the first key is back", lambda: keyspace.get(first).exists, WAIT_S)
         link.delay_s, done = 0, len(site.keys())
         assert done < KEYS, "the rewind was not interrupted"
-        site.cli.run(f"put {key(KEYS - 1)} concurrent")
+        site.cli.run(f"put {last} concurrent")
         for _ in range(2):
             equal(slow.json(confirmed(plan["resume"]), code=4)["changed"], 1)
-            equal(site.keys(), before | {key(KEYS - 1): b"concurrent"})
+            equal(site.keys(), before | {last: b"concurrent"})
     return f"a rewind that is killed after {done} of {KEYS} keys continues, and keeps a newer write"
 
 
 def protected(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
         cli = site.cli
-        cli.run("keyspace create wide --shards 3")
-        for name, empty in ("default", "0"), ("wide", "0,0,0"):
+        site.cluster.admin("PUT", "/v1/keyspaces/default/keys/a")
+        only_a = site.revisions()
+        for name, shards in ("default", options.shape.shards), ("wide", site.create_sharded("wide", 3)):
+            empty = ",".join("0" * shards)
             for path in "keys/a", "keys/b", "keys/c", "protection":
                 site.cluster.admin("PUT", f"/v1/keyspaces/{name}/{path}")
             cli.fails(f"{ALL} --keyspace {name} --to-revision {empty} --yes", "unprotect", "nothing was changed")
             cli.run(f"rewind --prefix c --keyspace {name} --to-revision {empty} --yes")
             equal(list(site.keys(name)), ["a", "b"])
-        request = {"to": 0, "from": 4, "keys": ["a", "b"]}
-        equal(site.cluster.http(None, "POST", "/v1/keyspaces/default/rewind", request).json()["code"], "PROTECTED")
         cli.run("delete a")
-        cli.run(f"{ALL} --to-revision 1 --yes")
+        cli.run(f"{ALL} --to-revision {only_a} --yes")
         equal(list(site.keys()), ["a"])
+        cli.run("put b x")
+        with harness.check("over-http"):
+            for shard, revision in enumerate(site.revisions().split(",")):
+                if keys := [name for name in "ab" if options.shape.shard_of(name) == shard]:
+                    request = {"shard": shard, "to": 0, "from": int(revision), "keys": keys}
+                    response = site.cluster.http(site.cluster.root, "POST", "/v1/keyspaces/default/rewind", request)
+            assert site.keys(), "rewinds have emptied the protected keyspace"
+            equal(response.json()["code"], "PROTECTED")
     return "a rewind repairs a protected keyspace, and does not empty it"
 
 
