@@ -18,7 +18,6 @@ sys.path.insert(0, str(ROOT / "verify" / "process"))
 
 import shapes  # noqa: E402
 from cluster import Cluster  # noqa: E402
-from node_apis import authorization  # noqa: E402
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -71,7 +70,8 @@ def login(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> No
 def http(cluster: Cluster) -> Iterator[httpx.Client]:
     """Sends plain requests to one node."""
     url = cluster.endpoint(cluster.entry_node)
-    with httpx.Client(base_url=url, headers=authorization(cluster.root), trust_env=False) as opened:
+    headers = {"Authorization": f"Bearer {cluster.root.token}"} if cluster.root else {}
+    with httpx.Client(base_url=url, headers=headers, trust_env=False) as opened:
         yield opened
 
 

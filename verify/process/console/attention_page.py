@@ -45,9 +45,9 @@ def partition(cluster: Cluster, relays: Relays, created: list[str]) -> None:
 
         return wait_until(f"node {node} accepts {path}", accepted, WAIT_S)
 
-    # The first write of a shard waits for the majority, so it must precede the cut.
+    # A shard's first write with `ack = leader` waits for the majority, so it must precede the cut.
     lost = key_path("early", "lost")
-    alone = json.loads(put(0, f"{lost}?ack=quorum", "earlier").headers["quorate-receipt"])["served_by"]
+    alone = json.loads(put(0, lost, "earlier").headers["quorate-receipt"])["served_by"]
     other = (alone + 1) % cluster.nodes
     relays.split([alone])
     put(alone, lost, "minority")
