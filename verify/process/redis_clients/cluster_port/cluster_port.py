@@ -195,7 +195,8 @@ def access(options: argparse.Namespace, folder: str, _dice: random.Random) -> st
         node = cluster.wait_leader(shard=cluster.shape.shard_of("shop/a"))
         ann = cluster.redis(login, node, at_cluster_port=True)
         assert "connections" in cluster.redis(None, node).one("AUTH", "ann", login.token), "both ports share the limit"
-        assert ann.one("GET", "vault").startswith("NOPERM")
+        # The user's only connection cannot follow a redirection, so both keys have one slot.
+        assert (denial := ann.one("GET", "vault{shop/a}")).startswith("NOPERM"), denial
         began = time.monotonic()
         assert ann.all(*[["INCR", "shop/a"]] * 40)[-1] == 40
         assert time.monotonic() - began > 2, "the user's rate is limited"
