@@ -45,9 +45,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 @pytest.fixture(scope="module")
 def admin(cluster: Cluster) -> Iterator[Client]:
     endpoints = [cluster.endpoint(cluster.entry_node)]
-    # `enable` lists this client, which has no login, once for each node.
+    # Every node sees this client, which has no login. `enable` lists it once.
     assert all(map(cluster.status, cluster.running()))
-    anonymous = [("http", "127.0.0.1")] * cluster.nodes
+    anonymous = [("http", "127.0.0.1")]
     with Client(endpoints, deadline_s=30) as first:
         first.access.add_user("admin", password=WORD, roles=["root"])
     with logged_in(endpoints, "admin") as client:

@@ -243,7 +243,8 @@ def _status(said: Mapping[str, Any]) -> AccessStatus:
 
 
 def _enabled(said: Mapping[str, Any]) -> AccessEnabled:
-    locked_out = [(client["api"], client["address"]) for client in said["locked_out"]]
+    # The response lists a client once for each node that has seen it.
+    locked_out = list(dict.fromkeys((client["api"], client["address"]) for client in said["locked_out"]))
     return AccessEnabled(said["enforced"], said["imported"], locked_out, said["silent"], said["unconfirmed"])
 
 
