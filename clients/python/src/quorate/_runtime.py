@@ -8,6 +8,8 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from typing import Generic, TypeVar
 
+from ._process import PerProcess, ProcessId, this_process
+
 E = TypeVar("E")
 T = TypeVar("T")
 
@@ -67,21 +69,25 @@ class Repeater:
 
     def __init__(self, step: Callable[[], float | None]) -> None:
         self._step = step
-        self._stopped = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="quorate-keep-alive", daemon=True)
+        self._stopped: dict[ProcessId, threading.Event] = {}
+
+    @property
+    def started_here(self) -> bool:
+        """Whether this process called `start`."""
+        return this_process() in self._stopped
 
     def start(self, after_s: float) -> None:
-        """Starts after a delay."""
-        self._after_s = after_s
-        self._thread.start()
+        """Starts in this process, after a delay."""
+        stopped = self._stopped[this_process()] = threading.Event()
+        threading.Thread(target=self._run, args=(after_s, stopped), name="quorate-keep-alive", daemon=True).start()
 
     def stop(self) -> None:
-        """Stops. A running step ends by itself."""
-        self._stopped.set()
+        """Stops in this process. A running step ends by itself."""
+        if stopped := self._stopped.get(this_process()):
+            stopped.set()
 
-    def _run(self) -> None:
-        after_s: float | None = self._after_s
-        while after_s is not None and not self._stopped.wait(after_s):
+    def _run(self, after_s: float | None, stopped: threading.Event) -> None:
+        while after_s is not None and not stopped.wait(after_s):
             after_s = self._step()
 
 
@@ -90,17 +96,22 @@ class AsyncRepeater:
 
     def __init__(self, step: Callable[[], Awaitable[float | None]]) -> None:
         self._step = step
-        self._task: asyncio.Task[None] | None = None
+        self._tasks: dict[ProcessId, asyncio.Task[None]] = {}
+
+    @property
+    def started_here(self) -> bool:
+        """Whether this process called `start`."""
+        return this_process() in self._tasks
 
     def start(self, after_s: float) -> None:
-        """Starts after a delay."""
-        self._task = asyncio.create_task(self._run(after_s))
+        """Starts in this process, after a delay."""
+        self._tasks[this_process()] = asyncio.create_task(self._run(after_s))
 
     async def stop(self) -> None:
-        """Stops, and cancels a running step."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait([self._task])
+        """Stops in this process, and cancels a running step."""
+        if task := self._tasks.get(this_process()):
+            task.cancel()
+            await asyncio.wait([task])
 
     async def _run(self, first_s: float) -> None:
         after_s: float | None = first_s
@@ -110,22 +121,25 @@ class AsyncRepeater:
 
 
 class Reader(Generic[E, T]):
-    """An iterator over the results of `accept` for each event. It skips the events for which `accept` returns None."""
+    """An iterator over the results of `accept` for each event. It skips the events for which `accept` returns None.
 
-    def __init__(self, events: Generator[E, None, None], accept: Callable[[E], T | None]) -> None:
-        self._events, self._accept = events, accept
+    Each process calls `events` once, so a child never reads from its parent's connection.
+    """
+
+    def __init__(self, events: Callable[[], Generator[E, None, None]], accept: Callable[[E], T | None]) -> None:
+        self._events, self._accept = PerProcess(events), accept
 
     def __iter__(self) -> Reader[E, T]:
         return self
 
     def __next__(self) -> T:
         while True:
-            if (item := self._accept(next(self._events))) is not None:
+            if (item := self._accept(next(self._events.get()))) is not None:
                 return item
 
     def close(self) -> None:
         """Ends the iteration."""
-        self._events.close()
+        self._events.get().close()
 
 
 class AsyncReader(Generic[E, T]):
@@ -135,24 +149,25 @@ class AsyncReader(Generic[E, T]):
     task: an event that nobody receives has no effect.
     """
 
-    def __init__(self, events: AsyncGenerator[E, None], accept: Callable[[E], T | None]) -> None:
-        self._events, self._accept = events, accept
-        self._next: asyncio.Future[E] | None = None
+    def __init__(self, events: Callable[[], AsyncGenerator[E, None]], accept: Callable[[E], T | None]) -> None:
+        self._events, self._accept = PerProcess(events), accept
+        self._next: dict[ProcessId, asyncio.Future[E]] = {}
 
     def __aiter__(self) -> AsyncReader[E, T]:
         return self
 
     async def __anext__(self) -> T:
+        process = this_process()
         try:
             while True:
-                if self._next is None:
-                    self._next = asyncio.ensure_future(anext(self._events))
+                if process not in self._next:
+                    self._next[process] = asyncio.ensure_future(anext(self._events.get()))
                     # The failure of an abandoned read is not worth a log entry.
-                    self._next.add_done_callback(lambda read: read.cancelled() or read.exception())
-                if not self._next.done():
-                    await asyncio.wait([self._next])
+                    self._next[process].add_done_callback(lambda read: read.cancelled() or read.exception())
+                if not self._next[process].done():
+                    await asyncio.wait([self._next[process]])
                     continue
-                done, self._next = self._next, None
+                done = self._next.pop(process)
                 if (item := self._accept(done.result())) is not None:
                     return item
         finally:
@@ -161,11 +176,12 @@ class AsyncReader(Generic[E, T]):
 
     async def aclose(self) -> None:
         """Ends the iteration."""
-        running, self._next = self._next, None
+        running = self._next.pop(this_process(), None)
         if running is not None and running.cancel():
             await asyncio.wait([running])
-        await self._events.aclose()
+        await self._events.get().aclose()
 
     def __del__(self) -> None:
-        if self._next is not None and not self._next.get_loop().is_closed():
-            self._next.get_loop().call_soon_threadsafe(self._next.cancel)
+        for running in self._next.values():
+            if not running.get_loop().is_closed():
+                running.get_loop().call_soon_threadsafe(running.cancel)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import threading
-
 from ._errors import invalid
+from ._process import mutex
 
 
 class Session:
@@ -17,7 +16,7 @@ class Session:
     """
 
     def __init__(self, token: str = "") -> None:
-        self._lock = threading.Lock()
+        self._lock = mutex()
         self._seen: dict[int, int] = {}
         self._merged: dict[int, dict[int, int]] = {}
         self._hlc = (0, 0)
@@ -34,22 +33,23 @@ class Session:
         whatever the node has dropped: deleted keyspaces, and positions of another cluster. A token without groups is
         about the cluster, and replaces nothing.
         """
-        sent_seen, sent_merged, sent_hlc = _parse(sent)
         seen, merged, hlc = _parse(received)
-        with self._lock:
-            if seen or merged:
-                self._seen = {group: at for group, at in self._seen.items() if sent_seen.get(group) != at}
-                self._merged = {group: at for group, at in self._merged.items() if sent_merged.get(group) != at}
-                if self._hlc == sent_hlc:
-                    self._hlc = (0, 0)
-            _raise(self._seen, seen)
-            for group, changes in merged.items():
-                _raise(self._merged.setdefault(group, {}), changes)
-            self._hlc = max(self._hlc, hlc)
+        sent_seen, sent_merged, sent_hlc = _parse(sent if seen or merged else "")
+        with self._lock():
+            for group, at in self._seen.items():
+                if sent_seen.get(group) != at:
+                    seen[group] = max(at, seen.get(group, 0))
+            for group, changes in self._merged.items():
+                if sent_merged.get(group) != changes:
+                    _raise(merged.setdefault(group, {}), changes)
+            if self._hlc != sent_hlc:
+                hlc = max(self._hlc, hlc)
+            # Each part changes in one step, so a fork by another thread loses no position.
+            self._seen, self._merged, self._hlc = seen, merged, hlc
 
     def export(self) -> str:
         """Returns the session as text for a header or a message; empty if no state was seen."""
-        with self._lock:
+        with self._lock():
             merged = (f";{group}={_pairs(changes)}" for group, changes in sorted(self._merged.items()))
             seen = _pairs(self._seen) + "".join(merged)
             return f"{seen}@{self._hlc[0]}.{self._hlc[1]:05}" if self._hlc > (0, 0) else seen

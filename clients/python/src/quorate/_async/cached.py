@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import threading
 import time
 from collections import OrderedDict
 from typing import TYPE_CHECKING
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING
 from .._bytes import Bytes, to_bytes
 from .._errors import Problem, QuorateError, at_least, error
 from .._policy import TEMPORARY
+from .._process import mutex
 from .._results import Aged, Entry
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ class AsyncCached:
         self.keyspace = keyspace
         self._fresh_s, self._if_error_s = at_least(0, "fresh_s", fresh_s), at_least(0, "if_error_s", if_error_s)
         self._entries_max = at_least(1, "entries_max", entries_max)
-        self._lock = threading.Lock()
+        self._lock = mutex()
         self._entries: OrderedDict[bytes, tuple[float, Entry]] = OrderedDict()
         """Entries in the order of their arrival, each with the time from which its age counts."""
 
@@ -51,15 +51,15 @@ class AsyncCached:
         return Aged(entry, None if as_of is None else time.monotonic() - as_of, degraded)
 
     def _younger(self, key: bytes, age_s_max: float, degraded: QuorateError | None) -> Aged | None:
-        with self._lock:
+        with self._lock():
             as_of, entry = self._entries.get(key, (-math.inf, None))
         age_s = time.monotonic() - as_of
         return Aged(entry, age_s, degraded) if entry and age_s < age_s_max else None
 
     def _store(self, key: bytes, as_of: float, entry: Entry) -> None:
-        with self._lock:
+        with self._lock():
             if key not in self._entries or self._entries[key][0] <= as_of:
                 self._entries[key] = as_of, entry
                 self._entries.move_to_end(key)
-            if len(self._entries) > self._entries_max:
+            while len(self._entries) > self._entries_max:
                 self._entries.popitem(last=False)

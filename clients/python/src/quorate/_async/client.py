@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import random
-import threading
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -14,11 +13,12 @@ from typing import Any, TypeVar
 import httpx
 
 from .._breaker import BreakerPolicy
-from .._credentials import Credentials
+from .._credentials import Credentials, authorization_header, tls_context
 from .._errors import Problem, QuorateError
 from .._leaderless import LeaderlessKeyspaces
 from .._nodes import Endpoints, named_endpoints
 from .._policy import Attempt, BulkheadPolicy, Call, Nodes, RetryBudget, RetryPolicy
+from .._process import PerProcess, mutex
 from .._request import Answer, Request, Resend, as_json, automatic_key, quoted_key, segment, understood
 from .._results import KeyspaceInfo
 from .._routing import Routes
@@ -66,15 +66,26 @@ class AsyncClient:
         self.session = session if session is not None else Session()
         self._retry = retry or RetryPolicy()
         self._phases = phases
-        self._dice = random.Random()
+        self._dice = random.SystemRandom()
         self._budget = RetryBudget()
         self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)), breaker)
-        self._bulkheads = AsyncBulkheads(bulkhead) if bulkhead else None
+        self._bulkheads = PerProcess(lambda: AsyncBulkheads(bulkhead)) if bulkhead else None
         self._endpoints = Endpoints(self.endpoints)
         self._routes = Routes()
         self._follower: AsyncRepeater | None = None
-        self._lock = threading.Lock()
-        self._connections = AsyncConnections(credentials or Credentials.from_env())
+        self._lock = mutex()
+        credentials = credentials or Credentials.from_env()
+        self._connections = AsyncConnections(tls_context(credentials), authorization_header(credentials))
+
+    def _own_connections(self) -> AsyncConnections:
+        """Returns the connections of this process. A child's first use also draws a node, and resumes the refreshes."""
+        with self._lock():
+            if self._connections.inherited:
+                self._connections = self._connections.for_child()
+                self._nodes.current = self._dice.choice(self._nodes.in_use)
+                if self._follower is not None and not self._follower.started_here:
+                    self._follower.start(0)
+            return self._connections
 
     @property
     def closed(self) -> bool:
@@ -99,7 +110,7 @@ class AsyncClient:
     @property
     def current_endpoints(self) -> list[str]:
         """The endpoints that get calls. They are the named endpoints, unless the client follows the nodes."""
-        with self._lock:
+        with self._lock():
             return [self.endpoint_of(node) for node in self._nodes.in_use]
 
     async def follow_nodes(self, every_s: float = 10.0) -> None:
@@ -113,7 +124,7 @@ class AsyncClient:
                 await self.refresh_nodes()
             return None if self.closed else max(every_s, FOLLOW_S_MIN)
 
-        with self._lock:
+        with self._lock():
             if self._follower is not None:
                 return
             self._follower = AsyncRepeater(refresh)
@@ -129,7 +140,7 @@ class AsyncClient:
         scheme = "https" if any(endpoint.lower().startswith("https:") for endpoint in self.endpoints) else "http"
         listed = await self.nodes.list(read="strong")
         if current := listed.endpoints(scheme):
-            with self._lock:
+            with self._lock():
                 self._nodes.set_in_use(self._endpoints.follow(current))
 
     def keyspace(self, name: str = "default", *, resend: Resend = "keyed") -> AsyncKeyspace:
@@ -165,11 +176,12 @@ class AsyncClient:
         deadline = self.deadline(deadline_s)
         if self._bulkheads is None or not request.guarded:
             return await self._attempts(request, deadline)
-        await self._bulkheads.enter(request.bulkhead(), deadline.left_s)
+        bulkheads = self._bulkheads.get()
+        await bulkheads.enter(request.bulkhead(), deadline.left_s)
         try:
             return await self._attempts(request, deadline)
         finally:
-            self._bulkheads.leave(request.bulkhead())
+            bulkheads.leave(request.bulkhead())
 
     async def _attempts(self, request: Request[T], deadline: Deadline) -> T:
         key = request.idempotency_key
@@ -181,7 +193,7 @@ class AsyncClient:
             headers["quorate-phases"] = "true"
         if key is not None:
             headers["idempotency-key"] = quoted_key(key)
-        with self._lock:
+        with self._lock():
             call = Call(
                 time.monotonic(),
                 deadline.left_s + request.wait_s,
@@ -199,8 +211,8 @@ class AsyncClient:
         while True:
             try:
                 # The wait for a connection counts toward the call's deadline, but not toward a node's attempt.
-                async with await self._connections.borrow(call.deadline - time.monotonic()) as loan:
-                    with self._lock:
+                async with await self._own_connections().borrow(call.deadline - time.monotonic()) as loan:
+                    with self._lock():
                         now = time.monotonic()
                         leader = None if call.attempts else self._routes.choose(request, self._nodes.in_use, now)
                         attempt = call.attempt(now, leader)
@@ -215,10 +227,10 @@ class AsyncClient:
                     raise
                 raise call.final(unsent("UNAVAILABLE", "the client was closed", "create a new client")) from None
             if isinstance(answer, Answer):
-                with self._lock:
+                with self._lock():
                     call.on_answer(time.monotonic())
                 return understood(request, replace(answer, idempotency_key=key, earlier=call.outcome))
-            with self._lock:
+            with self._lock():
                 pause_s = call.on_failure(answer, time.monotonic())
             if call.outcome != "not_applied":
                 headers["quorate-repeated"] = "true"
@@ -242,12 +254,12 @@ class AsyncClient:
             answered = await http.send(sent)
         except CONNECTION_ERRORS as failure:
             if request.endpoint is None:
-                with self._lock:
+                with self._lock():
                     self._routes.forget(attempt.node, time.monotonic())
             return lost(failure, endpoint, request.changes)
         answer = Answer(answered.status_code, answered.headers, answered.content)
         self.session.follow(sent.headers.get("quorate-session", ""), answer.headers.get("quorate-session", ""))
-        with self._lock:
+        with self._lock():
             self._routes.learn(request, attempt.node, answer.headers.get("quorate-leaders"))
         if answer.status < 300:
             return answer
@@ -256,7 +268,7 @@ class AsyncClient:
 
     def stream(self, node: int, url: str, timeouts: dict[str, float]) -> AsyncOpenResponse:
         """Returns a response that arrives in pieces, for watches."""
-        return AsyncOpenResponse(self._connections, self.session, self.endpoint_of(node), url, timeouts)
+        return AsyncOpenResponse(self._own_connections(), self.session, self.endpoint_of(node), url, timeouts)
 
     def endpoint_of(self, node: int) -> str:
         """Returns the endpoint of a node that `pick_node` returned."""
@@ -264,12 +276,12 @@ class AsyncClient:
 
     def pick_node(self) -> int:
         """Returns the node for the next request."""
-        with self._lock:
+        with self._lock():
             return self._nodes.pick(time.monotonic())
 
     def rest_node(self, node: int, until: float) -> None:
         """Records that a node failed, so that the client prefers other nodes until the given time."""
-        with self._lock:
+        with self._lock():
             self._nodes.rest(node, until)
 
     def pause_s(self, failures: int) -> float:
@@ -279,7 +291,7 @@ class AsyncClient:
     async def aclose(self) -> None:
         """Closes all connections. A running write that a node may have received raises a `QuorateError` with its
         outcome. Other interrupted calls and watches, and all later calls, raise `RuntimeError`. Granted leases are no
-        longer renewed, and expire.
+        longer renewed, and expire. Other processes keep their copies of the client open.
         """
         if self._follower is not None:
             await self._follower.stop()

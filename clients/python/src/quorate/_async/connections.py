@@ -7,13 +7,13 @@ frees a connection whose request was cancelled just before it was sent. So each 
 
 from __future__ import annotations
 
-import threading
+import ssl
 import time
 from types import TracebackType
 
 import httpx
 
-from .._credentials import Credentials, authorization_header, tls_context
+from .._process import mutex, this_process
 from .._runtime import AsyncSlots
 from .._session import Session
 
@@ -26,16 +26,30 @@ IDLE_S = 5.0
 
 
 class AsyncConnections:
-    """A pool of at most `CONNECTIONS_MAX` connections."""
+    """A pool of at most `CONNECTIONS_MAX` connections. Only the process that created the pool uses or closes them."""
 
-    def __init__(self, credentials: Credentials) -> None:
+    def __init__(self, tls: ssl.SSLContext, headers: dict[str, str]) -> None:
         self.closed = False
+        self._process = this_process()
+        self._parent: AsyncConnections | None = None
+        """Keeps inherited sockets from being finalized: a daemon may have closed them, and reused their numbers."""
         self._slots = AsyncSlots(CONNECTIONS_MAX)
-        self._tls, self._headers = tls_context(credentials), authorization_header(credentials)
-        self._lock = threading.Lock()
+        self._tls, self._headers = tls, headers
+        self._lock = mutex()
         self._open: set[httpx.AsyncClient] = set()
         self._idle: list[tuple[float, str, httpx.AsyncClient]] = []
         """Idle connections with the time of their last use and their endpoint, oldest first."""
+
+    @property
+    def inherited(self) -> bool:
+        """Whether the pool belongs to an ancestor of this process."""
+        return self._process != this_process()
+
+    def for_child(self) -> AsyncConnections:
+        """Returns an empty pool for this process, with the same credentials."""
+        pool = AsyncConnections(self._tls, self._headers)
+        pool.closed, pool._parent = self.closed, self
+        return pool
 
     async def borrow(self, timeout_s: float) -> AsyncLoan:
         """Waits until fewer than `CONNECTIONS_MAX` connections are in use. The caller must end the loan."""
@@ -47,9 +61,11 @@ class AsyncConnections:
 
     async def give_back(self, used: tuple[str, httpx.AsyncClient] | None, *, reusable: bool) -> None:
         """Ends a loan. `used` is its endpoint and connection, if it took one."""
+        if self.inherited:
+            return
         try:
             if used and reusable:
-                with self._lock:
+                with self._lock():
                     self._idle.append((time.monotonic(), *used))
             elif used:
                 await self._discard(used[1])
@@ -58,14 +74,14 @@ class AsyncConnections:
 
     async def aclose(self) -> None:
         """Closes all connections, including borrowed ones."""
-        with self._lock:
-            self.closed, closing = True, list(self._open)
+        with self._lock():
+            self.closed, closing = True, [] if self.inherited else list(self._open)
         for http in closing:
             await self._discard(http)
 
     def take(self, endpoint: str) -> httpx.AsyncClient:
         """Returns a connection for a loan, preferably the one that was last used for the endpoint."""
-        with self._lock:
+        with self._lock():
             if self.closed:
                 raise RuntimeError("the client is closed; create a new client")
             for at in reversed(range(len(self._idle))):
@@ -80,7 +96,7 @@ class AsyncConnections:
             return http
 
     def _take_expired(self) -> httpx.AsyncClient | None:
-        with self._lock:
+        with self._lock():
             return self._idle.pop(0)[2] if self._idle and time.monotonic() - self._idle[0][0] > IDLE_S else None
 
     async def _discard(self, http: httpx.AsyncClient) -> None:

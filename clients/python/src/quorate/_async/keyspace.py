@@ -312,7 +312,7 @@ class AsyncKeyspace:
         return AsyncLease(self, ttl_s, beside, keep_alive=keep_alive)
 
     def lock(self, name: str, *, ttl_s: float = 10.0, wait_s: float = 60.0) -> AsyncLock:
-        """Returns a lock that a `with` block holds, after waiting for at most `wait_s`."""
+        """Returns a lock that a `with` block holds, after waiting for other holders for `wait_s`."""
         return AsyncLock(self, name, ttl_s, wait_s)
 
     def counter(self, key: Bytes) -> AsyncCounter:

@@ -50,7 +50,7 @@ class AsyncWatch:
         self._keys, self._patience_s = keys, patience_s
 
     def __aiter__(self) -> AsyncIterator[Change]:
-        return AsyncReader(_events(self.keyspace.client, self._url, self._patience_s), self._accept)
+        return AsyncReader(lambda: _events(self.keyspace.client, self._url, self._patience_s), self._accept)
 
     def _accept(self, event: ServerEvent) -> Change | None:
         if event.id:
@@ -80,7 +80,7 @@ class AsyncOutcomeWatch:
         """Position after the last outcome. Pass it as `after` to continue in another process."""
 
     def __aiter__(self) -> AsyncIterator[Outcome]:
-        return AsyncReader(_events(self.keyspace.client, self._url, self._patience_s), self._accept)
+        return AsyncReader(lambda: _events(self.keyspace.client, self._url, self._patience_s), self._accept)
 
     def _accept(self, event: ServerEvent) -> Outcome | None:
         self.cursor = event.id or self.cursor

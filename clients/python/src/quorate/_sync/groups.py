@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from .. import txn
+from .._process import PerProcess
 from .._receipt import Receipt
 from .._request import Request, as_json, milliseconds, segment
 from .._results import Transacted
@@ -25,7 +26,7 @@ class Group:
 
     def consumer(self, stream: str, *, member: str | None = None, lease_s: float = 30.0) -> Consumer:
         """Returns a member of the group. A restarted process with the same `member` need not wait for its old lease."""
-        return Consumer(self, stream, member or str(uuid.uuid4()), lease_s)
+        return Consumer(self, stream, member, lease_s)
 
     def describe(self, *, read: str | None = None) -> GroupInfo:
         """Returns the committed offset, lag and owner of each partition."""
@@ -72,8 +73,18 @@ class Consumer:
     of a stuck consumer go to another member. `commit`, `retry` and `renew` then raise `FencedError`.
     """
 
-    def __init__(self, group: Group, stream: str, member: str, lease_s: float) -> None:
-        self.group, self.stream, self.member, self.lease_s = group, stream, member, lease_s
+    def __init__(self, group: Group, stream: str, member: str | None, lease_s: float) -> None:
+        self.group, self.stream, self._member, self.lease_s = group, stream, member, lease_s
+        self._automatic_member = PerProcess(uuid.uuid4)
+
+    @property
+    def member(self) -> str:
+        """The member's name. An automatic name differs in each process, since equal names get the same records."""
+        return self._member or str(self._automatic_member.get())
+
+    @member.setter
+    def member(self, name: str) -> None:
+        self._member = name
 
     def poll(self, *, limit: int = 100, wait_s: float = 5.0, deadline_s: float | None = None) -> Delivery | None:
         """Returns records of one partition, or None if none are available within `wait_s`, at most 60 s.

@@ -310,7 +310,7 @@ class Keyspace:
         return Lease(self, ttl_s, beside, keep_alive=keep_alive)
 
     def lock(self, name: str, *, ttl_s: float = 10.0, wait_s: float = 60.0) -> Lock:
-        """Returns a lock that a `with` block holds, after waiting for at most `wait_s`."""
+        """Returns a lock that a `with` block holds, after waiting for other holders for `wait_s`."""
         return Lock(self, name, ttl_s, wait_s)
 
     def counter(self, key: Bytes) -> Counter:

@@ -7,8 +7,9 @@ import time
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from .._errors import LeaseLostError, Problem, QuorateError, at_least, error
-from .._policy import TEMPORARY, LeaseClock
+from .._errors import LeaseLostError, PermissionDeniedError, Problem, QuorateError, at_least, error
+from .._policy import ATTEMPT_S_MIN, TEMPORARY, LeaseClock
+from .._process import PerProcess, ProcessId, this_process
 from .._receipt import Receipt
 from .._request import Request, as_json, milliseconds, segment
 from .._runtime import Repeater, Slots, pause
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
 
 WAIT_S_MAX = 5.0
 """Longest wait for a lock at one node. If the node fails, the client asks another and keeps its place in the queue."""
+FIRST_TRY_S_MAX = 1.0
+"""Limit on the estimated time for taking a free lock. The request spends that time waiting if the lock is held."""
 log = logging.getLogger("quorate")
 
 
@@ -39,6 +42,7 @@ class Lease:
         self._beside, self._keep = beside, keep_alive
         self._given_up = False
         """Whether `revoke` was called for the present grant. A missing lease is then no loss."""
+        self._granted_by: ProcessId | None = None
         self._clock = LeaseClock(float("-inf"), ttl_s)
         self._keeper = Repeater(self._keep_alive)
 
@@ -72,6 +76,7 @@ class Lease:
         sent_at = time.monotonic()
         granted = self.keyspace.client.call(request, deadline_s=deadline_s)
         self.id, self.receipt = granted
+        self._granted_by = this_process()
         self._given_up = False
         self._clock = LeaseClock(sent_at, self.ttl_s)
         self._keeper = Repeater(self._keep_alive)
@@ -80,8 +85,10 @@ class Lease:
 
     def revoke(self, *, quietly: bool = False, deadline_s: float | None = None) -> bool:
         """Revokes the lease and removes its keys. A `with` block does this itself. Returns whether the lease has
-        certainly ended; otherwise it expires by itself.
+        certainly ended; otherwise it expires by itself. A child of `fork` leaves its parent's lease alone.
         """
+        if self._granted_by not in (None, this_process()):
+            return False
         self._given_up = True
         self._keeper.stop()
         request = Request(
@@ -165,32 +172,40 @@ class Lock:
         """Receipt of the request that acquired the lock."""
         self.keyspace = keyspace
         """Writes through it are fenced."""
-        self._turn = Slots(1)
+        self._turn = PerProcess(lambda: Slots(1))
         """Admits one `with` block at a time, since this object stores only one lease and one token."""
+        self._held_by: ProcessId | None = None
 
     def __enter__(self) -> Lock:
         began = time.monotonic()
-        if not self._turn.acquire(self.wait_s):
+        if not self._turn.get().acquire(self.wait_s):
             raise self._not_acquired(left=True)
         try:
             self._enter(self.wait_s - (time.monotonic() - began))
         except BaseException:
-            self._turn.release()
+            self._turn.get().release()
             raise
+        self._held_by = this_process()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, raised: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if self._held_by != this_process():
+            return  # A child leaves a block that its parent entered.
+        self._held_by = None
         try:
             self.lease.__exit__(kind, raised, trace)
         finally:
-            self._turn.release()
+            self._turn.get().release()
 
     def _enter(self, wait_s: float) -> None:
+        began = time.monotonic()
         self.lease.grant()
+        # Taking a free lock is one write, like the grant.
+        try_s = min(ATTEMPT_S_MIN + 2 * (time.monotonic() - began), FIRST_TRY_S_MAX)
         try:
-            self.token, self.fence, self.receipt = self._acquire(wait_s)
+            self.token, self.fence, self.receipt = self._acquire(max(wait_s, 0.0), try_s)
         except QuorateError as failure:
             left = self.lease.revoke(quietly=True)
             if failure.code not in TEMPORARY:
@@ -207,11 +222,21 @@ class Lock:
             detail += f"; its place in the queue may be kept for {self.lease.ttl_s} s more"
         return error(Problem("DEADLINE_EXCEEDED", "not_applied" if left else "unknown", detail, "ask again", True))
 
-    def _acquire(self, wait_s: float) -> tuple[int, str, Receipt]:
-        until = time.monotonic() + wait_s
+    @property
+    def _path(self) -> str:
+        return f"{self._plain.path}/locks/{segment(self.name)}"
+
+    def _acquire(self, wait_s: float, try_s: float) -> tuple[int, str, Receipt]:
+        """Waits for other holders for `wait_s`. Each request gets at least `try_s`.
+
+        A request has one time limit for the network, the write and the wait, so a timeout does not show that the lock
+        is held. After `wait_s`, the call thus continues until it has seen another holder, within the client's deadline.
+        """
+        client, until = self._plain.client, time.monotonic() + wait_s
+        deadline = client.deadline(wait_s + client.deadline_s)
         request = Request(
             "POST",
-            f"{self._plain.path}/locks/{segment(self.name)}",
+            self._path,
             lambda answer: (int(answer.json["token"]), str(answer.json["fence"]), answer.receipt),
             headers=self._plain.write_headers(),
             body=as_json({"lease": self.lease.id, "keep_place": True}),
@@ -222,11 +247,29 @@ class Lock:
         )
         rounds = 0
         while True:
-            left_s, rounds = until - time.monotonic(), rounds + 1
+            left_s, rounds = max(until - time.monotonic(), try_s), rounds + 1
             try:
-                return self._plain.client.call(request, deadline_s=min(left_s, WAIT_S_MAX))
+                return client.call(request, deadline_s=min(left_s, WAIT_S_MAX, deadline.left_s))
             except QuorateError as failure:
-                pause_s = 0.0 if failure.code == "DEADLINE_EXCEEDED" else self._plain.client.pause_s(rounds)
-                if failure.code not in TEMPORARY or until - time.monotonic() < pause_s + 0.1:
+                pause_s = 0.0 if failure.code == "DEADLINE_EXCEEDED" else client.pause_s(rounds)
+                if failure.code not in TEMPORARY or deadline.left_s < pause_s + ATTEMPT_S_MIN:
                     raise
+                if until - time.monotonic() < pause_s + 0.1:
+                    if not self._is_available(deadline.left_s):
+                        raise
+                    try_s *= 2
             pause(pause_s)
+
+    def _is_available(self, deadline_s: float) -> bool:
+        """Returns whether the lock is known to be free, or held under this object's lease."""
+        request = Request(
+            "GET",
+            self._path,
+            lambda answer: answer.json["holder"] is None or str(answer.json["holder"]["lease"]) == self.lease.id,
+            params={"read": "strong"},
+            guarded=False,
+        )
+        try:
+            return self._plain.client.call(request, deadline_s=deadline_s)
+        except PermissionDeniedError:
+            return False  # Taking a lock needs only the permission to write.

@@ -50,7 +50,7 @@ class Watch:
         self._keys, self._patience_s = keys, patience_s
 
     def __iter__(self) -> Iterator[Change]:
-        return Reader(_events(self.keyspace.client, self._url, self._patience_s), self._accept)
+        return Reader(lambda: _events(self.keyspace.client, self._url, self._patience_s), self._accept)
 
     def _accept(self, event: ServerEvent) -> Change | None:
         if event.id:
@@ -80,7 +80,7 @@ class OutcomeWatch:
         """Position after the last outcome. Pass it as `after` to continue in another process."""
 
     def __iter__(self) -> Iterator[Outcome]:
-        return Reader(_events(self.keyspace.client, self._url, self._patience_s), self._accept)
+        return Reader(lambda: _events(self.keyspace.client, self._url, self._patience_s), self._accept)
 
     def _accept(self, event: ServerEvent) -> Outcome | None:
         self.cursor = event.id or self.cursor
