@@ -116,11 +116,12 @@ def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> s
         cli.run("backup wide.qbk --keyspace wide")
         owner = site.cluster.add_user("owner", [{"action": "admin", "keyspace": "wide"}])
         cli = cli.using(QUORATE_TOKEN_FILE=site.cluster.token_file(owner))
-        link.delay_s = 0.2
+        slow, link.delay_s = cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}"), 0.2
         for again in "", "--replace":
             later = put_all("later")
-            with cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").started("restore wide.qbk --replace"):
-                wait_until("the keyspace is empty", lambda: not list(wide.scan("")), WAIT_S)
+            with slow.started("restore wide.qbk --replace") as restore:
+                wait_until("the keyspace is empty", lambda: restore.poll() or not list(wide.scan("")), WAIT_S)
+                assert restore.poll() is None, restore.communicate()[1]
                 wait_until("the first shard is back", lambda: list(wide.scan("")), WAIT_S)
             assert len(site.keys("wide")) < len(saved), "the restore was not interrupted"
             cli.run(f"restore wide.qbk {again}")
