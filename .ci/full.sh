@@ -367,6 +367,8 @@ step_backups() {
         --releases "${releases[@]/#/target/releases/quorate-}"
 }
 
+source .ci/grown.sh
+
 step churn alone 10 "disk space, memory and latency stay flat while data comes and goes" release kafka-libraries
 step_churn() {
     process_in_venv size/churn --minutes 5

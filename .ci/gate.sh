@@ -100,7 +100,7 @@ step_pages() {
 }
 
 step clients works 20 "one real client for each API: the Python client, etcdctl, redis-py and kcat" \
-    markdown quorate python-client pytest ruff etcd etcdctl redis-server redis-cli kcat kafka-libraries
+    markdown quorate python-client pytest gunicorn ruff etcd etcdctl redis-server redis-cli kcat kafka-libraries
 step_clients() {
     python_tests
     process etcd_clients/etcdctl

@@ -32,6 +32,7 @@ declare -A debian=(
 # pip's arguments for each need. The packages go into one virtual environment.
 venv=$PWD/target/ci-venv/bin
 declare -A pypi=(
+    [gunicorn]="gunicorn==27.0.1"
     [kafka-libraries]="-r verify/process/kafka_clients/requirements.txt"
     [mypy]="mypy==2.4.1"
     [openapi-generator]="openapi-generator-cli==7.26.0"
