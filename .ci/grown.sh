@@ -49,7 +49,7 @@ step_grown_kafka() {
     grown process_in_venv kafka_clients/clients
 }
 
-step grown_backups waits 30 "backups and restores, on the grown shape" \
+step grown_backups waits 45 "backups and restores, on the grown shape" \
     release releases python-client kafka-libraries etcd etcdctl rclone mount systemd-analyze
 step_grown_backups() {
     grown step_backups
