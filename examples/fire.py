@@ -17,6 +17,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 
 from quorate import Client, Credentials, InvalidArgumentError, QuorateError
 
@@ -67,15 +68,15 @@ def nodes(given: argparse.Namespace, kills: Counter[str] | None = None) -> Itera
     if not given.under_fire:
         yield given.endpoints.split(",")
         return
-    with _started(given) as cluster:
+    with _started(given) as cluster, ThreadPoolExecutor() as pool:
         ended, kills = threading.Event(), Counter() if kills is None else kills
-        killer = threading.Thread(target=_kill, args=(cluster, random.Random(given.seed), ended, kills))
-        killer.start()
+        killer = pool.submit(_kill, cluster, random.Random(given.seed), ended, kills)
         try:
             yield cluster.endpoints()
         finally:
             ended.set()
-            killer.join()
+        killer.result()
+        assert kills, "no node was killed; raise --seconds"
         print(f"nodes killed: {kills.total()}, leaders among them: {kills['leader']}")
 
 
@@ -108,19 +109,19 @@ def cut_off(
         yield given.endpoints.split(","), lambda: None
         return
     ended, hurt = threading.Event(), {"cuts": 0, "kills": 0}
-    with _relayed(given) as (endpoints, servers, relays):
+    with _relayed(given) as (endpoints, servers, relays), ThreadPoolExecutor() as pool:
         create(endpoints, keyspace, contract)
-        tearer = threading.Thread(target=_tear, args=(servers, relays, random.Random(given.seed), ended, hurt))
+        tearer = pool.submit(_tear, servers, relays, random.Random(given.seed), ended, hurt)
 
         def heal() -> None:
             ended.set()
-            tearer.join()
+            tearer.result()
 
-        tearer.start()
         try:
             yield endpoints, heal
         finally:
             heal()
+        assert hurt["cuts"], "the network was never cut; raise --seconds"
         print(f"the network was cut {hurt['cuts']} times, nodes killed: {hurt['kills']}")
 
 

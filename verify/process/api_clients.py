@@ -38,11 +38,18 @@ class HttpResponse:
 class Client:
     """One connection to one node, which is made again after a failure. For one thread."""
 
-    def __init__(self, address, timeout=10):
+    def __init__(self, address: tuple[str, int], timeout: float = 10) -> None:
         self.address, self.timeout = address, timeout
-        self.connection = None
+        self.connection: http.client.HTTPConnection | None = None
 
-    def request(self, method, path, body=None, headers=None, timeout=None):
+    def request(
+        self,
+        method: str,
+        path: str,
+        body: str | bytes | None = None,
+        headers: Mapping[str, str] | None = None,
+        timeout: float | None = None,
+    ) -> tuple[int, dict[str, str], bytes]:
         """Returns (status, headers with lower-case names, body). Raises `OSError` without a response."""
         if self.connection is None:
             self.connection = http.client.HTTPConnection(*self.address, timeout=timeout or self.timeout)
@@ -54,13 +61,13 @@ class Client:
             self.close()
             raise ConnectionError(f"{type(error).__name__}: {error}") from error
 
-    def close(self):
+    def close(self) -> None:
         if self.connection is not None:
             self.connection.close()
             self.connection = None
 
 
-def key_path(key, keyspace="default"):
+def key_path(key: str | bytes, keyspace: str = "default") -> str:
     return f"/v1/keyspaces/{keyspace}/keys/" + urllib.parse.quote(key, safe="")
 
 

@@ -355,7 +355,7 @@ class Cluster(NodeApis):
 
     def wait_exit(self, node: int) -> int:
         wait_until(f"node {node} exits", lambda: node not in self.running(), WAIT_S)
-        return self.processes[node].returncode
+        return int(self.processes[node].returncode)
 
     def exits_with(self, node: int, words: str) -> None:
         """Starts a node, which must fail by itself and give this reason."""
@@ -364,7 +364,7 @@ class Cluster(NodeApis):
         assert code != 0 and words in said, f"node {node} exits with {code}, and must say {words!r}: {said[-1000:]}"
 
 
-def cpu_seconds(pids):
+def cpu_seconds(pids: Iterable[int]) -> float:
     """Returns the CPU time that the processes have used, with that of the kernel."""
     ticks = 0
     for pid in pids:
@@ -373,7 +373,7 @@ def cpu_seconds(pids):
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
-def alive(pid):
+def alive(pid: int) -> bool:
     """Returns whether the process is running (a zombie is not)."""
     try:
         with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as stat:

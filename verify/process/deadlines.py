@@ -1,13 +1,17 @@
 """Tests wait for a condition with a deadline, never for a fixed time."""
 
 import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
 
 
 class Timeout(Exception):
     """A condition did not become true in time."""
 
 
-def wait_until(what, condition, seconds=30.0, every=0.02):
+def wait_until(what: str, condition: Callable[[], T | None], seconds: float = 30.0, every: float = 0.02) -> T:
     """Polls until `condition()` is truthy, and returns its value."""
     deadline = time.monotonic() + seconds
     while True:

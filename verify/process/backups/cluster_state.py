@@ -91,7 +91,7 @@ def partitions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A first partition leaves a held write and a superseded write. The backup runs during a second partition."""
     relays = Relays()
     with BackupSite(options.binary, folder, "old", nodes=3, relays=relays, settings="") as old:
-        contracts = {
+        contracts: dict[str, dict[str, object]] = {
             "stock": {**DEGRADE, "values": "counter", "reconcile": "merge", "at_least": 0},
             "desk": {**DEGRADE, "reconcile": "hold"},
             "likes": {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"},

@@ -117,7 +117,7 @@ def interrupted(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
         def stored_bytes() -> int:
             replicas = site.cluster.replicas("default")
-            return max(each["bytes"] for _, each in replicas if each["shard"] == options.shape.shard_of("list"))
+            return max(int(each["bytes"]) for _, each in replicas if each["shard"] == options.shape.shard_of("list"))
 
         fill(site, dice)
         saved, link = send(site, *READS), relay_to(site.cluster.http_address(site.node))

@@ -14,7 +14,7 @@ from cluster import Cluster, wait_until
 from fixture import with_users
 from relays import Relays
 
-KEYSPACES = {
+KEYSPACES: dict[str, dict[str, object]] = {
     "early": {"ack": "leader"},
     "orders": {"on_partition": "degrade", "degrade_after_ms": 3000},
     "feed": {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"},

@@ -65,7 +65,8 @@ def streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> 
         command = shlex.split(dialog.locator(".command code").inner_text())
         dialog.get_by_role("button", name="Append").click()
         expect(records.get_by_text(f"-it's {HTML}")).to_have_count(1)
-        login = ["--token-file", cluster.token_file(cluster.root)] if cluster.shape.enforces_users else []
+        root = cluster.root if cluster.shape.enforces_users else None
+        login = ["--token-file", cluster.token_file(root)] if root else []
         subprocess.run([options.binary, *login, *command[1:]], check=True, capture_output=True, timeout=30)
         expect(records.get_by_text(f"-it's {HTML}")).to_have_count(2)
 

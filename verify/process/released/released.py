@@ -92,7 +92,8 @@ def replay(tree: Path, page: Path, execute: Callable[[str], str]) -> Failures:
 
 def sessions(options: argparse.Namespace, scratch: Path, tree: Path, pages: list[str]) -> Failures:
     """Replays each page in a new cluster, with the released command line."""
-    exports, base, failures = released_shell(options, scratch, options.release), reserve_nodes(3), {}
+    exports, base = released_shell(options, scratch, options.release), reserve_nodes(3)
+    failures: dict[str, str | None] = {}
     for page in pages:
         folder = scratch / page.replace("/", "-")
         folder.mkdir()

@@ -9,7 +9,7 @@ import cluster
 import ports
 
 # This is the release's module. Up to 0.4.0 it reserves no ports, so two runs side by side could take the same ports.
-cluster.free_base = ports.reserve_nodes
+cluster.free_base = ports.reserve_nodes  # type: ignore[attr-defined]  # The module is the release's own.
 
 
 def pytest_collection_finish() -> None:

@@ -49,7 +49,7 @@ def caller(port: int) -> Callable[..., Any]:
     client = Client(("127.0.0.1", port), timeout=60)
 
     def call(method: str, path: str, body: object = None, headers: dict[str, str] | None = None) -> Any:
-        status, _, answer = client.request(method, path, body and json.dumps(body), headers)
+        status, _, answer = client.request(method, path, json.dumps(body) if body else None, headers)
         assert status in (200, 201), f"{method} {path}: {status} {answer!r}"
         return json.loads(answer)
 
