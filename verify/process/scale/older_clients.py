@@ -75,7 +75,9 @@ def check_reads(cluster: Cluster, old: OlderCommandLine) -> None:
     assert listed["orders"]["replicas"] == len(FOUNDERS), listed
     assert ("placement" in listed["orders"]) == old.sees_placement, listed
     plan = json.loads(old.cli("plan", "--lose", f"0,{DATA_NODE}", "--json"))
-    assert KEYSPACES.keys() <= {each["keyspace"] for each in plan["keyspaces"]}, plan
+    # A release whose nodes cannot change takes the data node for a voter without replicas, and declines to predict.
+    named = plan["not_planned"] if old.release in ("0.1.0", "0.2.0") else [it["keyspace"] for it in plan["keyspaces"]]
+    assert KEYSPACES.keys() <= set(named), plan
 
 
 def check_changes(cluster: Cluster, old: OlderCommandLine) -> None:
