@@ -10,6 +10,7 @@ import signal
 import subprocess
 import tomllib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Literal, Self
 
@@ -288,19 +289,22 @@ class Cluster(NodeApis):
 
         def agree(nodes: Iterable[int], selection: str = "") -> bool:
             path = f"/v1/keyspaces/{keyspace}/hash?verify=true{selection}"
-            answers = [self.ask_json(node, path, timeout=20) for node in nodes]
+            # An answer takes up to a second, in which a shard's clock can add an entry. So all are asked at once.
+            with ThreadPoolExecutor(self.nodes) as pool:
+                answers = list(pool.map(lambda node: self.ask_json(node, path, timeout=20), nodes))
             for answer in filter(None, answers):
                 assert answer.get("verified", {}).get("matches") is not False, f"files differ from the hash: {answer}"
             return all(answers) and len({(a["applied_index"], a["state_hash"]) for a in answers}) == 1
 
+        agreed: set[int] = set()
+
         def all_agree() -> bool:
             shards = self.placer()["shards"] if self.shape.is_balanced else []
-            agreements = [
-                agree((replica["node"] for replica in shard["replicas"]), f"&shard={shard['shard']}")
-                for shard in shards
-                if shard["keyspace"] == keyspace
-            ]
-            return all(agreements) if agreements else agree(self.founders)
+            replicas = {shard["shard"]: shard["replicas"] for shard in shards if shard["keyspace"] == keyspace}
+            for shard in replicas.keys() - agreed:
+                if agree((replica["node"] for replica in replicas[shard]), f"&shard={shard}"):
+                    agreed.add(shard)
+            return agreed == replicas.keys() if replicas else agree(self.founders)
 
         wait_until("one state hash on all replicas", all_agree, seconds)
 
