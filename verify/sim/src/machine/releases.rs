@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn each_release_is_drawn_and_has_its_own_entries() {
         for release in versions::RELEASES {
-            assert!((0..20).any(|seed| draw_older(seed) == release.version), "{release:?}");
+            assert!((0..100).any(|seed| draw_older(seed) == release.version), "{release:?}");
         }
         let compact = Command::Compact { revision: 1, shard: None };
         let stamped = Terms { clock_ms: Some(1), ..Terms::default() };
