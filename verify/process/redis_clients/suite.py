@@ -83,7 +83,8 @@ def run_unit(suite, port, unit, left_out):
     command = ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(port), "--singledb", "--durable"]
     command += ["--ignore-encoding", "--ignore-digest", "--tags", TAGS, "--single", f"unit/{unit}"]
     # The suite's processes meet at the first free port from 32 below this one. Simultaneous runs need different ports.
-    command += ["--baseport", str(port + 48)]
+    # The suite also tries the port 10,000 higher, which does not exist for a reserved port.
+    command += ["--baseport", str(port - 50_000)]
     command += [part for name in left_out for part in ("--skiptest", name)]
     ran = subprocess.run(command, cwd=suite, capture_output=True, text=True, errors="replace", timeout=UNIT_SECONDS)
     said = re.sub(r"\x1b\[[0-9;]*m", "", ran.stdout)
