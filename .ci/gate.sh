@@ -50,7 +50,7 @@ step_advisories() {
 }
 
 step types works 15 "mypy on the Python client, the examples and the typed tests" \
-    mypy pytest python-client kafka-libraries
+    mypy pytest python-client kafka-libraries playwright
 step_types() {
     "$venv/mypy" --config-file verify/process/kafka_clients/mypy.ini
     "$venv/mypy" --strict --exclude test_ .ci/runner

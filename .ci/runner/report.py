@@ -25,6 +25,11 @@ def started(step: Step, at_s: float) -> None:
     print(f"[{at_s:5.0f} s] {'started':8} {step.name}: {step.title}", flush=True)
 
 
+def progress(step: Step, log: Path, at_s: float) -> None:
+    last_line = log.read_text(errors="replace").strip().rpartition("\n")[2].strip()
+    print(f"[{at_s:5.0f} s] {'running':8} {step.name}: {last_line:.80}", flush=True)
+
+
 def ended(result: StepResult, log: Path, at_s: float, left: int) -> None:
     if result.verdict is Verdict.FAILED:
         print(f"--- the end of {log}", *log.read_text(errors="replace").splitlines()[-LOG_LINES:], "---", sep="\n")

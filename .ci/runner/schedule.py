@@ -13,6 +13,7 @@ from steps import Load, Step, Tier
 
 PROCESSORS_OF = {Load.WAITS: 0.5, Load.WORKS: 1.0, Load.COMPUTES: 0.0}
 POLL_S = 0.05
+PROGRESS_S = 120
 
 
 def fits(step: Step, running: Sequence[Step]) -> bool:
@@ -52,6 +53,7 @@ class Scheduler:
         unbuilt = {step.name for step in planned if step.tier is Tier.BUILDS}
         waiting = list(planned)
         running: list[RunningStep] = []
+        shown_s = self.elapsed_s()
         try:
             while not self.is_stopped:
                 for step in list(waiting):
@@ -62,6 +64,10 @@ class Scheduler:
                 if not running:
                     return
                 time.sleep(POLL_S)
+                if self.elapsed_s() - shown_s > PROGRESS_S:
+                    shown_s = self.elapsed_s()
+                    for one in running:
+                        report.progress(one.step, one.log, shown_s)
                 for one in list(running):
                     if result := one.poll(tested):
                         running.remove(one)
