@@ -1,7 +1,7 @@
 //! Moves a group's offsets back to the records that a backup has.
 //!
-//! Shard 0 has the offsets of a spread stream. Without a majority, the copy of another shard can be older, or missing.
-//! A group would then skip the new records that get the lost offsets.
+//! Shard 0 has the offsets of a spread stream. The copy of another shard can be missing, or older if it was read earlier
+//! or without a majority. A group would then skip the new records that get the lost offsets.
 //!
 //! A node applies the rule at the end of a restore. The command line has read the whole backup, and applies the rule
 //! before it sends the offsets, since a node up to release 0.4.0 does not.
@@ -69,10 +69,10 @@ impl PartitionEnds {
     pub fn clamp(&self, section: &Section, keyspace: &KeyspaceContent) -> (Vec<Section>, Vec<String>) {
         let (mut filling, mut sections, mut moves) =
             (SectionBuilder::new(Kind::Offsets), Vec::new(), Vec::new());
-        let is_local =
+        let is_doubtful =
             |shard: u32| keyspace.shards.iter().any(|copy| copy.shard == shard && copy.local.is_some());
         for mut record in section.records::<OffsetRecord>().flatten() {
-            moves.extend(self.clamp_one(&mut record, keyspace.contract.shards, is_local));
+            moves.extend(self.clamp_one(&mut record, keyspace.contract.shards, is_doubtful));
             sections.extend(filling.push(&record));
         }
         sections.extend(filling.finish());
@@ -85,11 +85,11 @@ impl PartitionEnds {
         &self,
         record: &mut OffsetRecord,
         shards: u32,
-        is_local: impl Fn(u32) -> bool,
+        is_doubtful: impl Fn(u32) -> bool,
     ) -> Option<String> {
         let id = *self.ids.get(&record.stream).filter(|_| shards > 1)?;
         let shard = shard_of(id, record.partition, shards);
-        if shard == 0 || is_current(shard, is_local) && self.copied.contains(&(shard, id)) {
+        if shard == 0 || is_current(shard, is_doubtful) && self.copied.contains(&(shard, id)) {
             return None;
         }
         let end = self.ends.get(&(id, record.partition)).copied().unwrap_or(0);
@@ -119,8 +119,8 @@ pub fn is_spread(contract: &str) -> bool {
 }
 
 /// Whether a shard's copy of a stream has all records below the offsets of shard 0, which a backup reads first.
-fn is_current(shard: u32, is_local: impl Fn(u32) -> bool) -> bool {
-    !is_local(0) && !is_local(shard)
+fn is_current(shard: u32, is_doubtful: impl Fn(u32) -> bool) -> bool {
+    !is_doubtful(0) && !is_doubtful(shard)
 }
 
 fn moved(group: &str, stream: &str, partition: u32, next: u64, end: u64) -> String {
@@ -152,14 +152,14 @@ pub(crate) async fn move_back(target: &Target<'_>, shards: u32) -> Result<Vec<St
     if notes.offset_pages.is_empty() {
         return Ok(moves);
     }
-    let is_local = |shard: u32| notes.local_copies.contains_key(&shard);
+    let is_doubtful = |shard: u32| may_be_old(target, &notes, shard);
     let ends = restored_ends(target, shards, &notes).await?;
     // A page is forgotten once it is done, so a repeated request continues with the others.
     for page in (0..notes.offset_pages.len()).rev() {
         let mut offsets = target.kept_offsets(&notes, page).await?;
         offsets.retain_mut(|offset| {
             let before = offset.clone();
-            moves.extend(ends.clamp_one(offset, shards, is_local));
+            moves.extend(ends.clamp_one(offset, shards, is_doubtful));
             *offset != before
         });
         if !offsets.is_empty() {
@@ -168,6 +168,11 @@ pub(crate) async fn move_back(target: &Target<'_>, shards: u32) -> Result<Vec<St
         target.forget_offsets(page).await?;
     }
     Ok(moves)
+}
+
+/// Whether a shard's copy may be older than the other copies.
+fn may_be_old(target: &Target<'_>, notes: &RestoreNotes, shard: u32) -> bool {
+    !target.is_read_in_order || notes.local_copies.contains_key(&shard)
 }
 
 /// Asks the shards for the restored streams, which may have new IDs.
@@ -182,7 +187,7 @@ async fn restored_ends(
     restored.ids = notes.spread.keys().cloned().zip(ids).collect();
     let mut lookups = Vec::new();
     for shard in 1..shards {
-        let is_current = is_current(shard, |shard| notes.local_copies.contains_key(&shard));
+        let is_current = is_current(shard, |shard| may_be_old(target, notes, shard));
         for copy in streams_of(target, shard).await? {
             restored.copied.insert((shard, copy.id));
             if !is_current

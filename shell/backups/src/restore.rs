@@ -47,6 +47,8 @@ pub struct Target<'a> {
     pub replace: bool,
     /// The client's release, if it rejects the contract fields of later releases.
     pub strict_release: Option<ReleaseNumber>,
+    /// Whether shard 0 is known to have been read before the other shards, as `quorate backup` reads it.
+    pub is_read_in_order: bool,
     /// The deadline for the whole section.
     pub deadline: Instant,
 }

@@ -44,7 +44,7 @@ const BACKUP: Parameter = Parameter::query(
 const REPLACE: Parameter = Parameter::query(
     "replace",
     || json!({"type": "boolean"}),
-    "Whether to replace existing users of the etcd API.",
+    "Whether to replace existing streams, and existing users of the etcd API.",
 );
 
 const FORMAT_WANTED: Parameter = Parameter::query(
@@ -214,14 +214,21 @@ async fn restore(
         }));
     }
     let strict_release = older_clients::strict_release(&headers);
-    let target = Target { node: &node, keyspace, shard, backup, replace, strict_release, deadline };
+    // The sections do not say when they were read, and another client may have fetched the shards in any order.
+    let is_read_in_order = strict_release.is_some()
+        || headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"quorate/"));
+    let target =
+        Target { node: &node, keyspace, shard, backup, replace, strict_release, is_read_in_order, deadline };
     Ok(Json(backups::restore_shard(&target, section).await?))
 }
 
 /// Reads the parameter [`BACKUP`].
 fn backup_id(query: &mut params::Query) -> Result<String, HttpProblem> {
-    let id = query.hex("backup")?.filter(|id| id.len() <= ID_BYTES_MAX).ok_or_else(|| {
-        HttpProblem::invalid("the parameter `backup` is missing", "send the ID of the backup: backup=HEX")
+    let id = query.hex("backup").ok().flatten().filter(|id| id.len() <= ID_BYTES_MAX).ok_or_else(|| {
+        HttpProblem::invalid(
+            format!("the parameter `backup` is missing, or is not 1 to {ID_BYTES_MAX} bytes in hexadecimal"),
+            "send the ID of the backup: backup=HEX",
+        )
     })?;
     Ok(crate::list::hex(&id))
 }

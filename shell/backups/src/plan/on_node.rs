@@ -39,6 +39,7 @@ pub fn check_restore<'a>(
             backup,
             replace,
             strict_release: None,
+            is_read_in_order: false,
             deadline,
         };
         let (mut facts, mut existing) = (facts_of(&cluster).await?, Vec::new());

@@ -83,7 +83,11 @@ async fn a_group_skips_no_new_record_after_the_restore_of_offsets_ahead_of_their
     change(&node, Method::PUT, "wide/groups/billing/offsets", json!({"offsets": offsets})).await;
     let first = back_up(&node, "wide", "shard=0", &[]).await;
 
-    for (name, shards, end) in [("lagging", &[&first, &lagging][..], 1), ("missing", &[&first][..], 0)] {
+    for (name, shards, end) in [
+        ("lagging", &[&first, &lagging][..], 1),
+        ("earlier", &[&first, &confirmed][..], 1),
+        ("missing", &[&first][..], 0),
+    ] {
         change(&node, Method::PUT, name, json!({"shards": 2})).await;
         let moves = restore(&node, name, shards, &[]).await;
         assert!(moves.len() == 1 && moves[0].contains(&format!("from offset 2 to {end}")), "{moves:?}");
@@ -94,9 +98,12 @@ async fn a_group_skips_no_new_record_after_the_restore_of_offsets_ahead_of_their
             assert_eq!(polled["records"][0]["value_base64"], STANDARD.encode("new"), "{name}: {polled}");
         }
     }
-    // With a majority for both shards, the offset counts as committed ahead on purpose.
+    // The command line reads shard 0 first, so with a majority its offset counts as committed ahead on purpose.
     change(&node, Method::PUT, "ahead", json!({"shards": 2})).await;
-    assert_eq!(restore(&node, "ahead", &[&first, &confirmed], &[]).await, Vec::<String>::new());
+    assert_eq!(
+        restore(&node, "ahead", &[&first, &confirmed], &[("user-agent", "quorate/0.5.0")]).await,
+        Vec::<String>::new()
+    );
     node.stop().await;
 }
 
