@@ -251,7 +251,7 @@ step_isolation() {
     process isolation
 }
 
-step redis_suite waits 20 "Redis' own test suite" release tclsh redis-source
+step redis_suite waits 40 "Redis' own test suite" release tclsh redis-source
 step_redis_suite() {
     process redis_clients/suite --suite target/redis-source
 }
