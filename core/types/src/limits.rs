@@ -233,6 +233,12 @@ pub struct Limits {
     /// leaving replica has the remaining copies verified at the same rate. A higher rate shortens these changes, but
     /// takes more of the disks and the network from clients.
     pub move_bytes_per_s: u64,
+    /// Maximum rate at which the scrub reads a node's files, at least 65536 bytes per second. Each read counts as at least
+    /// 32 KiB.
+    pub scrub_bytes_per_s: u64,
+    /// Time between the beginnings of two passes of the scrub, which finds damaged files, in seconds. A value of 0
+    /// disables the passes.
+    pub scrub_every_s: u64,
     /// CPU time after which a leader stops a Lua script of the Redis API, from 100 to 30000 milliseconds. The writes
     /// of the script's shard wait while it runs.
     pub script_cpu_ms: u64,
@@ -267,6 +273,8 @@ impl Default for Limits {
             watchers_max: 65_536,
             stream_share_percent: 30,
             move_bytes_per_s: 50 * MIB,
+            scrub_bytes_per_s: 8 * MIB,
+            scrub_every_s: 86_400,
             script_cpu_ms: 5_000,
             loop_changes_max: 4_096,
             leases_per_poll: 8_192,

@@ -57,11 +57,11 @@ fn open(
         check_members(&own.members, &config.member_ids()).map_err(disk_error)?;
     }
     let limits = config.limits.limits();
-    let options = WalOptions {
-        segment_bytes: limits.segment_bytes,
-        entry_reserve_bytes: config.limits.entry_reserve_bytes(),
-        boot_nonce: getrandom::u64().map_err(ServerError::Entropy)?,
-    };
+    let options = WalOptions::new(
+        limits.segment_bytes,
+        config.limits.entry_reserve_bytes(),
+        getrandom::u64().map_err(ServerError::Entropy)?,
+    );
     let (wal, recovered) = Wal::open(files.clone(), &identity, options)
         .map_err(|source| ServerError::Log { data_dir: data_dir(), source })?;
     if let Some(torn) = &recovered.truncated {

@@ -5,7 +5,11 @@ use wire::{PeerBody, PeerMessage};
 
 use super::Node;
 use crate::{
-    api::{Fatal, Input, participation::Participation},
+    api::{
+        Fatal, Input,
+        long_jobs::{JobResult, LongJobDone},
+        participation::Participation,
+    },
     lanes::LaneInput,
     problems,
     request_path::RequestPath,
@@ -89,6 +93,9 @@ impl Node {
                     // The keyspace may have been deleted during the installation, which left rows to remove.
                     self.find_deleted();
                 }
+            }
+            Input::LongJobDone(LongJobDone { result: Ok(JobResult::Scrub(done)), .. }) => {
+                self.on_scrub_done(now, *done)
             }
             Input::LongJobDone(done) => {
                 self.with_engines(now, |engines, context| engines.raft.on_long_job_done(context, done))?;

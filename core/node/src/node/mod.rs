@@ -14,10 +14,12 @@
 //! | `replicas` | start, report and erasure of the replicas of placed shards |
 //! | `topology` | nodes that join and leave |
 //! | `placer` | the facts for the placer, and the writes of its steps |
+//! | `scrub` | the background search for damaged files |
 //! | `inspect`, `operations` | read-only access, and operators' commands |
 
 mod arrivals;
 mod handle;
+mod health;
 mod idempotency;
 mod inspect;
 mod keyspaces;
@@ -30,6 +32,7 @@ mod remote;
 mod replicas;
 mod requests;
 mod routes;
+mod scrub;
 mod sessions;
 mod tasks;
 mod topology;
@@ -39,7 +42,7 @@ use std::sync::Arc;
 use keyspace::{Query, Txn};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
-use storage::{Store, wal::RecoveredWal};
+use storage::{Store, scrub::Scrubber, wal::RecoveredWal};
 use types::{GroupId, Now, Topology};
 
 use crate::{
@@ -82,6 +85,8 @@ pub struct Node {
     copiers: Copiers,
     engines: Engines,
     disk: Disk,
+    /// `None` until the driver starts the scrub.
+    scrubber: Option<Scrubber>,
     /// Writes to groups without a leader that wait for checkpoints.
     paced: PacedBacklog,
     catalog: Catalog,
@@ -120,6 +125,7 @@ impl Node {
             copiers: Copiers::default(),
             engines: Engines::new(now, config.node, boot, &store)?,
             disk: Disk::new(store, log.groups, &config.limits),
+            scrubber: None,
             paced: PacedBacklog::default(),
             catalog: Catalog::default(),
             peers: Peers::new(&config.timing),
@@ -205,6 +211,9 @@ impl Node {
                     ) = &output
                     {
                         self.router.routes.on_replica_changed(*group);
+                    }
+                    if let Output::Event(NodeEvent::BlockDamaged { file, position }) = &output {
+                        self.on_block_damaged(now, file, *position);
                     }
                     self.outbox.push(output);
                 }

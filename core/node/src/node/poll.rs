@@ -72,6 +72,7 @@ impl Node {
         self.resume_due_tasks(Turn::PollEnd);
         self.serve_watches(now)?;
         self.poll_disk(now)?;
+        self.poll_scrub(now);
         let (raft, leaderless, router) = (&self.engines.raft, &self.engines.leaderless, &self.router);
         self.peers.release_stopping(|peer, lists| {
             raft.is_any_led_by(peer)
@@ -157,7 +158,10 @@ impl Node {
                 None => self.on_checkpointed(),
             }
         }
-        if self.disk.shrink_when_due(now, &self.config, || self.engines.raft.ids(), &mut self.outbox)? {
+        // The scrub's checkpoint would prevent a compaction in place. The shrink comes before the scrub's next step.
+        if !self.is_scrubbing()
+            && self.disk.shrink_when_due(now, &self.config, || self.engines.raft.ids(), &mut self.outbox)?
+        {
             self.engines.raft.request_checkpoint();
         }
         Ok(())

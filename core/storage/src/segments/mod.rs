@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 pub use block::{Block, BlockCursor, BlockRead, KEY_PREFIX, PinnedSegments, block_key, is_stream_key};
 pub(crate) use directory::Pin;
-pub use directory::{SegmentFiles, file_name};
+pub use directory::{SegmentFiles, file_name, parse_name};
 pub(crate) use tails::Tails;
 
 /// An entry's change of its group's segments.

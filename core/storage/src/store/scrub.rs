@@ -1,10 +1,10 @@
-//! Verification of a group's checkpoint outside the node's loop.
+//! Verification of a group's checkpoint outside the node's loop, and the store's part in [`crate::scrub`].
 
 use types::GroupId;
 
 use super::{Checkpoint, Store};
 use crate::{
-    ReadRows, StoreError,
+    File, ReadRows, StoreError,
     segments::{Block, PinnedSegments, block_key},
 };
 
@@ -30,6 +30,28 @@ impl Store {
     /// Returns [`Store::scrub`] as a job.
     pub fn scrub_job(&self, group: GroupId) -> ScrubJob {
         ScrubJob { rows: self.checkpoint(), group, segments: self.pin_segments(group) }
+    }
+
+    pub(crate) fn is_shrinking(&self) -> bool {
+        self.shrinking.is_some()
+    }
+
+    /// Whether a running job may remove rows of a group that reads still see.
+    pub(crate) fn may_drop_rows(&self, group: GroupId) -> bool {
+        self.installing.contains_key(&group)
+            || self.reclaiming.is_some()
+            || self.frozen.as_ref().is_some_and(|frozen| frozen.void.contains(&group))
+    }
+}
+
+impl Checkpoint {
+    /// The state file that has this checkpoint, even if a shorter copy has replaced it.
+    pub(crate) fn file(&self) -> &dyn File {
+        &*self.0.engine.file
+    }
+
+    pub(crate) fn group_after(&self, last: Option<GroupId>) -> Option<GroupId> {
+        self.0.groups().find(|group| Some(*group) > last)
     }
 }
 

@@ -10,6 +10,35 @@ use crate::{
     segments::{Block, BlockCursor, BlockRead, PinnedSegments, SegmentChange, SegmentFiles, block_key},
 };
 
+fn has_blocks(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    first_file: u64,
+    end_file: u64,
+) -> Result<bool, StoreError> {
+    let mut has = false;
+    rows.scan_meta(group, &block_key(first_file, 0), Some(&block_key(end_file, 0)), &mut |_, _| {
+        has = true;
+        false
+    })?;
+    Ok(has)
+}
+
+/// The number after a group's last segment file.
+pub(crate) fn end_file(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreError> {
+    // Rows cannot be scanned backwards, so a binary search finds the last file.
+    let (mut end_file, mut above) = (0, u64::MAX);
+    while end_file < above {
+        let middle = end_file.midpoint(above);
+        if has_blocks(rows, group, middle, u64::MAX)? {
+            end_file = middle + 1;
+        } else {
+            above = middle;
+        }
+    }
+    Ok(end_file)
+}
+
 impl Store {
     /// The segment files.
     pub fn segments(&self) -> &SegmentFiles {
@@ -64,30 +93,12 @@ impl Store {
 
     /// Whether a group has blocks in a file.
     pub fn has_segment(&self, group: GroupId, file: u64) -> Result<bool, StoreError> {
-        self.has_blocks(group, file, file.saturating_add(1))
-    }
-
-    fn has_blocks(&self, group: GroupId, first_file: u64, end_file: u64) -> Result<bool, StoreError> {
-        let mut has = false;
-        self.scan_meta(group, &block_key(first_file, 0), Some(&block_key(end_file, 0)), &mut |_, _| {
-            has = true;
-            false
-        })?;
-        Ok(has)
+        has_blocks(self, group, file, file.saturating_add(1))
     }
 
     /// A cursor over the blocks of the files that a group has now. It ends even while the group's streams grow.
     pub fn block_cursor(&self, group: GroupId) -> Result<BlockCursor, StoreError> {
-        // Rows cannot be scanned backwards, so a binary search finds the last file.
-        let (mut end_file, mut above) = (0, u64::MAX);
-        while end_file < above {
-            let middle = end_file.midpoint(above);
-            if self.has_blocks(group, middle, u64::MAX)? {
-                end_file = middle + 1;
-            } else {
-                above = middle;
-            }
-        }
+        let end_file = end_file(self, group)?;
         Ok(BlockCursor { group, next: (end_file > 0).then(|| block_key(0, 0)), end_file })
     }
 

@@ -84,7 +84,7 @@ pub(super) fn segment_name(sequence: u64) -> String {
 }
 
 /// The sequence number in a segment's file name; `None` for any other name.
-pub(super) fn segment_sequence(name: &str) -> Option<u64> {
+pub(crate) fn segment_sequence(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("wal-")?.strip_suffix(".log")?;
     let sequence = u64::from_str_radix(digits, 16).ok()?;
     (segment_name(sequence) == name).then_some(sequence)
@@ -146,22 +146,28 @@ pub(super) enum FrameSlot<'a> {
 
 /// Examines `offset` in a segment, of which `segment` has all bytes.
 pub(super) fn look(segment: &[u8], epoch: u64, offset: u64) -> FrameSlot<'_> {
-    let at = offset as usize;
-    let payload_at = at + FRAME_HEADER_BYTES as usize;
-    let Some(header) = segment.get(at..payload_at) else { return FrameSlot::End };
+    look_at_rest(segment.get(offset as usize..).unwrap_or_default(), epoch, offset)
+}
+
+/// The length of the frame at `offset`, if its header is valid. `rest` has the segment's bytes from there on.
+pub(super) fn declared_frame_bytes(rest: &[u8], epoch: u64, offset: u64) -> Option<u64> {
+    let header = rest.get(..FRAME_HEADER_BYTES as usize)?;
+    let payload_bytes = u32_at(header, 4);
+    (u32_at(header, 0) == FRAME_MAGIC && u32_at(header, 8) == header_crc(epoch, offset, payload_bytes))
+        .then(|| frame_bytes(payload_bytes.into()))
+}
+
+/// Like [`look`], with the segment's bytes from `offset` on.
+pub(super) fn look_at_rest(rest: &[u8], epoch: u64, offset: u64) -> FrameSlot<'_> {
+    let Some((header, body)) = rest.split_at_checked(FRAME_HEADER_BYTES as usize) else {
+        return FrameSlot::End;
+    };
     if header.iter().all(|byte| *byte == 0) {
         return FrameSlot::End;
     }
-    let payload_bytes = u32_at(header, 4);
-    let frame_bytes = frame_bytes(u64::from(payload_bytes));
-    let fits = frame_bytes <= segment.len() as u64 - offset;
-    if u32_at(header, 0) != FRAME_MAGIC
-        || !fits
-        || u32_at(header, 8) != header_crc(epoch, offset, payload_bytes)
-    {
-        return FrameSlot::Bad { frame_bytes: None };
-    }
-    let payload = &segment[payload_at..payload_at + payload_bytes as usize];
+    let fitting = declared_frame_bytes(rest, epoch, offset).filter(|bytes| *bytes <= rest.len() as u64);
+    let Some(frame_bytes) = fitting else { return FrameSlot::Bad { frame_bytes: None } };
+    let payload = &body[..u32_at(header, 4) as usize];
     if u32_at(header, 12) != payload_crc(epoch, offset, payload) {
         return FrameSlot::Bad { frame_bytes: Some(frame_bytes) };
     }

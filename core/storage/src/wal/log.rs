@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use types::{GroupId, WriteBatch};
 
 use super::{
+    durable::DurableFrames,
     error::{AppendError, OpenError},
     groups::Groups,
     layout::{self, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader},
@@ -35,6 +36,19 @@ pub struct WalOptions {
     pub planted: Option<types::Planted>,
 }
 
+impl WalOptions {
+    /// Options without a planted bug.
+    pub fn new(segment_bytes: u64, entry_reserve_bytes: u64, boot_nonce: u64) -> WalOptions {
+        WalOptions {
+            segment_bytes,
+            entry_reserve_bytes,
+            boot_nonce,
+            #[cfg(feature = "planted")]
+            planted: None,
+        }
+    }
+}
+
 /// Statistics for status and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalStats {
@@ -58,6 +72,7 @@ pub struct Wal {
     options: WalOptions,
     groups: Groups,
     spares: Spares,
+    durable: DurableFrames,
     active: Arc<dyn File>,
     epoch: u64,
     /// Invariant: between the end of the first frame and the length of the active segment.
@@ -111,8 +126,20 @@ impl Wal {
         spares.ensure_one(&*files)?;
         let identity = *identity;
         let buffer = Vec::new();
-        let wal =
-            Wal { files, identity, options, groups, spares, active, epoch, offset, buffer, failure: None };
+        let wal = Wal {
+            files,
+            identity,
+            options,
+            groups,
+            spares,
+            durable: read.frames,
+            active,
+            epoch,
+            offset,
+            buffer,
+            failure: None,
+        };
+        wal.publish_end();
         wal.check_invariants();
         Ok((wal, read.recovered))
     }
@@ -147,6 +174,7 @@ impl Wal {
         self.buffer = buffer;
         self.keep_failure(written).map_err(AppendError::Disk)?;
         self.offset += layout::frame_bytes(payload_bytes);
+        self.publish_end();
         self.check_invariants();
         Ok(())
     }
@@ -183,6 +211,7 @@ impl Wal {
         while self.groups.segments.len() > 1 && !self.groups.segments[0].is_needed(first_needed) {
             let oldest = &self.groups.segments[0];
             let name = layout::segment_name(oldest.sequence);
+            self.durable.remove(oldest.sequence);
             let recycled = self.spares.recycle(&*self.files, &name, oldest.segment_bytes);
             self.keep_failure(recycled)?;
             self.groups.drop_oldest();
@@ -228,6 +257,16 @@ impl Wal {
         }
     }
 
+    /// The synced frames, which follow later changes of the log.
+    pub fn durable_frames(&self) -> DurableFrames {
+        self.durable.clone()
+    }
+
+    fn publish_end(&self) {
+        let active = self.groups.segments.back().expect("there is always an active segment");
+        self.durable.set_end(active.sequence, self.epoch, self.offset);
+    }
+
     /// Makes sure that the frame fits into the active segment, and begins a new one if necessary.
     fn make_room(&mut self, batches: &[WriteBatch]) -> Result<(), AppendError> {
         let frame_bytes = Wal::frame_bytes(batches);
@@ -264,6 +303,7 @@ impl Wal {
         (self.active, self.offset) = begun;
         self.epoch = header.epoch;
         self.groups.begin_segment(sequence, segment_bytes);
+        self.publish_end();
         self.spares.ensure_one(&*self.files)?;
         Ok(())
     }

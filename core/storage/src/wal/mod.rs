@@ -10,6 +10,7 @@
 //!
 //! The byte layout, and the state after each kind of crash, are in `docs/internals/log-format.md`.
 
+mod durable;
 mod error;
 mod groups;
 mod layout;
@@ -20,7 +21,9 @@ mod record;
 mod recovery;
 mod spares;
 
+pub use durable::DurableFrames;
 pub use error::{AppendError, OpenError};
+pub(crate) use layout::segment_sequence;
 pub use layout::{FORMAT_VERSION, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 pub use log::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Wal, WalOptions, WalStats};
 pub use recovery::{RecoveredGroup, RecoveredWal, TornTail, read};

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use types::{Entry, GroupId, HardState, LogPosition};
 
 use super::{
+    durable::DurableFrames,
     error::OpenError,
     groups::Groups,
     layout::{self, FORMAT_VERSION, FRAME_HEADER_BYTES, FrameSlot, SEGMENT_HEADER_BYTES, SegmentHeader},
@@ -48,8 +49,9 @@ pub struct TornTail {
 }
 
 /// A log as it was read, before any change.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ReadLog {
+    pub frames: DurableFrames,
     pub groups: Groups,
     pub recovered: RecoveredWal,
     /// The newest segment; `None` when there is no segment.
@@ -84,11 +86,12 @@ pub(super) fn read_log(
     let headers = read_headers(files, names, identity)?;
     let mut reader = Reader { groups: Groups::default(), entries: BTreeMap::new(), previous: None };
     let newest = headers.len().checked_sub(1);
-    let mut read = ReadLog { groups: Groups::default(), recovered: RecoveredWal::default(), active: None };
+    let mut read = ReadLog::default();
     for (number, (name, header)) in headers.into_iter().enumerate() {
         let mut bytes = vec![0; header.segment_bytes as usize];
         files.open(&name)?.read_at(0, &mut bytes)?;
         let (last_frame_at, end) = reader.read_segment(&name, &header, &bytes)?;
+        read.frames.set_end(header.sequence, header.epoch, end);
         if Some(number) == newest {
             read.recovered.truncated = check_tail(&name, &header, &bytes, end)?;
             let last_frame = bytes[last_frame_at as usize..end as usize].to_vec();

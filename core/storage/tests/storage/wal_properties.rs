@@ -165,7 +165,7 @@ impl Bench {
     fn options(&mut self) -> WalOptions {
         self.boots += 1;
         // Nonces sometimes repeat, since epochs must not rely on them alone.
-        WalOptions { segment_bytes: 8192, entry_reserve_bytes: 300, boot_nonce: self.boots / 3 }
+        WalOptions::new(8192, 300, self.boots / 3)
     }
 
     /// Opens the log, and compares its content with the model.
@@ -386,7 +386,7 @@ fn flip(files: &MemFiles, model: &Model, name: &str, offset: u64, mask: u8) {
     let files = files.copy();
     files.flip(name, offset, mask);
     let damaged = files.copy();
-    let options = WalOptions { segment_bytes: 8192, entry_reserve_bytes: 300, boot_nonce: 99 };
+    let options = WalOptions::new(8192, 300, 99);
     match Wal::open(Arc::new(files.clone()), &IDENTITY, options) {
         Ok((_, recovered)) => {
             let difference = difference(model, &recovered);
@@ -425,7 +425,7 @@ fn every_single_byte() {
 fn a_segment_of_another_history_is_refused() {
     let history = |vote| {
         let files = MemFiles::new();
-        let options = WalOptions { segment_bytes: 8192, entry_reserve_bytes: 300, boot_nonce: 5 };
+        let options = WalOptions::new(8192, 300, 5);
         let (mut wal, _) = Wal::open(Arc::new(files.clone()), &IDENTITY, options).unwrap();
         for index in 1..=8 {
             let entry = Entry { index, term: 1, data: vec![0; 700].into() };
@@ -461,7 +461,7 @@ fn replacing_freed_entries_stops_the_process() {
 fn a_spare_that_is_filled_ahead_leaves_little_work_to_any_append() {
     const MIB: u64 = 1 << 20;
     let files = MemFiles::new();
-    let options = WalOptions { segment_bytes: 16 * MIB, entry_reserve_bytes: 300, boot_nonce: 5 };
+    let options = WalOptions::new(16 * MIB, 300, 5);
     let (mut wal, _) = Wal::open(Arc::new(files.clone()), &IDENTITY, options).unwrap();
     for index in 1..=20 {
         let before = files.used_bytes();

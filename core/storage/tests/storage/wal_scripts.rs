@@ -118,11 +118,8 @@ impl Bench {
         self.boots += 1;
         let cluster = ClusterId([words.number("cluster", 7) as u8; 16]);
         let identity = Identity { cluster, node: NodeId(words.number("node", 0)) };
-        let options = WalOptions {
-            segment_bytes: words.number("segment", 8192),
-            entry_reserve_bytes: words.number("reserve", 512),
-            boot_nonce: self.boots,
-        };
+        let options =
+            WalOptions::new(words.number("segment", 8192), words.number("reserve", 512), self.boots);
         let before = self.files.copy();
         match Wal::open(Arc::new(self.files.clone()), &identity, options) {
             Ok((wal, recovered)) => {

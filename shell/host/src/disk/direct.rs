@@ -1,4 +1,4 @@
-//! Writes that bypass the page cache (`O_DIRECT`), for the log and the segments of streams.
+//! Writes that bypass the page cache (`O_DIRECT`), for the log and the segments of streams, and the scrub's reads.
 //!
 //! These bytes are seldom read again. Caching them costs several times the CPU time of the write, and evicts the pages
 //! of the state store. A direct write is durable only after a sync, like any other.
@@ -95,6 +95,33 @@ impl Direct {
     }
 }
 
+/// Fills `buffer` from the device, or through the cache if the system has no direct reads for this file.
+pub(super) fn read(cached: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
+    let Direct { file: Some(file), mut memory, .. } = Direct::new(cached) else {
+        return cached.read_exact_at(buffer, offset);
+    };
+    while !buffer.is_empty() {
+        let skipped = (offset % PAGE_BYTES as u64) as usize;
+        let wanted = (skipped + buffer.len()).min(BUFFER_BYTES);
+        let pages = &mut aligned(&mut memory)[..wanted.next_multiple_of(PAGE_BYTES)];
+        let end = match file.read_at(pages, offset - skipped as u64) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            // The device needs a larger alignment.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                return cached.read_exact_at(buffer, offset);
+            }
+            read => read?.min(wanted),
+        };
+        if end <= skipped {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let (filled, rest) = buffer.split_at_mut(end - skipped);
+        filled.copy_from_slice(&pages[skipped..end]);
+        (offset, buffer) = (offset + filled.len() as u64, rest);
+    }
+    Ok(())
+}
+
 fn aligned(memory: &mut [u8]) -> &mut [u8] {
     let skipped = memory.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
     &mut memory[skipped..][..BUFFER_BYTES]
@@ -105,7 +132,7 @@ fn aligned(memory: &mut [u8]) -> &mut [u8] {
 fn reopen(file: &File) -> Option<File> {
     use rustix::fs::{Mode, OFlags, open};
     let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file));
-    open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok().map(File::from)
+    open(path, OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok().map(File::from)
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -7,6 +7,7 @@ use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
 
 use storage::{
     STATE_FILE, identity::IDENTITY_FILE, own_disk, peer_records::PEERS_FILE, reserve::RESERVE_FILE,
+    scrub::SCRUB_FILE,
 };
 
 use super::{
@@ -26,13 +27,14 @@ const WRITE_NOT_OWNER: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
 /// Fixed names of the node's files. Each may also have the suffix `.tmp`.
-const NAMES: [&str; 16] = [
+const NAMES: [&str; 17] = [
     LOCK_FILE,
     IDENTITY_FILE,
     own_disk::DISK_FILE,
     own_disk::STARTS_FILE,
     PEERS_FILE,
     RESERVE_FILE,
+    SCRUB_FILE,
     STATE_FILE,
     JOIN_TOKEN_FILE,
     PEER_AUTHORITY_FILE,

@@ -13,6 +13,21 @@ fn directory() -> (tempfile::TempDir, RealFiles) {
 }
 
 #[test]
+fn an_uncached_read_has_the_written_bytes_at_any_alignment() {
+    let (_directory, files) = directory();
+    let file = files.create("a").unwrap();
+    let bytes = Vec::from_iter((0..600_001_u32).map(|at| (at % 251) as u8));
+    file.write_at(0, &bytes).unwrap();
+    for part in [0..4_096, 5..6, 4_095..4_097, 7..600_001, 600_000..600_001] {
+        let mut read = vec![0; part.len()];
+        file.read_uncached_at(part.start as u64, &mut read).unwrap();
+        assert!(read == bytes[part]);
+    }
+    assert!(file.read_uncached_at(600_000, &mut [0; 2]).is_err());
+    assert!(file.read_uncached_at(700_000, &mut [0; 2]).is_err());
+}
+
+#[test]
 fn written_data_is_read_by_every_handle() {
     let (_directory, files) = directory();
     let file = files.create("log").unwrap();

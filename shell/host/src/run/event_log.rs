@@ -81,6 +81,9 @@ pub(super) fn log_event(event: &NodeEvent) {
         NodeEvent::BlockDamaged { file, position } => {
             tracing::error!(file, position, "a block of a stream is damaged; requesting it from peers");
         }
+        NodeEvent::FileDamaged { file, position } => {
+            tracing::error!(%file, position, "found damage in a file; see docs/operating/damage.md");
+        }
         NodeEvent::BlockRepaired { file, position, from } => {
             tracing::warn!(file, position, %from, "a damaged block of a stream was repaired; check this disk");
         }

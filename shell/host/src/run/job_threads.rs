@@ -20,26 +20,30 @@ pub(crate) struct JobQueues {
     programs: mpsc::Sender<LongJob>,
     entries: mpsc::Sender<LongJob>,
     snapshots: mpsc::Sender<LongJob>,
+    scrub: mpsc::Sender<LongJob>,
 }
 
 impl JobQueues {
     pub(super) fn start(inbox: &Arc<Inbox>) -> (JobQueues, Vec<thread::JoinHandle<()>>) {
         let mut threads = Vec::new();
-        let [programs, entries, snapshots] =
-            [("program", PROGRAM_THREADS), ("entry", ENTRY_THREADS), ("chunk", SNAPSHOT_THREADS)].map(
-                |(name, count)| {
-                    let (sender, jobs) = mpsc::channel();
-                    let jobs = Arc::new(Mutex::new(jobs));
-                    for _ in 0..count {
-                        let (jobs, inbox) = (jobs.clone(), inbox.clone());
-                        let body = move || guard(name, || work(&jobs, &inbox));
-                        let thread = thread::Builder::new().name(format!("quorate-{name}")).spawn(body);
-                        threads.push(thread.expect("the operating system gives the node its threads"));
-                    }
-                    sender
-                },
-            );
-        (JobQueues { programs, entries, snapshots }, threads)
+        let [programs, entries, snapshots, scrub] = [
+            ("program", PROGRAM_THREADS),
+            ("entry", ENTRY_THREADS),
+            ("chunk", SNAPSHOT_THREADS),
+            ("scrub", 1),
+        ]
+        .map(|(name, count)| {
+            let (sender, jobs) = mpsc::channel();
+            let jobs = Arc::new(Mutex::new(jobs));
+            for _ in 0..count {
+                let (jobs, inbox) = (jobs.clone(), inbox.clone());
+                let body = move || guard(name, || work(&jobs, &inbox));
+                let thread = thread::Builder::new().name(format!("quorate-{name}")).spawn(body);
+                threads.push(thread.expect("the operating system gives the node its threads"));
+            }
+            sender
+        });
+        (JobQueues { programs, entries, snapshots, scrub }, threads)
     }
 
     pub(super) fn push(&self, job: LongJob) {
@@ -47,6 +51,7 @@ impl JobQueues {
             LongJobKind::Program => &self.programs,
             LongJobKind::Entry => &self.entries,
             LongJobKind::Snapshot => &self.snapshots,
+            LongJobKind::Scrub => &self.scrub,
         };
         // Sending fails only while the node stops.
         drop(queue.send(job));

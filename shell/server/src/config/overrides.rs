@@ -14,6 +14,8 @@ use super::{ConfigError, value};
 const ENTRY_RESERVE_BYTES_MAX: u64 = 1024 * 1024;
 const MEMORY_RESERVE_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
 const MOVE_BYTES_PER_S_MIN: u64 = 64 * 1024;
+/// Lowest rate of the scrub: two reads per second.
+const SCRUB_BYTES_PER_S_MIN: u64 = 64 * 1024;
 /// Maximum number of lanes that can be configured, and the upper bound of the default number.
 const LANES_MAX: usize = 64;
 const LANES_DEFAULT_MAX: usize = 8;
@@ -49,6 +51,10 @@ pub struct LimitsConfig {
     pub stream_share_percent: Option<u64>,
     /// See [`Limits::move_bytes_per_s`].
     pub move_bytes_per_s: Option<u64>,
+    /// See [`Limits::scrub_bytes_per_s`].
+    pub scrub_bytes_per_s: Option<u64>,
+    /// See [`Limits::scrub_every_s`].
+    pub scrub_every_s: Option<u64>,
     /// See [`Limits::script_cpu_ms`].
     pub script_cpu_ms: Option<u64>,
     /// Minimum free memory, in bytes. If less memory is free, requests are rejected with `OVERLOADED`. The node
@@ -81,6 +87,8 @@ impl LimitsConfig {
             watchers_max: self.watchers_max.unwrap_or(default.watchers_max),
             stream_share_percent: self.stream_share_percent.unwrap_or(default.stream_share_percent),
             move_bytes_per_s: self.move_bytes_per_s.unwrap_or(default.move_bytes_per_s),
+            scrub_bytes_per_s: self.scrub_bytes_per_s.unwrap_or(default.scrub_bytes_per_s),
+            scrub_every_s: self.scrub_every_s.unwrap_or(default.scrub_every_s),
             script_cpu_ms: self.script_cpu_ms.unwrap_or(default.script_cpu_ms),
             loop_changes_max: default.loop_changes_max,
             leases_per_poll: default.leases_per_poll,
@@ -123,6 +131,12 @@ impl LimitsConfig {
         }
         if limits.move_bytes_per_s < MOVE_BYTES_PER_S_MIN {
             return Err(value("limits.move_bytes_per_s", format!("must be at least {MOVE_BYTES_PER_S_MIN}")));
+        }
+        if limits.scrub_bytes_per_s < SCRUB_BYTES_PER_S_MIN {
+            return Err(value(
+                "limits.scrub_bytes_per_s",
+                format!("must be at least {SCRUB_BYTES_PER_S_MIN}"),
+            ));
         }
         if !(100..=30_000).contains(&limits.script_cpu_ms) {
             return Err(value("limits.script_cpu_ms", "must be from 100 to 30000".to_owned()));

@@ -167,6 +167,8 @@ fn limits() -> LimitsConfig {
         watchers_max,
         stream_share_percent,
         move_bytes_per_s,
+        scrub_bytes_per_s,
+        scrub_every_s,
         script_cpu_ms,
         ..
     } = Limits::default();
@@ -184,6 +186,8 @@ fn limits() -> LimitsConfig {
         watchers_max: Some(watchers_max),
         stream_share_percent: Some(stream_share_percent),
         move_bytes_per_s: Some(move_bytes_per_s),
+        scrub_bytes_per_s: Some(scrub_bytes_per_s),
+        scrub_every_s: Some(scrub_every_s),
         script_cpu_ms: Some(script_cpu_ms),
         memory_reserve_bytes: Some(LimitsConfig::default().memory_reserve_bytes()),
         lanes: None,

@@ -78,6 +78,8 @@ const LIMITS: &[&str] = &[
     "watchers_max",
     "stream_share_percent",
     "move_bytes_per_s",
+    "scrub_bytes_per_s",
+    "scrub_every_s",
     "script_cpu_ms",
     "memory_reserve_bytes",
     "lanes",

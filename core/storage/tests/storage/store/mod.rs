@@ -8,6 +8,7 @@ mod history;
 mod levels;
 mod model;
 mod reclaim;
+mod scrub;
 mod shrink;
 mod snapshot;
 mod support;

@@ -22,7 +22,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn open(files: &MemFiles) -> (Wal, storage::wal::RecoveredWal) {
     let identity = Identity { cluster: ClusterId([7; 16]), node: NodeId(0) };
-    let options = WalOptions { segment_bytes: SEGMENT_BYTES, entry_reserve_bytes: 8 * 1024, boot_nonce: 1 };
+    let options = WalOptions::new(SEGMENT_BYTES, 8 * 1024, 1);
     Wal::open(Arc::new(files.clone()), &identity, options).unwrap()
 }
 

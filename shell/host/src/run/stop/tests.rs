@@ -50,7 +50,7 @@ fn a_failed_sync_of_the_log_ends_the_process_before_it_is_reported() {
     let output = end_of_child("a_failed_sync_of_the_log_ends_the_process_before_it_is_reported", || {
         let files = MemFiles::new();
         let identity = Identity { cluster: ClusterId([7; 16]), node: NodeId(0) };
-        let options = WalOptions { segment_bytes: 65_536, entry_reserve_bytes: 8_192, boot_nonce: 1 };
+        let options = WalOptions::new(65_536, 8_192, 1);
         let shared: Arc<dyn Files> = Arc::new(files.clone());
         let (wal, _) = Wal::open(shared.clone(), &identity, options).expect("an empty log opens");
         let inbox = Arc::new(Inbox::new(1, Arc::new(Metrics::default())));

@@ -1,0 +1,39 @@
+//! The reads of one step, and their share of the scrub's rate.
+
+use crate::File;
+
+/// Least bytes that a read counts as, so that the rate also limits the disk's operations.
+const READ_COST_BYTES_MIN: u64 = 32 * 1024;
+
+/// Totals of a step's reads.
+#[derive(Debug)]
+pub(crate) struct MeteredReads {
+    pub bytes: u64,
+    /// Bytes that count against the rate.
+    pub cost_bytes: u64,
+    cost_bytes_max: u64,
+}
+
+impl MeteredReads {
+    pub fn new(cost_bytes_max: u64) -> MeteredReads {
+        MeteredReads { bytes: 0, cost_bytes: 0, cost_bytes_max }
+    }
+
+    /// Reads from the device; `None` if the bytes are missing or unreadable.
+    pub fn read(&mut self, file: &dyn File, offset: u64, bytes: u64) -> Option<Vec<u8>> {
+        self.count(bytes);
+        let mut buffer = vec![0; bytes as usize];
+        file.read_uncached_at(offset, &mut buffer).ok().map(|()| buffer)
+    }
+
+    /// Counts one operation that reads so many bytes.
+    pub fn count(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        self.cost_bytes += bytes.max(READ_COST_BYTES_MIN);
+    }
+
+    /// Whether the step should end.
+    pub fn are_spent(&self) -> bool {
+        self.cost_bytes >= self.cost_bytes_max
+    }
+}
