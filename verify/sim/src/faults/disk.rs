@@ -89,6 +89,7 @@ impl World {
                 self.hosts[number].has_damaged_segments |= damaged.is_some();
                 damaged.is_some()
             }
+            Fault::ColdRot => self.rot_cold_byte(node),
             Fault::ForeignRow => self.write_foreign_row(node),
             Fault::StoreRot | Fault::TruncatedFile => {
                 if !self.may_forget() || self.hosts[number].is_unreliable() {

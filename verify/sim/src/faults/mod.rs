@@ -4,6 +4,7 @@
 //! only the world that they hit.
 
 mod clock;
+mod cold_rot;
 mod disk;
 pub(crate) mod foreign;
 pub(crate) mod forget;
@@ -49,6 +50,9 @@ pub(crate) struct Injector {
     passes_us: u64,
     /// Time at which the last long cut ends.
     next_cut_us: u64,
+    cold_rot: Option<cold_rot::ColdRot>,
+    /// The files that cold rot has hit.
+    rotted: BTreeSet<(NodeId, String)>,
     /// All faults that happened, in order.
     pub(crate) happened: Vec<InjectedFault>,
 }
@@ -62,6 +66,8 @@ impl Injector {
             under_way: Vec::new(),
             passes_us: 0,
             next_cut_us: 0,
+            cold_rot: None,
+            rotted: BTreeSet::new(),
             happened: Vec::new(),
         }
     }
@@ -222,6 +228,7 @@ impl World {
                 self.start_later(node, 50 * MS);
             }
         }
+        self.keep_disk_full();
         self.calm_all();
         self.take_forgetful_away();
     }

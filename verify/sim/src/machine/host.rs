@@ -239,13 +239,18 @@ impl Host {
         }
         let has_data = !recovered.groups.is_empty() || !store.groups().is_empty();
         let (own, roster) = self.next_roster(&mut config, has_data);
-        let node =
+        // No world lasts for the default interval.
+        let scrubs = config.limits.scrub_every_s < types::Limits::default().scrub_every_s;
+        let mut node =
             Node::recover(self.clock.now(now_us), config, recovered, store).map_err(|error| match error {
                 Fatal::Store(error) => store_stop(error),
                 error @ Fatal::ClusterVersion { .. } => StopReason::TooOld(error.to_string()),
                 error @ Fatal::Recover { .. } if unsure => StopReason::Refused(error.to_string()),
                 error => StopReason::Broken(Violation::crash("node_recovers", error.to_string())),
             })?;
+        if scrubs {
+            node.start_scrub(self.clock.now(now_us), wal.durable_frames());
+        }
         self.process = Some(Process::new(node, wal));
         self.enrol(now_us, own, roster);
         Ok(())

@@ -144,6 +144,9 @@ impl Constraints {
                 // Half of the faults are then moves, so most other faults meet a move.
                 plan.faults.extend(std::iter::repeat_n(Fault::MoveShard, kinds.len().saturating_sub(2)));
             }
+            if kinds.contains(&Fault::ColdRot) {
+                (plan.limits.scrub_every_s, plan.limits.scrub_bytes_per_s) = (1, 16_384 * KIB);
+            }
             if kinds.is_empty() {
                 plan.network.loss_per_mille = 0;
                 plan.network.duplicate_per_mille = 0;

@@ -70,6 +70,11 @@ fn bugs_of_streams_are_caught() {
 }
 
 #[test]
+fn a_gap_in_the_scrub_is_caught() {
+    are_caught(&[(Planted::ScrubSkipsLastBlock, "cold_damage_is_repaired")]);
+}
+
+#[test]
 fn bugs_of_nodes_without_a_replica_are_caught() {
     are_caught(&[
         (Planted::ProgramResentUnsearched, "queue_conserves"),
