@@ -34,7 +34,7 @@ spec:
     - { name: http, port: 7400, targetPort: http }
     - { name: etcd, port: 2379, targetPort: etcd }
 ---
-# For clients of keyspaces that work without a majority. A pod that is cut off is not ready, but still serves them.
+# For clients of keyspaces that work without a majority. A pod that is cut off serves them even if it is not ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -118,8 +118,9 @@ spec:
             httpGet: { path: /healthz, port: http }
             timeoutSeconds: 5
             failureThreshold: 6
+          # A restarted pod passes only once it has caught up, so a rolling update may then stop the next pod.
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /servez, port: http }
             periodSeconds: 2
             timeoutSeconds: 2
           resources:

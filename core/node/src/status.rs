@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use types::{GroupId, Hlc, NodeId, Role, Timing};
+use types::{
+    GroupId, Hlc, NodeId, Role, Timing,
+    topology::{Conditions, ShardReplicas},
+};
 
 pub use crate::api::redis::RedisStatus;
 use crate::{
     api::placer::PlacerStatus,
     api::provisional::ProvisionalStatus,
+    api::scrub::ScrubStatus,
     catalog::cluster_version::UpgradeStatus,
     disk::space::DiskStatus,
     members::{
@@ -31,6 +35,12 @@ pub struct NodeStatus {
     pub timing: Timing,
     /// Every Raft group it hosts, meta first.
     pub groups: Vec<GroupStatus>,
+    /// The meta group, and then all shards of the clients' keyspaces; empty while the node joins.
+    #[serde(skip)]
+    pub shards: Vec<ShardReplicas>,
+    /// The conditions of these shards. The node knows no users, so its server adds them.
+    #[serde(skip)]
+    pub conditions: Conditions,
     /// The Raft shards for which no replica serves on this node, sorted by keyspace and shard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remote_shards: Vec<RemoteShard>,
@@ -58,6 +68,8 @@ pub struct NodeStatus {
     pub peers: Vec<PeerStatus>,
     /// Speed of its log.
     pub log: LogStatus,
+    /// Progress of its scrub, and its damaged files.
+    pub scrub: ScrubStatus,
     /// The cluster's version, and the members' releases.
     pub upgrade: UpgradeStatus,
     /// The last run of [`crate::Input::DecideAnew`] that has completed.
@@ -284,9 +296,24 @@ pub struct PaxosStatus {
 impl Report {
     /// Report of the node with this status and roster about another member.
     pub fn of(status: &NodeStatus, roster: &Roster, now_ms: u64, about: NodeId) -> Report {
+        // The member that asks may not reach the leaders of its shards, and learns here that they exist.
+        let remote =
+            status.shards.iter().filter(|shard| shard.all().all(|node| node != status.node)).filter_map(
+                |shard| {
+                    let RemoteShard { leader, term, .. } =
+                        *status.remote_shard(&shard.keyspace, shard.number())?;
+                    Some(GroupReport {
+                        group: shard.group,
+                        term: term?,
+                        leader,
+                        commit_index: 0,
+                        acknowledged: 0,
+                    })
+                },
+            );
         Report {
             peer: roster.seen(now_ms, about),
-            groups: status.groups.iter().map(|group| GroupReport::of(group, about)).collect(),
+            groups: status.groups.iter().map(|group| GroupReport::of(group, about)).chain(remote).collect(),
             decided_anew: status.decided_anew,
         }
     }

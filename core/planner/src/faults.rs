@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use types::NodeId;
+use types::{NodeId, topology::Conditions};
 
 /// Largest delay of a slow node, in milliseconds. A slower node should count as lost.
 pub const SLOW_MS_MAX: u64 = 60_000;
@@ -19,6 +19,9 @@ pub struct Faults {
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// Slow nodes, with the additional delay of their responses to other nodes, in milliseconds.
     pub slow: BTreeMap<NodeId, u64>,
+    /// Nodes whose disks have no room for puts.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub full: BTreeSet<NodeId>,
 }
 
 /// Error for invalid faults. Nothing was predicted.
@@ -69,6 +72,21 @@ impl Faults {
     pub fn destroy(&mut self, text: &str) -> Result<(), FaultError> {
         self.destroyed.extend(nodes(text)?);
         Ok(())
+    }
+
+    /// Parses nodes whose disks are full: `2` or `1,2`.
+    ///
+    /// # Errors
+    /// If the text names no nodes.
+    pub fn fill(&mut self, text: &str) -> Result<(), FaultError> {
+        self.full.extend(nodes(text)?);
+        Ok(())
+    }
+
+    /// The conditions of these nodes under the faults.
+    pub fn conditions(&self, nodes: impl IntoIterator<Item = NodeId>) -> Conditions {
+        let reachable = nodes.into_iter().filter(|node| !self.is_down(*node)).collect();
+        Conditions { reachable, cut: self.cut.clone(), full: self.full.clone(), ..Conditions::default() }
     }
 
     /// Parses a partition: `0,1/2`. Nodes on no side keep all their links.
@@ -133,6 +151,7 @@ impl Faults {
         self.lost.retain(|node| nodes.contains(node));
         self.destroyed.retain(|node| nodes.contains(node));
         self.cut.retain(|(one, other)| nodes.contains(one) && nodes.contains(other));
+        self.full.retain(|node| nodes.contains(node));
         self.slow.retain(|node, _| nodes.contains(node));
         self
     }
@@ -143,7 +162,8 @@ impl Faults {
     /// If a node is not one of them, if no node remains, or if a node that is down is also slow.
     pub fn check(&self, nodes: &BTreeSet<NodeId>) -> Result<(), FaultError> {
         let cut = self.cut.iter().flat_map(|(one, other)| [one, other]);
-        let named = self.lost.iter().chain(&self.destroyed).chain(cut).chain(self.slow.keys());
+        let named =
+            self.lost.iter().chain(&self.destroyed).chain(&self.full).chain(cut).chain(self.slow.keys());
         if let Some(unknown) = named.into_iter().find(|node| !nodes.contains(node)) {
             let known = super::words::list(nodes.iter());
             return Err(FaultError::new(

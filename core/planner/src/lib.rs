@@ -5,7 +5,7 @@
 //! the faults; the simulator sets the same faults up around real nodes, requests every operation at every node, and
 //! compares the results (`verify/sim/tests/worlds/plan.rs`). [`explain()`] uses the same numbers.
 //!
-//! A plan assumes that all replicas had caught up when the faults began, and that nothing else fails. It describes
+//! [`Case::plan_shard`] adds disk space, lag and the meta group. A plan assumes that nothing else fails. It describes
 //! operations requested after the faults began; `wait_ms` and `within_ms` say how much longer they take at first.
 //! Latencies are in addition to those of the healthy cluster.
 //!
@@ -16,6 +16,7 @@ mod degrade;
 mod explain;
 mod faults;
 mod losses;
+mod needs;
 mod operation;
 mod outcome;
 mod placed;
@@ -36,11 +37,10 @@ pub use faults::{FaultError, Faults, SLOW_MS_MAX};
 pub use losses::Loss;
 pub use operation::Operation;
 pub use outcome::{Outcome, Staleness};
-pub use placed::assumed_replicas;
 pub use reach::UNEVEN_NODES_MAX;
 use reach::{Leaders, Reachability};
 pub use resize::{Resize, ResizePlan};
-pub use shards::{assumed_shards, shard_risks, spare_nodes};
+pub use shards::{assumed_meta, assumed_placement, assumed_shards, shard_risks};
 
 /// Inputs of a plan.
 #[derive(Clone, Debug)]
@@ -177,14 +177,18 @@ impl Case<'_> {
             budget: if self.is_led() { self.budget() } else { self.unled_budget() },
             says: Vec::new(),
         };
-        plan.says = if plan.sides.is_empty() {
+        plan.says = self.words(&plan);
+        Ok(plan)
+    }
+
+    fn words(&self, plan: &Plan) -> Vec<String> {
+        if plan.sides.is_empty() {
             vec!["Every replica is down, so nothing is served.".to_owned()]
         } else if self.is_led() {
-            words::of(self, &plan)
+            words::of(self, plan)
         } else {
-            self.unled_words(&plan)
-        };
-        Ok(plan)
+            self.unled_words(plan)
+        }
     }
 
     /// Whether writes with this acknowledgement are possible.

@@ -5,16 +5,19 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use types::{NodeId, topology::ShardReplicas};
+use types::{
+    NodeId,
+    topology::{Conditions, ShardReplicas},
+};
 
 use crate::{
-    Case, FaultError, Faults, Operation, Plan, spare_nodes,
+    Case, FaultError, Faults, Operation, Plan,
     words::{capital, named},
 };
 
 /// The replicas of the least lucky shard that the placer may create: they are in as many zones as possible, and
 /// otherwise on the nodes that fail. A node without a zone is its own zone.
-pub fn assumed_replicas(
+pub(crate) fn assumed_replicas(
     count: u32,
     nodes: &BTreeSet<NodeId>,
     zones: &BTreeMap<NodeId, String>,
@@ -27,7 +30,7 @@ pub fn assumed_replicas(
             let neighbours = chosen.iter().filter(|other| zone.is_some() && zones.get(other) == zone).count();
             let cuts = faults.cut.iter().filter(|(one, other)| one == node || other == node).count();
             let links = chosen.iter().filter(|other| faults.links(**other, *node)).count();
-            let harm = (faults.destroyed.contains(node), faults.is_down(*node));
+            let harm = (faults.destroyed.contains(node), faults.is_down(*node), faults.full.contains(node));
             (neighbours, Reverse(harm), links, Reverse((cuts, faults.slow.get(node).copied())))
         };
         let Some(next) = nodes.iter().copied().filter(|node| !chosen.contains(node)).min_by_key(rank) else {
@@ -45,20 +48,24 @@ impl Case<'_> {
     ///
     /// # Errors
     /// If there is no shard.
-    pub fn plan_placed(&self, shards: &[&ShardReplicas], is_assumed: bool) -> Result<Plan, FaultError> {
+    pub fn plan_placed(
+        &self,
+        shards: &[&ShardReplicas],
+        conditions: &Conditions,
+        is_assumed: bool,
+    ) -> Result<Plan, FaultError> {
         let mut plans = Vec::new();
         for (number, shard) in shards.iter().enumerate() {
             // During a move, each of the two sets needs its majority.
             for set in [&shard.current, &shard.outgoing].into_iter().filter(|set| !set.is_empty()) {
                 let replicas: BTreeSet<NodeId> = set.iter().copied().collect();
-                let faults = self.faults.clone().among(&replicas);
-                let leader = self.leader.filter(|leader| replicas.contains(leader));
-                let case = Case { replicas: &replicas, faults: &faults, leader, ..self.clone() };
-                plans.push((number, Reverse(faults.slow.values().sum::<u64>()), case.predict()?));
+                let delay_ms: u64 = set.iter().filter_map(|node| self.faults.slow.get(node)).sum();
+                let plan = Case { replicas: &replicas, ..self.clone() }.plan_shard(shard, conditions)?;
+                plans.push((number, (conditions.health(shard).service, Reverse(delay_ms)), plan));
             }
         }
-        let weakest = plans.into_iter().min_by_key(|(_, delay, Plan { budget, .. })| {
-            (budget.majority, budget.disks, budget.eventual, *delay)
+        let weakest = plans.into_iter().min_by_key(|(_, (service, delay), Plan { budget, led, .. })| {
+            (budget.majority, *led, *service, budget.disks, budget.eventual, *delay)
         });
         let (number, _, mut plan) = weakest.ok_or_else(|| {
             FaultError::new("the shards of a balanced keyspace are unknown", "use another node")
@@ -71,22 +78,25 @@ impl Case<'_> {
         let scope = match is_assumed {
             true => format!("The plan assumes the least lucky shard that the placer may create, on {nodes}."),
             false => {
-                format!("{} The plan shows the weakest shard, {number}, on {nodes}.", self.tally(shards))
+                format!(
+                    "{} The plan shows the weakest shard, {number}, on {nodes}.",
+                    tally(shards, conditions)
+                )
             }
         };
         plan.says.insert(0, scope);
         plan.add_forwarders(self.replicas, self.faults);
         Ok(plan)
     }
+}
 
-    fn tally(&self, shards: &[&ShardReplicas]) -> String {
-        let stopped =
-            shards.iter().enumerate().filter(|(_, shard)| spare_nodes(shard, self.faults).is_none());
-        let stopped: Vec<String> = stopped.map(|(number, _)| number.to_string()).collect();
-        match stopped.len() {
-            0 => "Every shard keeps its majority.".to_owned(),
-            count => format!("The faults stop {count} of {} shards: {}.", shards.len(), stopped.join(", ")),
-        }
+fn tally(shards: &[&ShardReplicas], conditions: &Conditions) -> String {
+    let stopped =
+        shards.iter().enumerate().filter(|(_, shard)| conditions.health(shard).service.is_stopped());
+    let stopped: Vec<String> = stopped.map(|(number, _)| number.to_string()).collect();
+    match stopped.len() {
+        0 => "Every shard keeps its majority.".to_owned(),
+        count => format!("The faults stop {count} of {} shards: {}.", shards.len(), stopped.join(", ")),
     }
 }
 
@@ -136,7 +146,7 @@ mod tests {
             timing: Timing::default(),
             faults: &faults,
         };
-        case.plan_placed(&shards.each_ref(), false).unwrap()
+        case.plan_placed(&shards.each_ref(), &faults.conditions((0..6).map(NodeId)), false).unwrap()
     }
 
     #[test]

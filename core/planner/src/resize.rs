@@ -79,6 +79,7 @@ impl Resize {
         let facts = ChangeFacts {
             reachable,
             reports,
+            full: faults.full.clone(),
             shards: shards.to_vec(),
             has_placement: self.data_nodes.is_some(),
             ..ChangeFacts::default()

@@ -1,15 +1,15 @@
 //! Predictions for the shards that are not simply on all voters: subsets, and shards that still move. The cluster
-//! checks its changes with the same function, [`ShardReplicas::judge`].
+//! checks its changes with the same function, [`Conditions::health`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{
     Contract, GroupId, NodeId,
     contract::Replication,
-    topology::{KeyspaceLoss, ShardReplicas, name_keyspaces},
+    topology::{Conditions, KeyspaceLoss, ShardReplicas, name_keyspaces},
 };
 
-use crate::{Faults, faults::pair};
+use crate::{Faults, placed::assumed_replicas};
 
 /// One shard for each keyspace of a described cluster. A subset is assumed to be on the nodes that fail.
 pub fn assumed_shards(
@@ -28,14 +28,25 @@ pub fn assumed_shards(
     contracts.iter().map(shard).collect()
 }
 
-/// Number of further nodes that may fail until no replica of a shard reaches a quorum; `None` if none does.
-pub fn spare_nodes(shard: &ShardReplicas, faults: &Faults) -> Option<usize> {
-    let running = || shard.all().filter(|node| !faults.is_down(*node));
-    let spare_at = |from: NodeId| {
-        let reachable = running().filter(|node| !faults.cut.contains(&pair(from, *node))).collect();
-        shard.judge(&[], &reachable).spare_nodes
+/// The meta group on these voters.
+pub fn assumed_meta(voters: &BTreeSet<NodeId>) -> ShardReplicas {
+    ShardReplicas::settled("meta", GroupId::META, Contract::default(), voters.iter().copied().collect())
+}
+
+/// The least lucky shard of each balanced keyspace, on some of these nodes.
+pub fn assumed_placement(
+    contracts: &BTreeMap<String, Contract>,
+    nodes: &BTreeSet<NodeId>,
+    zones: &BTreeMap<NodeId, String>,
+    faults: &Faults,
+) -> Vec<ShardReplicas> {
+    let shard = |(name, contract): (&String, &Contract)| {
+        let contract = contract.resolved(nodes.len() as u32);
+        let current = assumed_replicas(contract.replicas.unwrap_or(0), nodes, zones, faults);
+        let settled = ShardReplicas::settled(name, GroupId::of_keyspace(1), contract, current);
+        ShardReplicas { fixed_replicas: contract.replicas, ..settled }
     };
-    running().filter_map(spare_at).max()
+    contracts.iter().filter(|(_, contract)| contract.is_placed()).map(shard).collect()
 }
 
 /// Sentences about the effect of faults on those shards whose replicas are not exactly the voters.
@@ -43,7 +54,10 @@ pub fn shard_risks(shards: &[ShardReplicas], voters: &BTreeSet<NodeId>, faults: 
     let differs = |shard: &&ShardReplicas| shard.is_moving() || BTreeSet::from_iter(shard.all()) != *voters;
     let shards: Vec<ShardReplicas> = shards.iter().filter(differs).cloned().collect();
     let destroyed: Vec<NodeId> = faults.destroyed.iter().copied().collect();
-    let stopped = shards.iter().filter(|shard| shard.needs_quorum() && spare_nodes(shard, faults).is_none());
+    let conditions: Conditions = faults.conditions(shards.iter().flat_map(ShardReplicas::all));
+    let stopped = shards
+        .iter()
+        .filter(|shard| shard.needs_quorum() && conditions.health(shard).spare_for_quorum.is_none());
     let stuck = shards.iter().filter(|shard| shard.judge(&destroyed, voters).needs_recovery);
     let stopped = name_keyspaces(stopped).map(|names| {
         format!("Shards of {names} have no quorum, because too few of their replicas can be reached.")

@@ -8,13 +8,14 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use gateway::METRICS_CONTENT_TYPE;
+use node::NodeStatus;
 use quorate_api::status::{Health, Readiness};
 use serde_json::{Map, Value, json};
 use types::ErrorCode;
 
 use super::{
     HttpProblem, RequestState, openapi, params,
-    status::{not_ready, not_serving, warnings},
+    status::{not_fit_for_traffic, not_ready, not_serving, warnings},
 };
 use crate::explain;
 use crate::route::{Content, Parameter, Route, parameters::words};
@@ -26,10 +27,13 @@ const READY_FOR: Parameter = Parameter::query(
      ready.",
 );
 
+const SERVES_FOR: Parameter = READY_FOR.described("Count only the shards of this keyspace as served.");
+
 const CODE: Parameter = Parameter::path("code", || words(ErrorCode::ALL, ErrorCode::name), "Error code.");
 
 pub(super) fn routes() -> Vec<Route> {
-    let ready_summary = "Check that this node can serve every keyspace";
+    let ready_summary = "Check that this node serves all its replicas, so that another node may stop";
+    let serving_summary = "Check that this node may take traffic";
     let error_summary = "Explain an error code, and what to do about it";
     vec![
         Route::new(Method::GET, "/healthz", healthz, "getHealth", "Check that the node is alive")
@@ -39,6 +43,10 @@ pub(super) fn routes() -> Vec<Route> {
             .parameters(&[READY_FOR])
             .response(200, Content::json::<Readiness>("The node is ready."))
             .response(503, Content::json::<Readiness>("The node is not ready; the body has the reasons.")),
+        Route::new(Method::GET, "/servez", servez, "getServing", serving_summary)
+            .parameters(&[SERVES_FOR])
+            .response(200, Content::json::<Readiness>("The node has caught up, and can serve some shard."))
+            .response(503, Content::json::<Readiness>("Use another node; the body has the reasons.")),
         Route::new(Method::GET, "/metrics", metrics, "getMetrics", "Return metrics for Prometheus").response(
             200,
             Content::text("application/openmetrics-text", "Metrics in the OpenMetrics text format."),
@@ -69,16 +77,31 @@ async fn healthz(state: RequestState) -> Response {
     (code, Json(Health { alive, reasons })).into_response()
 }
 
-/// `GET /readyz`: the node is [ready](not_ready), or the named keyspace can be served. Other parameters are ignored,
-/// since some probes add their own.
+/// `GET /readyz`: the node is [ready](not_ready), or the named keyspace can be served.
 async fn readyz(state: RequestState, uri: Uri) -> Response {
+    let check: ProbeCheck = |state, status, keyspace| match keyspace {
+        None => not_ready(state, status),
+        Some(keyspace) => not_serving(state, status, keyspace),
+    };
+    probe(state, uri, check).await
+}
+
+/// `GET /servez`: the node may [take traffic](not_fit_for_traffic).
+async fn servez(state: RequestState, uri: Uri) -> Response {
+    probe(state, uri, not_fit_for_traffic).await
+}
+
+/// Finds the reasons why a probe fails, for the keyspace that the request names.
+type ProbeCheck = fn(&RequestState, &NodeStatus, Option<&str>) -> Vec<String>;
+
+/// Other parameters than the keyspace are ignored, since some probes add their own.
+async fn probe(state: RequestState, uri: Uri, check: ProbeCheck) -> Response {
     let keyspace = params::Query::of(&uri).ok().and_then(|mut query| query.bytes("keyspace"));
     let status = state.probe_status().await;
     let mut warnings = warnings(&state, status.as_ref().ok());
-    let mut reasons = match (status, keyspace) {
-        (Err(problem), _) => vec![problem.message],
-        (Ok(status), None) => not_ready(&state, &status),
-        (Ok(status), Some(keyspace)) => not_serving(&state, &status, &String::from_utf8_lossy(&keyspace)),
+    let mut reasons = match status {
+        Err(problem) => vec![problem.message],
+        Ok(status) => check(&state, &status, keyspace.as_deref().map(String::from_utf8_lossy).as_deref()),
     };
     reasons.extend(state.known_members().and_then(|members| members.refusal()));
     reasons.extend(state.stalls());

@@ -25,6 +25,7 @@ mod disk_space;
 mod events;
 mod explain;
 mod fence;
+mod health;
 mod idempotency;
 mod kafka_users;
 mod keys;

@@ -8,7 +8,7 @@ use gateway::{Caller, ConnectionPermit, Gateway, access::SentCredential};
 use types::{ErrorCode, Problem};
 
 /// Paths that need no login, for load balancers and supervisors without secrets.
-pub(super) const OPEN_PATHS: [&str; 2] = ["/healthz", "/readyz"];
+pub(super) const OPEN_PATHS: [&str; 3] = ["/healthz", "/readyz", "/servez"];
 
 /// The user of a connection's last request. The connection counts against that user's limit.
 #[derive(Clone, Default)]

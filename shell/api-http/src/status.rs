@@ -10,18 +10,22 @@ use gateway::{
     member::{Member, reachable},
 };
 use node::{
-    ClockStatus, GroupStatus, LeaderlessStatus, NodeStatus, PeerClock, slow_log::LogStatus,
+    ClockStatus, GroupStatus, LeaderlessStatus, NodeStatus, PeerClock, SpaceLevel, slow_log::LogStatus,
     suspicion::PeerStatus,
 };
 use quorate_api::{
     keyspaces::ShardLeaders,
     status::{self as api, Status, StatusInDetail},
 };
-use types::{NodeId, Timing, limits::VALUE_BYTES_MAX, topology::NodeState};
+use types::{
+    NodeId, Timing,
+    limits::VALUE_BYTES_MAX,
+    topology::{Impairment, NodeState, Service, ShardReplicas},
+};
 
 use super::{HttpApi, HttpProblem, RequestState, disk_space};
 use crate::{
-    idempotency, nodes, params, path, placer, replicas,
+    health, idempotency, nodes, params, path, placer, replicas,
     route::{Content, Route, parameters::KEYSPACE},
 };
 
@@ -65,7 +69,14 @@ async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem
     let is_data = data_nodes.contains(&status.node.0);
     let spread = view.contracts().into_iter().filter(|(_, contract)| is_data || contract.is_placed());
     let shard_leaders = spread.map(|(name, _)| (name.clone(), leaders_of(&status, &name))).collect();
-    Ok(Json(StatusInDetail { status: in_body(&state.api, status), disk_usage, data_nodes, shard_leaders }))
+    let health = health::in_body(&status.shards, &status.conditions);
+    Ok(Json(StatusInDetail {
+        status: in_body(&state.api, status),
+        disk_usage,
+        data_nodes,
+        shard_leaders,
+        health,
+    }))
 }
 
 /// This node's status, for clients and for peers.
@@ -82,11 +93,14 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(stalled_changes(&status));
     warnings.extend(placer::warnings(state, &status));
     warnings.extend(status.idempotency.iter().filter_map(idempotency::short_window));
+    warnings.extend(status.scrub.warning());
     let NodeStatus {
         node,
         members,
         timing,
         groups,
+        shards: _,
+        conditions: _,
         remote_shards,
         leaderless,
         paxos,
@@ -104,6 +118,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         decided_anew: _,
         change_waits: _,
         placer: _,
+        scrub: _,
     } = status;
     let Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = timing;
     let LogStatus { sync_us, hand_overs, last_hand_over_ms } = log;
@@ -167,6 +182,7 @@ pub(super) fn warnings(state: &Gateway, status: Option<&NodeStatus>) -> Vec<Stri
     warnings.extend(state.known_members().map(|members| members.refusals()).unwrap_or_default());
     warnings.extend(status.and_then(|status| disk_space::warning(&status.disk)));
     warnings.extend(status.iter().flat_map(|status| &status.groups).filter_map(differences));
+    warnings.extend(state.slow_link_warning());
     warnings.extend(status.and_then(|status| wrong_clock(&status.clock)));
     warnings.extend(status.iter().flat_map(|status| &status.leaderless).filter_map(long_values));
     warnings
@@ -271,6 +287,10 @@ pub(super) fn not_serving(state: &RequestState, status: &NodeStatus, keyspace: &
     reasons.extend(groups().filter_map(incomplete).chain(outside(state)));
     let unled = status.remote_shards.iter().filter(|of| of.keyspace == keyspace && of.leader.is_none());
     reasons.extend(unled.map(|of| format!("no leader is known for shard {} of {keyspace}", of.shard)));
+    let mut shards = status.shards.iter().filter(|shard| shard.keyspace == keyspace);
+    if shards.any(|shard| status.conditions.health(shard).impairment == Some(Impairment::NoMeta)) {
+        reasons.push("this node cannot confirm its users with a majority of the voters".to_owned());
+    }
     let is_connected = status.groups.first().is_some_and(|meta| meta.leader.is_some());
     let forwards = state.view().is_ok_and(|view| {
         let is_data = view.topology().borrow().is_data(status.node);
@@ -283,6 +303,37 @@ pub(super) fn not_serving(state: &RequestState, status: &NodeStatus, keyspace: &
     if !is_served {
         reasons.push(format!("keyspace {keyspace:?} has no replica in service on this node"));
     }
+    reasons
+}
+
+/// Reasons why the node should get no traffic, for one keyspace or for any; empty if it may.
+pub(super) fn not_fit_for_traffic(
+    state: &RequestState,
+    status: &NodeStatus,
+    keyspace: Option<&str>,
+) -> Vec<String> {
+    let is_degraded = |shard: &ShardReplicas| {
+        let own = status.groups.iter().find(|group| group.group == shard.group);
+        own.and_then(|group| group.provisional.as_ref()).is_some_and(|of| of.degraded.is_some())
+    };
+    let is_served = |shard: &ShardReplicas| match status.conditions.health(shard).service {
+        Service::Provisional => is_degraded(shard),
+        service => !service.is_stopped(),
+    };
+    let mut shards =
+        status.shards.iter().skip(1).filter(|shard| keyspace.is_none_or(|name| shard.keyspace == name));
+    let mut reasons = Vec::new();
+    if !shards.any(is_served) {
+        let scope = keyspace.map(|name| format!(" of keyspace {name:?}")).unwrap_or_default();
+        reasons.push(format!("this node can serve no shard{scope}"));
+    }
+    let led = || status.settled_groups().filter(|group| group.leader.is_some());
+    // A disk without room for entries cannot catch up, and clients must reach its node to delete data.
+    if status.disk.room >= SpaceLevel::Following || led().next().is_none() {
+        reasons.extend(state.known_members().and_then(|members| members.not_caught_up_with_leaders()));
+    }
+    reasons.extend(led().filter_map(incomplete).chain(outside(state)));
+    reasons.extend(state.not_admitting().or_else(|| state.users_outdated(&state.caller)));
     reasons
 }
 

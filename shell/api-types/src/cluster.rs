@@ -1,10 +1,12 @@
 //! The state of the whole cluster, as one node has gathered it. Its size depends only on the numbers of nodes and
-//! keyspaces.
+//! keyspaces, apart from the numbers of the shards with a problem.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{keyspaces::Contract, nodes::Node, status::DiskStatus, upgrade::UpgradeStatus};
+use crate::{
+    health::ClusterHealth, keyspaces::Contract, nodes::Node, status::DiskStatus, upgrade::UpgradeStatus,
+};
 
 /// The state of all nodes and keyspaces, as one node has gathered it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -53,6 +55,9 @@ pub struct ClusterInDetail {
     /// balanced keyspaces, and its membership stays `learner`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_nodes: Vec<u64>,
+    /// The health of all shards; absent while the node joins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<ClusterHealth>,
 }
 
 /// The streams and the present fault tolerance of a keyspace.

@@ -24,6 +24,7 @@ pub mod binary;
 pub mod cluster;
 pub mod collections;
 pub mod conflicts;
+pub mod health;
 pub mod kafka_users;
 pub mod keys;
 pub mod keyspaces;

@@ -317,6 +317,23 @@ pub struct Promotion {
     pub dry_run: bool,
 }
 
+/// A request to let a leaving node stay.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct RemovalCancellation {
+    /// Checks the change and describes its result, but does not make it.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub dry_run: bool,
+}
+
+impl RemovalCancellation {
+    /// A cancellation, or only its dry run.
+    pub fn new(dry_run: bool) -> RemovalCancellation {
+        RemovalCancellation { dry_run }
+    }
+}
+
 /// A request to remove a node, or to withdraw its invitation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -386,6 +403,19 @@ pub struct NodeChange {
     /// The nodes after the change.
     #[serde(default)]
     pub cluster: Nodes,
+}
+
+/// The result of a change of nodes. The change is recorded, and the cluster carries it out in the background.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NodeChange")]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct NodeChangeInDetail {
+    /// The part that release 0.4.0 sends too.
+    #[serde(flatten)]
+    pub change: NodeChange,
+    /// A sentence for each zone whose loss would stop shards once the change is complete; absent if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The text that admits one empty disk under a node's number.

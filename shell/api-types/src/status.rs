@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    health::ClusterHealth,
     receipt::ROLES,
     replicas::{GroupStatus, LeaderlessStatus, PaxosStatus},
 };
@@ -92,6 +93,9 @@ pub struct StatusInDetail {
     /// are none. The list is empty for a keyspace without leaders.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shard_leaders: BTreeMap<String, Vec<Option<u64>>>,
+    /// The health of all shards; absent while the node joins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<ClusterHealth>,
 }
 
 /// Free space of a node's disk, and the writes that it suffices for.
@@ -226,7 +230,7 @@ pub struct Health {
 /// Whether a node can serve requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Readiness {
-    /// Whether the node serves every keyspace.
+    /// Whether the probe passes.
     pub ready: bool,
     /// Reasons why the node is not ready; empty if it is ready.
     pub reasons: Vec<String>,

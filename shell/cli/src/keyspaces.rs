@@ -15,6 +15,7 @@ use quorate::{
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+use survey::plan::Cluster;
 use types::{
     Contract,
     contract::{Changes, KeyHash, OnPartition},
@@ -401,15 +402,23 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
         return Err(Failure::usage(message).next("omit --keyspace to apply the whole file"));
     }
     let client = args.connection.client()?;
-    let data_nodes = match file.keyspaces.values().any(Contract::is_placed) {
-        true => client.nodes_in_detail(false).send().await?.data_nodes.len() as u32,
-        false => 0,
+    let listed = match file.keyspaces.values().any(Contract::is_placed) {
+        true => Some(client.nodes_in_detail(false).send().await?),
+        // Release 0.1.0 lists no nodes.
+        false if args.dry_run => client.nodes_in_detail(false).send().await.ok(),
+        false => None,
     };
+    let data_nodes = listed.as_ref().map_or(0, |listed| listed.data_nodes.len() as u32);
     let difference = Difference::of(&file, &client.keyspaces().send().await?.into_result(), data_nodes)?;
     if json {
         say!("{}", difference.json(args.dry_run));
     } else {
         difference.print();
+    }
+    if let Some(listed) = &listed {
+        let cluster =
+            Cluster::after_changes(&listed.cluster.nodes, &listed.data_nodes, file.keyspaces.clone());
+        cluster.zone_warnings().iter().for_each(|warning| note(warning, None));
     }
     if !difference.refused.is_empty() {
         return Err(Failure::new(

@@ -30,7 +30,8 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     let mut faults = faults(&args).map_err(wrong)?;
     let (mut cluster, mut reported) = cluster(&args, json).await?;
     args.lose_zone.iter().try_for_each(|zone| cluster.lose_zone(zone, &mut faults)).map_err(wrong)?;
-    cluster.add_silent(&mut faults);
+    cluster.add_present(&mut faults);
+    cluster.has_users |= args.users;
     if cluster.shards.is_empty() {
         cluster.shards = assumed_shards(&args, &cluster, &faults);
         cluster.assume_placement(&faults);
@@ -59,6 +60,7 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     let unpredictable = remove_unpredictable(&mut cluster, &reported)?;
     let Plans { planned: plans, not_planned } = cluster.plans(&faults).map_err(wrong)?;
     let shard_risks = cluster.shard_risks(&all_faults);
+    let warnings = cluster.zone_warnings();
     if let [name] = &not_planned[..]
         && plans.is_empty()
         && shard_risks.is_empty()
@@ -81,6 +83,9 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         }
         if !shard_risks.is_empty() {
             all["shard_risks"] = json!(shard_risks);
+        }
+        if !warnings.is_empty() {
+            all["warnings"] = json!(warnings);
         }
         for (name, contract) in &reported {
             all["unknown_settings"][name] = json!(contract.later);
@@ -121,6 +126,7 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
             not_planned.join(", ")
         );
     }
+    warnings.iter().for_each(|warning| say!("\nwarning: {warning}"));
     Ok(())
 }
 
@@ -200,6 +206,7 @@ fn faults(args: &args::Plan) -> Result<Faults, FaultError> {
     let mut faults = Faults::default();
     args.lose.iter().try_for_each(|text| faults.lose(text))?;
     args.destroy.iter().try_for_each(|text| faults.destroy(text))?;
+    args.full.iter().try_for_each(|text| faults.fill(text))?;
     args.cut.iter().try_for_each(|text| faults.split(text))?;
     args.slow.iter().try_for_each(|text| faults.slow_down(text))?;
     Ok(faults)
@@ -251,6 +258,10 @@ async fn running(
     };
     let known = contracts.iter().map(|(name, contract)| (name.clone(), contract.known)).collect();
     let mut cluster = Cluster::running(&statuses, known);
+    for health in status::health_views(&answers) {
+        cluster.has_users |= health.has_users;
+        cluster.full.extend(health.full_nodes.into_iter().map(NodeId));
+    }
     cluster.set_data_nodes(&status::data_nodes(&answers));
     if !cluster.contracts.is_empty() {
         cluster.set_shards(&connection.client()?.nodes_in_detail(true).send().await?.into_result());
@@ -278,6 +289,7 @@ fn heading(cluster: &Cluster, faults: &Faults) -> String {
         ("lost", list(&lost)),
         ("already unreachable", list(&cluster.silent)),
         ("destroyed", list(&faults.destroyed)),
+        ("full", list(&faults.full)),
         ("no link", cut.join(", ")),
         ("slow", slow.join(", ")),
     ];

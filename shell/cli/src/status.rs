@@ -1,11 +1,14 @@
 //! `quorate status`: the status of all endpoints side by side.
 
-use cli_support::status::{Copies, Overview, StatusResult, ask_all, denial, notes, shard_leaders, statuses};
+use cli_support::status::{
+    Copies, HealthVerdict, Overview, StatusResult, ask_all, denial, notes, shard_leaders, statuses,
+};
+use serde_json::json;
 
 use crate::{
     args::{Connection, KEYSPACE_DEFAULT},
     failure::{Exit, Failure},
-    output::{cell, coloured_line, say, say_result},
+    output::{cell, coloured_line, say, say_result, with_fields},
 };
 
 /// Runs `quorate status`.
@@ -15,9 +18,10 @@ use crate::{
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, answers) = ask_all(connection).await?;
     let denied = denial(&answers);
-    let mut notes = notes(&endpoints, &answers);
+    let verdict = HealthVerdict::of(&connection.keyspace, &answers);
+    let mut notes = [verdict.lines(), notes(&endpoints, &answers)].concat();
     let shown = match Copies::of(&connection.keyspace, &endpoints, &answers) {
-        Some(copies) => show_copies(&copies, json),
+        Some(copies) => show_copies(&copies, &verdict, json),
         None => {
             let leaders = shard_leaders(&connection.keyspace, &answers);
             let is_unknown = leaders.is_none() && is_unknown(&connection.keyspace, &answers);
@@ -26,7 +30,7 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
                 notes.insert(0, format!("leaders of the shards of {}: {leaders}", connection.keyspace));
             }
             // A cluster without a majority may only be waiting to create the keyspace.
-            match show_overview(&Overview::of(&connection.keyspace, &endpoints, answers), json) {
+            match show_overview(&Overview::of(&connection.keyspace, &endpoints, answers), &verdict, json) {
                 Ok(()) if is_unknown => {
                     let message =
                         format!("no node that answers knows the keyspace {:?}", connection.keyspace);
@@ -40,7 +44,9 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     if !json {
         notes.iter().for_each(|note| say!("{note}"));
     }
-    denied.map_or(shown, |denied| Err(Failure { exit: Exit::Unavailable, ..denied }))
+    denied.map_or(shown.and_then(|()| verdict.check()), |denied| {
+        Err(Failure { exit: Exit::Unavailable, ..denied })
+    })
 }
 
 /// The failure of a keyspace whose shards may be on other nodes than the endpoints.
@@ -66,11 +72,11 @@ fn is_unknown(keyspace: &str, answers: &[StatusResult]) -> bool {
     keyspace != KEYSPACE_DEFAULT && groups.peek().is_some() && groups.all(|group| group.keyspace != keyspace)
 }
 
-fn show_overview(overview: &Overview, json: bool) -> Result<(), Failure> {
+fn show_overview(overview: &Overview, verdict: &HealthVerdict<'_>, json: bool) -> Result<(), Failure> {
     if json {
-        say!("{}", overview.json());
+        say!("{}", with_fields(overview.json(), [("health", json!(verdict.health))]));
     } else {
-        coloured_line(&overview.table().to_string());
+        coloured_line(&overview.table(verdict.is_whole()).to_string());
     }
     let next = "NO_QUORUM is explained by `quorate explain NO_QUORUM`; look at the nodes that do not answer";
     match (overview.leader, overview.quorum) {
@@ -87,8 +93,13 @@ fn show_overview(overview: &Overview, json: bool) -> Result<(), Failure> {
     }
 }
 
-fn show_copies(copies: &Copies, json: bool) -> Result<(), Failure> {
-    say_result!(json, copies.json(), "{}", copies.table());
+fn show_copies(copies: &Copies, verdict: &HealthVerdict<'_>, json: bool) -> Result<(), Failure> {
+    say_result!(
+        json,
+        with_fields(copies.json(), [("health", json!(verdict.health))]),
+        "{}",
+        copies.table(verdict.is_whole())
+    );
     if copies.serves() {
         return Ok(());
     }

@@ -477,7 +477,7 @@ impl NodeHandle {
     pub fn status(&self) -> BoxFuture<'_, Result<NodeStatus, Problem>> {
         Box::pin(async move {
             self.pass.check_own("read status", Need::Cluster(Action::Monitor)).await?;
-            self.node.link.status().await
+            self.node.status().await
         })
     }
 

@@ -11,9 +11,10 @@ use tokio::time::Instant;
 use types::{ClusterVersion, Feature, NodeId, Problem, contract::Read};
 
 use crate::{
+    access::Strictness,
     backups::last_backup_ms,
     caller::Caller,
-    handle::NodeHandle,
+    handle::{NodeHandle, RunningNode},
     peers::{Question, StatusSource},
     state::Gateway,
     streams,
@@ -65,6 +66,12 @@ impl Gateway {
         self.access().is_newcomer().then(|| self.setup_warning().unwrap_or_else(waits))
     }
 
+    /// The reason why this node admits not even weak reads of this caller.
+    pub fn users_outdated(&self, caller: &Caller) -> Option<String> {
+        let reason = "this node has not confirmed its users with a majority within `stale_s`";
+        (!self.access().is_fresh(caller, Strictness::Lenient)).then(|| reason.to_owned())
+    }
+
     /// The requests for data that this node has answered for its clients.
     pub fn traffic(&self) -> Traffic {
         self.running().map(|node| node.traffic.read()).unwrap_or_default()
@@ -83,7 +90,7 @@ impl Gateway {
 
     /// The node's status for a probe of its health. Nothing is checked, so the probe must show no details.
     pub fn probe_status(&self) -> BoxFuture<'_, Result<NodeStatus, Problem>> {
-        Box::pin(async move { self.running()?.link.status().await })
+        Box::pin(async move { self.running()?.status().await })
     }
 
     /// Reads a key of a keyspace for a probe of its health. Nothing is checked, and nothing of the key is returned.
@@ -113,6 +120,17 @@ impl Gateway {
         };
         let status = self.probe_status().await?;
         Ok(!view.own_replicas(&status, keyspace).contains_key(&contract.sharding().shard_of(PROBE_KEY)))
+    }
+}
+
+impl RunningNode {
+    /// The node's status, with the conditions that only the server knows: its connections and its users.
+    pub(crate) async fn status(&self) -> Result<NodeStatus, Problem> {
+        let mut status = self.link.status().await?;
+        status.conditions.reachable = self.members.contacts(&status);
+        status.conditions.users_in =
+            status.shards.first().filter(|_| self.access.policies().has_record()).cloned();
+        Ok(status)
     }
 }
 

@@ -5,6 +5,7 @@
 mod admission;
 mod changes;
 mod groups;
+mod health;
 mod idempotency;
 mod lanes;
 mod leaderless;
@@ -14,10 +15,13 @@ mod placer;
 mod process;
 mod provisional;
 mod redis;
+mod scrub;
 
 use std::{
+    collections::BTreeMap,
     fmt::Debug,
     sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicU64},
+    time::Duration,
 };
 
 use node::NodeStatus;
@@ -30,6 +34,7 @@ use prometheus_client::{
     },
     registry::{Registry, Unit},
 };
+use types::NodeId;
 
 pub use admission::AdmissionMetrics;
 pub(crate) use groups::GroupMetrics;
@@ -60,6 +65,8 @@ pub struct Metrics {
     pub admission: AdmissionMetrics,
     changes: changes::ChangeMetrics,
     placer: placer::PlacerMetrics,
+    health: health::HealthMetrics,
+    scrub: scrub::ScrubMetrics,
     pub(crate) groups: GroupMetrics,
     pub(crate) lanes: LaneMetrics,
     pub(crate) round_seconds: Counter<f64, AtomicU64>,
@@ -97,6 +104,8 @@ impl Default for Metrics {
             admission: AdmissionMetrics::register(of),
             changes: changes::ChangeMetrics::register(of),
             placer: placer::PlacerMetrics::register(of),
+            health: health::HealthMetrics::register(of),
+            scrub: scrub::ScrubMetrics::register(of),
             groups: GroupMetrics::register(of),
             lanes: LaneMetrics::register(of),
             round_seconds: Counter::default(),
@@ -178,6 +187,12 @@ impl Metrics {
         self.peers.clone()
     }
 
+    /// The sustained round trip to each peer that responds.
+    pub fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
+        let links = self.peers.get().map(|peers| peers.links()).unwrap_or_default();
+        links.into_iter().filter_map(|(peer, link)| Some((peer, link.round_trip.sustained()?))).collect()
+    }
+
     /// Adds the counters of the peer transport.
     pub(crate) fn add_peers(&self, peers: Arc<PeerMetrics>) {
         self.register(|registry| registry.register_collector(Box::new(peers::PeerCollector(peers.clone()))));
@@ -191,6 +206,8 @@ impl Metrics {
         if let Some(status) = status {
             self.changes.update(status);
             self.placer.update(status);
+            self.health.update(status);
+            self.scrub.update(&status.scrub);
             self.groups.update(status);
             self.provisional.update(status);
             self.idempotency.update(status);

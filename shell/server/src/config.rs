@@ -111,7 +111,7 @@ pub struct ServerConfig {
     /// TLS of the HTTP API. Without it, connections are not encrypted.
     pub http_tls: Option<DoorCertificates>,
     /// File with the bearer tokens that HTTP clients may use, one per line. Each request must carry one of these tokens
-    /// or the credential of a stored user, except requests for `/healthz` and `/readyz`. Without the file, no token is
+    /// or the credential of a stored user, except `/healthz`, `/readyz` and `/servez`. Without the file, no token is
     /// required.
     pub http_tokens_file: Option<PathBuf>,
     /// Host names that clients may use to address this node's HTTP and etcd APIs. `localhost` and IP addresses are

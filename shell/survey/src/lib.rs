@@ -1,11 +1,13 @@
 //! Conclusions from the statuses of several nodes: warnings, summaries of keyspaces, and the planner's view of a
 //! running cluster. The command line requests the statuses over HTTP, and a node gathers them from its peers.
 
+pub mod conditions;
 pub mod keyspaces;
 pub mod plan;
 pub mod provisional;
 #[cfg(test)]
 mod tests;
+pub mod timeline;
 mod tolerance;
 pub mod warnings;
 pub mod words;

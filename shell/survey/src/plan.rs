@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use planner::{Case, FaultError, Faults, Plan};
 use quorate_api::{
-    nodes::{Membership, NodesInDetail, ShardPlacement},
+    nodes::{Membership, Node, NodesInDetail, ShardPlacement},
     status::{self as api, Status},
 };
 use types::{
     Contract, GroupId, NodeId, Timing,
-    contract::{OnPartition, Replication},
-    topology::ShardReplicas,
+    contract::{Ack, OnPartition, Replication},
+    limits::VOTERS_MAX,
+    topology::{Conditions, ShardReplicas},
 };
 
-use crate::{hears, newest_meta, suspects};
+use crate::{conditions, hears, newest_meta, suspects};
 
 /// The cluster that the faults are applied to, running or described.
 #[derive(Debug, Default)]
@@ -39,6 +40,12 @@ pub struct Cluster {
     pub silent: BTreeSet<NodeId>,
     /// The replicas of each shard; empty if they are unknown.
     pub shards: Vec<ShardReplicas>,
+    /// Nodes whose disks are full already.
+    pub full: BTreeSet<NodeId>,
+    /// The voters that lag behind their leaders.
+    pub lagging: BTreeSet<(GroupId, NodeId)>,
+    /// Whether the cluster is known to have users.
+    pub has_users: bool,
 }
 
 /// The plans for the keyspaces of a cluster, sorted by name.
@@ -100,7 +107,44 @@ impl Cluster {
             .filter_map(one)
             .filter(|(name, leader)| nodes.contains(leader) && is_whole(name))
             .collect();
-        Cluster { nodes, learners, contracts, leaders, timing, silent, zones, ..Cluster::default() }
+        Cluster {
+            nodes,
+            learners,
+            contracts,
+            leaders,
+            timing,
+            silent,
+            zones,
+            full: conditions::full(statuses),
+            lagging: conditions::lagging(statuses),
+            ..Cluster::default()
+        }
+    }
+
+    /// Describes the cluster once the listed nodes have joined or left. Learners that wait for an operator do not count.
+    pub fn after_changes(
+        listed: &[Node],
+        data_nodes: &[u64],
+        contracts: BTreeMap<String, Contract>,
+    ) -> Cluster {
+        let mut cluster = Cluster { contracts, is_assumed: true, ..Cluster::default() };
+        let mut staying = Vec::from_iter(listed.iter().filter(|node| {
+            !matches!(node.membership, Membership::Leaving | Membership::Lost)
+                && listed.iter().all(|other| other.node == node.node || other.replaces != Some(node.node))
+        }));
+        staying.sort_by_key(|node| (node.membership != Membership::Voter, node.replaces.is_none()));
+        for node in staying {
+            let is_data = data_nodes.contains(&node.replaces.unwrap_or(node.node));
+            let takes_place = node.replaces.is_some() && !is_data;
+            let is_promoted = !is_data && !node.manual_promotion && cluster.nodes.len() < VOTERS_MAX;
+            if node.membership == Membership::Voter || takes_place || is_promoted {
+                cluster.nodes.insert(NodeId(node.node));
+            } else if is_data || !node.manual_promotion {
+                cluster.data_nodes.insert(NodeId(node.node));
+            }
+            cluster.zones.extend(node.zone.clone().map(|zone| (NodeId(node.node), zone)));
+        }
+        cluster
     }
 
     /// Takes the data nodes from a list that may also have invited nodes.
@@ -131,18 +175,47 @@ impl Cluster {
         &self.nodes | &self.learners
     }
 
-    /// Replaces the shards of each balanced keyspace with the [least lucky shard](planner::assumed_replicas).
+    /// Replaces the shards of each balanced keyspace with the [least lucky shard](planner::assumed_placement).
     pub fn assume_placement(&mut self, faults: &Faults) {
         let nodes = &self.nodes | &self.data_nodes;
         self.shards.retain(|shard| !shard.contract.is_placed());
-        for (name, contract) in self.contracts.iter().filter(|(_, contract)| contract.is_placed()) {
-            let contract = contract.resolved(nodes.len() as u32);
-            let current =
-                planner::assumed_replicas(contract.replicas.unwrap_or(0), &nodes, &self.zones, faults);
-            let shard = ShardReplicas::settled(name, GroupId::of_keyspace(1), contract, current);
-            self.shards.push(ShardReplicas { fixed_replicas: contract.replicas, ..shard });
-        }
+        self.shards.extend(planner::assumed_placement(&self.contracts, &nodes, &self.zones, faults));
         self.is_assumed = true;
+    }
+
+    fn meta(&self) -> ShardReplicas {
+        let listed = self.shards.iter().find(|shard| shard.group == GroupId::META);
+        listed.cloned().unwrap_or_else(|| planner::assumed_meta(&self.nodes))
+    }
+
+    fn conditions(&self, faults: &Faults) -> Conditions {
+        Conditions {
+            lagging: self.lagging.clone(),
+            users_in: self.has_users.then(|| self.meta()),
+            ..faults.conditions(self.members())
+        }
+    }
+
+    /// A warning for each zone whose loss would stop shards. An assumed shard is the least lucky one for that zone.
+    pub fn zone_warnings(&self) -> Vec<String> {
+        let (hosts, mut zones) = (&self.nodes | &self.data_nodes, self.zones.clone());
+        zones.retain(|node, _| hosts.contains(node));
+        let mut shards = vec![self.meta()];
+        if self.is_assumed {
+            for zone in BTreeSet::from_iter(zones.values()) {
+                let lost = hosts.iter().copied().filter(|node| zones.get(node) == Some(zone)).collect();
+                let faults = Faults { lost, ..Faults::default() };
+                let on_voters = planner::assumed_shards(&self.contracts, &self.nodes, &faults);
+                shards.extend(on_voters.into_iter().filter(|shard| !shard.contract.is_placed()));
+                shards.extend(planner::assumed_placement(&self.contracts, &hosts, &zones, &faults));
+            }
+        } else {
+            shards.extend(self.shards.iter().filter(|it| self.contracts.contains_key(&it.keyspace)).cloned());
+        }
+        Conditions { zones, ..self.conditions(&Faults::default()) }
+            .zone_warnings(&shards)
+            .into_values()
+            .collect()
     }
 
     /// Adds the nodes of a zone to the lost nodes.
@@ -168,8 +241,9 @@ impl Cluster {
         planner::shard_risks(&Vec::from_iter(planned.cloned()), &self.nodes, faults)
     }
 
-    /// Adds the nodes that are silent already to the lost nodes.
-    pub fn add_silent(&self, faults: &mut Faults) {
+    /// Adds the nodes that are silent or full already to the faults.
+    pub fn add_present(&self, faults: &mut Faults) {
+        faults.full.extend(&self.full & &self.members());
         let silent: Vec<NodeId> = self.silent.iter().copied().filter(|node| !faults.is_down(*node)).collect();
         faults.lost.extend(silent);
         faults.slow.retain(|node, _| !self.silent.contains(node));
@@ -216,11 +290,29 @@ impl Cluster {
             timing: self.timing,
             faults,
         };
+        let conditions = self.conditions(faults);
+        let shards = Vec::from_iter(self.shards.iter().filter(|shard| shard.keyspace == name));
         if contract.is_placed() {
-            let shards = Vec::from_iter(self.shards.iter().filter(|shard| shard.keyspace == name));
-            return Case { replicas: &serving, ..case }.plan_placed(&shards, self.is_assumed);
+            let mut plan =
+                Case { replicas: &serving, ..case }.plan_placed(&shards, &conditions, self.is_assumed)?;
+            if !self.has_users && conditions.health(&self.meta()).service.is_stopped() {
+                plan.says.push(
+                    "The voters have no majority, so no shard is repaired. The plan assumes that there are no users, \
+                     not even etcd's: their writes and strong reads would stop (see --users)."
+                        .to_owned(),
+                );
+            }
+            return Ok(plan);
         }
-        let mut plan = Case { faults: &faults.clone().among(&self.nodes), ..case }.predict()?;
+        // The shards on all voters differ only in their lags. Moves are among the `shard_risks`.
+        let on_voters =
+            |group| ShardReplicas::settled(name, group, case.contract, self.nodes.iter().copied().collect());
+        let shards = shards.iter().map(|shard| on_voters(shard.group));
+        let weakest = shards.min_by_key(|shard| {
+            let health = conditions.health(&shard.with_ack(Ack::Quorum));
+            (health.spare_nodes, !health.awaits_catch_up)
+        });
+        let mut plan = case.plan_shard(&weakest.unwrap_or_else(|| on_voters(GroupId::META)), &conditions)?;
         plan.add_forwarders(&self.data_nodes, faults);
         Ok(plan)
     }

@@ -2,8 +2,9 @@
 
 use quorate_api::status::Status;
 use serde_json::{Value, json};
+use types::{NodeId, topology::Conditions};
 
-use crate::{keyspaces, tolerance, warnings};
+use crate::{conditions, keyspaces, tolerance, warnings};
 
 fn merged(mut base: Value, fields: Value) -> Value {
     base.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -51,7 +52,8 @@ fn suspicions_and_slow_logs_are_described_in_words() {
 fn silent_nodes_and_links_reduce_the_tolerance() {
     let node = |node, count, suspected: &[u64]| status(node, count, suspected, json!({}));
     let of = |statuses: &[&Status]| {
-        let found = tolerance(0, statuses, &[]);
+        let meta = planner::assumed_meta(&statuses[0].members.iter().map(|it| NodeId(it.node)).collect());
+        let found = tolerance(0, &[meta], &conditions::gathered(Conditions::default(), statuses));
         (found.failures, found.says)
     };
     assert_eq!(of(&[&node(0, 5, &[])]).0, Some(2));

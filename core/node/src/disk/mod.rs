@@ -7,6 +7,7 @@
 mod checkpoints;
 mod deleted;
 mod erasure;
+mod free_pages;
 pub mod log_speed;
 pub mod log_writes;
 pub mod own_log;
@@ -18,10 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::provisional::Records;
 use storage::{Format, ReadRows, Store, StoreError, wal::RecoveredGroup};
-use types::{ClusterVersion, Feature, GroupId, Limits, Now, WriteBatch, WriteSeq};
+use types::{ClusterVersion, Feature, GroupId, Limits, NodeId, Now, WriteBatch, WriteSeq};
 
 use self::log_speed::LogSpeed;
-use crate::api::NodeConfig;
+use crate::api::{NodeConfig, space_level::SpaceLevel};
 
 /// Log, store and space of a node.
 #[derive(Debug)]
@@ -35,6 +36,7 @@ pub(crate) struct Disk {
     checkpoint_times: pacing::CheckpointTimes,
     /// Earliest start of the next checkpoint, after one that found no space.
     checkpoint_not_before_ms: u64,
+    small_checkpoint: checkpoints::SmallCheckpoint,
     /// Time of the next check for files or deletions that a checkpoint would remove.
     sweep_at_ms: u64,
     /// Logs of groups that do not run: the meta group does not list them yet, or they were erased.
@@ -50,13 +52,14 @@ impl Disk {
         let batch_bytes_max = (limits.segment_bytes / 4).clamp(1, 8 * 1024 * 1024);
         store.expect_memtables_of(limits.overlay_bytes);
         Disk {
+            space: space::Space::new(&store),
             store,
             log: log_writes::LogWrites::new(batch_bytes_max),
             log_speed: LogSpeed::default(),
-            space: space::Space::default(),
             shrinking: shrink::ShrinkProgress::default(),
             checkpoint_times: pacing::CheckpointTimes::default(),
             checkpoint_not_before_ms: 0,
+            small_checkpoint: checkpoints::SmallCheckpoint::Needless,
             sweep_at_ms: 0,
             unclaimed: logs,
             deleted: deleted::DeletedGroups::default(),
@@ -81,6 +84,11 @@ impl Disk {
     /// Lends the store, the log and the space to an engine for one call.
     pub fn lend(&mut self) -> (&mut Store, &mut log_writes::LogWrites, &mut space::Space) {
         (&mut self.store, &mut self.log, &mut self.space)
+    }
+
+    /// Writes that a peer has room for, by its last heartbeat.
+    pub fn reported_room(&self, peer: NodeId) -> SpaceLevel {
+        self.space.peer_room(peer)
     }
 
     /// Takes the recovered log of a group that starts.

@@ -42,11 +42,15 @@ impl Node {
         let Node { config, directory, engines, peers, .. } = self;
         let store = self.disk.store();
         let group_status = |id| engines.group_status(now, config, directory, store, peers, id);
+        let groups = Vec::from_iter(engines.raft.ids().into_iter().map(group_status));
+        let (shards, conditions) = self.observe(now, &groups);
         NodeStatus {
             node: self.config.node,
             members: self.members(),
             timing: self.config.timing,
-            groups: self.engines.raft.ids().into_iter().map(group_status).collect(),
+            groups,
+            shards,
+            conditions,
             remote_shards: self.remote_shards(),
             leaderless: engines.leaderless_status(now, directory, store),
             paxos: engines.paxos_status(directory, store, peers),
@@ -60,6 +64,7 @@ impl Node {
             clock: self.wall_clocks.status(now, config, directory.topology()),
             peers: self.peers_heard(now),
             log: self.log_status(now),
+            scrub: self.scrub_status(now),
             upgrade: self.catalog.upgrade_status(now, config, directory.topology()),
             decided_anew: self.engines.paxos.decided_anew(),
             change_waits: self.change_waits(now),
@@ -109,21 +114,23 @@ impl Node {
 
     /// Keyspaces with a shard that has had no leader for `no_quorum_after_ms`. Waiting clients must be notified.
     pub fn without_leader(&self, now: Now) -> BTreeSet<String> {
+        self.shards_without_leader(now).into_values().map(str::to_owned).collect()
+    }
+
+    /// Groups that have had no leader for `no_quorum_after_ms`, with the names of their keyspaces.
+    pub fn shards_without_leader(&self, now: Now) -> BTreeMap<GroupId, &str> {
         types::planted!(if self.config.has_bug(types::Planted::NoLeaderUnsaid) {
-            return BTreeSet::new();
+            return BTreeMap::new();
         });
-        let limit_ms = self.config.timing.no_quorum_after_ms;
-        let mut lost = self.router.routes.without_leader(now, limit_ms);
-        let here = self.engines.raft.groups_without_leader(now, limit_ms).map(Group::id);
-        lost.extend(here.filter(|group| self.has_replica(*group)));
+        let lost = self.overdue_elections(now);
         if lost.is_empty() {
-            return BTreeSet::new();
+            return BTreeMap::new();
         }
-        let keyspaces = self
+        let shards = self
             .directory
             .iter()
-            .filter(|(_, keyspace)| keyspace.groups().any(|group| lost.contains(&group)));
-        keyspaces.map(|(name, _)| name.to_owned()).collect()
+            .flat_map(|(name, keyspace)| keyspace.groups().map(move |group| (group, name)));
+        shards.filter(|(group, _)| lost.contains(group)).collect()
     }
 
     /// This node's list of superseded writes after a position. It may lack writes that this node has not heard of yet.

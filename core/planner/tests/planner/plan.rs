@@ -101,7 +101,7 @@ prop_compose! {
             slow: slow.map(|(node, ms)| (NodeId(node), ms)).collect(),
             lost: lost.iter().copied().map(NodeId).collect(),
             cut: cut.map(|(one, other)| (NodeId(one), NodeId(other))).collect(),
-            destroyed: BTreeSet::new(),
+            ..Faults::default()
         };
         (nodes, faults)
     }

@@ -6,7 +6,9 @@
 //! The row states the goal. A Raft group's log decides its members, and its leader moves them towards that goal. Groups
 //! without a log take their [`Holders`] from the row's [stages](Stage).
 
+mod cancellation;
 mod change;
+mod health;
 mod holders;
 mod placed;
 mod promotion;
@@ -20,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     change::{ChangeFacts, Departure, TopologyChange},
+    health::{Conditions, Impairment, LAGGING_FROM_MS, Service, ShardHealth},
     holders::Holders,
     placed::{
         MoveReason, PlacedReplica, ReplicaReport, ReplicaState, ShardMove, ShardPlacement, StorageReport,

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ChangeFacts, ShardReplicas, WriteLoss};
-use crate::{ErrorCode, GroupId, NodeId, Problem};
+use super::{ChangeFacts, Conditions, Impairment, ShardHealth, ShardReplicas, WriteLoss};
+use crate::{ErrorCode, GroupId, NodeId, Problem, contract::Ack};
 
 /// The writes of one keyspace that may have been only on lost disks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl KeyspaceLoss {
                 || KeyspaceLoss { keyspace: shard.keyspace.clone(), group, loss, shards: BTreeMap::new() };
             let known = losses.entry(&shard.keyspace).or_insert_with(new);
             known.loss = known.loss.max(loss);
-            known.shards.insert(shard.group.0.saturating_sub(group.0), loss);
+            known.shards.insert(shard.number().into(), loss);
         }
         losses.into_values().collect()
     }
@@ -60,6 +60,11 @@ pub fn name_keyspaces<'a>(shards: impl IntoIterator<Item = &'a ShardReplicas>) -
 }
 
 impl ChangeFacts {
+    /// The state of the nodes, for the health of the shards.
+    pub fn conditions(&self) -> Conditions {
+        Conditions { reachable: self.reachable.clone(), full: self.full.clone(), ..Conditions::default() }
+    }
+
     /// The losses with one node's disk, also if that disk was declared lost before.
     pub fn losses_with(&self, node: NodeId) -> Vec<KeyspaceLoss> {
         let mut shards = self.shards.clone();
@@ -114,25 +119,44 @@ impl ChangeFacts {
 
     /// Refuses to empty a node while one of its balanced shards has no quorum.
     pub(super) fn refuse_stopped_shards(&self, node: NodeId) -> Result<(), Problem> {
+        let conditions = self.conditions();
         let is_stopped = |shard: &&ShardReplicas| {
             shard.contract.is_placed()
                 && shard.all().any(|holder| holder == node)
-                && shard.judge(&[], &self.reachable).spare_nodes.is_none()
+                && conditions.health(shard).spare_for_quorum.is_none()
         };
         let Some(names) = name_keyspaces(self.shards.iter().filter(is_stopped)) else { return Ok(()) };
         let message = format!("shards of {names} have no quorum, so node {node} cannot hand them over");
         Err(Problem::not_applied(ErrorCode::NoQuorum, message, "start the silent nodes first"))
     }
 
-    /// Refuses new voters on which a shard would lose the quorum that it has now.
+    /// Refuses new voters on which a shard would lose the quorum or the disk space that it has now.
     pub(super) fn refuse_move(&self, voters: &[NodeId]) -> Result<(), Problem> {
-        let serves = |shard: &ShardReplicas| shard.judge(&[], &self.reachable).spare_nodes.is_some();
-        let stops = |shard: &&ShardReplicas| {
-            shard.needs_quorum() && serves(shard) && !serves(&shard.moved_to(voters))
+        let conditions = self.conditions();
+        let health = |shard: &ShardReplicas| conditions.health(&shard.with_ack(Ack::Quorum));
+        let harmed_by = |impairment| {
+            name_keyspaces(self.shards.iter().filter(|shard| {
+                let (before, after) = (health(shard), health(&shard.moved_to(voters)));
+                let loses = |spare: fn(&ShardHealth) -> Option<usize>| {
+                    spare(&before).is_some() && spare(&after).is_none()
+                };
+                shard.needs_quorum()
+                    && after.impairment == Some(impairment)
+                    && (loses(|it| it.spare_for_quorum) || loses(|it| it.spare_nodes))
+            }))
         };
-        let Some(names) = name_keyspaces(self.shards.iter().filter(stops)) else { return Ok(()) };
-        let message = format!("shards of {names} would move to nodes of which no majority can be reached");
-        let next_step = "start the silent nodes, or remove them first with --lost";
-        Err(Problem::not_applied(ErrorCode::NoQuorum, message, next_step))
+        if let Some(names) = harmed_by(Impairment::NoQuorum) {
+            let message =
+                format!("shards of {names} would move to nodes of which no majority can be reached");
+            let next_step = "start the silent nodes, or remove them first with --lost";
+            return Err(Problem::not_applied(ErrorCode::NoQuorum, message, next_step));
+        }
+        let Some(names) = harmed_by(Impairment::NoSpace) else { return Ok(()) };
+        let message = format!("shards of {names} would move to nodes of which no majority has disk space");
+        Err(Problem::not_applied(
+            ErrorCode::NoSpace,
+            message,
+            "free space on the full nodes, or remove them first",
+        ))
     }
 }

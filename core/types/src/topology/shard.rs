@@ -1,13 +1,13 @@
-//! The replicas of one shard, and the one function that judges what a change or a fault does to them.
+//! The replicas of one shard, and the arithmetic of its quorums.
 //!
-//! [`ShardReplicas::judge`] knows no topology, so it serves any placement. Operators' commands, their dry runs, the
-//! automatic steps, the planner and the console all take their conclusions from it.
+//! [`ShardReplicas::judge`] knows no topology, so it serves any placement. The shard's
+//! [health](super::Conditions::health) builds on it.
 
 use std::collections::BTreeSet;
 
 use crate::{
     Contract, GroupId, NodeId,
-    contract::{OnPartition, Replication},
+    contract::{Ack, OnPartition, Replication},
     placement,
 };
 
@@ -77,6 +77,10 @@ impl ShardReplicas {
 
     /// Judges the shard once the disks of the nodes `lost` are gone too, while only the nodes `reachable` respond.
     pub fn judge(&self, lost: &[NodeId], reachable: &BTreeSet<NodeId>) -> ShardVerdict {
+        self.judge_by(lost, &|node| reachable.contains(&node))
+    }
+
+    pub(super) fn judge_by(&self, lost: &[NodeId], responds: &dyn Fn(NodeId) -> bool) -> ShardVerdict {
         let is_lost = |node: &NodeId| lost.contains(node) || self.lost.contains(node);
         let is_hit = |set: &[NodeId]| set.iter().any(|node| lost.contains(node) && !self.lost.contains(node));
         let (replication, is_single) = (self.contract.replication, self.contract.allows_single_copy());
@@ -99,11 +103,22 @@ impl ShardReplicas {
             verdict.needs_recovery |=
                 intact < majority && !hands_over && replication != Replication::Leaderless;
             let needs_all = is_outgoing && hands_over && (self.is_recovering || intact < majority);
-            let running = set.iter().filter(|node| !is_lost(node) && reachable.contains(node)).count();
+            let running = set.iter().filter(|node| !is_lost(node) && responds(**node)).count();
             let spare_nodes = running.checked_sub(if needs_all { intact } else { majority });
             verdict.spare_nodes = verdict.spare_nodes.min(spare_nodes);
         }
         verdict
+    }
+
+    /// The shard's number in its keyspace.
+    pub fn number(&self) -> u32 {
+        let first = GroupId::of_keyspace(self.group.create_revision()).max(GroupId::META);
+        self.group.0.saturating_sub(first.0) as u32
+    }
+
+    /// The shard for writes with this acknowledgement.
+    pub fn with_ack(&self, ack: Ack) -> ShardReplicas {
+        ShardReplicas { contract: Contract { ack, ..self.contract }, ..self.clone() }
     }
 
     /// Whether a quorum needs two sets.

@@ -16,13 +16,14 @@ use quorate_api::{
         Attention, ClusterInDetail, ClusterNode, ClusterStatus, KeyspaceDetails, KeyspaceSummary,
         NodeSummary, Warning,
     },
+    health::HealthState,
     nodes::{Node, Nodes},
     plan::{PlanRequest, PredictionInDetail},
 };
 use types::{Contract, SYSTEM_KEYSPACE, contract::Replication};
 
 use crate::{
-    HttpProblem, RequestState, keyspaces, nodes, params,
+    HttpProblem, RequestState, health, keyspaces, nodes, params,
     route::{Content, Route, parameters::DEADLINE},
     upgrade,
 };
@@ -56,8 +57,9 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
     let status = node.status().await?;
     params::Query::of(&uri)?.end("none")?;
     let upgrade = upgrade::in_body(status.upgrade.clone());
+    let (shards, own_view) = (status.shards.clone(), status.conditions.clone());
     let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
-    let (Nodes { nodes, changing, progress, .. }, shards) = nodes::known(&state, TOPOLOGY_WAIT).await?;
+    let Nodes { nodes, changing, progress, .. } = nodes::known(&state, TOPOLOGY_WAIT).await?;
     let (observer, statuses) = (state.node_id().0, snapshot.statuses());
     let mut summaries = survey::keyspaces::summaries(&statuses);
     let meta = summaries.remove(node::META_NAME).unwrap_or_default();
@@ -73,11 +75,27 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
     let keyspaces: Vec<KeyspaceSummary> = contracts(&node).into_iter().map(summary).collect();
     let mut warnings: Vec<Warning> =
         (!snapshot.is_gathered).then(|| not_gathered(observer)).into_iter().collect();
+    let conditions = survey::conditions::gathered(own_view, &statuses);
+    let health = health::in_body(&shards, &conditions);
+    for keyspace in health.iter().flat_map(|health| &health.keyspaces) {
+        let failing = keyspace.problems.iter().filter(|problem| problem.state > HealthState::AtRisk);
+        let name = Some(&keyspace.name).filter(|name| *name != node::META_NAME);
+        warnings.extend(failing.map(|problem| Warning {
+            node: None,
+            keyspace: name.cloned(),
+            message: problem.message.clone(),
+        }));
+    }
     warnings.extend(survey::warnings::of(&statuses));
     let warnings_omitted = warnings.len().saturating_sub(WARNINGS_MAX) as u64;
     warnings.truncate(WARNINGS_MAX);
-    let tolerance = survey::tolerance(observer, &statuses, &shards);
-    let tolerances = survey::keyspace_tolerances(&statuses, &shards);
+    let mut tolerance = survey::tolerance(observer, &shards, &conditions);
+    if let Some(health) =
+        health.as_ref().filter(|it| it.state > HealthState::AtRisk && tolerance.failures.is_some())
+    {
+        tolerance.says = format!("{} {}", health.says, tolerance.says);
+    }
+    let tolerances = survey::keyspace_tolerances(&shards, &conditions);
     let details = |summary @ KeyspaceSummary { name, .. }: &KeyspaceSummary| KeyspaceDetails {
         name: name.clone(),
         stream_bytes: stream_bytes(&snapshot, summary),
@@ -100,7 +118,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
         warnings_omitted,
     };
     let data_nodes = nodes::data_nodes(&node.topology().borrow());
-    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes }))
+    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes, health }))
 }
 
 /// The size of a keyspace's streams, if it is known for all shards. This node's replicas come first.

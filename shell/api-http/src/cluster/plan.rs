@@ -44,9 +44,11 @@ pub(super) async fn predict(
             return Err(Problem::not_applied(ErrorCode::KeyspaceNotFound, message, step).into());
         }
     }
+    let (shards, own_view) = (status.shards.clone(), status.conditions.clone());
     let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
-    let (_, shards) = nodes::known(&state, super::TOPOLOGY_WAIT).await?;
     let mut cluster = Cluster { shards, ..Cluster::running(&snapshot.statuses(), contracts) };
+    cluster.has_users = own_view.users_in.is_some();
+    cluster.full.extend(own_view.full);
     cluster.set_data_nodes(&nodes::data_nodes(&node.topology().borrow()));
     // A partial partition of many keyspaces takes the planner a while.
     let predicted = spawn_blocking(move || prediction(&cluster, &request)).await.map_err(|_| {
@@ -74,7 +76,7 @@ fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<PredictionInDe
             next_step: "name two different nodes in each pair of `cut`".to_owned(),
         })?;
     }
-    cluster.add_silent(&mut faults);
+    cluster.add_present(&mut faults);
     let shard_risks = cluster.shard_risks(&faults);
     let plans = cluster.plans(&faults)?;
     let has_all = request.keyspace.is_some();

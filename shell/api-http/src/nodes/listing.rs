@@ -30,13 +30,9 @@ pub(super) async fn own_view(state: &RequestState, time_limit: Duration) -> Resu
     unchecked_view(state, time_limit).await
 }
 
-/// The nodes and shards in this node's replica, for a caller whose permission `monitor` is checked already.
-pub(crate) async fn known(
-    state: &RequestState,
-    time_limit: Duration,
-) -> Result<(Nodes, Vec<ShardReplicas>), Problem> {
-    let answer = unchecked_view(state, time_limit).await?;
-    Ok((nodes(state, &answer)?, answer.facts.shards))
+/// The nodes in this node's replica, for a caller whose permission `monitor` is checked already.
+pub(crate) async fn known(state: &RequestState, time_limit: Duration) -> Result<Nodes, Problem> {
+    nodes(state, &unchecked_view(state, time_limit).await?)
 }
 
 async fn unchecked_view(state: &RequestState, time_limit: Duration) -> Result<TopologyAnswer, Problem> {
@@ -149,8 +145,8 @@ pub(crate) fn data_nodes(topology: &Topology) -> Vec<u64> {
     nodes.into_iter().map(|node| node.0).collect()
 }
 
-fn wait(ChangeWait { node, reason, message }: ChangeWait) -> api::ChangeWait {
-    api::ChangeWait { node: node.0, reason: reason.name().to_owned(), stalled: reason.is_stalled(), message }
+fn wait(ChangeWait { node, reason, is_stalled, message }: ChangeWait) -> api::ChangeWait {
+    api::ChangeWait { node: node.0, reason: reason.name().to_owned(), stalled: is_stalled, message }
 }
 
 fn placement(shard: &ShardReplicas) -> api::ShardPlacement {

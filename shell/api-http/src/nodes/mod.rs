@@ -16,15 +16,16 @@ use gateway::{NodeHandle, kafka_users::entropy};
 use node::TopologyAnswer;
 use quorate_api::{
     nodes::{
-        JoinToken, NewNode, NewNodeInDetail, NodeChange, NodeUpdate, NodesInDetail, Promotion, Removal,
-        Replacement,
+        JoinToken, NewNode, NewNodeInDetail, NodeChange, NodeChangeInDetail, NodeUpdate, NodesInDetail,
+        Promotion, Removal, RemovalCancellation, Replacement,
     },
     strict::Object,
 };
 use serde::de::DeserializeOwned;
+use survey::plan::Cluster;
 use tokio::time::Instant;
 use types::{
-    Applied, NodeId, Problem,
+    Applied, Contract, GroupId, NodeId, Problem, SYSTEM_KEYSPACE,
     contract::Read,
     topology::{Departure, NodeAddresses, TopologyChange},
 };
@@ -52,7 +53,7 @@ pub(super) fn routes() -> Vec<Route> {
         let recorded = "The change is recorded, or has passed the checks of a dry run.";
         route
             .parameters(&[NODE, DEADLINE])
-            .response(200, Content::json::<NodeChange>(recorded))
+            .response(200, Content::json::<NodeChangeInDetail>(recorded))
             .errors(&[400, 412, 422, 429, 503, 504, 507])
     };
     let list_summary =
@@ -85,6 +86,14 @@ pub(super) fn routes() -> Vec<Route> {
         .optional_body(Content::json::<Promotion>("Options of the promotion.")),
         changing(Route::new(Method::POST, "/v1/nodes/{node}/remove", remove, "removeNode", remove_summary))
             .optional_body(Content::json::<Removal>("The risks that the operator accepts.")),
+        changing(Route::new(
+            Method::POST,
+            "/v1/nodes/{node}/cancel-removal",
+            cancel_removal,
+            "cancelNodeRemoval",
+            "Let a leaving node stay",
+        ))
+        .optional_body(Content::json::<RemovalCancellation>("Options of the cancellation.")),
         changing(Route::new(
             Method::POST,
             "/v1/nodes/{node}/replace",
@@ -127,7 +136,7 @@ async fn add(state: RequestState, Path(node): Path<String>, headers: HeaderMap, 
         let token = token.map_err(after_change)?;
         result.token = Some(JoinToken(token.to_text()));
     }
-    Ok(Json(result))
+    Ok(with_warnings(&call.state, &answer, result))
 }
 
 /// `PATCH /v1/nodes/{node}`.
@@ -145,7 +154,7 @@ async fn update(
         NodeAddresses { peer, peer_scheme: None, http, etcd, kafka, zone },
     );
     let answer = call.submit(change, dry_run).await?;
-    Ok(Json(call.result(&answer, dry_run)?))
+    Ok(with_warnings(&call.state, &answer, call.result(&answer, dry_run)?))
 }
 
 /// `POST /v1/nodes/{node}/promote`.
@@ -158,7 +167,7 @@ async fn promote(
     let form = r#"send no body, or {"dry_run": true}"#;
     let (call, Promotion { dry_run }) = ChangeCall::read(state, &node, &headers, body, form).await?;
     let answer = call.submit(TopologyChange::Promote(call.number), dry_run).await?;
-    Ok(Json(call.result(&answer, dry_run)?))
+    Ok(with_warnings(&call.state, &answer, call.result(&answer, dry_run)?))
 }
 
 /// `POST /v1/nodes/{node}/remove`.
@@ -175,7 +184,25 @@ async fn remove(
         Departure { is_lost: lost, accepts_data_loss: accept_data_loss, allows_below_three: below_three };
     let answer = call.submit(TopologyChange::Remove(call.number, departure), dry_run).await?;
     let result = call.result(&answer, dry_run)?;
-    Ok(Json(if lost { call.with_losses(result, &answer).await? } else { result }))
+    Ok(with_warnings(
+        &call.state,
+        &answer,
+        if lost { call.with_losses(result, &answer).await? } else { result },
+    ))
+}
+
+/// `POST /v1/nodes/{node}/cancel-removal`.
+async fn cancel_removal(
+    state: RequestState,
+    Path(node): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> ChangeResult {
+    let form = r#"send no body, or {"dry_run": true}"#;
+    let (call, RemovalCancellation { dry_run, .. }) =
+        ChangeCall::read(state, &node, &headers, body, form).await?;
+    let answer = call.submit(TopologyChange::CancelRemoval(call.number), dry_run).await?;
+    Ok(with_warnings(&call.state, &answer, call.result(&answer, dry_run)?))
 }
 
 /// `POST /v1/nodes/{node}/replace`.
@@ -205,10 +232,14 @@ async fn replace(
     };
     let answer = call.submit(change, dry_run).await?;
     let result = call.result(&answer, dry_run)?;
-    Ok(Json(if lost || new_disk { call.with_losses(result, &answer).await? } else { result }))
+    Ok(with_warnings(
+        &call.state,
+        &answer,
+        if lost || new_disk { call.with_losses(result, &answer).await? } else { result },
+    ))
 }
 
-type ChangeResult = Result<Json<NodeChange>, HttpProblem>;
+type ChangeResult = Result<Json<NodeChangeInDetail>, HttpProblem>;
 
 /// Context of one request that changes a node.
 struct ChangeCall {
@@ -279,8 +310,24 @@ impl ChangeCall {
         let answer = listing::own_view(&self.state, self.time_limit).await?;
         let result =
             NodeChange { changed: true, disk: Some(start.disk.to_string()), ..self.result(&answer, false)? };
-        Ok(Json(self.with_losses(result, &before).await?))
+        Ok(with_warnings(&self.state, &answer, self.with_losses(result, &before).await?))
     }
+}
+
+/// Adds the warnings about the layout that the change leads to.
+fn with_warnings(
+    state: &RequestState,
+    answer: &TopologyAnswer,
+    change: NodeChange,
+) -> Json<NodeChangeInDetail> {
+    let shards =
+        answer.facts.shards.iter().filter(|it| it.group != GroupId::META && it.keyspace != SYSTEM_KEYSPACE);
+    let contracts =
+        shards.map(|it| (it.keyspace.clone(), Contract { replicas: it.fixed_replicas, ..it.contract }));
+    let mut cluster =
+        Cluster::after_changes(&change.cluster.nodes, &data_nodes(&answer.topology), contracts.collect());
+    cluster.has_users = state.has_stored_users();
+    Json(NodeChangeInDetail { change, warnings: cluster.zone_warnings() })
 }
 
 /// The error of a step that follows a recorded change.

@@ -163,7 +163,9 @@ mod tests {
         let document = document();
         assert_eq!(document["components"]["securitySchemes"]["token"]["scheme"], "bearer");
         assert_eq!(document["security"][0], json!({"token": []}));
-        for (path, is_open) in [("/healthz", true), ("/readyz", true), ("/v1/status", false)] {
+        for (path, is_open) in
+            [("/healthz", true), ("/readyz", true), ("/servez", true), ("/v1/status", false)]
+        {
             let get = &document["paths"][path]["get"];
             assert_eq!(get["security"] == json!([]), is_open, "{path}");
             assert_eq!(get["responses"].get("401").is_none(), is_open, "{path}");

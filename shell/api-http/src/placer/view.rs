@@ -3,7 +3,7 @@
 use gateway::Gateway;
 use node::{
     NodeStatus,
-    api::placer::{NodeLoad, Obstacle, PlacedReplicaStatus, PlacedShardStatus, PlacerStatus},
+    api::placer::{NodeLoad, Obstacle, ObstacleKind, PlacedReplicaStatus, PlacedShardStatus, PlacerStatus},
 };
 use quorate_api::placer::{self as api, PlacedNode, PlacedReplica, PlacedShard, PlacerObstacle, ShardMove};
 use survey::{warnings::PLACER, words};
@@ -83,7 +83,7 @@ fn move_of(PlacedShardStatus { keyspace, shard, moving, .. }: &PlacedShardStatus
         MoveReason::Lost => "because a disk is lost",
         MoveReason::Silent => "because a node stayed silent",
         MoveReason::Leaving => "because a node leaves",
-        MoveReason::Full => "because the previous target is full",
+        MoveReason::Full => "because a disk fills up",
         MoveReason::Resize => "to match the contract's replicas",
         MoveReason::Zones => "to span more zones",
         MoveReason::Balance => "to balance the nodes",
@@ -106,7 +106,11 @@ pub(crate) fn warnings(gateway: &Gateway, status: &NodeStatus) -> Vec<String> {
     if status.groups.first().is_none_or(|meta| meta.leader.is_none()) {
         return Vec::new();
     }
-    let obstacles = status.placer.obstacles.iter().map(|obstacle| obstacle.message.clone());
+    // The warnings about zones also cover the voters, which the placer does not choose.
+    let zones = status.conditions.zone_warnings(&status.shards);
+    let obstacles =
+        status.placer.obstacles.iter().filter(|it| it.kind != ObstacleKind::VitalZone || zones.is_empty());
+    let obstacles = obstacles.map(|obstacle| obstacle.message.clone()).chain(zones.values().cloned());
     obstacles.chain(too_few_shards(gateway)).map(|message| format!("{PLACER}{message}")).collect()
 }
 

@@ -169,8 +169,8 @@ impl Copies {
         json!({ "nodes": nodes.collect::<Value>(), "leader": null, "quorum": quorum, "equal": self.equal() })
     }
 
-    /// The status as a table.
-    pub fn table(&self) -> Table {
+    /// The status as a table. `is_whole` says whether all shards are served.
+    pub fn table(&self, is_whole: bool) -> Table {
         let mut table = Table::new();
         table.load_preset(presets::NOTHING);
         let own = if self.by_majority { vec!["MAJORITY"] } else { vec!["CHANGES", "BEHIND", "TOGETHER"] };
@@ -187,7 +187,7 @@ impl Copies {
                     cell(copy.and_then(ReplicaTotals::together)),
                 ]),
             }
-            cells.push(node.row.verdict());
+            cells.push(node.row.verdict(is_whole));
             table.add_row(cells);
         }
         table

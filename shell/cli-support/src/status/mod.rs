@@ -4,9 +4,11 @@ mod copies;
 #[cfg(test)]
 mod fixtures;
 mod overview;
+mod verdict;
 
 pub use copies::Copies;
 pub use overview::Overview;
+pub use verdict::{HealthVerdict, health_views};
 
 use std::{iter, time::Duration};
 

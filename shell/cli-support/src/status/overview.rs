@@ -1,13 +1,17 @@
 //! `quorate status` of a keyspace with a leader: the roles and lags of all nodes side by side.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     io::{self, IsTerminal},
 };
 
 use comfy_table::{Attribute, Cell, Color, Table, presets};
 use quorate::{
-    api::{replicas::ReplicaStatus, status::Status},
+    api::{
+        replicas::{GroupStatus, ReplicaStatus},
+        status::Status,
+    },
     wire::Endpoint,
 };
 use serde_json::{Value, json};
@@ -24,6 +28,7 @@ use crate::{
 /// The status of one keyspace, combined from the responses of all endpoints.
 #[derive(Debug)]
 pub struct Overview {
+    keyspace: String,
     /// One row for each endpoint, in the order of the endpoints.
     pub nodes: Vec<NodeRow>,
     /// The leader of the keyspace's group in the highest known term, named by itself or by a follower.
@@ -87,7 +92,7 @@ impl NodeRow {
     }
 
     /// Describes whether the node is healthy, and if not, why.
-    pub(super) fn verdict(&self) -> String {
+    pub(super) fn verdict(&self, is_whole: bool) -> String {
         let is_degraded = |status: &Status| {
             status
                 .groups
@@ -97,7 +102,8 @@ impl NodeRow {
         };
         match &self.answer {
             Err(error) => format!("no: {}", error.error),
-            Ok(report) if report.status.healthy => "yes".to_owned(),
+            Ok(report) if report.status.healthy && is_whole => "yes".to_owned(),
+            Ok(report) if report.status.healthy => "partly: shards fail".to_owned(),
             Ok(report) if is_degraded(&report.status) => "no: degraded".to_owned(),
             Ok(_) => "no".to_owned(),
         }
@@ -152,31 +158,46 @@ impl<'a> GroupView<'a> {
         }
         has_majority(voters) && (outgoing.is_empty() || has_majority(outgoing))
     }
-
-    fn lags(&self) -> BTreeMap<u64, Lag> {
-        let lag =
-            |replica: &ReplicaStatus| Lag { entries: Some(replica.lag_entries), ms: Some(replica.lag_ms) };
-        self.replicas.iter().map(|replica| (replica.node, lag(replica))).collect()
-    }
 }
 
-/// A node's role, or `learner` while it counts for no quorum.
-fn role_of(report: &StatusReport) -> Option<&str> {
-    let status = &report.status;
-    if status.role.is_none() && report.data_nodes().contains(&status.node) {
-        return Some("data");
+fn groups_of<'a>(status: &'a Status, keyspace: &str) -> impl Iterator<Item = &'a GroupStatus> {
+    status.groups.iter().filter(move |group| group.keyspace == keyspace)
+}
+
+/// Each node's largest lag in any shard, according to the leader of the shard's highest term.
+fn lags(keyspace: &str, answers: &[StatusResult]) -> BTreeMap<u64, Lag> {
+    let groups = statuses(answers).flat_map(|status| groups_of(status, keyspace));
+    let mut led = Vec::from_iter(groups.filter(|group| group.role == "leader"));
+    led.sort_by_key(|group| (group.shard, Reverse(group.term)));
+    led.dedup_by_key(|group| group.shard);
+    let mut lags = BTreeMap::<u64, Lag>::new();
+    for replica in led.into_iter().flat_map(|group| &group.replicas) {
+        let lag = lags.entry(replica.node).or_default();
+        *lag =
+            Lag { entries: lag.entries.max(Some(replica.lag_entries)), ms: lag.ms.max(Some(replica.lag_ms)) };
     }
-    let mut shown =
-        status.groups.iter().filter(|it| it.group == GroupId::META.0 || it.keyspace == KEYSPACE_DEFAULT);
-    let is_learner = !report.data_nodes().contains(&status.node)
-        && shown.any(|group| group.learners.contains(&status.node));
-    status.role.as_deref().map(|role| if is_learner && role != "leader" { "learner" } else { role })
+    lags
+}
+
+/// The replica that stands for a node: the first shard that it leads, or else its first shard.
+fn shown_group<'a>(status: &'a Status, keyspace: &str) -> Option<&'a GroupStatus> {
+    groups_of(status, keyspace).min_by_key(|group| (group.role != "leader", group.shard))
+}
+
+/// A node's role in a keyspace, or `learner` while it counts for no quorum.
+fn role_of<'a>(report: &'a StatusReport, keyspace: &str) -> Option<&'a str> {
+    let status = &report.status;
+    let is_data = report.data_nodes().contains(&status.node);
+    let Some(shown) = shown_group(status, keyspace) else { return is_data.then_some("data") };
+    let meta = status.groups.iter().filter(|group| group.group == GroupId::META.0 && !is_data);
+    let is_learner = meta.chain([shown]).any(|group| group.learners.contains(&status.node));
+    Some(if is_learner && shown.role != "leader" { "learner" } else { &shown.role })
 }
 
 impl Overview {
     /// Combines the responses for one keyspace.
     pub fn of(keyspace: &str, endpoints: &[Endpoint], answers: Vec<StatusResult>) -> Overview {
-        let (mut leader, mut lags, mut quorum) = (None::<(u64, u64)>, BTreeMap::new(), false);
+        let (mut leader, lags, mut quorum) = (None::<(u64, u64)>, lags(keyspace, &answers), false);
         let mut followed = None::<(u64, u64)>;
         let shards = shard_leaders(keyspace, &answers);
         let mut has_replica = false;
@@ -185,7 +206,7 @@ impl Overview {
             has_replica = true;
             if group.leads && leader.is_none_or(|(before, _)| group.term > before) {
                 leader = Some((group.term, status.node));
-                (lags, quorum) = (group.lags(), group.has_quorum(status.node));
+                quorum = group.has_quorum(status.node);
             } else if let Some(other) = group.leader.filter(|other| !suspects(status, *other)) {
                 followed = followed.max(Some((group.term, other)));
             }
@@ -209,7 +230,7 @@ impl Overview {
         for row in &mut nodes {
             row.lag = row.node.and_then(|node| lags.get(&node)).copied().unwrap_or_default();
         }
-        Overview { nodes, leader, quorum }
+        Overview { keyspace: keyspace.to_owned(), nodes, leader, quorum }
     }
 
     /// The leader, if all nodes are up and none lags.
@@ -222,21 +243,34 @@ impl Overview {
         if up { u16::try_from(leader).ok() } else { None }
     }
 
-    /// The document of `quorate status --json`.
+    /// The document of `quorate status --json`. Its roles and indexes are those of the first shard, like its leader.
     pub fn json(&self) -> Value {
         let nodes = self.nodes.iter().map(|row| {
             let node = with_fields(
                 row.json(),
                 [("lag_entries", json!(row.lag.entries)), ("lag_ms", json!(row.lag.ms))],
             );
-            let unknown = ["role", "term", "commit_index", "applied_index"].map(|field| (field, Value::Null));
-            if row.answer.is_ok() { node } else { with_fields(node, unknown) }
+            let first =
+                row.status().and_then(|status| groups_of(status, &self.keyspace).find(|it| it.shard == 0));
+            if row.answer.is_ok() && self.keyspace == KEYSPACE_DEFAULT {
+                return node;
+            }
+            with_fields(
+                node,
+                [
+                    ("role", json!(first.map(|group| &group.role))),
+                    ("term", json!(first.map(|group| group.term))),
+                    ("leader", json!(first.map_or(row.status().and(self.leader), |group| group.leader))),
+                    ("commit_index", json!(first.map(|group| group.commit_index))),
+                    ("applied_index", json!(first.map(|group| group.applied_index))),
+                ],
+            )
         });
         json!({ "nodes": nodes.collect::<Value>(), "leader": self.leader, "quorum": self.quorum })
     }
 
-    /// The table of `quorate status`.
-    pub fn table(&self) -> Table {
+    /// The table of `quorate status`. `is_whole` says whether all shards are served.
+    pub fn table(&self, is_whole: bool) -> Table {
         let mut table = Table::new();
         let colour = io::stdout().is_terminal();
         table.load_preset(presets::NOTHING);
@@ -244,14 +278,17 @@ impl Overview {
             "NODE", "HTTP", "PID", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "LAG MS", "HEALTHY",
         ]);
         for row in &self.nodes {
-            let role = row.answer.as_ref().ok().and_then(role_of);
-            let numbers = row.status().map(|status| [status.term, status.commit_index, status.applied_index]);
+            let role = row.answer.as_ref().ok().and_then(|report| role_of(report, &self.keyspace));
+            // The terms and indexes of different shards cannot be compared, so the first shard stands for all.
+            let first =
+                row.status().and_then(|status| groups_of(status, &self.keyspace).find(|it| it.shard == 0));
+            let numbers = first.map(|group| [group.term, group.commit_index, group.applied_index].map(Some));
             let numbers = numbers.unwrap_or_default().into_iter().chain([row.lag.entries, row.lag.ms]);
             let texts = row.identity().into_iter().chain([cell(role)]).chain(numbers.map(cell));
             let mut cells: Vec<Cell> = texts.map(|text| Cell::new(printable(&text))).collect();
-            let mut verdict = Cell::new(printable(&row.verdict()));
+            let mut verdict = Cell::new(printable(&row.verdict(is_whole)));
             if colour {
-                verdict = verdict.fg(if row.is_healthy() { Color::Green } else { Color::Red });
+                verdict = verdict.fg(if row.is_healthy() && is_whole { Color::Green } else { Color::Red });
             }
             cells.push(verdict);
             if colour && role == Some("leader") {
@@ -354,7 +391,9 @@ mod tests {
             row.lag.entries = lag;
             row
         };
-        let leader = |nodes| Overview { nodes, leader: Some(1), quorum: true }.leader_if_whole();
+        let leader = |nodes| {
+            Overview { keyspace: String::new(), nodes, leader: Some(1), quorum: true }.leader_if_whole()
+        };
         assert_eq!(leader(vec![node(0, Some(0), true), node(1, None, true)]), Some(1));
         assert_eq!(leader(vec![node(0, Some(3), true), node(1, Some(0), true)]), None);
         assert_eq!(leader(vec![node(0, Some(0), false), node(1, Some(0), true)]), None);

@@ -252,8 +252,9 @@ Examples:
   quorate status --json | jq .leader
   quorate status --endpoints http://10.0.0.1:7400,http://10.0.0.2:7400
 
-Degraded nodes, pending provisional writes and differences of all keyspaces follow the table.
-Exit code 0 if a leader with a quorum is known, 5 otherwise.")]
+The table describes the keyspace of --keyspace: a leader leads one of its shards, the lag is the largest in any shard,
+and the term and the indexes are those of shard 0. Failing shards and warnings follow the table.
+Exit code 0 if each shard of that keyspace is served, 5 otherwise. For all keyspaces, read .health.state of --json.")]
     #[command(display_order = Purpose::Start)]
     Status(StatusArgs),
     /// Add, change and remove the users of all APIs.

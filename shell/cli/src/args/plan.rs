@@ -47,6 +47,12 @@ pub struct Plan {
     /// Delay responses of this node to other nodes by this time, such as 200ms
     #[arg(long, value_name = "NODE=TIME", value_parser = slow_node)]
     pub slow: Vec<String>,
+    /// Fill the disks of these nodes, so that they have no room for puts
+    #[arg(long, value_name = "NODE,NODE")]
+    pub full: Vec<String>,
+    /// Assume that the cluster has users, whose requests also need the voters; a running cluster reports its own
+    #[arg(long)]
+    pub users: bool,
     /// Add these nodes, as `quorate node add` does
     #[arg(long, value_name = "NODE,NODE", value_delimiter = ',')]
     pub add: Vec<u64>,

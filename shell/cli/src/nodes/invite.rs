@@ -14,16 +14,19 @@ use server::{
     JoinToken,
     tls::{NodeIdentity, NodePem},
 };
+use survey::plan::Cluster;
 
 use super::{
     client_for, current,
-    report::{self, DRY_RUN, losses, standing},
+    report::{self, DRY_RUN, losses, note_warnings, standing},
     submit,
     wait::{self, Goal},
 };
 use crate::{
     args::{AddNode, ChangeOptions, ClientAddresses, ReplaceNode},
+    client::Call,
     failure::{Failure, note},
+    keyspaces,
     output::{say, tell, with_fields},
 };
 
@@ -38,6 +41,7 @@ pub(super) async fn add(args: AddNode, json: bool) -> Result<(), Failure> {
     print_token(change.json(), token.as_deref(), json);
     if !json {
         tell!("{}", invitation(&change));
+        note_warnings(&change.json());
     }
     conclude(&client, Goal::Joined(node), node, &options, json).await
 }
@@ -80,12 +84,32 @@ pub(super) async fn replace(args: ReplaceNode, with: u64, json: bool) -> Result<
             }
         })?,
     };
-    print_token(with_fields(change.json(), [("node", json!(node))]), token.as_deref(), json);
+    let mut document = with_fields(change.json(), [("node", json!(node))]);
+    if is_new && options.dry_run {
+        document["warnings"] = json!(warnings_after_replacement(&client, &invited, node, json).await?);
+    }
+    print_token(document.clone(), token.as_deref(), json);
     if !json {
         tell!("{}\n{summary}", invitation(&invited));
         losses(&change).iter().for_each(|loss| note(loss, None));
+        note_warnings(&document);
     }
     conclude(&client, goal, with, &options, json).await
+}
+
+/// The warnings about zones once the node of an invitation's dry run has taken the place of `old`.
+async fn warnings_after_replacement(
+    client: &Client,
+    invited: &NodeChange,
+    old: u64,
+    json: bool,
+) -> Result<Vec<String>, Failure> {
+    let mut nodes = invited.cluster.nodes.clone();
+    nodes.iter_mut().filter(|new| new.node == invited.node).for_each(|new| new.replaces = Some(old));
+    let listed = client.nodes_in_detail(false).send().await?;
+    let contracts = keyspaces::contracts(client, json).await?;
+    let contracts = contracts.into_iter().map(|(name, contract)| (name, contract.known)).collect();
+    Ok(Cluster::after_changes(&nodes, &listed.data_nodes, contracts).zone_warnings())
 }
 
 /// Checks that a node can leave, before its successor is invited. Returns the dry run of its removal if it would leave

@@ -4,7 +4,7 @@ use quorate::{
     Client, Response,
     api::nodes::{Membership, NodeChange, NodesInDetail},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use spelling::printable;
 
 use super::wait::{self, Goal};
@@ -29,6 +29,7 @@ pub(super) async fn finish(
     if !json {
         say!("{summary}");
         losses(change).iter().for_each(|loss| note(loss, None));
+        note_warnings(&change.json());
     }
     if !options.waits() {
         if json {
@@ -46,6 +47,12 @@ pub(super) async fn finish(
         standing(&nodes, change.node)
     );
     Ok(())
+}
+
+/// Prints the warnings in the result of a change.
+pub(super) fn note_warnings(change: &Value) {
+    let warnings = change["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    warnings.for_each(|warning| note(warning, None));
 }
 
 /// Describes what may be lost with a node's disk.

@@ -56,8 +56,7 @@ pub struct Members {
     numbers: AtomicU64,
     answering: Arc<Semaphore>,
     replacing: tokio::sync::Mutex<()>,
-    /// The step of catching up that this node waits for; `None` once it has caught up.
-    catching_up: Mutex<Option<String>>,
+    catching_up: Mutex<readiness::AwaitedSteps>,
 }
 
 struct Links {
@@ -122,7 +121,7 @@ impl Members {
             numbers: AtomicU64::new(1),
             answering: Arc::new(Semaphore::new(ANSWERING_MAX)),
             replacing: tokio::sync::Mutex::default(),
-            catching_up: Mutex::new(Some("it has just started".to_owned())),
+            catching_up: Mutex::new(readiness::AwaitedSteps::both("it has just started".to_owned())),
         }
     }
 

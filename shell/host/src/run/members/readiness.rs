@@ -1,4 +1,5 @@
 //! The conditions under which another node may stop: this node has caught up once, and has contact with a quorum.
+//! To take traffic, the node need not wait for shards that have no leader.
 //!
 //! A follower cannot tell its lag from its leader's heartbeats, which report no index beyond the follower's log. The
 //! node therefore asks the leaders for their commit indexes.
@@ -9,9 +10,9 @@ use std::{
     time::Duration,
 };
 
-use node::{LeaderlessStatus, NodeStatus, suspicion::PeerStatus};
+use node::{GroupStatus, LeaderlessStatus, NodeStatus, suspicion::PeerStatus};
 use tokio::time::{Instant, sleep};
-use types::{ClusterVersion, Feature, GroupId, NodeId};
+use types::{ClusterVersion, Feature, GroupId, NodeId, members::is_majority};
 
 use super::{MemberRequest, Members, Outcome};
 use crate::run::NodeLink;
@@ -30,12 +31,34 @@ struct Progress {
     goals: BTreeMap<GroupId, (u64, Instant)>,
     /// Groups whose replicas have caught up.
     done: BTreeSet<GroupId>,
+    /// Groups that traffic does not wait for, as long as they have no leader.
+    excused: BTreeSet<GroupId>,
+    /// Whether the node was fit for traffic once. Only the excused groups can change that, and no new keyspace.
+    was_fit: bool,
+}
+
+/// The steps of catching up that this node waits for.
+#[derive(Debug, Default)]
+pub(super) struct AwaitedSteps {
+    of_all: Option<String>,
+    of_led: Option<String>,
+}
+
+impl AwaitedSteps {
+    pub(super) fn both(step: String) -> AwaitedSteps {
+        AwaitedSteps { of_all: Some(step.clone()), of_led: Some(step) }
+    }
 }
 
 impl Members {
     /// Reason why this node has not caught up since its start; `None` from then on.
     pub fn not_caught_up(&self) -> Option<String> {
-        self.awaited_step().as_ref().map(|step| format!("this node has not caught up yet: {step}"))
+        self.awaited_steps().of_all.as_deref().map(not_yet)
+    }
+
+    /// Like [`Members::not_caught_up`], but only for the shards that have a leader.
+    pub fn not_caught_up_with_leaders(&self) -> Option<String> {
+        self.awaited_steps().of_led.as_deref().map(not_yet)
     }
 
     /// Reason why this node exchanges messages with no quorum of some group.
@@ -46,17 +69,18 @@ impl Members {
         voter_sets.find_map(|voters| {
             let missing = voters.iter().filter(|voter| !contacts.contains(voter));
             let missing: Vec<String> = missing.map(ToString::to_string).collect();
-            (!voters.is_empty() && 2 * missing.len() >= voters.len()).then(|| {
-                format!(
-                    "this node has contact with no quorum: it does not both reach and hear nodes {}",
-                    missing.join(", ")
-                )
-            })
+            (!voters.is_empty() && !is_majority(voters.iter().copied(), |node| contacts.contains(&node)))
+                .then(|| {
+                    format!(
+                        "this node has contact with no quorum: it does not both reach and hear nodes {}",
+                        missing.join(", ")
+                    )
+                })
         })
     }
 
     /// This node, and the peers that it both reaches and hears.
-    fn contacts(&self, status: &NodeStatus) -> BTreeSet<NodeId> {
+    pub fn contacts(&self, status: &NodeStatus) -> BTreeSet<NodeId> {
         let peers = self.reach.get().and_then(|reach| reach.peers.as_ref());
         let links = peers.map(|peers| peers.metrics().links()).unwrap_or_default();
         let silent_ms_max = status.timing.election_max_ms();
@@ -73,45 +97,96 @@ impl Members {
     /// Follows the replicas until all have caught up.
     pub(crate) async fn catch_up(self: Arc<Self>, link: NodeLink) {
         let (started, mut progress) = (Instant::now(), Progress::default());
-        while let Err(step) = self.check_progress(&link, &mut progress).await {
-            *self.awaited_step() = Some(step);
+        loop {
+            let steps = match link.status().await {
+                Ok(status) => self.check_progress(&link, &status, &mut progress).await,
+                Err(problem) => AwaitedSteps::both(problem.message),
+            };
+            let is_done = steps.of_all.is_none();
+            *self.awaited_steps() = steps;
+            if is_done {
+                return;
+            }
             sleep((started.elapsed() / 20).clamp(PAUSES[0], PAUSES[1])).await;
         }
-        *self.awaited_step() = None;
     }
 
-    /// Fails with a step that is still missing.
     async fn check_progress(
         self: &Arc<Self>,
         link: &NodeLink,
+        status: &NodeStatus,
         progress: &mut Progress,
-    ) -> Result<(), String> {
-        let status = link.status().await.map_err(|problem| problem.message)?;
+    ) -> AwaitedSteps {
         progress.goals.retain(|_, (_, asked)| asked.elapsed() < GOALS_VALID);
-        self.request_goals(&status, progress).await?;
-        let mut missing = self.joining();
+        let unanswered = self.request_goals(status, progress).await.err();
+        self.excuse_stopped(status, progress).await;
+        let mut missing = self.joining().map(AwaitedSteps::both).unwrap_or_default();
         for group in status.settled_groups() {
             let (goal, name) = (progress.goals.get(&group.group), &group.keyspace);
-            match goal.map(|(index, _)| index.saturating_sub(group.applied_index)) {
-                _ if progress.done.contains(&group.group) => {}
-                Some(0) => _ = progress.done.insert(group.group),
-                Some(entries) => missing = Some(format!("its replica of {name} lacks {entries} entries")),
-                None => missing = Some(format!("it waits for a leader of {name}")),
+            let step = match goal.map(|(index, _)| index.saturating_sub(group.applied_index)) {
+                _ if progress.done.contains(&group.group) => continue,
+                Some(0) => {
+                    progress.done.insert(group.group);
+                    continue;
+                }
+                Some(entries) => format!("its replica of {name} lacks {entries} entries"),
+                None => unanswered.clone().unwrap_or_else(|| format!("it waits for a leader of {name}")),
+            };
+            let holds_traffic = if progress.excused.contains(&group.group) {
+                group.leader.is_some()
+            } else {
+                !progress.was_fit
+            };
+            if holds_traffic {
+                missing.of_led = Some(step.clone());
             }
+            missing.of_all = Some(step);
         }
         // In earlier versions, a long value can stop a shard's replication until the upgrade is finalized.
         if link.view().cluster_version().has(Feature::LeaderlessPieces) {
-            let contacts = self.contacts(&status);
-            let has_quorum = self.no_quorum_contact(&status).is_none();
+            let contacts = self.contacts(status);
+            let (has_quorum, is_connected) =
+                (self.no_quorum_contact(status).is_none(), missing.of_led.is_none());
             for shard in &status.leaderless {
-                if has_quorum && has_changes_of(shard, &contacts) {
-                    progress.done.insert(shard.group);
-                } else if !progress.done.contains(&shard.group) {
-                    missing = Some(format!("its replica of {} may lack changes", shard.keyspace));
+                if has_changes_of(shard, &contacts) {
+                    progress.done.extend(has_quorum.then_some(shard.group));
+                    progress.excused.extend(is_connected.then_some(shard.group));
+                }
+                if !progress.done.contains(&shard.group) {
+                    missing.of_all = Some(format!("its replica of {} may lack changes", shard.keyspace));
+                    if !progress.was_fit && !progress.excused.contains(&shard.group) {
+                        missing.of_led.clone_from(&missing.of_all);
+                    }
                 }
             }
         }
-        missing.map_or(Ok(()), Err)
+        progress.was_fit |= missing.of_led.is_none();
+        missing
+    }
+
+    /// Excuses the groups for which no peer knows a leader either. This node's own view is not enough: after a restart,
+    /// it may only lack its connections, and a rolling update would then stop the next node too early.
+    async fn excuse_stopped(self: &Arc<Self>, status: &NodeStatus, progress: &mut Progress) {
+        let is_open = |group: &GroupId| !progress.done.contains(group) && !progress.excused.contains(group);
+        let is_overdue = |group: &&GroupStatus| group.no_leader_ms >= Some(status.timing.no_quorum_after_ms);
+        let overdue = status.settled_groups().filter(is_overdue).map(|group| group.group);
+        let (mut stopped, mut has_witness) = (BTreeSet::from_iter(overdue.filter(is_open)), false);
+        for peer in self.contacts(status) {
+            if stopped.is_empty() || peer == self.node || self.state_of(peer).cluster_version.is_none() {
+                continue;
+            }
+            if let Ok(Outcome::Report(report)) =
+                self.ask(peer, MemberRequest::Report { about: self.node }).await
+            {
+                has_witness = true;
+                for led in report.groups.iter().filter(|group| group.leader.is_some()) {
+                    stopped.remove(&led.group);
+                }
+            }
+        }
+        if has_witness {
+            progress.excused.append(&mut stopped);
+        }
     }
 
     /// Asks the leaders of the groups that need a goal.
@@ -142,9 +217,13 @@ impl Members {
         Ok(())
     }
 
-    fn awaited_step(&self) -> MutexGuard<'_, Option<String>> {
+    fn awaited_steps(&self) -> MutexGuard<'_, AwaitedSteps> {
         self.catching_up.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn not_yet(step: &str) -> String {
+    format!("this node has not caught up yet: {step}")
 }
 
 /// Whether a replica has all changes that the replicas on these nodes have reported.

@@ -1,0 +1,96 @@
+//! The [verdicts](Conditions::health) on all shards as a response, with their sentences.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_api::health::{ClusterHealth, HealthState, KeyspaceHealth, ShardProblem};
+use survey::words;
+use types::topology::{Conditions, Impairment, Service, ShardReplicas};
+
+/// The health of these shards, of which `meta` is the first; `None` without shards.
+pub(crate) fn in_body(shards: &[ShardReplicas], conditions: &Conditions) -> Option<ClusterHealth> {
+    let by_keyspace = shards.chunk_by(|one, other| one.keyspace == other.keyspace);
+    let keyspaces = Vec::from_iter(by_keyspace.map(|shards| of_keyspace(shards, conditions)));
+    let state = keyspaces.iter().map(|keyspace| keyspace.state).max()?;
+    let failures_tolerated = keyspaces.iter().map(|keyspace| keyspace.failures_tolerated).min()?;
+    let problems = keyspaces[1..].iter().flat_map(|keyspace| &keyspace.problems);
+    let worst: usize = problems.filter(|it| it.state == state).map(|problem| problem.shards.len()).sum();
+    let share = format!("{worst} of {}", words::counted(shards.len() as u64 - 1, "shard"));
+    let says = match failures_tolerated {
+        None if worst == 0 => "Keyspaces, nodes and users cannot be changed.".to_owned(),
+        None if state == HealthState::Outage => {
+            format!("{share} {} stopped.", if worst == 1 { "is" } else { "are" })
+        }
+        None => format!("{share} cannot commit puts."),
+        Some(0) => "Every shard is served, but the next failure can stop writes.".to_owned(),
+        Some(1) => "Every shard is served, and any one node may fail.".to_owned(),
+        Some(count) => format!("Every shard is served, and any {count} nodes may fail."),
+    };
+    let (has_users, full_nodes) =
+        (conditions.users_in.is_some(), conditions.full.iter().map(|node| node.0).collect());
+    Some(ClusterHealth { state, says, failures_tolerated, has_users, full_nodes, keyspaces })
+}
+
+fn of_keyspace(shards: &[ShardReplicas], conditions: &Conditions) -> KeyspaceHealth {
+    let name = &shards[0].keyspace;
+    let verdicts = Vec::from_iter(shards.iter().map(|shard| conditions.health(shard)));
+    let mut alike: BTreeMap<(Service, Impairment), (Vec<u32>, BTreeSet<u64>)> = BTreeMap::new();
+    for (shard, health) in shards.iter().zip(&verdicts) {
+        let Some(impairment) = health.impairment else { continue };
+        let (numbers, nodes) = alike.entry((health.service, impairment)).or_default();
+        numbers.push(shard.number());
+        nodes.extend(health.culprits.iter().map(|node| node.0));
+    }
+    let problems = Vec::from_iter(alike.into_iter().map(|((service, impairment), (numbers, nodes))| {
+        problem(name, service, impairment, numbers, Vec::from_iter(nodes))
+    }));
+    let zones = BTreeSet::from_iter(verdicts.iter().flat_map(|health| &health.vital_zones));
+    KeyspaceHealth {
+        name: name.clone(),
+        state: problems.first().map_or(HealthState::Ok, |worst| worst.state),
+        shards: shards.len() as u32,
+        stopped_shards: verdicts.iter().filter(|health| health.service.is_stopped()).count() as u32,
+        failures_tolerated: verdicts
+            .iter()
+            .map(|health| health.spare_nodes)
+            .min()
+            .flatten()
+            .map(|count| count as u32),
+        vital_zones: zones.into_iter().cloned().collect(),
+        problems,
+    }
+}
+
+fn problem(
+    keyspace: &str,
+    service: Service,
+    impairment: Impairment,
+    shards: Vec<u32>,
+    nodes: Vec<u64>,
+) -> ShardProblem {
+    let (state, served) = match service {
+        Service::Nothing => (HealthState::Outage, "nothing is served"),
+        Service::StaleReads => (HealthState::Outage, "only stale reads are served"),
+        Service::Reads => (HealthState::Impaired, "puts fail"),
+        Service::Provisional => (HealthState::Impaired, "writes can only be provisional"),
+        Service::Everything => (HealthState::AtRisk, "fewer failures are tolerated"),
+    };
+    let culprits = if nodes.is_empty() { "the silent links".to_owned() } else { words::nodes(&nodes) };
+    let cause = match impairment {
+        Impairment::NoQuorum => format!("no quorum is connected; restore {culprits}"),
+        Impairment::NoLeader => "no leader is known; see `quorate events`".to_owned(),
+        Impairment::NoMeta => format!("no majority of the voters confirms the users; restore {culprits}"),
+        Impairment::NoSpace => format!("disks are full; free space on {culprits}"),
+        Impairment::Silent => format!("replicas are silent; restore {culprits}"),
+        Impairment::Lag => format!("replicas lag; let {culprits} catch up"),
+    };
+    let message =
+        format!("keyspace {}: {served}, because {cause}", types::describe_shards(keyspace, &shards));
+    ShardProblem {
+        shards,
+        state,
+        serves: service.name().to_owned(),
+        cause: impairment.name().to_owned(),
+        nodes,
+        message,
+    }
+}

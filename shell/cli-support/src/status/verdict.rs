@@ -1,0 +1,109 @@
+//! The nodes' judgement of the shards, for `quorate status`.
+
+use quorate::api::health::{ClusterHealth, HealthState, KeyspaceHealth};
+use serde::Deserialize;
+
+use super::StatusResult;
+use crate::{
+    args::KEYSPACE_DEFAULT,
+    failure::{Exit, Failure},
+};
+
+/// The judgement of each endpoint. Nodes up to release 0.4.0 send none.
+pub fn health_views(answers: &[StatusResult]) -> impl Iterator<Item = ClusterHealth> {
+    answers.iter().flatten().filter_map(|report| ClusterHealth::deserialize(&report.json["health"]).ok())
+}
+
+/// The health of the named keyspace. The default keyspace stands for the whole cluster.
+#[derive(Debug)]
+pub struct HealthVerdict<'a> {
+    keyspace: &'a str,
+    /// The view of the best connected endpoint.
+    pub health: Option<ClusterHealth>,
+}
+
+impl<'a> HealthVerdict<'a> {
+    /// Takes the view with the fewest failing shards, since other nodes may be cut off. Among equal views, the most
+    /// cautious one counts, since only a leader knows its followers' lags.
+    pub fn of(keyspace: &'a str, answers: &[StatusResult]) -> HealthVerdict<'a> {
+        let views = health_views(answers).map(|health| HealthVerdict { keyspace, health: Some(health) });
+        let best = views.min_by_key(|view| {
+            let problems = view.shown().flat_map(|shown| &shown.problems);
+            let failing = problems.filter(|it| it.state > HealthState::AtRisk).map(|it| it.shards.len());
+            (
+                view.named().is_none(),
+                failing.sum::<usize>(),
+                view.shown().map(|it| it.failures_tolerated).min(),
+            )
+        });
+        // During an upgrade, the only nodes with a view may be cut off from the older nodes, which serve.
+        let is_partial =
+            answers.iter().flatten().any(|it| it.json["health"].is_null() && it.status.leader.is_some());
+        best.filter(|_| !is_partial).unwrap_or(HealthVerdict { keyspace, health: None })
+    }
+
+    fn shown(&self) -> impl Iterator<Item = &KeyspaceHealth> {
+        let all = self.health.iter().flat_map(|health| &health.keyspaces);
+        all.filter(|it| self.keyspace == KEYSPACE_DEFAULT || it.name == self.keyspace)
+    }
+
+    fn named(&self) -> Option<&KeyspaceHealth> {
+        self.shown().find(|it| it.name == self.keyspace)
+    }
+
+    /// Whether no shard is known to serve less than everything.
+    pub fn is_whole(&self) -> bool {
+        self.shown().all(|it| it.state <= HealthState::AtRisk)
+    }
+
+    /// The verdict, and a line for each problem. Mere risks are listed only for the named keyspace.
+    pub fn lines(&self) -> Vec<String> {
+        let summary = match self.keyspace {
+            KEYSPACE_DEFAULT => self.health.as_ref().map(|health| health.says.clone()),
+            name => self.named().and_then(|it| it.failures_tolerated).map(|count| {
+                format!("Every shard of {name} is served; further nodes that may fail: {count}.")
+            }),
+        };
+        let mut lines = Vec::from_iter(summary);
+        for shown in self.shown() {
+            let listed = shown
+                .problems
+                .iter()
+                .filter(|it| it.state > HealthState::AtRisk || shown.name == self.keyspace);
+            lines.extend(listed.map(|problem| problem.message.clone()));
+        }
+        lines
+    }
+
+    /// Checks the named keyspace alone, so that a script does not take one keyspace's outage for that of another.
+    ///
+    /// # Errors
+    /// If a shard is stopped.
+    pub fn check(&self) -> Result<(), Failure> {
+        let Some(named) = self.named().filter(|it| it.stopped_shards > 0) else { return Ok(()) };
+        let message =
+            format!("{} of {} shards of {} are stopped", named.stopped_shards, named.shards, named.name);
+        Err(Failure::new(Exit::Unavailable, message).next("start the nodes that do not answer"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::status::fixtures::report;
+
+    #[test]
+    fn a_node_that_is_cut_off_does_not_overrule_older_nodes() {
+        let default = json!({
+            "name": "default", "state": "outage", "shards": 1, "stopped_shards": 1, "vital_zones": [], "problems": [],
+        });
+        let health = json!({
+            "state": "outage", "says": "", "has_users": false, "full_nodes": [], "keyspaces": [default],
+        });
+        let answers = [report(json!({ "health": health })), report(json!({ "node": 1, "leader": 2 }))];
+        assert!(HealthVerdict::of("default", &answers[..1]).check().is_err());
+        assert!(HealthVerdict::of("default", &answers).check().is_ok());
+    }
+}
