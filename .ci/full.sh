@@ -70,7 +70,7 @@ step_packages() {
     dpkg-deb --field target/dist/*.deb Depends | grep ca-certificates
     "$usr/bin/quorate" version
     ls "$usr"/lib/systemd/system/quorate-backup.{service,timer} \
-        "$usr"/share/quorate/{backup.env,monitoring/{alerts.yml,dashboard.json}}
+        "$usr"/share/quorate/{backup.env,monitoring/{alertmanager.yml,alerts.yml,dashboard.json}}
     unshare --net --mount true || { echo "not run: packaged: namespaces need root" && return; }
     # The namespaces have only loopback, and empty folders in place of the pages' and the lessons' sources.
     local isolate='ip link set lo up; mount -t tmpfs none shell/console; mount -t tmpfs none docs; exec "$@"'
@@ -108,7 +108,8 @@ step_degrade() {
 step operations waits 30 "emptied disks, old copies, restarts, full disks, logs and descriptors, backups" \
     release mount redis-cli
 step_operations() {
-    each process disks restart readiness disk_space full_disk events placer placer_obstacles surroundings
+    each process disks restart readiness disk_space full_disk full_cluster events placer placer_obstacles busy_move surroundings
+    process partial_outage
     process backup --golden core/backup/testdata/golden.qbk
 }
 
@@ -125,6 +126,11 @@ step_etcd() {
     process etcd_migrate --etcd target/etcd-3.5
 }
 
+step etcd_limits works 10 "large and numerous calls, on etcd and on Quorate" release etcd-current
+step_etcd_limits() {
+    process etcd_clients/limits
+}
+
 step etcd_diff waits 15 "random operations on etcd and on Quorate" release programs etcd-current
 step_etcd_diff() {
     local common=(--etcd target/etcd-current/etcd --seeds 1 --operations 300)
@@ -136,7 +142,7 @@ step_etcd_diff() {
 step redis works 20 "random commands on Redis and on Quorate, tools, clients, migration" \
     release redis-server redis-cli npm
 step_redis() {
-    each process redis_clients/{differential,clients,defaults,migrate}
+    each process redis_clients/{differential,clients,defaults,idioms,migrate}
 }
 
 step redis_cluster works 15 "the Redis Cluster port: tools, clients, BullMQ through a failover, access" \
@@ -162,12 +168,12 @@ step_queues() {
 step long_work works 30 "BullMQ, RQ and Redis commands at large sizes, without an election" \
     release npm
 step_long_work() {
-    process redis_clients/libraries/long_work
+    process redis_clients/libraries/long_work --backlog 20000
 }
 
-step streams works 15 "streams: catching up, repair, retention, compaction, power cuts" release python-client
+step streams works 15 "streams: catching up, repair, scrub, retention, compaction, power cuts" release python-client
 step_streams() {
-    process_in_venv streams
+    each process_in_venv streams scrub
 }
 
 step kafka waits 40 "Kafka's clients, bad input, a full disk, faults" \
@@ -224,8 +230,8 @@ step_recipes() {
     process_in_venv recipes --rust target/ci/release/recipes
 }
 
-step monitoring waits 10 "the alert rules and the dashboard's queries, with promtool and Prometheus" \
-    markdown release prometheus
+step monitoring waits 10 "the alert rules and the dashboard's queries, with Prometheus and Alertmanager" \
+    markdown release prometheus prometheus-alertmanager
 step_monitoring() {
     process monitoring
 }
@@ -338,6 +344,12 @@ step_calm_topology() {
 step any_node waits 15 "a data node serves all four APIs, backups and restores" release kafka-libraries
 step_any_node() {
     process_in_venv scale/any_node
+}
+
+step stopped_shards waits 10 "streams, watches and partial backups beside shards that have stopped" \
+    release kafka-libraries python-client releases
+step_stopped_shards() {
+    process_in_venv scale/stopped_shards --old "target/releases/quorate-${releases[2]}" "target/releases/quorate-${releases[3]}"
 }
 
 step older_clients waits 10 "the command lines of all releases beside balanced keyspaces" release releases

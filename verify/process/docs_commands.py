@@ -24,6 +24,7 @@ COMMAND_SECONDS = 60
 PAGES = [
     "README.md",
     "docs/reference/contracts.md",
+    "docs/reference/health.md",
     "docs/reference/history-format.md",
     "docs/reference/http-api.md",
     "docs/reference/leaderless.md",

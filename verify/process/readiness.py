@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that a rolling update can trust `/readyz`.
+"""Checks that a rolling update can trust `/readyz` and `/servez`.
 
 usage: readiness.py BINARY [--only PART...]
 """
@@ -42,6 +42,7 @@ def one_direction(options: argparse.Namespace, folder: str, _dice: Random) -> st
 
             wait_until("node 2 knows its leaders, and is not ready", hears_in_vain, 60)
             assert servers.ask(2, "GET", "/readyz?keyspace=default")[0] == 200
+            assert servers.ask(2, "GET", "/servez")[0] == 503
             for link in outgoing:
                 link.restore()
             servers.wait_ready()
@@ -63,7 +64,9 @@ def backlog(options: argparse.Namespace, folder: str, dice: Random) -> str:
                 assert written[0] < 300, written
         for peer in (0, 1):
             relays.links[2, peer].delay_s = 0.2
-        status = servers.start(2).wait_ready([2]).ask_json(2, "/v1/status", timeout=10)
+        servers.start(2)
+        wait_until("a probe passes", lambda: servers.is_ready(2) or servers.ask_json(2, "/servez"), 60)
+        status = servers.ask_json(2, "/v1/status", timeout=10)
         found = {shard["keyspace"]: shard["keys"] for shard in status["groups"] + status["leaderless"]}
         assert found["default"] == found["carts"] == keys, f"the ready node has only {found}"
     return "a restarted node is ready only with the writes that it missed"
@@ -79,6 +82,7 @@ def failover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             def has_elected(others: list[int] = others) -> bool:
                 found = [reasons(servers, node) for node in others]
                 assert not any(found), found
+                assert all(servers.ask(node, "GET", "/servez")[0] == 200 for node in others)
                 return servers.leader(others) is not None
 
             wait_until("another node leads", has_elected)

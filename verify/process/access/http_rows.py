@@ -265,6 +265,7 @@ ROWS = [
     # The cluster.
     row("GET /healthz"),
     row("GET /readyz"),
+    row("GET /servez"),
     row("GET /v1/openapi.json"),
     row("GET /errors/{code}"),
     row("GET /metrics", MONITOR),
@@ -280,6 +281,7 @@ ROWS = [
     row("PUT /v1/nodes/{node} node=9", OPERATE, body=f"{{{DRY}, {PEER}}}", error="400"),
     row("PATCH /v1/nodes/{node}", OPERATE, body=f"{{{DRY}, zone: west}}"),
     row("POST /v1/nodes/{node}/promote", OPERATE, body=f"{{{DRY}}}"),
+    row("POST /v1/nodes/{node}/cancel-removal", OPERATE, body=f"{{{DRY}}}"),
     row("POST /v1/nodes/{node}/remove", OPERATE, body=f"{{{DRY}}}", error="400"),
     row("POST /v1/nodes/{node}/replace", OPERATE, body=f"{{{DRY}, new_disk: true}}", error="400"),
     row("GET /v1/placer", MONITOR_OR_OPERATE),

@@ -84,7 +84,7 @@ struct Arguments {
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     require_marks: Option<Option<PathBuf>>,
     /// Run experiments instead of random worlds: compare the planner's predictions with the cluster's behaviour,
-    /// one experiment for each seed.
+    /// two experiments for each seed.
     #[arg(long, conflicts_with_all = ["replay", "meta", "json"])]
     plans: bool,
     /// Run every seed twice and compare the traces.
@@ -217,8 +217,12 @@ fn list(arguments: &Arguments) -> Result<(), String> {
 /// Runs experiments that test the planner's predictions.
 fn plans(seeds: &Range<u64>, options: &Options) -> ExitCode {
     let (mut counts, mut failed) = (lab::MatchCounts::new(), 0);
-    for seed in seeds.clone() {
-        match lab::confirm(&lab::any(seed), options) {
+    let both = |seed| {
+        [lab::confirm(&lab::any(seed), options), lab::confirm_grown(seed, None, options)]
+            .map(|result| (seed, result))
+    };
+    for (seed, result) in seeds.clone().flat_map(both) {
+        match result {
             Ok(confirmed) => {
                 confirmed.into_iter().for_each(|(kind, more)| *counts.entry(kind).or_default() += more)
             }
@@ -231,7 +235,7 @@ fn plans(seeds: &Range<u64>, options: &Options) -> ExitCode {
     for (kind, count) in &counts {
         println!("  {count:>10} {kind}");
     }
-    println!("{} experiments as predicted, {failed} not", seeds.end - seeds.start - failed);
+    println!("{} experiments as predicted, {failed} not", 2 * (seeds.end - seeds.start) - failed);
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -4,6 +4,7 @@
 mod cases;
 mod compare;
 mod confirm;
+mod grown;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use types::{
 
 pub use cases::{FaultMix, any, draw};
 pub use confirm::{MatchCounts, Setup, confirm};
+pub use grown::{Withheld, confirm_grown};
 
 use crate::{
     faults::End,
@@ -113,7 +115,11 @@ impl Lab {
     /// # Errors
     /// If an invariant is broken, or no leader is found.
     pub fn new(seed: u64, nodes: u64, options: &Options) -> Result<Lab, String> {
-        let plan = quiet(nodes);
+        Lab::of_plan(seed, quiet(nodes), options)
+    }
+
+    fn of_plan(seed: u64, plan: Plan, options: &Options) -> Result<Lab, String> {
+        let nodes = plan.nodes;
         // A lab has no way to read its trace.
         let options = &Options { untraced: true, ..options.clone() };
         let mut world = World::of_plan(seed, Dice::new(seed), plan, options);
@@ -164,7 +170,7 @@ impl Lab {
     /// Whether every node knows the leader.
     fn is_led(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
-        self.world.hosts.iter().all(|host| {
+        self.world.hosts.iter().filter(|host| !host.gone).all(|host| {
             let node = host.process.as_ref().map(|process| &process.node);
             let groups = node.and_then(|node| node.keyspace_groups(KEYSPACE).ok());
             let knows = |group| node.and_then(|node| node.raft(group)?.leader());
@@ -284,6 +290,13 @@ impl Lab {
         for (one, other) in &faults.cut {
             self.world.network.block(*one, *other);
             self.world.network.block(*other, *one);
+        }
+        for node in &faults.full {
+            // The disk keeps its reserve, with or without room for a leader's puts.
+            let free_bytes = self.world.plan.limits.disk_free_bytes_min / self.world.dice.pick(&[2, 8]);
+            let host = &mut self.world.hosts[node.0 as usize];
+            host.full = true;
+            host.files.set_capacity(Some(host.files.used_bytes() + free_bytes));
         }
         for (node, ms) in &faults.slow {
             // The delay is split between the two directions.

@@ -6,7 +6,9 @@ use node::{CatalogOp, Op, Options as Terms, lost_writes::LostItem};
 use planner::{Faults, Operation, Outcome, Plan};
 use sim::{
     Options,
-    lab::{FaultMix, Lab, MatchCounts, acknowledged, any, confirm, draw, get, put, read},
+    lab::{
+        FaultMix, Lab, MatchCounts, Withheld, acknowledged, any, confirm, confirm_grown, draw, get, put, read,
+    },
 };
 use types::{
     Applied, Contract, NodeId, SessionToken,
@@ -83,6 +85,35 @@ fn everything_at_once() {
 fn any_size() {
     for seed in 0..10 {
         confirm(&any(seed), &Options::default()).unwrap_or_else(|message| panic!("{message}"));
+    }
+}
+
+#[test]
+fn data_nodes_zones_full_disks_and_users() {
+    let confirm =
+        |seed| confirm_grown(seed, None, &Options::default()).unwrap_or_else(|message| panic!("{message}"));
+    assert_seen(
+        &(0..12).flat_map(confirm).collect(),
+        &[
+            "a shard stops with the voters",
+            "a shard is full",
+            "a shard has no quorum",
+            "a vital zone stops a shard",
+            "a shard survives a zone",
+            "a shard survives a node",
+        ],
+    );
+}
+
+#[test]
+fn a_prediction_that_ignores_users_or_full_disks_is_caught() {
+    for (withheld, code) in [(Withheld::Users, "NO_QUORUM"), (Withheld::FullDisks, "NO_SPACE")] {
+        let mut found =
+            (0..12).filter_map(|seed| confirm_grown(seed, Some(withheld), &Options::default()).err());
+        assert!(
+            found.any(|message| message.contains("predicted Served") && message.contains(code)),
+            "{withheld:?}"
+        );
     }
 }
 
