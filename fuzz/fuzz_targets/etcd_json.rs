@@ -12,10 +12,13 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let (mut from, mut to) = (0, 0);
     let mut end = EndOfObject::default();
     while to < body.len() {
+        let mut unread = to;
         to = (to + piece).min(body.len());
         loop {
-            let Ok(found) = end.find(&body[from..to]) else { return };
-            let Some(length) = found else { break };
+            let Ok(found) = end.find(&body[unread..to]) else { return };
+            let Some(last) = found else { break };
+            unread += last;
+            let length = unread - from;
             assert!(0 < length && from + length <= to, "the end is among the bytes that are there");
             assert_eq!(EndOfObject::default().find(&body[from..]), Ok(Some(length)), "in pieces or not");
             (method.read_json)(&body[from..from + length]);

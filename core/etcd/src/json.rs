@@ -8,27 +8,24 @@ use super::error::{Code, Refused};
 /// Searches for the end of an object. Each byte is examined once, however many pieces the bytes arrive in.
 #[derive(Clone, Debug, Default)]
 pub struct EndOfObject {
-    seen: usize,
     depth: usize,
     in_text: bool,
     escaped: bool,
 }
 
 impl EndOfObject {
-    /// Length of the object at the beginning of `bytes`, once its end has arrived. `bytes` must begin with those of
-    /// the last call.
+    /// Takes the next bytes of an object. If the object ends in them, returns how many of them belong to it.
     ///
     /// # Errors
-    /// If the bytes do not begin with an object.
+    /// If the first bytes do not begin with an object.
     pub fn find(&mut self, bytes: &[u8]) -> Result<Option<usize>, Refused> {
-        if bytes.first().is_some_and(|byte| *byte != b'{') {
+        if self.depth == 0 && bytes.first().is_some_and(|byte| *byte != b'{') {
             return Err(Refused::known(
                 Code::InvalidArgument,
                 "quorate: a request is a JSON object; send one, such as {}",
             ));
         }
-        while let Some(byte) = bytes.get(self.seen) {
-            self.seen += 1;
+        for (at, byte) in bytes.iter().enumerate() {
             match byte {
                 _ if self.escaped => self.escaped = false,
                 b'\\' if self.in_text => self.escaped = true,
@@ -38,7 +35,7 @@ impl EndOfObject {
                 b'}' | b']' => {
                     self.depth -= 1;
                     if self.depth == 0 {
-                        return Ok(Some(self.seen));
+                        return Ok(Some(at + 1));
                     }
                 }
                 _ => {}

@@ -20,6 +20,9 @@ use super::{
     opening::PeekedStream,
 };
 
+/// Size of the buffers of an HTTP/1.1 connection. It also limits request headers, with space for any session token.
+const HTTP1_BUFFER_BYTES: usize = 128 * 1024;
+
 /// Serves the etcd API of a keyspace on this port. `progress_every` is the interval of progress notifications.
 pub fn serve(port: Port, gateway: Gateway, keyspace: String, progress_every: Duration) -> Server {
     let api = EtcdApi::new(gateway, keyspace, progress_every);
@@ -68,7 +71,7 @@ async fn serve_http1(
         Ok::<_, Infallible>(app.answer(origin, request.map(Body::new)).await.map(Body::new))
     });
     let mut builder = http1::Builder::new();
-    builder.timer(timer).header_read_timeout(IDLE_TIMEOUT);
+    builder.timer(timer).header_read_timeout(IDLE_TIMEOUT).max_buf_size(HTTP1_BUFFER_BYTES);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         ended = connection.as_mut() => ended,

@@ -4,8 +4,11 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::body::Body;
-use bytes::{Bytes, BytesMut};
-use etcd::{error::Refused, json::EndOfObject};
+use bytes::Bytes;
+use etcd::{
+    error::{Refused, TOO_MANY_REQUESTS},
+    json::EndOfObject,
+};
 use futures_util::FutureExt;
 use gateway::rejected_body::discard;
 use http_body_util::BodyExt;
@@ -22,6 +25,8 @@ use crate::api::refused;
 const MESSAGE_BYTES_MAX: usize = ETCD_REQUEST_BYTES_MAX / 3 * 4 + 64 * 1024;
 /// Time limit from a message's first byte to its last.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Largest block of a message that is being received.
+const BLOCK_BYTES: usize = 32 * 1024;
 
 /// Decodes a message from JSON.
 pub(super) type Decode<T> = fn(&[u8]) -> Result<T, Refused>;
@@ -30,15 +35,14 @@ pub(super) type Decode<T> = fn(&[u8]) -> Result<T, Refused>;
 #[derive(Debug)]
 pub(super) struct Messages {
     body: Body,
-    buffer: BytesMut,
-    end: EndOfObject,
+    /// The rest of the last frame, which is a part of the connection's own buffer.
+    unread: Bytes,
     room: Arc<Semaphore>,
-    taken: Option<OwnedSemaphorePermit>,
 }
 
 impl Messages {
     pub(super) fn new(body: Body, room: Arc<Semaphore>) -> Messages {
-        Messages { body, buffer: BytesMut::new(), end: EndOfObject::default(), room, taken: None }
+        Messages { body, unread: Bytes::new(), room }
     }
 
     /// The single message of a call, which must arrive at once; `None` for an empty body.
@@ -60,7 +64,7 @@ impl Messages {
     /// The next message, which may begin at any time; `None` at the end of the body.
     pub(super) async fn next<T>(&mut self, decode: Decode<T>) -> Result<Option<T>, Status> {
         self.skip_blanks();
-        while self.buffer.is_empty() {
+        while self.unread.is_empty() {
             if !self.receive().await? {
                 return Ok(None);
             }
@@ -68,20 +72,20 @@ impl Messages {
         }
         let message = timeout(MESSAGE_TIMEOUT, self.begun()).await;
         let message = message.unwrap_or_else(|_| Err(too_slow()))?;
-        let decoded = decode(&message).map_err(refused)?;
-        self.taken = None;
-        Ok(Some(decoded))
+        message.decode(decode).map(Some).map_err(refused)
     }
 
     /// The message whose first byte has arrived.
-    async fn begun(&mut self) -> Result<Bytes, Status> {
+    async fn begun(&mut self) -> Result<MessageBlocks, Status> {
+        let (mut message, mut end) = (MessageBlocks::default(), EndOfObject::default());
         loop {
-            if let Some(length) = self.end.find(&self.buffer).map_err(refused)? {
-                self.end = EndOfObject::default();
-                return Ok(self.buffer.split_to(length).freeze());
+            let last = end.find(&self.unread).map_err(refused)?;
+            message.append(&self.unread.split_to(last.unwrap_or(self.unread.len())), &self.room)?;
+            if last.is_some() {
+                return Ok(message);
             }
-            if self.buffer.len() > MESSAGE_BYTES_MAX {
-                let (length, most) = (self.buffer.len(), MESSAGE_BYTES_MAX);
+            if message.length > MESSAGE_BYTES_MAX {
+                let (length, most) = (message.length, MESSAGE_BYTES_MAX);
                 let message = format!("grpc: received message larger than max ({length} vs. {most})");
                 return Err(Status::resource_exhausted(message));
             }
@@ -91,7 +95,7 @@ impl Messages {
         }
     }
 
-    /// Receives more data; false at the end.
+    /// Receives the next frame, after the previous frame was used up; false at the end.
     async fn receive(&mut self) -> Result<bool, Status> {
         while let Some(frame) = self.body.frame().await {
             let frame = frame.map_err(|error| {
@@ -99,22 +103,53 @@ impl Messages {
             })?;
             // Trailers are ignored.
             let Ok(data) = frame.into_data() else { continue };
-            let bytes = u32::try_from(data.len()).unwrap_or(u32::MAX);
-            let more = self.room.clone().try_acquire_many_owned(bytes);
-            let more = more.map_err(|_| Status::resource_exhausted("etcdserver: too many requests"))?;
-            match &mut self.taken {
-                Some(taken) => taken.merge(more),
-                None => self.taken = Some(more),
-            }
-            self.buffer.extend_from_slice(&data);
+            self.unread = data;
             return Ok(true);
         }
         Ok(false)
     }
 
     fn skip_blanks(&mut self) {
-        let blanks = self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
-        drop(self.buffer.split_to(blanks));
+        let blanks = self.unread.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
+        drop(self.unread.split_to(blanks));
+    }
+}
+
+/// The received bytes of a message. One growing buffer would have unused capacity, and leave its earlier copies with
+/// the allocator. Blocks never grow, and each reserves its whole capacity from the shared limit.
+#[derive(Default)]
+struct MessageBlocks {
+    blocks: Vec<(Vec<u8>, OwnedSemaphorePermit)>,
+    length: usize,
+}
+
+impl MessageBlocks {
+    fn append(&mut self, mut data: &[u8], room: &Arc<Semaphore>) -> Result<(), Status> {
+        self.length += data.len();
+        while !data.is_empty() {
+            match self.blocks.last_mut() {
+                Some((block, _)) if block.len() < block.capacity() => {
+                    let (fitting, rest) = data.split_at(data.len().min(block.capacity() - block.len()));
+                    block.extend_from_slice(fitting);
+                    data = rest;
+                }
+                _ => {
+                    let capacity = self.length.min(BLOCK_BYTES);
+                    let permit = room.clone().try_acquire_many_owned(capacity as u32);
+                    let permit = permit.map_err(|_| refused(TOO_MANY_REQUESTS))?;
+                    self.blocks.push((Vec::with_capacity(capacity), permit));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The joined copy is not counted, since each thread has at most one.
+    fn decode<T>(&self, decode: Decode<T>) -> Result<T, Refused> {
+        match self.blocks.as_slice() {
+            [(only, _)] => decode(only),
+            blocks => decode(&blocks.iter().map(|(block, _)| block.as_slice()).collect::<Vec<_>>().concat()),
+        }
     }
 }
 

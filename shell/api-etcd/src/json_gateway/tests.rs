@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use bytes::Bytes;
 use etcd::{error, json::decode, pb::etcdserverpb as pb};
-use futures_util::stream;
+use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::Semaphore;
 use tonic::Code;
 
@@ -58,6 +58,21 @@ async fn an_invalid_message_is_refused() {
     let large = large.expect_err("too large");
     assert_eq!(large.code(), Code::ResourceExhausted);
     assert!(large.message().starts_with("grpc: received message larger than max"), "{large}");
+}
+
+#[tokio::test]
+async fn an_incomplete_message_reserves_its_blocks_and_blanks_reserve_nothing() {
+    const KIB: usize = 1024;
+    for (first, reserved) in [("{", 128 * KIB), (" ", 0)] {
+        let room = Arc::new(Semaphore::new(KIB * KIB));
+        let sent = stream::iter([Ok::<_, std::io::Error>(first.to_owned() + &" ".repeat(100 * KIB))]);
+        let mut messages = Messages::new(Body::from_stream(sent.chain(stream::pending())), room.clone());
+        let mut next = Box::pin(messages.next::<pb::PutRequest>(decode));
+        assert!(next.as_mut().now_or_never().is_none());
+        assert_eq!(KIB * KIB - room.available_permits(), reserved);
+        drop(next);
+        assert_eq!(room.available_permits(), KIB * KIB);
+    }
 }
 
 #[test]
