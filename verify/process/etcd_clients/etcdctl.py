@@ -27,9 +27,7 @@ MEANT = {
     "member list -w table": "a member's peer URL and name are Quorate's own",
     "endpoint status": "Raft's indexes count other entries",
     "endpoint status -w json": "Raft's indexes count other entries",
-    # etcdctl 3.4 sends a member's whole URL as its authority in requests to a single member. HTTP/2 does not allow
-    # that, and the server's HTTP library rejects it. This script names the member as host:port, which works.
-    "endpoint status --cluster": "Raft's indexes count other entries; 3.4 does not reach members by URL",
+    "endpoint status --cluster": "Raft's indexes count other entries",
     "snapshot status {scratch}/snapshot": "another file, with other entries in it: a snapshot holds no history",
 }
 

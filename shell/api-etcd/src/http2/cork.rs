@@ -59,6 +59,12 @@ fn lock<S>(shared: &Shared<S>) -> MutexGuard<'_, BufferedStream<S>> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+impl<S> Clone for Corked<S> {
+    fn clone(&self) -> Corked<S> {
+        Corked(self.0.clone())
+    }
+}
+
 impl<S> Clone for Cork<S> {
     fn clone(&self) -> Cork<S> {
         Cork(self.0.clone())

@@ -4,8 +4,10 @@
 //! task, and leave in one write ([`cork`]). hyper's server is not used, because it adds several allocations and locks
 //! to each call.
 
+mod authority;
 mod cork;
 mod exchange;
+mod hpack;
 #[cfg(test)]
 mod tests;
 
@@ -33,7 +35,10 @@ use h2::{
 };
 use tokio::time::sleep;
 
-use self::cork::{Cork, Corked, corked};
+use self::{
+    authority::AuthorityFilter,
+    cork::{Cork, Corked, corked},
+};
 pub(super) use exchange::Responder;
 
 /// Interval at which a connection is checked for silence.
@@ -91,7 +96,7 @@ async fn serve_corked<S: Socket + 'static, F: Future<Output = ()>>(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
         .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
-        .handshake(stream)
+        .handshake(tokio::io::join(AuthorityFilter::new(stream.clone()), stream))
         .await?;
     let pings = connection.ping_pong().expect("the pings are taken only once");
     let silent = stream::once(silence(pings, cork, silence_check)).map(|()| Signal::Silent);
