@@ -20,8 +20,6 @@ pub mod revision;
 pub mod snapshot;
 pub mod watch;
 
-/// The etcd version whose API this is. Clients such as kubeadm reject early versions of 3.5, and no feature of 3.6 is
-/// claimed. It has no suffix, since some clients split it at the dots.
-pub const VERSION: &str = "3.5.33";
-/// The version of the whole cluster, which etcd reports without its patch number.
-pub const CLUSTER_VERSION: &str = "3.5.0";
+/// The etcd version whose API this is: that of each member, of the cluster and of its storage. Version 3.7 of etcd's Go
+/// client can reject earlier versions. It has no suffix, since some clients split it at the dots.
+pub const VERSION: &str = "3.6.0";

@@ -124,6 +124,7 @@ fn routes() -> Router {
         "/maintenance/status" Unary "/etcdserverpb.Maintenance/Status" pb::StatusRequest, pb::StatusResponse;
         "/maintenance/defragment" Unary "/etcdserverpb.Maintenance/Defragment" pb::DefragmentRequest, pb::DefragmentResponse;
         "/maintenance/hash" Unary "/etcdserverpb.Maintenance/HashKV" pb::HashKvRequest, pb::HashKvResponse;
+        "/maintenance/hashkv" Unary "/etcdserverpb.Maintenance/HashKV" pb::HashKvRequest, pb::HashKvResponse;
         "/maintenance/snapshot" Stream "/etcdserverpb.Maintenance/Snapshot" pb::SnapshotRequest, pb::SnapshotResponse;
         "/maintenance/transfer-leadership" Unary "/etcdserverpb.Maintenance/MoveLeader" pb::MoveLeaderRequest, pb::MoveLeaderResponse;
         "/maintenance/downgrade" Unary "/etcdserverpb.Maintenance/Downgrade" pb::DowngradeRequest, pb::DowngradeResponse;
@@ -184,11 +185,12 @@ async fn reject_other_sites(
 struct Version {
     etcdserver: &'static str,
     etcdcluster: &'static str,
+    storage: &'static str,
 }
 
 /// The etcd version whose API this is.
 async fn version() -> Json<Version> {
-    Json(Version { etcdserver: etcd::VERSION, etcdcluster: etcd::CLUSTER_VERSION })
+    Json(Version { etcdserver: etcd::VERSION, etcdcluster: etcd::VERSION, storage: etcd::VERSION })
 }
 
 async fn no_method() -> impl IntoResponse {

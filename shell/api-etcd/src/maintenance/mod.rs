@@ -114,9 +114,9 @@ impl Maintenance {
             errors,
             db_size_in_use: signed(replica.bytes),
             is_learner: self.api.is_learner(),
-            storage_version: String::new(),
+            storage_version: VERSION.to_owned(),
             db_size_quota: replica.quota_bytes.map_or(0, signed),
-            downgrade_info: None,
+            downgrade_info: Some(pb::DowngradeInfo::default()),
         };
         let mut response = Response::new(answer);
         response

@@ -178,8 +178,8 @@ async fn tools_find_version_health_and_metrics() {
     let (status, version) = get("/version").await;
     let version: Value = serde_json::from_str(&version).unwrap();
     assert_eq!(status, 200);
-    assert!(version["etcdserver"].as_str().unwrap().starts_with("3.5."), "{version}");
-    assert_eq!(version["etcdcluster"], "3.5.0");
+    assert!(version["etcdserver"].as_str().unwrap().starts_with("3.6."), "{version}");
+    assert_eq!(version["etcdcluster"], "3.6.0");
     for path in ["/health", "/health?serializable=true"] {
         assert_eq!(get(path).await, (200, r#"{"health":"true","reason":""}"#.to_owned()));
     }
