@@ -65,6 +65,8 @@ Examples:
                                                               an etcd with TLS and client certificates
   quorate migrate --from-redis 10.0.0.1:6379 --to-redis 10.0.1.1:6379
                                                               copies all databases of Redis
+  quorate migrate --from-redis 10.0.0.1:6379/0 --to-redis 10.0.1.1:6379/2
+                                                              copies only database 0, into database 2
 
 From etcd: copies every key and lease, then every change as it happens. The cut-over makes the copy equal to etcd's
 keys at one revision, and compares a hash of both. Later writes to etcd are not copied, so stop its writers first.

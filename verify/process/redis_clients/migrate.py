@@ -14,7 +14,7 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import harness
 from cluster import Cluster, wait_until
-from ports import REDIS
+from ports import REDIS, reserve_port
 from redis_server import RedisServer
 from resp import Connection, Error
 
@@ -144,8 +144,71 @@ def check_login(sides: Sides, folder: str, port: int) -> None:
     sides.source = f"rediss://ann:my%20secret@127.0.0.1:{port}"
     sides.migrate(code=2, error="--from-redis-cacert")
     assert sides.migrate(*tls, "--resume")[-1]["written"] == 0
-    sides.source += "/1"
-    sides.migrate(*tls, code=2, error="without the number of a database")
+    sides.source += "/one"
+    sides.migrate(*tls, code=2, error="/NUMBER for one database")
+
+
+def check_foreign_keys(sides: Sides, cluster: Cluster) -> None:
+    source, target = sides.source, sides.target
+    must(sides.redis, ["SELECT", 1], ["SET", "job", 1], ["SELECT", 0])
+    must(sides.quorate, ["SET", "/leader", "a"])
+    sides.migrate("--resume", code=1, error="other clients")
+    assert list(dump(sides.quorate)) == [(0, b"/leader")]
+    must(sides.redis, ["SET", "shared", 1])
+    sides.target = f"{target}/15"
+    sides.migrate(code=2, error="end both URLs")
+    sides.source = f"redis://{source}/1"
+    assert sides.migrate()[0] == {"event": "skipped", "database": 0}
+    assert list(dump(sides.quorate)) == [(0, b"/leader"), (15, b"job")]
+    sides.source, sides.target = source, target
+    must(sides.quorate, ["SET", "shared", 1])
+    sides.migrate("--resume", code=1, error="/*")
+    assert sides.quorate.one("DEL", "/leader") == 1
+    cluster.cli("keyspace", "protect", "redis-15")
+    sides.migrate("--resume", code=1, error="PROTECTED")
+    cluster.cli("keyspace", "unprotect", "redis-15")
+    # A Redis without files is empty after a restart.
+    must(sides.redis, ["FLUSHALL"])
+    must(sides.quorate, ["DEL", "shared"])
+    sides.migrate("--resume", code=1, error="database 15")
+    assert list(dump(sides.quorate)) == [(15, b"job")]
+    must(sides.quorate, ["FLUSHALL"])
+
+
+def check_replica(binary: str, folder: str, target: int) -> None:
+    with (
+        RedisServer(folder, "--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1") as port,
+        RedisServer(folder, "--replicaof", "127.0.0.1", str(port), "--dbfilename", "replica.rdb") as replica,
+    ):
+        primary, sides = Connection(port), Sides(binary, replica, target)
+        must(primary, ["SET", "stock", 1])
+        wait_until("the replica's copy", lambda: sides.redis.one("GET", "stock") == b"1")
+        assert sides.migrate()[-1]["keys"] == 1
+        primary.send(["SHUTDOWN", "NOSAVE", "NOW"])
+        sides.migrate("--resume", code=1, error="cut off from its primary")
+        must(sides.quorate, ["FLUSHALL"])
+
+
+def check_cluster(binary: str, folder: str, target: int) -> None:
+    def node(bus: int) -> RedisServer:
+        return RedisServer(folder, *f"--cluster-enabled yes --cluster-port {bus} --cluster-config-file {bus}".split())
+
+    bus = reserve_port()
+    with node(reserve_port()) as first, node(bus) as second:
+        sides, masters = Sides(binary, first, target), [Connection(first), Connection(second)]
+        must(masters[0], ["CLUSTER", "ADDSLOTSRANGE", 0, 8000])
+        sides.migrate(code=1, error="slot 8001")
+        must(masters[1], ["CLUSTER", "ADDSLOTSRANGE", 8001, 16383])
+        must(masters[0], ["CLUSTER", "MEET", "127.0.0.1", second, bus])
+        wait_until("a cluster", lambda: all(b"state:ok" in master.one("CLUSTER", "INFO") for master in masters))
+        for master in masters:
+            assert 1 in master.all(*(["RPUSH", key, key] for key in range(40)))
+        assert sides.migrate()[-1]["keys"] == 40
+        for master in masters:
+            assert 1 in master.all(*(["DEL", key] for key in range(10)))
+        assert sides.migrate("--resume")[-1]["written"] == 10
+        popped = sides.quorate.all(*(["LPOP", key] for key in range(40)))
+        assert popped == [None] * 10 + [b"%d" % key for key in range(10, 40)], popped
 
 
 def run(options: Namespace, scratch: str, dice: Random) -> str:
@@ -155,6 +218,9 @@ def run(options: Namespace, scratch: str, dice: Random) -> str:
     ):
         target = cluster.port(0, REDIS)
         sides = Sides(options.binary, source, target)
+        check_foreign_keys(sides, cluster)
+        check_replica(options.binary, scratch, target)
+        check_cluster(options.binary, scratch, target)
         fill(sides.redis, options.size, dice)
         Sides(options.binary, target, source).migrate("--resume", code=2, error="nothing was done")
         sides.migrate("--prefix", "a*")

@@ -8,7 +8,8 @@ use clap::Args;
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "From Redis")]
 pub struct RedisSides {
-    /// Address of Redis or Valkey: HOST:PORT, or redis://USER:PASSWORD@HOST:PORT
+    /// Address of Redis or Valkey, or of any node of a cluster: HOST:PORT, or redis://USER:PASSWORD@HOST:PORT; a final
+    /// /NUMBER selects one database
     #[arg(long, value_name = "URL", requires = "to_redis", conflicts_with_all = ["from_etcd", "until_idle_s"])]
     pub from_redis: Option<String>,
     /// Password for Redis, unless the URL has one
@@ -41,6 +42,7 @@ pub struct RedisSides {
 }
 
 /// The flags of one side.
+#[derive(Clone, Copy)]
 pub(super) struct Endpoint<'a> {
     /// The side's name in messages.
     pub name: &'static str,

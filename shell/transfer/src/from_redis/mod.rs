@@ -5,8 +5,10 @@
 //! command keeps no state, and writes only the keys that differ.
 
 pub mod args;
+mod guards;
 mod pass;
 mod server;
+mod source;
 mod streams;
 mod values;
 
@@ -17,8 +19,9 @@ use cli_support::{args::bytes_of, failure::Failure};
 use serde_json::json;
 
 use self::{
-    pass::{Pass, Scan},
+    pass::Pass,
     server::{Server, error, words},
+    source::Source,
 };
 use crate::{args::Migrate, migrate::report::Report};
 
@@ -26,19 +29,19 @@ use crate::{args::Migrate, migrate::report::Report};
 const CLOCKS_DIFFER_MS_MAX: i64 = 1_000;
 /// Most differing keys that are named.
 const NAMED_DIFFERENCES_MAX: u64 = 20;
-/// The field of `INFO` that grows with each write to Redis.
-const CHANGES_FIELD: &str = "rdb_changes_since_last_save";
 
 /// The numbers of a line of `INFO keyspace`, by name.
 type DatabaseCounts = BTreeMap<String, u64>;
 
 struct Migration {
-    source: Server,
+    source: Source,
     target: Server,
     /// Whether the source has the commands of Redis 7.
     is_recent: bool,
     prefix: Vec<u8>,
-    /// The database that both connections have selected.
+    /// The only database of the source that is copied, if its URL names one.
+    only_database: Option<u32>,
+    /// The selected database of the source.
     database: u32,
     /// Keys that cannot be copied, by database. `None` stands for something other than a key.
     left_out: BTreeSet<(u32, Option<Bytes>)>,
@@ -53,38 +56,47 @@ struct Migration {
 /// # Errors
 /// If a side fails, the target has keys already, something is left out, or the sides differ at the end.
 pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
-    let mut source = Server::connect(args.redis.source()).await?;
-    let mut target = Server::connect(args.redis.target()).await?;
-    let about = source.info("default").await?;
-    check_sides(&about, &mut source, &mut target).await?;
+    let mut named = Server::connect(args.redis.source(), None).await?;
+    let mut target = Server::connect(args.redis.target(), None).await?;
+    let (about, only_database) = (named.info("default").await?, named.named_database);
+    check_sides(&about, &named, &mut target).await?;
+    let mut source = Source::open(args.redis.source(), named, &about).await?;
+    for server in &mut source.servers {
+        check_clocks(server, &mut target).await?;
+    }
     let major = about.get("redis_version").and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     let mut migration = Migration {
         source,
         target,
         is_recent: major >= Some(7),
         prefix: bytes_of(&args.prefix),
+        only_database,
         database: 0,
         left_out: BTreeSet::new(),
         written: 0,
         differences: 0,
         report: Report::new(json),
     };
-    if !args.resume {
+    migration.check_selection().await?;
+    if args.resume {
+        migration.prepare_resume().await?;
+    } else {
         migration.refuse_occupied().await?;
     }
     if let Some(count) = about.get("number_of_functions").filter(|count| *count != "0") {
         migration.leave_out(None, &format!("{count} functions, which are not supported"));
     }
     migration.pass_over_all(Pass::Copy).await?;
-    let changes = migration.source.info("persistence").await?.remove(CHANGES_FIELD);
+    let changes = migration.source.write_counts().await?;
     let keys = migration.pass_over_all(Pass::Compare).await?;
-    let has_writers = migration.source.info("persistence").await?.remove(CHANGES_FIELD) != changes;
+    let has_writers = migration.source.write_counts().await? != changes;
+    migration.source.check_complete().await?;
     migration.finish(keys, has_writers)
 }
 
 async fn check_sides(
     about: &BTreeMap<String, String>,
-    source: &mut Server,
+    source: &Server,
     target: &mut Server,
 ) -> Result<(), Failure> {
     if about.contains_key("quorate_version") || !target.info("server").await?.contains_key("quorate_version")
@@ -94,14 +106,14 @@ async fn check_sides(
         )
         .next("check both addresses; to copy between clusters, use quorate backup and quorate restore"));
     }
-    if let Some(mode) =
-        about.get("redis_mode").or(about.get("server_mode")).filter(|mode| *mode != "standalone")
-    {
-        return Err(Failure::usage(format!(
-            "Redis runs in the mode {mode}, and lacks some keys; nothing was done"
-        ))
-        .next("name a single server that has all keys"));
+    if source.named_database.is_none() && target.named_database > Some(0) {
+        return Err(Failure::usage("--to-redis names one database, and --from-redis all; nothing was done")
+            .next("end both URLs with /NUMBER, or neither"));
     }
+    Ok(())
+}
+
+async fn check_clocks(source: &mut Server, target: &mut Server) -> Result<(), Failure> {
     let (before_ms, target_ms, after_ms) =
         (source.now_ms().await?, target.now_ms().await?, source.now_ms().await?);
     let skew_ms = (before_ms - target_ms).max(target_ms - after_ms);
@@ -128,35 +140,59 @@ async fn databases(server: &mut Server) -> Result<BTreeMap<u32, DatabaseCounts>,
 }
 
 impl Migration {
-    /// The databases that have keys at either side, with the source's counts.
+    /// The URL's database, or else those that have keys at either side, with the source's counts.
     async fn databases(&mut self) -> Result<BTreeMap<u32, DatabaseCounts>, Failure> {
-        let copies =
-            databases(&mut self.target).await?.into_keys().map(|number| (number, DatabaseCounts::new()));
-        let mut all = BTreeMap::from_iter(copies);
-        all.extend(databases(&mut self.source).await?);
+        let mut all = self.source_databases().await?;
+        if let Some(only) = self.only_database {
+            return Ok([(only, all.remove(&only).unwrap_or_default())].into());
+        }
+        for number in databases(&mut self.target).await?.into_keys() {
+            all.entry(number).or_default();
+        }
         Ok(all)
     }
 
-    /// Selects a database, and returns whether both sides have it.
-    async fn select(&mut self, database: u32) -> Result<bool, Failure> {
-        self.database = database;
-        let select = words!["SELECT", database.to_string()];
-        let replies = [self.source.attempt(select.clone()).await?, self.target.attempt(select).await?];
-        Ok(replies.iter().all(|reply| error(reply).is_none()))
-    }
-
-    async fn refuse_occupied(&mut self) -> Result<(), Failure> {
-        for database in self.databases().await?.into_keys() {
-            if self.select(database).await? && Scan::new(&self.prefix).next(&mut self.target).await?.is_some()
-            {
-                let message = format!(
-                    "database {database} already has keys, which a migration would replace or delete"
-                );
-                return Err(Failure::error(message)
-                    .next("use empty databases; or, to repeat a migration, add --resume"));
+    async fn source_databases(&mut self) -> Result<BTreeMap<u32, DatabaseCounts>, Failure> {
+        let mut all = BTreeMap::<u32, DatabaseCounts>::new();
+        for server in &mut self.source.servers {
+            for (number, counts) in databases(server).await? {
+                for (name, count) in counts {
+                    let sum = all.entry(number).or_default().entry(name).or_default();
+                    *sum = sum.saturating_add(count);
+                }
             }
         }
+        Ok(all)
+    }
+
+    /// Checks the databases of the URLs, and names the databases that they exclude.
+    async fn check_selection(&mut self) -> Result<(), Failure> {
+        let Some(only) = self.only_database else { return Ok(()) };
+        if !self.select(only).await? {
+            return Err(Failure::usage("a side lacks the selected database; nothing was done")
+                .next("check the numbers at the ends of the URLs"));
+        }
+        for database in self.source_databases().await?.into_keys().filter(|number| *number != only) {
+            let words = format!("skipped: database {database}, since --from-redis names database {only}");
+            self.report.tell(json!({ "event": "skipped", "database": database }), &words);
+        }
         Ok(())
+    }
+
+    /// The database that gets the keys of this database of the source.
+    fn target_database(&self, database: u32) -> u32 {
+        self.only_database.and(self.target.named_database).unwrap_or(database)
+    }
+
+    /// Selects a database of the source and its copy, and returns whether both exist.
+    async fn select(&mut self, database: u32) -> Result<bool, Failure> {
+        self.database = database;
+        let select = words!["SELECT", self.target_database(database).to_string()];
+        let mut replies = vec![self.target.attempt(select).await?];
+        for server in &mut self.source.servers {
+            replies.push(server.attempt(words!["SELECT", database.to_string()]).await?);
+        }
+        Ok(replies.iter().all(|reply| error(reply).is_none()))
     }
 
     /// Returns the number of keys that both sides have.

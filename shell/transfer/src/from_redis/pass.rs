@@ -53,38 +53,54 @@ impl Scan {
 impl Migration {
     /// Returns the number of keys that both sides have.
     pub(super) async fn pass(&mut self, pass: Pass) -> Result<u64, Failure> {
-        let mut scan = Scan::new(&self.prefix);
-        while let Some(mut keys) = scan.next(&mut self.source).await? {
-            for key in keys.extract_if(.., |key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
-                self.leave_out(Some(&key), &format!("a key must have 1 to {KEY_BYTES_MAX} bytes"));
+        for server in 0..self.source.servers.len() {
+            let mut scan = Scan::new(&self.prefix);
+            while let Some(mut keys) = scan.next(&mut self.source.servers[server]).await? {
+                for key in keys.extract_if(.., |key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
+                    self.leave_out(Some(&key), &format!("a key must have 1 to {KEY_BYTES_MAX} bytes"));
+                }
+                keys.retain(|key| !self.left_out.contains(&(self.database, Some(key.clone()))));
+                self.examine(pass, server, &keys).await?;
             }
-            keys.retain(|key| !self.left_out.contains(&(self.database, Some(key.clone()))));
-            self.examine(pass, &keys).await?;
         }
         let (mut scan, mut common) = (Scan::new(&self.prefix), 0);
         while let Some(keys) = scan.next(&mut self.target).await? {
-            let found = self.source.ask_all(keys.iter().map(|key| words!["EXISTS", key]).collect()).await?;
-            let mut surplus = Vec::new();
-            for (key, exists) in keys.into_iter().zip(found) {
-                if parsed::<u8>(&exists)? == 0 { surplus.push(key) } else { common += 1 }
-            }
-            if !surplus.is_empty() {
-                self.examine(pass, &surplus).await?;
+            common += keys.len() as u64;
+            for (server, surplus) in self.surplus(&keys).await?.into_iter().enumerate() {
+                common -= surplus.len() as u64;
+                if !surplus.is_empty() {
+                    self.examine(pass, server, &surplus).await?;
+                }
             }
         }
         Ok(common)
     }
 
-    async fn examine(&mut self, pass: Pass, keys: &[Bytes]) -> Result<(), Failure> {
+    /// The keys that the source lacks, for each of its servers.
+    pub(super) async fn surplus(&mut self, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Failure> {
+        let mut by_server = vec![Vec::new(); self.source.servers.len()];
+        for key in keys {
+            by_server[self.source.owner(key)].push(key.clone());
+        }
+        for (server, keys) in self.source.servers.iter_mut().zip(&mut by_server) {
+            let found = server.ask_all(keys.iter().map(|key| words!["EXISTS", key]).collect()).await?;
+            for (key, exists) in std::mem::take(keys).into_iter().zip(found) {
+                keys.extend((parsed::<u8>(&exists)? == 0).then_some(key));
+            }
+        }
+        Ok(by_server)
+    }
+
+    async fn examine(&mut self, pass: Pass, server: usize, keys: &[Bytes]) -> Result<(), Failure> {
         let (originals, copies) = tokio::try_join!(
-            values::start(&mut self.source, keys, self.is_recent),
+            values::start(&mut self.source.servers[server], keys, self.is_recent),
             values::start(&mut self.target, keys, true)
         )?;
         let (mut writes, mut bytes) = (Vec::new(), 0);
         for ((key, original), copy) in keys.iter().zip(originals).zip(copies) {
             let sides = [&original, &copy].into_iter().filter(|side| side.exists());
             let last_end_ms = sides.map(|side| side.ends_ms.unwrap_or(i64::MAX)).max().unwrap_or(0);
-            let commands = self.corrections(pass, key, original, copy).await?;
+            let commands = self.corrections(pass, server, key, original, copy).await?;
             if commands.is_empty() {
                 continue;
             }
@@ -97,7 +113,7 @@ impl Migration {
                     bytes = 0;
                 }
             } else if last_end_ms == i64::MAX
-                || last_end_ms > self.source.now_ms().await? + CLOCKS_DIFFER_MS_MAX
+                || last_end_ms > self.source.servers[server].now_ms().await? + CLOCKS_DIFFER_MS_MAX
             {
                 // Otherwise the key is expiring, which the two sides do not do at the same moment.
                 self.note_difference(key, "the value or the expiry differs");
@@ -110,13 +126,14 @@ impl Migration {
     async fn corrections(
         &mut self,
         pass: Pass,
+        server: usize,
         key: &Bytes,
         original: KeyStart,
         copy: KeyStart,
     ) -> Result<Vec<Words>, Failure> {
         let (ends_ms, mut copy_ends_ms) = (original.ends_ms, copy.ends_ms);
         let delete = Vec::from_iter(copy.exists().then(|| words!["DEL", key]));
-        let wanted = match original.finish(&mut self.source, self.is_recent).await {
+        let wanted = match original.finish(&mut self.source.servers[server], self.is_recent).await {
             Ok(commands) => commands,
             Err(ReadError::Failed(failure)) => return Err(failure),
             Err(ReadError::Unsupported(reason)) => {

@@ -39,21 +39,33 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 pub(super) struct Server {
     name: &'static str,
+    pub(super) host: String,
+    /// The database that the URL names.
+    pub(super) named_database: Option<u32>,
     socket: Box<dyn Socket>,
     replies: ReplyReader,
 }
 
 impl Server {
     /// Connects and logs in. No error repeats the URL, which may have a password.
-    pub(super) async fn connect(endpoint: Endpoint<'_>) -> Result<Server, Failure> {
+    /// `other_address` replaces the URL's host and port.
+    pub(super) async fn connect(
+        endpoint: Endpoint<'_>,
+        other_address: Option<&str>,
+    ) -> Result<Server, Failure> {
         let Endpoint { name, flag, url, password, authority, identity } = endpoint;
         let malformed = || {
-            Failure::usage(format!("{flag} is not the address of a whole server"))
-                .next("write HOST:PORT or redis://USER:PASSWORD@HOST:PORT, without the number of a database")
+            Failure::usage(format!("{flag} is not the address of a server"))
+                .next("write HOST:PORT or redis://USER:PASSWORD@HOST:PORT, and /NUMBER for one database")
         };
         let (scheme, rest) = url.split_once("://").unwrap_or(("redis", url));
         let (login, address) = rest.rsplit_once('@').unwrap_or(("", rest));
         let address = address.trim_end_matches('/');
+        let (address, named_database) = match address.split_once('/') {
+            Some((address, number)) => (address, Some(number.parse().map_err(|_| malformed())?)),
+            None => (address, None),
+        };
+        let address = other_address.unwrap_or(address);
         let has_port = address.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
         let address = if has_port { address.to_owned() } else { format!("{address}:{PORT_DEFAULT}") };
         let uri: Uri = address.parse().map_err(|_| malformed())?;
@@ -66,6 +78,7 @@ impl Server {
             ))
             .next(format!("name it with {flag}-cacert FILE")));
         }
+        let host = uri.host().unwrap_or_default().to_owned();
         let tls = authority.map(|authority| Tls::new(authority, identity)).transpose()?;
         let open = async {
             if let Some(tls) = tls {
@@ -80,7 +93,7 @@ impl Server {
                     .next(format!("check that it runs, and that {flag} has the address for Redis' clients"))
             },
         )?;
-        let mut server = Server { name, socket, replies: ReplyReader::default() };
+        let mut server = Server { name, host, named_database, socket, replies: ReplyReader::default() };
         let decoded = |text| Vec::from_iter(percent_decode_str(text));
         let (user, password) = match login.split_once(':') {
             Some((user, password)) => (user, Some(decoded(password))),
