@@ -25,9 +25,8 @@ pub(super) fn setbit(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let Some(new @ (0 | 1)) = number(&arguments[3]) else {
         return Err(Failure::known("ERR bit is not an integer or out of range"));
     };
-    edit(view, &arguments[1], field.bits().end, |value| {
-        field.apply(value, Operation::Set(new), Overflow::Wrap)
-    })
+    Ok(edit(view, &arguments[1], field.bits().end, &[(field, Operation::Set(new), Overflow::Wrap)])?
+        .remove(0))
 }
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`
@@ -131,11 +130,7 @@ pub(super) fn bitfield(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     if is(&arguments[0], "bitfield_ro") {
         return Err(Failure::known("ERR BITFIELD_RO only supports the GET subcommand"));
     }
-    edit(view, &arguments[1], end, |value| {
-        Reply::Array(
-            steps.iter().map(|(field, operation, rule)| field.apply(value, *operation, *rule)).collect(),
-        )
-    })
+    edit(view, &arguments[1], end, &steps).map(Reply::Array)
 }
 
 /// An integer within a string.
@@ -226,21 +221,36 @@ impl Field {
     }
 }
 
-/// Extends a string to this number of bits, and changes it. An unchanged string is not written.
-fn edit(view: &mut View<'_>, key: &Bytes, bits: u64, change: impl FnOnce(&mut [u8]) -> Reply) -> Answer {
+/// Extends a string to this number of bits, and runs the steps on a copy of the bytes that they span. An unchanged
+/// string is not written.
+fn edit(
+    view: &mut View<'_>,
+    key: &Bytes,
+    bits: u64,
+    steps: &[(Field, Operation, Overflow)],
+) -> Result<Vec<Reply>, Failure> {
     let before = view.string(key)?.unwrap_or_default();
     let length = before.len().max(bits.div_ceil(8) as usize);
     if length > VALUE_BYTES_MAX {
         return Err(TOO_LONG);
     }
-    view.charge_bytes(length)?;
-    let mut value = before.to_vec();
-    value.resize(length, 0);
-    let reply = change(&mut value);
-    if value != before {
-        view.update(key, Value::String(value.into()));
+    let spans = || steps.iter().map(|(field, ..)| field.bits());
+    let start = spans().map(|bits| (bits.start / 8) as usize).min().unwrap_or(0);
+    let end = spans().map(|bits| bits.end.div_ceil(8) as usize).max().unwrap_or(0).min(length);
+    view.charge_bytes(end - start)?;
+    let old = before.get(start..end.min(before.len())).unwrap_or_default();
+    let mut part = old.to_vec();
+    part.resize(end - start, 0);
+    let apply = |&(field, operation, rule): &(Field, Operation, Overflow)| {
+        Field { offset: field.offset - 8 * start as u64, ..field }.apply(&mut part, operation, rule)
+    };
+    let replies = steps.iter().map(apply).collect();
+    if part != old {
+        // A shared string cannot change in place.
+        drop(before);
+        view.patch(key, start, &part)?;
     }
-    Ok(reply)
+    Ok(replies)
 }
 
 fn bit(value: &[u8], offset: u64) -> bool {

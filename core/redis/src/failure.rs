@@ -15,6 +15,9 @@ use types::{Applied, ErrorCode, Problem};
 
 use super::reply::Reply;
 
+/// The end of the node's message for keys of several shards. That refusal has no code of its own.
+const ONE_SHARD_ONLY: &str = "can use only one shard";
+
 /// Error of a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -74,6 +77,9 @@ impl Failure {
             ErrorCode::QuotaExceeded | ErrorCode::NoSpace => "OOM",
             ErrorCode::Unauthenticated => "NOAUTH",
             ErrorCode::PermissionDenied => "NOPERM",
+            ErrorCode::InvalidArgument if problem.message.ends_with(ONE_SHARD_ONLY) => {
+                "CROSSSLOT INVALID_ARGUMENT"
+            }
             code => code.name(),
         };
         let applied = match problem.applied {

@@ -7,10 +7,10 @@ use crate::Failure;
 /// Most bytes of a name, and of the arguments, that an error repeats.
 const QUOTED_BYTES_MAX: usize = 128;
 
-/// Unsupported commands in lower case, each with the reason.
+/// Unsupported commands in lower case, each with the reason. Commands after Redis 7.0 are not listed: clients probe
+/// for `WAITAOF`, and continue only after `ERR unknown command`.
 const REFUSED: &[(&str, &str)] = &[
     ("fcall fcall_ro", "functions are not supported; use EVAL or EVALSHA"),
-    ("waitaof", "every write is synced to disks before its response; WAIT returns the number of disks"),
     ("pfadd pfcount pfmerge pfdebug pfselftest", "HyperLogLog is not supported"),
     (
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \

@@ -1,7 +1,6 @@
 //! Commands on strings.
 
 use bytes::Bytes;
-use types::limits::VALUE_BYTES_MAX;
 
 use super::{
     Answer, Failure, Value,
@@ -142,20 +141,17 @@ pub(super) fn msetnx(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
 
 /// `APPEND key value`
 pub(super) fn append(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
-    let before = view.string(&arguments[1])?.unwrap_or_default();
-    if before.len() + arguments[2].len() > VALUE_BYTES_MAX {
-        return Err(TOO_LONG);
+    let (key, part) = (&arguments[1], &arguments[2]);
+    let length = view.string_length(key)?;
+    if part.is_empty() && view.exists(key) {
+        return Ok(Reply::count(length));
     }
-    let length = before.len() + arguments[2].len();
-    if !arguments[2].is_empty() || !view.exists(&arguments[1]) {
-        view.update(&arguments[1], Value::String([&before[..], &arguments[2]].concat().into()));
-    }
-    Ok(Reply::count(length))
+    view.patch(key, length, part).map(Reply::count)
 }
 
 /// `STRLEN key`
 pub(super) fn strlen(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
-    Ok(Reply::count(view.string(&arguments[1])?.map_or(0, |value| value.len())))
+    view.string_length(&arguments[1]).map(Reply::count)
 }
 
 /// `GETRANGE key start end`
@@ -173,20 +169,8 @@ pub(super) fn setrange(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let offset = whole(&arguments[2])?;
     let offset = usize::try_from(offset).map_err(|_| Failure::known("ERR offset is out of range"))?;
     let (key, part) = (&arguments[1], &arguments[3]);
-    let before = view.string(key)?.unwrap_or_default();
-    if part.is_empty() {
-        return Ok(Reply::count(before.len()));
-    }
-    let end = offset.saturating_add(part.len());
-    if end > VALUE_BYTES_MAX {
-        return Err(TOO_LONG);
-    }
-    let mut value = before.to_vec();
-    value.resize(value.len().max(end), 0);
-    value[offset..end].copy_from_slice(part);
-    let length = value.len();
-    view.update(key, Value::String(value.into()));
-    Ok(Reply::count(length))
+    let length = if part.is_empty() { view.string_length(key) } else { view.patch(key, offset, part) };
+    length.map(Reply::count)
 }
 
 /// `INCR key`

@@ -35,6 +35,13 @@ const TURNED_OFF: Failure = Failure::known(
     "ERR quorate: not carried out: this node's configuration has `scripts = false` in the table [redis]; use WATCH and \
      MULTI, or ask an administrator to allow scripts",
 );
+/// The arguments of the script by which Redisson detects shards. The probe must fail even if its keys share a shard.
+/// Otherwise Redisson renews all its locks in one script, which is refused, and held locks expire.
+const SHARDING_PROBE: [&str; 3] = ["2", "test1", "test2"];
+const SHARDED: Failure = Failure::known(
+    "CROSSSLOT INVALID_ARGUMENT not carried out: the keys have different slots, and a command can use only one shard; \
+     give the keys a common hash tag",
+);
 const HELP: [&str; 4] = [
     "SCRIPT LOAD <text>: stores a script for all nodes, and returns its SHA-1.",
     "SCRIPT EXISTS <sha> ...: returns 1 for each script that this node can run.",
@@ -86,6 +93,9 @@ impl RedisApi {
     ) -> Result<(), Failure> {
         if !self.allows_scripts() {
             return Err(TURNED_OFF);
+        }
+        if parsed.arguments[2..] == SHARDING_PROBE && self.setup(keyspace).contract.shards > 1 {
+            return Err(SHARDED);
         }
         let by_hash = match parsed.command.name {
             "eval" => "evalsha",

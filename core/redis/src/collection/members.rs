@@ -199,7 +199,7 @@ fn leading_bytes(name: &[u8]) -> u128 {
     u128::from_be_bytes(bytes)
 }
 
-fn name_item((name, value): Member) -> Item {
+pub(super) fn name_item((name, value): Member) -> Item {
     Item { number: name_hash(&name), name, value }
 }
 

@@ -11,7 +11,7 @@ use keyspace::program::{Journal, PageId};
 
 pub(crate) use combine::{SetOperation, count_common};
 pub(crate) use members::Members;
-pub(crate) use sample::{random_members, scan};
+pub(crate) use sample::{SCANNED_DEFAULT, random_members, scan, unindexed_step};
 pub(crate) use scores::{score_of, score_value, sort_by_score};
 pub(crate) use work::Step;
 

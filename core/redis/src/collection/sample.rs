@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     Member,
-    members::{BY_NAME, Form, Members},
+    members::{BY_NAME, Form, Members, name_item},
     score_of, score_value,
     work::Step,
 };
@@ -15,7 +15,7 @@ use crate::{
     arguments::is,
     number::{shortest, whole},
     reply::Reply,
-    tree::DAMAGED,
+    tree::{DAMAGED, Item},
     value::CollectionKind,
     view::View,
 };
@@ -23,10 +23,12 @@ use crate::{
 /// Most members that are drawn with repetition, since the response is in memory.
 const REPEATED_MAX: u64 = 65_536;
 /// Members that a step of a scan visits without `COUNT`.
-const SCANNED_DEFAULT: usize = 10;
+pub(crate) const SCANNED_DEFAULT: usize = 10;
 /// Members and bytes after which a step of a scan ends, whatever its `COUNT`.
 const SCANNED_MAX: usize = 10_000;
 const SCANNED_BYTES_MAX: usize = 1 << 20;
+/// Most members that a scan returns at once, whatever its `COUNT`. Redis does the same for its compact encodings.
+const SCANNED_AT_ONCE_MAX: u64 = 512;
 /// Number of items whose reading in order costs as much as one descent.
 pub(super) const ITEMS_PER_DESCENT: u64 = 16;
 
@@ -67,8 +69,7 @@ fn random_ranks(view: &mut View<'_>, length: u64, count: i64) -> Result<Vec<usiz
     Ok(ranks.collect())
 }
 
-/// `HSCAN`, `SSCAN` or `ZSCAN`: `key cursor [MATCH pattern] [COUNT count]`. A collection that the other APIs read as one
-/// value is returned at once.
+/// `HSCAN`, `SSCAN` or `ZSCAN`: `key cursor [MATCH pattern] [COUNT count]`.
 pub(crate) fn scan(view: &mut View<'_>, arguments: &[Bytes], kind: CollectionKind) -> Answer {
     let members = Members::open(view, &arguments[1], kind)?;
     let cursor = std::str::from_utf8(&arguments[2]).ok().and_then(|text| text.parse::<u64>().ok());
@@ -102,24 +103,53 @@ pub(crate) fn scan(view: &mut View<'_>, arguments: &[Bytes], kind: CollectionKin
     Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found)]))
 }
 
-/// The members from a cursor on, and the next cursor. A step never ends between members with the same hash.
+/// The size of a step that must pass all items to find its own. It has at least 1 % of them, up to 1,000, so that a
+/// scan with a small `COUNT` needs few passes.
+pub(crate) fn unindexed_step(count: usize, items: usize) -> usize {
+    count.max((items / 100).min(1_000))
+}
+
+/// The members from a cursor on, and the next cursor. The cursor has the same meaning in each form of a collection.
 fn scan_step(
     view: &mut View<'_>,
     members: &Members<'_>,
     cursor: u64,
     count: usize,
 ) -> Result<(Vec<Member>, u64), Failure> {
-    let tree = match members.form {
-        Form::Paged(collection) if collection.journal.is_none() => collection.tree(BY_NAME),
+    let is_at_once = cursor == 0 && members.len() <= SCANNED_AT_ONCE_MAX.max(count as u64);
+    match members.form {
+        Form::Paged(collection) if collection.journal.is_none() || !is_at_once => {
+            let tree = collection.tree(BY_NAME);
+            let mut items = tree.cursor(tree.rank(view, cursor, b"")?..u64::MAX, false);
+            take_step(cursor, count, || items.next(view))
+        }
+        _ if !is_at_once => {
+            let all = members.unordered(view)?;
+            view.charge_bytes(all.iter().map(|(name, _)| name.len()).sum())?;
+            let count = unindexed_step(count, all.len());
+            let mut items =
+                Vec::from_iter(all.into_iter().map(name_item).filter(|item| item.number >= cursor));
+            Step::CopyMember.charge(view, items.len() as u64)?;
+            items.sort_by_key(|item| item.number);
+            let mut items = items.into_iter();
+            take_step(cursor, count, || Ok(items.next()))
+        }
         _ if members.kind == CollectionKind::SortedSet => {
             let all = members.by_rank(view, 0..u64::MAX, false)?;
-            return Ok((all.into_iter().map(|(name, score)| (name, score_value(score))).collect(), 0));
+            Ok((all.into_iter().map(|(name, score)| (name, score_value(score))).collect(), 0))
         }
-        _ => return Ok((members.all(view)?, 0)),
-    };
-    let mut items = tree.cursor(tree.rank(view, cursor, b"")?..u64::MAX, false);
+        _ => Ok((members.all(view)?, 0)),
+    }
+}
+
+/// Takes items in the order of their hashes. A step never ends between members with the same hash.
+fn take_step(
+    cursor: u64,
+    count: usize,
+    mut next: impl FnMut() -> Result<Option<Item>, Failure>,
+) -> Result<(Vec<Member>, u64), Failure> {
     let (mut visited, mut bytes, mut last) = (Vec::new(), 0, cursor);
-    while let Some(item) = items.next(view)? {
+    while let Some(item) = next()? {
         if item.number > last && (visited.len() >= count || bytes >= SCANNED_BYTES_MAX) {
             return Ok((visited, item.number));
         }

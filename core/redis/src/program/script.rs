@@ -83,14 +83,15 @@ pub(super) fn eval(
     let count = count.map_err(|_| Failure::known("ERR Number of keys can't be negative"))?;
     let too_many = Failure::known("ERR Number of keys can't be greater than number of args");
     let (keys, rest) = arguments[3..].split_at_checked(count).ok_or(too_many)?;
-    let ScriptContext { engine, cluster_version } = scripts.ok_or(Failure::known(
-        "ERR quorate: scripts are turned off on the keyspace's leader; set [redis] scripts = true on every node",
-    ))?;
     let (name, is_hash) = (&arguments[1], command.name.starts_with("evalsha"));
     let is_named =
         |script: &&Script| if is_hash { script.sha.eq_ignore_ascii_case(name) } else { script.text == name };
     let script = program.scripts.iter().find(is_named);
     let script = script.ok_or(Failure::known("NOSCRIPT No matching script. Please use EVAL."))?;
+    // Checked second: a read-only program without a script's text runs as a read, which has no engine.
+    let ScriptContext { engine, cluster_version } = scripts.ok_or(Failure::known(
+        "ERR quorate: scripts are turned off on the keyspace's leader; set [redis] scripts = true on every node",
+    ))?;
     view.caller = Caller::Script;
     let call = ScriptCall { script, keys, arguments: rest, seed: view.random(), protocol: program.protocol };
     let outcome = engine.run(call, &mut |called, protocol| {

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::{Answer, Command, Failure, Kind, Reply, Run, ServerCommand, View, arguments::is, number::whole};
+use crate::{
+    Answer, Command, Failure, Kind, Reply, Run, ServerCommand, View, arguments::is,
+    collection::SCANNED_DEFAULT, number::whole,
+};
 
 impl Command {
     /// The command's function in a program; `None` if only the server can run the command.
@@ -43,26 +46,32 @@ fn keys(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     Ok(Reply::Array(view.matching_keys(&arguments[1])?.into_iter().map(Reply::Bulk).collect()))
 }
 
-/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`: all matches at once, since a program keeps no cursor.
+/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`. A transaction gets all matches at once, since its client
+/// may continue outside of a program, where cursors have another meaning.
 fn scan(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let cursor = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse::<u64>().ok());
-    cursor.ok_or(Failure::known("ERR invalid cursor"))?;
-    let (mut pattern, mut wanted): (&[u8], _) = (b"*", None);
+    let cursor = cursor.ok_or(Failure::known("ERR invalid cursor"))?;
+    let (mut pattern, mut wanted, mut count): (&[u8], _, _) = (b"*", None, SCANNED_DEFAULT);
     for option in arguments[2..].chunks(2) {
         match option {
             [name, value] if is(name, "match") => pattern = value,
             [name, value] if is(name, "type") => wanted = Some(value),
-            [name, value] if is(name, "count") && whole(value)? > 0 => {}
+            [name, value] if is(name, "count") && whole(value)? > 0 => count = whole(value)? as usize,
             _ => return Err(Failure::SYNTAX),
         }
     }
+    let (keys, next) = if view.is_in_script() {
+        view.scan_keys(pattern, cursor, count)?
+    } else {
+        (view.matching_keys(pattern)?, 0)
+    };
     let mut found = Vec::new();
-    for key in view.matching_keys(pattern)? {
+    for key in keys {
         let is_wanted = match wanted {
             Some(wanted) => view.value(&key)?.is_some_and(|value| is(wanted, value.type_name())),
             None => true,
         };
         found.extend(is_wanted.then_some(Reply::Bulk(key)));
     }
-    Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(found)]))
+    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found)]))
 }

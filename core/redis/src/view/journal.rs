@@ -10,18 +10,22 @@ use super::{
     edits::{Edit, MemberId},
     keys::KeySlot,
     pages::PageSlot,
+    patches::ReplacedPart,
 };
 use crate::{Answer, Run};
 
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     pub epoch: u64,
+    /// The epoch at which the client's current command began.
+    pub command_epoch: u64,
     pub saved: Vec<SavedSlot>,
 }
 
 #[derive(Debug)]
 pub(super) enum SavedSlot {
     Key(Bytes, KeySlot),
+    Part(Bytes, ReplacedPart),
     Page(PageId, PageSlot),
     Edit(MemberId, Option<Edit>),
 }
@@ -38,7 +42,9 @@ impl View<'_> {
     /// Begins a client's command. Earlier savepoints become invalid.
     pub(crate) fn begin(&mut self) -> Savepoint {
         self.journal.saved.clear();
-        self.savepoint()
+        let start = self.savepoint();
+        self.journal.command_epoch = start.epoch;
+        start
     }
 
     /// Runs a function within the command that began at `outer`. The function changes nothing if it fails.
@@ -54,6 +60,7 @@ impl View<'_> {
         // A script keeps only the oldest copy of a page, however often it changes the page.
         let is_repeated = |saved: &mut SavedSlot| match saved {
             SavedSlot::Key(_, slot) => slot.epoch >= outer.epoch,
+            SavedSlot::Part(..) => false,
             SavedSlot::Edit(_, edit) => edit.as_ref().is_some_and(|edit| edit.epoch >= outer.epoch),
             SavedSlot::Page(_, slot) => slot.epoch >= outer.epoch,
         };
@@ -66,6 +73,7 @@ impl View<'_> {
         for saved in self.journal.saved.drain(savepoint.saved..).rev() {
             match saved {
                 SavedSlot::Key(key, slot) => drop(self.keys.insert(key, slot)),
+                SavedSlot::Part(key, part) => part.restore(self.keys.get_mut(&key)),
                 SavedSlot::Edit(id, Some(edit)) => drop(self.edits.members.insert(id, edit)),
                 SavedSlot::Edit(id, None) => drop(self.edits.members.remove(&id)),
                 SavedSlot::Page(id, slot) => drop(self.pages.insert(id, slot)),
@@ -77,7 +85,7 @@ impl View<'_> {
 
     fn savepoint(&mut self) -> Savepoint {
         self.journal.epoch += 1;
-        let Journal { epoch, saved } = &self.journal;
+        let Journal { epoch, saved, .. } = &self.journal;
         Savepoint { epoch: *epoch, saved: saved.len(), published: self.published.len() }
     }
 }

@@ -1,16 +1,11 @@
 //! Reads and changes of keys. A key whose deadline has passed is deleted when it is loaded.
 
-use std::{collections::BTreeSet, ops::Bound};
-
 use bytes::Bytes;
 use keyspace::{
-    Query, prefix_range,
+    Query,
     program::{KeyRecord, record},
 };
-use types::{
-    ErrorCode, LeaseId, Problem,
-    limits::{RESERVED_KEY_PREFIX, VALUE_BYTES_MAX},
-};
+use types::{ErrorCode, LeaseId, Problem, limits::VALUE_BYTES_MAX};
 
 use super::{
     Expiry, View,
@@ -19,11 +14,11 @@ use super::{
     journal::SavedSlot,
     too_large,
 };
-use crate::{Context, Failure, Value, collection::Step, glob, is_head, tree::DAMAGED, value::Head};
+use crate::{Context, Failure, Value, collection::Step, is_head, tree::DAMAGED, value::Head};
 
 /// Estimated time to handle a key, without the store's time. That time counts only in scripts: other commands name
 /// their keys, and may name [`crate::KEYS_MAX`] of them.
-const KEY_NS: u64 = 1_000;
+pub(super) const KEY_NS: u64 = 1_000;
 
 /// An existing key.
 #[derive(Clone, Debug)]
@@ -82,7 +77,7 @@ impl KeySlot {
     }
 }
 
-impl<'a> View<'a> {
+impl View<'_> {
     /// Checks that a client may name the key, and that it belongs to this shard.
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), Problem> {
         let Some(Context { shard, sharding, .. }) = self.context else { return Ok(()) };
@@ -178,47 +173,6 @@ impl<'a> View<'a> {
     /// Removes a key without reading its value or pages, and returns whether it existed.
     pub(crate) fn remove(&mut self, key: &Bytes) -> bool {
         self.exists(key) && self.change(key, 0).and_then(|slot| slot.now.take()).is_some()
-    }
-
-    /// The number of keys in the keyspace. As in Redis, it includes due keys that no command has met.
-    pub(crate) fn key_count(&mut self) -> Result<u64, Failure> {
-        let Context { rows, group, .. } = self.only_shard()?;
-        self.charge_items(self.keys.len() as u64)?;
-        let count = |wanted: fn(&&KeySlot) -> bool| self.keys.values().filter(wanted).count() as u64;
-        let with_loaded = rows.state(group).keys + count(|slot| slot.now.is_some());
-        Ok(with_loaded.saturating_sub(count(|slot| slot.existed())))
-    }
-
-    /// The keys of the keyspace that match a pattern, in order.
-    pub(crate) fn matching_keys(&mut self, pattern: &[u8]) -> Result<BTreeSet<Bytes>, Failure> {
-        let (Context { rows, group, .. }, prefix) = (self.only_shard()?, glob::prefix(pattern));
-        let loaded = self.keys.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
-        let loaded: Vec<Bytes> =
-            loaded.map(|(key, _)| key.clone()).take_while(|key| key.starts_with(prefix)).collect();
-        let mut found = BTreeSet::new();
-        let mut visit = |key: &[u8]| {
-            self.spend(KEY_NS + key.len() as u64);
-            let matches = self.matches(pattern, key);
-            if matches == Ok(true) {
-                found.insert(Bytes::copy_from_slice(key));
-            }
-            matches.is_ok()
-        };
-        let (end, reserved) = (prefix_range(prefix).end, RESERVED_KEY_PREFIX.as_slice());
-        let end = end.as_deref().map_or(reserved, |end| end.min(reserved));
-        if loaded.iter().all(|key| visit(key)) && prefix < end {
-            let scanned = rows.scan_meta(group, prefix, Some(end), &mut |key, _| visit(key));
-            self.stored(scanned)?;
-        }
-        self.check()?;
-        found.retain(|key| self.exists(key));
-        Ok(found)
-    }
-
-    fn only_shard(&self) -> Result<Context<'a>, Failure> {
-        self.context.filter(|context| context.sharding.shards == 1).ok_or(Failure::known(
-            "ERR quorate: scripts and transactions can list or count keys only in a keyspace with one shard",
-        ))
     }
 
     /// The slot of a key, which is marked as changed. `None` after a fault.

@@ -12,7 +12,9 @@ mod edits;
 mod expiry;
 mod journal;
 mod keys;
+mod listing;
 mod pages;
+mod patches;
 mod snapshot;
 
 use std::{collections::BTreeMap, ops::Range};
@@ -51,6 +53,8 @@ pub struct View<'a> {
     /// The numbers of the collections that were created. The store has no page of them.
     new_collections: Range<u64>,
     edits: edits::Edits,
+    /// The most recently used listing comes first.
+    listings: Vec<listing::Listing>,
     journal: journal::Journal,
     budget: budget::Budget,
     now_ms: u64,

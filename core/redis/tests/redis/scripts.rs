@@ -4,7 +4,7 @@ use access::Range;
 use redis::{Program, ScriptRights};
 use types::Sharding;
 
-use crate::shard::{Shard, pipeline, repeated, script};
+use crate::shard::{Shard, pipeline, repeated, script, transaction};
 
 #[test]
 fn a_stopped_script_has_no_effect() {
@@ -72,4 +72,30 @@ fn invalid_calls_are_refused() {
         let reply = shard.replies(&program);
         assert!(reply.contains(error) && shard.changes.is_empty(), "{error}: {reply}");
     }
+}
+
+#[test]
+fn changes_of_a_long_string_cost_their_own_size() {
+    let mut shard = Shard::new();
+    shard.send("setrange a 1200000 @");
+    let edits = |bit| {
+        repeated("", 500, |n| format!("setbit a {} 1; append a @; setrange a 1200000 @;", n * 8 + bit))
+            + "bitcount a"
+    };
+    assert_eq!(shard.replies(&script(edits(0))), ":1001");
+    assert!(shard.replies(&transaction(edits(1))).ends_with(":2001"));
+    assert!(shard.send(edits(2)).ends_with(":3001"));
+}
+
+#[test]
+fn changes_in_place_are_undone() {
+    let mut shard = Shard::new();
+    let commands = pipeline("append a x; append a y; evalsha s 0").commands;
+    shard.run(&Program { commands, ..script("setrange a 0 1; setrange a 1 23; stop") }).unwrap();
+    assert_eq!(shard.send("get a"), "xy");
+    assert_eq!(shard.send("append a z; copy a b; setrange a 0 X; get b"), ":3 :1 :3 xyz");
+
+    shard.limits.entry_bytes = 1_000;
+    assert_eq!(shard.send(format!("append a !; setrange a 1 {}", "v".repeat(2_000))), ":4");
+    assert_eq!(shard.send("get a"), "Xyz!");
 }
