@@ -210,7 +210,8 @@ impl RedisApi {
             }
         }
         if is_wanted("Keyspace") {
-            let is_exact = everything || named.iter().any(|section| section == b"keyspace");
+            // Exact numbers need a scan, and monitoring sends `INFO ALL` every few seconds.
+            let is_exact = named.iter().any(|section| section == b"keyspace");
             text += &Box::pin(self.keyspace_section(session, is_exact)).await?;
         }
         Ok(Reply::text(text))

@@ -35,6 +35,8 @@ pub(super) struct Session {
     database: u32,
     /// Whether the client has asked for another database without success. Some clients ignore that error.
     has_left_database: bool,
+    /// Whether the client has sent `FLUSHDB` or `FLUSHALL`, which leave no receipt.
+    has_flushed: bool,
     /// Receipt of the last command on keys that was committed.
     receipt: Option<Receipt>,
     pub(super) transaction: Transaction,
@@ -62,6 +64,7 @@ impl Session {
             protocol: Protocol::Two,
             database: api.databases().keys().next().copied().unwrap_or(0),
             has_left_database: false,
+            has_flushed: false,
             receipt: None,
             transaction: Transaction::default(),
             listener: Listener::new(api.channels().clone(), entry.id()),
@@ -233,6 +236,7 @@ impl Session {
         server_command: ServerCommand,
         arguments: &[Bytes],
     ) -> Answer {
+        self.has_flushed |= matches!(server_command, ServerCommand::FlushAll | ServerCommand::FlushDb);
         let session = self.in_keyspace();
         match server_command {
             ServerCommand::Acl => Box::pin(self.api.acl(session.keyspace, arguments)).await,
@@ -302,7 +306,7 @@ impl Session {
             }
             ServerCommand::SSubscribe => self.subscribe(SubscriptionKind::Sharded, command, arguments),
             ServerCommand::SUnsubscribe => self.listener.remove(SubscriptionKind::Sharded, &arguments[1..]),
-            ServerCommand::Scan => self.api.scan(session, arguments).await,
+            ServerCommand::Scan => self.api.scan(session, self.entry.id(), arguments).await,
             ServerCommand::Script => Box::pin(self.api.script(session.keyspace, arguments)).await,
             ServerCommand::Select => self.select(&arguments[1]),
             ServerCommand::SlowLog => Box::pin(self.api.slow_log(arguments)).await,
@@ -310,7 +314,9 @@ impl Session {
             ServerCommand::Time => Ok(info::time(&self.api)),
             ServerCommand::Unsubscribe => self.listener.remove(SubscriptionKind::Name, &arguments[1..]),
             ServerCommand::Unwatch => self.transaction.unwatch(),
-            ServerCommand::Wait => self.api.wait(session.keyspace, session.token, arguments).await,
+            ServerCommand::Wait => {
+                self.api.wait(session.keyspace, session.token, self.has_flushed, arguments).await
+            }
             ServerCommand::Watch => {
                 let (keyspace, session) = (self.keyspace().to_owned(), token_of(&self.receipt));
                 self.transaction.watch(&self.api, &keyspace, &arguments[1..], session).await

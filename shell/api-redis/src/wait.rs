@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use access::{Action, Kind, Need};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use gateway::unexpected;
-use keyspace::{Command, Txn};
+use keyspace::{Command, Txn, TxnOp};
 use node::{Op, Options, ReplyBody, Request};
 use redis::{Answer, Failure, Reply};
 use tokio::time::Instant;
-use types::{Problem, Receipt, SessionToken, contract::Ack};
+use types::{Problem, Receipt, SessionToken, Sharding, contract::Ack};
 
 use super::{RedisApi, api::TIME_LIMIT};
 
@@ -18,7 +20,14 @@ const EARLY: Duration = Duration::from_millis(100);
 impl RedisApi {
     /// `WAIT replicas milliseconds`: counts replicas besides the leader, which also has the data. An entry without
     /// effect is appended after the client's writes, so a replica with that entry has everything before it.
-    pub(super) async fn wait(&self, keyspace: &str, session: &SessionToken, arguments: &[Bytes]) -> Answer {
+    /// With several shards, the reply is the lowest count among those that the client has used.
+    pub(super) async fn wait(
+        &self,
+        keyspace: &str,
+        session: &SessionToken,
+        has_flushed: bool,
+        arguments: &[Bytes],
+    ) -> Answer {
         let number = |text: &Bytes| std::str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok());
         let wrong = || Failure::known("ERR value is not an integer or out of range");
         let (wanted, time_ms) = number(&arguments[1]).zip(number(&arguments[2])).ok_or_else(wrong)?;
@@ -29,25 +38,58 @@ impl RedisApi {
         }
         let began = Instant::now();
         let sharding = self.sharding(keyspace, session, began + TIME_LIMIT).await;
-        if sharding.map_err(|problem| Failure::from(&problem))?.shards > 1 {
-            return Err(Failure::known(
-                "ERR quorate: WAIT supports only keyspaces with one shard; QUORATE RECEIPT shows the durability of a write",
+        let sharding = sharding.map_err(|problem| Failure::from(&problem))?;
+        let mut counts = Vec::new();
+        for shard in self.used_shards(keyspace, session, sharding, has_flushed) {
+            counts.push(self.wait_in_shard(
+                keyspace,
+                session,
+                no_effect(sharding, shard),
+                wanted,
+                began + longest,
             ));
         }
-        let majority = self.barrier(keyspace, Ack::Quorum, session, TIME_LIMIT).await;
-        let mut replicas = beside_leader(&majority.map_err(|problem| Failure::from(&problem))?);
-        let left = longest.saturating_sub(began.elapsed());
-        if replicas < wanted && !left.is_zero() {
-            replicas = match self.barrier(keyspace, Ack::All, session, left).await {
-                Ok(receipt) => beside_leader(&receipt),
-                // Not all replicas have it, so the current number is returned.
-                Err(_) => {
-                    let now = self.barrier(keyspace, Ack::Quorum, session, TIME_LIMIT).await;
-                    now.map_or(replicas, |receipt| beside_leader(&receipt).max(replicas))
-                }
-            };
+        let counts: Result<Vec<i64>, Problem> = join_all(counts).await.into_iter().collect();
+        Ok(Reply::Int(counts.map_err(|problem| Failure::from(&problem))?.into_iter().min().unwrap_or(0)))
+    }
+
+    /// The shards that may have writes of a client, and at least one.
+    fn used_shards(
+        &self,
+        keyspace: &str,
+        session: &SessionToken,
+        sharding: Sharding,
+        has_flushed: bool,
+    ) -> Vec<u32> {
+        // The token lacks flushes, and may lack writes that were acknowledged before their commit.
+        let is_complete = !has_flushed && matches!(self.setup(keyspace).contract.ack, Ack::Quorum | Ack::All);
+        let lead = |shard| self.gateway().view().ok()?.leadership().of_shard(keyspace, shard);
+        let is_used =
+            |shard: &u32| !is_complete || lead(*shard).is_none_or(|lead| session.seen(lead.group) > 0);
+        let used: Vec<u32> = (0..sharding.shards).filter(is_used).collect();
+        if used.is_empty() { vec![0] } else { used }
+    }
+
+    async fn wait_in_shard(
+        &self,
+        keyspace: &str,
+        session: &SessionToken,
+        txn: Txn,
+        wanted: i64,
+        deadline: Instant,
+    ) -> Result<i64, Problem> {
+        let barrier = |ack, time_limit| self.barrier(keyspace, txn.clone(), ack, session, time_limit);
+        let replicas = beside_leader(&barrier(Ack::Quorum, TIME_LIMIT).await?);
+        let left = deadline.saturating_duration_since(Instant::now());
+        if replicas >= wanted || left.is_zero() {
+            return Ok(replicas);
         }
-        Ok(Reply::Int(replicas))
+        if let Ok(receipt) = barrier(Ack::All, left).await {
+            return Ok(beside_leader(&receipt));
+        }
+        // Not all replicas have it, so the current number is returned.
+        let now = barrier(Ack::Quorum, TIME_LIMIT).await;
+        Ok(now.map_or(replicas, |receipt| beside_leader(&receipt).max(replicas)))
     }
 
     /// `WAIT` in a leaderless keyspace: counts replicas besides this node that have everything the client has seen,
@@ -72,15 +114,28 @@ impl RedisApi {
     async fn barrier(
         &self,
         keyspace: &str,
+        txn: Txn,
         ack: Ack,
         session: &SessionToken,
         time_limit: Duration,
     ) -> Result<Receipt, Problem> {
         let options = Options { ack: Some(ack), session: session.clone(), ..Options::default() };
-        let op = Op::Command(Command::Txn(Txn::default()));
+        let op = Op::Command(Command::Txn(txn));
         let request = Request { keyspace: keyspace.to_owned(), op, options };
-        Ok(self.node()?.request(request, time_limit).await?.receipt)
+        let needs = vec![Need::AnyOf(Action::Write, keyspace.to_owned().into(), Kind::Keys)];
+        Ok(self.node()?.under(needs).request(request, time_limit).await?.receipt)
     }
+}
+
+/// A transaction that does nothing in this shard. A key in the branch that never runs selects a shard other than 0.
+fn no_effect(sharding: Sharding, shard: u32) -> Txn {
+    if shard == 0 {
+        return Txn::default();
+    }
+    let key = (0..u32::MAX)
+        .map(|number| number.to_string().into_bytes())
+        .find(|key| sharding.shard_of(key) == shard);
+    Txn { otherwise: vec![TxnOp::Get { key: key.expect("each shard has keys") }], ..Txn::default() }
 }
 
 fn beside_leader(receipt: &Receipt) -> i64 {

@@ -16,6 +16,7 @@ use redis::{
 use tokio::time::Instant;
 use types::{
     ErrorCode, Feature, Problem, SessionToken,
+    contract::{Read, Replication},
     limits::{COUNT_KEYS_MAX, RANGE_ITEMS_MAX},
 };
 
@@ -93,7 +94,12 @@ impl RedisApi {
     }
 
     /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`, in the order of the keys.
-    pub(super) async fn scan(&self, session: KeyspaceSession<'_>, arguments: &[Bytes]) -> Answer {
+    pub(super) async fn scan(
+        &self,
+        session: KeyspaceSession<'_>,
+        client: u64,
+        arguments: &[Bytes],
+    ) -> Answer {
         let cursor: Option<u64> = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse().ok());
         let cursor = cursor.ok_or(Failure::known("ERR invalid cursor"))?;
         let (mut pattern, mut count, mut kind): (&[u8], _, _) = (b"*", SCAN_COUNT_DEFAULT, None);
@@ -118,13 +124,13 @@ impl RedisApi {
             return Err(Failure::known("ERR quorate: all keys of a leaderless keyspace have the same type"));
         }
         let mut range = prefix_range(glob::prefix(pattern));
-        let ScanPosition { mut shards, next_key } = if cursor == 0 {
+        let ScanPosition { mut shards, mut finished, next_key } = if cursor == 0 {
             let shards = self.listed_shards(session.keyspace, SCAN_FORMER_SHARDS_FOR).await?;
-            ScanPosition { shards, next_key: Vec::new() }
+            ScanPosition { shards, finished: Vec::new(), next_key: Vec::new() }
         } else {
             let next = self.cursors().find(self.user_name(), session.keyspace, cursor);
             next.ok_or(Failure::known(
-                "ERR invalid cursor: it is from another node, user or database, or has expired after 4096 newer \
+                "ERR invalid cursor: it is from another node, user or database, or was displaced at the limit of 4096 \
                  cursors; start again with 0",
             ))?
         };
@@ -140,12 +146,22 @@ impl RedisApi {
             None => items.into_iter().map(|item| item.key.into()).collect(),
         };
         let found = keys.into_iter().map(Reply::Bulk).collect();
-        shards.extend(page.next.is_some().then_some(shard));
-        let rest = ScanPosition { shards, next_key: page.next.unwrap_or_default() };
+        if page.next.is_some() {
+            shards.push(shard);
+        } else {
+            finished.push(shard);
+        }
+        if shards.is_empty() && shard.is_some() && self.masters().is_some() {
+            // The client may count all slots as scanned that this node has now.
+            shards = self.listed_shards(session.keyspace, SCAN_FORMER_SHARDS_FOR).await?;
+            shards.retain(|shard| !finished.contains(shard));
+        }
+        self.cursors().mark_used(self.user_name(), cursor);
+        let rest = ScanPosition { shards, finished, next_key: page.next.unwrap_or_default() };
         let cursor = if rest.shards.is_empty() {
             0
         } else {
-            self.cursors().begin(self.user_name(), session.keyspace, rest)
+            self.cursors().begin(self.user_name(), client, session.keyspace, rest)
         };
         Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
     }
@@ -303,7 +319,7 @@ impl RedisApi {
         self.node()?.check_unprotected(keyspace, None).await
     }
 
-    /// Deletes in steps, each of which is atomic.
+    /// Deletes in steps, each of which is atomic. The steps pass the keys once, so writers cannot prolong them.
     async fn delete_all(
         &self,
         keyspace: &str,
@@ -311,17 +327,26 @@ impl RedisApi {
         session: &SessionToken,
     ) -> Result<(), Problem> {
         let (node, step) = (self.node()?, || scope(keyspace, session, Instant::now() + TIME_LIMIT));
-        let options = Options { session: session.clone(), shard, ..Options::default() };
+        let is_raft = self.setup(keyspace).contract.replication == Replication::Raft;
+        // A weaker read could lack keys from before the command.
+        let read = is_raft.then_some(Read::Strong);
+        let options = Options { session: session.clone(), shard, read, ..Options::default() };
         // With several shards, a transaction must name each of its keys.
         let names_keys = self.setup(keyspace).contract.shards > 1;
         let limit = if names_keys && !self.is_new() { OLD_CHANGED_KEYS_MAX as u32 } else { RANGE_ITEMS_MAX };
-        loop {
+        let (mut rest, mut first_revision) = (Some(Vec::new()), None);
+        while let Some(start) = rest {
             // This read never degrades: an old replica without keys does not prove that the keyspace is empty.
-            let query = Query::Range { range: KeyRange::default(), limit, keys_only: true };
+            let query = Query::Range { range: KeyRange { start, end: None }, limit, keys_only: true };
             let of_shard = Scope::new(keyspace, TIME_LIMIT).with(options.clone());
-            let (QueryAnswer::Range { items, .. }, _) = node.query(of_shard, query).await? else {
+            let (QueryAnswer::Range { mut items, next, revision }, _) = node.query(of_shard, query).await?
+            else {
                 return Err(unexpected());
             };
+            // A page of newer keys needs no write, so the steps overtake a client that writes ascending keys.
+            let began = *first_revision.get_or_insert(revision);
+            let is_newer = |item: &&Item| is_raft && began > 0 && item.row.create_revision > began;
+            items.drain(..items.iter().take_while(is_newer).count());
             let (mut bytes, mut key_bytes) = (0, 0);
             let fits = |item: &&Item| {
                 bytes += item.value_bytes;
@@ -329,16 +354,19 @@ impl RedisApi {
                 bytes <= FLUSH_BYTES_MAX && key_bytes <= FLUSH_KEY_BYTES_MAX
             };
             let some = items.iter().take_while(fits).count().max(1);
-            let Some(last) = items.get(some - 1) else { return Ok(()) };
-            let end = [last.key.as_slice(), &[0]].concat();
+            rest = items.get(some).map(|item| item.key.clone()).or(next);
+            let Some(last) = items.get(some - 1) else { continue };
+            let range =
+                KeyRange { start: items[0].key.clone(), end: Some([last.key.as_slice(), &[0]].concat()) };
             let then = match names_keys {
                 true => items.into_iter().take(some).map(|item| TxnOp::delete(Keys::One(item.key))).collect(),
-                false => vec![TxnOp::delete(Keys::Range(KeyRange { start: Vec::new(), end: Some(end) }))],
+                false => vec![TxnOp::delete(Keys::Range(range))],
             };
             let txn = Txn { then, ..Txn::default() };
             let (deleted, _) = node.txn(step(), txn).await?;
             deleted.map_err(|outcome| redis::refused(&outcome).unwrap_or_else(unexpected))?;
         }
+        Ok(())
     }
 
     async fn page(
@@ -350,6 +378,9 @@ impl RedisApi {
         keys_only: bool,
         revision: Option<u64>,
     ) -> Result<Page, Failure> {
+        // The keys of one tag can be listed while other shards are down.
+        let sharding = self.setup(session.keyspace).contract.sharding();
+        let shard = shard.or(range.tagged_shard(sharding).filter(|_| sharding.shards > 1));
         let query = Query::Range { range: range.clone(), limit, keys_only };
         match self.question(session, shard, query, revision).await? {
             QueryAnswer::Range { revision, items, next } => {

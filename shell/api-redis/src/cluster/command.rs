@@ -25,7 +25,13 @@ impl RedisApi {
             (b"myid", []) => return Ok(Reply::text(self.master_id(self.gateway().node_id()))),
             (b"info", []) => {
                 let is_serving = self.slot_sharding(keyspace).is_ok() && self.check_serving(keyspace).is_ok();
-                return Ok(info(masters.list().len(), is_serving));
+                let shards = match self.slot_sharding(keyspace) {
+                    Ok(sharding) => {
+                        self.slot_map(masters, keyspace, sharding).await.shards_of(self.gateway().node_id())
+                    }
+                    Err(_) => Vec::new(),
+                };
+                return Ok(info(&masters.known(), masters.epoch(&shards, self.now_ms()), is_serving));
             }
             (b"nodes", []) => RedisApi::show_nodes,
             (b"shards", []) => RedisApi::show_shards,
@@ -79,7 +85,7 @@ impl RedisApi {
                 ("endpoint", Reply::text(master.host.clone())),
                 ("role", Reply::text("master")),
                 ("replication-offset", Reply::Int(0)),
-                ("health", Reply::text("online")),
+                ("health", Reply::text(if master.is_up { "online" } else { "fail" })),
             ]);
             fields([("slots", Reply::Array(slots.collect())), ("nodes", Reply::Array(vec![node]))])
         };
@@ -88,9 +94,13 @@ impl RedisApi {
 
     fn show_nodes(&self, map: &SlotMap) -> Reply {
         let (ranges, mut text) = (map.ranges(), String::new());
-        for Master { node, host, port, .. } in &map.masters {
-            let flags = if *node == self.gateway().node_id() { "myself,master" } else { "master" };
-            text += &format!("{} {host}:{port}@0 {flags} - 0 0 0 connected", self.master_id(*node));
+        for Master { node, host, port, is_up, .. } in &map.masters {
+            let (flags, link) = match is_up {
+                true if *node == self.gateway().node_id() => ("myself,master", "connected"),
+                true => ("master", "connected"),
+                false => ("master,fail", "disconnected"),
+            };
+            text += &format!("{} {host}:{port}@0 {flags} - 0 0 0 {link}", self.master_id(*node));
             for SlotRange { first, last, .. } in ranges.iter().filter(|range| range.owner == *node) {
                 text += &if first == last { format!(" {first}") } else { format!(" {first}-{last}") };
             }
@@ -104,11 +114,12 @@ fn fields<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
     Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into())
 }
 
-fn info(masters: usize, is_serving: bool) -> Reply {
+fn info(masters: &[Master], epoch: u64, is_serving: bool) -> Reply {
+    let (known, up) = (masters.len(), masters.iter().filter(|master| master.is_up).count());
     let (state, served, failed) = if is_serving { ("ok", SLOTS, 0) } else { ("fail", 0, SLOTS) };
     Reply::text(format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{served}\r\n\
-         cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{masters}\r\n\
-         cluster_size:{masters}\r\ncluster_current_epoch:0\r\ncluster_my_epoch:0\r\n"
+         cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{known}\r\n\
+         cluster_size:{up}\r\ncluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\n"
     ))
 }

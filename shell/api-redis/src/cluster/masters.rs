@@ -1,6 +1,11 @@
-//! The nodes that a cluster port names to its clients: those that have such a port, and that respond.
+//! The nodes that a cluster port names to its clients: those that have such a port. Only nodes that respond get slots.
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use gateway::{ClusterPort, Gateway};
@@ -21,9 +26,26 @@ pub(super) struct Master {
     pub(super) node: NodeId,
     pub(super) host: String,
     pub(super) port: u16,
+    pub(super) is_up: bool,
     /// The slot that the node gets while it has no shard. Clients forget a master without slots, and then cannot fail
     /// over to it.
     pub(super) spare_slot: u16,
+}
+
+/// A peer's last answer.
+#[derive(Debug)]
+struct PeerPort {
+    /// The last port that the peer has announced.
+    port: Option<ClusterPort>,
+    is_open: bool,
+    arrived: Instant,
+}
+
+/// This node's shards when a client last asked, and their epoch.
+#[derive(Debug, Default)]
+struct Ownership {
+    shards: Vec<u32>,
+    epoch: u64,
 }
 
 /// This node's cluster port, and its knowledge of the other nodes' ports.
@@ -33,15 +55,22 @@ pub(crate) struct Masters {
     listen_address: SocketAddr,
     own: ClusterPort,
     began: Instant,
-    /// Each peer's last answer, with its arrival.
-    answers: watch::Sender<BTreeMap<NodeId, (Option<ClusterPort>, Instant)>>,
+    answers: watch::Sender<BTreeMap<NodeId, PeerPort>>,
+    ownership: Mutex<Ownership>,
 }
 
 impl Masters {
     /// Announces the port until the value is dropped.
     pub(crate) fn new(gateway: Gateway, listen_address: SocketAddr, own: ClusterPort) -> Masters {
         gateway.announce_cluster_port(Some(own.clone()));
-        Masters { gateway, listen_address, own, began: Instant::now(), answers: watch::Sender::default() }
+        Masters {
+            gateway,
+            listen_address,
+            own,
+            began: Instant::now(),
+            answers: watch::Sender::default(),
+            ownership: Mutex::default(),
+        }
     }
 
     pub(crate) fn listen_address(&self) -> SocketAddr {
@@ -55,7 +84,11 @@ impl Masters {
             self.answers.send_modify(|answers| answers.retain(|node, _| peers.contains(node)));
             let ask = |peer| async move {
                 if let Some(port) = self.gateway.ask_cluster_port(peer, deadline).await {
-                    self.answers.send_modify(|answers| _ = answers.insert(peer, (port, Instant::now())));
+                    self.answers.send_modify(|answers| {
+                        let is_open = port.is_some();
+                        let port = port.or_else(|| answers.remove(&peer)?.port);
+                        answers.insert(peer, PeerPort { port, is_open, arrived: Instant::now() });
+                    });
                 }
             };
             join_all(peers.into_iter().map(ask)).await;
@@ -66,29 +99,48 @@ impl Masters {
     /// Waits just after the start for the peers' ports, so that a client does not learn only this node.
     pub(super) async fn await_peers(&self) {
         let (peers, mut answers) = (self.peers(), self.answers.subscribe());
-        let all = answers
-            .wait_for(|answers| peers.iter().all(|peer| matches!(answers.get(peer), Some((Some(_), _)))));
+        let all = answers.wait_for(|answers| {
+            peers.iter().all(|peer| answers.get(peer).is_some_and(|answer| answer.is_open))
+        });
         let _ = timeout_at(self.began + ALIVE_FOR, all).await;
     }
 
-    /// The masters in the order of their nodes. This node is always among them.
+    /// Notes this node's shards, and returns a number that grows with each change of them. The wall clock keeps the
+    /// number from repeating after a restart.
+    pub(super) fn epoch(&self, shards: &[u32], now_ms: u64) -> u64 {
+        let mut known = self.ownership.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.shards != shards || known.epoch == 0 {
+            *known = Ownership { shards: shards.to_vec(), epoch: (known.epoch + 1).max(now_ms / 1_000) };
+        }
+        known.epoch
+    }
+
+    /// The masters that respond, in the order of their nodes. This node is always among them.
     pub(super) fn list(&self) -> Vec<Master> {
+        self.known().into_iter().filter(|master| master.is_up).collect()
+    }
+
+    /// All members whose port this node has learned. Some clients follow no redirection to a node that was missing
+    /// from their first list.
+    pub(super) fn known(&self) -> Vec<Master> {
         let (mut nodes, own_node) = (self.peers(), self.gateway.node_id());
         nodes.push(own_node);
         nodes.sort_unstable();
         let answers = self.answers.borrow();
-        let alive = 1 + answers.values().filter(|(_, at)| at.elapsed() < ALIVE_FOR).count();
+        let alive = 1 + answers.values().filter(|answer| answer.arrived.elapsed() < ALIVE_FOR).count();
         // A node that is cut off must not make its clients forget the majority.
         let is_cut_off = 2 * alive <= nodes.len();
         let port_of_peer = |node| {
-            let (port, _) = answers.get(&node).filter(|(_, at)| is_cut_off || at.elapsed() < ALIVE_FOR)?;
+            let PeerPort { port, is_open, arrived } = answers.get(&node)?;
             // A redirection to this node's own address, such as a loopback address, would never end.
-            port.as_ref().filter(|port| port.keyspace == self.own.keyspace && **port != self.own)
+            let port =
+                port.as_ref().filter(|port| port.keyspace == self.own.keyspace && **port != self.own)?;
+            Some((port, *is_open && (is_cut_off || arrived.elapsed() < ALIVE_FOR)))
         };
         let master = |(node, spare_slot)| {
-            let ClusterPort { host, port, .. } =
-                if node == own_node { &self.own } else { port_of_peer(node)? };
-            Some(Master { node, host: host.clone(), port: *port, spare_slot })
+            let (ClusterPort { host, port, .. }, is_up) =
+                if node == own_node { (&self.own, true) } else { port_of_peer(node)? };
+            Some(Master { node, host: host.clone(), port: *port, is_up, spare_slot })
         };
         nodes.into_iter().zip((0..SLOTS).rev()).filter_map(master).collect()
     }

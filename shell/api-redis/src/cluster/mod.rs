@@ -64,6 +64,8 @@ impl RedisApi {
         let Some(masters) = self.masters() else { return Ok(None) };
         let sharding = self.slot_sharding(keyspace)?;
         let (map, own) = (self.slot_map(masters, keyspace, sharding).await, self.gateway().node_id());
+        // A shard that is missing only during a scan must change the epoch too.
+        masters.epoch(&map.shards_of(own), self.now_ms());
         let leadership = self.gateway().view().map_err(|problem| Failure::from(&problem))?.leadership();
         let is_own = |shard: &u32| {
             map.owner(*shard) == own || leadership.was_deposed(own, keyspace, *shard, led_within)
@@ -73,7 +75,7 @@ impl RedisApi {
 
     async fn slot_map(&self, masters: &Masters, keyspace: &str, sharding: Sharding) -> SlotMap {
         Box::pin(masters.await_peers()).await;
-        SlotMap::new(masters.list(), sharding, |shard| self.leader(keyspace, shard))
+        SlotMap::new(masters.known(), sharding, |shard| self.leader(keyspace, shard))
     }
 
     fn leader(&self, keyspace: &str, shard: u32) -> Option<NodeId> {

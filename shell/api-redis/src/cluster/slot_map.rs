@@ -23,15 +23,16 @@ pub(super) struct SlotRange {
 }
 
 impl SlotMap {
-    /// A shard belongs to its leader. Without a leader among the masters, another master forwards its commands.
+    /// A shard belongs to its leader. Without a leader among the responding masters, another master forwards its commands.
     pub(super) fn new(
         masters: Vec<Master>,
         sharding: Sharding,
         leader: impl Fn(u32) -> Option<NodeId>,
     ) -> SlotMap {
+        let up: Vec<NodeId> =
+            masters.iter().filter(|master| master.is_up).map(|master| master.node).collect();
         let owner = |shard| {
-            let listed = leader(shard).filter(|leader| masters.iter().any(|master| master.node == *leader));
-            listed.unwrap_or(masters[shard as usize % masters.len()].node)
+            leader(shard).filter(|leader| up.contains(leader)).unwrap_or(up[shard as usize % up.len()])
         };
         let owners = (0..sharding.shards).map(owner).collect();
         SlotMap { masters, sharding, owners }
@@ -41,9 +42,13 @@ impl SlotMap {
         self.owners[shard as usize]
     }
 
+    pub(super) fn shards_of(&self, node: NodeId) -> Vec<u32> {
+        (0..self.sharding.shards).filter(|shard| self.owner(*shard) == node).collect()
+    }
+
     /// All slots, in order.
     pub(super) fn ranges(&self) -> Vec<SlotRange> {
-        let idle = self.masters.iter().filter(|master| !self.owners.contains(&master.node));
+        let idle = self.masters.iter().filter(|master| master.is_up && !self.owners.contains(&master.node));
         let spare: BTreeMap<u16, NodeId> = idle.map(|master| (master.spare_slot, master.node)).collect();
         let mut ranges: Vec<SlotRange> = Vec::new();
         for slot in 0..SLOTS {
@@ -68,11 +73,12 @@ mod tests {
             node: NodeId(node.into()),
             host: String::new(),
             port: node,
+            is_up: node < 3,
             spare_slot: SLOTS - 1 - node,
         };
         let sharding = Sharding { shards: leaders.len() as u32, hash: KeyHash::Slots };
         let map =
-            SlotMap::new((0..3).map(master).collect(), sharding, |shard| leaders[shard as usize].map(NodeId));
+            SlotMap::new((0..4).map(master).collect(), sharding, |shard| leaders[shard as usize].map(NodeId));
         map.ranges().iter().map(|range| (range.first, range.last, range.owner.0)).collect()
     }
 

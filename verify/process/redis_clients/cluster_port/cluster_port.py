@@ -66,8 +66,8 @@ def tag_in(connection: Connection, shard: int, shards: int) -> int:
     return next(tag for tag in range(999) if connection.one("CLUSTER", "KEYSLOT", tag) * shards // 16384 == shard)
 
 
-def scan(connection: Connection) -> list[bytes]:
-    cursor, keys = connection.one("SCAN", 0, "COUNT", 70)
+def scan(connection: Connection, start: bytes = b"0") -> list[bytes]:
+    cursor, keys = connection.one("SCAN", start, "COUNT", 70)
     while cursor != b"0":
         cursor, more = connection.one("SCAN", cursor, "COUNT", 70)
         keys += more
@@ -113,6 +113,7 @@ def check_all_keys(cluster: Cluster, nodes: list[Connection], plain: Connection)
     keys = sorted(key for keys in by_shard for key in keys)
     assert plain.one("DBSIZE") == sum(node.one("DBSIZE") for node in nodes) == len(keys)
     assert scan(plain) == sorted(key for node in nodes for key in node.one("KEYS", "*")) == keys
+    assert plain.one("KEYS", b"{%d}*" % tags[1]) == sorted(by_shard[1])
     assert plain.one("RANDOMKEY") in keys
 
     backup = os.path.join(cluster.folder, "jobs.qbk")
@@ -155,8 +156,48 @@ def protocol(options: argparse.Namespace, folder: str, _dice: random.Random) -> 
             "OK",
             0,
         ]
+        assert plain.one("EVAL", "return 1", 2, "test1", "test2").startswith("CROSSSLOT"), "Redisson detects shards"
         assert all("hash = slots" in reply for reply in nodes[0].all(["GET", "a"], ["CLUSTER", "SLOTS"]))
     return "redirections, sharded channels, and commands on all keys"
+
+
+def check_probes(cluster: Cluster, plain: Connection) -> None:
+    tags = [tag_in(connect(cluster, 0), shard, SHARDS) for shard in range(SHARDS)]
+    refused = plain.all(["EVAL", "return 1", 2, *tags[:2]], ["MGET", *tags], ["WATCH", *tags])
+    refused += plain.all(["MULTI"], *(["INCR", tag] for tag in tags), ["EXEC"])[-1:]
+    assert all(reply.startswith("CROSSSLOT INVALID_ARGUMENT not carried out") for reply in refused), refused
+    assert connect(cluster, 0).one("WAIT", 0, 0) >= 1
+    grants = [{"action": action, "keyspace": "jobs", "prefix": "{"} for action in ("read", "write")]
+    login = cluster.add_user("ann", grants) if cluster.root else None
+    for tag in tags:
+        writer = cluster.redis(login, cluster.entry_node)
+        assert writer.all(["SET", f"{{{tag}}}", 1], ["WAIT", 2, 0], ["DEL", f"{{{tag}}}"]) == ["OK", 2, 1]
+
+
+def failover(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
+    def epoch(node: Connection) -> int:
+        return int(node.one("CLUSTER", "INFO").split(b"cluster_my_epoch:")[1].split()[0])
+
+    with running(options.binary, folder, SHARDS) as cluster:
+        plain, keys = cluster.redis(cluster.root, cluster.entry_node), {b"%d" % key for key in range(60)}
+        check_probes(cluster, plain)
+        plain.all(*(["SET", key, 1] for key in keys))
+        wait_until("a shard at each node", lambda: len(set(settled_leaders(cluster))) == cluster.nodes, 60, every=0.5)
+        victim = settled_leaders(cluster)[-1]
+        nodes = {node: connect(cluster, node) for node in range(cluster.nodes) if node != victim}
+        began = {number: (epoch(node), node.one("SCAN", 0, "COUNT", 1)) for number, node in nodes.items()}
+        cluster.kill(victim)
+        line = b":%d@0 master,fail - 0 0 0 disconnected\n" % cluster.port(victim, REDIS_CLUSTER)
+        wait_until("new leaders", lambda: all(not {victim, None} & set(leaders(cluster, node)) for node in nodes))
+        wait_until("a failed node", lambda: all(line in node.one("CLUSTER", "NODES") for node in nodes.values()))
+        heir = leaders(cluster, min(nodes))[-1]
+        assert epoch(nodes[heir]) > began[heir][0]
+        for number, (_, (cursor, found)) in began.items():
+            keys -= {*found, *scan(nodes[number], cursor)}
+        assert not keys, f"the scans miss {keys}"
+        tag = tag_in(nodes[heir], SHARDS - 1, SHARDS)
+        assert cluster.redis(cluster.root, heir).all(["SET", tag, 1], ["WAIT", 2, 200]) == ["OK", 1]
+    return "clients' probes; a dead node stays listed, WAIT does not count it, and open scans cover its shards"
 
 
 def check_tools(url: str) -> None:
@@ -232,5 +273,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    parts = {"protocol": protocol, "clients": clients, "access": access, "neighbours": neighbours}
+    parts = {"protocol": protocol, "failover": failover, "clients": clients, "access": access, "neighbours": neighbours}
     harness.main_of_parts("cluster_port", __doc__, parts, add_arguments, small_only=["neighbours"])
