@@ -58,6 +58,13 @@ pub struct EventOptions {
     pub no_deletes: bool,
 }
 
+impl EventOptions {
+    /// Whether the watch receives this change.
+    pub fn includes(self, change: &KeyEvent) -> bool {
+        if change.put.is_some() { !self.no_puts } else { !self.no_deletes }
+    }
+}
+
 /// Decodes a request.
 ///
 /// # Errors
@@ -108,7 +115,7 @@ impl Ids {
 /// The events of a revision; none if the options omit all its changes.
 pub fn events(revision: Revision, telling: EventOptions) -> Vec<Event> {
     let number = revision.revision;
-    let wanted = |event: &KeyEvent| if event.put.is_some() { !telling.no_puts } else { !telling.no_deletes };
+    let wanted = |event: &KeyEvent| telling.includes(event);
     revision.events.into_iter().filter(wanted).map(|change| event(number, change)).collect()
 }
 

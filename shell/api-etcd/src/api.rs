@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 use types::{ErrorCode, NodeId, Problem, Receipt, topology::NodeState, versions};
 
 use super::{call::Call, health};
-use crate::{member_id::member_id, metrics::EtcdMetrics};
+use crate::{member_id::member_id, memory::ResponseMemory, metrics::EtcdMetrics};
 
 /// Longest problem in metadata. A denial can name a long key, and gRPC's clients drop a status with more than 8 KiB.
 const PROBLEM_BYTES_MAX: usize = 6 * 1024;
@@ -31,6 +31,7 @@ struct Inner {
     cluster_id: u64,
     progress_every: Duration,
     metrics: Arc<EtcdMetrics>,
+    watch_memory: ResponseMemory,
 }
 
 impl EtcdApi {
@@ -39,7 +40,19 @@ impl EtcdApi {
         let cluster_id = u64::from_be_bytes(std::array::from_fn(|at| gateway.cluster().0[at]));
         let metrics =
             EtcdMetrics::add(&gateway, keyspace.clone(), &[etcd_rpc::METHODS, &health::METHODS].concat());
-        EtcdApi(Arc::new(Inner { gateway, keyspace, cluster_id, progress_every, metrics }))
+        EtcdApi(Arc::new(Inner {
+            gateway,
+            keyspace,
+            cluster_id,
+            progress_every,
+            metrics,
+            watch_memory: ResponseMemory::new(),
+        }))
+    }
+
+    /// Memory for the previous versions that watches read. Ranges have their own, so slow watchers delay no range.
+    pub(super) fn watch_memory(&self) -> &ResponseMemory {
+        &self.0.watch_memory
     }
 
     /// Metrics for etcd's dashboards.

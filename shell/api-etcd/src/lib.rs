@@ -20,6 +20,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod member_id;
+mod memory;
 mod messages;
 mod methods;
 mod metrics;

@@ -1,7 +1,9 @@
 //! Places in the queue of a lock, and waiting for their turn. The services `Lock` and `Election` share them.
 //!
 //! A waiting call costs a task here and a blocked read at the leader. The leader has a limit of them
-//! ([`types::limits::LOCK_WAITS_MAX`] in each group) and rejects more. A call waits as long as its client does.
+//! ([`types::limits::LOCK_WAITS_MAX`] in each group) and rejects more. Further calls keep their places, and repeat
+//! their reads. A call waits as long as its client does.
+//!
 //! When the client disconnects or its time is up, the place is released. If the release fails, since no leader can
 //! be reached or this node stops, the place ends with its lease, like a client's own. A lease that was granted for
 //! the call is not kept alive while it waits; this matches etcd.
@@ -30,6 +32,8 @@ use super::{
 const WAIT: Duration = Duration::from_secs(20);
 /// Pause before a retry while there is no leader.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Pause before a retry while the leader accepts no further blocked read.
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(500);
 
 /// A place that has acquired its lock.
 #[derive(Debug)]
@@ -97,6 +101,10 @@ pub(super) async fn wait(
             ErrorCode::DeadlineExceeded => Ok(None),
             ErrorCode::NoQuorum | ErrorCode::NotLeader | ErrorCode::Unavailable => {
                 sleep(PAUSE).await;
+                Ok(None)
+            }
+            ErrorCode::Overloaded => {
+                sleep(OVERLOAD_PAUSE).await;
                 Ok(None)
             }
             _ => Err(call.status(&problem)),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use gateway::receipt_json;
 use types::Receipt;
 
-use super::kv::MemoryReservation;
+use super::memory::MemoryReservation;
 
 const RECEIPT: HeaderName = HeaderName::from_static("quorate-receipt");
 const SESSION: HeaderName = HeaderName::from_static("quorate-session");

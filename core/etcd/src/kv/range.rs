@@ -23,9 +23,6 @@ use crate::{
     revision,
 };
 
-/// Additional keys that are kept beyond the limit before the excess is dropped, since each drop needs a sort.
-const SLACK_KEYS: usize = 1_024;
-
 /// A validated range request.
 #[derive(Clone, Debug)]
 pub struct Range {
@@ -148,6 +145,11 @@ impl ResponseBuilder {
         ResponseBuilder { left: range.limit, range, kvs: Vec::new(), bytes: 0, read: 0, more: false }
     }
 
+    /// Drops the keys, and returns the request.
+    pub fn into_range(self) -> Range {
+        self.range
+    }
+
     /// Number of kept keys.
     pub fn keys(&self) -> usize {
         self.kvs.len()
@@ -175,14 +177,11 @@ impl ResponseBuilder {
         }
     }
 
-    /// Drops keys that cannot be in the response any more, at intervals.
+    /// Drops keys that cannot be in the response any more. Sorted keys are dropped in batches, since each drop needs
+    /// a sort.
     fn shed(&mut self) {
         let Some(limit) = self.left else { return };
-        let room = if self.range.sort.is_some() {
-            limit.saturating_mul(2).saturating_add(SLACK_KEYS)
-        } else {
-            limit
-        };
+        let room = if self.range.sort.is_some() { limit.saturating_mul(2) } else { limit };
         if self.kvs.len() > room {
             self.cut(limit);
         }

@@ -30,7 +30,7 @@ use super::{
         api::refused,
         messages::{PREFIX_BYTES, put_prefix},
     },
-    MemoryReservation, RangeReader,
+    RangeReader,
 };
 
 /// Size of keys and values from which a response counts as long. This much of it is kept in memory between the two
@@ -51,7 +51,6 @@ struct Remainder {
     /// Bytes of the message that must still be read.
     bytes: usize,
     ended: bool,
-    _room: MemoryReservation,
 }
 
 /// Measures the rest of a response whose beginning is in `filling`, and returns the whole response as a body.
@@ -59,7 +58,6 @@ pub(super) async fn body(
     mut reading: RangeReader,
     mut filling: ResponseBuilder,
     header: ResponseHeader,
-    room: MemoryReservation,
 ) -> Result<Body, Status> {
     let kept = pairs(filling.piece());
     let (again, unfilled) = (reading.clone(), filling.clone());
@@ -84,14 +82,7 @@ pub(super) async fn body(
     about.encode(&mut ready).expect("it has room");
     kept.encode(&mut ready).expect("it has room");
     let ready = Some(ready.freeze());
-    let left = Remainder {
-        ready,
-        ahead: read_ahead(again),
-        filling: unfilled,
-        bytes: rest,
-        ended: false,
-        _room: room,
-    };
+    let left = Remainder { ready, ahead: read_ahead(again), filling: unfilled, bytes: rest, ended: false };
     let frames = stream::try_unfold(left, |mut left| async {
         let frame = left.next().await?;
         Ok::<_, Status>(frame.map(|frame| (frame, left)))

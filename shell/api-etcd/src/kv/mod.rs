@@ -1,7 +1,7 @@
 //! The service `KV`.
 
+mod large_txn;
 mod long;
-mod memory;
 mod reading;
 mod stream;
 
@@ -24,11 +24,11 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 use types::Receipt;
 
-pub(super) use self::memory::MemoryReservation;
-use self::{long::KEPT_BYTES, memory::ResponseMemory, reading::RangeReader, stream::Pieces};
+use self::{long::KEPT_BYTES, reading::RangeReader, stream::Pieces};
 use super::{
     api::{EtcdApi, is_denial, mismatch, refused},
     call::Call,
+    memory::{MemoryReservation, ReadError, ResponseMemory},
     receipt::{ResponseExtras, answer},
 };
 
@@ -80,17 +80,7 @@ impl Kv {
 
     /// Sends a change to the node. `bytes` is the length of its message.
     async fn change(&self, call: &Call, op: Op, bytes: usize) -> Result<(CommandOutcome, Receipt), Status> {
-        let Reply { body, receipt } = self.api.ask(call, op, bytes).await?;
-        let outcome = match body {
-            ReplyBody::Accepted => return Ok((None, receipt)),
-            ReplyBody::Outcome(outcome) => outcome,
-            ReplyBody::Answer(QueryAnswer::Txn(outcome)) => Outcome::Txn(outcome),
-            _ => return Err(mismatch()),
-        };
-        match outcome::refusal(&outcome) {
-            Some(refusal) => Err(refused(refusal)),
-            None => Ok((Some(outcome), receipt)),
-        }
+        outcome_of(self.api.ask(call, op, bytes).await?)
     }
 
     pub async fn range(&self, call: Call, request: pb::RangeRequest) -> CallResult<pb::RangeResponse> {
@@ -103,13 +93,15 @@ impl Kv {
         let (node, scope) = self.api.target(&call)?;
         let (row, receipt) = node.get(scope, key).await.map_err(|problem| call.status(&problem))?;
         let (count, mut filling, mut room) =
-            (row.is_some().into(), ResponseBuilder::new(range), self.rooms.open());
+            (row.is_some().into(), ResponseBuilder::new(range), self.rooms.open(call.time_limit));
         filling.take(row.map(|row| Item {
             value_bytes: row.value.len() as u64,
             key: request.key.to_vec(),
             row,
         }));
-        room.fit(filling.keys(), filling.bytes())?;
+        if room.fit(filling.keys(), filling.bytes()).is_err() {
+            return Box::pin(self.read_pages(call, filling.into_range())).await;
+        }
         Ok((
             filling.finish(Some(self.api.header(&receipt)), count),
             ResponseExtras::new(receipt).with_room(room),
@@ -117,27 +109,38 @@ impl Kv {
     }
 
     async fn read_pages(&self, call: Call, range: Range) -> CallResult<pb::RangeResponse> {
+        let mut room = self.rooms.open(call.time_limit);
+        loop {
+            match self.try_read_pages(call.clone(), range.clone(), &mut room).await {
+                Ok((response, extras)) => return Ok((response, extras.with_room(room))),
+                Err(error) => room.prepare_retry(error).await?,
+            }
+        }
+    }
+
+    async fn try_read_pages(
+        &self,
+        call: Call,
+        range: Range,
+        room: &mut MemoryReservation,
+    ) -> Result<(pb::RangeResponse, ResponseExtras), ReadError> {
         let mut reading = RangeReader::begin(&self.api, call, range.clone()).await?;
         let in_key_order = range.is_in_key_order();
-        let mut room = self.rooms.open();
         let mut filling = ResponseBuilder::new(range);
-        fill(&mut filling, &mut reading, &mut room)?;
+        fill(&mut filling, &mut reading, room)?;
         while !reading.is_at_end() {
             // Boxed, so that the future of a call with one page stays small.
             Box::pin(reading.turn_page()).await?;
-            fill(&mut filling, &mut reading, &mut room)?;
+            fill(&mut filling, &mut reading, room)?;
             if in_key_order && filling.bytes() > KEPT_BYTES && !reading.is_at_end() {
                 let receipt = reading.receipt().clone();
-                let body = Box::pin(long::body(reading, filling, self.api.header(&receipt), room)).await?;
+                let body = Box::pin(long::body(reading, filling, self.api.header(&receipt))).await?;
                 return Ok((pb::RangeResponse::default(), ResponseExtras::new(receipt).with_long_body(body)));
             }
         }
         let count = reading.count().await?;
         let receipt = reading.receipt().clone();
-        Ok((
-            filling.finish(Some(self.api.header(&receipt)), count),
-            ResponseExtras::new(receipt).with_room(room),
-        ))
+        Ok((filling.finish(Some(self.api.header(&receipt)), count), ResponseExtras::new(receipt)))
     }
 
     pub async fn put(&self, call: Call, put: pb::PutRequest) -> CallResult<pb::PutResponse> {
@@ -178,7 +181,11 @@ impl Kv {
             Err(error) => return Err(self.invalid(&call, &message, error).await),
         };
         let call = if txn::is_serializable(&message) { call.serializable() } else { call };
-        let (done, receipt) = self.change(&call, call.txn(txn), message.encoded_len()).await?;
+        let reply = self.api.ask(&call, call.txn(txn), message.encoded_len()).await?;
+        if large_txn::is_needed(&reply) {
+            return Box::pin(self.large_txn(&call, &message)).await;
+        }
+        let (done, receipt) = outcome_of(reply)?;
         let header = Some(self.api.header(&receipt));
         let response = match done {
             None => Some(pb::TxnResponse { header, ..pb::TxnResponse::default() }),
@@ -203,7 +210,8 @@ impl Kv {
     pub async fn range_stream(&self, request: Request<pb::RangeRequest>) -> Result<Response<Pieces>, Status> {
         let call = Call::of(&request)?;
         let range = self.decode(&call, request.get_ref()).await?;
-        let (pieces, receipt) = stream::begin(&self.api, call, range, self.rooms.open()).await?;
+        let room = self.rooms.open(call.time_limit);
+        let (pieces, receipt) = stream::begin(&self.api, call, range, room).await?;
         Ok(answer(pieces, receipt))
     }
 
@@ -244,6 +252,20 @@ impl Kv {
     }
 }
 
+/// The outcome in the node's reply to a change or a transaction.
+fn outcome_of(Reply { body, receipt }: Reply) -> Result<(CommandOutcome, Receipt), Status> {
+    let outcome = match body {
+        ReplyBody::Accepted => return Ok((None, receipt)),
+        ReplyBody::Outcome(outcome) => outcome,
+        ReplyBody::Answer(QueryAnswer::Txn(outcome)) => Outcome::Txn(outcome),
+        _ => return Err(mismatch()),
+    };
+    match outcome::refusal(&outcome) {
+        Some(refusal) => Err(refused(refusal)),
+        None => Ok((Some(outcome), receipt)),
+    }
+}
+
 /// A response for tonic. A long one stays uncompressed, since compressing it would delay the connection's other calls.
 fn for_tonic<T: Message>((message, trailing): (T, ResponseExtras)) -> Response<T> {
     let mut response = trailing.attach(message);
@@ -258,7 +280,7 @@ fn fill(
     filling: &mut ResponseBuilder,
     reading: &mut RangeReader,
     room: &mut MemoryReservation,
-) -> Result<(), Status> {
+) -> Result<(), ReadError> {
     filling.take(reading.take_page());
     room.fit(filling.keys(), filling.bytes())
 }

@@ -64,12 +64,21 @@ impl RangeReader {
         let (node, scope) = api.target(&call)?;
         let scope = scope.reserving(if is_here || is_short { 0 } else { RANGE_BYTES_MAX });
         let (answer, receipt) = node.query(scope, query).await.map_err(|problem| call.status(&problem))?;
-        let mut following = call;
-        following.options.read = Some(Read::Causal);
-        following.options.session = receipt.session.clone();
-        let mut reading = RangeReader {
+        let mut reading = RangeReader::after(api, call, range, receipt);
+        match reading.range.revision() {
+            Some(_) => reading.first_in_history(answer.revision()).await?,
+            None => reading.take_answer(answer)?,
+        }
+        Ok(reading)
+    }
+
+    /// A reader without a page, after the call's first query has returned this receipt.
+    pub fn after(api: &EtcdApi, mut call: Call, range: Range, receipt: Receipt) -> RangeReader {
+        call.options.read = Some(Read::Causal);
+        call.options.session = receipt.session.clone();
+        RangeReader {
             api: api.clone(),
-            call: following,
+            call,
             keys_only: range.without_values(),
             page: Vec::new(),
             next: None,
@@ -77,16 +86,12 @@ impl RangeReader {
             revision: 0,
             receipt,
             range,
-        };
-        match reading.range.revision() {
-            Some(at) => reading.first_at(at, answer.revision()).await?,
-            None => reading.take_answer(answer)?,
         }
-        Ok(reading)
     }
 
-    /// Reads the first page at a requested revision.
-    async fn first_at(&mut self, at: u64, newest: u64) -> Result<(), Status> {
+    /// Reads the first page at the requested revision, or else at `newest`, the revision of the first query.
+    pub async fn first_in_history(&mut self, newest: u64) -> Result<(), Status> {
+        let at = self.range.revision().unwrap_or(newest);
         revision::not_ahead(at, newest).map_err(refused)?;
         self.revision = at;
         let query = match self.range.keys() {
@@ -139,6 +144,11 @@ impl RangeReader {
     /// Reads only the lengths of the values from now on.
     pub fn skip_values(&mut self) {
         self.keys_only = true;
+    }
+
+    /// The last page.
+    pub fn page(&self) -> &[Item] {
+        &self.page
     }
 
     /// Takes the last page.

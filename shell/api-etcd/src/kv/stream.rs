@@ -10,12 +10,9 @@ use etcd::{
 use futures_util::stream;
 use tokio_stream::Stream;
 use tonic::Status;
-use types::{
-    Receipt,
-    limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
-};
+use types::Receipt;
 
-use super::{super::call::Call, EtcdApi, MemoryReservation, RangeReader};
+use super::{super::call::Call, EtcdApi, MemoryReservation, RangeReader, ReadError};
 
 /// The pieces of one response.
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
@@ -25,7 +22,7 @@ struct Remainder {
     reading: RangeReader,
     filling: ResponseBuilder,
     header: ResponseHeader,
-    _room: MemoryReservation,
+    room: MemoryReservation,
 }
 
 /// Reads the first piece, and returns a stream of all pieces.
@@ -40,11 +37,15 @@ pub(super) async fn begin(
             "quorate: RangeStream supports only key order; sort the keys in the client, or use Range",
         ));
     }
-    room.fit(2 * RANGE_ITEMS_MAX as usize, RANGE_BYTES_MAX)?;
-    let reading = RangeReader::begin(api, call, range.clone()).await?;
+    let reading = loop {
+        match reserved(RangeReader::begin(api, call.clone(), range.clone()).await?, &mut room) {
+            Ok(reading) => break reading,
+            Err(error) => room.prepare_retry(error).await?,
+        }
+    };
     let receipt = reading.receipt().clone();
     let header = api.header(&receipt);
-    let left = Remainder { reading, filling: ResponseBuilder::new(range), header, _room: room };
+    let left = Remainder { reading, filling: ResponseBuilder::new(range), header, room };
     let pieces = stream::try_unfold(Some(left), |left| async {
         match left {
             Some(left) => left.next().await.map(Some),
@@ -63,13 +64,26 @@ impl Remainder {
                 let count = self.reading.count().await?;
                 return Ok((piece(self.filling.finish(Some(self.header), count)), None));
             }
-            self.reading.turn_page().await?;
             let kvs = self.filling.piece();
             if !kvs.is_empty() {
                 return Ok((piece(RangeResponse { kvs, ..RangeResponse::default() }), Some(self)));
             }
+            // A copy reads the page, so that the same page can be read again after a wait for memory.
+            let mut ahead = self.reading.clone();
+            ahead.turn_page().await?;
+            match reserved(ahead, &mut self.room) {
+                Ok(ahead) => self.reading = ahead,
+                Err(error) => self.room.prepare_retry(error).await?,
+            }
         }
     }
+}
+
+/// Reserves the memory for a reader's page, or drops the reader.
+fn reserved(reading: RangeReader, room: &mut MemoryReservation) -> Result<RangeReader, ReadError> {
+    let page = reading.page();
+    room.fit(page.len(), page.iter().map(|item| item.key.len() + item.row.value.len()).sum())?;
+    Ok(reading)
 }
 
 fn piece(response: RangeResponse) -> RangeStreamResponse {

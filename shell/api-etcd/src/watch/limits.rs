@@ -6,8 +6,9 @@
 
 use types::limits::WATCH_BUFFER_BYTES_MAX;
 
-/// Maximum number of watches in a stream. A client that needs more opens another stream.
-pub(super) const WATCHES_MAX: usize = 4_096;
+/// Maximum number of watches in a stream. etcd's Go client puts all its watches on one stream. This is half of a
+/// node's default limit, so that a client that leaks watches leaves room for others.
+pub(super) const WATCHES_MAX: usize = 32_768;
 /// Watches of a stream that have a whole buffer.
 const WIDE_MAX: usize = 16;
 /// Buffer of each further watch.
@@ -16,7 +17,7 @@ const NARROW_BYTES: u64 = 1024;
 pub(super) const STREAM_BYTES_MAX: u64 =
     WIDE_MAX as u64 * WATCH_BUFFER_BYTES_MAX + (WATCHES_MAX - WIDE_MAX) as u64 * NARROW_BYTES;
 
-const _: () = assert!(STREAM_BYTES_MAX < 6 * 1024 * 1024);
+const _: () = assert!(STREAM_BYTES_MAX < 33 * 1024 * 1024);
 
 /// The buffers of a stream's watches.
 #[derive(Debug, Default)]

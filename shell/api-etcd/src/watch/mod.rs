@@ -8,6 +8,7 @@
 mod admission;
 mod encoding;
 mod limits;
+mod previous;
 mod progress;
 mod responses;
 mod session;

@@ -27,12 +27,14 @@ use types::{ErrorCode, Problem, Receipt, limits::ETCD_REQUEST_BYTES_MAX};
 
 use super::{
     super::{
-        api::{EtcdApi, is_denial, refused, status},
+        api::{EtcdApi, is_denial, refused, status, status_as},
         call::Call,
+        memory::{ANSWERS_BYTES_MAX, MemoryReservation},
     },
     admission::{AdmittedWatch, StreamLogin, admit, cancel_reason},
     encoding::Encodings,
     limits::{WATCHES_MAX, WatchBuffers},
+    previous::{self, Completion},
     progress::{ProgressOrigin, StreamProgress, WatchProgress},
     responses::Responses,
 };
@@ -69,6 +71,10 @@ pub(super) struct Session {
     responses: Responses,
     /// The rest of a fragmented response. Each fragment is encoded only when the stream has room for it.
     fragments: vec::IntoIter<WatchResponse>,
+    /// A read of previous versions, with the token of their watch. The stream does nothing else meanwhile.
+    completing: Option<(u64, BoxFuture<'static, Result<Completion, Status>>)>,
+    /// The memory of these versions, until the stream has taken them.
+    previous_memory: Option<MemoryReservation>,
     /// Whether the last input was a request. Requests and events take turns, so that neither starves.
     had_request: bool,
     /// Token and bytes of the last events. Their credit is returned once there is room for further responses.
@@ -139,6 +145,8 @@ impl Session {
             room: WatchBuffers::default(),
             responses,
             fragments: vec::IntoIter::default(),
+            completing: None,
+            previous_memory: None,
             had_request: false,
             untaken: None,
             reading: None,
@@ -168,6 +176,12 @@ impl Session {
     fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Status>> {
         if let Some(fragment) = self.fragments.next() {
             return Poll::Ready(self.send(&fragment));
+        }
+        drop(self.previous_memory.take());
+        if let Some((token, completing)) = &mut self.completing {
+            let (token, completed) = (*token, ready!(completing.poll_unpin(context)));
+            self.completing = None;
+            return Poll::Ready(self.send_completed(token, completed?));
         }
         if let Some((token, bytes)) = self.untaken.take() {
             self.watching.taken(token, bytes);
@@ -336,6 +350,46 @@ impl Session {
             bytes += more_bytes;
         }
         self.untaken = Some((token, bytes));
+        let telling = self.watches[&token].telling;
+        if [&first].into_iter().chain(&later).any(|changes| previous::are_missing(changes, telling)) {
+            later.insert(0, first);
+            let completing = previous::complete(self.api.clone(), self.call.clone(), later, telling);
+            self.completing = Some((token, completing.boxed()));
+            return Ok(());
+        }
+        self.send_changes(token, first, later)
+    }
+
+    fn send_completed(&mut self, token: u64, completion: Completion) -> Result<(), Status> {
+        match completion {
+            Completion::Complete(mut revisions, memory) => {
+                self.previous_memory = Some(memory);
+                self.send_changes(token, revisions.remove(0), revisions)
+            }
+            // etcd's Go client reports a cancellation only if it names a compaction. Programs then list the keys again.
+            Completion::TooLarge { next } => {
+                let id = self.watches[&token].id;
+                self.forget(id);
+                self.watching.end(token);
+                self.send(&WatchResponse {
+                    canceled: true,
+                    compact_revision: shown(next),
+                    cancel_reason: format!(
+                        "quorate: the previous values of one revision need more than {ANSWERS_BYTES_MAX} bytes of \
+                         memory; read the keys again, or watch without prev_kv"
+                    ),
+                    ..self.about(id)
+                })
+            }
+        }
+    }
+
+    fn send_changes(
+        &mut self,
+        token: u64,
+        first: Arc<Revision>,
+        later: Vec<Arc<Revision>>,
+    ) -> Result<(), Status> {
         let last = later.last().unwrap_or(&first).revision;
         self.revision = self.revision.max(last);
         let header = Some(self.header(last));
@@ -372,6 +426,14 @@ impl Session {
             (Some(oldest), true) => self.read_revision(AfterRead::Compacted { id, oldest }),
             (Some(oldest), false) => self.send_compacted(id, oldest)?,
             (None, true) => self.reject(&self.call.status(problem))?,
+            // The login of the whole stream has ended. After a cancellation, etcd's Go client would close the watch
+            // without an error. After this code, it logs in again and resumes, or reports the failed login.
+            (None, false)
+                if problem.code == ErrorCode::Unauthenticated && self.call.caller.user().is_some() =>
+            {
+                let ended = error::Refused::new(error::Code::Unavailable, error::INVALID_AUTH_TOKEN.message);
+                return Err(status_as(ended, problem));
+            }
             (None, false) => {
                 let status = self.call.status(problem);
                 self.send(&WatchResponse {
