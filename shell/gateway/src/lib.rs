@@ -21,6 +21,7 @@ mod handle;
 pub mod idle;
 mod join_token;
 pub mod kafka_users;
+mod key_records;
 pub mod ledger;
 mod logins;
 pub mod member;
@@ -55,6 +56,7 @@ mod users;
 
 pub use backups::stopped_etcd_users;
 pub use caller::Caller;
+pub use checkpoint::KeyRecords;
 pub use collections::{CollectionPage, CollectionRead};
 pub use gate::{ConnectionPermit, PermittedWatch, WatchHandle, WatchSet};
 pub use handle::NodeHandle;
@@ -68,6 +70,7 @@ pub use host::{
     run::{Decisions, Lead, MemberState, Members, NodeView, Participation, Scrub},
 };
 pub use join_token::{JoinToken, JoinTokenError};
+pub use key_records::KeyRecord;
 pub use mismatch::unexpected;
 pub use observe::{RequestSpan, TimedCall, Tracer};
 pub use peers::{ClusterPort, PeerInbox, StatusSource, SubscribersSink};

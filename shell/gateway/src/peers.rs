@@ -20,7 +20,10 @@ use tokio::{
 use types::NodeId;
 use wire::{PeerBody, PeerMessage};
 
-use crate::slow::SlowList;
+use crate::{
+    key_records::{LoanQuestion, Loans},
+    slow::SlowList,
+};
 
 /// Most messages that wait, and most questions that are being answered. Further messages are dropped.
 const WAITING_MAX: usize = 256;
@@ -47,6 +50,9 @@ pub(crate) enum Question {
     Top(TopQuestion),
     /// A node answers with the status of its replicas of a keyspace, by shard. The question is never repeated.
     Replicas { keyspace: String },
+    /// A node answers from a checkpoint that it keeps for the peer. The question is never repeated. Release 0.4.0
+    /// ignores it.
+    Loan(LoanQuestion),
     /// A node answers with its slow requests. The question is never repeated.
     Slow,
     /// A node answers with its [`ClusterPort`], or with null.
@@ -106,6 +112,7 @@ pub(crate) struct Peers {
     pub(crate) slow: OnceLock<Arc<SlowList>>,
     pub(crate) status_source: OnceLock<StatusSource>,
     pub(crate) subscribers_sink: OnceLock<SubscribersSink>,
+    pub(crate) loans: Loans,
     pub(crate) inbox: PeerInbox,
     pub(crate) cluster_port: watch::Sender<Option<ClusterPort>>,
     arrivals: tokio::sync::Mutex<mpsc::Receiver<(NodeId, Bytes)>>,
@@ -127,6 +134,7 @@ impl Peers {
             slow: OnceLock::new(),
             status_source: OnceLock::new(),
             subscribers_sink: OnceLock::new(),
+            loans: Loans::default(),
             inbox: PeerInbox(sender),
             cluster_port: watch::Sender::default(),
             arrivals: arrivals.into(),

@@ -113,6 +113,16 @@ def redis_api(cluster: Cluster) -> None:
         assert counts in info, info
 
 
+def etcd_snapshot_with_deadline(cluster: Cluster) -> None:
+    """The key `session` has a deadline, which becomes a lease. More snapshots than a node lends checkpoints follow."""
+    for _ in range(10):
+        client = Client(cluster.etcd_address(DATA_NODE), 30)
+        status, _, said = client.request("POST", "/v3/maintenance/snapshot", "{}")
+        assert status == 200, said
+        snapshot = b"".join(base64.b64decode(json.loads(line)["result"]["blob"]) for line in said.splitlines())
+        assert b"session" in snapshot and ((0x3ED17 << 44) + 1).to_bytes(8) in snapshot
+
+
 def kafka_api(cluster: Cluster) -> None:
     kafka = Kafka(cluster.address(DATA_NODE, KAFKA))
     kafka.create("spread", SHARDS)
@@ -290,6 +300,7 @@ STEPS: list[Callable[[Cluster], None]] = [
     http_api,
     etcd_api,
     redis_api,
+    etcd_snapshot_with_deadline,
     kafka_api,
     refused_transactions,
     capture_order,

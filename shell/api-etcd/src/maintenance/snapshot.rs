@@ -16,7 +16,7 @@ use etcd::{
 use gateway::tasks::spawn_blocking;
 use keyspace::{LeaseQuery, lease::LeaseRecord};
 use ring::digest;
-use storage::{DiskError, File, StoreError};
+use storage::{DiskError, File};
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use tonic::Status;
 use types::{ErrorCode, LeaseId, Problem, contract::Read, limits::RANGE_ITEMS_MAX};
@@ -131,32 +131,35 @@ async fn make(api: &EtcdApi, call: &Call) -> Result<SnapshotFile, Status> {
 }
 
 /// Creates a snapshot file. `None`: a lease that a key of the revision names has ended meanwhile, so its time to
-/// live is unknown.
+/// live is unknown, or a new lease has the ID that a deadline got.
 async fn attempt(api: &EtcdApi, call: &Call) -> Result<Option<SnapshotFile>, Status> {
     let data_dir = api.gateway().data_dir();
     let (scratch, file) = (Scratch::create(data_dir)?, Scratch::create(data_dir)?);
     let before = leases(api, call).await?;
-    let (mut walk, view) = Walk::newest(api, call).await?;
-    let unread = |error: StoreError| DiskError::Io(error.to_string());
-    let mut redis = blocking(move || RedisKeys::of(view).map_err(unread)).await?;
+    let (mut walk, records) = Walk::newest(api, call).await?;
+    let mut redis = RedisKeys::beside(before.keys().copied().collect());
     let revision = walk.revision();
     let mut builder = Builder::new(scratch);
     while let Some(page) = walk.page().await? {
+        let keys = page.iter().map(|item| item.key.to_vec()).collect();
+        let found = records.read(keys).await.map_err(|problem| call.status(&problem))?;
         let added = blocking(move || {
-            for item in page {
-                redis.convert(item).map_err(unread)?.map_or(Ok(()), |item| builder.add(item))?;
+            for (item, record) in page.into_iter().zip(found) {
+                redis.convert(item, record).map_or(Ok(()), |item| builder.add(item))?;
             }
             Ok((builder, redis))
         });
         (builder, redis) = added.await?;
     }
+    drop(records);
     // A lease that a key names is either in the earlier listing or in this one.
     let mut all = leases(api, call).await?;
     let left_out = redis.left_out;
     if left_out > 0 {
         tracing::warn!(keys = left_out, "a snapshot for etcd leaves out Redis keys with pages");
     }
-    all.extend(redis.into_leases());
+    let Some(deadlines) = redis.into_leases() else { return Ok(None) };
+    all.extend(deadlines);
     for id in builder.leases() {
         if !all.contains_key(id) {
             let Some(lease) = before.get(id) else { return Ok(None) };

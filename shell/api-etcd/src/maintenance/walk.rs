@@ -4,20 +4,18 @@
 use std::time::Duration;
 
 use etcd::{error, revision};
-use gateway::ReplicaView;
+use gateway::{KeyRecords, ReplicaView};
 use keyspace::{Item, KeyRange, Query, QueryAnswer, Txn, history::NotReadable};
-use node::backup::ShardView;
-use storage::ReadRows;
 use tokio::time::Instant;
 use tonic::Status;
-use types::{contract::Read, limits::RANGE_ITEMS_MAX};
+use types::{NodeId, contract::Read, limits::RANGE_ITEMS_MAX};
 
 use super::super::{
     api::{EtcdApi, mismatch, refused},
     call::Call,
 };
 
-/// Time in which this member has to catch up and write a checkpoint.
+/// Time in which a replica has to catch up and write a checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Iteration over all keys at one revision.
@@ -30,9 +28,8 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    /// A walk at the newest committed revision, and this member's checkpoint of that revision. Only Redis' deadlines
-    /// and pages need the checkpoint, so a member without a replica can walk a keyspace that has neither.
-    pub async fn newest(api: &EtcdApi, call: &Call) -> Result<(Walk, Option<Box<ShardView>>), Status> {
+    /// A walk at the newest committed revision, with Redis' deadlines and pages at that revision.
+    pub async fn newest(api: &EtcdApi, call: &Call) -> Result<(Walk, KeyRecords), Status> {
         let mut call = call.clone();
         call.options.read = Some(Read::Strong);
         let (_, receipt) = api.query(&call, Query::Txn(Txn::default())).await?;
@@ -41,15 +38,22 @@ impl Walk {
             && Some(replica.revision) >= receipt.revision
             && replica.deadlines + replica.collections == 0
         {
-            return Ok((Walk::of(api, &call, &replica, replica.revision), None));
+            return Ok((
+                Walk::of(api, &call, &replica, replica.revision),
+                KeyRecords::plain(replica.revision),
+            ));
         }
-        call.options.read = Some(Read::Causal);
-        call.options.session = receipt.session.clone();
         let (node, deadline) = (api.handle(&call)?, Instant::now() + CHECKPOINT_TIMEOUT);
-        let view = node.checkpointed(api.keyspace(), 0, receipt.session, deadline).await;
-        let view = view.map_err(|problem| call.status(&problem))?;
-        let revision = view.rows.state(view.group).revision;
-        Ok((Walk { api: api.clone(), call, revision, next: Some(Vec::new()) }, Some(view)))
+        let records = if replica.is_remote {
+            let borrowed = node.borrow_key_records(api.keyspace(), receipt.session, deadline).await;
+            let borrowed = borrowed.map_err(|problem| call.status(&problem))?;
+            borrowed.ok_or_else(|| no_checkpoint_at(&node.leadership().replicas(api.keyspace(), 0)))?
+        } else {
+            let own = node.own_key_records(api.keyspace(), receipt.session.clone(), deadline).await;
+            (call.options.read, call.options.session) = (Some(Read::Causal), receipt.session);
+            own.map_err(|problem| call.status(&problem))?
+        };
+        Ok((Walk { api: api.clone(), call, revision: records.revision, next: Some(Vec::new()) }, records))
     }
 
     /// A walk over a replica at the given revision. Among other nodes, only the leader surely has that revision.
@@ -91,6 +95,15 @@ impl Walk {
             _ => Err(mismatch()),
         }
     }
+}
+
+/// The code is not `UNAVAILABLE`, which etcdctl would retry without showing the message.
+fn no_checkpoint_at(holders: &[NodeId]) -> Status {
+    let holders = Vec::from_iter(holders.iter().map(NodeId::to_string)).join(", ");
+    Status::failed_precondition(format!(
+        "quorate: no other node provided a checkpoint in time; they may run an earlier release. \
+         Take the snapshot at a node with a replica: {holders}"
+    ))
 }
 
 fn not_readable(refusal: NotReadable) -> Status {

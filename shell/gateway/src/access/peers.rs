@@ -38,6 +38,9 @@ impl AccessState {
                 let status = link.status().await.ok()?;
                 serde_json::to_value(link.view().own_replicas(&status, &keyspace)).ok()
             }
+            Question::Loan(question) => {
+                serde_json::to_value(self.peers.loans.answer(self.link.get()?, question).await).ok()
+            }
             Question::Slow => serde_json::to_value(self.peers.slow.get()?.report()).ok(),
             Question::ClusterPort => serde_json::to_value(&*self.peers.cluster_port.borrow()).ok(),
             Question::Report => serde_json::to_value(self.report()).ok(),
