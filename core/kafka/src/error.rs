@@ -208,7 +208,7 @@ fn refusal_code(refusal: &Refusal, role: Role) -> Code {
     match refusal {
         Refusal::OtherTerm | Refusal::StaleConnection | Refusal::OtherVersion(_) => role.moved(),
         Refusal::NoStream(_) | Refusal::NoPartition { .. } => Code::UNKNOWN_TOPIC_OR_PARTITION,
-        Refusal::OtherShard => role.moved(),
+        Refusal::OtherShard | Refusal::ShardStopped(_) => role.moved(),
         Refusal::Spread { .. } if appends => Code::INVALID_RECORD,
         Refusal::Spread { .. } => Code::POLICY_VIOLATION,
         Refusal::Exists(_) => Code::TOPIC_ALREADY_EXISTS,

@@ -134,11 +134,12 @@ pub(crate) fn replica_left(node: NodeId) -> Problem {
     )
 }
 
-pub(crate) fn no_replica_for_reservations(node: NodeId) -> Problem {
+/// A reservation belongs to the node of its request. A new voter gets a replica, but no retry succeeds at a data node.
+pub(crate) fn no_replica_for_reservations(node: NodeId, is_data: bool) -> Problem {
     Problem::not_applied(
-        ErrorCode::Unavailable,
+        if is_data { ErrorCode::InvalidArgument } else { ErrorCode::Unavailable },
         format!("node {node} has no replica of the counter, and only a voter can have a reservation"),
-        "reserve and spend on a node that `quorate node list` shows as active",
+        "reserve and spend on an active voter; `quorate node list` shows the nodes",
     )
 }
 
@@ -247,7 +248,7 @@ pub(crate) fn no_space(nodes: &[NodeId]) -> Problem {
         ErrorCode::NoSpace,
         format!("the disk of node {names} is nearly full: only requests that free space are accepted"),
         "delete keys and compact their history, or free disk space on that node, then send it again; quorate status \
-         shows the free space",
+         shows the free space, and new nodes take over shards of balanced keyspaces",
     )
 }
 

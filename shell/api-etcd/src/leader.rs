@@ -25,7 +25,7 @@ pub(super) fn require(api: &EtcdApi, metadata: &HeaderMap) -> Result<Option<Lead
     if node.is_leaderless(api.keyspace()) {
         return Err(refused(NO_LEADER));
     }
-    Ok(Some(LeaderLost(Box::pin(node.leader_lost(api.keyspace())))))
+    Ok(Some(LeaderLost(Box::pin(node.leader_lost(api.keyspace(), None)))))
 }
 
 impl LeaderLost {

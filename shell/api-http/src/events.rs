@@ -49,17 +49,18 @@ pub(super) struct EventStream {
 }
 
 impl EventStream {
-    /// Prepares a stream. It fails if the keyspace has no leader and cannot degrade. That error and the notices reveal
-    /// the keyspace's state, so the caller's permission must have been checked.
+    /// Prepares a stream about one shard, or about all. It fails if such a shard has no leader and cannot degrade. That
+    /// error and the notices reveal the keyspace's state, so the caller's permission must have been checked.
     pub(super) fn open(
         node: &NodeHandle,
         keyspace: &str,
+        shard: Option<u32>,
         stopped: Stopped,
         duration: Option<Duration>,
     ) -> Result<EventStream, Problem> {
         let notices =
-            Notices { node: node.clone(), keyspace: keyspace.to_owned(), stopped, is_degraded: false };
-        if node.is_leaderless(keyspace) && notices.degrade_after().is_none() {
+            Notices { node: node.clone(), keyspace: keyspace.to_owned(), shard, stopped, is_degraded: false };
+        if node.lacks_leader(keyspace, shard) && notices.degrade_after().is_none() {
             return Err(no_leader(keyspace));
         }
         let notices = stream::unfold(notices, async |mut notices| Some((notices.next().await, notices)));
@@ -130,6 +131,7 @@ fn error_frame(problem: Problem) -> String {
 struct Notices {
     node: NodeHandle,
     keyspace: String,
+    shard: Option<u32>,
     stopped: Stopped,
     /// Whether the last notice was `degraded`.
     is_degraded: bool,
@@ -155,10 +157,10 @@ impl Notices {
     /// follower of the leader never degrades.
     async fn leader_lost(&self) {
         loop {
-            self.node.leader_lost(&self.keyspace).await;
+            self.node.leader_lost(&self.keyspace, self.shard).await;
             let Some(wait) = self.degrade_after() else { return };
             sleep(wait).await;
-            if self.node.is_leaderless(&self.keyspace) {
+            if self.node.lacks_leader(&self.keyspace, self.shard) {
                 return;
             }
         }

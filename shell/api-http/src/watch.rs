@@ -119,8 +119,9 @@ async fn watch(
     request.validate()?;
     let node = state.node()?;
     let keyspace = request.keyspace.clone();
+    let shard = node.contract(&keyspace).and_then(|contract| request.shard(contract.sharding()).ok());
     let mut watching = node.watch(request).await?;
-    let stream = EventStream::open(&node, &keyspace, stopped, duration)?;
+    let stream = EventStream::open(&node, &keyspace, shard, stopped, duration)?;
     let first = match timeout(BEGIN_TIMEOUT, watching.next()).await {
         Ok(Some(event)) => Some(event),
         Ok(None) => return Err(stopping().into()),

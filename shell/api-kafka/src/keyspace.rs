@@ -1,7 +1,7 @@
 //! Requests to the keyspace that the Kafka API serves, and a cache of its streams.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -194,7 +194,7 @@ impl Keyspace {
     }
 
     /// A query whose names the request has checked, and whose answer the request filters. Without a shard, the node
-    /// asks all shards that the query concerns.
+    /// asks all shards that the query concerns, and the answer may be [partial](Answer::Partial).
     pub(super) async fn query_prechecked(
         &self,
         shard: Option<u32>,
@@ -243,6 +243,30 @@ impl Keyspace {
             // Another replica may answer, and must not be behind the version.
             (options.read, options.session) = (Some(Read::Causal), session);
         }
+        Ok(self.remember(group, version, self.list(options).await?))
+    }
+
+    /// The topics while the first shard has no leader: from one of its replicas, or else from the last listing. Another
+    /// shard then adds its copies of the spread topics.
+    pub(super) async fn unconfirmed_topics(&self) -> Arc<Topics> {
+        if let Ok(topics) = self.topics(Read::Eventual).await {
+            return topics;
+        }
+        let led =
+            (1..self.shards()).find(|shard| self.lead(*shard).is_some_and(|lead| lead.leader.is_some()));
+        if let (Some(shard), Some(first)) = (led, self.lead(FIRST_SHARD))
+            && let Ok(mut all) = self.list(reading(Some(shard), Read::Strong)).await
+        {
+            let (last, shards) = (self.last_topics(), self.shards());
+            let spread = BTreeSet::from_iter(all.iter().map(|stream| stream.name.clone()));
+            all.extend(last.iter().filter(|it| !it.is_spread(shards) && !spread.contains(&it.name)).cloned());
+            // Any list of the first shard replaces version 0.
+            return self.remember(first.group, 0, all);
+        }
+        self.last_topics()
+    }
+
+    async fn list(&self, options: Options) -> Result<Vec<stream::Stream>, Failure> {
         let mut all: Vec<stream::Stream> = Vec::new();
         loop {
             let page = Query::Streams { after: all.last().map(|last| last.name.clone()) };
@@ -253,20 +277,23 @@ impl Keyspace {
             };
             all.extend(streams);
             if !more {
-                break;
+                return Ok(all);
             }
         }
+    }
+
+    fn remember(&self, group: GroupId, version: u64, all: Vec<stream::Stream>) -> Arc<Topics> {
         let topics = Arc::new(Topics::new(xxh3_64_with_seed(&self.shared.cluster.0, group.0), version, all));
         let mut known = self.known();
         (known.checked, known.topics) = (Some((group, Instant::now() + CACHE_AGE_MAX)), topics.clone());
-        Ok(topics)
+        topics
     }
 
     /// The topics for a request to the leaders of partitions: those of a moment ago if they `suffice`, or else the
     /// current topics. With one shard, it fails unless this node leads.
     pub(super) async fn topics_to_lead(
         &self,
-        suffice: impl FnOnce(&Topics) -> bool,
+        suffice: impl Fn(&Topics) -> bool,
     ) -> Result<Arc<Topics>, Failure> {
         let has_one_shard = self.shards() == 1;
         if has_one_shard {
@@ -276,8 +303,13 @@ impl Keyspace {
         match Some(self.last_topics()).filter(|topics| suffice(topics)) {
             Some(last) if is_current => Ok(last),
             _ if has_one_shard => self.topics(Read::Eventual).await,
-            None => self.topics(Read::Strong).await,
             // The other shards keep working while the first is down. Each checks that it has the partition.
+            None => match self.topics(Read::Strong).await {
+                Err(failure) => {
+                    Some(self.unconfirmed_topics().await).filter(|topics| suffice(topics)).ok_or(failure)
+                }
+                confirmed => confirmed,
+            },
             Some(last) => {
                 if let Ok(Ok(topics)) = timeout(COMPARE_TIMEOUT, self.topics(Read::Eventual)).await {
                     return Ok(topics);
@@ -333,5 +365,5 @@ impl Keyspace {
 }
 
 fn reading(shard: Option<u32>, read: Read) -> Options {
-    Options { shard, read: Some(read), ..Options::default() }
+    Options { shard, read: Some(read), allows_partial: shard.is_none(), ..Options::default() }
 }

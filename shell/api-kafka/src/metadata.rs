@@ -201,9 +201,7 @@ impl View {
         let keyspace = kafka_api.keyspace();
         let (topics, is_confirmed) = match keyspace.topics(Read::Strong).await {
             Ok(topics) => (topics, true),
-            Err(_) => {
-                (keyspace.topics(Read::Eventual).await.unwrap_or_else(|_| keyspace.last_topics()), false)
-            }
+            Err(_) => (keyspace.unconfirmed_topics().await, false),
         };
         let (replicas, mut leaders) = known_brokers(kafka_api);
         let (first, _) = &mut leaders[FIRST_SHARD as usize];

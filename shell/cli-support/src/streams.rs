@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::{
     Applied, Client, Keyspace, ReadCall,
-    streams::{Group, GroupState, Listing, Stream},
+    streams::{Group, GroupState, Listing, Stream, UnavailablePartition},
 };
 
 use crate::{
@@ -61,9 +61,9 @@ impl CommandKeyspace {
         })
     }
 
-    /// The group's progress; `None` if the group does not exist.
+    /// The group's progress in the available partitions; `None` if the group does not exist.
     pub async fn group_state(&self, group: &Group) -> Result<Option<GroupState>, Failure> {
-        match self.read(group.describe()).await {
+        match self.read(group.describe().partial()).await {
             Err(failure) if failure.exit == Exit::NotFound => Ok(None),
             state => state.map(Some),
         }
@@ -74,7 +74,8 @@ impl CommandKeyspace {
         if let Some(partition) = named {
             return Ok(partition);
         }
-        match self.read(stream.describe()).await?.partitions.len() {
+        let state = self.read(stream.describe().partial()).await?;
+        match state.partitions.len() + state.unavailable.len() {
             1 => Ok(0),
             count => {
                 let message = format!("each of the stream's {count} partitions has its own offsets");
@@ -82,6 +83,22 @@ impl CommandKeyspace {
             }
         }
     }
+}
+
+/// Fails if a command's output lacks partitions, so that no script takes the output for complete.
+pub fn check_available(unavailable: &[UnavailablePartition]) -> Result<(), Failure> {
+    let names = unavailable.iter().map(|it| format!("{}/{} (shard {})", it.stream, it.partition, it.shard));
+    lacking_partitions(&Vec::from_iter(names)).map_or(Ok(()), Err)
+}
+
+/// The failure of a command whose output lacks the partitions with these names, if there are any.
+pub fn lacking_partitions(names: &[String]) -> Option<Failure> {
+    let message = format!(
+        "these partitions are unavailable, and were left out: {}",
+        name_list(names, names.len() as u64)
+    );
+    let failure = Failure { code: Some("NO_QUORUM".to_owned()), ..Failure::new(Exit::Unavailable, message) };
+    (!names.is_empty()).then(|| failure.next("`quorate status` shows the nodes that their shards need"))
 }
 
 /// The first of `count` names, for a message.

@@ -65,15 +65,21 @@ pub async fn lag(keyspace: Keyspace, arguments: &Lag) -> Result<Value, Error> {
             shortened(keyspace.groups(arguments.cursor.as_deref()).await?, |group| &group.name);
         return Ok(json!({"groups": groups, "next": next}));
     };
-    let mut state = keyspace.group(group).describe().await?;
+    let mut state = keyspace.group(group).describe().partial().await?;
     state.partitions.sort_by_key(|progress| Reverse(progress.lag));
     let partitions = state.partitions.iter().take(PAGE_MAX as usize);
-    Ok(json!({
+    let mut shown = json!({
         "lag": state.lag(),
         "lag_ms": state.lag_ms(),
         "partitions": partitions.map(|progress| without_nulls(json!(progress))).collect::<Value>(),
         "partitions_total": state.partitions.len(),
-    }))
+    });
+    if !state.unavailable.is_empty() {
+        shown["unavailable_total"] = json!(state.unavailable.len());
+        state.unavailable.truncate(PAGE_MAX as usize);
+        shown["unavailable"] = json!(state.unavailable);
+    }
+    Ok(shown)
 }
 
 /// The items that fit into a tool's page, and the cursor for the other items.

@@ -100,6 +100,7 @@ from ._streams import (
     RecordPage,
     StreamInfo,
     Trimmed,
+    UnavailablePartition,
 )
 from ._sync.access import Access
 from ._sync.cached import Cached
@@ -225,6 +226,7 @@ __all__ = [
     "Trimmed",
     "UnauthenticatedError",
     "UnavailableError",
+    "UnavailablePartition",
     "User",
     "UserLimits",
     "Version",

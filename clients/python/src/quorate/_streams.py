@@ -78,6 +78,15 @@ class RecordPage:
 
 
 @dataclass(frozen=True, slots=True)
+class UnavailablePartition:
+    """A partition whose shard did not answer."""
+
+    stream: str
+    partition: int
+    shard: int
+
+
+@dataclass(frozen=True, slots=True)
 class Delivery:
     """Records of one partition that a consumer has polled."""
 
@@ -97,6 +106,8 @@ class Delivery:
     """The stream's ID; None if the cluster's version does not check it in commits."""
     skipped: int = 0
     """Number of offsets that the poll passed because retention or a trim had removed them before their commit."""
+    unavailable: tuple[UnavailablePartition, ...] = ()
+    """The partitions that the poll could not examine."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +136,8 @@ class StreamInfo:
     partitions: tuple[PartitionInfo, ...]
     """Only `describe` returns the partitions."""
     receipt: Receipt
+    unavailable: tuple[UnavailablePartition, ...] = ()
+    """The partitions that a partial description omits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +181,8 @@ class GroupInfo:
     partitions: tuple[Progress, ...]
     """Only `describe` returns the partitions."""
     receipt: Receipt
+    unavailable: tuple[UnavailablePartition, ...] = ()
+    """The partitions that a partial description omits."""
 
 
 Parsed = TypeVar("Parsed", Appended, Delivery, GroupInfo, PartitionInfo, Progress, Record, RecordPage, StreamInfo)
@@ -204,6 +219,7 @@ def polled(answer: Answer) -> tuple[Delivery | None, bool]:
     """Parses the response to a poll. The flag is set if the poll stopped before it had examined all partitions."""
     said = {"stream_id": None, "skipped": 0, **answer.json}
     records = tuple(map(_record, said["records"]))
+    said["unavailable"] = _unavailable(said)
     delivery = _parse(Delivery, said, records=records, receipt=_receipt(said)) if records else None
     return delivery, said.get("more", False)
 
@@ -211,13 +227,22 @@ def polled(answer: Answer) -> tuple[Delivery | None, bool]:
 def stream_info(said: Mapping[str, Any], receipt: Receipt) -> StreamInfo:
     """Parses the server's JSON."""
     partitions = tuple(_parse(PartitionInfo, partition) for partition in said.get("partitions", ()))
-    return _parse(StreamInfo, said, partitions=partitions, receipt=receipt)
+    return _parse(StreamInfo, said, partitions=partitions, receipt=receipt, unavailable=_unavailable(said))
 
 
 def group_info(said: Mapping[str, Any], receipt: Receipt) -> GroupInfo:
     """Parses the server's JSON."""
     partitions = tuple(_parse(Progress, partition) for partition in said.get("partitions", ()))
-    return _parse(GroupInfo, said, partitions=partitions, receipt=receipt)
+    return _parse(GroupInfo, said, partitions=partitions, receipt=receipt, unavailable=_unavailable(said))
+
+
+def partial_header(partial: bool) -> dict[str, str | None]:
+    """Returns the header with which a response may omit the partitions of stopped shards."""
+    return {"quorate-partial": "true" if partial else None}
+
+
+def _unavailable(said: Mapping[str, Any]) -> tuple[UnavailablePartition, ...]:
+    return tuple(UnavailablePartition(it["stream"], it["partition"], it["shard"]) for it in said.get("unavailable", ()))
 
 
 def _parse(kind: type[Parsed], said: Mapping[str, Any], **converted: Any) -> Parsed:

@@ -18,6 +18,8 @@ pub struct Options {
     /// The only shard that a range or a count reads, or to which a command, query or fetch of streams goes as it is.
     /// Other requests ignore it. A count in one of several shards needs [`types::Feature::Slots`].
     pub shard: Option<u32>,
+    /// Whether a query of streams may have an [answer](stream::Answer::Partial) without the shards that have stopped.
+    pub allows_partial: bool,
     /// Token of the session: the state that its client has seen.
     pub session: SessionToken,
     /// Name of the client, for the list of lost writes; at most [`CLIENT_BYTES_MAX`] bytes.

@@ -177,7 +177,7 @@ impl RedisOp {
     }
 
     /// The shard of the operation's keys.
-    pub(crate) fn placement(&self, sharding: Sharding) -> Result<Placement, Problem> {
+    pub fn placement(&self, sharding: Sharding) -> Result<Placement, Problem> {
         match self {
             _ if sharding.shards == 1 => Ok(Placement::One(0)),
             RedisOp::Run { program, .. } => common_shard(program.keys(), sharding),

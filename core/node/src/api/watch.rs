@@ -96,7 +96,11 @@ impl WatchRequest {
         }
     }
 
-    pub(crate) fn shard(&self, sharding: Sharding) -> Result<u32, Problem> {
+    /// The shard of the watched keys.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` unless the request selects one shard.
+    pub fn shard(&self, sharding: Sharding) -> Result<u32, Problem> {
         match &self.keys {
             Keys::One(key) if self.shard.is_none() => Ok(sharding.shard_of(key)),
             Keys::One(_) => checked_shard(self.shard, sharding.shards),

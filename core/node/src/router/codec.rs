@@ -250,6 +250,7 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         span: _,
         copies: _,
         shard: _,
+        allows_partial: _,
         may_degrade: _,
         reconcile: _,
     } = options;

@@ -8,7 +8,8 @@
 //! write therefore waits while this node cannot tell whether such a position exists. Usually the node's own log has the
 //! position, or receives it within milliseconds. Otherwise the group's leader decides.
 //!
-//! A write does not wait for a shard that has no serving replica here, since that would cost a round trip. The
+//! A write does not wait for a shard that has no serving replica here, since that would cost a round trip. Nor
+//! does it wait for a placed shard that has stopped, since the other shards may work for long without that shard. The
 //! audit of the frontier checks such a position against the leader lists, or asks the shard's leader.
 
 use std::collections::BTreeSet;
@@ -137,8 +138,11 @@ impl KnownPositions<'_> {
         let is_fetched = |group| {
             (0..).zip(keyspace.groups()).any(|(at, id)| id == group && shard.is_none_or(|shard| shard == at))
         };
+        let has_stopped = |group| self.lacks_leader(group) && self.directory.placement(group).is_some();
         let matters = |group| {
-            (if stores { Some(group) != own } else { is_fetched(group) }) && !self.is_elsewhere(group)
+            (if stores { Some(group) != own } else { is_fetched(group) })
+                && !self.is_elsewhere(group)
+                && !has_stopped(group)
         };
         self.correct(&mut request.options.session, came_ms, matters, to_ask)
     }

@@ -1,13 +1,13 @@
 //! Commands that concern other shards than shard 0. Each takes effect in one shard.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Command, IdempotencyKey};
 use stream::{
     Bounds, Change, EarlierRoute, NameState, NewRecord, Partition, Refusal, Route, TxnStep,
     batch::partition_of,
 };
-use types::{Applied, Problem, contract::Read, limits::AUTOMATIC_KEY_TTL_MS};
+use types::{Applied, ErrorCode, Problem, contract::Read, limits::AUTOMATIC_KEY_TTL_MS};
 
 use super::{
     link::{Link, ONCE_ALL_LEAD, Stop, refusal_of},
@@ -31,16 +31,26 @@ fn listed_name(change: &Change) -> Option<&str> {
     }
 }
 
-/// The offsets of a native client's command that must not be beyond the ends of their partitions.
-fn bounded_offsets(command: &Command) -> Vec<(&Partition, u64)> {
+/// An offset of a native client's command, which must not be beyond the end of its partition.
+struct BoundedOffset<'a> {
+    at: &'a Partition,
+    next: u64,
+    /// The ID of the only stream for which shard 0 accepts the offset.
+    stream_id: Option<u64>,
+}
+
+fn bounded_offsets(command: &Command) -> Vec<BoundedOffset<'_>> {
     match command {
         Command::Stream(stream::Command { change: Change::Reset { offsets, .. }, .. }) => {
-            offsets.iter().map(|(at, next)| (at, *next)).collect()
+            offsets.iter().map(|(at, next)| BoundedOffset { at, next: *next, stream_id: None }).collect()
         }
         Command::StreamTxn { streams, .. } => (streams.then.iter().chain(&streams.otherwise))
             .filter_map(|step| match step {
-                TxnStep::CommitOffset { at, next, .. } | TxnStep::CommitPolled { at, next, .. } => {
-                    Some((at, *next))
+                TxnStep::CommitOffset { at, next, .. } => {
+                    Some(BoundedOffset { at, next: *next, stream_id: None })
+                }
+                TxnStep::CommitPolled { at, next, stream_id, .. } => {
+                    Some(BoundedOffset { at, next: *next, stream_id: Some(*stream_id) })
                 }
                 TxnStep::Append { .. } => None,
             })
@@ -76,8 +86,6 @@ pub(super) async fn apply(
                 Ok(()) => Ok(reply),
                 Err(stop) => Err(uncopied(stop, refusal_of(&reply).is_none()).into()),
             };
-        } else {
-            link.bypass_cache();
         }
     }
     check_ends(link, bounded_offsets(command)).await?;
@@ -95,8 +103,9 @@ async fn append(
     if link.is_fenced() {
         link.bypass_cache();
     }
-    let NameState { route, earlier, settled_ms, .. } =
-        link.states([name.to_owned()].into()).await?.remove(name).unwrap_or_default();
+    let names = BTreeSet::from([name.to_owned()]);
+    let states = if key.is_some() { link.states(names).await } else { link.states_of_any_shard(names).await };
+    let NameState { route, earlier, settled_ms, .. } = states?.remove(name).unwrap_or_default();
     let spread = route.filter(|route| route.is_spread);
     if link.is_fenced() && spread.is_some() {
         return Err(Problem::from(Refusal::spread(name, "an append under a fence")).into());
@@ -135,7 +144,30 @@ async fn append(
         }
     }
     let Some(Route { partitions, .. }) = route else { return Ok(None) };
-    link.call(shard, routed(route, Some(first(partitions)))).await.map(Some)
+    let is_free = key.is_none() && records.iter().all(|record| record.partition_among(partitions).is_none());
+    let (mut partition, mut refusing) = (first(partitions), BTreeSet::new());
+    loop {
+        let shard = link.shard_of(spread.as_ref(), partition);
+        let stop = match link.call(shard, routed(route, Some(partition))).await {
+            // The records were not appended, and no repetition will look for them, so any other shard may take them.
+            Err(stop) if is_free && (stop.is_outage() || is_full(&stop)) && link.left_ms() > 0 => stop,
+            result => return result.map(Some),
+        };
+        refusing.insert(shard);
+        let others = Vec::from_iter(
+            (0..partitions).filter(|other| !refusing.contains(&link.shard_of(spread.as_ref(), *other))),
+        );
+        if others.is_empty() {
+            return Err(stop);
+        }
+        // A new draw spreads the stopped shard's load evenly.
+        let lot = [&lot[..], &shard.to_be_bytes()].concat();
+        partition = others[partition_of(&lot, others.len() as u32) as usize];
+    }
+}
+
+fn is_full(stop: &Stop) -> bool {
+    matches!(stop, Stop::Failed(problem) if (problem.code, problem.applied) == (ErrorCode::NoSpace, Applied::NotApplied))
 }
 
 /// The time for which a client can rely on an idempotency key.
@@ -162,13 +194,19 @@ fn uncopied(stop: Stop, is_applied: bool) -> Problem {
 }
 
 /// Refuses an offset beyond the end of another shard's partition. An end never goes back, so the check stays valid.
-async fn check_ends(link: &mut Link, offsets: Vec<(&Partition, u64)>) -> Result<(), Stop> {
-    let names: BTreeSet<String> = offsets.iter().map(|(at, _)| at.stream.clone()).collect();
-    let routes = link.routes(names).await?;
+async fn check_ends(link: &mut Link, offsets: Vec<BoundedOffset<'_>>) -> Result<(), Stop> {
+    let states = current_states(link, &offsets).await?;
     let mut asked = Vec::new();
-    for (at, next) in offsets {
-        let route = routes.get(&at.stream).filter(|route| at.partition < route.partitions);
-        asked.extend(route.map(|route| ((route.id, at.partition), next)));
+    for BoundedOffset { at, next, stream_id } in offsets {
+        // Shard 0 itself checks an unspread stream, and refuses another ID.
+        let route = states.get(&at.stream).and_then(|state| state.route);
+        let route = route.filter(|route| route.is_spread && stream_id.is_none_or(|id| id == route.id));
+        let Some(Route { id, partitions, .. }) = route else { continue };
+        // The partition may be added before the command reaches shard 0.
+        if at.partition >= partitions {
+            return Err(Problem::from(Refusal::NoPartition { partition: at.partition, partitions }).into());
+        }
+        asked.push(((id, at.partition), next));
     }
     let found = backlogs(link, &asked, Some(Read::Strong)).await?.complete()?;
     for (place, offset) in asked {
@@ -179,4 +217,25 @@ async fn check_ends(link: &mut Link, offsets: Vec<(&Partition, u64)>) -> Result<
         }
     }
     Ok(())
+}
+
+/// The states of the offsets' streams. Shard 0 trusts the check, so nothing would reveal an outdated route. A cached
+/// route therefore counts only if it has the partition, and the command names its ID.
+async fn current_states(
+    link: &mut Link,
+    offsets: &[BoundedOffset<'_>],
+) -> Result<BTreeMap<String, NameState>, Stop> {
+    let names: BTreeSet<String> = offsets.iter().map(|offset| offset.at.stream.clone()).collect();
+    if offsets.iter().all(|offset| offset.stream_id.is_some()) {
+        let cached = link.states(names.clone()).await?;
+        let is_covered = |BoundedOffset { at, stream_id, .. }: &BoundedOffset<'_>| {
+            let route = cached.get(&at.stream).and_then(|state| state.route);
+            route.is_some_and(|route| Some(route.id) == *stream_id && at.partition < route.partitions)
+        };
+        if offsets.iter().all(is_covered) {
+            return Ok(cached);
+        }
+    }
+    link.bypass_cache();
+    link.states(names).await
 }

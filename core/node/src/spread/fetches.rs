@@ -1,9 +1,9 @@
 //! Fetches of partitions in any shards. All shards first answer at once. If they have too few records, all wait, and
-//! the first shard with enough records ends the fetch.
+//! the first shard with enough records ends the fetch. The parts in a stopped shard are refused, unless no shard works.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stream::{Fetch, FetchPart, LocatedBlocks, limits::FETCH_BYTES_MAX};
+use stream::{Fetch, FetchPart, LocatedBlocks, Refusal, limits::FETCH_BYTES_MAX};
 use types::Receipt;
 
 use super::{
@@ -42,11 +42,20 @@ pub(super) async fn locate(link: &mut Link, fetch: &Fetch) -> Result<Reply, Stop
         }
         while idle.is_empty() || results.len() < parts.len() {
             let (shard, result) = link.receive().await;
-            let Reply { body: ReplyBody::Records(located), receipt } = result? else {
-                return Err(mismatch());
+            let located = match result {
+                Ok(Reply { body: ReplyBody::Records(located), receipt }) => {
+                    receipts.insert(shard, receipt);
+                    located
+                }
+                Ok(_) => return Err(mismatch()),
+                Err(stop)
+                    if stop.is_outage() && (!receipts.is_empty() || results.len() + 1 < parts.len()) =>
+                {
+                    LocatedBlocks::refused(parts[&shard].len(), Refusal::ShardStopped(shard))
+                }
+                Err(stop) => return Err(stop),
             };
             results.insert(shard, located);
-            receipts.insert(shard, receipt);
             idle.push(shard);
         }
         let whole =

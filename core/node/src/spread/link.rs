@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keyspace::{Outcome, QueryAnswer};
 use stream::{Answer, ChangeResult, NameState, Partition, Query, Refusal, Route};
 use types::{
-    Applied, Contract, GroupId, Problem,
+    Applied, Contract, ErrorCode, GroupId, Problem,
     contract::{Ack, Read},
 };
 
@@ -33,11 +33,20 @@ pub(super) const ONCE_ALL_LEAD: &str =
 pub(super) type Routes = BTreeMap<(GroupId, String), (NameState, u64)>;
 
 /// The end of an attempt without a response for the client.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Stop {
     /// A route or a shard's copy was outdated. The attempt had no effect.
     Misdirected,
     Failed(Box<Problem>),
+}
+
+impl Stop {
+    /// Whether the shard has no leader, and the step had no effect. The router reports that at once from
+    /// `no_quorum_after_ms` on, so a task can simply try one shard after another.
+    pub fn is_outage(&self) -> bool {
+        matches!(self, Stop::Failed(problem)
+            if matches!(problem.code, ErrorCode::NoQuorum | ErrorCode::TooStale) && problem.applied == Applied::NotApplied)
+    }
 }
 
 impl From<Problem> for Stop {
@@ -93,6 +102,10 @@ impl Link {
         self.options.fence.is_some()
     }
 
+    pub fn allows_partial(&self) -> bool {
+        self.options.allows_partial
+    }
+
     pub fn now_ms(&self) -> u64 {
         self.task.now_ms()
     }
@@ -139,6 +152,22 @@ impl Link {
         self.receive().await.1
     }
 
+    /// Asks the first other shard that works in place of shard 0, whose step has ended with `stop`. Every shard has
+    /// each acknowledged change of a spread stream. No other shard knows whether an absent stream exists.
+    pub async fn ask_copy(&mut self, query: Query, stop: Stop) -> Result<Reply, Stop> {
+        for shard in 1..self.contract.shards {
+            if !stop.is_outage() || self.left_ms() == 0 {
+                break;
+            }
+            match self.call(shard, op_of(query.clone())).await {
+                Ok(reply) if refusal_of(&reply).is_none() => return Ok(reply),
+                Err(other) if other.is_outage() => {}
+                _ => break,
+            }
+        }
+        Err(stop)
+    }
+
     /// Waits before a repetition. Fails if the deadline has come.
     pub async fn pause(&mut self) -> Result<(), Problem> {
         self.task.pause(self.pause_ms).await;
@@ -182,10 +211,8 @@ impl Link {
         names: BTreeSet<String>,
         read: Option<Read>,
     ) -> Result<BTreeMap<String, NameState>, Stop> {
-        let names: Vec<String> =
-            names.into_iter().filter(|name| stream::validate_name(name).is_ok()).collect();
         let mut all = BTreeMap::new();
-        for some in names.chunks(NAMES_PER_QUERY) {
+        for some in valid(names).chunks(NAMES_PER_QUERY) {
             self.send(0, op_of(Query::Names { streams: some.to_vec() }), read);
             let mut reply = self.receive().await.1?;
             let Some(Answer::Names(states)) = answer_of(&mut reply) else { return Err(mismatch()) };
@@ -244,9 +271,28 @@ impl Link {
         Ok(found)
     }
 
+    /// Like [`Link::states`], but while shard 0 has stopped, the states have only the routes of another shard's copies.
+    /// They lack the earlier routes, so they are not cached, and serve no append with an idempotency key.
+    pub async fn states_of_any_shard(
+        &mut self,
+        names: BTreeSet<String>,
+    ) -> Result<BTreeMap<String, NameState>, Stop> {
+        let stop = match self.states(names.clone()).await {
+            Err(stop) if stop.is_outage() => stop,
+            states => return states,
+        };
+        let mut all = BTreeMap::new();
+        for some in valid(names).chunks(NAMES_PER_QUERY) {
+            let mut reply = self.ask_copy(Query::Names { streams: some.to_vec() }, stop.clone()).await?;
+            let Some(Answer::Names(states)) = answer_of(&mut reply) else { return Err(mismatch()) };
+            all.extend(some.iter().cloned().zip(std::mem::take(states)));
+        }
+        Ok(all)
+    }
+
     /// The routes of those streams that are spread.
     pub async fn routes(&mut self, names: BTreeSet<String>) -> Result<BTreeMap<String, Route>, Stop> {
-        let states = self.states(names).await?.into_iter();
+        let states = self.states_of_any_shard(names).await?.into_iter();
         Ok(states
             .filter_map(|(name, state)| Some((name, state.route.filter(|route| route.is_spread)?)))
             .collect())
@@ -268,6 +314,10 @@ impl Link {
         let route = self.route(&at.stream).await?;
         self.call(self.shard_of(route.as_ref(), at.partition), op).await
     }
+}
+
+fn valid(names: BTreeSet<String>) -> Vec<String> {
+    names.into_iter().filter(|name| stream::validate_name(name).is_ok()).collect()
 }
 
 pub(super) fn op_of(query: Query) -> Op {

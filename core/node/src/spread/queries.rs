@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stream::{Answer, Backlog, GroupOffset, Query};
-use types::{Problem, Receipt, contract::Read};
+use stream::{Answer, Backlog, GroupOffset, Partition, Query, UnavailablePartition};
+use types::{Receipt, contract::Read};
 
 use super::link::{Link, Stop, answer_of, mismatch, op_of};
 use crate::api::Reply;
@@ -23,40 +23,52 @@ pub(super) async fn answer(link: &mut Link, query: &Query) -> Result<Reply, Stop
     if let Some(at) = query.partition() {
         return link.call_at(at, op_of(query.clone())).await;
     }
-    if let Query::Offer { group, stream, member } = query
-        && let Some(route) = link.route(stream).await?
+    if let Query::Offer { group, stream: name, member } = query
+        && let Some(route) = link.route(name).await?
     {
         let found = backlogs(link, &ends_of(route.id, route.partitions), None).await?;
         let bounds =
             found.backlogs.iter().map(|((_, partition), backlog)| (*partition, backlog.bounds)).collect();
-        let (group, stream, member) = (group.clone(), stream.clone(), member.clone());
+        let (group, stream, member) = (group.clone(), name.clone(), member.clone());
         let mut reply =
             link.call(0, op_of(Query::OfferWithin { group, stream, member, id: route.id, bounds })).await?;
-        return match answer_of(&mut reply) {
+        let found = match answer_of(&mut reply) {
             Some(Answer::Offer { contract, .. }) if contract.partitions != route.partitions => {
-                Err(Stop::Misdirected)
+                return Err(Stop::Misdirected);
             }
-            // A stopped shard does not hold up the records of the others, but its partitions must not seem empty.
-            Some(Answer::Offer { offer: None, .. }) => Ok(found.complete()?.beside(reply)),
-            _ => Ok(found.beside(reply)),
+            // A failed shard does not hold up the records of the others, but its partitions must not seem empty.
+            Some(Answer::Offer { offer: None, .. }) => found.tolerated(link)?,
+            _ => found,
         };
+        let unavailable = found.unavailable(link, name, route.id, 0..route.partitions);
+        return Ok(found.beside(link, reply, unavailable));
     }
-    let mut reply = link.call(0, op_of(query.clone())).await?;
-    let found = match answer_of(&mut reply) {
+    let (mut reply, is_copy) = match link.call(0, op_of(query.clone())).await {
+        Err(stop) if link.allows_partial() && matches!(query, Query::Stream { .. }) => {
+            (link.ask_copy(query.clone(), stop).await?, true)
+        }
+        result => (result?, false),
+    };
+    let (found, unavailable) = match answer_of(&mut reply) {
         Some(Answer::Stream { stream, partitions }) if stream.is_spread(link.contract().shards) => {
-            // A caller that finds its change here acknowledges it without a command.
-            link.await_copies(&stream.name, None).await?;
-            let found =
-                backlogs(link, &ends_of(stream.id, stream.contract.partitions), None).await?.complete()?;
+            // A caller that finds its change in a whole answer acknowledges it without a command.
+            if !link.allows_partial() {
+                link.await_copies(&stream.name, None).await?;
+            }
+            let mut found = backlogs(link, &ends_of(stream.id, stream.contract.partitions), None)
+                .await?
+                .tolerated(link)?;
+            found.failed.extend(is_copy.then_some(0));
             for (partition, bounds) in (0..).zip(partitions) {
                 *bounds = found.get((stream.id, partition)).map_or(*bounds, |backlog| backlog.bounds);
             }
-            found
+            let unavailable = found.unavailable(link, &stream.name, stream.id, 0..stream.contract.partitions);
+            (found, unavailable)
         }
         Some(Answer::Offsets { offsets, .. }) => add_lags(link, offsets).await?,
-        _ => Backlogs::default(),
+        _ => (Backlogs::default(), Vec::new()),
     };
-    Ok(found.beside(reply))
+    Ok(found.beside(link, reply, unavailable))
 }
 
 /// All partitions of a stream, each with an offset that has no backlog to measure.
@@ -65,7 +77,10 @@ fn ends_of(id: u64, partitions: u32) -> Vec<(Place, u64)> {
 }
 
 /// Completes a group's offsets in the partitions of other shards.
-async fn add_lags(link: &mut Link, offsets: &mut [GroupOffset]) -> Result<Backlogs, Stop> {
+async fn add_lags(
+    link: &mut Link,
+    offsets: &mut [GroupOffset],
+) -> Result<(Backlogs, Vec<UnavailablePartition>), Stop> {
     let names: BTreeSet<String> = offsets.iter().map(|offset| offset.at.stream.clone()).collect();
     let states = link.look_up(names, None).await?;
     let position = |offset: &GroupOffset| -> Option<(Place, u64)> {
@@ -76,16 +91,18 @@ async fn add_lags(link: &mut Link, offsets: &mut [GroupOffset]) -> Result<Backlo
         ))
     };
     let asked: Vec<(Place, u64)> = offsets.iter().filter_map(position).collect();
-    let found = backlogs(link, &asked, None).await?.complete()?;
+    let (found, mut unavailable) = (backlogs(link, &asked, None).await?.tolerated(link)?, Vec::new());
     for offset in offsets {
-        let Some(backlog) = position(offset).and_then(|(place, _)| found.get(place)) else { continue };
+        let Some((place, _)) = position(offset) else { continue };
+        unavailable.extend(found.unavailable(link, &offset.at.stream, place.0, [place.1]));
+        let Some(backlog) = found.get(place) else { continue };
         (offset.bounds, offset.lag, offset.oldest_ms) = (backlog.bounds, backlog.lag, backlog.oldest_ms);
         // An added partition without a commit reports its start.
         if let (Some(committed), None) = (&mut offset.committed, offset.committed_ms) {
             committed.next = committed.next.max(backlog.bounds.start);
         }
     }
-    Ok(found)
+    Ok((found, unavailable))
 }
 
 /// The answers of the shards other than shard 0.
@@ -93,8 +110,10 @@ async fn add_lags(link: &mut Link, offsets: &mut [GroupOffset]) -> Result<Backlo
 pub(super) struct Backlogs {
     backlogs: BTreeMap<Place, Backlog>,
     receipts: Vec<Receipt>,
-    /// The error of a shard without an answer.
-    failure: Option<Box<Problem>>,
+    /// The shards without an answer.
+    failed: BTreeSet<u32>,
+    /// The error of such a shard. It is an outage only if all errors are.
+    failure: Option<Stop>,
 }
 
 impl Backlogs {
@@ -104,11 +123,43 @@ impl Backlogs {
 
     /// Fails unless all shards have answered.
     pub fn complete(mut self) -> Result<Backlogs, Stop> {
-        self.failure.take().map_or(Ok(self), |problem| Err(Stop::Failed(problem)))
+        self.failure.take().map_or(Ok(self), Err)
     }
 
-    /// Gives the response of shard 0 a receipt that also holds for these answers.
-    fn beside(mut self, reply: Reply) -> Reply {
+    /// Like [`Backlogs::complete`], but shards may have stopped if the client allows that.
+    fn tolerated(self, link: &Link) -> Result<Backlogs, Stop> {
+        if link.allows_partial() && self.failure.as_ref().is_some_and(Stop::is_outage) {
+            Ok(self)
+        } else {
+            self.complete()
+        }
+    }
+
+    /// Those of a stream's partitions whose shards have not answered.
+    fn unavailable(
+        &self,
+        link: &Link,
+        name: &str,
+        id: u64,
+        partitions: impl IntoIterator<Item = u32>,
+    ) -> Vec<UnavailablePartition> {
+        let if_failed = |partition| {
+            let shard = stream::shard_of(id, partition, link.contract().shards);
+            self.failed
+                .contains(&shard)
+                .then(|| UnavailablePartition { at: Partition::new(name, partition), shard })
+        };
+        partitions.into_iter().filter_map(if_failed).collect()
+    }
+
+    /// Gives the response of shard 0 a receipt that also holds for these answers, and names the partitions that it lacks.
+    fn beside(mut self, link: &Link, mut reply: Reply, unavailable: Vec<UnavailablePartition>) -> Reply {
+        if link.allows_partial()
+            && !unavailable.is_empty()
+            && let Some(answer) = answer_of(&mut reply)
+        {
+            *answer = Answer::Partial { answer: Box::new(answer.clone()), unavailable };
+        }
         self.receipts.insert(0, reply.receipt);
         Reply { body: reply.body, receipt: receipt_of(self.receipts) }
     }
@@ -150,8 +201,11 @@ pub(super) async fn backlogs(
                     .extend(asked[&shard].iter().map(|(place, _)| *place).zip(backlogs.iter().copied()));
                 found.receipts.push(reply.receipt);
             }
-            (_, Err(Stop::Failed(problem))) => found.failure = Some(problem),
             (_, Err(Stop::Misdirected)) => return Err(Stop::Misdirected),
+            (shard, Err(stop)) => {
+                found.failed.insert(shard);
+                found.failure = found.failure.take().filter(|earlier| !earlier.is_outage()).or(Some(stop));
+            }
         }
     }
     Ok(found)

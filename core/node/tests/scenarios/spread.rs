@@ -1,9 +1,9 @@
 //! Streams in a keyspace with several shards, on whole nodes.
 
-use keyspace::{Command, Txn, TxnOp};
+use keyspace::{Command, Outcome, Txn, TxnOp};
 use node::{CatalogOp, Op, ReplyBody};
-use stream::{Change, Fetch, FetchPart, NewRecord, Partition, TxnPart};
-use types::{Contract, ErrorCode, Feature, Limits, NodeId};
+use stream::{Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Refusal, TxnPart, TxnStep};
+use types::{Contract, ErrorCode, Feature, Limits, NodeId, contract::Placement};
 
 use super::streams::change;
 use crate::cluster::{Answer, Cluster};
@@ -78,5 +78,99 @@ fn streams_in_several_shards_wait_for_the_upgrade() {
     let mut cluster = with_shards(Cluster::knowing(Feature::SpreadStreams.since() - 1, 3, Limits::default()));
     for op in [create(), change(Change::NewProducer)] {
         assert_eq!(call(&mut cluster, 0, op).unwrap_err().code, ErrorCode::UnsupportedVersion);
+    }
+}
+
+fn commit(partition: u32, next: u64, stream_id: Option<u64>) -> Op {
+    let (group, at) = ("g".to_owned(), Partition::new("s", partition));
+    let step = match stream_id {
+        Some(stream_id) => TxnStep::CommitPolled { group, at, next, stream_id },
+        None => TxnStep::CommitOffset { group, at, next },
+    };
+    Op::Command(Command::StreamTxn {
+        txn: Txn::default(),
+        streams: TxnPart { then: vec![step], ..TxnPart::default() },
+    })
+}
+
+fn changed(answer: Answer) -> ChangeResult {
+    let ReplyBody::Outcome(Outcome::Stream { result, .. }) = answer.unwrap().body else {
+        panic!("no outcome")
+    };
+    result.unwrap()
+}
+
+fn created(cluster: &mut Cluster) -> stream::Stream {
+    let ChangeResult::Stream(stream) = changed(call(cluster, 0, create())) else { panic!("no stream") };
+    *stream
+}
+
+#[test]
+fn a_node_with_an_outdated_route_refuses_an_offset_beyond_the_end() {
+    let mut cluster = with_shards(Cluster::new(3, Limits::default()));
+    let stream::Stream { id, version, contract, .. } = created(&mut cluster);
+    for node in [1, 2] {
+        call(&mut cluster, node, commit(0, 0, None)).unwrap();
+    }
+    let contract = Box::new(stream::Contract { partitions: 6, ..contract });
+    changed(call(&mut cluster, 0, change(Change::Alter { stream: "s".into(), id, version, contract })));
+    let added = (3..6).find(|partition| stream::shard_of(id, *partition, 3) > 0).unwrap();
+    for (node, stream_id) in [(1, None), (2, Some(id))] {
+        let problem = call(&mut cluster, node, commit(added, 7, stream_id)).unwrap_err();
+        assert!(problem.message.contains("offset 7 is outside"), "{problem:?}");
+    }
+}
+
+#[test]
+fn fetches_appends_and_sessions_pass_over_a_stopped_shard() {
+    let mut cluster = Cluster::new(5, Limits::default());
+    let leader = cluster.elect();
+    let contract =
+        Contract { shards: 3, placement: Placement::Balanced, replicas: Some(3), ..Contract::default() };
+    call(&mut cluster, leader.0, Op::Catalog(CatalogOp::Create(contract))).unwrap();
+    let id = created(&mut cluster).id;
+    let stopped = cluster.machines[&leader].node.keyspace_group(KEYSPACE).unwrap().shard(1);
+    let (holders, others): (Vec<NodeId>, Vec<NodeId>) =
+        (0..5).map(NodeId).partition(|node| cluster.machines[node].node.has_replica(stopped));
+    let append = || change(Change::Append { stream: "s".into(), records: vec![NewRecord::default()] });
+    cluster.mute = Some(stopped);
+    let (lost, _) = cluster.machines[&holders[0]].node.leader_of(stopped).unwrap();
+    cluster.kill(lost);
+    cluster.run_ms(6_000);
+
+    let mut counts = [0; 3];
+    for _ in 0..30 {
+        let ChangeResult::Appended(at) = changed(call(&mut cluster, others[0].0, append())) else {
+            panic!("no position")
+        };
+        counts[stream::shard_of(id, at[0].partition, 3) as usize] += 1;
+    }
+    assert!(counts[1] == 0 && counts[0].min(counts[2]) >= 5, "{counts:?}");
+
+    // The survivor cannot check a position that only the lost replicas may have.
+    let survivor = *holders.iter().find(|node| **node != lost).unwrap();
+    let options = node::Options { session: [(stopped, 1_000)].into_iter().collect(), ..Default::default() };
+    changed(super::keyspaces::call_with(&mut cluster, survivor, KEYSPACE, append(), options));
+
+    for holder in holders.iter().filter(|node| **node != lost) {
+        cluster.kill(*holder);
+    }
+    cluster.run_ms(6_000);
+    let has_copy = |node: NodeId, shard: u32| {
+        let node = &cluster.machines[&node].node;
+        node.has_replica(node.keyspace_group(KEYSPACE).unwrap().shard(shard))
+    };
+    assert!([0, 2].into_iter().all(|shard| others.iter().any(|node| has_copy(*node, shard))));
+    let parts =
+        (0..3).map(|partition| FetchPart { at: Partition::new("s", partition), offset: 0, max_bytes: 1_000 });
+    let fetch =
+        Fetch { parts: parts.collect(), min_bytes: 1, wait_ms: 0, max_bytes: 10_000, committed: true };
+    let ReplyBody::Records(located) = call(&mut cluster, others[0].0, Op::Fetch(fetch)).unwrap().body else {
+        panic!("a fetch has records")
+    };
+    for (partition, fetched) in (0..).zip(located.load()) {
+        let expected =
+            if stream::shard_of(id, partition, 3) == 1 { Err(Refusal::ShardStopped(1)) } else { Ok(false) };
+        assert_eq!(fetched.map(|fetched| fetched.batches.is_empty()), expected);
     }
 }

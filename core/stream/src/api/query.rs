@@ -168,6 +168,30 @@ pub enum Answer {
     Backlogs(Vec<Backlog>),
     Copies(Copies),
     RestoredId(u64),
+    /// An answer to `Stream`, `Offsets`, `Committed` or `Offer` whose bounds and lags are unknown in some partitions.
+    /// The client's node makes it on request, so no node sends it to another.
+    #[serde(skip_deserializing)]
+    Partial {
+        answer: Box<Answer>,
+        unavailable: Vec<UnavailablePartition>,
+    },
+}
+
+impl Answer {
+    /// The answer without a `Partial` around it, and the partitions that it lacks.
+    pub fn into_parts(self) -> (Answer, Vec<UnavailablePartition>) {
+        match self {
+            Answer::Partial { answer, unavailable } => (*answer, unavailable),
+            whole => (whole, Vec::new()),
+        }
+    }
+}
+
+/// A partition whose shard did not answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnavailablePartition {
+    pub at: Partition,
+    pub shard: u32,
 }
 
 /// A stream with its contract.

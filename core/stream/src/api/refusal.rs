@@ -67,6 +67,9 @@ pub enum Refusal {
          Kafka: quorate.spread=false)"
     )]
     Spread { stream: String, what: String },
+    /// Only the client's node makes this refusal, for a part of a fetch.
+    #[error("the partition is in shard {0}, which has no leader")]
+    ShardStopped(u32),
 }
 
 impl Refusal {
@@ -132,6 +135,9 @@ impl From<Refusal> for Problem {
                 "send the request again; quorate status shows a shard without a leader",
             ),
             Refusal::Spread { .. } => (InvalidArgument, "use such a stream, or a keyspace with one shard"),
+            Refusal::ShardStopped(_) => {
+                (ErrorCode::NoQuorum, "use the other partitions; quorate status shows the missing nodes")
+            }
             Refusal::NoRestore => (Conflict, "send the shard's sections in the order of the backup"),
             Refusal::Inconsistent(_) => (
                 InvalidArgument,

@@ -184,6 +184,11 @@ impl LocatedBlocks {
         LocatedBlocks { parts: Vec::new(), max_bytes, bytes: 0, useful_bytes: 0, blocks: 0, is_cut: false }
     }
 
+    /// The result of a fetch whose parts are all refused.
+    pub fn refused(parts: usize, refusal: Refusal) -> LocatedBlocks {
+        LocatedBlocks { parts: vec![Err(refusal); parts], ..LocatedBlocks::empty(0) }
+    }
+
     /// The memory that the loaded batches take, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes

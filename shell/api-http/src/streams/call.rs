@@ -8,11 +8,11 @@ use axum::{
     extract::FromRequestParts,
     http::{HeaderMap, Method, StatusCode, request::Parts},
 };
-use gateway::{NodeHandle, connections::Stopped, streams::NodeStreams};
+use gateway::{NodeHandle, connections::Stopped, streams::NodeStreams, unexpected};
 use keyspace::{Command, Outcome};
 use node::{Options, Reply, ReplyBody};
 use serde::de::DeserializeOwned;
-use stream::{Change, ChangeResult, Refusal};
+use stream::{Answer, Change, ChangeResult, Refusal, Stream, consume::Streams};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt, SYSTEM_KEYSPACE, contract::Read};
 
@@ -172,7 +172,11 @@ impl Call {
         )
     }
 
-    pub(super) async fn events(&self, duration: Option<Duration>) -> Result<EventStream, HttpProblem> {
+    pub(super) async fn events(
+        &self,
+        partition: u32,
+        duration: Option<Duration>,
+    ) -> Result<EventStream, HttpProblem> {
         if self.is_in_batch {
             return Err(HttpProblem::invalid(
                 "a batch cannot contain server-sent events",
@@ -185,7 +189,26 @@ impl Call {
         };
         let node = self.state.node()?;
         node.check(&[need]).await?;
-        Ok(EventStream::open(&node, &self.keyspace, self.stopped.clone(), duration)?)
+        let shard = match self.streams()?.known_shards().await? {
+            1 => 0,
+            shards => self.stream().await?.shard_of(partition, shards),
+        };
+        Ok(EventStream::open(&node, &self.keyspace, Some(shard), self.stopped.clone(), duration)?)
+    }
+
+    /// The stream in the path. Other shards are asked only if shard 0 has stopped.
+    pub(super) async fn stream(&self) -> Result<Stream, Problem> {
+        let query = stream::Query::Stream { stream: self.name() };
+        let answer = match self.streams()?.only_in(0).query(query.clone()).await {
+            Err(problem) if matches!(problem.code, ErrorCode::NoQuorum | ErrorCode::TooStale) => {
+                self.streams()?.partial(true).query(query).await
+            }
+            answer => answer,
+        };
+        match answer? {
+            Answer::Stream { stream, .. } => Ok(*stream),
+            _ => Err(unexpected()),
+        }
     }
 }
 

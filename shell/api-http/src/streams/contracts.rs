@@ -5,7 +5,7 @@ use axum::{
     http::{Method, StatusCode},
     response::Response,
 };
-use gateway::unexpected;
+use gateway::{streams::NodeStreams, unexpected};
 use quorate_api::streams::{
     self as api, Confirmed, StreamChanged, StreamPage, StreamState, StreamSummary, TrimRequest, Trimmed,
 };
@@ -17,6 +17,7 @@ use super::{
     call::{self, Call, DOCUMENT_BYTES_MAX, WithQuery, refused},
     changing, fields,
     json::confirmed,
+    partial::{self, PARTIAL},
     reading,
 };
 use crate::route::{
@@ -46,7 +47,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         reading(list, &[KEYSPACE, AFTER, OPTIONAL_LIMIT])
             .response(200, Content::json::<StreamPage>("A page of the list, sorted by name.")),
-        reading(show, &[KEYSPACE, STREAM, FIRST, PARTITIONS])
+        reading(show, &[KEYSPACE, STREAM, FIRST, PARTITIONS, PARTIAL])
             .response(200, Content::json::<StreamState>("The stream.")),
         changing(create, &[KEYSPACE, STREAM])
             .optional_body(Content::json::<api::Contract>(""))
@@ -80,23 +81,34 @@ async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem
 /// `GET streams/{stream}`.
 async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
     let first: u64 = query.known("first")?.unwrap_or(0);
-    let limit = query.optional_limit()?.unwrap_or(usize::MAX);
+    let limit = query.optional_limit()?;
     query.end("first, limit, read")?;
-    let (from, (stream, partitions, receipt)) = if limit == 1
+    let access = call.streams()?.partial(limit.is_some() || partial::is_allowed(call.headers()));
+    let (from, (stream, partitions, receipt)) = if limit == Some(1)
+        && !partial::is_allowed(call.headers())
         && let Ok(partition) = u32::try_from(first)
         && let Some(found) = look_up_one(&call, partition).await?
     {
         (partition, found)
     } else {
-        (0, look_up(&call).await?)
+        (0, look_up(&access, call.name()).await?)
     };
+    let wanted = first..limit.map_or(u64::MAX, |limit| first.saturating_add(limit as u64));
+    let mut unavailable = access.unavailable();
+    unavailable.retain(|lacking| wanted.contains(&u64::from(lacking.at.partition)));
+    partial::check(call.headers(), &unavailable)?;
     let partitions = (from..).zip(partitions).map(|(partition, Bounds { start, stable, end, bytes })| {
         api::Bounds { partition, start, stable, high_watermark: end, bytes }
     });
-    let partitions = partitions.filter(|bounds| u64::from(bounds.partition) >= first).take(limit);
+    let is_shown = |bounds: &api::Bounds| {
+        wanted.contains(&u64::from(bounds.partition))
+            && unavailable.binary_search_by_key(&bounds.partition, |lacking| lacking.at.partition).is_err()
+    };
     let (version, stream, partitions) =
-        (stream.version, summary(stream, call.streams()?.shards()), partitions.collect());
-    let mut response = receipt::ok(&receipt, |receipt| StreamState { stream, partitions, receipt });
+        (stream.version, summary(stream, access.shards()), partitions.filter(is_shown).collect());
+    let unavailable = partial::in_body(unavailable);
+    let mut response =
+        receipt::ok(&receipt, |receipt| StreamState { stream, partitions, unavailable, receipt });
     receipt::insert_etag(response.headers_mut(), version);
     Ok(response)
 }
@@ -123,7 +135,7 @@ async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
         }
         (Ok(_), _) => Err(unexpected().into()),
         (Err(Refusal::Exists(name)), _) => {
-            let (stream, _, receipt) = look_up(&call.strong()).await?;
+            let (stream, _, receipt) = look_up(&call.strong().streams()?, name.clone()).await?;
             if fields::matches(&contract, &stream.contract, shards) {
                 return Ok(changed(stream, shards, &receipt));
             }
@@ -141,7 +153,7 @@ async fn alter(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let call = call.strong();
     let expected = conditions::of_contract(call.headers())?.flatten();
     let changes = call.document(body).await?;
-    let (stream, _, receipt) = look_up(&call).await?;
+    let (stream, _, receipt) = look_up(&call.streams()?, call.name()).await?;
     let shards = call.streams()?.shards();
     let (contract, version) =
         (fields::patched(&stream.contract, &changes, shards)?, expected.unwrap_or(stream.version));
@@ -172,35 +184,25 @@ async fn trim(call: Call, body: Body) -> Result<Response, HttpProblem> {
     Ok(receipt::ok(&receipt, |receipt| Trimmed { start, receipt }))
 }
 
-async fn look_up(call: &Call) -> Result<(Stream, Vec<Bounds>, Receipt), Problem> {
-    let access = call.streams()?;
-    match access.query(Query::Stream { stream: call.name() }).await? {
+async fn look_up(access: &NodeStreams, stream: String) -> Result<(Stream, Vec<Bounds>, Receipt), Problem> {
+    match access.query(Query::Stream { stream }).await? {
         Answer::Stream { stream, partitions } => Ok((*stream, partitions, access.receipt()?)),
         _ => Err(unexpected()),
     }
 }
 
-/// Like [`look_up`] for one partition, which needs only its own shard and shard 0. Returns `None` if the keyspace has
-/// one shard, or the caller sees no such partition.
+/// Like [`look_up`] for one partition, which a slow shard of another partition does not delay. Returns `None` if the
+/// keyspace has one shard, or the stream has no such partition.
 async fn look_up_one(call: &Call, partition: u32) -> Result<Option<(Stream, Vec<Bounds>, Receipt)>, Problem> {
-    let (access, name) = (call.streams()?, call.name());
+    let access = call.streams()?;
     if access.shards() == 1 {
         return Ok(None);
     }
-    let mut after = None;
-    let listed = loop {
-        let Answer::Streams { streams, more } = access.query(Query::Streams { after }).await? else {
-            return Err(unexpected());
-        };
-        after = streams.last().filter(|last| more && last.name < name).map(|last| last.name.clone());
-        if after.is_none() {
-            break streams.into_iter().find(|stream| stream.name == name);
-        }
-    };
-    let Some(stream) = listed.filter(|stream| partition < stream.contract.partitions) else {
+    let stream = call.stream().await?;
+    if partition >= stream.contract.partitions {
         return Ok(None);
-    };
-    match access.query(Query::Bounds { at: Partition::new(name, partition) }).await? {
+    }
+    match access.query(Query::Bounds { at: Partition::new(call.name(), partition) }).await? {
         Answer::Bounds(bounds) => Ok(Some((stream, vec![bounds], access.receipt()?))),
         _ => Err(unexpected()),
     }

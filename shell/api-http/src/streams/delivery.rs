@@ -17,6 +17,7 @@ use super::{
     call::Call,
     changing,
     json::{confirmed, page_position, records, respond_at, unknown_position},
+    partial::{self, PARTIAL},
     read,
 };
 use crate::route::{
@@ -43,7 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
         these records for redelivery. The request can also renew the consumer's lease on the partition";
     let commit = Route::new(Method::POST, path, commit, "commitGroup", summary);
     vec![
-        poll.parameters(&[KEYSPACE, GROUP, ACK, SESSION, DEADLINE, REPEATED])
+        poll.parameters(&[KEYSPACE, GROUP, ACK, SESSION, DEADLINE, REPEATED, PARTIAL])
             .body(Content::json::<PollRequest>(""))
             .response(200, Content::json::<PollResponse>(polled))
             .errors(WRITE_ERRORS)
@@ -71,8 +72,10 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let accepts_id = call.cluster_version()?.has(Feature::CommitStreamIds);
     let is_repeated = call.headers().get(REPEATED_HEADER).is_some_and(|value| value == "true");
     let call = call.strong().waiting(wanted.wait_ms);
-    let (access, poll) =
-        (call.streams()?, Poll { group: call.name(), stream, member, lease_ms, wanted, is_repeated });
+    let (access, poll) = (
+        call.streams()?.partial(true),
+        Poll { group: call.name(), stream, member, lease_ms, wanted, is_repeated },
+    );
     let PollResult { delivery, claim, more, skipped } = tokio::select! {
         polled = consume::poll(&access, &poll) => polled?,
         // The poll may already have proposed a claim, so its outcome is unknown.
@@ -80,6 +83,10 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
             return Err(Problem { applied: Applied::Unknown, ..problem }.into());
         }
     };
+    let unavailable = access.unavailable();
+    if claim.is_none() && !more {
+        partial::check(call.headers(), &unavailable)?;
+    }
     let position = match &claim {
         Some(claim) => page_position(poll.stream.clone(), claim.partition, &claim.page),
         None => unknown_position(poll.stream.clone()),
@@ -105,6 +112,7 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
         answer: answer(receipt),
         stream_id,
         skipped: (skipped > 0).then_some(skipped),
+        unavailable: partial::in_body(unavailable),
     }))
 }
 

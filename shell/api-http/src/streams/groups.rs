@@ -15,6 +15,7 @@ use super::{
     call::{self, Call, WithQuery},
     changing,
     json::confirmed,
+    partial::{self, PARTIAL},
     reading,
 };
 use crate::route::{
@@ -43,7 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         reading(list, &[KEYSPACE, AFTER, OPTIONAL_LIMIT])
             .response(200, Content::json::<GroupPage>("A page of the list, sorted by name.")),
-        reading(show, &[KEYSPACE, GROUP, PARTITIONS])
+        reading(show, &[KEYSPACE, GROUP, PARTITIONS, PARTIAL])
             .response(200, Content::json::<GroupState>("The group.")),
         changing(delete, &[KEYSPACE, GROUP])
             .response(200, Content::json::<Confirmed>("The group was deleted.")),
@@ -71,11 +72,12 @@ async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem
 async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
     let limit = query.optional_limit()?;
     query.end("limit, read")?;
-    let (access, name) = (call.streams()?, call.name());
+    let (access, name) = (call.streams()?.partial(partial::is_allowed(call.headers())), call.name());
     let Answer::Group { summary, .. } = access.query(Query::Group { group: name.clone() }).await? else {
         return Err(unexpected().into());
     };
-    let mut partitions: Vec<Progress> = access.offsets(&name).await?.into_iter().map(progress).collect();
+    let (offsets, unavailable) = access.offsets(&name).await?;
+    let mut partitions: Vec<Progress> = offsets.into_iter().map(progress).collect();
     let mut streams = Vec::new();
     if let Some(limit) = limit {
         streams = partitions.chunk_by(|left, right| left.stream == right.stream).map(total).collect();
@@ -86,6 +88,7 @@ async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpPro
         group: group(name, summary),
         partitions,
         streams,
+        unavailable: partial::in_body(unavailable),
         receipt,
     }))
 }

@@ -7,6 +7,7 @@ mod delivery;
 mod fields;
 mod groups;
 mod json;
+mod partial;
 pub(crate) mod read;
 
 use serde_json::json;

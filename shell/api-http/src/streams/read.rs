@@ -98,7 +98,7 @@ async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProb
     query.end("partition, from, max, wait_ms, for_ms, read")?;
 
     if accepts_events(call.headers()) {
-        let (events, access) = (call.events(duration).await?, call.streams()?);
+        let (events, access) = (call.events(at.partition, duration).await?, call.streams()?);
         let (from, page) = first_page(&access, &at, start, PageLimits { wait_ms: 0, ..EVENTS }).await?;
         let receipt = access.receipt()?;
         // With this ID, a client that reconnects before its first record misses nothing.

@@ -260,12 +260,13 @@ async fn read(call: &Call, wanted: &WantedOffsets) -> Result<Vec<GroupOffset>, F
     let keyspace = call.kafka_api().keyspace();
     while let Some(query) = queries.pop() {
         let mut answer = keyspace.query_prechecked(Some(FIRST_SHARD), query.clone(), Read::Strong).await?;
-        // A group begins an added partition at its start, which only the partition's own shard knows.
+        // A group begins an added partition at its start, which only the partition's own shard knows. If that shard
+        // has stopped, the start is the last that it reported.
         if keyspace.shards() > 1
             && let Answer::Offsets { offsets, .. } = &answer
             && offsets.iter().any(|offset| offset.committed.is_some() && offset.committed_ms.is_none())
         {
-            answer = keyspace.query_prechecked(None, query, Read::Strong).await?;
+            answer = keyspace.query_prechecked(None, query, Read::Strong).await?.into_parts().0;
         }
         let Answer::Offsets { offsets, next } = answer else { return Err(unexpected().into()) };
         all.extend(offsets.into_iter().filter(|offset| call.topics().allows(&offset.at.stream)));

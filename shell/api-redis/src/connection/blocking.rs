@@ -54,13 +54,23 @@ impl Waiter {
                 Ok(_) => {}
                 Err(problem)
                     if matches!(problem.code, DeadlineExceeded | NoQuorum | NotLeader | Unavailable)
-                        && !self.api.node()?.is_leaderless(&self.keyspace) =>
+                        && !self.lacks_leader()? =>
                 {
                     sleep(RETRY_PAUSE).await;
                 }
                 Err(problem) => return Err(Problem { applied: Applied::NotApplied, ..problem }),
             }
         }
+    }
+
+    /// Whether the shard of the awaited keys has stopped.
+    fn lacks_leader(&self) -> Result<bool, Problem> {
+        let (node, op) = (self.api.node()?, RedisOp::Wait { wait: self.wait.clone(), ticket: self.ticket });
+        let shard = match node.contract(&self.keyspace).map(|contract| op.placement(contract.sharding())) {
+            Some(Ok(keyspace::Placement::One(shard))) => Some(shard),
+            _ => None,
+        };
+        Ok(node.lacks_leader(&self.keyspace, shard))
     }
 
     async fn timed_out(&self) {

@@ -3,7 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Delivery, LEASE_MS_DEFAULT, LEASE_MS_MAX, RECORDS_DEFAULT, RECORDS_MAX, Record, WAIT_MS_MAX};
+use super::{
+    Delivery, LEASE_MS_DEFAULT, LEASE_MS_MAX, RECORDS_DEFAULT, RECORDS_MAX, Record, UnavailablePartition,
+    WAIT_MS_MAX,
+};
 use crate::{
     receipt::Receipt,
     strict::{whole, whole_or_null},
@@ -52,6 +55,9 @@ pub struct PollResponse {
     /// them. It is absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<u64>,
+    /// The partitions that the poll could not examine, since their shards did not answer. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable: Vec<UnavailablePartition>,
 }
 
 /// The part of a poll's result that every release sends.

@@ -53,8 +53,25 @@ pub struct StreamState {
     pub stream: StreamSummary,
     /// The requested partitions, in order; by default all.
     pub partitions: Vec<Bounds>,
+    /// The partitions that the response omits, since their shards have no leader. It needs `Quorate-Partial`, and is
+    /// absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable: Vec<UnavailablePartition>,
     /// The consistency and durability guarantees that apply to this response.
     pub receipt: Receipt,
+}
+
+/// A partition whose shard did not answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct UnavailablePartition {
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// Number of the partition.
+    pub partition: u32,
+    /// Number of its shard.
+    pub shard: u32,
 }
 
 /// Offsets and size of a partition.

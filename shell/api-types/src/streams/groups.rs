@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::UnavailablePartition;
 use crate::{
     receipt::Receipt,
     strict::{objects, whole},
@@ -50,6 +51,10 @@ pub struct GroupState {
     /// The group's lag in each stream that it consumes. The field is present only if the request has a `limit`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub streams: Vec<StreamLag>,
+    /// The partitions that the response omits, since their shards have no leader. It needs `Quorate-Partial`, and is
+    /// absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable: Vec<UnavailablePartition>,
     /// The consistency and durability guarantees that apply to this response.
     pub receipt: Receipt,
 }

@@ -10,6 +10,7 @@ pub use contract::{Contract, Delivery};
 pub use delivery::{CommitRequest, PollAnswer, PollRequest, PollResponse};
 pub use descriptions::{
     Bounds, Confirmed, StreamChanged, StreamPage, StreamState, StreamSummary, TrimRequest, Trimmed,
+    UnavailablePartition,
 };
 pub use groups::{GroupPage, GroupState, GroupSummary, NewOffset, Progress, ResetRequest, StreamLag};
 pub use records::{

@@ -1,6 +1,6 @@
 //! Commands that manage streams: `create`, `alter`, `show`, `list`, `delete` and `trim`.
 
-use cli_support::streams::{CommandKeyspace, all_pages};
+use cli_support::streams::{CommandKeyspace, all_pages, check_available};
 use quorate::{Keyspace, streams::Contract};
 use serde_json::{Value, json};
 
@@ -43,7 +43,7 @@ pub async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
 
 pub async fn show(args: &NamedStream, json: bool) -> Result<(), Failure> {
     let (remote, stream) = CommandKeyspace::with_stream(args)?;
-    let state = remote.read(stream.describe()).await?;
+    let state = remote.read(stream.describe().partial()).await?;
     let mut text = format!("stream {}, contract version {}\n\n", state.stream.name, state.stream.version);
     for (field, value) in state.stream.contract.fields() {
         let shown = match (field, value) {
@@ -60,7 +60,7 @@ pub async fn show(args: &NamedStream, json: bool) -> Result<(), Failure> {
     });
     let table = output::table(["PARTITION", "START", "STABLE", "END", "SIZE"], rows);
     print_result(json, &state, format!("{text}\n{table}"));
-    Ok(())
+    check_available(&state.unavailable)
 }
 
 pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {

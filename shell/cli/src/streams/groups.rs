@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cli_support::streams::{CommandKeyspace, all_pages};
+use cli_support::streams::{CommandKeyspace, all_pages, check_available};
 use quorate::{
     Keyspace, Read,
     streams::{GroupState, Start, Stream},
@@ -23,10 +23,14 @@ use crate::{
 pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
     let remote = CommandKeyspace::of(connection)?;
     let (mut documents, mut rows) = (Vec::new(), Vec::new());
+    let mut unavailable = BTreeMap::new();
     for group in all_pages(&remote.keyspace, Keyspace::groups).await? {
         // The group may have been deleted after it was listed.
         let Some(state) = remote.group_state(&remote.keyspace.group(&group.name)).await? else { continue };
-        let streams: BTreeSet<&str> = state.partitions.iter().map(|progress| &*progress.stream).collect();
+        unavailable
+            .extend(state.unavailable.iter().map(|it| ((it.stream.clone(), it.partition), it.clone())));
+        let mut streams: BTreeSet<&str> = state.partitions.iter().map(|progress| &*progress.stream).collect();
+        streams.extend(state.unavailable.iter().map(|lacking| &*lacking.stream));
         let mut document = with_lag(json!(group), &state);
         document["streams"] = json!(streams);
         documents.push(document);
@@ -36,12 +40,12 @@ pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
     }
     let table = output::table(["GROUP", "KIND", "MEMBERS", "STREAMS", "LAG", "BEHIND"], rows);
     print_result(json, &json!({"groups": documents}), table);
-    Ok(())
+    check_available(&Vec::from_iter(unavailable.into_values()))
 }
 
 pub async fn lag(args: &NamedGroup, json: bool) -> Result<(), Failure> {
     let remote = CommandKeyspace::of(&args.connection)?;
-    let state = remote.read(remote.keyspace.group(&args.group).describe()).await?;
+    let state = remote.read(remote.keyspace.group(&args.group).describe().partial()).await?;
     let rows = state.partitions.iter().map(|progress| {
         [
             progress.stream.clone(),
@@ -58,7 +62,7 @@ pub async fn lag(args: &NamedGroup, json: bool) -> Result<(), Failure> {
     let header =
         ["STREAM", "PARTITION", "COMMITTED", "END", "LAG", "BEHIND", "OWNER", "ATTEMPTS", "LAST COMMIT"];
     print_result(json, &with_lag(json!(state), &state), output::table(header, rows));
-    Ok(())
+    check_available(&state.unavailable)
 }
 
 pub async fn reset(args: &Reset, json: bool) -> Result<(), Failure> {
@@ -142,14 +146,22 @@ async fn check(
         let busy = Failure::new(Exit::Conflict, "the group has members");
         return Err(busy.next("stop the group's Kafka clients first, or use another group"));
     }
-    let partitions = remote.read(stream.describe().read(Read::Strong)).await?.partitions;
+    let mut state = remote.read(stream.describe().partial().read(Read::Strong)).await?;
+    let unread =
+        group.iter().flat_map(|group| &group.unavailable).filter(|it| it.stream == args.named.stream);
+    for mut lacking in [std::mem::take(&mut state.unavailable), unread.cloned().collect()] {
+        lacking.retain(|it| args.partition.is_none_or(|only| only == it.partition));
+        check_available(&lacking)?;
+    }
+    let ends =
+        BTreeMap::from_iter(state.partitions.iter().map(|bounds| (bounds.partition, bounds.high_watermark)));
     let progress =
         group.iter().flat_map(|group| &group.partitions).filter(|at| at.stream == args.named.stream);
     let committed: BTreeMap<u32, u64> =
         progress.filter_map(|at| Some((at.partition, at.committed?))).collect();
     for &(partition, next) in offsets {
         let show = "`quorate stream show` lists the partitions and their offsets";
-        let Some(end) = partitions.get(partition as usize).map(|bounds| bounds.high_watermark) else {
+        let Some(&end) = ends.get(&partition) else {
             return Err(Failure::error(format!("the stream has no partition {partition}")).next(show));
         };
         if next > end {

@@ -133,6 +133,12 @@ impl Group {
 }
 
 impl ReadCall<GroupState> {
+    /// Omits the partitions whose shards have no leader, instead of failing. The result's `unavailable` names them.
+    pub fn partial(mut self) -> ReadCall<GroupState> {
+        self.outgoing.headers.push(super::partial_header());
+        self
+    }
+
     /// Requests only the 1 to 1,000 partitions with the greatest lag, and the totals of each stream.
     pub fn limit(mut self, limit: u32) -> ReadCall<GroupState> {
         self.outgoing.ask("limit", limit.to_string());

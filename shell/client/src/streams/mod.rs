@@ -20,5 +20,10 @@ pub use stream::Stream;
 pub use crate::api::streams::{
     APPEND_RECORDS_MAX, Appended, AppendedAll, Bounds, Confirmed, Contract, Delivery, GroupState,
     GroupSummary, Header, Position, Progress, Record, Records, StreamLag, StreamState, StreamSummary,
-    Trimmed,
+    Trimmed, UnavailablePartition,
 };
+
+/// The header with which a response may omit the partitions of stopped shards.
+pub(crate) fn partial_header() -> (http::HeaderName, http::HeaderValue) {
+    (http::HeaderName::from_static("quorate-partial"), http::HeaderValue::from_static("true"))
+}

@@ -4,7 +4,7 @@ use std::{future::IntoFuture, time::Duration};
 
 use serde::Deserialize;
 
-use super::{Delivery, Group, Record};
+use super::{Delivery, Group, Record, UnavailablePartition};
 use crate::{
     Error, Receipt, WriteCall, answers,
     api::streams::{self, PollAnswer, PollResponse},
@@ -20,6 +20,7 @@ pub struct PollRequest {
     document: streams::PollRequest,
     wait: Duration,
     deadline: Option<Duration>,
+    is_partial: bool,
 }
 
 impl PollRequest {
@@ -29,7 +30,7 @@ impl PollRequest {
             member: member.to_owned(),
             ..Default::default()
         };
-        PollRequest { group, document, wait: Duration::ZERO, deadline: None }
+        PollRequest { group, document, wait: Duration::ZERO, deadline: None, is_partial: false }
     }
 
     /// Sets the maximum number of records. The default is 100.
@@ -49,6 +50,11 @@ impl PollRequest {
         self
     }
 
+    /// Lets a poll without records succeed although partitions are [unavailable](Polled::unavailable).
+    pub fn partial(self) -> PollRequest {
+        PollRequest { is_partial: true, ..self }
+    }
+
     /// Sets the time limit of the call with its wait and all its attempts.
     pub fn deadline(self, deadline: Duration) -> PollRequest {
         PollRequest { deadline: Some(deadline), ..self }
@@ -63,6 +69,7 @@ impl IntoFuture for PollRequest {
         self.document.wait_ms = Some(milliseconds(self.wait));
         let mut outgoing = self.group.poll_request(&self.document);
         let client = self.group.keyspace.client;
+        outgoing.headers.extend(self.is_partial.then(super::partial_header));
         outgoing.deadline = self.deadline;
         outgoing.allow_wait(self.wait, client.settings().deadline);
         WriteCall::new(client, outgoing, Polled::parse).into_future()
@@ -79,13 +86,15 @@ pub struct Polled {
     pub more: bool,
     /// Number of offsets that the poll passed because retention or a trim had removed them before their commit.
     pub skipped: u64,
+    /// The partitions that the poll could not examine, since their shards did not answer.
+    pub unavailable: Vec<UnavailablePartition>,
     /// Guarantees of the response.
     pub receipt: Receipt,
 }
 
 impl Polled {
     fn parse(answer: &Answer) -> Result<Polled, String> {
-        let PollResponse { answer, stream_id, skipped, .. } = answers::json(answer)?;
+        let PollResponse { answer, stream_id, skipped, unavailable, .. } = answers::json(answer)?;
         let PollAnswer {
             stream,
             delivery,
@@ -113,7 +122,7 @@ impl Polled {
             }),
             _ => return Err("records without their lease".to_owned()),
         };
-        Ok(Polled { batch, more, skipped: skipped.unwrap_or(0), receipt })
+        Ok(Polled { batch, more, skipped: skipped.unwrap_or(0), unavailable, receipt })
     }
 }
 

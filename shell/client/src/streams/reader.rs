@@ -35,8 +35,13 @@ pub struct ReaderRequest {
 
 impl ReaderRequest {
     pub(super) fn new(stream: Stream, from: Start, follows: bool) -> ReaderRequest {
-        let source =
-            Source { stream, level: Read::Strong, patience: Duration::from_secs(60), described: None };
+        let source = Source {
+            stream,
+            level: Read::Strong,
+            patience: Duration::from_secs(60),
+            described: None,
+            is_partial: false,
+        };
         ReaderRequest { source, from, follows, only: None, resumed: BTreeMap::new() }
     }
 
@@ -63,11 +68,20 @@ impl ReaderRequest {
         self
     }
 
+    /// Lets a reader of all partitions pass over those whose shards have no leader: see [`Reader::unavailable`]. A
+    /// following reader continues there once they return. It cannot begin there at [`Start::Latest`], since the
+    /// present end is unknown.
+    pub fn partial(mut self) -> ReaderRequest {
+        self.source.is_partial = true;
+        self
+    }
+
     async fn begin(self) -> Result<Reader, Error> {
         let ReaderRequest { mut source, from, follows, only, resumed } = self;
+        source.is_partial &= only.is_none();
         let state =
             source.first_description(only.filter(|only| resumed.keys().all(|named| named == only))).await?;
-        let count = state.partitions.len();
+        let count = state.partitions.len() + state.unavailable.len();
         if source.described.is_none()
             && let Some(missing) = only.iter().chain(resumed.keys()).find(|named| **named as usize >= count)
         {
@@ -94,8 +108,20 @@ impl ReaderRequest {
             due: cursors.keys().copied().collect(),
             cursors,
             idle: BTreeSet::new(),
+            unavailable: BTreeSet::new(),
             calls: JoinSet::new(),
         };
+        for partition in state.unavailable.iter().map(|lacking| lacking.partition) {
+            let next = *resumed.get(&partition).unwrap_or(&from);
+            if next == Start::Latest {
+                let detail =
+                    format!("the end of partition {partition} is unknown, since its shard has no leader");
+                let next_step = "begin at a time or at earliest, or read another partition alone";
+                return Err(Error::new(Code::NoQuorum, Applied::NotApplied, detail, next_step));
+            }
+            reader.cursors.insert(partition, Cursor { next, end: 0 });
+            reader.unavailable.insert(partition);
+        }
         if follows {
             reader.describe_later();
         }
@@ -121,6 +147,7 @@ struct Source {
     patience: Duration,
     /// The only partition in the descriptions, which then do not need the other partitions' shards.
     described: Option<u32>,
+    is_partial: bool,
 }
 
 impl Source {
@@ -137,7 +164,15 @@ impl Source {
                 _ => {}
             }
         }
-        self.stream.describe().read(self.level).await
+        self.description().read(self.level).await
+    }
+
+    fn description(&self) -> ReadCall<StreamState> {
+        match self.described {
+            Some(partition) => self.stream.describe().partitions(partition, 1),
+            None if self.is_partial => self.stream.describe().partial(),
+            None => self.stream.describe(),
+        }
     }
 
     /// Repeats a call while it fails temporarily.
@@ -174,6 +209,7 @@ impl Cursor {
 #[derive(Debug)]
 enum Response {
     Fetched(u32, Records),
+    Unavailable(u32),
     Described(StreamState),
 }
 
@@ -187,10 +223,11 @@ pub struct Reader {
     follows: bool,
     /// Whether new partitions are read too.
     grows: bool,
-    /// Each partition is due, or idle, or has one running fetch.
+    /// Each partition is due, idle or unavailable, or has one running fetch.
     cursors: BTreeMap<u32, Cursor>,
     due: VecDeque<u32>,
     idle: BTreeSet<u32>,
+    unavailable: BTreeSet<u32>,
     /// Calls are tasks, so that they do not time out while the caller processes a page.
     calls: JoinSet<Result<Response, Error>>,
 }
@@ -207,6 +244,11 @@ impl Reader {
         self.cursors.iter().map(|(partition, cursor)| (*partition, cursor.next)).collect()
     }
 
+    /// The partitions that a [partial](ReaderRequest::partial) reader passes over at present.
+    pub fn unavailable(&self) -> &BTreeSet<u32> {
+        &self.unavailable
+    }
+
     /// Whether a fetch waits for records at each partition.
     fn waits(&self) -> bool {
         self.follows && self.cursors.len() <= FETCHES_MAX
@@ -216,12 +258,7 @@ impl Reader {
         let (source, pause) = (self.source.clone(), if self.waits() { WAIT } else { SCAN_INTERVAL });
         self.calls.spawn(async move {
             tokio::time::sleep(pause).await;
-            let described = source.described;
-            let describe = move |stream: &Stream| match described {
-                Some(partition) => stream.describe().partitions(partition, 1),
-                None => stream.describe(),
-            };
-            source.call(describe).await.map(Response::Described)
+            source.clone().call(move |_| source.description()).await.map(Response::Described)
         });
     }
 
@@ -232,11 +269,19 @@ impl Reader {
             && let Some(partition) = self.due.pop_front()
         {
             let (from, waits) = (self.cursors[&partition].next, self.waits());
-            let page = self.source.clone().call(move |stream| {
+            // The descriptions show when a partition returns, and end the reader if the whole cluster is away.
+            let may_pass = self.follows && self.source.is_partial;
+            let patience = if may_pass { Duration::ZERO } else { self.source.patience };
+            let page = Source { patience, ..self.source.clone() }.call(move |stream| {
                 let fetch = stream.fetch(partition, from).max(PAGE_RECORDS_MAX);
                 if waits { fetch.wait(WAIT) } else { fetch }
             });
-            self.calls.spawn(async move { Ok(Response::Fetched(partition, page.await?)) });
+            self.calls.spawn(async move {
+                match page.await {
+                    Err(error) if may_pass && error.is_temporary() => Ok(Response::Unavailable(partition)),
+                    page => Ok(Response::Fetched(partition, page?)),
+                }
+            });
         }
     }
 
@@ -256,7 +301,9 @@ impl Reader {
         for bounds in &state.partitions {
             if let Some(cursor) = self.cursors.get_mut(&bounds.partition) {
                 cursor.end = bounds.stable;
-                if cursor.is_behind() && self.idle.remove(&bounds.partition) {
+                if self.unavailable.remove(&bounds.partition)
+                    || cursor.is_behind() && self.idle.remove(&bounds.partition)
+                {
                     self.due.push_back(bounds.partition);
                 }
             } else if self.grows {
@@ -264,6 +311,8 @@ impl Reader {
                 self.due.push_back(bounds.partition);
             }
         }
+        let stopped = state.unavailable.iter().map(|lacking| lacking.partition);
+        self.unavailable.extend(stopped.filter(|partition| self.idle.remove(partition)));
         self.describe_later();
     }
 
@@ -273,6 +322,10 @@ impl Reader {
             Response::Fetched(partition, page) if page.stream_id == self.id => {
                 self.on_fetched(partition, page.next);
                 Some(page).filter(|page| !page.records.is_empty())
+            }
+            Response::Unavailable(partition) => {
+                self.unavailable.insert(partition);
+                None
             }
             Response::Described(state) if state.stream.id == self.id => {
                 self.on_described(&state);

@@ -137,6 +137,12 @@ impl<T> ReadCall<Listing<T>> {
 }
 
 impl ReadCall<StreamState> {
+    /// Omits the partitions whose shards have no leader, instead of failing. The result's `unavailable` names them.
+    pub fn partial(mut self) -> ReadCall<StreamState> {
+        self.outgoing.headers.push(super::partial_header());
+        self
+    }
+
     /// Requests only up to `limit` partitions, from the partition `first` on. `limit` is 1 to 1,000.
     pub fn partitions(mut self, first: u32, limit: u32) -> ReadCall<StreamState> {
         self.outgoing.ask("first", first.to_string());

@@ -265,7 +265,7 @@ impl Pass {
     ) -> Result<stream::Contract, Problem> {
         let query = stream::Query::Stream { stream: stream.to_owned() };
         let mut request = Request::new(keyspace, Op::Query(Query::Stream(query)));
-        request.options.read = Some(Read::Strong);
+        (request.options.read, request.options.shard) = (Some(Read::Strong), Some(0));
         let ReplyBody::Answer(QueryAnswer::Stream { result, .. }) =
             self.look_up(request, deadline).await?.body
         else {

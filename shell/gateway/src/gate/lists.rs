@@ -180,6 +180,10 @@ fn retain_visible_names(answer: &mut Answer, sees: impl Fn(Kind, &str) -> bool) 
                 page(transactions, *more, |info| sees(Kind::Transactions, &info.id), |info| info.id.clone())?;
             return Some(stream::Query::Transactions { after: Some(last) });
         }
+        Answer::Partial { answer, unavailable } => {
+            unavailable.retain(|partition| sees(Kind::Streams, &partition.at.stream));
+            return retain_visible_names(answer, sees);
+        }
         // This page has its own position of the next page.
         Answer::Offsets { offsets, .. } => offsets.retain(|offset| sees(Kind::Streams, &offset.at.stream)),
         Answer::Transaction(Some((_, partitions))) => partitions.retain(|at| sees(Kind::Streams, &at.stream)),

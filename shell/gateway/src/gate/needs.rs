@@ -109,6 +109,7 @@ pub(super) fn visit<'a>(request: &'a Request, contract: Option<Contract>, each: 
         may_degrade: _,
         reconcile: _,
         refuses_records: _,
+        allows_partial: _,
         span: _,
     } = options;
     let mut walk = Walk { keyspace, contract, each };

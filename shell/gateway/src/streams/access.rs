@@ -8,7 +8,8 @@ use std::{
 use keyspace::Outcome;
 use node::{GroupStatus, Options};
 use stream::{
-    Answer, ChangeResult, Command, Fetch, FetchResults, GroupOffset, Query, Refusal, consume::Streams,
+    Answer, ChangeResult, Command, Fetch, FetchResults, GroupOffset, Query, Refusal, UnavailablePartition,
+    consume::Streams,
 };
 use tokio::time::{Instant, timeout_at};
 use types::{
@@ -34,6 +35,7 @@ pub struct NodeStreams {
     term: Option<u64>,
     /// The shard of all requests; `None`: the node finds the shards of each.
     shard: Option<u32>,
+    allows_partial: bool,
     begun: Instant,
     deadline: Option<Instant>,
     progress: Mutex<Progress>,
@@ -45,13 +47,16 @@ struct Progress {
     receipt: Option<Receipt>,
     /// The bytes of the last fetch, until they are decoded.
     reserved: Option<FetchReservation>,
+    /// The partitions that the last query's answer lacks.
+    unavailable: Vec<UnavailablePartition>,
 }
 
 impl NodeStreams {
     /// Creates the sequence. Only `read`, `ack` and `session` of the options are used.
     pub fn new(node: NodeHandle, budget: FetchBudget, keyspace: String, options: Options) -> NodeStreams {
         let Options { read, ack, session, .. } = options;
-        let progress = Mutex::new(Progress { session, receipt: None, reserved: None });
+        let progress =
+            Mutex::new(Progress { session, receipt: None, reserved: None, unavailable: Vec::new() });
         NodeStreams {
             node,
             budget,
@@ -60,6 +65,7 @@ impl NodeStreams {
             ack,
             term: None,
             shard: None,
+            allows_partial: false,
             begun: Instant::now(),
             deadline: None,
             progress,
@@ -75,8 +81,19 @@ impl NodeStreams {
     }
 
     /// Sends all requests to one shard.
-    pub(super) fn only_in(self, shard: u32) -> NodeStreams {
+    pub fn only_in(self, shard: u32) -> NodeStreams {
         NodeStreams { shard: Some(shard), ..self }
+    }
+
+    /// Sets whether queries succeed without the shards that have stopped. The caller must then heed
+    /// [`NodeStreams::unavailable`].
+    pub fn partial(self, allows_partial: bool) -> NodeStreams {
+        NodeStreams { allows_partial, ..self }
+    }
+
+    /// The partitions whose bounds are unknown in the last query's answer.
+    pub fn unavailable(&self) -> Vec<UnavailablePartition> {
+        self.progress().unavailable.clone()
     }
 
     /// The number of the keyspace's shards; 1 if this node does not know the keyspace.
@@ -112,19 +129,30 @@ impl NodeStreams {
             .is_some_and(|last| last.role == Role::Leader && Some(last.term) == self.term)
     }
 
-    /// All offsets of a group: at most [`stream::limits::PARTITIONS_MAX`].
-    pub async fn offsets(&self, group: &str) -> Result<Vec<GroupOffset>, Problem> {
-        let (mut all, mut after) = (Vec::new(), None);
+    /// A group's offsets in the available partitions, and the other partitions: together at most
+    /// [`stream::limits::PARTITIONS_MAX`].
+    pub async fn offsets(
+        &self,
+        group: &str,
+    ) -> Result<(Vec<GroupOffset>, Vec<UnavailablePartition>), Problem> {
+        let (mut all, mut unavailable, mut after) = (Vec::new(), Vec::new(), None);
         loop {
             let Answer::Offsets { offsets, next } =
                 self.query(Query::Offsets { group: group.to_owned(), after }).await?
             else {
                 return Err(unexpected());
             };
-            all.extend(offsets);
+            // Both lists have the same order.
+            let mut lacking = self.unavailable().into_iter().peekable();
+            for offset in offsets {
+                match lacking.next_if(|partition| partition.at == offset.at) {
+                    Some(partition) => unavailable.push(partition),
+                    None => all.push(offset),
+                }
+            }
             after = next;
             if after.is_none() {
-                return Ok(all);
+                return Ok((all, unavailable));
             }
         }
     }
@@ -167,10 +195,16 @@ impl Streams for NodeStreams {
 
     async fn query(&self, query: Query) -> Result<Answer, Problem> {
         self.progress().reserved = None;
-        let scope = self.scope(Options { read: self.read, ..Options::default() });
+        let scope = self.scope(Options {
+            read: self.read,
+            allows_partial: self.allows_partial,
+            ..Options::default()
+        });
         let (result, receipt) = self.node.query_streams(scope, query).await?;
         self.keep(receipt, false);
-        Ok(result?)
+        let (answer, unavailable) = result?.into_parts();
+        self.progress().unavailable = unavailable;
+        Ok(answer)
     }
 
     async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, Problem> {

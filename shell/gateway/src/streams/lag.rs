@@ -1,6 +1,9 @@
 //! The lag of consumer groups, for metrics.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use node::NodeStatus;
 use stream::{Answer, Query, consume::Streams};
@@ -39,7 +42,7 @@ pub(crate) async fn lags(node: &NodeHandle, budget: &FetchBudget, status: &NodeS
     let collecting = async {
         let mut is_complete = true;
         for group in led(node, status).into_iter().filter(|group| group.shard == 0) {
-            let access = NodeStreams::of_leader(node, budget, group);
+            let access = NodeStreams::of_leader(node, budget, group).partial(true);
             is_complete &= collect(&access, &group.keyspace, &mut lags).await.is_some();
         }
         is_complete
@@ -50,7 +53,7 @@ pub(crate) async fn lags(node: &NodeHandle, budget: &FetchBudget, status: &NodeS
 
 /// Adds the lags of a keyspace; `None` if some are missing.
 async fn collect(access: &NodeStreams, keyspace: &str, lags: &mut Vec<Lag>) -> Option<()> {
-    let mut after = None;
+    let (mut after, mut is_complete) = (None, true);
     loop {
         let (mut groups, more) = match access.query(Query::Groups { after }).await {
             Ok(Answer::Groups { groups, more }) => (groups, more),
@@ -63,7 +66,11 @@ async fn collect(access: &NodeStreams, keyspace: &str, lags: &mut Vec<Lag>) -> O
             _ => return None,
         };
         for (group, _) in &groups {
-            let offsets = access.offsets(group).await.ok()?;
+            let (mut offsets, unavailable) = access.offsets(group).await.ok()?;
+            // The sum of the other partitions would understate a stream's lag.
+            let stopped = BTreeSet::from_iter(unavailable.into_iter().map(|partition| partition.at.stream));
+            offsets.retain(|offset| !stopped.contains(&offset.at.stream));
+            is_complete &= stopped.is_empty();
             for partitions in offsets.chunk_by(|one, next| one.at.stream == next.at.stream) {
                 if lags.len() == LAGS_MAX {
                     return None;
@@ -77,7 +84,7 @@ async fn collect(access: &NodeStreams, keyspace: &str, lags: &mut Vec<Lag>) -> O
                 });
             }
         }
-        let Some((last, _)) = groups.pop().filter(|_| more) else { return Some(()) };
+        let Some((last, _)) = groups.pop().filter(|_| more) else { return is_complete.then_some(()) };
         after = Some(last);
     }
 }

@@ -9,11 +9,11 @@ use std::{
 
 use node::{
     Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request,
-    api::BlockResponse,
+    api::{BlockResponse, Journey},
 };
 use storage::ShrinkResult;
 use tokio::sync::{oneshot, watch};
-use types::{Contract, GroupId, NodeId, Now, Phases, Topology};
+use types::{Contract, GroupId, NodeId, Now, Topology};
 use wire::PeerMessage;
 
 use super::{
@@ -52,8 +52,8 @@ pub(crate) struct Catalog {
     pub(crate) cluster_version: u32,
 }
 
-/// Keyspaces that have had no leader for so long that clients should stop waiting for events.
-pub(crate) type Leaderless = Arc<BTreeSet<String>>;
+/// Shards, by keyspace, that have had no leader for so long that clients should stop waiting for events.
+pub(crate) type Leaderless = Arc<BTreeMap<String, BTreeSet<u32>>>;
 
 /// Parts that a round works with.
 pub(crate) struct Parts {
@@ -156,7 +156,7 @@ impl Rounds {
         }
         self.tell_facts()?;
         self.tell_leaderless(now);
-        self.parts.recorder.sample(now, &self.parts.node);
+        self.parts.recorder.sample(now, &self.parts.node, &self.parts.metrics);
         self.verifying.answer(now, &self.parts.node);
         self.carry_out();
         for (reply, status) in self.statuses.drain(..) {
@@ -240,7 +240,7 @@ impl Rounds {
             NodeMessage::Peer(from, message, _) => self.handle(Input::Peer { from, message }),
             // The client has disconnected, so the cluster need not do the work.
             NodeMessage::Client(ClientRequest { reply, deadline, .. }) if reply.is_closed() => {
-                self.parts.observer.on_abandoned(deadline, Phases::default());
+                self.parts.observer.on_abandoned(deadline, Journey::default());
                 Ok(())
             }
             NodeMessage::Client(ClientRequest { mut request, deadline_ms, deadline, reply, carrier }) => {
@@ -315,7 +315,10 @@ impl Rounds {
     }
 
     fn tell_leaderless(&mut self, now: Now) {
-        let leaderless = self.parts.node.without_leader(now);
+        let mut leaderless = BTreeMap::<String, BTreeSet<u32>>::new();
+        for (group, keyspace) in self.parts.node.shards_without_leader(now) {
+            leaderless.entry(keyspace.to_owned()).or_default().extend(group.shard_number());
+        }
         if leaderless != **self.parts.leaderless.borrow() {
             self.parts.leaderless.send_replace(Arc::new(leaderless));
         }
@@ -340,7 +343,7 @@ impl Rounds {
                 Output::Shrink(job) => drop(self.parts.store.send(StoreJob::Shrink(job))),
                 Output::LongJob(job) => self.parts.jobs.push(job),
                 Output::Span(span) => self.parts.observer.on_forwarded(*span),
-                Output::Reply { token, result, phases } => {
+                Output::Reply { token, result, journey } => {
                     let (reply, deadline) = self.waiting.remove(&token).expect("a client is answered once");
                     match (self.sharers.remove(&token), &result) {
                         (Some((Some(group), sharers)), Ok(reply)) => {
@@ -350,8 +353,8 @@ impl Rounds {
                         (Some((None, sharers)), Ok(reply)) => sharers.send_renewals(reply),
                         (None, _) | (_, Err(_)) => {}
                     }
-                    if reply.send((result, phases)).is_err() {
-                        self.parts.observer.on_abandoned(deadline, phases);
+                    if reply.send((result, journey)).is_err() {
+                        self.parts.observer.on_abandoned(deadline, journey);
                     }
                 }
                 Output::Watch { token, event } => self.watches.send(token, event),

@@ -56,7 +56,12 @@ impl NodeView {
 
     /// Whether a keyspace has had no leader for so long that clients should stop waiting for events at this node.
     pub fn is_leaderless(&self, keyspace: &str) -> bool {
-        self.leaderless.borrow().contains(keyspace)
+        self.lacks_leader(keyspace, None)
+    }
+
+    /// Like [`NodeView::is_leaderless`], for the only shard that a client needs; `None` stands for all.
+    pub fn lacks_leader(&self, keyspace: &str, shard: Option<u32>) -> bool {
+        has_shard(&self.leaderless.borrow(), keyspace, shard)
     }
 
     /// This node's replicas of a keyspace by their shards, except those that a move adds or removes.
@@ -69,11 +74,12 @@ impl NodeView {
             .collect()
     }
 
-    /// Completes once [`NodeView::is_leaderless`] holds.
-    pub fn leader_lost(&self, keyspace: &str) -> impl Future<Output = ()> + Send + use<> {
+    /// Completes once [`NodeView::lacks_leader`] holds.
+    pub fn leader_lost(&self, keyspace: &str, shard: Option<u32>) -> impl Future<Output = ()> + Send + use<> {
         let (mut leaderless, keyspace) = (self.leaderless.clone(), keyspace.to_owned());
         async move {
-            let lost = leaderless.wait_for(|leaderless| leaderless.contains(&keyspace)).await.is_ok();
+            let lost =
+                leaderless.wait_for(|leaderless| has_shard(leaderless, &keyspace, shard)).await.is_ok();
             if !lost {
                 // The node has stopped, which clients notice in another way.
                 std::future::pending::<()>().await;
@@ -110,4 +116,8 @@ impl NodeView {
     pub fn facts(&self) -> &watch::Receiver<Facts> {
         &self.facts
     }
+}
+
+fn has_shard(leaderless: &Leaderless, keyspace: &str, shard: Option<u32>) -> bool {
+    leaderless.get(keyspace).is_some_and(|shards| shard.is_none_or(|shard| shards.contains(&shard)))
 }

@@ -11,7 +11,7 @@ use std::{
     os::{fd::AsFd, unix::ffi::OsStrExt},
     path::Path,
     thread,
-    time::{Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -39,6 +39,9 @@ use super::{
     lines::{ChunkSettings, Chunks, FRAMING_BYTES_MAX, Line},
 };
 
+/// Longest wait for the list of available partitions.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
     if args.format == Some(LineFormat::Json) && args.key_separator.is_some() {
         return Err(Failure::usage("--key-separator cannot split lines of JSON; nothing was sent")
@@ -49,14 +52,37 @@ pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
         remote.keyspace = remote.keyspace.fenced(fence).map_err(|error| Failure::usage(error.detail()))?;
     }
     let stream = remote.keyspace.stream(&args.named.stream);
-    let idempotency_key =
-        args.idempotency_key.clone().unwrap_or_else(|| format!("{:032x}", fastrand::u128(..)));
+    let idempotency_key = match &args.idempotency_key {
+        Some(key) => key.clone(),
+        None if args.file.is_none() && args.key.is_none() && args.partition.is_none() => {
+            key_for_available(&stream).await
+        }
+        None => random_key(),
+    };
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let deliver_at_ms = args.deliver_at_ms.or(args.delay_ms.map(|delay_ms| now_ms.saturating_add(delay_ms)));
     let producer = Producer { args, remote, stream, idempotency_key, deliver_at_ms };
     match &args.file {
         Some(path) => producer.put_file(path, json).await,
         None => producer.put_one(json).await,
+    }
+}
+
+fn random_key() -> String {
+    format!("{:032x}", fastrand::u128(..))
+}
+
+/// An idempotency key that sends a record without a key to a working shard. The append reports any other problem.
+async fn key_for_available(stream: &Stream) -> String {
+    let state = stream.describe().partial().deadline(SURVEY_TIMEOUT).await;
+    let Some(state) = state.ok().filter(|state| !state.partitions.is_empty()) else { return random_key() };
+    let partitions = (state.partitions.len() + state.unavailable.len()) as u32;
+    loop {
+        let key = random_key();
+        let partition = partition_of(key.as_bytes(), partitions);
+        if state.unavailable.iter().all(|lacking| lacking.partition != partition) {
+            return key;
+        }
     }
 }
 
@@ -227,7 +253,7 @@ impl Producer<'_> {
             Failure::error(format!("cannot read {}: {error}", path.display()))
                 .next("name a file that you can read")
         })?;
-        let stream = self.remote.read(self.stream.describe()).await?.stream;
+        let stream = self.remote.read(self.stream.describe().partial()).await?.stream;
         let Put { key, header, .. } = self.args;
         let headers = header.iter().map(|(name, value)| FRAMING_BYTES_MAX + name.len() + value.len());
         let splitting = ChunkSettings {

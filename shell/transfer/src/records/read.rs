@@ -5,9 +5,9 @@ use std::time::Duration;
 use cli_support::{
     failure::{Failure, note},
     provisional::words::counted,
-    streams::{CommandKeyspace, all_pages},
+    streams::{CommandKeyspace, all_pages, check_available, lacking_partitions},
 };
-use quorate::streams::{Batch, Bounds, Delivery, Group, Start, Stream};
+use quorate::streams::{Batch, Bounds, Delivery, Group, Reader, Start, Stream};
 use serde_json::json;
 use tokio::{task, time::timeout};
 use types::contract::Read as Level;
@@ -67,14 +67,24 @@ async fn from_position(
         Level::Bounded(ms) => quorate::Read::Bounded(Duration::from_millis(ms)),
         Level::Eventual => quorate::Read::Eventual,
     };
-    let mut reader = remote.read(request.level(level)).await?;
+    let mut reader = remote.read(request.level(level).partial()).await?;
     let mut left = args.limit.unwrap_or(u64::MAX);
-    while left > 0
-        && let Some(page) = remote.read(async { reader.next().await.transpose() }).await?
-    {
+    let mut outage = OutageNote::default();
+    while left > 0 {
+        if args.follow {
+            outage.update(passed_over(&reader, args));
+        }
+        // The timeout lets an idle reader report an outage.
+        let Ok(next) = timeout(WAIT, reader.next()).await else { continue };
+        let Some(page) = remote.read(async { next.transpose() }).await? else { break };
         let count = left.min(page.records.len() as u64);
         format.print(&page.records[..count as usize])?;
         left -= count;
+    }
+    if !args.follow
+        && let Some(failure) = passed_over(&reader, args)
+    {
+        return Err(failure);
     }
     if left > 0 && !matches!(format, Format::Json) {
         let state = if let Some(partition) = args.partition
@@ -82,11 +92,30 @@ async fn from_position(
         {
             state
         } else {
-            remote.read(stream.describe().read(level)).await?
+            remote.read(stream.describe().partial().read(level)).await?
         };
         note_open_transactions(&state.partitions, args.partition);
     }
     Ok(())
+}
+
+fn passed_over(reader: &Reader, args: &Read) -> Option<Failure> {
+    let names = reader.unavailable().iter().map(|partition| format!("{}/{partition}", args.named.stream));
+    lacking_partitions(&Vec::from_iter(names))
+}
+
+/// The last note about unavailable partitions, which `--follow` prints only when it changes.
+#[derive(Default)]
+struct OutageNote(Option<String>);
+
+impl OutageNote {
+    fn update(&mut self, outage: Option<Failure>) {
+        let message = outage.map(|failure| failure.message);
+        if message != self.0 {
+            note(message.as_deref().unwrap_or("all partitions are available again"), None);
+            self.0 = message;
+        }
+    }
 }
 
 /// Reports records that a read has left out because an open Kafka transaction precedes them.
@@ -112,7 +141,8 @@ impl Member {
     async fn consume(&self, args: &Read) -> Result<(), Failure> {
         let name = args.member.clone().unwrap_or_else(|| format!("cli-{:016x}", fastrand::u64(..)));
         let wait = if args.follow { WAIT } else { Duration::ZERO };
-        let poll = self.group.poll(&args.named.stream, &name).lease(LEASE).wait(wait);
+        let poll = self.group.poll(&args.named.stream, &name).lease(LEASE).wait(wait).partial();
+        let mut outage = OutageNote::default();
         let mut left = args.limit.unwrap_or(u64::MAX);
         while left > 0 {
             let polled = self.remote.change(poll.clone().max(left.min(POLL_RECORDS_MAX) as u32)).await?;
@@ -125,6 +155,9 @@ impl Member {
                     None,
                 );
             }
+            if args.follow {
+                outage.update(check_available(&polled.unavailable).err());
+            }
             match polled.batch {
                 Some(batch) if args.no_commit => return Ok(self.format.print(&batch.records)?),
                 Some(batch) => {
@@ -132,7 +165,10 @@ impl Member {
                     self.process(batch).await?;
                 }
                 None if args.follow || polled.more => {}
-                None => return self.note_leases(&args.named.stream).await,
+                None => {
+                    check_available(&polled.unavailable)?;
+                    return self.note_leases(&args.named.stream).await;
+                }
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ from .._process import PerProcess
 from .._receipt import Receipt
 from .._request import Request, as_json, milliseconds, segment
 from .._results import Transacted
-from .._streams import Delivery, GroupInfo, Record, group_info, polled
+from .._streams import Delivery, GroupInfo, Record, group_info, partial_header, polled
 
 if TYPE_CHECKING:
     from .keyspace import AsyncKeyspace
@@ -28,10 +28,17 @@ class AsyncGroup:
         """Returns a member of the group. A restarted process with the same `member` need not wait for its old lease."""
         return AsyncConsumer(self, stream, member, lease_s)
 
-    async def describe(self, *, read: str | None = None) -> GroupInfo:
-        """Returns the committed offset, lag and owner of each partition."""
+    async def describe(self, *, read: str | None = None, partial: bool = False) -> GroupInfo:
+        """Returns the committed offset, lag and owner of each partition.
+
+        With `partial`, a shard without a leader is no error, and `unavailable` names its partitions.
+        """
         request = Request(
-            "GET", self.path, lambda answer: group_info(answer.json, answer.receipt), params={"read": read}
+            "GET",
+            self.path,
+            lambda answer: group_info(answer.json, answer.receipt),
+            params={"read": read},
+            headers=partial_header(partial),
         )
         return await self.keyspace.client.call(request)
 
@@ -86,16 +93,20 @@ class AsyncConsumer:
     def member(self, name: str) -> None:
         self._member = name
 
-    async def poll(self, *, limit: int = 100, wait_s: float = 5.0, deadline_s: float | None = None) -> Delivery | None:
+    async def poll(
+        self, *, limit: int = 100, wait_s: float = 5.0, deadline_s: float | None = None, partial: bool = False
+    ) -> Delivery | None:
         """Returns records of one partition, or None if none are available within `wait_s`, at most 60 s.
 
-        A poll before the commit returns the same records again, and counts as another attempt.
+        A poll before the commit returns the same records again, and counts as another attempt. While a shard has no
+        leader, the other shards deliver. A poll without records then raises an error, unless `partial` is set.
         """
         times = {"wait_ms": milliseconds(wait_s), "lease_ms": milliseconds(self.lease_s)}
         request = Request(
             "POST",
             f"{self.group.path}/poll",
             polled,
+            headers=partial_header(partial),
             body=as_json({"stream": self.stream, "member": self.member, "max": limit, **times}),
             changes=True,
             repeatable=True,

@@ -18,6 +18,7 @@ from .._streams import (
     StreamInfo,
     Trimmed,
     appended,
+    partial_header,
     record_json,
     record_page,
     stream_info,
@@ -55,9 +56,13 @@ class AsyncStream:
         )
         return await self.keyspace.client.call(request)
 
-    async def describe(self, *, read: str | None = None) -> StreamInfo:
-        """Returns the contract, and the offsets and size of each partition."""
-        return await self.keyspace.client.call(Request("GET", self._path, _info, params={"read": read}))
+    async def describe(self, *, read: str | None = None, partial: bool = False) -> StreamInfo:
+        """Returns the contract, and the offsets and size of each partition.
+
+        With `partial`, a shard without a leader is no error, and `unavailable` names its partitions.
+        """
+        request = Request("GET", self._path, _info, params={"read": read}, headers=partial_header(partial))
+        return await self.keyspace.client.call(request)
 
     async def alter(
         self, changes: Mapping[str, Any], *, if_version: int | None = None, idempotency_key: str | None = None
