@@ -92,7 +92,7 @@ async fn facts_of(
         }
         if contracts.contains_key(name) {
             let (streams, groups) = (stream_names(client, name).await?, group_names(client, name).await?);
-            names.insert(name.clone(), StreamNames { streams, groups });
+            names.insert(name.clone(), StreamNames { streams, groups, ..StreamNames::default() });
         }
     }
     let mut version = cluster_version(client).await?;

@@ -16,6 +16,7 @@ use quorate_api::{
     backup::{KeyspacePreparation, RestoreContents, RestorePlan, SavedKeyspace},
 };
 use serde_json::json;
+use stream::limits::{NAME_BYTES_MAX, PARTITIONS_MAX, STREAMS_MAX};
 use types::{
     Contract, ErrorCode, Feature, Problem, SYSTEM_KEYSPACE,
     contract::check_name,
@@ -54,6 +55,8 @@ pub struct StreamNames {
     pub streams: Vec<String>,
     /// Names of the consumer groups.
     pub groups: Vec<String>,
+    /// The number of partitions of each stream, as far as it is known.
+    pub partitions: BTreeMap<String, u32>,
 }
 
 impl ClusterFacts {
@@ -66,6 +69,7 @@ impl ClusterFacts {
         let contracts = contents.keyspaces.iter().map(|saved| saved_contract(&saved.name, &saved.contract));
         let contracts = contracts.collect::<Result<Vec<_>, _>>().map_err(unchanged)?;
         let wanted: Vec<_> = contents.keyspaces.iter().zip(contracts).collect();
+        contents.keyspaces.iter().try_for_each(|saved| self.check_stream_limits(saved)).map_err(unchanged)?;
         self.check_version(&wanted, &contents.section_kinds).map_err(unchanged)?;
         self.check_totals(&wanted).map_err(unchanged)?;
         let keyspaces = wanted.iter().map(|(saved, contract)| self.prepare(saved, *contract, replaces));
@@ -130,10 +134,6 @@ impl ClusterFacts {
     ) -> Result<(), Problem> {
         let mut highest = (version_of(cluster_kinds)?, "the restore of users".to_owned());
         for (SavedKeyspace { name, streams, section_kinds, .. }, contract) in wanted {
-            for (stream, text) in streams {
-                serde_json::from_str::<stream::Contract>(text)
-                    .map_err(|error| unreadable(&format!("stream {stream:?} of keyspace {name}"), &error))?;
-            }
             let mut needed =
                 version_of(section_kinds)?.max(contract.cluster_version()).max(contract.restore_version());
             if contract.shards > 1 && !streams.is_empty() {
@@ -145,6 +145,42 @@ impl ClusterFacts {
             next_step: "finalize the upgrade with `quorate upgrade finalize`, then restore again".to_owned(),
             ..problem
         })
+    }
+
+    /// Fails if a shard would refuse a stream or a group of the backup, beside the streams that stay.
+    fn check_stream_limits(
+        &self,
+        SavedKeyspace { name, streams, groups, .. }: &SavedKeyspace,
+    ) -> Result<(), Problem> {
+        let invalid =
+            |message| refusal(message, "the list of contents is inconsistent; restore another backup");
+        let mut after = self.names.get(name).map(|old| old.partitions.clone()).unwrap_or_default();
+        for (stream, text) in streams {
+            let subject = format!("stream {stream:?} of keyspace {name}");
+            let contract: stream::Contract =
+                serde_json::from_str(text).map_err(|error| unreadable(&subject, &error))?;
+            let validation = stream::validate_name(stream).and(contract.validate());
+            validation.map_err(|reason| invalid(format!("{subject} is invalid: {reason}")))?;
+            after.insert(stream.clone(), contract.partitions);
+        }
+        if groups.iter().any(|group| !(1..=NAME_BYTES_MAX).contains(&group.len())) {
+            return Err(invalid(format!(
+                "a group's name in keyspace {name} must have 1 to {NAME_BYTES_MAX} bytes"
+            )));
+        }
+        let partitions = after.values().copied().map(u64::from).sum::<u64>();
+        for (noun, count, limit) in
+            [("streams", after.len() as u64, STREAMS_MAX), ("partitions", partitions, PARTITIONS_MAX)]
+        {
+            if count > limit {
+                let message = format!("keyspace {name} would have {count} {noun}, more than {limit}");
+                return Err(refusal(
+                    message,
+                    "delete streams that the backup lacks, or restore under another name with --as",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the keyspaces that the caller sees would exceed a limit after the restore.
@@ -194,7 +230,7 @@ impl ClusterFacts {
         plan: &mut KeyspacePreparation,
     ) -> Result<(), Problem> {
         let name = &saved.name;
-        let StreamNames { streams, mut groups } = self.names.get(name).cloned().unwrap_or_default();
+        let StreamNames { streams, mut groups, .. } = self.names.get(name).cloned().unwrap_or_default();
         let (common, streams): (Vec<_>, Vec<_>) =
             streams.into_iter().partition(|it| saved.streams.contains_key(it));
         if !replaces && let Some(common) = listed("stream", &common) {

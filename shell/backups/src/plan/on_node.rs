@@ -50,14 +50,34 @@ pub fn check_restore<'a>(
         }
         let lookups: Vec<_> =
             existing.iter().map(|(target, contract)| streams::names(target, contract)).collect();
-        let names = look_up_all(lookups).await?;
+        let names = look_up_all(lookups).await.map_err(unchanged)?;
         facts.names = existing.iter().map(|(target, _)| target.keyspace.clone()).zip(names).collect();
         let plan = facts.plan(contents, replace)?;
+        // A deletion needs no shard, but a keyspace that stays would be emptied or restored only in part.
+        let stays = |name: &str| {
+            let mut planned = contents.keyspaces.iter().zip(&plan.keyspaces);
+            !replace
+                || !facts.may_operate
+                || planned.any(|(saved, needs)| saved.name == name && needs.kept.is_some())
+        };
+        let kept = existing.iter().filter(|(target, _)| stays(&target.keyspace));
+        let probes: Vec<_> = kept.map(|(target, _)| check_shards(target)).collect();
+        look_up_all(probes).await?;
         if !replace {
             let checks: Vec<_> = existing.iter().map(|(target, _)| check_keys(target)).collect();
             look_up_all(checks).await?;
         }
         Ok(plan)
+    })
+}
+
+/// Fails unless every shard answers a read.
+async fn check_shards(target: &Target<'_>) -> Result<(), Problem> {
+    target.holds_keys(&target.info().await?).await.map(drop).map_err(|problem| {
+        let message =
+            format!("the restore needs all shards of keyspace {}: {}", target.keyspace, problem.message);
+        let next_step = format!("{}; or restore under another name with --as", problem.next_step);
+        unchanged(Problem { message, next_step, ..problem })
     })
 }
 

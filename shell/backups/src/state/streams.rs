@@ -162,9 +162,13 @@ pub(crate) async fn names(target: &Target<'_>, contract: &Contract) -> Result<St
         {
             return Ok(StreamNames::default());
         }
-        streams => streams?.into_iter().map(|stream| stream.name).collect(),
+        streams => streams?,
     };
-    Ok(StreamNames { streams, groups: groups_of(target).await? })
+    Ok(StreamNames {
+        partitions: streams.iter().map(|stream| (stream.name.clone(), stream.contract.partitions)).collect(),
+        streams: streams.into_iter().map(|stream| stream.name).collect(),
+        groups: groups_of(target).await?,
+    })
 }
 
 /// The visible streams of a shard.
