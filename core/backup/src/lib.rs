@@ -29,7 +29,7 @@ pub use records::{
     Start, Users,
 };
 pub use section::{CONTENT_BYTES_MAX, RECORDS_MAX, Section, SectionBuilder, SectionError};
-pub use sections::{FORMAT, LocatedSection, PREAMBLE_BYTES, Sections, preamble, preamble_of};
+pub use sections::{FORMAT, LocatedSection, PARTIAL_FORMAT, PREAMBLE_BYTES, Sections, preamble, preamble_of};
 
 /// Error for an invalid backup, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -10,12 +10,15 @@ use crate::{
 
 /// First bytes of a backup file. A text editor, or a transfer as text, would change the last of them.
 const MAGIC: [u8; 8] = *b"QRTBAK\r\n";
-/// The newest format that this release writes and reads.
+/// The newest format of sections, and so of whole backups.
 pub const FORMAT: u32 = 2;
+/// The format of a file that omits a cluster's stopped shards. It has the sections of [`FORMAT`]. The releases up to
+/// 0.4.0 refuse it, since they could take it for a whole backup.
+pub const PARTIAL_FORMAT: u32 = 3;
 /// Length of a file's beginning before its first section.
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 4;
 
-/// The beginning of a file of the newest format.
+/// The beginning of a file of the format [`FORMAT`].
 pub fn preamble() -> [u8; PREAMBLE_BYTES] {
     preamble_of(FORMAT)
 }
@@ -94,9 +97,9 @@ impl Sections {
                 return Ok(None);
             };
             let format = u32::from_le_bytes(preamble[MAGIC.len()..].try_into().expect("four bytes"));
-            if !(1..=FORMAT).contains(&format) {
+            if !(1..=PARTIAL_FORMAT).contains(&format) {
                 return Err(format!(
-                    "the backup has format {format}, and this release reads formats up to {FORMAT}; restore with a newer release"
+                    "the backup has format {format}, and this release reads formats up to {PARTIAL_FORMAT}; restore with a newer release"
                 ));
             }
             self.format = Some(format);

@@ -221,8 +221,8 @@ fn assert_damage(cases: impl IntoIterator<Item = (Vec<Section>, &'static str)>) 
 
 #[test]
 fn data_of_a_newer_release_is_named_in_the_error() {
-    let newer = [&preamble()[..8], &3_u32.to_le_bytes()].concat();
-    assert!(read(&newer, 100).unwrap_err().to_string().contains("format 3"));
+    let newer = [&preamble()[..8], &4_u32.to_le_bytes()].concat();
+    assert!(read(&newer, 100).unwrap_err().to_string().contains("format 4"));
     let mut section = Section::of(Kind::End, &End::default()).encode();
     section[0] = 200;
     let crc = {

@@ -10,7 +10,10 @@ use comfy_table::{Table, presets};
 use repository::{BackupInfo, CheckOptions, CheckReport, PruneOptions, Repository, SoleCopy, Step};
 use serde_json::json;
 
-use crate::args::{CheckRepository, PruneRepository, RepositoryCommand, RepositoryLocation};
+use crate::{
+    args::{CheckRepository, PruneRepository, RepositoryCommand, RepositoryLocation},
+    backup::shard_list,
+};
 
 /// Runs `quorate repository`.
 ///
@@ -65,6 +68,10 @@ fn remarks(backup: &BackupInfo, names_cluster: bool) -> String {
     let remarks = [
         backup.summary.cluster.as_ref().filter(|_| names_cluster).map(|id| format!("cluster {id}")),
         backup.summary.is_partial().then(|| "partial".to_owned()),
+        backup
+            .summary
+            .lacks_shards(None)
+            .then(|| format!("lacks {}", shard_list(&backup.summary.missing_shards))),
         backup.summary.keyspace.as_ref().map(|name| format!("only {name:?}")),
         backup.summary.may_lack_writes.then(|| "without a majority".to_owned()),
         backup.is_encrypted.then(|| "encrypted".to_owned()),
@@ -82,6 +89,14 @@ async fn check(args: CheckRepository, json: bool) -> Result<(), Failure> {
         say!("{}", json!(report));
     } else {
         print_check(&report, args.quick);
+        for BackupInfo { id, summary, .. } in repository.list().await?.backups {
+            if summary.lacks_shards(None) && options.only.as_ref().is_none_or(|only| *only == id) {
+                note(
+                    &format!("backup {id} is partial: it lacks {}", shard_list(&summary.missing_shards)),
+                    None,
+                );
+            }
+        }
     }
     if report.damaged.is_empty() {
         return Ok(());

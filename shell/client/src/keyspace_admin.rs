@@ -95,6 +95,11 @@ impl Keyspace {
         ReadCall::new(self.client.clone(), self.of_contract(Class::Read, Method::GET), answers::json)
     }
 
+    /// Reads the leader of each shard of a Raft keyspace, as the responding node knows them.
+    pub fn leaders(&self) -> ReadCall<crate::api::keyspaces::ShardLeaders> {
+        self.query("leaders", None)
+    }
+
     /// Creates the keyspace with a [`Contract`](crate::api::keyspaces::Contract), or with anything else that serializes
     /// to such an object. The call succeeds if the keyspace exists with an equal contract. With a
     /// [condition](WriteCall::only_if), it replaces the contract of the existing keyspace.

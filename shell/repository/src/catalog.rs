@@ -70,7 +70,7 @@ pub struct Listing {
 
 /// The state of a manifest.
 pub(crate) enum Loaded {
-    Valid(Manifest),
+    Valid(Box<Manifest>),
     Unreadable(UnreadableBackup),
     /// A prune has removed the backup since it was listed.
     Removed,
@@ -122,7 +122,7 @@ impl Repository {
             Err(error) => return Err(error),
         };
         Ok(match decoded {
-            Ok(manifest) => Loaded::Valid(manifest),
+            Ok(manifest) => Loaded::Valid(Box::new(manifest)),
             Err(reason) => {
                 let reason = format!("the manifest backups/{name} is unreadable: {reason}");
                 Loaded::Unreadable(UnreadableBackup { id, reason })

@@ -30,8 +30,12 @@ pub struct Summary {
     pub scope: Option<Scope>,
     /// The only keyspace, unless the backup is of the whole cluster.
     pub keyspace: Option<String>,
-    /// Whether the backup was taken without a majority.
+    /// Whether the backup was taken without a majority of some shard.
     pub may_lack_writes: bool,
+    /// The stopped shards that the backup omits, by keyspace. Releases up to 0.4.0 ignore this field, so their prunes
+    /// rely on `may_lack_writes` and [`Scope::is_partial`], which such a backup also sets.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing_shards: BTreeMap<String, BTreeSet<u32>>,
     /// Number of keyspaces.
     pub keyspaces: u64,
     /// Number of keys.
@@ -48,11 +52,16 @@ pub struct Scope {
     pub keyspaces: BTreeMap<String, bool>,
     /// Whether the backup has the cluster's users.
     pub has_users: bool,
-    /// Whether the backup was meant for the whole cluster, but has only the keyspaces that its user may see.
+    /// Whether the backup has less than it was meant for: only the keyspaces that its user may see, or only some shards.
     pub is_partial: bool,
 }
 
 impl Summary {
+    /// Whether the backup omits stopped shards of this keyspace, or of any keyspace.
+    pub fn lacks_shards(&self, keyspace: Option<&str>) -> bool {
+        self.missing_shards.keys().any(|name| keyspace.is_none_or(|only| only == name))
+    }
+
     /// See [`Scope::is_partial`].
     pub fn is_partial(&self) -> bool {
         self.scope.as_ref().is_some_and(|scope| scope.is_partial)

@@ -81,7 +81,13 @@ pub(crate) fn kept_by_rules(
         }
         let summary = &backup.summary;
         all_series
-            .entry((&summary.cluster, &summary.keyspace, summary.is_partial(), is_unordered))
+            .entry((
+                &summary.cluster,
+                &summary.keyspace,
+                summary.is_partial(),
+                summary.lacks_shards(None),
+                is_unordered,
+            ))
             .or_default()
             .push(backup);
     }
@@ -116,6 +122,7 @@ pub(crate) fn kept_by_rules(
 
 fn series_name(backup: &BackupInfo, is_unordered: bool) -> String {
     let kind = match &backup.summary.keyspace {
+        _ if backup.summary.lacks_shards(None) => "the backups with missing shards".to_owned(),
         Some(name) => format!("the backups of keyspace {name:?}"),
         None if backup.summary.is_partial() => "the partial backups".to_owned(),
         None => "the whole backups".to_owned(),

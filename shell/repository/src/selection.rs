@@ -102,7 +102,11 @@ impl Repository {
         let timed = order::with_times(&backups, wall_ms).into_iter().rev();
         let in_time: Vec<_> =
             timed.filter_map(|(backup, time_ms)| (time_ms <= until_ms).then_some(backup)).collect();
-        let fitting = || in_time.iter().copied().filter(|backup| filter.admits(&backup.summary));
+        // Only its ID selects a backup that lacks shards.
+        let fits = |backup: &&BackupInfo| {
+            filter.admits(&backup.summary) && !backup.summary.lacks_shards(filter.keyspace)
+        };
+        let fitting = || in_time.iter().copied().filter(fits);
         let newest = fitting().next();
         let partial = newest.filter(|backup| filter.keyspace.is_none() && backup.summary.is_partial());
         let chosen =
@@ -132,7 +136,9 @@ impl Repository {
             .find(|it| it.summary.covers(&chosen.summary))
             .map(|it| it.id.clone());
         let mut newer = in_time.iter().take_while(|backup| backup.id != chosen.id);
-        let skips_newer = newer.any(|backup| Filter { keyspace: None, ..filter }.admits(&backup.summary));
+        let skips_newer = newer.any(|backup| {
+            filter.admits(&backup.summary) || Filter { keyspace: None, ..filter }.admits(&backup.summary)
+        });
         let has_wrong_clock = chosen.is_from_future(wall_ms)
             || backups.iter().any(|backup| {
                 backup.overtaken().next().is_some()
@@ -153,7 +159,7 @@ impl Repository {
 
     async fn stored(&self, id: &BackupId) -> Result<StoredBackup, Error> {
         match self.manifest(id.clone()).await? {
-            Loaded::Valid(manifest) => Ok(StoredBackup::new(self.clone(), manifest)),
+            Loaded::Valid(manifest) => Ok(StoredBackup::new(self.clone(), *manifest)),
             Loaded::Unreadable(backup) => Err(Error::damaged(backup.reason)),
             Loaded::Removed => Err(self.has_no(&format!("backup {id}"))),
         }
@@ -165,7 +171,8 @@ impl Repository {
             filter.keyspace.map_or("the whole cluster".to_owned(), |name| format!("keyspace {name:?}"));
         let cluster = filter.cluster.map(|id| format!(" from cluster {id}")).unwrap_or_default();
         let time = if *selector == Selector::Newest { "" } else { " at or before that time" };
-        let message = format!("the repository {self} has no backup of {scope}{cluster}{time}");
+        let shards = if other.summary.lacks_shards(filter.keyspace) { " with all shards" } else { "" };
+        let message = format!("the repository {self} has no backup of {scope}{shards}{cluster}{time}");
         let option =
             other.summary.keyspace.as_ref().map(|name| format!("--keyspace {name}, or ")).unwrap_or_default();
         Error::new(

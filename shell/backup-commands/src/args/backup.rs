@@ -65,6 +65,7 @@ Examples:
   quorate backup orders.qbk --keyspace orders
   quorate backup - | ssh vault 'cat > cluster.qbk'
   quorate backup --to s3://backups/orders          store only the segments that the repository lacks
+  quorate backup rest.qbk --partial                during an outage: the shards that still work
   quorate backup last.qbk --read eventual          from the last running node
   quorate backup last.qbk --data-dir node-0        from a stopped node
   quorate backup --check cluster.qbk               verify a file, and list its contents
@@ -88,6 +89,9 @@ pub struct Backup {
     /// Read the data directory of a stopped node instead of a cluster. The directory is not changed
     #[arg(long, value_name = "DIR", conflicts_with_all = ["read", "from", "identity"])]
     pub data_dir: Option<PathBuf>,
+    /// Save the shards that work, and name the others, instead of failing. With --check: accept such a backup
+    #[arg(long, conflicts_with = "data_dir")]
+    pub partial: bool,
     /// Verify a backup instead, and list its contents. Needs no cluster
     #[arg(long, conflicts_with_all = ["to", "recipient", "read", "data_dir"])]
     pub check: bool,
@@ -156,6 +160,9 @@ pub struct Restore {
     /// Replace keys, contracts, streams, consumer groups and users. Streams and groups that the backup lacks stay
     #[arg(long)]
     pub replace: bool,
+    /// Accept a backup that lacks shards, from `quorate backup --partial`. These shards stay empty
+    #[arg(long)]
+    pub partial: bool,
     /// Leave the users, roles, tokens, protections and enforcement of all APIs as they are
     #[arg(long)]
     pub keep_users: bool,

@@ -16,6 +16,8 @@ use serde_json::{Value, json};
 pub const CLUSTER_STATE: &str = "cluster_state";
 /// The kind of omission for the keyspaces that the caller may not see.
 pub const HIDDEN_KEYSPACE: &str = "hidden_keyspace";
+/// The kind of omission for shards.
+pub const SHARD: &str = "shard";
 /// The data outside of keyspaces, for messages.
 pub const CLUSTER_STATE_NOUNS: &str = "the cluster's users, roles, protections, Kafka users and lost writes";
 
@@ -38,7 +40,7 @@ pub fn pending_writes(keyspace: &str, nodes: &[u64], has_unknown_nodes: bool) ->
 }
 
 /// The data in a backup, as a repository records it.
-pub fn scope(contents: &Contents) -> Scope {
+pub fn scope(contents: &Contents, lacks_shards: bool) -> Scope {
     let omits =
         |kind: &str| contents.start.iter().flat_map(|start| &start.omissions).any(|it| it.kind == kind);
     let names = contents.keyspaces.iter().map(|keyspace| &keyspace.name);
@@ -47,7 +49,7 @@ pub fn scope(contents: &Contents) -> Scope {
             .map(|name| (name.clone(), Caveats::of(contents, Some(name)).is_complete()))
             .collect(),
         has_users: !omits(CLUSTER_STATE),
-        is_partial: omits(HIDDEN_KEYSPACE),
+        is_partial: lacks_shards || omits(HIDDEN_KEYSPACE),
     }
 }
 

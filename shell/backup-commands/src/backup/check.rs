@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup::{
-    Contents, Kind, LocatedSection, ShardContent, ShardEnd,
+    Contents, Kind, LocatedSection, PARTIAL_FORMAT, ShardContent, ShardEnd,
     stream_records::{GroupRecord, StreamCounts, StreamRecord},
 };
 use backups::{offsets::PartitionEnds, withheld::PendingDraws};
@@ -17,7 +17,12 @@ use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::{caveats::Caveats, input::Input, spread::SpreadStreams};
+use super::{
+    caveats::{Caveats, SHARD},
+    input::Input,
+    partial::{ShardSets, shard_list},
+    spread::SpreadStreams,
+};
 
 /// A backup that was read to its end without an error.
 #[derive(Default)]
@@ -56,6 +61,16 @@ pub struct KeyspaceDetails {
 }
 
 impl VerifiedBackup {
+    /// The shards that `--partial` has left out of all keyspaces, or `only` of one.
+    pub fn stopped_shards(&self, only: Option<&str>) -> ShardSets {
+        let start = self.contents.start.iter().filter(|_| self.format == PARTIAL_FORMAT);
+        start
+            .flat_map(|start| &start.omissions)
+            .filter(|it| it.kind == SHARD && only.is_none_or(|only| only == it.keyspace))
+            .map(|it| (it.keyspace.clone(), it.names.iter().filter_map(|name| name.parse().ok()).collect()))
+            .collect()
+    }
+
     /// Adds a section that the totals have accepted.
     fn add(&mut self, LocatedSection { section, bytes, .. }: &LocatedSection) {
         if section.kind().is_cluster() {
@@ -138,7 +153,7 @@ pub fn stream_total(contents: &Contents, count: fn(&StreamCounts) -> u64) -> u64
 pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
     let VerifiedBackup { contents, format, .. } = verified;
     let (start, caveats) = (contents.start.clone().unwrap_or_default(), Caveats::of(contents, None));
-    let cluster = contents.cluster;
+    let (cluster, stopped) = (contents.cluster, verified.stopped_shards(None));
     if json {
         let keyspaces = contents.keyspaces.iter().map(|keyspace| {
             json!({
@@ -153,7 +168,7 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
         });
         let event = json!({
             "event": "verified", "format": format, "wall_ms": start.wall_ms, "release": start.release,
-            "keyspaces": keyspaces, "cluster": cluster, "notes": input.notes,
+            "keyspaces": keyspaces, "cluster": cluster, "notes": input.notes, "missing_shards": stopped,
         });
         say!("{}", caveats.added_to(event));
         return;
@@ -168,6 +183,7 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
         (saved < all).then(|| format!("{saved} of {all} shards of keyspace {}", keyspace.name))
     }));
     let extent = match partial.is_empty() {
+        _ if !stopped.is_empty() => format!("a partial backup without {}", shard_list(&stopped)),
         true => "a complete backup".to_owned(),
         false => format!("a backup with only {}", partial.join(" and ")),
     };

@@ -13,14 +13,18 @@ use quorate::{
     api::nodes::{Membership, Node},
     wire::{AttemptError, Endpoint},
 };
-use tokio::{task::JoinSet, time::timeout};
-use types::contract::{OnPartition, Replication, Values};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+use types::contract::{OnPartition, RESERVED_NAME, Replication, Values};
 
 use super::{
     ExistingKeyspace, PROBE_TIMEOUT,
     caveats::{self, CLUSTER_STATE, HIDDEN_KEYSPACE},
     keyspaces,
     output::Output,
+    partial::{self, ELECTION_TIME, ShardSets, shard_list},
     parts::{ShardCopier, ShardRequest, address_of, read_all},
     selected,
 };
@@ -33,6 +37,9 @@ pub struct ClusterSource {
     pub omissions: Vec<Omission>,
     /// Names of the streams that the backup will lack, by keyspace.
     pub streams_omitted: BTreeMap<String, Vec<String>>,
+    /// The stopped shards that the backup leaves out; `None` if it needs all shards.
+    pub stopped: Option<ShardSets>,
+    is_eventual: bool,
     client: Client,
     copier: ShardCopier,
     keyspaces: Vec<ExistingKeyspace>,
@@ -57,7 +64,8 @@ struct Survey {
 }
 
 impl ClusterSource {
-    /// Prepares a backup of all keyspaces, or `only` of one. With `is_eventual`, it needs no majority.
+    /// Prepares a backup of all keyspaces, or `only` of one. With `is_eventual`, it needs no majority. With
+    /// `is_partial`, it leaves out the shards that have stopped.
     ///
     /// # Errors
     /// If the cluster does not respond, or lacks the keyspace.
@@ -65,8 +73,17 @@ impl ClusterSource {
         client: Client,
         only: Option<&str>,
         is_eventual: bool,
+        is_partial: bool,
     ) -> Result<ClusterSource, Failure> {
-        let (known, _) = keyspaces(&client, is_eventual).await.map_err(|failure| {
+        let lacks_meta = is_partial
+            && !is_eventual
+            && client
+                .keyspaces()
+                .deadline(2 * ELECTION_TIME)
+                .send()
+                .await
+                .is_err_and(|error| error.is_temporary());
+        let (known, _) = keyspaces(&client, is_eventual || lacks_meta).await.map_err(|failure| {
             if is_eventual || failure.exit != Exit::Unavailable || failure.code.is_none() {
                 return failure;
             }
@@ -80,17 +97,26 @@ impl ClusterSource {
             omissions: Vec::new(),
             streams_omitted: BTreeMap::new(),
             copier: ShardCopier::new(client.clone(), survey.endpoints.clone(), format, is_eventual),
+            stopped: is_partial.then(ShardSets::new),
+            is_eventual,
             client,
             keyspaces,
             pending: BTreeMap::new(),
             cluster_state: Vec::new(),
         };
+        if let Some(stopped) = source.stopped.as_mut().filter(|_| lacks_meta) {
+            // The list of keyspaces may be outdated, and only Raft's shards can be confirmed without the list of voters.
+            stopped.extend(only.is_none().then(|| (RESERVED_NAME.to_owned(), [0].into())));
+            let unled = source.keyspaces.iter().filter(|it| it.contract.replication != Replication::Raft);
+            stopped.extend(unled.map(|it| (it.name.clone(), (0..it.contract.shards).collect())));
+        }
+        source.find_stopped(&survey).await?;
         if format == 1 {
             source.list_beyond_format_1().await?;
         } else {
             source.read_pending(&survey).await;
         }
-        let wants_all = format > 1 && only.is_none();
+        let wants_all = format > 1 && only.is_none() && !lacks_meta;
         let cluster_state = if wants_all { source.copier.cluster_state().await? } else { None };
         if wants_all && cluster_state.is_none() {
             // Without the action `backup`, the list has only the keyspaces that the caller may see.
@@ -103,22 +129,60 @@ impl ClusterSource {
         Ok(source)
     }
 
-    /// Writes all data.
+    /// Adds the shards that have stopped by now, if the backup may leave them out.
+    async fn find_stopped(&mut self, survey: &Survey) -> Result<(), Failure> {
+        let Some(stopped) = &mut self.stopped else { return Ok(()) };
+        if survey.responding < survey.endpoints.len() && !self.is_eventual {
+            sleep(ELECTION_TIME).await;
+        }
+        let endpoints = &survey.endpoints[..survey.responding];
+        for (name, shards) in
+            partial::find_stopped(&self.client, endpoints, &self.keyspaces, self.is_eventual).await
+        {
+            stopped.entry(name).or_default().extend(shards);
+        }
+        let is_lost = |it: &ExistingKeyspace| {
+            stopped.get(&it.name).is_some_and(|own| own.len() == it.contract.shards as usize)
+        };
+        if stopped.is_empty() || !self.keyspaces.iter().all(is_lost) {
+            return Ok(());
+        }
+        let message = format!("nothing was saved, since all shards have stopped: {}", shard_list(stopped));
+        Err(Failure::new(Exit::Unavailable, message)
+            .next("save a remaining copy with --read eventual or --data-dir"))
+    }
+
+    /// Writes all data. If a further shard stops meanwhile, a partial backup has to begin again.
     ///
     /// # Errors
     /// If no node sends a shard, or the output fails.
     pub async fn copy(&mut self, output: &mut Output<'_>) -> Result<(), Failure> {
         let none = PendingWrites::default();
-        for ExistingKeyspace { name, contract } in &self.keyspaces {
+        for ExistingKeyspace { name, contract } in &self.keyspaces.clone() {
             // Shard 0 has the committed offsets. It is first, so that no offset is ahead of its records.
             for shard in 0..contract.shards {
+                if self.stopped.as_ref().and_then(|all| all.get(name)).is_some_and(|own| own.contains(&shard))
+                {
+                    continue;
+                }
                 let pending = self.pending.get(&(name.clone(), shard)).unwrap_or(&none);
                 let request = ShardRequest { keyspace: name, shard, pending };
                 let progress = output.progress();
-                let text = format!("waiting for shard {shard} of keyspace {name:?}; see `quorate status`");
-                progress
-                    .noting_stall(&text, Box::pin(self.copier.copy(request, contract.replication, output)))
-                    .await?;
+                let advice =
+                    if self.stopped.is_none() { "; --partial leaves out stopped shards" } else { "" };
+                let text =
+                    format!("waiting for shard {shard} of keyspace {name:?}; see `quorate status`{advice}");
+                let copying = Box::pin(self.copier.copy(request, contract.replication, output));
+                let copied = progress.noting_stall(&text, copying).await;
+                if let (Err(Failure { exit: Exit::Unavailable, .. }), Some(stopped)) =
+                    (&copied, &mut self.stopped)
+                {
+                    stopped.entry(name.clone()).or_default().insert(shard);
+                    let survey = Survey::of(&self.client).await;
+                    self.find_stopped(&survey).await?;
+                    output.spoil();
+                }
+                copied?;
                 output.check_streams(name)?;
             }
         }

@@ -12,6 +12,7 @@ mod file;
 mod input;
 mod interruption;
 mod output;
+mod partial;
 mod parts;
 mod paxos_floors;
 mod plan;
@@ -34,6 +35,7 @@ use types::Contract;
 
 use crate::args::Backup;
 
+pub use partial::shard_list;
 pub use restore::run as restore;
 
 /// Time for which a shard may fail at every node before the backup is given up.
@@ -59,7 +61,13 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         return save::run(args, json).await;
     }
     let input = input::Input::open(&args.location, args.connection.named_keyspace(), json).await?;
-    check::print(&input, &check::verify(&input, json, |_, _| Ok(())).await?, json);
+    let verified = check::verify(&input, json, |_, _| Ok(())).await?;
+    partial::check_accepted(
+        &input.name,
+        &verified.stopped_shards(args.connection.named_keyspace()),
+        args.partial,
+    )?;
+    check::print(&input, &verified, json);
     Ok(())
 }
 

@@ -179,6 +179,11 @@ impl<'a> Output<'a> {
         Err(Failure::error(message).next("take the backup again"))
     }
 
+    /// Gives this attempt up in favour of another.
+    pub fn spoil(&mut self) {
+        self.is_spoiled = true;
+    }
+
     /// Whether a rewind or a check has failed, so that the backup cannot be completed.
     pub fn is_spoiled(&self) -> bool {
         self.is_spoiled

@@ -19,7 +19,7 @@ use super::{
     changes::Changes,
     check::{self, VerifiedBackup},
     input::Input,
-    paxos_floors,
+    partial, paxos_floors,
     prepare::{KeyspaceRestore, prepare},
     reshard::{Census, KeyspaceFilter, Moves, Pass, Resharding, RoutedSection, Router},
     restrictions::{RestoredAccess, Restrictions},
@@ -81,6 +81,8 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         census.as_mut().map_or(Ok(()), |census| census.add(found, contents))
     })
     .await?;
+    let missing = verified.stopped_shards(args.connection.named_keyspace());
+    partial::check_accepted(&input.name, &missing, args.partial)?;
     let resharding = census.map_or(Ok(None), |census| census.finish(&mut verified))?;
     let resharding = resharding.as_ref();
     let chosen = choose(&verified, &args, resharding)?;
@@ -97,6 +99,10 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     let id = resharding.map(|plan| plan.restore_id(&id)).unwrap_or(id);
     if args.replace {
         input.check_choice(&client).await?;
+        if !missing.is_empty() {
+            let lacking = chosen.iter().filter(|chosen| missing.contains_key(&chosen.content.name));
+            partial::check_absent(&client, &Vec::from_iter(lacking.map(|chosen| chosen.name))).await?;
+        }
     }
     let restrictions = Restrictions::of(&client).await?;
     let target = Target::new(client, &id, args.replace);
@@ -187,6 +193,7 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         let event = json!({
             "event": "restored", "keyspaces": names, "keys": keys, "streams": streams, "groups": groups,
             "withheld": withheld, "notes": notes, "changes": changes.lines(), "seconds": seconds,
+            "missing_shards": missing,
         });
         say!("{}", caveats.added_to(event));
     } else {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
-use backup::{Contents, FORMAT, Kind, Section, Start};
+use backup::{Contents, FORMAT, Kind, PARTIAL_FORMAT, Section, Start};
 use cli_support::{
     failure::{Failure, note},
     output::{say, tell},
@@ -20,11 +20,13 @@ use super::{
     cluster::ClusterSource,
     interruption::Interruption,
     output::{Destination, Output, WrittenBackup},
+    partial::{self, ShardSets, shard_list},
     stopped::StoppedSource,
 };
 use crate::args::{Backup, BackupRead};
 
-/// Number of times that an encrypted file is begun. Such a file cannot be rewound when a node fails.
+/// Number of times that a backup is begun. An encrypted file cannot be rewound when a node fails, and a partial backup
+/// names its missing shards first.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// The origin of a backup's data.
@@ -55,7 +57,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     let written = job.write(&progress).await;
     progress.finish();
     let (contents, written) = written?;
-    let caveats = Caveats::of(&contents, None);
+    let (caveats, missing) = (Caveats::of(&contents, None), job.missing_shards());
     let (report, streams_omitted) = match &job.source {
         Source::Cluster(source) if caveats.is_complete() => (Some(source.report().await), BTreeMap::new()),
         Source::Cluster(source) => (None, source.streams_omitted.clone()),
@@ -76,10 +78,11 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         let groups = stream_total(&contents, |streams| streams.groups);
         let (is_encrypted, is_reported) = (!job.recipients.is_empty(), matches!(report, Some(Ok(()))));
         let event = caveats.added_to(json!({
-            "event": "backed_up", "file": name, "format": job.format, "keyspaces": keyspaces, "keys": keys,
+            "event": "backed_up", "file": name, "format": job.file_format(), "keyspaces": keyspaces, "keys": keys,
             "bytes": contents.bytes(), "streams": streams, "stream_bytes": stream_bytes, "groups": groups,
             "file_bytes": written.bytes, "seconds": seconds, "is_encrypted": is_encrypted,
             "is_reported": is_reported, "repository": repository, "streams_omitted": streams_omitted,
+            "missing_shards": missing,
         }));
         if is_stdout {
             tell!("{event}");
@@ -89,6 +92,22 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     caveats.print();
+    if !missing.is_empty() {
+        let step = "keep the last whole backup, and take another once `quorate status` shows all shards";
+        note(&format!("the backup is partial: it lacks {}", shard_list(&missing)), Some(step));
+    }
+    for keyspace in
+        contents.keyspaces.iter().filter(|it| missing.get(&it.name).is_some_and(|own| own.contains(&0)))
+    {
+        if keyspace.shards.iter().any(|shard| shard.streams.segments > 0) {
+            let message =
+                format!("the streams of keyspace {} cannot be restored without shard 0", keyspace.name);
+            note(
+                &message,
+                Some("add --read eventual if a replica of that shard runs, or use `quorate stream read`"),
+            );
+        }
+    }
     if job.format < FORMAT {
         note(
             "a node runs an earlier release, so the backup has format 1",
@@ -121,13 +140,26 @@ impl<'a> BackupJob<'a> {
             (FORMAT, source.omissions(), Source::Stopped(Box::new(source)))
         } else {
             let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
-            let source = ClusterSource::open(client, only, args.read == Some(BackupRead::Eventual)).await?;
+            let source =
+                ClusterSource::open(client, only, args.read == Some(BackupRead::Eventual), args.partial)
+                    .await?;
             (source.format, source.omissions.clone(), Source::Cluster(Box::new(source)))
         };
         let id = std::iter::repeat_with(|| fastrand::u8(..)).take(16).collect();
         let release = env!("CARGO_PKG_VERSION").to_owned();
         let start = Start { id, wall_ms, release, omissions, lists_omissions: true };
         Ok(BackupJob { source, destination, recipients, format, start, only })
+    }
+
+    fn missing_shards(&self) -> ShardSets {
+        match &self.source {
+            Source::Cluster(source) => source.stopped.clone().unwrap_or_default(),
+            Source::Stopped(_) => ShardSets::new(),
+        }
+    }
+
+    fn file_format(&self) -> u32 {
+        if self.missing_shards().is_empty() { self.format } else { PARTIAL_FORMAT }
     }
 
     /// Writes the backup. After a failure, its data is removed from the destination.
@@ -139,7 +171,7 @@ impl<'a> BackupJob<'a> {
         loop {
             attempts += 1;
             let begin =
-                Output::begin(&self.destination, &self.recipients, self.format, &self.start, progress);
+                Output::begin(&self.destination, &self.recipients, self.file_format(), &self.start, progress);
             let mut output = interruption.guard(begin).await?;
             if let Err(failure) = self.copy(&mut output, &mut interruption).await {
                 let begins_again = output.is_spoiled() && !is_stream && attempts < ATTEMPTS_MAX;
@@ -149,15 +181,16 @@ impl<'a> BackupJob<'a> {
                 }
                 return Err(failure);
             }
-            let contents = output.contents().clone();
+            let (contents, missing_shards) = (output.contents().clone(), self.missing_shards());
             let summary = Summary {
                 cluster: contents
                     .keyspaces
                     .iter()
                     .find_map(|keyspace| Some(keyspace.origin.as_ref()?.cluster.clone())),
-                scope: Some(caveats::scope(&contents)),
+                scope: Some(caveats::scope(&contents, !missing_shards.is_empty())),
                 keyspace: self.only.map(str::to_owned),
-                may_lack_writes: Caveats::of(&contents, None).may_lack_writes(),
+                may_lack_writes: Caveats::of(&contents, None).may_lack_writes() || !missing_shards.is_empty(),
+                missing_shards,
                 keyspaces: contents.keyspaces.len() as u64,
                 keys: contents.keys(),
                 streams: stream_total(&contents, |streams| streams.streams),
@@ -175,7 +208,9 @@ impl<'a> BackupJob<'a> {
         output: &mut Output<'_>,
         interruption: &mut Interruption,
     ) -> Result<(), Failure> {
-        output.add(Section::of(Kind::Start, &self.start)).await?;
+        let mut start = self.start.clone();
+        start.omissions.extend(partial::omissions(&self.missing_shards()));
+        output.add(Section::of(Kind::Start, &start)).await?;
         match &mut self.source {
             Source::Cluster(source) => interruption.guard(source.copy(output)).await,
             Source::Stopped(source) => source.copy(output, interruption),

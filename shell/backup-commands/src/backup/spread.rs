@@ -46,6 +46,9 @@ impl SpreadStreams {
     pub fn missing(&self, contents: &Contents) -> Option<String> {
         let keyspace = contents.keyspaces.last()?;
         let (first, last) = (keyspace.shards.first()?, keyspace.shards.last()?);
+        if first.shard > 0 {
+            return None;
+        }
         // Without a majority, the shards may never agree, and the backup already says that it may lack writes.
         if last.shard == 0 || first.local.is_some() || last.local.is_some() {
             return None;

@@ -44,7 +44,7 @@ impl StoppedSource {
     pub fn omissions(&self) -> Vec<Omission> {
         let shards = self.keyspaces.iter().filter_map(|ExistingKeyspace { name, contract }| {
             let missing = (0..contract.shards).filter(|shard| !self.copy.has_shard(name, *shard));
-            caveats::named(name, "shard", &missing.map(|shard| shard.to_string()).collect::<Vec<_>>())
+            caveats::named(name, caveats::SHARD, &missing.map(|shard| shard.to_string()).collect::<Vec<_>>())
         });
         shards.chain((!self.is_whole_cluster).then(|| caveats::uncounted("", CLUSTER_STATE))).collect()
     }

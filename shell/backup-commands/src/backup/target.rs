@@ -77,7 +77,8 @@ impl Target {
         name: &str,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        let has_transactions = content.contract.replication == Replication::Raft && content.shards.len() == 1;
+        let has_transactions =
+            content.contract.replication == Replication::Raft && content.contract.shards == 1;
         delete_keys(&BulkKeyspace::new(self.writer.keyspace(name)), has_transactions, progress).await?;
         // An end under the backup's own ID would publish the streams of the unfinished restore.
         let other = Target::new(self.client.clone(), &fastrand::u128(..).to_le_bytes(), self.replace);
