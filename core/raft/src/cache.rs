@@ -14,6 +14,7 @@ use types::{Entry, HardState, LogPosition, Members};
 
 use crate::config::CheckedLog;
 use crate::convert::{conf_state, engine_entry, engine_snapshot, own_entry};
+use crate::spool::SpoolIndex;
 
 /// Counted size of an entry besides its data: its place in the cache, and its allocation.
 pub const ENTRY_OVERHEAD_BYTES: u64 = 48;
@@ -33,6 +34,8 @@ pub(crate) struct LogCache {
     start: LogPosition,
     entries: VecDeque<Entry>,
     bytes: u64,
+    appended_bytes: u64,
+    pub spool: SpoolIndex,
     applied: u64,
     unapplied_bytes: u64,
     /// Indexes of the members entries above `applied`, ascending.
@@ -55,6 +58,8 @@ impl LogCache {
             start: log.start,
             entries: log.entries.into(),
             bytes,
+            appended_bytes: 0,
+            spool: SpoolIndex::default(),
             applied: log.start.index,
             unapplied_bytes: bytes,
             snapshot: log.applied,
@@ -76,6 +81,15 @@ impl LogCache {
     /// Position before the first entry.
     pub fn start(&self) -> LogPosition {
         self.start
+    }
+
+    /// Index before the first entry of the spool or the cache.
+    pub fn log_start(&self) -> u64 {
+        self.spool.start().unwrap_or(self.start.index)
+    }
+
+    pub fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
     }
 
     pub fn last_index(&self) -> u64 {
@@ -137,6 +151,7 @@ impl LogCache {
         self.entries.extend(entries.iter().cloned());
         self.pending_changes.retain(|change| *change < first.index);
         self.pending_changes.extend(changes_among(&entries));
+        self.appended_bytes += added - ENTRY_OVERHEAD_BYTES * entries.len() as u64;
         self.bytes = self.bytes - overwritten + added;
         self.unapplied_bytes = self.unapplied_bytes - overwritten + added;
         entries
@@ -148,6 +163,7 @@ impl LogCache {
         self.start = position;
         self.applied = position.index;
         self.entries.clear();
+        self.spool = SpoolIndex::default();
         self.pending_changes.clear();
         (self.bytes, self.unapplied_bytes) = (0, 0);
     }
@@ -176,14 +192,33 @@ impl LogCache {
         self.wants_checkpoint.swap(false, Ordering::Relaxed)
     }
 
-    /// Drops applied entries up to `index`, while the cache has more than `bytes_max`.
-    pub fn compact(&mut self, index: u64, bytes_max: u64) {
-        while self.bytes > bytes_max && self.entries.front().is_some_and(|entry| entry.index <= index) {
-            let Some(entry) = self.entries.pop_front() else { return };
+    /// Drops applied entries up to `index`, while the cache has more than `bytes_max`. Returns those for the spool.
+    pub fn compact(&mut self, index: u64, bytes_max: u64) -> Vec<Entry> {
+        let mut spooled = Vec::new();
+        while self.bytes > bytes_max
+            && let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= index)
+        {
             self.bytes -= entry_bytes(entry.data.len());
-            self.start = LogPosition { index: entry.index, term: entry.term };
+            let position = LogPosition { index: entry.index, term: entry.term };
+            if self.spool.admit(std::mem::replace(&mut self.start, position), position) {
+                spooled.push(entry);
+            }
         }
+        spooled
     }
+}
+
+/// The first entries that fit into `bytes_max`, or only the first entry.
+fn limited<'a>(entries: impl Iterator<Item = &'a Entry>, bytes_max: u64) -> Vec<eraftpb::Entry> {
+    let (mut bytes, mut out) = (0_u64, Vec::new());
+    for entry in entries {
+        bytes = bytes.saturating_add(entry_bytes(entry.data.len()));
+        if bytes > bytes_max && !out.is_empty() {
+            break;
+        }
+        out.push(engine_entry(entry));
+    }
+    out
 }
 
 impl Storage for LogCache {
@@ -204,32 +239,32 @@ impl Storage for LogCache {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<eraftpb::Entry>> {
-        if low <= self.start.index {
+        if low <= self.log_start() {
             return Err(Error::Store(StorageError::Compacted));
         }
         assert!(high <= self.last_index() + 1, "the engine reads past the log's end");
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
-        let range = (low - self.start.index - 1) as usize..(high - self.start.index - 1) as usize;
-        let mut bytes = 0_u64;
-        let mut out = Vec::new();
-        for entry in self.entries.range(range) {
-            bytes = bytes.saturating_add(entry_bytes(entry.data.len()));
-            if bytes > bytes_max && !out.is_empty() {
-                break;
-            }
-            out.push(engine_entry(entry));
+        if low <= self.start.index {
+            // Only appends read applied entries. Without loaded entries, the engine sends an empty append, which still
+            // finds the end of the follower's log, and reveals lost appends.
+            let loaded = self.spool.loaded.iter().skip_while(|entry| entry.index != low);
+            let entries = limited(loaded, bytes_max);
+            assert!(entries.iter().all(|entry| self.spool.term_at(entry.index) == Some(entry.term)));
+            return Ok(entries);
         }
-        Ok(out)
+        let range = (low - self.start.index - 1) as usize..(high - self.start.index - 1) as usize;
+        Ok(limited(self.entries.range(range), bytes_max))
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        let missing =
-            if index < self.start.index { StorageError::Compacted } else { StorageError::Unavailable };
-        self.term_at(index).ok_or(Error::Store(missing))
+        if index < self.start.index {
+            return self.spool.term_at(index).ok_or(Error::Store(StorageError::Compacted));
+        }
+        self.term_at(index).ok_or(Error::Store(StorageError::Unavailable))
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.start.index + 1)
+        Ok(self.log_start() + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {

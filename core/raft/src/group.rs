@@ -412,15 +412,17 @@ impl RaftGroup {
 
     /// Drops the oldest cached entries that are applied and in the available checkpoint, while the cache exceeds
     /// its limit. The limit is `lagging_bytes_max` for entries that some follower has not acknowledged to this
-    /// leader yet, and `bytes_max` for the others. A follower that needs a dropped entry gets a snapshot.
-    pub fn compact(&mut self, bytes_max: u64, lagging_bytes_max: u64) {
+    /// leader yet, and `bytes_max` for the others. Returns the entries for the [spool](RaftGroup::spool_after).
+    /// A follower that needs another dropped entry gets a snapshot.
+    pub fn compact(&mut self, bytes_max: u64, lagging_bytes_max: u64) -> Vec<Entry> {
         let persisted = self.engine.raft.raft_log.persisted;
         let applied = self.engine.raft.raft_log.applied;
         let on_all = self.index_on_all();
         let cache = self.engine.mut_store();
         let index = applied.min(cache.snapshot_position().index).min(persisted);
-        cache.compact(index, lagging_bytes_max);
-        cache.compact(index.min(on_all), bytes_max);
+        let mut spooled = cache.compact(index, lagging_bytes_max);
+        spooled.extend(cache.compact(index.min(on_all), bytes_max));
+        spooled
     }
 
     /// Index up to which every member is known to have the log. A node that does not lead has no limit, since no

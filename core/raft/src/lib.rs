@@ -32,6 +32,7 @@ mod propose;
 mod read_lease;
 mod ready;
 mod sleep;
+mod spool;
 mod status;
 mod succession;
 mod timeout;

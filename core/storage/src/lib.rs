@@ -14,8 +14,10 @@ pub mod peer_records;
 pub mod records;
 pub mod reserve;
 pub mod rows;
+pub mod scrub;
 pub mod segments;
 pub mod snapshot;
+pub mod spool;
 pub mod store;
 pub mod wal;
 

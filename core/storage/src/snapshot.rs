@@ -4,7 +4,7 @@
 //! The layout is in `docs/internals/state-format.md`. A piece is bounded by one row more than
 //! [`types::limits::SNAPSHOT_CHUNK_BYTES`]; neither side holds more than one piece in memory.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use bytes::Bytes;
 use types::{
@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::{
     GroupState, Row, RowMeta, StoreError,
     rows::{lease_number, lease_of_number},
-    segments::{Pin, SegmentFiles},
+    segments::{Block, Pin, SegmentFiles},
     store::{
         engine::corrupt,
         format::{STATE_BYTES, array, decode_state, encode_state, u64_at},
@@ -50,26 +50,27 @@ pub struct SnapshotPiece {
     pub last: bool,
 }
 
-/// Reads one group's snapshot from a checkpoint. While it exists, the state store reuses none of that checkpoint's
-/// pages, so its owner must limit its lifetime.
+/// Reads one group's snapshot from a checkpoint. Until the last piece is read, the state store reuses no pages that are
+/// freed. The segment files stay while the reader exists. Its owner must therefore limit its lifetime.
 pub struct SnapshotReader {
-    view: Arc<View>,
-    _segments: Arc<Pin>,
+    /// `None` after the last piece.
+    rows: Option<(ViewRange, ReadAhead, Arc<View>)>,
+    segments: Arc<SegmentFiles>,
+    /// The segment files of the rows so far.
+    files: BTreeSet<u64>,
+    _pin: Arc<Pin>,
     group: GroupId,
     chunk_bytes: usize,
     state: GroupState,
-    range: ViewRange,
-    ahead: ReadAhead,
     sum: GroupSum,
     digest: Xxh3,
     pieces: u64,
-    finished: bool,
 }
 
 impl SnapshotReader {
     pub(crate) fn open(
         view: Arc<View>,
-        segments: &SegmentFiles,
+        segments: &Arc<SegmentFiles>,
         group: GroupId,
         chunk_bytes: usize,
     ) -> Result<SnapshotReader, StoreError> {
@@ -78,14 +79,13 @@ impl SnapshotReader {
             group,
             chunk_bytes,
             state: view.state(group).unwrap_or_default(),
-            range: view.range(group, &[], None)?,
-            ahead: ReadAhead::default(),
-            _segments: segments.pin(group, view.clone()),
-            view,
+            _pin: segments.pin(group, view.clone()),
+            rows: Some((view.range(group, &[], None)?, ReadAhead::default(), view)),
+            segments: segments.clone(),
+            files: BTreeSet::new(),
             sum: GroupSum::default(),
             digest: Xxh3::new(),
             pieces: 0,
-            finished: false,
         })
     }
 
@@ -105,9 +105,7 @@ impl SnapshotReader {
     /// [`StoreError::Corrupt`] also if the rows do not match the group's state, so a damaged checkpoint is never
     /// sent completely.
     pub fn next_chunk(&mut self) -> Result<Option<SnapshotPiece>, StoreError> {
-        if self.finished {
-            return Ok(None);
-        }
+        let Some((range, ahead, view)) = &mut self.rows else { return Ok(None) };
         let mut payload = Vec::with_capacity(self.chunk_bytes + 4096);
         let mut flags = 0;
         if self.pieces == 0 {
@@ -117,11 +115,12 @@ impl SnapshotReader {
         }
         let rows_begin = payload.len();
         while payload.len() - rows_begin < self.chunk_bytes {
-            let Some(at) = self.range.next()? else {
+            let Some(at) = range.next()? else {
                 flags |= FLAG_LAST;
                 break;
             };
-            let row = self.ahead.row(&self.view, self.group, &at)?;
+            let row = ahead.row(view, self.group, &at)?;
+            self.files.extend(Block::of_row(at.key(), &row.value).map(|(block, _)| block.file));
             self.sum.add(at.key(), &RowMeta::of(&row));
             encode_row(&mut payload, at.key(), &row);
         }
@@ -131,11 +130,12 @@ impl SnapshotReader {
             self.sum.check(&self.state).map_err(|reason| corrupt(format!("group {group}: {reason}")))?;
             payload.extend_from_slice(&self.sum.keys.to_le_bytes());
             payload.extend_from_slice(&self.digest.digest().to_le_bytes());
-            self.finished = true;
+            self._pin = self.segments.pin_listed(group, std::mem::take(&mut self.files));
+            self.rows = None;
         }
         let data = encode_piece(flags, self.pieces, &payload);
         self.pieces += 1;
-        Ok(Some(SnapshotPiece { data, last: self.finished }))
+        Ok(Some(SnapshotPiece { data, last: self.rows.is_none() }))
     }
 }
 

@@ -112,6 +112,7 @@ pub const MARKS: &[(&str, &str)] = &[
     ("segment_file_removed", "A segment file without rows was removed"),
     ("block_copied_for_snapshot", "The receiver of a snapshot copied a block from a peer"),
     ("block_repaired", "A damaged block was replaced with a peer's copy"),
+    ("scrub_found_block", "The scrub found a damaged block"),
     ("late_copy_refused", "A shard refused a copy from an older list of streams"),
     ("stream_request_redirected", "A request about a spread stream began again, with a fresh route"),
     (
@@ -133,6 +134,7 @@ pub const MARKS: &[(&str, &str)] = &[
     ("replica_returned", "A node started a replica of a shard that it had erased since its start"),
     ("placement_confirmed", "A leader logged unchanged members, to rule out earlier placements"),
     ("snapshot_paced", "A chunk for a learner waited for the rate of moves"),
+    ("spooled_entries_sent", "A leader read the entries after a snapshot from its spool"),
     ("block_handed_over", "The leader confirmed a block to a node that leaves"),
     ("writes_paced_for_learner", "A leader slowed a group's writes down for a learner"),
     ("reservation_released_by_drain", "A node that leaves released a reservation"),

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use storage::{LentRows, SnapshotPiece, SnapshotReader};
-use types::{GroupId, NodeId, ReplicaId};
+use storage::{LentRows, SnapshotPiece, SnapshotReader, spool::SpooledBatch};
+use types::{Entry, GroupId, NodeId, ReplicaId};
 
 use super::{Fatal, redis::ProgramRun};
 
@@ -14,11 +14,13 @@ pub enum LongJobKind {
     Program,
     /// Applies a committed entry.
     Entry,
-    /// Reads the next chunk of a snapshot.
+    /// Reads the next chunk of a snapshot, or works on the spool of the entries after a snapshot.
     Snapshot,
+    /// Runs a step of the scrub.
+    Scrub,
 }
 
-/// A computation for another thread. It only reads the disk.
+/// A computation for another thread. It changes no replicated state.
 pub struct LongJob {
     pub(crate) kind: LongJobKind,
     pub(crate) group: GroupId,
@@ -39,6 +41,25 @@ pub(crate) enum JobResult {
     Program(ReplicaId, Option<Box<ProgramRun>>),
     Entry(ReplicaId, Box<ForkedEntry>),
     Snapshot(LoadedChunk),
+    Scrub(Box<storage::scrub::ScrubStepDone>),
+    Spool(SpoolResult),
+}
+
+/// The result of a job on the files of a spool.
+#[derive(Debug)]
+pub(crate) enum SpoolResult {
+    /// `batches` is `None` if the disk is full.
+    Written {
+        file: u64,
+        batches: Option<Vec<SpooledBatch>>,
+    },
+    /// `entries` is `None` if the file was removed.
+    Read {
+        to: NodeId,
+        file: u64,
+        entries: Option<Vec<Entry>>,
+    },
+    Removed,
 }
 
 /// The next chunk of an outgoing snapshot, and the reader for the rest.

@@ -72,7 +72,7 @@ pub(crate) use programs::refusal as program_refusal;
 use programs::{ScriptEngines, WorkBudget};
 use requests::{ActiveRequest, Requests, Stage};
 use slow_log::LeadershipTransfers;
-use snapshots::OutgoingSnapshots;
+use snapshots::{CatchUps, OutgoingSnapshots};
 use strong_reads::ReadIndexAnswer;
 
 /// All Raft groups of a node, the meta group included.
@@ -85,6 +85,7 @@ pub(crate) struct RaftGroups {
     requests: Requests,
     lost: LostSummary,
     sending: OutgoingSnapshots,
+    catch_ups: CatchUps,
     /// Answers of leaders to ReadIndex requests, until their groups' turns.
     read_index_answers: Vec<ReadIndexAnswer>,
     /// Replicas that were found to differ before the last stop, with the index, until their groups start.
@@ -150,6 +151,7 @@ impl RaftGroups {
             requests: Requests::default(),
             lost: LostSummary { dirty: true, ..LostSummary::default() },
             sending: OutgoingSnapshots::new(now.wall_ms << 16),
+            catch_ups: CatchUps::default(),
             read_index_answers: Vec::new(),
             differing,
             applied_bytes: 0,
@@ -227,6 +229,7 @@ impl RaftGroups {
         self.forget_differing(store, id)?;
         let Some(mut group) = self.groups.remove(id) else { return Ok(false) };
         self.led.set(id, false);
+        self.catch_ups.end(&mut group);
         group.snapshot.abandon()?;
         self.read_index_answers.retain(|answered| answered.group != id);
         // Drop the group's transfers without a report, since its consensus engine is gone.
@@ -371,14 +374,18 @@ impl RaftGroups {
         context: &mut EngineContext<'_>,
         done: LongJobDone,
     ) -> Result<(), Fatal> {
-        let result = done.result?;
-        let Some(group) = self.groups.get_mut(done.group) else { return Ok(()) };
-        match result {
+        match (done.result?, self.groups.get_mut(done.group)) {
+            (JobResult::Spool(result), _) => self.on_spool_job_done(context, done.group, result),
+            (JobResult::Snapshot(loaded), _) => self.on_chunk_loaded(context, done.group, loaded),
+            (JobResult::Program(member, run), Some(group)) if member == group.own().id => {
+                group.programs.on_job_done(run)
+            }
+            (JobResult::Entry(member, entry), Some(group)) if member == group.own().id => {
+                group.backlog.on_job_done(entry)
+            }
+            (JobResult::Scrub(_), _) => unreachable!("the node takes the results of its scrub"),
             // The job has outlasted an erased replica.
-            JobResult::Program(member, _) | JobResult::Entry(member, _) if member != group.own().id => {}
-            JobResult::Program(_, run) => group.programs.on_job_done(run),
-            JobResult::Entry(_, entry) => group.backlog.on_job_done(entry),
-            JobResult::Snapshot(loaded) => self.on_chunk_loaded(context, done.group, loaded),
+            (JobResult::Program(..) | JobResult::Entry(..), _) => {}
         }
         Ok(())
     }
@@ -395,7 +402,7 @@ impl RaftGroups {
         self.groups.tick_awake(|group| {
             group.forget_applied(context.store);
             if takes_part {
-                group.tick_preference(context, log_sync_us);
+                group.tick_preference(context, log_sync_us, &self.catch_ups);
                 group.tick(context)?;
             }
             if group.follow_led_term() {
@@ -510,7 +517,7 @@ impl RaftGroups {
                 let position = LogPosition { index: state.applied_index, term: state.applied_term };
                 group.membership.checkpointed(position.index);
                 group.raft.snapshot_available(position, group.membership.at(position.index));
-                group.raft.compact(bytes_max, lagging_bytes_max);
+                self.catch_ups.compact(group, bytes_max, lagging_bytes_max);
                 group.forwarded_programs.compact(&group.raft);
             }
         }

@@ -2,13 +2,15 @@
 //!
 //! The preferred leader campaigns first in a new shard. Another leader transfers the lead to it after [`FIT_FOR_MS`] in
 //! which it was current, and neither slow, full nor stopping. A leader that an operator has chosen keeps the lead for
-//! its term, unless an operator pins another preferred leader meanwhile.
+//! its term, unless an operator pins another preferred leader meanwhile. Only a pinned leader takes over while a
+//! replica is copied, since the copy then begins again.
 
 use types::{ClusterVersion, Feature, NodeId, Role};
 
 use super::{
     group::Group,
     slow_log::{SETTLED_MS, SLOW_US, TIMES},
+    snapshots::CatchUps,
 };
 use crate::{api::space_level::SpaceLevel, engine::EngineContext};
 
@@ -53,12 +55,17 @@ impl Group {
     }
 
     /// Moves the lead towards the preferred leader. `own_sync_us` is the typical time of this node's syncs.
-    pub(super) fn tick_preference(&mut self, context: &EngineContext<'_>, own_sync_us: Option<u64>) {
+    pub(super) fn tick_preference(
+        &mut self,
+        context: &EngineContext<'_>,
+        own_sync_us: Option<u64>,
+        catch_ups: &CatchUps,
+    ) {
         if self.raft.term() == 0 {
             self.campaign_first(context);
         } else if self.raft.role() == Role::Leader && context.now.mono_ms >= self.preference.check_ms {
             self.preference.check_ms = context.now.mono_ms + CHECK_EVERY_MS;
-            self.return_lead(context, own_sync_us);
+            self.return_lead(context, own_sync_us, catch_ups.is_under_way(self.id()));
         }
     }
 
@@ -74,7 +81,7 @@ impl Group {
         }
     }
 
-    fn return_lead(&mut self, context: &EngineContext<'_>, own_sync_us: Option<u64>) {
+    fn return_lead(&mut self, context: &EngineContext<'_>, own_sync_us: Option<u64>, is_copying: bool) {
         let (own, term, preferred) = (context.config.node, self.raft.term(), self.preferred_leader(context));
         let before = std::mem::replace(&mut self.preference.checked, (term, preferred));
         if before != (term, preferred) {
@@ -93,6 +100,7 @@ impl Group {
         };
         if context.now.mono_ms
             >= *self.preference.fit_since_ms.get_or_insert(context.now.mono_ms) + FIT_FOR_MS
+            && (!is_copying || pinned == Some(to))
         {
             types::mark!("lead_returned");
             self.preference.fit_since_ms = None;

@@ -88,6 +88,7 @@ impl RaftGroups {
             for id in group.take_unstarted() {
                 self.retry(context, id);
             }
+            self.catch_ups.end(group);
             let ended = self.sending.drop_where(|at, _| at == group.id());
             for end in ended {
                 group.raft.report_snapshot(end.to, end.ok);

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod backup;
+mod busy_copies;
 mod by_majority;
 mod catalog;
 mod compare;

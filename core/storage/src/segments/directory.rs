@@ -22,7 +22,8 @@ pub fn file_name(group: GroupId, file: u64) -> String {
     format!("seg-{}-{file:016x}.log", group.0)
 }
 
-fn parse_name(name: &str) -> Option<(GroupId, u64)> {
+/// The group and the number in the name of a segment's file; `None` for other names.
+pub fn parse_name(name: &str) -> Option<(GroupId, u64)> {
     let (group, file) = name.strip_prefix("seg-")?.strip_suffix(".log")?.split_once('-')?;
     Some((GroupId(group.parse().ok()?), u64::from_str_radix(file, 16).ok()?))
 }
@@ -31,7 +32,14 @@ fn parse_name(name: &str) -> Option<(GroupId, u64)> {
 #[derive(Debug)]
 pub(crate) struct Pin {
     group: GroupId,
-    view: Arc<View>,
+    files: PinnedFiles,
+}
+
+#[derive(Debug)]
+enum PinnedFiles {
+    OfView(Arc<View>),
+    /// A list keeps no pages of the state file.
+    Listed(BTreeSet<u64>),
 }
 
 /// The segment files of all groups.
@@ -120,7 +128,7 @@ impl SegmentFiles {
         state.unsynced.contains(&(group, file)) || state.syncing.contains(&(group, file))
     }
 
-    pub(super) fn report_damaged(&self, group: GroupId, block: Block) {
+    pub(crate) fn report_damaged(&self, group: GroupId, block: Block) {
         let damaged = &mut self.state().damaged;
         if damaged.len() < DAMAGED_MAX {
             damaged.insert((group, block));
@@ -144,7 +152,15 @@ impl SegmentFiles {
     }
 
     pub(crate) fn pin(&self, group: GroupId, view: Arc<View>) -> Arc<Pin> {
-        let (pin, pins) = (Arc::new(Pin { group, view }), &mut self.state().pins);
+        self.add_pin(Pin { group, files: PinnedFiles::OfView(view) })
+    }
+
+    pub(crate) fn pin_listed(&self, group: GroupId, files: BTreeSet<u64>) -> Arc<Pin> {
+        self.add_pin(Pin { group, files: PinnedFiles::Listed(files) })
+    }
+
+    fn add_pin(&self, pin: Pin) -> Arc<Pin> {
+        let (pin, pins) = (Arc::new(pin), &mut self.state().pins);
         pins.retain(|pin| pin.strong_count() > 0);
         pins.push(Arc::downgrade(&pin));
         pin
@@ -208,7 +224,10 @@ impl SegmentFiles {
             let pins: Vec<_> = self.state().pins.iter().filter_map(Weak::upgrade).collect();
             let mut stays = self.state().held.contains(&group);
             for pin in pins.iter().filter(|pin| pin.group == group) {
-                stays |= has_rows(&pin.view, group, file)?;
+                stays |= match &pin.files {
+                    PinnedFiles::OfView(view) => has_rows(view, group, file)?,
+                    PinnedFiles::Listed(files) => files.contains(&file),
+                };
             }
             if stays {
                 self.state().has_leftovers = true;

@@ -268,6 +268,8 @@ catalogue! {
     ReservationSpentTwice,
     /// A checkpoint frees the log without syncing its segments.
     SegmentsUnsynced,
+    /// The scrub leaves out the last block of each segment.
+    ScrubSkipsLastBlock,
     /// A checkpoint writes a key to the table, and leaves the key's older row in a level.
     LevelHidesNewerRow,
     /// A scattered deletion does not enter the levels, so the deleted row is read again.
@@ -326,6 +328,8 @@ catalogue! {
     RetiredBeforeDrained,
     /// A node leaves although it may have the last good copy of a block.
     LastBlockDeleted,
+    /// A leader keeps the entries after a snapshot only while they fit into its log cache.
+    LogEndsDuringCopy,
     /// A replica that returns to a disk has the ID of the erased replica.
     MemberIdReused,
     /// The erasure of a replica leaves its entries and its vote in the shared log.
@@ -352,6 +356,14 @@ catalogue! {
     MovesNotCounted,
     /// The placer replaces a replica without regard to zones.
     RepairIgnoresZones,
+    /// The placer leaves the replicas on a disk that fills up.
+    FillingDiskKept,
+    /// The placer balances the replicas back onto the disk that it empties.
+    FillingDiskRefilled,
+    /// A leaving replica waits until the leader has the blocks that the group has removed.
+    RemovedBlockAwaited,
+    /// A replica on a full disk drains only after it has stored its demotion.
+    DrainNeedsSpace,
     /// A loss that an operator has accepted is not put on the list of lost writes.
     AcceptedLossNotListed,
     /// A Redis program does not see the unapplied entries of other commands.

@@ -45,7 +45,7 @@ impl CatchUp {
 }
 
 /// The lag from which a replica has not caught up, in milliseconds.
-pub(super) fn lag_ms_max(context: &EngineContext<'_>) -> u64 {
+pub(in crate::raft) fn lag_ms_max(context: &EngineContext<'_>) -> u64 {
     LAG_MS_MAX.max(context.config.timing.election_min_ms())
 }
 

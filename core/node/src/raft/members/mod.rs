@@ -16,6 +16,7 @@ use crate::{
     goal::Goal,
 };
 use catch_up::CatchUp;
+pub(super) use catch_up::lag_ms_max;
 
 /// What one replica keeps about its group's members.
 #[derive(Debug)]
@@ -91,10 +92,11 @@ impl Group {
         context.goal(self.id())
     }
 
-    /// Whether this replica leaves a placed shard.
+    /// Whether this replica leaves its group.
     pub(super) fn is_moving_away(&self, context: &EngineContext<'_>) -> bool {
         let goal = self.goal(context);
-        goal.is_placed() && goal.state_of(self.own()) != Some(NodeState::Active)
+        let state = goal.state_of(self.own());
+        state == Some(NodeState::Leaving) || (goal.is_placed() && state != Some(NodeState::Active))
     }
 
     /// The members at an index from the checkpoint on.

@@ -1,14 +1,14 @@
 //! Snapshots of this node's groups, from the announcement by the consensus engine to the installed state.
 
 use raft_group::{GroupReady, RaftGroup};
-use storage::{DiskError, InstallDone, ReadRows, StoreError, segments::Block};
+use storage::{DiskError, InstallDone, ReadRows, Store, StoreError, segments::Block};
 use types::{GroupId, LogPosition, NodeId, ReplicaId};
 use wire::{
     PeerBody,
     message::{RaftKind, RaftMessage, SnapshotAck, SnapshotChunk},
 };
 
-use super::transfer::{ChunkStep, IncomingSnapshot, TransferResult};
+use super::transfer::{ChunkStep, IncomingSnapshot, TransferLimits, TransferResult};
 use crate::{
     api::{Fatal, NodeEvent, Output, long_jobs::LoadedChunk},
     engine::{Effect, EngineContext},
@@ -82,6 +82,12 @@ impl SnapshotReceiver {
 }
 
 impl Group {
+    /// Approximate size of a snapshot with its blocks.
+    pub(super) fn stored_bytes(&self, store: &Store) -> u64 {
+        let usage = store.usage().and_then(|usage| usage.get(&self.id()));
+        usage.map_or(store.file_bytes(), |usage| usage.state_file_bytes() + usage.segment_bytes)
+    }
+
     /// Size of the file with the snapshot that is being received or installed.
     pub(crate) fn staged_bytes(&self) -> u64 {
         let SnapshotReceiver { receiving, installing } = &self.snapshot;
@@ -126,12 +132,16 @@ impl RaftGroups {
         let announce =
             RaftMessage { snapshot_index: position.index, snapshot_term: position.term, ..announce };
         let is_paced = group.id() != GroupId::META && !group.raft.members().is_voter(to);
-        let bytes_per_s = is_paced.then_some(context.config.limits.move_bytes_per_s);
-        self.sending.start(context.now.mono_ms, group.id(), to, announce, reader, bytes_per_s);
+        let move_rate = context.config.limits.move_bytes_per_s;
+        // The receiver may share its rate among all its snapshots.
+        let slowest_s = group.stored_bytes(context.store) / (move_rate / INCOMING_MAX as u64).max(1);
+        let limits = TransferLimits {
+            bytes_per_s: is_paced.then_some(move_rate),
+            work_ms: slowest_s.saturating_mul(1_000),
+        };
+        self.sending.start(context.now.mono_ms, group.id(), to, announce, reader, limits);
         self.load_next_chunk(context, group.id(), to);
-        if !group.raft.members().is_voter(to) {
-            group.pace.learners.on_snapshot_begun(to);
-        }
+        self.catch_ups.begin(context, group, to, position.index);
         let event = NodeEvent::SnapshotSending { group: group.id(), to, index: position.index };
         context.event(event);
         Ok(())
@@ -169,7 +179,6 @@ impl RaftGroups {
         for TransferResult { group, to, ok } in ended {
             if let Some(group) = self.groups.get_mut(group) {
                 group.raft.report_snapshot(to, ok);
-                group.pace.learners.on_snapshot_ended(to, ok);
             }
         }
     }
@@ -483,5 +492,6 @@ impl RaftGroups {
             self.load_next_chunk(context, group, to);
         }
         self.report_ended(ended);
+        self.tick_catch_ups(context);
     }
 }

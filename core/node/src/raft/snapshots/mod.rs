@@ -7,7 +7,10 @@
 //! receiver stages chunks in a file, in order, and lets the engine see the announcement only once the
 //! file is whole. The announcement names the members at the snapshot's position, and the rows record them too.
 
+mod catch_up;
+mod follower;
 mod install;
+mod spool;
 mod transfer;
 
-pub(super) use self::{install::SnapshotReceiver, transfer::OutgoingSnapshots};
+pub(super) use self::{catch_up::CatchUps, install::SnapshotReceiver, transfer::OutgoingSnapshots};

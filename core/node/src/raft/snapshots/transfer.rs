@@ -22,6 +22,18 @@ const REPEAT_AFTER_MS: u64 = 500;
 const GIVE_WAY_AFTER_MS: u64 = 3 * REPEAT_AFTER_MS;
 /// Silence after which a transfer is given up. Also bounds how long an idle transfer pins pages of the store.
 const GIVE_UP_AFTER_MS: u64 = 10_000;
+/// Time without progress after which a receiver that still responds is given up. It may wait for another group's
+/// installation that long.
+pub(super) const STALL_MS: u64 = 10 * 60 * 1_000;
+
+/// The limits of one transfer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TransferLimits {
+    /// The rate of the budget, if the receiver is a learner.
+    pub bytes_per_s: Option<u64>,
+    /// Time beyond [`STALL_MS`] for the work that acknowledges no chunk: the copy of blocks, and the installation.
+    pub work_ms: u64,
+}
 
 /// Snapshots that this node sends.
 #[derive(Debug, Default)]
@@ -36,8 +48,9 @@ pub(crate) struct OutgoingSnapshots {
 struct Transfer {
     id: u64,
     announce: RaftMessage,
-    /// The rate of the budget, if the receiver is a learner.
-    bytes_per_s: Option<u64>,
+    limits: TransferLimits,
+    /// Time at which the newest chunk was first sent.
+    loaded_ms: u64,
     /// `None` while a job has it. After the last chunk, it still keeps the segment files that the receiver copies.
     reader: Option<Box<SnapshotReader>>,
     /// The unacknowledged chunks. The newest chunk always stays, and its repeats keep the receiver waiting for a slow job.
@@ -72,13 +85,14 @@ impl OutgoingSnapshots {
         to: NodeId,
         announce: RaftMessage,
         reader: SnapshotReader,
-        bytes_per_s: Option<u64>,
+        limits: TransferLimits,
     ) {
         self.last_transfer += 1;
         let transfer = Transfer {
             id: self.last_transfer,
             announce,
-            bytes_per_s,
+            limits,
+            loaded_ms: now_ms,
             reader: Some(Box::new(reader)),
             window: VecDeque::new(),
             heard_ms: now_ms,
@@ -92,11 +106,11 @@ impl OutgoingSnapshots {
 
     /// Returns the job for a transfer's next chunk, if the window and the budget have room, and no job is running.
     pub(crate) fn next_job(&mut self, now_ms: u64, group: GroupId, to: NodeId) -> Option<LongJob> {
-        let Transfer { id, reader, window, bytes_per_s, .. } = self.transfers.get_mut(&(group, to))?;
+        let Transfer { id, reader, window, limits, .. } = self.transfers.get_mut(&(group, to))?;
         if window.len() >= WINDOW_CHUNKS || window.back().is_some_and(|chunk| chunk.last) {
             return None;
         }
-        if bytes_per_s.is_some() && !self.budget.has_room(now_ms) {
+        if limits.bytes_per_s.is_some() && !self.budget.has_room(now_ms) {
             types::mark!("snapshot_paced");
             return None;
         }
@@ -120,7 +134,8 @@ impl OutgoingSnapshots {
         if transfer.window.is_empty() {
             (transfer.heard_ms, transfer.repeated_ms) = (now_ms, now_ms);
         }
-        if let Some(bytes_per_s) = transfer.bytes_per_s {
+        transfer.loaded_ms = now_ms;
+        if let Some(bytes_per_s) = transfer.limits.bytes_per_s {
             self.budget.spend(now_ms, loaded.piece.data.len() as u64, bytes_per_s);
         }
         let chunk = SnapshotChunk {
@@ -139,7 +154,7 @@ impl OutgoingSnapshots {
     pub(crate) fn paced(&self) -> Vec<(GroupId, NodeId)> {
         self.transfers
             .iter()
-            .filter(|(_, transfer)| transfer.bytes_per_s.is_some())
+            .filter(|(_, transfer)| transfer.limits.bytes_per_s.is_some())
             .map(|(key, _)| *key)
             .collect()
     }
@@ -183,12 +198,14 @@ impl OutgoingSnapshots {
         None
     }
 
-    /// Repeats unacknowledged chunks, and gives up on receivers that stay silent.
+    /// Repeats unacknowledged chunks, and gives up on receivers that stay silent or have stalled.
     pub(crate) fn on_tick(&mut self, now_ms: u64) -> (Vec<(GroupId, NodeId, PeerBody)>, Vec<TransferResult>) {
         let mut sends = Vec::new();
         let mut ended = Vec::new();
         for (&(group, to), transfer) in self.transfers.iter_mut().filter(|(_, at)| !at.window.is_empty()) {
-            if now_ms >= transfer.heard_ms + GIVE_UP_AFTER_MS {
+            let has_stalled = transfer.window.back().is_some_and(|newest| newest.number >= transfer.expected)
+                && now_ms >= (transfer.loaded_ms + STALL_MS).saturating_add(transfer.limits.work_ms);
+            if has_stalled || now_ms >= transfer.heard_ms + GIVE_UP_AFTER_MS {
                 types::mark!("snapshot_given_up");
                 ended.push(TransferResult { group, to, ok: false });
             } else if std::mem::take(&mut transfer.has_gap)

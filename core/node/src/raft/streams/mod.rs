@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `appends` | the leader lets writes of keys pass waiting appends, and proposes ticks |
 //! | `pace` | the leader limits the appends in flight, and pauses them while clients use keys |
-//! | `catch_up` | the leader slows writes down for a learner that cannot catch up |
 //! | `fetches` | every replica answers fetches, and keeps those that wait for records |
 //! | `copies` | blocks travel between replicas, for a snapshot or a repair |
 //! | `handover` | a leaving node has the leader verify its copy of each block |
@@ -12,7 +11,6 @@
 
 pub mod appends;
 pub mod budget;
-mod catch_up;
 pub mod copies;
 mod fetches;
 mod handover;

@@ -7,7 +7,7 @@ use keyspace::{Command, Query, Txn};
 use raft_group::RaftGroup;
 use types::Role;
 
-use super::{budget::ByteBudget, catch_up::LaggingLearners};
+use super::budget::ByteBudget;
 use crate::{api::Op, engine::EngineContext, raft::group::Group};
 
 /// Divisor of a group's limit for unapplied entries. Appends wait while that fraction of the limit is in use.
@@ -67,14 +67,11 @@ pub(crate) struct Pace {
     /// Charged time that no tick has granted yet.
     used_us: u64,
     is_paced: bool,
-    pub learners: LaggingLearners,
     /// The bytes per second that the group may write while a learner catches up.
     learner_rate: Option<u64>,
     /// Appends and other commands each have that rate, so that a busy stream does not delay the keys.
     append_budget: ByteBudget,
     key_budget: ByteBudget,
-    /// Whether `learners` has not followed the consensus engine since the last tick.
-    is_follow_due: bool,
 }
 
 impl Group {
@@ -95,19 +92,20 @@ impl Pace {
         self.chargeable_us -= spent_us;
         self.used_us = if is_paced { self.used_us + spent_us } else { 0 };
         (self.charged_at_ms, self.is_paced) = (now_ms, is_paced);
-        if std::mem::take(&mut self.is_follow_due) {
-            self.learners.follow(&raft.status().progress, raft.last_index());
-        }
     }
 
     /// Grants the share of one tick.
     pub fn tick(&mut self, context: &EngineContext<'_>) {
         self.used_us = self.used_us.saturating_sub(share_us(context));
-        self.is_follow_due = !self.learners.is_empty();
-        let is_reachable = |node| context.peers.seems_there(context.now, node);
-        self.learner_rate = self.learners.rate(context.config.limits.move_bytes_per_s, is_reachable);
+    }
+
+    /// Sets the bytes per second that the group may write while a learner catches up.
+    pub fn limit_writes(&mut self, rate: Option<u64>) {
+        self.learner_rate = rate;
         if self.learner_rate.is_some() {
             types::mark!("writes_paced_for_learner");
+        } else {
+            (self.append_budget, self.key_budget) = Default::default();
         }
     }
 

@@ -114,8 +114,8 @@ fn the_store_is_used_while_its_file_is_replaced() {
         bytes += piece.data.len();
     }
     assert!(bytes > pieces.rows.len());
+    assert!(!job.is_read(), "the last piece releases the checkpoint");
     drop(reader);
-    assert!(!job.is_read());
     drop((job, store));
     files.crash(&mut || 0);
     assert_eq!(read(&open(&files).unwrap(), GROUP).unwrap(), model);
