@@ -56,6 +56,11 @@ step_large_join() {
     process topology_streams
 }
 
+step large_move alone 40 "a shard of 5 GiB moves in one copy while a client overwrites it" release
+step_large_move() {
+    process busy_move --gib 5
+}
+
 step large_backup works 20 "a large backup, its restore and a large rewind in bounded memory" release python-client
 step_large_backup() {
     process_in_venv backups/large
@@ -83,7 +88,7 @@ step_late_retries() {
     "$venv/python" examples/payments/load.py --under-fire "$quorate" --other-writes 1000000
 }
 
-step busy_work alone 60 "the step long_work on busy processors" release npm
+step busy_work alone 60 "the step long_work on busy processors, with a backlog of 200,000 jobs" release npm
 step_busy_work() {
     process redis_clients/libraries/long_work --busy
 }

@@ -166,6 +166,7 @@ pub fn search(bug: Planted) -> Search {
         | Planted::CommittedAtDelivery => Outcomes("streams_late_requests"),
         Planted::AgeByProducer => Outcomes("streams_clocks"),
         Planted::DamageEndsSegment => Outcomes("streams_damage"),
+        Planted::ScrubSkipsLastBlock => Breach(Promise::Liveness, "streams_cold_rot"),
         Planted::PendingSkipsPuts | Planted::PendingSurvivesTerm => Outcomes("redis_failovers"),
         Planted::LongProgramSurvivesTerm | Planted::WritesPassLongProgram => Outcomes("redis_long_programs"),
         Planted::UnchangedAnsweredEarly => Outcomes("redis_cut_off_leaders"),
@@ -195,12 +196,18 @@ pub fn search(bug: Planted) -> Search {
         Planted::KeysNotDecidedAnew => Outcomes("topology_paxos_exchange"),
         Planted::RetiredBeforeDrained => Worlds("topology_degrade"),
         Planted::LastBlockDeleted => Breach(Promise::Liveness, "topology_last_copy"),
+        Planted::LogEndsDuringCopy => Breach(Promise::Liveness, "placement_busy_shards"),
         Planted::MemberIdReused
         | Planted::LogSurvivesErasure
         | Planted::ErasedBeforeSettled
         | Planted::ErasedByAbsence
         | Planted::StartedBeforeCheckpoint => Worlds("placement_crashes"),
         Planted::MovesNotCounted => Breach(Promise::Safety, "placement_balance"),
+        Planted::FillingDiskKept | Planted::FillingDiskRefilled => {
+            Breach(Promise::Liveness, "placement_filling_disk")
+        }
+        Planted::RemovedBlockAwaited => Breach(Promise::Liveness, "topology_full_streams"),
+        Planted::DrainNeedsSpace => Breach(Promise::Liveness, "topology_full_node"),
         Planted::RepairIgnoresZones => Breach(Promise::Safety, "placement_zones"),
         Planted::FirstNodeFoundsAgain => Outcomes("topology_growth"),
         Planted::RecoveryReusesNumbers | Planted::RecoveryPicksShorterLog => {

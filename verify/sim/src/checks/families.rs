@@ -232,6 +232,11 @@ families! {
         segments_agree,
         /// A read finds a damaged block only if the disk has lost or changed synced bytes.
         segments_are_durable,
+        /// A node repairs a rotten byte of a segment within four intervals of its scrub, even if no client reads it. Only
+        /// the time in which all nodes run counts.
+        cold_damage_is_repaired,
+        /// A node lists a file as damaged only if `cold_rot` has hit that file.
+        scrub_reports_only_damage,
         /// Nodes report a partition's last stable offset (as in Kafka) to clients. This offset never advances past a
         /// record whose transaction is still open.
         stable_offset_holds,
@@ -324,6 +329,9 @@ families! {
         /// could make the counts of replicas or leaders more even. The replicas of a dead node are replaced. No move
         /// gives one of three zones a majority, or makes a calm cluster less even (`placement/balance.rs`).
         placer_settles,
+        /// A disk that stays full loses every replica that another node can take, and stays empty. The removal of its
+        /// node ends (`faults/placement/shortage.rs`).
+        full_disks_are_left,
     }
     damage {
         /// A node does not start with a corrupt log, and does not change the log.
@@ -377,6 +385,8 @@ families! {
         no_watch_waits_in_silence,
         /// A replica that has slept gives up a lost leader, or a lost quorum, within the longest election timeout.
         sleep_delays_nothing,
+        /// If moves are the only faults, a leader sends the target of a move at most one snapshot (`copies.rs`).
+        move_copies_once,
         /// Nodes reserve some disk space for operations that free space: deletions, compactions and lease revocations.
         /// As long as every disk still has its reserve, these operations are never rejected for lack of space.
         what_frees_space_gets_through,

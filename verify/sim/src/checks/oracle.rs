@@ -98,6 +98,8 @@ pub struct Oracle {
     pub lifetimes: Lifetimes,
     expiry: LeaseExpiry,
     pub(crate) sleep: SleepTimeouts,
+    /// The group, the receiver and the term of each snapshot for the target of a move.
+    pub(crate) copies: BTreeSet<(GroupId, ReplicaId, u64)>,
     /// The row that a fault has written into a replica's state, until that state is replaced.
     pub(crate) foreign: Option<ForeignRow>,
     /// Number of elections won.

@@ -55,6 +55,7 @@ impl World {
             ProcessEvent::Tick => {
                 let tick_us = self.hosts[node.0 as usize].clock.virtual_us(self.plan.timing.tick_ms * MS);
                 self.schedule(node, ProcessEvent::Tick, tick_us);
+                self.check_cold_rot(node).unless_left_out()?;
                 self.watch_space(node).and_then(|()| self.input(node, Input::Tick))
             }
             ProcessEvent::Poll => self.poll(node),
@@ -271,6 +272,7 @@ impl World {
                 let us_max = match job.kind() {
                     LongJobKind::Program => self.plan.long_program_us_max,
                     LongJobKind::Entry => self.plan.long_program_us_max / 10,
+                    LongJobKind::Scrub => 50 * MS,
                     // Half a microsecond for each byte. Few snapshots fill a larger chunk.
                     LongJobKind::Snapshot => self.plan.limits.snapshot_chunk_bytes.min(16 * 1024) as u64 / 2,
                 };
@@ -283,10 +285,10 @@ impl World {
                 self.hosts[node.0 as usize].durable.retain(&first_needed);
             }
             Output::Span(_) => unreachable!("no request is traced"),
-            Output::Reply { token, result, phases } => {
+            Output::Reply { token, result, journey } => {
                 if let Some(arrival_ms) = process.arrivals_ms.remove(&token) {
                     let took_ms = self.now(node).mono_ms - arrival_ms;
-                    receipts::check_phases(token, phases, took_ms)
+                    receipts::check_phases(token, journey.phases, took_ms)
                         .unless_left_out()
                         .map_err(StopReason::Broken)?;
                 }
@@ -311,7 +313,8 @@ impl World {
             Output::Event(event) => {
                 self.note(format_args!("node {node}: {}", EventSummary(&event)));
                 match event {
-                    NodeEvent::SnapshotSending { to, .. } => {
+                    NodeEvent::SnapshotSending { group, to, .. } => {
+                        self.check_copy(node, group, to).unless_left_out().map_err(StopReason::Broken)?;
                         self.counts.add("snapshots_sent", 1);
                         self.on_snapshot(node, to);
                     }
@@ -327,6 +330,9 @@ impl World {
                     NodeEvent::LogIsSlow { .. } => self.counts.add("slow_logs_handed_over", 1),
                     NodeEvent::BlockDamaged { .. } => self.counts.add("blocks_damaged", 1),
                     NodeEvent::BlockRepaired { .. } => self.counts.add("blocks_repaired", 1),
+                    NodeEvent::FileDamaged { file, .. } => {
+                        self.check_reported_damage(node, &file.name).map_err(StopReason::Broken)?;
+                    }
                     NodeEvent::Role { group, role, leader, .. } => {
                         let (boot, now_ms) = (self.hosts[node.0 as usize].boot, self.now(node).mono_ms);
                         self.silence.on_role((node, group), boot, leader, now_ms);

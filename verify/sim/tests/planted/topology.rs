@@ -41,9 +41,26 @@ fn bugs_in_the_erasure_of_replicas_are_caught() {
 }
 
 #[test]
+fn repeated_copies_are_caught() {
+    is_caught(Planted::LogEndsDuringCopy, "move_copies_once");
+}
+
+#[test]
 fn moves_that_never_end_are_caught() {
     for bug in [Planted::JointNeverLeft, Planted::LaggingPeerRefusesNewDisk] {
         is_caught(bug, "moves_end");
+    }
+}
+
+#[test]
+fn replicas_that_stay_on_a_full_disk_are_caught() {
+    for bug in [
+        Planted::FillingDiskKept,
+        Planted::FillingDiskRefilled,
+        Planted::RemovedBlockAwaited,
+        Planted::DrainNeedsSpace,
+    ] {
+        is_caught(bug, "full_disks_are_left");
     }
 }
 
