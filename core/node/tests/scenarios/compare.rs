@@ -185,6 +185,21 @@ fn without_a_majority_the_difference_is_reported_and_all_continue() {
 }
 
 #[test]
+fn a_replica_that_missed_a_move_reports_no_difference() {
+    let (mut cluster, leader) = cluster(3);
+    cluster.run_ms(6_000);
+    let behind = NodeId((leader.0 + 1) % 3);
+    let index = compared(&cluster, behind).index + 10;
+    // Node 7 has become a voter in an entry that this replica lacks.
+    let hashes =
+        [leader.0, 7].into_iter().flat_map(|node| node.to_le_bytes().into_iter().chain([5; 16])).collect();
+    let body = Some(wire::PeerBody::Compare(wire::message::Compare { index, hashes, collected: true }));
+    let message = wire::PeerMessage { group: cluster.group().0, body, ..Default::default() };
+    cluster.inject(leader, behind, message);
+    assert_eq!(status(&cluster, behind).compared, None);
+}
+
+#[test]
 fn equal_replicas_are_compared_while_they_change() {
     let (mut cluster, leader) = cluster(3);
     cluster.run_ms(6_000);

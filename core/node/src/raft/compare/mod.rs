@@ -54,7 +54,8 @@ pub struct ComparisonResult {
     pub nodes: Vec<NodeId>,
     /// Nodes whose replicas differ from the majority.
     pub differing: Vec<NodeId>,
-    /// Whether a majority of the voters is known to have one state. If not, the correct state is unknown.
+    /// Whether a majority of the voters is known to have one state. If not, the states differ, and the correct state
+    /// is unknown.
     pub majority: bool,
 }
 
@@ -386,6 +387,12 @@ impl RaftGroups {
         }
         let right = majority(&hashes, members);
         group.comparing.right = right;
+        // A replica that lags may count the hashes against former voters. Its missing majority is then no finding.
+        let lags = context.store.state(group.id()).applied_index < index;
+        if right.is_none() && (lags || !disagree(&hashes)) {
+            group.comparing.result = None;
+            return Ok(());
+        }
         group.comparing.note_learners(&hashes, members);
         let differ = disagree(&hashes);
         let before = group.comparing.result.replace((index, context.now.mono_ms, hashes));
