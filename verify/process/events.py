@@ -3,6 +3,7 @@
 
 import argparse
 import json
+import re
 import signal
 import subprocess
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Any
 
 import harness
 from cluster import Cluster, wait_until
+from configuration import STEADY_LEADER
 from relays import Relays
 
 
@@ -52,7 +54,7 @@ def partition(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         elected = recorded(servers, servers.wait_leader(others), "elected", "default")
         assert elected[-1]["last_ms"] >= began_ms, elected
 
-        one_side = quorate_events(options.binary, servers, others)
+        one_side = quorate_events(options.binary, servers, others, "--all")
         assert f"node {others[0]} does not hear node {cut}" in one_side.stdout, one_side
         assert f"the events of node {cut} are missing" in one_side.stderr and "degraded" not in one_side.stdout
         both = json.loads(quorate_events(options.binary, servers, [0, 1, 2], "--json", "--problems").stdout)
@@ -98,5 +100,54 @@ def damage(options: argparse.Namespace, scratch: str, dice: Random) -> str:
     return "a pause and a stop are recorded; a node with a destroyed file starts, and says what it lost"
 
 
+def one_kill(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    with Cluster(options.binary, scratch, nodes=5, apis=()) as servers:
+        servers.create_keyspace("orders", {"shards": 20, "placement": "balanced"})
+        led = {shard["shard"] for shard in servers.wait_placed()["shards"] if shard["leader"] == 4}
+        assert led
+
+        # A series of elections ends after two seconds without another.
+        def quiet_since_ms() -> int | None:
+            known = servers.admin("GET", "/v1/events")
+            return known["now_ms"] if all(one["last_ms"] + 3000 < known["now_ms"] for one in known["events"]) else None
+
+        path = f"/v1/events?since_ms={wait_until('the timeline is quiet', quiet_since_ms, 60)}"
+        servers.kill(4)
+        for node in range(4):
+            await_event(servers, node, "silent", "node 4")
+
+        def elected() -> set[int]:
+            entries = [entry for entry in servers.admin("GET", path)["summary"] if entry["kind"] == "elected"]
+            return {shard for entry in entries for shard in entry["shards"].get("orders", [])}
+
+        wait_until("the elections name the shards of the dead node", lambda: led <= elected(), 60)
+        timeline = servers.admin("GET", path)
+        assert len(timeline["summary"]) <= 4 < len(timeline["events"]) / 2, timeline
+        printed = servers.cli("events", at=[0])
+        assert re.search(r"does not hear node 4 \(also nodes \d, \d, \d\)", printed), printed
+        assert re.search(r"won the lead of .*orders \(shards \d", printed), printed
+    return f"{len(timeline['summary'])} lines tell the {len(timeline['events'])} events of a kill"
+
+
+def slow_link(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    relays = Relays()
+    settings = f"slow_request_ms = 400\n{STEADY_LEADER}"
+    with Cluster(options.binary, scratch, relays=relays, apis=(), settings=settings) as servers:
+        leader = servers.wait_leader()
+        far, other = (leader + 1) % 3, (leader + 2) % 3
+        relays.links[leader, far].delay_s = 0.5
+        for node, peer in (leader, far), (far, leader):
+            await_event(servers, node, "slow_link", f"to node {peer}")
+            assert f"node {node}: slow link to node {peer} (" in servers.cli("status")
+            servers.admin("PUT", f"/v1/keyspaces/default/keys/at-{node}?ack=all", b"", node)
+            assert re.search(rf"at-{node} .* 0 +{peer} \(slow link, \d+ ms\)", servers.cli("slow"))
+        assert not recorded(servers, other, "slow_link")
+        relays.links[leader, far].delay_s = 0
+        await_event(servers, far, "link_ok", f"to node {leader}")
+        assert "slow link" not in servers.cli("status")
+    return "events, status and slow name both ends of a slow link"
+
+
 if __name__ == "__main__":
-    harness.main_of_parts("events", __doc__, {"partition": partition, "damage": damage})
+    parts = (partition, damage, one_kill, slow_link)
+    harness.main_of_parts("events", __doc__, {part.__name__: part for part in parts})

@@ -7,13 +7,14 @@ The test needs the Python client, and opentelemetry-sdk, opentelemetry-proto and
 import argparse
 import contextlib
 import gzip
+import itertools
 import json
 import signal
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from random import Random
@@ -31,7 +32,7 @@ from api_clients import Login, b64, exchange, key_path
 from cluster import Cluster, wait_until
 from configuration import STEADY_LEADER
 from fixture import with_users
-from ports import KAFKA
+from ports import ETCD, KAFKA, REDIS
 
 VALUE = "a-value-that-no-list-shows"
 PHASES = {"Quorate-Phases": "true"}
@@ -198,7 +199,7 @@ def collecting(servers: Cluster) -> Iterator[Collector]:
 
 def exporting(binary: str, folder: str, **variables: str) -> contextlib.closing[Cluster]:
     """Returns nodes that have not started yet."""
-    servers = Cluster(binary, folder, settings=STEADY_LEADER, apis=())
+    servers = Cluster(binary, folder, settings=STEADY_LEADER, apis=(ETCD, REDIS))
     servers.environment = lambda _node: {
         "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{servers.base + COLLECTOR_PORT_OFFSET}",
         "OTEL_EXPORTER_OTLP_HEADERS": "team=storage",
@@ -231,6 +232,38 @@ def trace(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert not collector.spans(9)
         assert not any(text in str(collector.exports) for text in ("private-key", VALUE))
     return "one trace leads from the Python client through a follower to the leader"
+
+
+def span_errors(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with exporting(options.binary, folder) as servers, collecting(servers) as collector:
+        collector.may_respond.set()
+        servers.start().wait_ready().wait_version(9)
+        node, traces = (servers.wait_leader() + 1) % 3, itertools.count(1)
+
+        def new_errors() -> list[str]:
+            """Each node exports in order, so the spans of a further put arrive last."""
+            last = next(traces)
+            servers.ask(node, "PUT", key_path("text"), b"a", {"traceparent": f"00-{last:032x}-{last:016x}-01"})
+            wait_until("the spans of two nodes", lambda: len(collector.spans(last)) == 2)
+            exports, collector.exports = collector.exports, []
+            scopes = [scope for export in exports for of_node in export.resource_spans for scope in of_node.scope_spans]
+            return [span.status.message for scope in scopes for span in scope.spans if span.status.code]
+
+        redis = servers.redis(None, node)
+        new_errors()
+        assert redis.one("BLPOP", "queue", "0.3") is None
+        assert servers.ask(node, "GET", key_path("missing"))[0] == 404
+        assert servers.ask(node, "PUT", key_path("text"), b"", {"If-None-Match": "*"})[0] == 412
+        assert (errors := new_errors()) == [], errors
+        failures: dict[str, Callable[[], object]] = {
+            "ERR": lambda: redis.one("EVAL", "return redis.error_reply('PRIVATE text')", "1", "key"),
+            "WRONGTYPE": lambda: redis.one("LPUSH", "text", "a"),
+            "LEASE_NOT_FOUND": lambda: servers.etcd(None, "kv/put", {"key": b64("key"), "lease": 77}, node),
+        }
+        for code, call in failures.items():
+            call()
+            assert (errors := new_errors()) == [code] * 2, (code, errors)
+    return "an idle wait, a missing key and a false condition are no errors; a refusal is one at both nodes"
 
 
 def bad_collector(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -280,5 +313,5 @@ def no_endpoint(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    parts = (apis, causes, trace, bad_collector, no_endpoint)
+    parts = (apis, causes, trace, span_errors, bad_collector, no_endpoint)
     harness.main_of_parts("slow_requests", __doc__, {part.__name__: part for part in parts})

@@ -1,10 +1,10 @@
 //! Outputs that wait for the end of the next poll.
 
-use types::{GroupId, NodeId, Phases, Problem, Replica};
+use types::{GroupId, NodeId, Problem, Replica};
 use wire::PeerBody;
 
 use crate::{
-    api::{NodeEvent, Output, Reply, watch::WatchEvent},
+    api::{Journey, NodeEvent, Output, Reply, watch::WatchEvent},
     clock::NodeClock,
 };
 
@@ -21,7 +21,7 @@ impl Outbox {
 
     /// Answers an operation that has not waited in the router.
     pub fn reply(&mut self, token: u64, result: Result<Reply, Problem>) {
-        self.push(Output::Reply { token, result, phases: Phases::default() });
+        self.push(Output::Reply { token, result, journey: Journey::default() });
     }
 
     pub fn notify(&mut self, token: u64, event: WatchEvent) {

@@ -9,11 +9,11 @@
 //! engines and for operations of several requests.
 
 use storage::Store;
-use types::{GroupId, Hlc, NodeId, Now, Phases, Problem, Receipt};
+use types::{GroupId, Hlc, NodeId, Now, Problem, Receipt};
 use wire::message::{Forward, ForwardReply};
 
 use crate::{
-    api::{Fatal, NodeConfig, Output, Reply, ReplyBody, Request},
+    api::{Fatal, Journey, NodeConfig, Output, Reply, ReplyBody, Request},
     clock::NodeClock,
     directory::Directory,
     engine::{EngineContext, ReceiptFacts},
@@ -60,7 +60,7 @@ pub(crate) trait RequestPath {
     fn forget(&mut self, place: Place, id: u64);
 
     /// Gives a result to the part of this node that made the request.
-    fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>, phases: Phases);
+    fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>, journey: Journey);
 
     /// Accepts a request, or refuses it at once.
     fn admit(&mut self, mut submission: Submission) {
@@ -68,14 +68,14 @@ pub(crate) trait RequestPath {
         let StepContext { config, directory, cluster_version, router, clock, .. } = self.borrowed();
         clock.observe(request.options.session.hlc());
         if let Err(problem) = router.check(config, directory, cluster_version, request) {
-            return self.reply(origin, Err(problem), Phases::default());
+            return self.reply(origin, Err(problem), Journey::default());
         }
         let Replicas { directory, raft, .. } = self.replicas();
         let is_degraded = |group| self.is_degraded(group);
         if let Some(facts) = ack_none::early_facts(directory, raft, is_degraded, &submission) {
             let hlc = self.answer_hlc();
             let receipt = self.receipt(hlc, request, attempts, facts);
-            self.reply(origin, Ok(Reply { body: ReplyBody::Accepted, receipt }), Phases::default());
+            self.reply(origin, Ok(Reply { body: ReplyBody::Accepted, receipt }), Journey::default());
             submission.origin = Origin::Nobody;
         }
         self.borrowed().router.insert(submission);
@@ -129,24 +129,26 @@ pub(crate) trait RequestPath {
     /// Ends a request, if it still waits.
     fn answer(&mut self, id: u64, result: Result<Reply, Problem>) {
         let StepContext { router, outbox, .. } = self.borrowed();
-        if let Some((place, origin, result, phases)) = router.finish(id, result, outbox) {
+        if let Some((place, origin, result, journey)) = router.finish(id, result, outbox) {
             self.forget(place, id);
-            self.reply(origin, result, phases);
+            self.reply(origin, result, journey);
         }
     }
 
     /// Gives a result to the client, the peer or the part of this node that made the request.
-    fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>, phases: Phases) {
+    fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>, journey: Journey) {
         let StepContext { directory, outbox, .. } = self.borrowed();
         // Forwarding joins tokens after their receipts were built.
         if let Ok(reply) = &mut result {
             directory.shorten(&mut reply.receipt.session);
         }
         match origin {
-            Origin::Client { token } => outbox.push(Output::Reply { token, result, phases }),
-            Origin::Peer(peer) => forwarding::reply(peer.from, peer.boot, peer.id, &result, phases, outbox),
+            Origin::Client { token } => outbox.push(Output::Reply { token, result, journey }),
+            Origin::Peer(peer) => {
+                forwarding::reply(peer.from, peer.boot, peer.id, &result, journey.phases, outbox)
+            }
             Origin::Nobody => {}
-            _ => self.reply_to_part(origin, result, phases),
+            _ => self.reply_to_part(origin, result, journey),
         }
     }
 }

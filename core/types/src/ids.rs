@@ -52,6 +52,11 @@ impl GroupId {
         (self.0 & PROVISIONAL_BIT != 0).then_some(GroupId(self.0 & !PROVISIONAL_BIT))
     }
 
+    /// The number of this group's shard in its keyspace; `None` for the meta group.
+    pub fn shard_number(self) -> Option<u32> {
+        (self != GroupId::META).then_some((self.0 % u64::from(SHARDS_MAX)) as u32)
+    }
+
     /// The group of a keyspace's shard. `self` is the group of the first shard.
     pub fn shard(self, number: u32) -> GroupId {
         assert!(number < SHARDS_MAX, "shard {number} of a keyspace");

@@ -42,7 +42,7 @@ pub use phases::{Phase, Phases, SpanIds};
 pub use planted::catalogue::Planted;
 pub use receipt::{Acks, Degraded, Guarantee, ReadLease, Receipt, Role};
 pub use session::SessionToken;
-pub use shard::{Sharding, has_tag};
+pub use shard::{Sharding, describe_shards, has_tag};
 pub use time::Now;
 pub use timing::{FORWARD_SILENCE_MS, Timing};
 pub use topology::Topology;

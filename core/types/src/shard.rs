@@ -52,6 +52,19 @@ impl Sharding {
     }
 }
 
+/// A keyspace with ascending numbers of its shards, as in `orders (shards 0-3, 7)`.
+pub fn describe_shards(keyspace: &str, shards: &[u32]) -> String {
+    let runs = shards.chunk_by(|one, next| one.checked_add(1) == Some(*next)).map(|run| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    });
+    match shards {
+        [] => keyspace.to_owned(),
+        [shard] => format!("{keyspace} (shard {shard})"),
+        _ => format!("{keyspace} (shards {})", Vec::from_iter(runs).join(", ")),
+    }
+}
+
 /// The slot of a key in Redis Cluster.
 pub fn slot_of(key: &[u8]) -> u16 {
     static CRC16: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);

@@ -9,7 +9,7 @@ use axum::{
 use gateway::slow::{self, SlowReport};
 use quorate_api::{
     binary::Text,
-    slow::{SlowCount, SlowRequest, SlowRequests},
+    slow::{SlowCount, SlowPeer, SlowRequest, SlowRequests},
 };
 use types::NodeId;
 
@@ -49,6 +49,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
 }
 
 fn in_body(node: u64, request: slow::SlowRequest) -> SlowRequest {
+    let slow::Whereabouts { shard, peer, slow_links } = request.whereabouts;
     SlowRequest {
         node,
         time_ms: request.time_ms,
@@ -64,5 +65,11 @@ fn in_body(node: u64, request: slow::SlowRequest) -> SlowRequest {
         error: request.error,
         cause: slow::unwanted(request.phases).longest().map(|phase| phase.name().to_owned()),
         phases_us: receipt::phases_us(request.phases),
+        shard,
+        peer,
+        slow_links: slow_links
+            .into_iter()
+            .map(|(peer, round_trip_ms)| SlowPeer { peer, round_trip_ms })
+            .collect(),
     }
 }

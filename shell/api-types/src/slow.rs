@@ -64,4 +64,23 @@ pub struct SlowRequest {
     pub cause: Option<String>,
     /// Microseconds in each phase, by the phase's name.
     pub phases_us: BTreeMap<String, u64>,
+    /// The shard of the request, or of its last step; null if it reached none.
+    #[serde(default)]
+    pub shard: Option<u32>,
+    /// The other node that served the request, or led its shard; null if there was none.
+    #[serde(default)]
+    pub peer: Option<u64>,
+    /// The slow links from `node` to `peer`, or else to the shard's replicas, at the request's end.
+    #[serde(default)]
+    pub slow_links: Vec<SlowPeer>,
+}
+
+/// A node behind a slow link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct SlowPeer {
+    /// Number of the node.
+    pub peer: u64,
+    /// The link's round trip in milliseconds.
+    pub round_trip_ms: u64,
 }

@@ -1,5 +1,7 @@
 //! The timeline of the cluster: elections, silent nodes, degraded replicas, full disks, moves, upgrades and starts.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +17,9 @@ pub struct Timeline {
     pub events: Vec<TimelineEvent>,
     /// All members, with the gaps in their events.
     pub nodes: Vec<TimelineSource>,
+    /// The events for a reader, oldest first: like events of several nodes are one entry, which has the first node.
+    #[serde(default)]
+    pub summary: Vec<TimelineEvent>,
 }
 
 /// An event, or a series of like events in several shards.
@@ -35,6 +40,12 @@ pub struct TimelineEvent {
     pub peer: Option<u64>,
     /// Up to four of the affected keyspaces.
     pub keyspaces: Vec<String>,
+    /// The affected shards of these keyspaces. The metadata and events of release 0.4.0 have none.
+    #[serde(default)]
+    pub shards: BTreeMap<String, Vec<u32>>,
+    /// Whether further keyspaces are affected.
+    #[serde(default)]
+    pub has_more: bool,
     /// Number of occurrences.
     pub count: u64,
     /// The event as a sentence.

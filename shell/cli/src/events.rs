@@ -16,7 +16,7 @@ use crate::{
 /// # Errors
 /// If no node answers, or the user lacks `monitor`.
 pub async fn run(args: Events, json: bool) -> Result<(), Failure> {
-    let Events { since, until, problems, connection } = args;
+    let Events { since, until, problems, all, connection } = args;
     if until.is_some() && since > until {
         return Err(Failure::usage("--since is later than --until").next("swap the two times"));
     }
@@ -27,10 +27,13 @@ pub async fn run(args: Events, json: bool) -> Result<(), Failure> {
     for other in observer::ask_missing(&connection, &missing, |client| client.events(since, until)).await? {
         complete(&mut timeline, &other);
     }
-    timeline.events.retain(|event| event.problem || !problems);
+    timeline.summary = survey::timeline::summary(&timeline.events, &timeline.nodes);
+    for events in [&mut timeline.events, &mut timeline.summary] {
+        events.retain(|event| event.problem || !problems);
+    }
     match json {
         true => say!("{}", json!(timeline)),
-        false => print(&timeline),
+        false => print(&timeline, all),
     }
     Ok(())
 }
@@ -46,11 +49,12 @@ fn complete(timeline: &mut Timeline, other: &Timeline) {
     timeline.events.sort_by_key(|event| event.at_ms);
 }
 
-fn print(timeline: &Timeline) {
-    for event in &timeline.events {
+fn print(timeline: &Timeline, all: bool) {
+    let events = if all { &timeline.events } else { &timeline.summary };
+    for event in events {
         say!("{:<24}  {:<12}  {}", rfc3339(event.at_ms), printable(&event.kind), printable(&event.message));
     }
-    if timeline.events.is_empty() {
+    if events.is_empty() {
         say!("no events");
     }
     for source in &timeline.nodes {

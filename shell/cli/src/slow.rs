@@ -59,6 +59,8 @@ pub async fn run(args: &SlowArgs, json: bool) -> Result<(), Failure> {
             "KEYSPACE",
             "KEY",
             "TRACE",
+            "SHARD",
+            "PEER",
         ]);
         say!("{}", table.add_rows(slow.requests.iter().map(row)).trim_fmt());
     }
@@ -89,7 +91,7 @@ fn complete(slow: &mut SlowRequests, other: &SlowRequests) {
     slow.requests.sort_by_key(|request| Reverse(request.time_ms));
 }
 
-fn row(request: &SlowRequest) -> [String; 10] {
+fn row(request: &SlowRequest) -> [String; 12] {
     let ms = |time_us: u64| format!("{:.1}", time_us as f64 / 1_000.0);
     let text = |text: Option<&str>| printable(text.unwrap_or("-")).into_owned();
     // Phases below a twentieth of the time explain nothing.
@@ -100,6 +102,10 @@ fn row(request: &SlowRequest) -> [String; 10] {
         phases.into_iter().map(|(name, time_us)| format!("{name} {}", ms(*time_us))).collect();
     let key =
         request.key.as_ref().map(|key| readable(&key.0) + if request.key_truncated { "…" } else { "" });
+    let links =
+        request.slow_links.iter().map(|link| format!("{} (slow link, {} ms)", link.peer, link.round_trip_ms));
+    let peers =
+        links.reduce(|all, link| format!("{all}, {link}")).or(request.peer.map(|peer| peer.to_string()));
     [
         timestamp(request.time_ms),
         ms(request.took_us),
@@ -111,5 +117,7 @@ fn row(request: &SlowRequest) -> [String; 10] {
         text(Some(&request.keyspace)),
         text(key.as_deref().or(Some("(none or hidden)"))),
         text(request.trace_id.as_deref()),
+        text(request.shard.map(|shard| shard.to_string()).as_deref()),
+        text(peers.as_deref()),
     ]
 }

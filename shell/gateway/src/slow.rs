@@ -1,7 +1,7 @@
 //! The slow requests of this node's clients. The list is in memory, and has no values.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     net::SocketAddr,
     sync::{
         Mutex, MutexGuard, PoisonError,
@@ -47,9 +47,23 @@ pub struct SlowRequest {
     pub error: Option<String>,
     /// The phases. A cancelled request has none until the node has ended it.
     pub phases: Phases,
+    /// The shard and the peers that the request waited for.
+    #[serde(default)]
+    pub whereabouts: Whereabouts,
     /// The deadline of a cancelled request that lacks its phases.
     #[serde(skip)]
     pub(crate) awaits_phases: Option<Instant>,
+}
+
+/// The place at which a request spent its time.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Whereabouts {
+    /// The shard of the request, or of its last step.
+    pub shard: Option<u32>,
+    /// The other node that served the request, or leads its shard.
+    pub peer: Option<u64>,
+    /// Round trips of the slow links to that node, or else to the shard's replicas, in milliseconds.
+    pub slow_links: BTreeMap<u64, u64>,
 }
 
 /// The phases without the wait that the client has asked for.
@@ -122,13 +136,19 @@ impl SlowList {
         );
     }
 
-    /// Gives its phases to the cancelled request with this deadline, if it is listed.
-    pub(crate) fn complete(&self, deadline: Instant, mut phases: Phases) {
+    /// Gives its phases and whereabouts to the cancelled request with this deadline, if it is listed.
+    pub(crate) fn complete(
+        &self,
+        deadline: Instant,
+        mut phases: Phases,
+        locate: impl FnOnce(&str) -> Whereabouts,
+    ) {
         if self.awaiting.load(Ordering::Relaxed) == 0 {
             return;
         }
         let requests = &mut self.lock().requests;
         if let Some(request) = requests.iter_mut().find(|request| request.awaits_phases == Some(deadline)) {
+            request.whereabouts = locate(&request.keyspace);
             phases.fill(Phase::Admission, request.took_us);
             (request.phases, request.took_us, request.awaits_phases) = (phases, phases.total_us(), None);
             self.awaiting.fetch_sub(1, Ordering::Relaxed);

@@ -3,7 +3,7 @@
 use std::{
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use futures_util::future::BoxFuture;
@@ -22,7 +22,7 @@ use crate::{
     credentials::{Credentials, ExpiryCollector},
     handle::{NodeHandle, RunningNode},
     member::Member,
-    observe::{Recorders, Tracer},
+    observe::{Locator, Recorders, Tracer},
     sites::Sites,
     slow::SlowList,
     streams::{self, FetchBudget, StreamMetrics},
@@ -97,8 +97,9 @@ impl Gateway {
         let collector = AccessCollector(Arc::downgrade(&access));
         metrics.register(|registry| registry.register_collector(Box::new(collector)));
         let slow = access.peers.slow.get_or_init(|| Arc::new(SlowList::new(options.slow_request_ms))).clone();
+        let locator = Locator::new(options.node, options.slow_request_ms, metrics.clone());
         Gateway(Arc::new(Inner {
-            recorders: Arc::new(Recorders::new(slow, options.tracer.take())),
+            recorders: Arc::new(Recorders::new(slow, locator, options.tracer.take())),
             access,
             audit,
             options,
@@ -114,6 +115,7 @@ impl Gateway {
 
     /// Admits requests to this host's node from now on. Returns the handle for the server's own work.
     pub fn open(&self, host: &Host) -> NodeHandle {
+        self.0.recorders.locator.view.get_or_init(|| host.link().view().clone());
         self.0.audit.open(host.link().clone());
         self.0.access.peer_setups.members.get_or_init(|| host.members().clone());
         self.0.access.open(host.link().clone(), host.transport().map(PeerTransport::handle));
@@ -139,6 +141,23 @@ impl Gateway {
     /// The duration from which a request is listed as slow.
     pub fn slow_request_ms(&self) -> u64 {
         self.0.options.slow_request_ms
+    }
+
+    /// The round trip from which a link is slow.
+    pub fn slow_link(&self) -> Duration {
+        self.0.recorders.locator.slow_link
+    }
+
+    /// The warning about this node's slow links.
+    pub fn slow_link_warning(&self) -> Option<String> {
+        let links = self.0.recorders.locator.slow_links();
+        let peers = Vec::from_iter(links.iter().map(|(peer, took_ms)| format!("node {peer} ({took_ms} ms)")));
+        (!peers.is_empty()).then(|| {
+            format!(
+                "slow link to {}: check the network and the nodes' load, or raise slow_request_ms",
+                peers.join(", ")
+            )
+        })
     }
 
     /// Compacts the streams of the keyspaces that this node leads, until the future is dropped.

@@ -347,6 +347,7 @@ fn host_options(
         pending_requests_max: config.limits.limits().pending_requests_max,
         lanes: config.limits.lanes(),
         tick: Duration::from_millis(config.timing.timing().tick_ms),
+        slow_link: gateway.slow_link(),
         observer: gateway.observer(),
         peers,
     })

@@ -3,6 +3,7 @@
 pub(crate) mod blocks;
 pub(crate) mod catalog;
 mod config;
+mod failure;
 mod fatal;
 pub(crate) mod locks;
 pub(crate) mod long_jobs;
@@ -13,6 +14,7 @@ pub mod placer;
 pub(crate) mod provisional;
 pub mod redis;
 pub mod replica;
+pub mod scrub;
 pub(crate) mod space_level;
 mod spans;
 pub(crate) mod superseded;
@@ -29,17 +31,18 @@ use storage::{
     ShrinkResult,
 };
 use types::{
-    Degraded, DiskId, GroupId, Members, NodeId, Phases, Problem, Receipt, ReplicaId, Role, Topology,
-    WriteBatch, WriteSeq,
+    Degraded, DiskId, GroupId, Members, NodeId, Problem, Receipt, ReplicaId, Role, Topology, WriteBatch,
+    WriteSeq,
 };
 use wire::PeerMessage;
 
 pub use self::{
     blocks::BlockResponse,
     config::{NodeConfig, REPAIR_AFTER_S},
+    failure::failure_code,
     fatal::Fatal,
     options::{CLIENT_BYTES_MAX, Options},
-    spans::ForwardedSpan,
+    spans::{Destination, ForwardedSpan, Journey},
 };
 use self::{
     catalog::{CatalogAnswer, CatalogOp},
@@ -347,8 +350,8 @@ pub enum Output {
         token: u64,
         /// The answer.
         result: Result<Reply, Problem>,
-        /// The request's time in the routers of this node and of the leader.
-        phases: Phases,
+        /// The request's phases and destination.
+        journey: Journey,
     },
     /// Export a span, or drop it.
     Span(Box<ForwardedSpan>),
@@ -528,6 +531,13 @@ pub enum NodeEvent {
         /// Name of the segment's file.
         file: String,
         /// Position of the block, in bytes.
+        position: u64,
+    },
+    /// A file has entered the list of damaged files.
+    FileDamaged {
+        /// The file.
+        file: scrub::DamagedFile,
+        /// Position of the damaged block, page or frame, in bytes; 0 if it is unknown.
         position: u64,
     },
     /// A damaged block was replaced.

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use storage::LentRows;
-use types::{GroupId, Hlc, NodeId, Now, Phases, Problem};
+use types::{GroupId, Hlc, NodeId, Now, Problem};
 use wire::PeerBody;
 
 use super::{LaneInput, Queue, counts_pending};
 use crate::{
-    api::{Fatal, NodeConfig, Reply},
+    api::{Fatal, Journey, NodeConfig, Reply},
     clock::NodeClock,
     directory::Directory,
     disk::{log_writes::LogWrites, pacing::MemtableAllowance, space::Space},
@@ -220,7 +220,7 @@ impl RequestPath for Lane {
         self.own.raft.forget(id);
     }
 
-    fn reply_to_part(&mut self, _: Origin, _: Result<Reply, Problem>, _: Phases) {
+    fn reply_to_part(&mut self, _: Origin, _: Result<Reply, Problem>, _: Journey) {
         unreachable!("a lane admits only the requests of clients and peers")
     }
 }

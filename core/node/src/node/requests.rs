@@ -6,11 +6,11 @@
 //! 4. `reply_to_part` passes the result of an internal request to its origin, which may submit a further request.
 
 use keyspace::Command;
-use types::{Acks, GroupId, Guarantee, Hlc, Now, Phase, Phases, Problem};
+use types::{Acks, GroupId, Guarantee, Hlc, Now, Phase, Problem};
 
 use super::Node;
 use crate::{
-    api::{Fatal, Op, Reply, ReplyBody, Request, participation::Participation},
+    api::{Fatal, Journey, Op, Reply, ReplyBody, Request, participation::Participation},
     degrade::Step,
     disk::pacing::{COMMAND_BYTES_MIN, PACED_WRITES_MAX},
     engine::{EngineContext, ReceiptFacts},
@@ -42,7 +42,7 @@ impl Node {
         let origin = submission.origin;
         debug_assert!(!matches!(origin, Origin::Client { .. }), "a client's request may need a task");
         if self.standing == Participation::Refused {
-            return self.reply(origin, Err(problems::disk_refused(self.config.node)), Phases::default());
+            return self.reply(origin, Err(problems::disk_refused(self.config.node)), Journey::default());
         }
         self.admit(submission);
     }
@@ -161,7 +161,7 @@ impl Node {
     }
 
     pub(super) fn refuse_if_no_leader(&mut self, now: Now, id: u64, group: GroupId) {
-        self.router.enter(id, Phase::Leader);
+        self.router.await_leader(id, group);
         let (config, directory, raft) = (&self.config, &self.directory, &self.engines.raft);
         if let Some(problem) = self.router.refuse_without_leader(now, config, directory, raft, id, group) {
             self.answer(id, Err(problem));
@@ -256,11 +256,11 @@ impl RequestPath for Node {
         self.engines.forget(place, id);
     }
 
-    fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>, phases: Phases) {
+    fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>, journey: Journey) {
         let raft = &mut self.engines.raft;
         match origin {
             Origin::Task { id, step } => {
-                self.tasks.on_result(id, step, result, phases);
+                self.tasks.on_result(id, step, result, journey);
                 self.wake_task(id);
             }
             Origin::Copy { first, term, shard } => self.copiers.on_result(first, term, shard, result),

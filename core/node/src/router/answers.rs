@@ -1,10 +1,10 @@
 //! The end of a waiting request, and what its error says about earlier tries.
 
-use types::{Applied, Phases, Problem};
+use types::{Applied, Problem};
 
 use super::{Router, programs::LogEvidence};
 use crate::{
-    api::{ForwardedSpan, Output, Reply},
+    api::{ForwardedSpan, Journey, Output, Reply, failure_code},
     directory::Keyspace,
     outbox::Outbox,
     problems,
@@ -13,14 +13,14 @@ use crate::{
 };
 
 impl Router {
-    /// Ends a request. Returns its last place, its origin, its final result and its phases, unless it had ended before.
+    /// Ends a request. Returns its last place, its origin, its final result and its journey, unless it had ended before.
     /// The caller must remove the request from the engine at that place.
     pub fn finish(
         &mut self,
         id: u64,
         result: Result<Reply, Problem>,
         out: &mut Outbox,
-    ) -> Option<(Place, Origin, Result<Reply, Problem>, Phases)> {
+    ) -> Option<(Place, Origin, Result<Reply, Problem>, Journey)> {
         let waiting = self.remove(id)?;
         let under_key = waiting.is_once();
         let is_applied = waiting.evidence == LogEvidence::Applied;
@@ -32,11 +32,13 @@ impl Router {
         });
         let phases = waiting.stopwatch.stop(self.now_us);
         if let (Origin::Peer(_), Some(parent)) = (waiting.origin, &waiting.request.options.span) {
-            let (keyspace, error) =
-                (waiting.request.keyspace.clone(), result.as_ref().err().map(|problem| problem.code));
+            let (keyspace, error) = (
+                waiting.request.keyspace.clone(),
+                failure_code(result.as_ref(), waiting.request.op.is_long_poll()),
+            );
             out.push(Output::Span(Box::new(ForwardedSpan { parent: **parent, keyspace, phases, error })));
         }
-        Some((waiting.place, waiting.origin, result, phases))
+        Some((waiting.place, waiting.origin, result, Journey { phases, destination: waiting.routed_to }))
     }
 
     /// Removes the waiting steps of a task without an answer. The steps must be reads, which have no outcome to report.

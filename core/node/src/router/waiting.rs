@@ -9,7 +9,7 @@ use types::{GroupId, NodeId, Phase};
 
 use super::{Router, forwarding::Via, programs::LogEvidence, stopwatch::Stopwatch};
 use crate::{
-    api::{Op, Request, replica::ReplicaOp},
+    api::{Destination, Op, Request, replica::ReplicaOp},
     request::{Origin, Place, Submission},
 };
 
@@ -41,6 +41,8 @@ pub(crate) struct PendingRequest {
     /// The received parts of a long answer to that try, by their numbers.
     pub parts: BTreeMap<u32, Vec<u8>>,
     pub stopwatch: Stopwatch,
+    /// The last destination, for the diagnosis of a slow request.
+    pub routed_to: Option<Destination>,
 }
 
 impl PendingRequest {
@@ -96,6 +98,7 @@ impl Router {
             evidence: LogEvidence::None,
             parts: BTreeMap::new(),
             stopwatch: Stopwatch::start(self.now_us),
+            routed_to: None,
         };
         self.waiting.insert(id, waiting);
         id
@@ -114,8 +117,24 @@ impl Router {
     pub(crate) fn place(&mut self, id: u64, place: Place, phase: Phase) {
         if let Some(waiting) = self.waiting.get_mut(id) {
             waiting.place = place;
+            waiting.routed_to = match place {
+                Place::Forwarded(group, peer) => Some(Destination { group, peer: Some(peer) }),
+                Place::Raft(group)
+                | Place::Proposing(group)
+                | Place::Leaderless(group)
+                | Place::Provisional(group) => Some(Destination { group, peer: None }),
+                Place::Unrouted | Place::Changes => waiting.routed_to,
+            };
             waiting.stopwatch.enter(self.now_us, phase);
             self.unrouted.remove(&id);
+        }
+    }
+
+    /// Notes that a request waits for a leader of this group.
+    pub(crate) fn await_leader(&mut self, id: u64, group: GroupId) {
+        if let Some(waiting) = self.waiting.get_mut(id) {
+            waiting.stopwatch.enter(self.now_us, Phase::Leader);
+            waiting.routed_to = Some(Destination { group, peer: None });
         }
     }
 

@@ -18,12 +18,12 @@ use std::{
 };
 
 use storage::Store;
-use types::{Applied, Now, Phases, Problem};
+use types::{Applied, Now, Problem};
 
 use self::task::{Mailbox, Step};
 pub(crate) use self::task::{Shared, Task};
 use crate::{
-    api::{NodeConfig, Output, Reply},
+    api::{Journey, NodeConfig, Output, Reply},
     directory::Directory,
     problems,
     raft::RaftGroups,
@@ -79,8 +79,8 @@ struct RunningTask {
     open_steps: usize,
     /// The turn in which the task continues, and the earliest time.
     wake: Option<(Turn, u64)>,
-    /// The sum of the steps' phases.
-    phases: Phases,
+    /// The sum of the steps' phases, and the last step's destination.
+    journey: Journey,
     mailbox: Shared<Mailbox>,
     work: Pin<Box<dyn Future<Output = Result<Reply, Problem>> + Send + Sync>>,
 }
@@ -115,19 +115,20 @@ impl Tasks {
         self.last_number += 1;
         let (id, mailbox) = (TaskId { number: self.last_number, kind }, Shared::<Mailbox>::default());
         let work = Box::pin(work(Task::new(mailbox.clone(), deadline_ms)));
-        let phases = Phases::default();
-        self.running.insert(id, RunningTask { token, open_steps: 0, wake: None, phases, mailbox, work });
+        let journey = Journey::default();
+        self.running.insert(id, RunningTask { token, open_steps: 0, wake: None, journey, mailbox, work });
         Ok(id)
     }
 
     /// Takes the result of a step. The caller must resume or defer the task. Numbers are never used again, so a result
     /// for a task that has ended reaches no other task.
-    pub fn on_result(&mut self, id: TaskId, step: u64, result: Result<Reply, Problem>, phases: Phases) {
+    pub fn on_result(&mut self, id: TaskId, step: u64, result: Result<Reply, Problem>, journey: Journey) {
         let Some(task) = self.running.get_mut(&id) else { return };
         task.open_steps = task.open_steps.checked_sub(1).expect("each step has one result");
         // Of concurrent steps, the last determines the time. The first failure is the last step of a range.
         if task.open_steps == 0 || id.kind == TaskKind::Range && result.is_err() {
-            phases.times_us().for_each(|(phase, time_us)| task.phases.add_us(phase, time_us));
+            journey.phases.times_us().for_each(|(phase, time_us)| task.journey.phases.add_us(phase, time_us));
+            task.journey.destination = journey.destination;
         }
         task.mailbox.with(|mailbox| mailbox.results.push_back((step, result)));
     }
@@ -163,7 +164,7 @@ impl Tasks {
             local.directory.shorten(&mut reply.receipt.session);
         }
         effects.has_abandoned_steps = task.open_steps > 0;
-        effects.reply = Some(Output::Reply { token: task.token, result, phases: task.phases });
+        effects.reply = Some(Output::Reply { token: task.token, result, journey: task.journey });
         self.set_wake(id, None);
         self.running.remove(&id);
         *self.counts.get_mut(&id.kind).expect("a running task is counted") -= 1;

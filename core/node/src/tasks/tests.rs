@@ -58,9 +58,9 @@ impl Bench {
         let (name, session) = (&submission.request.keyspace, SessionToken::default());
         let receipt =
             Replicas { config, directory, store, raft }.receipt(Hlc::ZERO, name, &session, 1, facts);
-        let mut phases = Phases::default();
-        phases.add_us(Phase::Quorum, time_us);
-        tasks.on_result(id, step, result.map(|()| Reply { body: ReplyBody::Accepted, receipt }), phases);
+        let mut journey = Journey::default();
+        journey.phases.add_us(Phase::Quorum, time_us);
+        tasks.on_result(id, step, result.map(|()| Reply { body: ReplyBody::Accepted, receipt }), journey);
         self.resume(id, None)
     }
 
@@ -80,9 +80,9 @@ fn names(submissions: &[Submission]) -> Vec<&str> {
 
 /// The keyspace in the client's receipt, and the time of its phases.
 fn response(effects: TaskEffects) -> (Result<String, Problem>, u64) {
-    let Some(Output::Reply { token, result, phases }) = effects.reply else { panic!("the task still runs") };
+    let Some(Output::Reply { token, result, journey }) = effects.reply else { panic!("the task still runs") };
     assert_eq!(token, CLIENT.0);
-    (result.map(|reply| reply.receipt.keyspace), phases.total_us())
+    (result.map(|reply| reply.receipt.keyspace), journey.phases.total_us())
 }
 
 async fn two_steps(mut task: Task) -> Result<Reply, Problem> {

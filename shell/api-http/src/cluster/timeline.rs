@@ -56,9 +56,11 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
             at_ms: event.at_ms,
             last_ms: event.last_ms,
             node,
-            kind: json!(event.kind).as_str().unwrap_or_default().to_owned(),
+            kind: event.kind_name(),
             problem: event.is_problem(),
             peer: event.peer,
+            shards: event.shards().map(|(name, shards)| (name.to_owned(), shards)).collect(),
+            has_more: event.has_more,
             keyspaces: event.keyspaces,
             count: event.count,
         }));
@@ -73,5 +75,6 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
         });
     }
     events.sort_by_key(|event| event.at_ms);
-    Ok(Json(Timeline { observer: state.node_id().0, now_ms: handle.wall_ms(), events, nodes }))
+    let summary = survey::timeline::summary(&events, &nodes);
+    Ok(Json(Timeline { observer: state.node_id().0, now_ms: handle.wall_ms(), events, nodes, summary }))
 }

@@ -24,6 +24,9 @@ pub struct Events {
     /// Only faults, without recoveries and planned changes
     #[arg(long)]
     pub problems: bool,
+    /// Each node's own events, instead of one line for like events of several nodes
+    #[arg(long)]
+    pub all: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

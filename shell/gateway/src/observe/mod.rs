@@ -6,6 +6,7 @@
 mod calls;
 mod spans;
 mod subject;
+mod whereabouts;
 
 use std::{
     borrow::Cow,
@@ -18,12 +19,17 @@ use host::{
     log_limit::LogLimit,
     run::{Observer, RequestTimes},
 };
-use node::{CatalogOp, Op, Reply, Request, api::ForwardedSpan, shared_keep_alives};
+use node::{
+    CatalogOp, Op, Reply, Request,
+    api::{ForwardedSpan, Journey, failure_code},
+    shared_keep_alives,
+};
 use tokio::time::Instant;
 use types::{ErrorCode, Phase, Phases, Problem, SpanIds};
 
 pub use calls::TimedCall;
 pub use spans::{RequestSpan, Tracer};
+pub(crate) use whereabouts::Locator;
 
 use crate::{
     caller::Caller,
@@ -40,19 +46,20 @@ const CANCELLED: &str = "CANCELLED";
 #[derive(Debug)]
 pub(crate) struct Recorders {
     pub(crate) slow: Arc<SlowList>,
+    pub(crate) locator: Locator,
     tracer: Option<Arc<dyn Tracer>>,
     logged: LogLimit,
 }
 
 impl Recorders {
-    pub(crate) fn new(slow: Arc<SlowList>, tracer: Option<Arc<dyn Tracer>>) -> Recorders {
-        Recorders { slow, tracer, logged: LogLimit::default() }
+    pub(crate) fn new(slow: Arc<SlowList>, locator: Locator, tracer: Option<Arc<dyn Tracer>>) -> Recorders {
+        Recorders { slow, locator, tracer, logged: LogLimit::default() }
     }
 }
 
 impl Observer for Recorders {
-    fn on_abandoned(&self, deadline: Instant, phases: Phases) {
-        self.slow.complete(deadline, phases);
+    fn on_abandoned(&self, deadline: Instant, Journey { phases, destination }: Journey) {
+        self.slow.complete(deadline, phases, |keyspace| self.locator.locate(keyspace, destination));
     }
 
     fn on_forwarded(&self, ForwardedSpan { parent, keyspace, phases, error }: ForwardedSpan) {
@@ -65,7 +72,7 @@ impl Observer for Recorders {
             user: None,
             took_us: phases.total_us(),
             phases,
-            error: error.map(ErrorCode::name),
+            error,
         });
     }
 }
@@ -86,6 +93,7 @@ pub(crate) struct Observation<'a> {
     span: Option<Box<SpanIds>>,
     /// Whether the client has asked to wait, so that the duration says nothing about the cluster.
     may_wait: bool,
+    is_long_poll: bool,
     /// Whether the wait is for replicas.
     counts_copies: bool,
     /// Set for a client's request for data, which the gate has allowed.
@@ -112,6 +120,7 @@ impl<'a> Observation<'a> {
             subject: Subject::EMPTY,
             span: None,
             may_wait: false,
+            is_long_poll: false,
             counts_copies: false,
             traffic: None,
         }
@@ -123,6 +132,7 @@ impl<'a> Observation<'a> {
             return;
         }
         (self.api, self.may_wait) = (api, waits(&request.op) || matches!(request.op, Op::Copies(_)));
+        self.is_long_poll = request.op.is_long_poll();
         self.subject.set(request);
         self.counts_copies = matches!(request.op, Op::Copies(_));
         if let Op::Catalog(op) = &request.op {
@@ -151,6 +161,7 @@ impl<'a> Observation<'a> {
     pub(crate) fn end(&mut self, result: Result<&mut Reply, &Problem>) {
         let Some(api) = self.api.take() else { return };
         let (took, problem) = (self.begun.elapsed(), result.as_ref().err().copied());
+        let problem = problem.filter(|problem| failure_code(Err(problem), self.is_long_poll).is_some());
         if let Some(traffic) = self.traffic.take() {
             traffic.end((!self.may_wait).then_some(took), problem);
         }
@@ -161,7 +172,7 @@ impl<'a> Observation<'a> {
         {
             return;
         }
-        let RequestTimes { mut phases, rest } = self.times;
+        let RequestTimes { journey: Journey { mut phases, .. }, rest } = self.times;
         // The gate refuses a request with this error after it has waited for a majority to confirm the users.
         let lacks_majority =
             phases.total_us() == 0 && problem.is_some_and(|problem| problem.code == ErrorCode::NoQuorum);
@@ -177,7 +188,8 @@ impl<'a> Observation<'a> {
             phases.times_us().for_each(|(phase, time_us)| steps.phases.add_us(phase, time_us));
             steps.last_error = problem.map(|problem| problem.code);
         }
-        self.record(api, took, phases, problem.map(|problem| problem.code.name()));
+        let error = failure_code(result.as_deref().map_err(|problem| *problem), self.is_long_poll);
+        self.record(api, took, phases, error);
         if let (Ok(reply), true) = (result, self.caller.wants_phases()) {
             reply.receipt.phases_us = Some(Box::new(phases));
         }
@@ -190,7 +202,7 @@ impl<'a> Observation<'a> {
 
     #[cold]
     fn record(&self, api: Api, took: Duration, phases: Phases, error: Option<&'static str>) {
-        let (Recorders { slow, tracer, logged, .. }, given) = (&**self.recorders, self.caller.trace());
+        let (Recorders { slow, locator, tracer, logged }, given) = (&**self.recorders, self.caller.trace());
         let (operation, user, took_us) =
             (self.subject.operation, self.caller.user(), took.as_micros() as u64);
         if let (Some(tracer), Some(&ids)) = (tracer, self.span.as_deref()) {
@@ -202,11 +214,19 @@ impl<'a> Observation<'a> {
             return;
         }
         let keyspace = self.subject.keyspace();
+        let name = self.subject.name();
+        let destination = self.times.journey.destination.or_else(|| {
+            let key = name.as_ref().filter(|name| operation == "get" && !name.is_truncated)?;
+            locator.destination_of(&keyspace, &key.bytes)
+        });
+        let whereabouts = locator.locate(&keyspace, destination);
         if let Some(omitted) = logged.admit(std::time::Instant::now()) {
             let cause = unwanted(phases).longest().map(Phase::name);
             tracing::info!(
                 operation,
                 ?keyspace,
+                shard = whereabouts.shard,
+                peer = whereabouts.peer,
                 ?took,
                 cause,
                 omitted,
@@ -224,10 +244,11 @@ impl<'a> Observation<'a> {
             address: self.caller.address(),
             operation: operation.to_owned(),
             keyspace,
-            name: self.subject.name(),
+            name,
             trace: trace.map(|id| format!("{id:032x}")),
             error: error.map(str::to_owned),
             phases,
+            whereabouts,
             awaits_phases: (error == Some(CANCELLED)).then_some(self.deadline),
         });
     }
@@ -240,7 +261,8 @@ impl Drop for Observation<'_> {
             if let Some(traffic) = self.traffic.take().filter(|_| !self.may_wait) {
                 traffic.cancel(self.begun.elapsed());
             }
-            self.record(api, self.begun.elapsed(), Phases::default(), Some(CANCELLED));
+            // An API drops a wait when the client's time is over, or when another of its waits has ended.
+            self.record(api, self.begun.elapsed(), Phases::default(), (!self.may_wait).then_some(CANCELLED));
         }
     }
 }

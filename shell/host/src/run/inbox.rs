@@ -14,13 +14,13 @@ use std::{
 };
 
 use node::{
-    ComparisonResult, Input, NodeStatus, Reply, Request, WatchRequest, backup::ViewOutcome,
+    ComparisonResult, Input, NodeStatus, Reply, Request, WatchRequest, api::Journey, backup::ViewOutcome,
     key_sizes::SizeScan,
 };
 use prost::Message;
 use storage::{GroupState, ScrubJob, ShrinkResult};
 use tokio::sync::{Notify, Semaphore, oneshot};
-use types::{NodeId, Phases, Problem, SessionToken};
+use types::{NodeId, Problem, SessionToken};
 use wire::PeerMessage;
 
 use super::{sharing::Carrier, watch_queue};
@@ -76,8 +76,8 @@ pub(crate) type ScanReply = oneshot::Sender<Result<(Box<SizeScan>, Duration), Pr
 /// Channel for the response to a [`NodeMessage::View`].
 pub(crate) type ViewReply = oneshot::Sender<Result<ViewOutcome, Problem>>;
 
-/// The result of a request, with its phases.
-pub(crate) type TimedResult = (Result<Reply, Problem>, Phases);
+/// The result of a request, with its journey.
+pub(crate) type TimedResult = (Result<Reply, Problem>, Journey);
 
 /// A client's request, and the channel for its response.
 #[derive(Debug)]
@@ -329,7 +329,7 @@ impl Inbox {
                 (request, admission::overloaded(retry_after_ms))
             }
         };
-        let _ = request.reply.send((Err(problem), Phases::default()));
+        let _ = request.reply.send((Err(problem), Journey::default()));
     }
 
     /// Closes the inbox. The node's thread ends after the waiting messages.

@@ -344,8 +344,8 @@ impl PendingResponse {
     /// Waits for the response, and records the request's phases.
     pub async fn wait(self, times: &mut RequestTimes) -> Result<Reply, Problem> {
         match timeout_at(self.deadline + GRACE, self.answer).await {
-            Ok(Ok((result, phases))) => {
-                times.phases = phases;
+            Ok(Ok((result, journey))) => {
+                times.journey = journey;
                 result
             }
             Ok(Err(_)) => Err(Problem::unknown(

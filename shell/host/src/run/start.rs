@@ -48,6 +48,8 @@ pub struct HostOptions {
     pub lanes: usize,
     /// Interval of the node's timer.
     pub tick: Duration,
+    /// The round trip from which a link is slow.
+    pub slow_link: Duration,
     /// Receives the phases of requests without a waiting client.
     pub observer: Arc<dyn Observer>,
     /// `None` in a single-node cluster.
@@ -124,6 +126,7 @@ impl Host {
             clock: AgreedClock::new(clock),
         };
         node.set_time_source(Arc::new(view.clock.clone()));
+        node.start_scrub(clock.now(), wal.durable_frames());
         let (jobs, job_threads) = JobQueues::start(&inbox);
         let link = NodeLink::new(inbox.clone(), clock, view.clone(), metrics.clone());
         let runner = node_thread::Runner::new(link.shared().clone(), inbox.clone(), peers.clone());
@@ -154,7 +157,7 @@ impl Host {
             degradation: view.degradation,
             leadership: view.leadership,
             agreed_clock: view.clock,
-            recorder: Recorder::new(view.timeline, options.node, options.tick),
+            recorder: Recorder::new(view.timeline, options.node, options.tick, options.slow_link),
         };
         let node_thread = runner.start(parts, liveness.event_loop);
         members.connect(link.clone(), peers);

@@ -1,6 +1,9 @@
 //! One entry of the timeline.
 
 use serde::{Deserialize, Serialize};
+use types::{GroupId, describe_shards, limits::SHARDS_MAX};
+
+const _: () = assert!(SHARDS_MAX <= u64::BITS, "an event has one bit for each shard");
 
 /// Names of the topics. Events replace only older events of their own topic.
 pub(super) const TOPICS: [&str; 6] = ["starts", "elections", "silences", "degradations", "disks", "moves"];
@@ -94,7 +97,14 @@ pub struct Event {
     /// The first affected keyspaces.
     pub keyspaces: Vec<String>,
     /// Whether further keyspaces are affected.
-    pub(super) has_more: bool,
+    pub has_more: bool,
+    /// For each of the keyspaces, a bit for each affected shard. Release 0.4.0 records none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) shard_bits: Vec<u64>,
+    /// Whether [`Kind::Paused`] stands for a slow link, and [`Kind::Heard`] for its end. Release 0.4.0 would take a new
+    /// kind for damage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_link: bool,
 }
 
 impl Event {
@@ -114,11 +124,31 @@ impl Event {
             text,
             keyspaces,
             has_more: false,
+            shard_bits: Vec::new(),
+            is_link: false,
         }
     }
 
-    pub(super) fn in_keyspace(self, keyspace: &str) -> Event {
-        Event { keyspaces: vec![keyspace.to_owned()], ..self }
+    pub(super) fn in_shard(self, keyspace: &str, group: GroupId) -> Event {
+        let shard_bits = vec![group.shard_number().map_or(0, |shard| 1 << shard)];
+        Event { keyspaces: vec![keyspace.to_owned()], shard_bits, ..self }
+    }
+
+    /// The name of the event's kind in the HTTP API.
+    pub fn kind_name(&self) -> String {
+        match (self.kind, self.is_link) {
+            (Kind::Paused, true) => "slow_link".to_owned(),
+            (Kind::Heard, true) => "link_ok".to_owned(),
+            (kind, _) => serde_json::json!(kind).as_str().unwrap_or_default().to_owned(),
+        }
+    }
+
+    /// The named keyspaces with their affected shards.
+    pub fn shards(&self) -> impl Iterator<Item = (&str, Vec<u32>)> {
+        self.keyspaces.iter().enumerate().map(|(at, name)| {
+            let bits = self.shard_bits.get(at).copied().unwrap_or(0);
+            (name.as_str(), (0..SHARDS_MAX).filter(|shard| bits & (1 << shard) != 0).collect())
+        })
     }
 
     pub(super) fn about(self, peer: types::NodeId) -> Event {
@@ -134,11 +164,18 @@ impl Event {
         ) || self.text.ends_with(AFTER_CRASH)
     }
 
-    /// Whether this event ends a silence. A node that has restarted records a lasting silence again.
-    pub(super) fn ends(&self, silence: &Event) -> bool {
+    /// Whether a silence or a slow link begins with this event.
+    pub(super) fn begins_state(&self) -> bool {
+        self.kind == Kind::Silent || (self.kind == Kind::Paused && self.is_link)
+    }
+
+    /// Whether this event ends such a state. A node that has restarted records a lasting state again.
+    pub(super) fn ends(&self, state: &Event) -> bool {
         match self.kind {
-            Kind::Heard => self.peer == silence.peer && self.number > silence.number,
-            Kind::Started => self.at_ms > silence.at_ms,
+            Kind::Heard => {
+                (self.peer, self.is_link) == (state.peer, state.is_link) && self.number > state.number
+            }
+            Kind::Started => self.at_ms > state.at_ms,
             _ => false,
         }
     }
@@ -147,10 +184,10 @@ impl Event {
     pub fn message(&self, node: u64) -> String {
         let mut message = format!("node {node} {}", self.text);
         if !self.keyspaces.is_empty() {
-            message +=
-                &format!(" {}{}", self.keyspaces.join(", "), if self.has_more { " and others" } else { "" });
+            let names = Vec::from_iter(self.shards().map(|(name, shards)| describe_shards(name, &shards)));
+            message += &format!(" {}{}", names.join(", "), if self.has_more { " and others" } else { "" });
         }
-        if self.count > self.keyspaces.len().max(1) as u64 {
+        if self.count > self.shards().map(|(_, shards)| shards.len().max(1)).sum::<usize>().max(1) as u64 {
             message += &format!(" ({} times)", self.count);
         }
         message
@@ -168,9 +205,15 @@ impl Event {
             return false;
         }
         (self.last_ms, self.count) = (new.at_ms, self.count.saturating_add(1));
-        match new.keyspaces.first().filter(|name| !self.keyspaces.contains(name)) {
-            Some(name) if self.keyspaces.len() < KEYSPACES_MAX => self.keyspaces.push(name.clone()),
-            unnamed => self.has_more |= unnamed.is_some(),
+        for (name, bits) in new.keyspaces.iter().zip(&new.shard_bits) {
+            if !self.keyspaces.contains(name) && self.keyspaces.len() < KEYSPACES_MAX {
+                self.keyspaces.push(name.clone());
+            }
+            self.shard_bits.resize(self.keyspaces.len(), 0);
+            match self.keyspaces.iter().position(|known| known == name) {
+                Some(at) => self.shard_bits[at] |= bits,
+                None => self.has_more = true,
+            }
         }
         true
     }

@@ -86,7 +86,11 @@ fn encode(slot: usize, mut event: Option<Event>) -> Vec<u8> {
     *end = b'\n';
     while serde_json::to_writer(&mut json[..], &event).is_err() {
         json.fill(b' ');
-        event = event.and_then(|mut event| event.keyspaces.pop().map(|_| Event { has_more: true, ..event }));
+        event = event.and_then(|mut event| {
+            event.keyspaces.pop()?;
+            event.shard_bits.truncate(event.keyspaces.len());
+            Some(Event { has_more: true, ..event })
+        });
     }
     [hash(slot, &body).as_bytes(), &body].concat()
 }

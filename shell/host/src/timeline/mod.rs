@@ -75,12 +75,12 @@ impl Timeline {
         (timeline, thread.expect("the operating system gives the node its threads"))
     }
 
-    /// The events between two times, in milliseconds since the Unix epoch, with the silences that last into that period.
+    /// The events between two times, in milliseconds since the Unix epoch, with the silences and slow links that last
+    /// into that period.
     pub fn excerpt(&self, since_ms: u64, until_ms: u64) -> Excerpt {
         let state = self.state();
         let lasts = |event: &Event| {
-            event.kind == Kind::Silent
-                && !state.rings.events().any(|end| end.at_ms < since_ms && end.ends(event))
+            event.begins_state() && !state.rings.events().any(|end| end.at_ms < since_ms && end.ends(event))
         };
         let is_within =
             |event: &&Event| event.at_ms <= until_ms && (event.last_ms >= since_ms || lasts(event));

@@ -10,6 +10,7 @@ use node::{META_NAME, Node, NodeEvent, SpaceLevel};
 use types::{GroupId, Members, NodeId, Now, Replica, Topology, topology::NodeState};
 
 use super::{Event, Kind, Timeline};
+use crate::metrics::Metrics;
 
 /// Time between two samples.
 const SAMPLE_EVERY_MS: u64 = 100;
@@ -17,6 +18,8 @@ const SAMPLE_EVERY_MS: u64 = 100;
 const SILENCE_MS_MIN: u64 = 1_000;
 /// Shortest silence of a peer that has sent too few messages for a suspicion.
 const UNSUSPECTED_SILENCE_MS_MIN: u64 = 5_000;
+/// Time after which a link that is no longer slow is recorded, so that a link near the threshold has few events.
+const LINK_OK_AFTER_MS: u64 = 30_000;
 
 /// The last known state of a node, whose changes become events. Dropping it closes the timeline.
 pub(crate) struct Recorder {
@@ -28,13 +31,17 @@ pub(crate) struct Recorder {
     keyspaces: BTreeMap<GroupId, String>,
     degraded: BTreeSet<GroupId>,
     peers: BTreeMap<NodeId, PeerSilence>,
+    /// The round trip from which a link is slow.
+    slow_link: Duration,
+    /// The peers whose links are recorded as slow, and the monotonic time at which each link was last slow.
+    slow_peers: BTreeMap<NodeId, u64>,
 }
 
 struct Sample {
     now: Now,
     cluster_version: u32,
     topology: Arc<Topology>,
-    without_leader: BTreeSet<String>,
+    without_leader: BTreeSet<GroupId>,
 }
 
 struct PeerSilence {
@@ -44,7 +51,7 @@ struct PeerSilence {
 }
 
 impl Recorder {
-    pub(crate) fn new(timeline: Timeline, own: NodeId, tick: Duration) -> Recorder {
+    pub(crate) fn new(timeline: Timeline, own: NodeId, tick: Duration, slow_link: Duration) -> Recorder {
         Recorder {
             timeline,
             own,
@@ -53,6 +60,8 @@ impl Recorder {
             keyspaces: BTreeMap::from([(GroupId::META, META_NAME.to_owned())]),
             degraded: BTreeSet::new(),
             peers: BTreeMap::new(),
+            slow_link,
+            slow_peers: BTreeMap::new(),
         }
     }
 
@@ -69,7 +78,7 @@ impl Recorder {
                 if !self.degraded.remove(group) {
                     return;
                 }
-                (None, new(Kind::Restored, "deleted its degraded replica of").in_keyspace(keyspace))
+                (None, new(Kind::Restored, "deleted its degraded replica of").in_shard(keyspace, *group))
             }
             NodeEvent::Role { group, leader: Some(leader), .. } if *leader == self.own => {
                 (Some(group), new(Kind::Elected, "was elected leader of"))
@@ -95,7 +104,15 @@ impl Recorder {
                 let text = format!("has a slow log, and asks node {} to lead", to.0);
                 (Some(group), new(Kind::SlowLog, &text).about(*to))
             }
-            NodeEvent::BlockDamaged { .. } => (None, new(Kind::Damaged, "found a damaged block of a stream")),
+            NodeEvent::FileDamaged { file, .. } => {
+                match file.shard.as_ref().zip(storage::segments::parse_name(&file.name)) {
+                    Some(((keyspace, _), (group, _))) => {
+                        let text = format!("found damage in {} of", file.name);
+                        (None, new(Kind::Damaged, &text).in_shard(keyspace, group))
+                    }
+                    None => (None, new(Kind::Damaged, &format!("found damage in {}", file.name))),
+                }
+            }
             NodeEvent::ReplicasDiffer { group, .. } => {
                 (Some(group), new(Kind::Damaged, "found replicas with different states in"))
             }
@@ -105,8 +122,8 @@ impl Recorder {
             NodeEvent::ReplicaAdded { group, .. } => {
                 (Some(group), new(Kind::Moved, "began to copy a shard of"))
             }
-            NodeEvent::ReplicaErased { keyspace, .. } => {
-                (None, new(Kind::Moved, "erased its replica of a shard of").in_keyspace(keyspace))
+            NodeEvent::ReplicaErased { group, keyspace, .. } => {
+                (None, new(Kind::Moved, "erased its replica of a shard of").in_shard(keyspace, *group))
             }
             // A joint configuration is only a step towards the next members.
             NodeEvent::MembersChanged { group, members }
@@ -123,9 +140,9 @@ impl Recorder {
             }
             _ => return,
         };
-        let event = match group.map(|group| self.keyspaces.get(group).ok_or(group)) {
-            Some(Ok(keyspace)) => event.in_keyspace(keyspace),
-            Some(Err(group)) => event.in_keyspace(&format!("group {}", group.0)),
+        let event = match group.map(|group| (*group, self.keyspaces.get(group))) {
+            Some((group, Some(keyspace))) => event.in_shard(keyspace, group),
+            Some((group, None)) => event.in_shard(&format!("group {}", group.0), group),
             None => event,
         };
         self.timeline.add_of(group.copied().as_slice(), event);
@@ -154,12 +171,12 @@ impl Recorder {
     }
 
     /// Records the changes for which the core has no event. Call it in each round, after the ticks.
-    pub(crate) fn sample(&mut self, now: Now, node: &Node) {
+    pub(crate) fn sample(&mut self, now: Now, node: &Node, metrics: &Metrics) {
         if self.last.as_ref().is_some_and(|last| now.mono_ms < last.now.mono_ms + SAMPLE_EVERY_MS) {
             return;
         }
         let now = node.corrected(now);
-        let (cluster_version, without_leader) = (node.cluster_version(), node.without_leader(now));
+        let (cluster_version, without_leader) = (node.cluster_version(), node.shards_without_leader(now));
         let Some(last) = &mut self.last else {
             let (topology, without_leader) = (node.topology().clone(), BTreeSet::new());
             self.last = Some(Sample { now, cluster_version, topology, without_leader });
@@ -179,18 +196,44 @@ impl Recorder {
                 self.timeline.add(Event::new(now.wall_ms, Kind::Upgraded, text));
             }
         }
-        for keyspace in without_leader.difference(&last.without_leader) {
-            let groups = node.keyspace_groups(keyspace).unwrap_or_default();
-            self.timeline.add_of(
-                &groups,
-                Event::new(now.wall_ms, Kind::NoLeader, "finds no leader of").in_keyspace(keyspace),
-            );
+        for (group, keyspace) in
+            without_leader.iter().filter(|(group, _)| !last.without_leader.contains(group))
+        {
+            let event = Event::new(now.wall_ms, Kind::NoLeader, "finds no leader of");
+            self.timeline.add_of(&[*group], event.in_shard(keyspace, *group));
         }
+        let without_leader = without_leader.into_keys().collect();
         (last.now, last.cluster_version, last.without_leader) = (now, cluster_version, without_leader);
         // The messages that arrived during a pause may still be unread.
         if !was_paused {
             self.sample_peers(now, node);
+            self.sample_links(now, &metrics.round_trips());
         }
+    }
+
+    fn sample_links(&mut self, now: Now, round_trips: &BTreeMap<NodeId, Duration>) {
+        let add = |kind, peer: NodeId, text: String| {
+            self.timeline.add(Event { is_link: true, ..Event::new(now.wall_ms, kind, text).about(peer) });
+        };
+        for (&peer, took) in round_trips.iter().filter(|(_, took)| **took >= self.slow_link) {
+            if self.slow_peers.insert(peer, now.mono_ms).is_none() {
+                let took_ms = took.as_millis();
+                add(
+                    Kind::Paused,
+                    peer,
+                    format!("has a slow link to node {peer}: a round trip takes {took_ms} ms"),
+                );
+            }
+        }
+        self.slow_peers.retain(|peer, slow_ms| {
+            // The link to a silent member has not recovered.
+            let is_silent = self.peers.contains_key(peer) && !round_trips.contains_key(peer);
+            let lasts = is_silent || now.mono_ms < *slow_ms + LINK_OK_AFTER_MS;
+            if !lasts {
+                add(Kind::Heard, *peer, format!("no longer has a slow link to node {peer}"));
+            }
+            lasts
+        });
     }
 
     fn sample_peers(&mut self, now: Now, node: &Node) {

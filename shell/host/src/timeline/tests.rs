@@ -12,7 +12,7 @@ use crate::disk::{EVENTS_FILE, RealFiles};
 /// One run of a node. Returns its whole timeline after the last save.
 fn run(directory: &Path, work: impl FnOnce(&mut Recorder, &Timeline)) -> Excerpt {
     let (timeline, thread) = Timeline::open(Arc::new(RealFiles::open(directory).unwrap()), 1);
-    work(&mut Recorder::new(timeline.clone(), NodeId(0), Duration::ZERO), &timeline);
+    work(&mut Recorder::new(timeline.clone(), NodeId(0), Duration::ZERO, Duration::MAX), &timeline);
     thread.join().unwrap();
     timeline.excerpt(0, u64::MAX)
 }
@@ -34,14 +34,17 @@ fn the_elections_of_a_thousand_shards_are_one_event_for_each_leader() {
     let directory = tempfile::tempdir().unwrap();
     run(directory.path(), |recorder, _| {
         for group in 1..=1_000 {
-            let keyspace = format!("k{}", group / 100);
+            let keyspace = format!("k{}", group / 64);
             recorder.note(5, &NodeEvent::GroupStarted { group: GroupId(group), keyspace });
             elect(recorder, 10 * group, group, group % 4);
         }
     });
     let kept = run(directory.path(), |_, _| ());
     let [elected] = of(&kept, Kind::Elected)[..] else { panic!("{kept:?}") };
-    assert_eq!(elected.message(0), "node 0 was elected leader of k0, k1, k2, k3 and others (250 times)");
+    let message = elected.message(0);
+    assert!(message.starts_with("node 0 was elected leader of k0 (shards 4, 8, 12, "), "{message}");
+    assert!(message.ends_with(", 56, 60) and others (250 times)"), "{message}");
+    assert_eq!(elected.shards().last(), Some(("k3", Vec::from_iter((0..64).step_by(4)))));
     assert_eq!((elected.at_ms, elected.last_ms, of(&kept, Kind::Follows).len()), (40, 10_000, 3));
 }
 
@@ -81,7 +84,7 @@ fn the_longest_event_is_saved() {
     run(directory.path(), |_, timeline| {
         for letter in ["a", "b", "c", "d"] {
             let event = Event::new(u64::MAX, Kind::Membership, "x".repeat(999)).about(NodeId(u64::MAX));
-            timeline.add(event.in_keyspace(&letter.repeat(64)));
+            timeline.add(event.in_shard(&letter.repeat(64), GroupId(127)));
         }
     });
     let kept = run(directory.path(), |_, _| ());
