@@ -18,6 +18,7 @@ declare -A debian=(
     [npm]="npm"
     [openssl]="openssl"
     [prometheus]="prometheus"
+    [prometheus-alertmanager]="prometheus-alertmanager"
     [redis-cli]="redis-tools"
     [redis-server]="redis-server"
     [sidekiq]="ruby-sidekiq"

@@ -168,7 +168,7 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: critical }
-            exp_annotations: { summary: shards of a balanced keyspace have no majority }
+            exp_annotations: { summary: shards are stopped; quorate status names them and the cause }
       - alertname: QuoratePlacerBlocked
         eval_time: 17m
         exp_alerts:
@@ -179,3 +179,66 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations: { summary: "the placer is held, and repairs no shard" }
+
+  - name: the view of a node that is cut off stops no shard
+    interval: 1m
+    input_series:
+      - { series: 'quorate_shards_stopped{instance="a", keyspace="orders"}', values: 24x6 }
+      - { series: 'quorate_placer_obstacles{instance="a", cause="no_quorum"}', values: 1x6 }
+      - { series: 'quorate_shards_stopped{instance="b", keyspace="orders"}', values: 0x3 4x2 }
+    alert_rule_test:
+      - { alertname: QuorateShardsStopped, eval_time: 3m }
+      - alertname: QuorateShardsStopped
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: shards are stopped; quorate status names them and the cause }
+
+  - name: a replica lags only once it has joined, which must not take for ever
+    interval: 1m
+    input_series:
+      - { series: 'quorate_raft_replica_lag_milliseconds{keyspace="orders", replica="4"}', values: 60000x9 }
+      - { series: 'quorate_raft_replica_joining{keyspace="orders", replica="4"}', values: 1x5 0x3 }
+      - { series: 'quorate_raft_replica_joining{keyspace="orders", replica="5"}', values: 1x121 }
+    alert_rule_test:
+      - alertname: QuorateMoveSlow
+        eval_time: 121m
+        exp_alerts:
+          - exp_labels: { severity: warning, keyspace: orders, replica: "5" }
+            exp_annotations: { summary: node 5 has been copying a shard of orders for two hours }
+      - { alertname: QuorateReplicaLags, eval_time: 5m }
+      - alertname: QuorateReplicaLags
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { severity: warning, keyspace: orders, replica: "4" }
+            exp_annotations: { summary: node 4 is 60000 ms behind in keyspace orders }
+
+  - name: neither a past outage nor a held lock refuses writes
+    interval: 1m
+    input_series:
+      - { series: 'quorate_raft_has_leader{instance="a"}', values: 0x3 1x16 }
+      - { series: 'quorate_http_requests_total{method="PUT", status="503"}', values: 0+120x4 480x15 }
+      - series: 'quorate_http_requests_total{status="504", route="/v1/keyspaces/{keyspace}/locks/{*name}"}'
+        values: 0+120x20
+    alert_rule_test:
+      - { alertname: QuorateRefusesWrites, eval_time: 7m }
+      - { alertname: QuorateRefusesWrites, eval_time: 20m }
+
+  - name: a link between continents is not slow, and damage has time for its repair
+    interval: 1m
+    input_series:
+      - { series: 'quorate_peer_round_trip_milliseconds{instance="a", peer="1"}', values: 250x2 }
+      - { series: 'quorate_peer_round_trip_milliseconds{instance="a", peer="2"}', values: 1800x2 }
+      - { series: 'quorate_damaged_files{instance="a"}', values: 1x31 }
+    alert_rule_test:
+      - alertname: QuorateSlowLink
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, peer: "2" }
+            exp_annotations: { summary: a round trip from a to node 2 takes 1800 ms }
+      - { alertname: QuorateDamageStays, eval_time: 29m }
+      - alertname: QuorateDamageStays
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations: { summary: a file on a stays damaged; quorate status names it }

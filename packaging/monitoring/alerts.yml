@@ -43,17 +43,34 @@ groups:
           summary: "{{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
 
       - alert: QuorateReplicaLags
-        expr: max by (keyspace, group, replica) (quorate_raft_replica_lag_milliseconds) > 10000
+        # A new replica lags until its copy is complete.
+        expr: |
+          max by (keyspace, group, replica) (
+            quorate_raft_replica_lag_milliseconds unless quorate_raft_replica_joining == 1
+          ) > 10000
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.replica }} is {{ $value }} ms behind in keyspace {{ $labels.keyspace }}"
 
+      - alert: QuorateMoveSlow
+        expr: max by (keyspace, group, replica) (quorate_raft_replica_joining) == 1
+        for: 2h
+        labels: { severity: warning }
+        annotations:
+          summary: "node {{ $labels.replica }} has been copying a shard of {{ $labels.keyspace }} for two hours"
+
       - alert: QuorateRefusesWrites
+        # A wait for a held lock also ends with 504. The rate outlasts an outage by five minutes.
         expr: |
           sum by (instance, status) (
             rate(quorate_http_requests_total{method!~"GET|HEAD", status=~"429|503|504|507"}[5m])
+            unless quorate_http_requests_total{status="504", route=~".*/(locks|elections)/.*"}
           ) > 0
+          unless on () (
+            last_over_time(ALERTS{alertname=~"Quorate(NodeDown|NoLeader|DiskFull)", alertstate="firing"}[6m])
+            unless on () ALERTS{alertname=~"Quorate(NodeDown|NoLeader|DiskFull)", alertstate="firing"}
+          )
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -75,11 +92,13 @@ groups:
           summary: "a change of the nodes waits for node {{ $labels.peer }}: {{ $labels.reason }}"
 
       - alert: QuorateShardsStopped
-        expr: max(quorate_placer_obstacles{cause="no_quorum"}) > 0
+        # A node that is cut off sees all shards as stopped. Release 0.4.0 has only the placer's metric.
+        expr: |
+          (sum(min by (keyspace) (quorate_shards_stopped)) or max(quorate_placer_obstacles{cause="no_quorum"})) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "shards of a balanced keyspace have no majority"
+          summary: "shards are stopped; quorate status names them and the cause"
 
       - alert: QuoratePlacerBlocked
         expr: max by (cause) (quorate_placer_obstacles{cause!~"no_quorum|held"}) > 0
@@ -147,6 +166,26 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the wall clocks of {{ $labels.instance }} and node {{ $labels.peer }} differ by {{ $value }} ms"
+
+      - alert: QuorateSlowLink
+        expr: quorate_peer_round_trip_milliseconds > 500
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "a round trip from {{ $labels.instance }} to node {{ $labels.peer }} takes {{ $value }} ms"
+
+      - alert: QuorateDamageStays
+        expr: quorate_damaged_files > 0
+        for: 30m
+        labels: { severity: critical }
+        annotations:
+          summary: "a file on {{ $labels.instance }} stays damaged; quorate status names it"
+
+      - alert: QuorateScrubIsLate
+        expr: quorate_scrub_pass_age_seconds > 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not checked all its files in 14 days"
 
       - alert: QuorateSlowLog
         expr: increase(quorate_slow_log_hand_overs[1h]) > 0

@@ -357,6 +357,12 @@ class Cluster(NodeApis):
         except Timeout as error:
             raise Timeout(f"{error}:\n{self.cli('placer', 'show')}") from None
 
+    def majority_of_a_shard(self) -> list[int]:
+        """Returns two nodes whose loss stops a shard of `default`, but leaves node 0 and a majority of the voters."""
+        shards = [shard for shard in self.placer()["shards"] if shard["keyspace"] == "default"]
+        holders = (sorted(replica["node"] for replica in shard["replicas"]) for shard in shards)
+        return next(nodes[1:] for nodes in holders if nodes[-1] in self.data_nodes)
+
     def wait_exit(self, node: int) -> int:
         wait_until(f"node {node} exits", lambda: node not in self.running(), WAIT_S)
         return int(self.processes[node].returncode)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the files of packaging/monitoring with promtool, and with a Prometheus that scrapes three nodes under load.
+"""Checks the files of packaging/monitoring with promtool, Alertmanager, and a Prometheus that scrapes real nodes.
 
 usage: monitoring.py BINARY [--only PART...]
 """
@@ -22,6 +22,8 @@ sys.path.append(str(Path(__file__).resolve().parent / "access"))
 
 import harness
 import programs
+import shapes
+from alertmanager import RULES, notifications
 from api_clients import b64, exchange
 from cluster import Cluster, Timeout, wait_until
 from fixture import with_users
@@ -47,7 +49,7 @@ class Prometheus:
     def __init__(self, cluster: Cluster, folder: str) -> None:
         self.address, self.folder = ("127.0.0.1", reserve_port()), Path(folder)
         token = cluster.token_file(cluster.add_user("prometheus", [{"action": "monitor"}]))
-        targets = ["{}:{}".format(*cluster.http_address(node)) for node in range(NODES)]
+        targets = ["{}:{}".format(*cluster.http_address(node)) for node in cluster.running()]
         job = {
             "job_name": "quorate",
             "static_configs": [{"targets": targets}],
@@ -215,5 +217,58 @@ def queries(options: argparse.Namespace, folder: str, dice: Random) -> str:
     return f"{len(panels)} panels have data, all metrics of the rules exist, and both show a lost majority"
 
 
+def grouping(_options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    programs.need("amtool")
+    programs.prepare(["amtool", "check-config", str(RULES)])
+
+    def on_all(name: str, **labels: str) -> list[dict[str, str]]:
+        return [{"alertname": f"Quorate{name}", "instance": instance, **labels} for instance in "ab"]
+
+    lags, refuses = on_all("ReplicaLags"), on_all("RefusesWrites", status="504")
+    dead = on_all("NodeDown") + lags + refuses + on_all("NodeChangeStalled")
+    dead += on_all("PlacerBlocked", cause="too_few_zones")
+    full = on_all("DiskFull") + on_all("DiskShort") + on_all("RefusesWrites", status="507") + lags
+    full += on_all("PlacerBlocked", cause="full_target")
+    cases = {
+        "dead nodes": (dead, [["NodeDown"]]),
+        "partition": (on_all("NoLeader") + on_all("Degraded") + lags + refuses, [["Degraded", "NoLeader"]]),
+        "full disks": (full, [["DiskFull"]]),
+        "slow link": (on_all("SlowLink") + on_all("ClocksDisagree") + lags + refuses, [["SlowLink"]]),
+        "three causes": (dead + full + on_all("ReplicaDiffers"), [["DiskFull"], ["NodeDown"], ["ReplicaDiffers"]]),
+        "rate limit": (dead + on_all("RefusesWrites", status="429"), [["NodeDown"], ["RefusesWrites"]]),
+        "no known cause": (lags, [["ReplicaLags"]]),
+    }
+    sent = notifications(folder, {name: alerts for name, (alerts, _) in cases.items()})
+    for name, (_, expected) in cases.items():
+        assert sent[name] == [sorted(names * 2) for names in expected], (name, sent[name])
+    return "each cause gives one notification, and mutes neither another cause nor another cluster"
+
+
+def partial_outage(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    programs.need("prometheus")
+    with Cluster(options.binary, folder, shape=shapes.GROWN) as cluster, Prometheus(cluster, folder) as prometheus:
+
+        def alerts() -> list[Any]:
+            """Pending alerts count too. The cluster has no backup."""
+            found = [alert["labels"] for rule in prometheus.rules() for alert in rule["alerts"]]
+            return [labels for labels in found if labels["alertname"] != "QuorateBackupOld"]
+
+        wait_until("Prometheus is ready", prometheus.is_ready, WAIT_S)
+        wait_until("all nodes are scraped", lambda: len(prometheus.series("up == 1")) == cluster.nodes, WAIT_S)
+        wait_until("the rules have run", lambda: prometheus.series("ALERTS"), WAIT_S)
+        wait_until("a sound cluster has no alert", lambda: not alerts(), WAIT_S)
+        for node in cluster.majority_of_a_shard():
+            cluster.kill(node)
+        signs = {"QuorateNodeDown", "QuorateNoLeader", "QuorateShardsStopped"}
+        wait_until("the outage is noticed", lambda: signs <= {labels["alertname"] for labels in alerts()}, WAIT_S)
+        down = 'ALERTS{alertname="QuorateNodeDown"}'
+        wait_until("both nodes are down", lambda: len(prometheus.series(down)) == 2, WAIT_S)
+        fired = alerts()
+    sent = notifications(folder, {"grown": fired})["grown"]
+    assert sent == [["NodeDown", "NodeDown", "ShardsStopped"]], (sent, fired)
+    return f"the {len(fired)} alerts of two dead nodes give one notification"
+
+
 if __name__ == "__main__":
-    harness.main_of_parts("monitoring", __doc__, {"rules": rules, "queries": queries})
+    parts = (rules, queries, grouping, partial_outage)
+    harness.main_of_parts("monitoring", __doc__, {part.__name__: part for part in parts})

@@ -14,11 +14,12 @@ use std::{
 use crate::files::{empty_folder, failed, install, output, write};
 
 /// File of the package, and its place in the file tree of the machine.
-const FILES: [(&str, &str, u32); 9] = [
+const FILES: [(&str, &str, u32); 10] = [
     ("packaging/quorate.service", "usr/lib/systemd/system/quorate.service", 0o644),
     ("packaging/quorate-backup.service", "usr/lib/systemd/system/quorate-backup.service", 0o644),
     ("packaging/quorate-backup.timer", "usr/lib/systemd/system/quorate-backup.timer", 0o644),
     ("packaging/backup.env", "usr/share/quorate/backup.env", 0o644),
+    ("packaging/monitoring/alertmanager.yml", "usr/share/quorate/monitoring/alertmanager.yml", 0o644),
     ("packaging/monitoring/alerts.yml", "usr/share/quorate/monitoring/alerts.yml", 0o644),
     ("packaging/monitoring/dashboard.json", "usr/share/quorate/monitoring/dashboard.json", 0o644),
     ("packaging/sysusers.conf", "usr/lib/sysusers.d/quorate.conf", 0o644),

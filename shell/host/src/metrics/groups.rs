@@ -8,7 +8,7 @@ use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::{Registry, Unit},
 };
-use types::Role;
+use types::{GroupId, Role};
 
 use super::{leaderless::LeaderlessMetrics, redis::RedisMetrics};
 
@@ -58,6 +58,7 @@ pub(crate) struct GroupMetrics {
     bytes: PerGroup,
     lag_entries: Family<Replica, Gauge>,
     lag_ms: Family<Replica, Gauge>,
+    joining: Family<Replica, Gauge>,
     staleness_ms: PerGroup,
     replica_differs: Family<Replica, Gauge>,
     pending_requests: Gauge,
@@ -98,6 +99,8 @@ impl GroupMetrics {
         registry.register("raft_replica_lag_entries", lag, metrics.lag_entries.clone());
         let lag = "Milliseconds for which a replica has lacked the oldest missing entry, on the leader";
         registry.register("raft_replica_lag_milliseconds", lag, metrics.lag_ms.clone());
+        let joining = "Whether a replica is still being added to its shard, on the leader";
+        registry.register("raft_replica_joining", joining, metrics.joining.clone());
         let age = "Upper bound of the age of this node's replica; absent if unknown";
         registry.register("replica_staleness_milliseconds", age, metrics.staleness_ms.clone());
         let differs =
@@ -106,6 +109,8 @@ impl GroupMetrics {
         registry.register("pending_requests", "Client requests waiting", metrics.pending_requests.clone());
         let space = "Whether disk space permits writes";
         registry.register("disk_has_space", space, metrics.disk_has_space.clone());
+        // A node that starts has no status yet, and must not report a full disk.
+        metrics.disk_has_space.set(1);
         let required = "Free disk space below which puts are rejected";
         let gauge = metrics.disk_required_bytes.clone();
         registry.register_with_unit("disk_required", required, Unit::Bytes, gauge);
@@ -145,6 +150,10 @@ impl GroupMetrics {
         self.hlc_refused.set(status.hlc_refused as i64);
         self.lost_writes.set(status.lost_writes as i64);
         self.slow_log_hand_overs.set(status.log.hand_overs as i64);
+        // A removed node must not keep its last values.
+        self.peer_suspected.clear();
+        self.peer_phi.clear();
+        self.peer_clock_ahead_ms.clear();
         for peer in &status.peers {
             let labels = Peer { peer: peer.node.0 };
             self.peer_suspected.get_or_create(&labels).set(peer.suspected.into());
@@ -158,6 +167,7 @@ impl GroupMetrics {
         // Only a leader knows the lag of others. Values from an earlier leadership of this node would be wrong.
         self.lag_entries.clear();
         self.lag_ms.clear();
+        self.joining.clear();
         self.staleness_ms.clear();
         self.replica_differs.clear();
         // A replica that has moved away must not keep its last values.
@@ -177,7 +187,9 @@ impl GroupMetrics {
                 let labels = GroupRole { group, keyspace, role: role.name() };
                 self.role.get_or_create(&labels).set((of.role == role).into());
             }
-            self.has_leader.get_or_create(&group).set(of.leader.is_some().into());
+            // A replica that a move adds or removes may hear no leader, although its node forwards to one.
+            let leader = of.leader.or_else(|| status.remote_shard(&of.keyspace, of.shard)?.leader);
+            self.has_leader.get_or_create(&group).set(leader.is_some().into());
             let numbers = [
                 (&self.term, of.term),
                 (&self.commit_index, of.commit_index),
@@ -206,6 +218,10 @@ impl GroupMetrics {
                 let labels = Replica { group, keyspace, replica: replica.node.0 };
                 self.lag_entries.get_or_create(&labels).set(replica.lag_entries as i64);
                 self.lag_ms.get_or_create(&labels).set(replica.lag_ms as i64);
+                // Data nodes stay learners of the meta group.
+                self.joining
+                    .get_or_create(&labels)
+                    .set((replica.is_learner && of.group != GroupId::META).into());
             }
         }
     }

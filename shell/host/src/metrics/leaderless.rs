@@ -55,8 +55,16 @@ impl LeaderlessMetrics {
     }
 
     pub fn update(&self, status: &NodeStatus, keys: &PerGroup, bytes: &PerGroup) {
-        self.converging_ms.clear();
-        self.converged_in_ms.clear();
+        // A deleted keyspace must not keep its last values.
+        let LeaderlessMetrics {
+            changes, behind, siblings, long_values, converging_ms, converged_in_ms, ..
+        } = self;
+        for family in
+            [changes, behind, siblings, long_values, converging_ms, converged_in_ms, &self.paxos_majority]
+        {
+            family.clear();
+        }
+        self.peer_lacks.clear();
         let set = |family: &PerGroup, group: &Group, number: u64| {
             family.get_or_create(group).set(number as i64);
         };

@@ -53,6 +53,12 @@ impl Collector for PeerCollector {
             let connected = i64::from(link.connected.load(Ordering::Relaxed));
             ConstGauge::new(connected).encode(family.encode_family(&labels)?)?;
         }
+        let (name, help) = ("peer_round_trip_milliseconds", "Shortest of the last three round trips");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (peer, link) in &links {
+            let (labels, Some(took)) = ([("peer", peer.0)], link.round_trip.sustained()) else { continue };
+            ConstGauge::new(took.as_micros() as f64 / 1_000.0).encode(family.encode_family(&labels)?)?;
+        }
         let help = "Handshakes that failed, by reason";
         let mut family = encoder.encode_descriptor("peer_refusals", help, None, MetricType::Counter)?;
         for kind in RefusalKind::ALL {
