@@ -9,6 +9,7 @@ from random import Random
 from playwright.sync_api import Locator, expect
 
 import harness
+import shapes
 from browser import FULL_NODE, Tab, console_of, open_console
 from cluster import Cluster
 from dev_process import DevProcess
@@ -17,6 +18,10 @@ from lab_process import WAIT_S, Lab
 from relays import Relays
 
 SAFETY, TOLERANCE = "Is my data safe now?", "What can still fail?"
+GREEN_PARTS = """[...document.querySelectorAll('main *')].filter((element) => {
+  const [own, page] = [element, document.body].map((one) => getComputedStyle(one));
+  return own.getPropertyValue('--tone') === page.getPropertyValue('--ok');
+}).length"""
 
 
 def answer(tab: Tab, question: str) -> Locator:
@@ -137,6 +142,38 @@ def minority_login(options: argparse.Namespace, scratch: str, _dice: Random) -> 
     return "a node without a majority accepts a login, and serves the overview and a stream"
 
 
+def outage(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    relays = Relays()
+    with (
+        Cluster(options.binary, scratch, shape=shapes.GROWN, relays=relays) as cluster,
+        console_of(options, cluster, node=0) as tab,
+    ):
+        tab.go("overview")
+        expect_healthy(tab, cluster.nodes)
+        assert tab.page.evaluate(GREEN_PARTS)
+        relays.links[0, 1].delay_s = 0.2
+        expect(tab.page.locator(".answer.warn", has_text="What needs me?")).to_contain_text("slow link to node")
+        tab.screenshot("overview-slow-link")
+        relays.links[0, 1].delay_s = 0
+
+        lost = cluster.majority_of_a_shard()
+        tab.allow(503, 504)
+        for node in lost:
+            cluster.kill(node)
+        expect(answer(tab, "What needs me?")).to_have_text("Nodes {} and {}".format(*lost))
+        expect(answer(tab, SAFETY)).to_have_text("Shards are stopped")
+        expect(answer(tab, TOLERANCE)).to_have_text("No node")
+        expect(tab.page.get_by_role("table", name="Keyspaces")).to_contain_text("of 6 shards stopped")
+        assert not tab.page.evaluate(GREEN_PARTS)
+        tab.review("overview-outage")
+        for page in "shards", "keyspaces":
+            tab.go(page, keyspace="default")
+            expect(tab.page.locator(".notice.bad", has_text="default").first).to_be_visible()
+            assert not tab.page.evaluate(GREEN_PARTS)
+            tab.screenshot(f"{page}-outage")
+    return "a slow link needs the operator, and nothing is green while the voters have a majority but a shard has none"
+
+
 def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     data_dir = str(Path(scratch, "dev"))
 
@@ -162,4 +199,4 @@ def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
 
 PARTS: dict[str, harness.Part] = {"overview": overview, "minority_login": minority_login}
-SHAPELESS_PARTS: dict[str, harness.Part] = {"cut_off": cut_off, "members": members}
+SHAPELESS_PARTS: dict[str, harness.Part] = {"cut_off": cut_off, "members": members, "outage": outage}

@@ -1,11 +1,30 @@
 // The response of `GET /v1/cluster`, as several pages use it.
 import { get } from './api.js';
-import { bytes } from './format.js';
+import { withCode } from './explain.js';
+import { bytes, sentence } from './format.js';
+import { notice } from './ui.js';
 
-/** The cluster's state. Each keyspace includes its details, and data nodes have their own membership. */
+/** The health at a node that joins. */
+const UNKNOWN = { state: 'unknown', says: 'This node does not know the shards yet.', keyspaces: [], full_nodes: [] };
+
+/** The tone of each state of health. The server alone judges it. @type {Record<string, import('./ui.js').Tone>} */
+export const HEALTH_TONES = { ok: 'ok', at_risk: 'warn', impaired: 'bad', outage: 'bad', unknown: 'warn' };
+
+/** The problems that make requests fail or weaken them. @param {{problems: any[]}} cluster */
+export const disruptions = ({ problems }) => problems.filter(({ serves }) => serves !== 'everything');
+
+/** @param {{problems: any[]}} health Of the cluster, or of a keyspace. */
+export const disruptionNotices = (health) =>
+  disruptions(health).map(({ message }) => notice('bad', null, withCode(sentence(message))));
+
+/** The cluster's state. Each keyspace includes its details and health, and data nodes have their own membership. */
 export async function getCluster() {
   const cluster = await get('/v1/cluster');
-  for (const [at, keyspace] of cluster.keyspaces.entries()) Object.assign(keyspace, cluster.keyspace_details?.[at]);
+  cluster.health ??= UNKNOWN;
+  const judged = new Map(cluster.health.keyspaces.map((/** @type {any} */ health) => [health.name, health]));
+  for (const [at, keyspace] of cluster.keyspaces.entries())
+    Object.assign(keyspace, cluster.keyspace_details?.[at], { health: judged.get(keyspace.name) });
+  cluster.problems = cluster.health.keyspaces.flatMap((/** @type {any} */ health) => health.problems);
   for (const node of cluster.nodes) {
     const hasJoined = node.membership === 'learner' && !node.changing;
     if (hasJoined && cluster.data_nodes?.includes(node.node)) node.membership = 'data node';

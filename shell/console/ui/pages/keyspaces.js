@@ -2,7 +2,7 @@
 
 import { cli } from '../lib/action.js';
 import { Problem, get, path, request } from '../lib/api.js';
-import { getCluster, silentNodes, sizeOf } from '../lib/cluster.js';
+import { disruptionNotices, getCluster, silentNodes, sizeOf } from '../lib/cluster.js';
 import { confirmName } from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
 import { bytes, count, duration, list, nodeList, plural } from '../lib/format.js';
@@ -13,7 +13,7 @@ import { FIELDS, editContract, explanationView } from './keyspaces/contract.js';
 /** @typedef {import('./keyspaces/contract.js').Keyspace} Keyspace */
 /** @typedef {{node: number, leads: number, lag_entries: number?, lag_ms: number?, degraded: boolean}} Replica */
 /**
- * @typedef {{name: string, keys: number, bytes: number, stream_bytes: number?, failures_tolerated: number?,
+ * @typedef {{name: string, keys: number, bytes: number, stream_bytes: number?, health: any,
  *   replicas: Replica[], silent: number[]}} Usage
  */
 /** @typedef {() => Promise<{usage: Map<string, Usage>, note: import('../lib/dom.js').Child}>} UsageReader */
@@ -149,6 +149,7 @@ function showOne(page, name, readUsage) {
       { label: 'Shards', key: String },
     );
     return [
+      used?.health && disruptionNotices(used.health),
       h(
         'div.stats',
         toleranceView(explanation, used),
@@ -180,11 +181,11 @@ function showOne(page, name, readUsage) {
 
 /** @param {{failures_survived: number, replicas: number}} explanation @param {Usage | undefined} usage */
 function toleranceView({ failures_survived: designed, replicas }, usage) {
-  if (!usage) return stat('May fail by contract', `${designed} of ${replicas}`, 'replicas, if all of them run');
-  const { failures_tolerated: spare, silent } = usage;
+  if (!usage?.health) return stat('May fail by contract', `${designed} of ${replicas}`, 'replicas, if all of them run');
+  const [spare, silent] = [usage.health.failures_tolerated, usage.silent];
   const without = silent.length ? `without the silent ${nodeList(silent)}` : null;
-  if (spare === null) return stat('May fail now', 'No majority', without);
-  return stat('May fail now', `${spare} of ${replicas}`, `replicas, ${without ?? 'with a majority left'}`);
+  if (spare === null) return stat('May fail now', 'None', without);
+  return stat('May fail now', `${spare} of ${replicas}`, `replicas, ${without ?? 'while writes continue'}`);
 }
 
 /** @param {Usage} usage */

@@ -1,6 +1,7 @@
 // The shards of balanced keyspaces on their nodes, and the placer's moves.
 import { act, cli } from '../lib/action.js';
 import { get, request } from '../lib/api.js';
+import { disruptionNotices, getCluster } from '../lib/cluster.js';
 import { h } from '../lib/dom.js';
 import { withCode } from '../lib/explain.js';
 import { plural, sentence } from '../lib/format.js';
@@ -11,10 +12,11 @@ const REFRESH_MS = 1000;
 /** Keyspaces on one page. */
 const MAPS = 4;
 
-/** @param {{is_held: boolean, is_settled: boolean}} placer */
-function stateOf({ is_held, is_settled }) {
+/** @param {{is_held: boolean, is_settled: boolean}} placer @param {{state: string}} health */
+function stateOf({ is_held, is_settled }, { state }) {
+  if (state === 'outage') return badge('shards are stopped', 'bad');
   if (is_held) return badge('held', 'warn');
-  return is_settled ? badge('settled', 'ok') : badge('at work', 'info');
+  return is_settled ? badge('settled', state === 'ok' ? 'ok' : '') : badge('at work', 'info');
 }
 
 /** @param {import('../lib/router.js').Page} page */
@@ -50,6 +52,7 @@ export default function show(page) {
       const create = cli('keyspace create', { shards: 12, placement: 'balanced' }, 'orders');
       return card(null, empty('No keyspace is balanced', 'Further nodes add capacity only to such keyspaces.', create));
     }
+    const cluster = await getCluster();
     const moving = moves.slice(placer.moves, 10);
     const list = table(
       [
@@ -61,7 +64,8 @@ export default function show(page) {
     );
     const count = h('span.grow.muted', `${plural(placer.moves.length, 'move')} under way`);
     return [
-      h('div.row', stateOf(placer), count, legend(), toggle(placer.is_held)),
+      h('div.row', stateOf(placer, cluster.health), count, legend(), toggle(placer.is_held)),
+      disruptionNotices(cluster),
       placer.obstacles.map(({ message }) => notice('warn', null, withCode(sentence(message)))),
       names.rows.map((name) => card(name, h('div.shard-frame', { tabindex: 0 }, shardMap(placer, name)))),
       names.bar,

@@ -23,6 +23,14 @@ const causeOf = (/** @type {any} */ request) => request.cause ?? 'unknown';
 const keyOf = (/** @type {any} */ request) =>
   request.key == null ? '–' : printable(request.key, 512) + (request.key_truncated ? '…' : '');
 
+/** The slow links of requests that waited for other nodes, or else the usual reason. @param {any[]} group */
+function reasonOf(group) {
+  const cause = causeOf(group[0]);
+  const links = group.flatMap((r) => r.slow_links.map((/** @type {any} */ { peer }) => `${r.node}–${peer}`));
+  const isRemote = ['forward', 'quorum', 'leader'].includes(cause);
+  return isRemote && links.length ? `Slow links: ${[...new Set(links)].join(', ')}.` : REASONS[cause];
+}
+
 /** One row for each longest phase, the most recent first. @param {any[]} requests */
 function causes(requests) {
   const groups = [...new Set(requests.map(causeOf))].map((cause) => requests.filter((r) => causeOf(r) === cause));
@@ -33,7 +41,7 @@ function causes(requests) {
       { title: 'Slowest', class: 'num', cell: (group) => micros(Math.max(...group.map((r) => r.took_us))) },
       { title: 'Last', cell: ([newest]) => time(newest.time_ms) },
       { title: 'Sent to', cell: (group) => nodeList([...new Set(group.map((r) => r.node))].sort((a, b) => a - b)) },
-      { title: 'Usual reason', class: 'wrap long', cell: ([newest]) => REASONS[causeOf(newest)] },
+      { title: 'Usual reason', class: 'wrap long', cell: reasonOf },
     ],
     groups,
     { label: 'Causes' },
@@ -50,6 +58,9 @@ function phases(request) {
     h('summary', causeOf(request) + share),
     facts([
       ...entered.map(([name, us]) => [name, h('span.remaining', meter(us / request.took_us, name), micros(us))]),
+      request.shard !== null && ['shard', `${request.shard}`],
+      request.peer !== null && ['peer', `node ${request.peer}`],
+      ...request.slow_links.map((/** @type {any} */ link) => [`link to ${link.peer}`, duration(link.round_trip_ms)]),
       request.address && ['client', request.address],
       request.trace_id && ['trace', h('code', request.trace_id)],
     ]),

@@ -1,47 +1,35 @@
 // The three answers at the top of the overview, the warnings, and the changes in progress.
-import { isSilent, silentNodes } from '../../lib/cluster.js';
+import { disruptions, HEALTH_TONES, silentNodes } from '../../lib/cluster.js';
 import { h } from '../../lib/dom.js';
 import { withCode } from '../../lib/explain.js';
 import { capital, count, duration, list, nodeList, plural, sentence } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { card, empty, meter, toneIcon } from '../../lib/ui.js';
-import { lacksMajority } from './nodes.js';
 
 /** @typedef {[tone: string, title: string, text: import('../../lib/dom.js').Child]} Answer */
 
-/** @param {any[]} keyspaces */
-const named = (keyspaces) =>
-  keyspaces.length > 3 ? plural(keyspaces.length, 'keyspace') : list(keyspaces.map((keyspace) => keyspace.name));
+/** @type {Record<string, string>} */
+const VERDICTS = { ok: 'Yes', at_risk: 'Yes, with fewer copies', impaired: 'Writes are impaired', unknown: 'Unknown' };
 
-/** @param {any[]} nodes */
-const unhealthyNodes = (nodes) =>
-  nodes.filter((node) => !isSilent(node) && node.status?.healthy === false).map(({ node }) => node);
-
-/** @param {{nodes: any[], keyspaces: any[], tolerance: any, observer: number}} cluster @returns {Answer} */
-function safety({ nodes, keyspaces, tolerance, observer }) {
-  const members = nodes.filter((node) => node.membership !== 'invited');
-  const silent = silentNodes(nodes);
-  const unhealthy = unhealthyNodes(nodes);
-  const leaderless = keyspaces.filter((keyspace) => keyspace.shards_without_leader > 0);
-  const degraded = keyspaces.filter((keyspace) => keyspace.replicas.some((/** @type {any} */ r) => r.degraded));
-  const silence = silent.length ? `Node ${observer} does not hear from ${nodeList(silent)}. ` : '';
+/** @param {any} cluster @returns {Answer} */
+function safety({ health, nodes, tolerance }) {
   if (tolerance.failures === null)
-    return ['bad', 'No majority in reach', `${silence}Other nodes may have a majority on their side.`];
-  if (keyspaces.some(lacksMajority))
-    return ['bad', 'A majority is missing', `${silence}Shards of ${named(keyspaces.filter(lacksMajority))} have none.`];
-  if (leaderless.length)
-    return ['bad', 'A leader is missing', `${silence}Writes to ${named(leaderless)} have to wait.`];
-  if (degraded.length) return ['warn', 'Partly degraded', `Some writes to ${named(degraded)} are only provisional.`];
-  if (silent.length) return ['warn', 'Yes, with fewer copies', `${silence}A majority serves requests.`];
-  if (unhealthy.length) return ['warn', 'Not on every node', `The health check fails on ${nodeList(unhealthy)}.`];
-  if (members.length === 1) return ['warn', 'On one disk only', 'The node serves requests, but has no replica.'];
-  return ['ok', 'Yes', `All ${members.length} nodes respond, and no keyspace lacks a leader.`];
+    return ['bad', 'No majority in reach', `${health.says} Other nodes may have a majority on their side.`];
+  if (health.state === 'outage') return ['bad', 'Shards are stopped', health.says];
+  if (health.state === 'ok' && nodes.length === 1) return ['warn', 'On one disk only', health.says];
+  return [HEALTH_TONES[health.state], VERDICTS[health.state], health.says];
 }
 
-/** @param {{failures: number | null, says: string}} tolerance @returns {Answer} */
-function budget({ failures, says }) {
-  if (failures) return ['ok', plural(failures, 'node'), says];
-  return failures === 0 ? ['warn', 'No node', says] : ['bad', 'Unknown from here', says];
+/** @param {{state: string, says: string, failures_tolerated: number?, keyspaces: any[]}} health @returns {Answer} */
+function budget({ state, says, failures_tolerated: spare, keyspaces }) {
+  if (state === 'unknown') return ['warn', 'Unknown', says];
+  const weakest = keyspaces.filter((keyspace) => keyspace.failures_tolerated === spare).map(({ name }) => name);
+  const names = weakest.length > 3 ? plural(weakest.length, 'keyspace') : list(weakest);
+  if (spare === null) return ['bad', 'No node', `Too much has failed already for ${names}.`];
+  if (spare === 0) return ['warn', 'No node', `The next failure can stop writes to ${names}.`];
+  const zones = [...new Set(keyspaces.flatMap((keyspace) => keyspace.vital_zones))];
+  const vital = zones.length ? ` So can the loss of zone ${zones.join(' or ')}.` : '';
+  return [vital ? 'warn' : 'ok', plural(spare, 'node'), `${spare + 1} failures can stop writes to ${names}.${vital}`];
 }
 
 /** The warnings as sentences. All suspicions of one node become one sentence. @param {{message: string}[]} listed */
@@ -67,7 +55,7 @@ function findings({ nodes, observer, warnings: listed }) {
 
 /** @param {any} cluster @returns {Answer} */
 function needs(cluster) {
-  const { nodes, attention, tolerance, warnings_omitted: omitted } = cluster;
+  const { nodes, attention, health, problems, warnings_omitted: omitted } = cluster;
   /** @type {[number, string][]} */
   const kinds = [
     [attention.lost_writes, 'lost write'],
@@ -76,24 +64,25 @@ function needs(cluster) {
     [attention.siblings, 'sibling'],
   ];
   const items = kinds.filter(([n]) => n > 0).map(([n, noun]) => plural(n, noun));
-  const total = findings(cluster).length + omitted;
+  const texts = findings(cluster);
   const link = items.length > 0 && h('a', { href: href('attention') }, `Review ${list(items)}`);
   const waiting = plural(attention.pending, 'provisional write');
-  if (tolerance.failures === null) {
-    const pending = attention.pending ? ` This side holds ${waiting}.` : '';
-    return ['bad', 'The silent nodes', [`Check their processes and the network.${pending} `, link]];
-  }
-  const [silent, unhealthy] = [silentNodes(nodes), unhealthyNodes(nodes)];
-  if (silent.length + unhealthy.length) {
+  const tone = attention.lost_writes || disruptions(cluster).length ? 'bad' : 'warn';
+  const [silent, full] = [silentNodes(nodes), health.full_nodes];
+  if (silent.length + full.length) {
     const steps = [
       silent.length > 0 && `Check the process and the network of the silent ${nodeList(silent)}. `,
-      unhealthy.length > 0 && `The health check fails on ${nodeList(unhealthy)}. `,
+      full.length > 0 && `Free disk space on ${nodeList(full)}. `,
+      attention.pending > 0 && `This side holds ${waiting}. `,
     ];
-    return [attention.lost_writes ? 'bad' : 'warn', capital(nodeList([...silent, ...unhealthy])), [steps, link]];
+    return [tone, capital(nodeList([...new Set([...silent, ...full])])), [steps, link]];
   }
-  if (items.length) return [attention.lost_writes ? 'bad' : 'warn', items[0], link];
+  const [worst] = [...disruptions(cluster), ...problems];
+  if (worst) return [tone, plural(problems.length, 'problem'), [withCode(sentence(worst.message)), ' ', link]];
+  if (items.length) return [tone, items[0], link];
   if (attention.pending) return ['warn', waiting, 'Reconciliation starts by itself once a leader is in reach.'];
-  if (total) return ['warn', plural(total, 'warning'), 'No write waits for a decision.'];
+  if (texts.length) return ['warn', plural(texts.length + omitted, 'warning'), withCode(texts[0])];
+  if (health.state !== 'ok') return ['warn', 'Unknown', health.says];
   return ['ok', 'Nothing', 'There is no warning, and no write waits for a decision.'];
 }
 
@@ -111,14 +100,14 @@ export const answers = (cluster) =>
   h(
     'div.cols',
     tile('Is my data safe now?', safety(cluster)),
-    tile('What can still fail?', budget(cluster.tolerance)),
+    tile('What can still fail?', budget(cluster.health)),
     tile('What needs me?', needs(cluster)),
   );
 
 /** @param {any} cluster */
 export function warnings(cluster) {
   const [listed, omitted] = [findings(cluster), cluster.warnings_omitted];
-  if (!listed.length) return empty('No warnings', 'Silent nodes, lagging replicas and full disks appear here.');
+  if (!listed.length) return empty('No warnings', 'Stopped shards, silent nodes, slow links and full disks appear here.');
   const items = listed.map((text) => h('li.warn', toneIcon('warn'), h('span', withCode(text))));
   return h('ul.findings', { tabindex: 0 }, items, omitted > 0 && h('li.muted', `${count(omitted)} more are omitted.`));
 }

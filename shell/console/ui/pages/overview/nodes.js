@@ -1,5 +1,5 @@
 // Nodes, links and keyspaces of `GET /v1/cluster`, for the drawing and as tables.
-import { isSilent, sizeOf } from '../../lib/cluster.js';
+import { HEALTH_TONES, isSilent, sizeOf } from '../../lib/cluster.js';
 import { h } from '../../lib/dom.js';
 import { bytes, compact, count, duration, list, nodeList, plural } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
@@ -12,19 +12,18 @@ import { badge, table } from '../../lib/ui.js';
  * @property {{replicas: any[], [field: string]: any}[]} keyspaces
  * @property {number | null} leader
  * @property {{failures: number | null}} tolerance
+ * @property {{state: string, full_nodes: number[]}} health
+ * @property {{cause: string, nodes: number[]}[]} problems
+ * @property {{node: number?, message: string}[]} warnings
  */
 
-/** A replica that is this far behind is shown as lagging. */
-const LAG_MS = 1000;
-/** A link with this round trip is shown as slow. */
-const SLOW_MS = 100;
 /** A larger cluster shows only the faulty links between responding nodes. */
 const ALL_LINKS_NODES = 16;
 const TONES = { ok: 'ok', leader: 'ok', warn: 'warn', paused: 'warn', down: 'bad', absent: '' };
 
-/** Whether a shard lacks a majority that its contract needs. @param {any} keyspace */
-export const lacksMajority = (keyspace) =>
-  keyspace.failures_tolerated === null && keyspace.contract.on_partition !== 'accept';
+/** @type {Record<string, string>} */
+const SERVICES = { reads: 'refuses puts', provisional: 'degraded', everything: 'fewer copies' };
+
 /** @param {number | null | undefined} us */
 const micros = (us) => duration(us == null ? null : us / 1000);
 
@@ -40,6 +39,7 @@ const summary = (replicas) => ({
 function describe(cluster, node) {
   const work = summary(cluster.keyspaces.flatMap(({ replicas }) => replicas.filter((r) => r.node === node.node)));
   const leadsMeta = node.node === cluster.leader;
+  const lags = cluster.problems.some(({ cause, nodes }) => cause === 'lag' && nodes.includes(node.node));
   /** The first condition that holds is the state. @type {[unknown, DrawnNode['state'], string][]} */
   const states = [
     [node.membership === 'invited', 'absent', 'invited'],
@@ -48,9 +48,10 @@ function describe(cluster, node) {
     [!['voter', 'data node'].includes(node.membership), 'absent', node.membership],
     [cluster.tolerance.failures === null, 'warn', 'no majority'],
     [work.degraded, 'warn', 'degraded'],
-    [node.status?.ready === false, 'warn', 'not ready'],
-    [node.status?.healthy === false, 'warn', 'disk full'],
-    [work.lagMs >= LAG_MS, 'warn', `lags ${duration(work.lagMs)}`],
+    [cluster.health.full_nodes.includes(node.node), 'warn', 'disk full'],
+    [lags, 'warn', work.lagMs ? `lags ${duration(work.lagMs)}` : 'lags'],
+    // A stopped shard makes all nodes unready, although they serve the other shards.
+    [node.status?.ready === false && cluster.health.state !== 'outage', 'warn', 'not ready'],
     [work.leads, 'leader', work.leads > 1 ? `leader ×${work.leads}` : 'leader'],
     [leadsMeta, 'leader', 'meta leader'],
   ];
@@ -82,7 +83,7 @@ export function zones(cluster, isSelected) {
  * @param {Cluster} cluster @param {number} a @param {number} b @param {boolean} selected
  * @returns {import('../../lib/drawing.js').DrawnLink | null}
  */
-export function linkOf({ nodes }, a, b, selected) {
+export function linkOf({ nodes, warnings }, a, b, selected) {
   const ends = nodes.filter(({ node }) => node === a || node === b);
   const isSparse = nodes.length > ALL_LINKS_NODES && !selected;
   if (ends.some((end) => end.membership === 'invited' || (isSparse && (end.silent || !end.status)))) return null;
@@ -96,7 +97,10 @@ export function linkOf({ nodes }, a, b, selected) {
   if (views.some((view) => !view.connected || view.suspected))
     return { state: 'cut', label: label('silent'), selected };
   const us = Math.max(...views.map((view) => view.round_trip_us ?? 0));
-  const state = us >= SLOW_MS * 1000 ? 'slow' : 'ok';
+  const isSlow = warnings.some(
+    ({ node, message }) => (node === a || node === b) && message.match(`slow link to .*node ${a + b - node} `),
+  );
+  const state = isSlow ? 'slow' : 'ok';
   if (isSparse && state === 'ok') return null;
   const text = us && !selected && (nodes.length <= 5 || state === 'slow') ? micros(us) : undefined;
   return { state, text, label: label(us ? `round trip ${micros(us)}` : 'connected'), selected };
@@ -144,11 +148,13 @@ export function nodeTable(cluster) {
 /** @param {Cluster} cluster @param {ReturnType<typeof import('../../lib/ui.js').pager>} pager */
 export function keyspaceTable({ keyspaces }, pager) {
   const { rows, bar } = pager.slice(keyspaces, 10);
-  const state = (/** @type {Cluster['keyspaces'][0]} */ keyspace) => {
-    const { shards_without_leader: missing, replicas } = keyspace;
-    if (summary(replicas).degraded) return badge('degraded', 'warn');
-    if (lacksMajority(keyspace)) return badge('no majority in reach', 'bad');
-    return missing ? badge(`${plural(missing, 'shard')} without a leader`, 'bad') : badge('serving', 'ok');
+  const state = (/** @type {Cluster['keyspaces'][0]} */ { health }) => {
+    if (!health) return badge('unknown');
+    const [worst] = health.problems;
+    const cause = worst?.cause === 'no_quorum' ? ': no majority in reach' : '';
+    const stopped = `${health.stopped_shards} of ${plural(health.shards, 'shard')} stopped${cause}`;
+    const text = health.stopped_shards ? stopped : (SERVICES[worst?.serves] ?? 'serving');
+    return badge(text, HEALTH_TONES[health.state]);
   };
   const leaders = (/** @type {Cluster['keyspaces'][0]} */ { replicas }) => {
     const ids = replicas.filter((replica) => replica.leads).map((replica) => replica.node);

@@ -34,7 +34,7 @@ const MARKS = {
   start: ['M-3 4l8 5-8 5z', ['started']],
   stop: ['M-4 5h8v8h-8z', ['stopped']],
   'move or upgrade': ['M0 5a4 4 0 1 0 .01 0z', ['membership', 'moved', 'snapshot', 'upgraded']],
-  'other problem': ['M0 4l5 10h-10z', ['no_leader', 'slow_log', 'damaged', 'history_lost']],
+  'other problem': ['M0 4l5 10h-10z', ['no_leader', 'slow_log', 'slow_link', 'damaged', 'history_lost']],
 };
 
 /** Pairs the beginnings of states with their ends. @param {NodeEvent[]} events @param {number} now */
@@ -66,7 +66,7 @@ function spansOf(events, now) {
 const mark = (name, x, title) =>
   s('svg', { x, 'data-mark': name }, s('path', { d: MARKS[name][0] }, title && s('title', title)));
 
-/** @param {{events: NodeEvent[], nodes: any[], now_ms: number}} timeline @param {number} since */
+/** @param {{events: NodeEvent[], summary: NodeEvent[], nodes: any[], now_ms: number}} timeline @param {number} since */
 function picture({ events, nodes, now_ms: now }, since) {
   const from = Math.min(Math.max(since, events[0]?.at_ms ?? now), now - 10e3);
   const share = (/** @type {number} */ ms) => Math.min(Math.max((ms - from) / (now - from), 0), 1) * 100;
@@ -135,7 +135,7 @@ export function timeline(page) {
   function view() {
     const period = Object.keys(PERIODS).find((id) => id === page.params.get('period')) ?? '24h';
     const [since, onlyProblems] = [data.now_ms - PERIODS[period][1], page.params.get('events') === 'problems'];
-    const listed = data.events.filter((event) => event.last_ms >= since && (event.problem || !onlyProblems));
+    const listed = data.summary.filter((event) => event.last_ms >= since && (event.problem || !onlyProblems));
     const { rows, bar } = pages.slice(listed.reverse(), 6);
     const list = table(
       [
