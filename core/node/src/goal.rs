@@ -90,8 +90,14 @@ impl<'a> Goal<'a> {
             // A placement does not record who has voted. A replica is erased only after it has listed such writes.
             return self.state_of(learner).is_some() || self.is_lost(learner);
         }
-        self.state_of(learner) != Some(NodeState::Active)
-            && self.topology.stages.iter().any(|stage| stage.replicas.contains(&learner))
+        // An active learner awaits its first vote, unless its removal was cancelled.
+        let is_active = self.state_of(learner) == Some(NodeState::Active);
+        self.topology
+            .stages
+            .iter()
+            .rev()
+            .skip(is_active.into())
+            .any(|stage| stage.replicas.contains(&learner))
     }
 
     /// Whether these members rule out every change by a leader with an earlier placement.

@@ -25,8 +25,16 @@ pub trait File: Send + Sync + fmt::Debug {
     fn is_empty(&self) -> Result<bool, DiskError> {
         Ok(self.len()? == 0)
     }
+    /// The part of the length that takes no space on the disk, because it was never written.
+    fn hole_bytes(&self) -> Result<u64, DiskError> {
+        Ok(0)
+    }
     /// Fills `buffer` from `offset`; reading past the end is an error.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+    /// Like [`File::read_at`], but from the device: the operating system's cache neither serves nor keeps the bytes.
+    fn read_uncached_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.read_at(offset, buffer)
+    }
     /// Loads a part of the file into the operating system's cache, if there is one. The part may pass the file's end.
     fn read_ahead(&self, _part: Range<u64>) {}
     /// Writes all of `bytes` at `offset`, extending the file if needed.

@@ -1,7 +1,8 @@
 //! The file `RESERVE`: disk space that a node holds for itself, because other programs can take all free space.
 //!
 //! A node that starts, or meets a peer that has restarted, must write a few small files. On a full disk it shortens the
-//! reserve first, and afterwards takes back the space that is left. The file's content has no meaning.
+//! reserve first, and afterwards takes back the space that is left. A replica that leaves a full disk borrows
+//! from the reserve in the same way. The file's content has no meaning.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -11,6 +12,8 @@ use crate::{DiskError, Files};
 pub const RESERVE_FILE: &str = "RESERVE";
 /// Full length of the file.
 pub const RESERVE_BYTES: u64 = 4 * 1024 * 1024;
+/// Part of the file that is kept for the next start.
+const START_BYTES: u64 = 1024 * 1024;
 /// Length of one write.
 const STEP_BYTES: u64 = 64 * 1024;
 
@@ -31,6 +34,21 @@ pub fn with_room<T>(files: &dyn Files, bytes: u64, work: impl FnOnce() -> T) -> 
     file.sync()?;
     let result = work();
     fill(files).map(|()| result)
+}
+
+/// Like [`with_room`], for work that must not use up the space for the next start.
+///
+/// # Errors
+/// Also [`DiskError::NoSpace`], before `work` has run.
+pub(crate) fn borrow<T>(files: &dyn Files, bytes: u64, work: impl FnOnce() -> T) -> Result<T, DiskError> {
+    let spare_bytes = match files.open(RESERVE_FILE) {
+        Err(DiskError::NotFound(_)) => 0,
+        opened => opened?.len()?.saturating_sub(START_BYTES),
+    };
+    if files.free_bytes()?.saturating_add(spare_bytes) < bytes {
+        return Err(DiskError::NoSpace);
+    }
+    with_room(files, bytes, work)
 }
 
 /// Creates the reserve, or extends it to its full length, as far as the disk has room.
@@ -58,6 +76,16 @@ pub fn fill(files: &dyn Files) -> Result<(), DiskError> {
 mod tests {
     use super::*;
     use crate::{MemFiles, PeerRecords};
+
+    #[test]
+    fn a_loan_leaves_room_for_a_start() {
+        let files = MemFiles::new();
+        fill(&files).expect("there is room");
+        files.set_capacity(Some(files.used_bytes()));
+        let most = RESERVE_BYTES - START_BYTES;
+        assert_eq!(borrow(&files, most, || files.free_bytes()), Ok(Ok(most)));
+        assert_eq!(borrow(&files, most + 1, || ()), Err(DiskError::NoSpace));
+    }
 
     #[test]
     fn the_reserve_lets_a_full_disk_take_records() {

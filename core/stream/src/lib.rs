@@ -26,8 +26,8 @@ pub use api::*;
 pub use codec::{decode, encode, encoded_bytes};
 pub use machine::{
     EMPTIED_MEMBERSHIP, Gaps, ListState, LocatedBlocks, Machine, TxnEffects, Writes, answer, by_shard_clock,
-    create_revision, export, list_state, locate, needs_all_replicas, needs_clock, new_starts, next_copy,
-    wants_tick,
+    create_revision, export, has_assigned_file, list_state, locate, needs_all_replicas, needs_clock,
+    new_starts, next_copy, wants_tick,
 };
 pub use validate::validate_name;
 pub use versions::RuleSet;

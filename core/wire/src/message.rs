@@ -117,8 +117,8 @@ pub struct SegmentBlock {
     /// Absent in a request. Empty if the sender does not have the block intact.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub data: Option<bytes::Bytes>,
-    /// In a request, the receiver only verifies its copy. In a response, that copy is intact and durable, and `data` is
-    /// empty. The field needs cluster version 7.
+    /// In a request, the receiver only verifies its copy. In a response, that copy is intact and durable, or the group
+    /// has removed the segment; `data` is then empty. The field needs cluster version 7.
     #[prost(bool, tag = "6")]
     pub is_check: bool,
 }

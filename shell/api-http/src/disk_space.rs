@@ -46,8 +46,7 @@ async fn defragment(state: RequestState) -> Result<Json<Defragmented>, HttpProbl
 
 /// The disk's status as a field of a body.
 pub(super) fn in_body(status: DiskStatus) -> api::DiskStatus {
-    let DiskStatus { free_bytes, required_bytes, room, state_file_bytes, usage: _, shrink_lacks_bytes } =
-        status;
+    let DiskStatus { free_bytes, required_bytes, room, state_file_bytes, shrink_lacks_bytes, .. } = status;
     api::DiskStatus {
         free_bytes,
         required_bytes,
@@ -90,7 +89,11 @@ pub(super) fn warning(disk: &DiskStatus) -> Option<String> {
     let shrink = disk.shrink_lacks_bytes.map_or(String::new(), |lacks| {
         format!("; returning unused space of the state file needs {} MiB free", lacks.div_ceil(MIB))
     });
-    Some(format!("{refused} ({free} MiB free, puts need {required} MiB){shrink}"))
+    let pages = match disk.free_pages_bytes / MIB {
+        0 => String::new(),
+        mib => format!("; `quorate defragment` returns about {mib} MiB of free pages to the file system"),
+    };
+    Some(format!("{refused} ({free} MiB free, puts need {required} MiB){pages}{shrink}"))
 }
 
 #[cfg(test)]
@@ -100,6 +103,7 @@ mod tests {
     fn status(free_mib: u64, room: SpaceLevel) -> DiskStatus {
         DiskStatus {
             free_bytes: Some(free_mib * MIB),
+            free_pages_bytes: 0,
             required_bytes: 128 * MIB,
             room,
             state_file_bytes: 0,

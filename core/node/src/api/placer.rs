@@ -87,6 +87,8 @@ pub struct NodeLoad {
     pub capacity_bytes: u64,
     /// The unused part of that size.
     pub free_bytes: u64,
+    /// The condition that keeps replicas on a departing node, as a sentence with the next step.
+    pub obstacle: Option<String>,
 }
 
 /// One shard of a balanced keyspace.

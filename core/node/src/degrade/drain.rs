@@ -27,7 +27,9 @@ impl Fallback {
         // The replica is back at an earlier state after a restart, and while it installs a snapshot.
         let is_current =
             replica.leader.is_some() && replica.is_sound && self.applied_index == self.highest_index;
-        if !self.releases.is_complete && is_current && self.is_leaving() && !replica.has_vote {
+        // A disk without a number has never requested a reservation.
+        let knows_all = (is_current && !replica.has_vote) || self.log.holder(context).is_none();
+        if !self.releases.is_complete && self.is_leaving() && knows_all {
             self.release_page(context)?;
         }
         Ok(self.releases.is_complete && self.log.len() == 0)

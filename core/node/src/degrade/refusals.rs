@@ -75,7 +75,8 @@ impl Fallback {
                 format!("{WITH_A_MAJORITY}; `quorate differences` lists the writes that wait for you");
             return Some(Problem::not_applied(ErrorCode::Overloaded, message, next_step));
         }
-        if context.room() < SpaceLevel::Everything {
+        // A leaving node writes only the releases of its reservations.
+        if context.room() < if self.is_leaving() { SpaceLevel::Freeing } else { SpaceLevel::Everything } {
             return Some(problems::no_space(&[context.config.node]));
         }
         context.is_memory_full().then(|| {

@@ -1,16 +1,37 @@
 //! Checkpoints of the state store: when a checkpoint begins, and how it ends.
 
 use storage::{CheckpointDone, CheckpointJob};
-use types::{Limits, Now};
+use types::{GroupId, Limits, Now};
 
 use super::{Disk, pacing::MemtableAllowance};
+use crate::{api::Output, outbox::Outbox};
 
 /// Pause after a checkpoint that found no space.
 const CHECKPOINT_RETRY_MS: u64 = 1_000;
 /// Shortest time between checkpoints that only remove segment files or deletions.
 const SWEEP_EVERY_MS: u64 = 2_000;
 
+/// The state of a checkpoint that has only the meta group. It takes turns with the attempts at a whole checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SmallCheckpoint {
+    Needless,
+    /// The last whole checkpoint has found no space.
+    Allowed,
+    Running,
+}
+
 impl Disk {
+    /// Stores the meta group alone if the disk has no room for a whole checkpoint. A replica can then still leave.
+    pub fn checkpoint_meta_if_full(&mut self, now: Now, out: &mut Outbox) {
+        if self.small_checkpoint == SmallCheckpoint::Allowed
+            && let Some(job) = self.store.begin_small_checkpoint(GroupId::META)
+        {
+            self.small_checkpoint = SmallCheckpoint::Running;
+            self.checkpoint_times.begin(now);
+            out.push(Output::Checkpoint(job));
+        }
+    }
+
     /// Checks at intervals whether a checkpoint would remove segment files or deletions.
     pub fn sweep_wants_checkpoint(&mut self, now: Now) -> bool {
         if now.mono_ms < self.sweep_at_ms {
@@ -48,6 +69,7 @@ impl Disk {
     pub fn finish_checkpoint(&mut self, now: Now, done: CheckpointDone) {
         self.checkpoint_times.end(now);
         self.store.finish_checkpoint(done);
+        self.small_checkpoint = SmallCheckpoint::Needless;
         self.shrink_after_checkpoint();
     }
 
@@ -55,6 +77,10 @@ impl Disk {
     pub fn abort_checkpoint(&mut self, now: Now) {
         self.checkpoint_times.end(now);
         self.store.abort_checkpoint();
+        self.small_checkpoint = match self.small_checkpoint {
+            SmallCheckpoint::Running => SmallCheckpoint::Needless,
+            SmallCheckpoint::Needless | SmallCheckpoint::Allowed => SmallCheckpoint::Allowed,
+        };
         self.shrink_after_checkpoint();
         self.checkpoint_not_before_ms = now.mono_ms + CHECKPOINT_RETRY_MS;
     }

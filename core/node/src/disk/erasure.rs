@@ -66,6 +66,7 @@ impl Disk {
         if !self.is_erasing(group) {
             let Erasure { keyspace, member } = &self.erasures[&group];
             types::mark!("replica_erased");
+            self.space.forget_refusals();
             out.event(NodeEvent::ReplicaErased { group, keyspace: keyspace.clone(), member: *member });
         }
         true

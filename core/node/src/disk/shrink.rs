@@ -36,6 +36,12 @@ pub(super) struct ShrinkProgress {
     pub last: Option<ShrinkResult>,
 }
 
+impl ShrinkProgress {
+    pub fn is_running(&self) -> bool {
+        self.begun.is_some()
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ShrinkStage {
     /// Removed rows have to leave memory first.
@@ -65,7 +71,7 @@ impl Disk {
         raft_groups: impl FnOnce() -> Vec<GroupId>,
         out: &mut Outbox,
     ) -> Result<bool, Fatal> {
-        if self.shrinking.begun.is_some() {
+        if self.shrinking.is_running() {
             return Ok(false);
         }
         let mut must_checkpoint = false;
@@ -81,7 +87,9 @@ impl Disk {
                 Some(if must_checkpoint { ShrinkStage::Checkpointing } else { ShrinkStage::Now });
         }
         let asked = self.shrinking.asked == Some(ShrinkStage::Now);
-        let looks = self.shrinking.changed
+        // A node that starts on a full disk does not know its free pages yet.
+        let needs_count = self.shrinking.last.is_none() && self.room() < SpaceLevel::Everything;
+        let looks = (self.shrinking.changed || needs_count)
             && now.mono_ms >= self.shrinking.not_before_ms
             && self.store.file_bytes() >= FILE_BYTES_MIN
             && self.is_worth_a_check(now);
@@ -89,7 +97,7 @@ impl Disk {
             return Ok(must_checkpoint);
         }
         if let Some(mut job) = self.store.begin_shrink(asked, self.copy_leaves_bytes(config, asked)) {
-            if self.room() < SpaceLevel::Everything {
+            if self.is_short(&config.limits) {
                 job.release_pages_first();
             }
             if asked {
@@ -123,6 +131,7 @@ impl Disk {
 
     /// A checkpoint ended, or found no space.
     pub(super) fn shrink_after_checkpoint(&mut self) {
+        self.space.follow_file(&self.store);
         self.shrinking.changed = true;
         if self.shrinking.asked == Some(ShrinkStage::Checkpointing) {
             self.shrinking.asked = Some(ShrinkStage::Now);
@@ -131,6 +140,7 @@ impl Disk {
 
     /// The rows of a deleted group were removed. If disk space is short, the file is checked without a pause.
     pub(super) fn shrink_after_reclaim(&mut self) {
+        self.space.follow_file(&self.store);
         self.shrinking.changed = true;
         if self.room() < SpaceLevel::Everything {
             self.shrinking.not_before_ms = 0;
@@ -141,6 +151,8 @@ impl Disk {
     pub fn on_shrink_done(&mut self, now: Now, done: ShrinkDone, out: &mut Outbox) -> Result<(), Fatal> {
         let (begun_ms, asked) = self.shrinking.begun.take().expect("it was begun here");
         let mut shrunk = done.shrunk();
+        self.space.follow_file(&self.store);
+        self.space.free_pages.on_counted(done.live_bytes());
         self.store.finish_shrink(done);
         // Without room for a copy, a requested shrink compacts the file in place, which pauses this node.
         if asked
@@ -150,6 +162,7 @@ impl Disk {
             types::mark!("state_file_compacted_in_place");
             shrunk = ShrinkResult { before_bytes, after_bytes, lacks_room: None };
         }
+        self.space.follow_file(&self.store);
         let (usual_ms, short_ms) = LOOK_EVERY_MS;
         let least_ms = if self.room() < SpaceLevel::Everything { short_ms } else { usual_ms };
         let took_ms = now.mono_ms - begun_ms;

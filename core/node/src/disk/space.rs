@@ -17,7 +17,7 @@ use types::{
 };
 use wire::message::NodeHeartbeat;
 
-use super::Disk;
+use super::{Disk, free_pages::FreePages};
 use crate::{
     api::{NodeConfig, NodeEvent, space_level::SpaceLevel},
     members::Peers,
@@ -37,7 +37,9 @@ pub(crate) const APPEND_MARGIN: u64 = 3;
 pub struct DiskStatus {
     /// Free space of the data directory's file system, in bytes; `None` until it is first measured.
     pub free_bytes: Option<u64>,
-    /// Puts are refused while less than this is free.
+    /// Estimated disk space of the state file's free pages.
+    pub free_pages_bytes: u64,
+    /// Puts are refused while less than this is free. Free pages count while the reserve is whole.
     pub required_bytes: u64,
     /// Writes that there is room for.
     pub room: SpaceLevel,
@@ -82,6 +84,9 @@ impl ResendBackoff {
 pub(crate) struct Space {
     free_bytes: Option<u64>,
     capacity_bytes: u64,
+    /// The free space before the state file's copy began, if a copy is under way. The copy returns its space.
+    lasting_free_bytes: u64,
+    pub(super) free_pages: FreePages,
     /// Free space beyond the needs of all writes, with one more `disk_free_bytes_min` as a margin.
     spare_bytes: Option<u64>,
     log_is_full: bool,
@@ -114,6 +119,29 @@ fn following_bytes(store: &Store, limits: &Limits) -> u64 {
 }
 
 impl Space {
+    pub(super) fn new(store: &Store) -> Space {
+        let mut space = Space::default();
+        space.follow_file(store);
+        space
+    }
+
+    /// Follows the state file after a job.
+    pub(super) fn follow_file(&mut self, store: &Store) {
+        self.free_pages.follow(store.rows_bytes(), store.occupied_bytes());
+    }
+
+    /// Forgets the refused snapshots. A snapshot that is still needed is sent, and perhaps refused, again.
+    pub(super) fn forget_refusals(&mut self) {
+        if self.wanted_bytes.take().is_some() {
+            self.news = self.news.wrapping_add(1);
+        }
+    }
+
+    /// Whether replicas may fall behind for lack of space: entries are refused, or a snapshot was.
+    pub fn holds_replicas_back(&self) -> bool {
+        self.room < SpaceLevel::Following || self.wanted_bytes.is_some()
+    }
+
     /// Writes that this node's own disk has room for.
     pub fn room(&self) -> SpaceLevel {
         self.room
@@ -127,6 +155,11 @@ impl Space {
     /// Free space of this node's disk, in bytes; `None` until it is first measured.
     pub fn free_bytes(&self) -> Option<u64> {
         self.free_bytes
+    }
+
+    /// Whether the log has no room for any entry.
+    pub fn is_log_full(&self) -> bool {
+        self.log_is_full
     }
 
     /// The least spare space on the disks of this node and of the peers that count, in bytes.
@@ -178,11 +211,17 @@ impl Space {
     }
 
     fn room_of(&self, free_bytes: u64, store: &Store, limits: &Limits) -> SpaceLevel {
+        let least_bytes = limits.disk_free_bytes_min;
+        // The log cannot use free pages, so they count only while the reserve is whole, with a margin.
+        let with_pages = |margin_bytes: u64| {
+            let counts = free_bytes >= reserve_bytes(store, limits).saturating_add(margin_bytes);
+            free_bytes.saturating_add(if counts { self.free_pages.bytes() } else { 0 })
+        };
         if self.log_is_full || free_bytes < store.next_checkpoint_bytes_required() {
             SpaceLevel::Nothing
-        } else if free_bytes >= required_bytes(store, limits) {
+        } else if with_pages(least_bytes / 16) >= required_bytes(store, limits) {
             SpaceLevel::Everything
-        } else if free_bytes >= (limits.disk_free_bytes_min / 2).max(following_bytes(store, limits)) {
+        } else if with_pages(least_bytes / 32) >= (least_bytes / 2).max(following_bytes(store, limits)) {
             SpaceLevel::Following
         } else {
             SpaceLevel::Freeing
@@ -201,15 +240,42 @@ impl Disk {
         self.space.least_spare_bytes(counts)
     }
 
-    /// This disk's report, with these replicas.
-    pub fn storage_report(&self, replicas: Vec<ReplicaReport>) -> StorageReport {
-        let Space { capacity_bytes, free_bytes, .. } = self.space;
-        StorageReport { capacity_bytes, free_bytes: free_bytes.unwrap_or(0), replicas }
+    /// Whether a peer has no room for its leaders' entries.
+    pub fn is_peer_exhausted(&self, peer: NodeId) -> bool {
+        self.space.peer_room(peer) < SpaceLevel::Following
+    }
+
+    /// This disk's report, with these replicas. It ignores the memtable and the spools, which must not move replicas.
+    pub fn storage_report(
+        &self,
+        limits: &Limits,
+        spooled_bytes: u64,
+        replicas: Vec<ReplicaReport>,
+    ) -> StorageReport {
+        let Space { capacity_bytes, lasting_free_bytes, free_pages, .. } = self.space;
+        let free_bytes = lasting_free_bytes.saturating_add(spooled_bytes);
+        let least_bytes = limits.disk_free_bytes_min;
+        let reserve_bytes = self.store.checkpoint_bytes_least().saturating_add(limits.segment_bytes);
+        let has_reserve = free_bytes >= reserve_bytes.saturating_add(least_bytes / 8);
+        let for_puts = least_bytes.max(reserve_bytes.saturating_add(least_bytes / 4));
+        // The margin of appends would leave nothing of a small disk, which may have no streams at all.
+        let for_appends =
+            for_puts.saturating_add(least_bytes.saturating_mul(APPEND_MARGIN)).min(capacity_bytes / 4);
+        StorageReport {
+            capacity_bytes,
+            free_bytes,
+            free_pages_bytes: if has_reserve { free_pages.bytes() } else { 0 },
+            required_bytes: for_puts.max(for_appends),
+            replicas,
+        }
     }
 
     /// Records the driver's measurement of free space. [`Disk::follow_space`] acts on it.
     pub fn on_space(&mut self, free_bytes: u64, capacity_bytes: u64, log_is_full: bool) {
         self.space.capacity_bytes = capacity_bytes;
+        if !self.shrinking.is_running() {
+            self.space.lasting_free_bytes = free_bytes;
+        }
         (self.space.free_bytes, self.space.log_is_full) = (Some(free_bytes), log_is_full);
     }
 
@@ -279,11 +345,20 @@ impl Disk {
         self.store.memtable_bytes() > 0 && (all - always) >= free_bytes.saturating_sub(always) / 4
     }
 
+    /// Whether puts are refused, or depend on free pages.
+    pub(super) fn is_short(&self, limits: &Limits) -> bool {
+        self.room() < SpaceLevel::Everything
+            || self
+                .space
+                .free_bytes
+                .is_some_and(|free_bytes| free_bytes < required_bytes(&self.store, limits))
+    }
+
     /// Free space that a copy of the state file leaves, in bytes. Deletes continue meanwhile, and so do puts, unless
     /// they are refused already or an operator requested the copy.
     pub(super) fn copy_leaves_bytes(&self, config: &NodeConfig, asked: bool) -> u64 {
         let limits = &config.limits;
-        if asked || self.room() < SpaceLevel::Everything {
+        if asked || self.is_short(limits) {
             following_bytes(&self.store, limits)
         } else {
             required_bytes(&self.store, limits)
@@ -295,6 +370,7 @@ impl Disk {
         let lacks_room = self.shrinking.last.and_then(|last| last.lacks_room);
         DiskStatus {
             free_bytes: self.space.free_bytes,
+            free_pages_bytes: self.space.free_pages.bytes(),
             required_bytes: required_bytes(&self.store, &config.limits),
             room: self.room(),
             state_file_bytes: self.store.file_bytes(),

@@ -216,6 +216,8 @@ impl EngineContext<'_> {
         held: usize,
     ) -> usize {
         match self.room() {
+            // The meta group's entries are short and few, and they let replicas leave this disk.
+            _ if group == GroupId::META && !self.space.is_log_full() => append.entries.len(),
             SpaceLevel::Everything | SpaceLevel::Following => append.entries.len(),
             SpaceLevel::Freeing if self.refuse_for_majority(raft.members()).is_some() => append.entries.len(),
             SpaceLevel::Freeing => {
@@ -238,7 +240,9 @@ impl EngineContext<'_> {
         let first = message.entries.first().filter(|_| message.kind == RaftKind::Append as i32);
         let Some(first) = first.filter(|_| room < SpaceLevel::Following) else { return false };
         if room == SpaceLevel::Freeing
-            && (entry_frees(group, &first.data) || self.refuse_for_majority(raft.members()).is_some())
+            && (group == GroupId::META
+                || entry_frees(group, &first.data)
+                || self.refuse_for_majority(raft.members()).is_some())
         {
             return false;
         }

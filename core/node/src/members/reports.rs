@@ -99,11 +99,14 @@ impl Reports {
 
     /// This node's storage, for the heartbeats of one poll.
     pub fn storage_for_heartbeats(&mut self, node: NodeId) -> Option<WireStorage> {
-        let StorageReport { capacity_bytes, free_bytes, ref replicas } = *self.storage.get(&node)?;
+        let StorageReport { capacity_bytes, free_bytes, free_pages_bytes, required_bytes, ref replicas } =
+            *self.storage.get(&node)?;
         let has_list = std::mem::take(&mut self.is_list_due) || replicas.is_empty();
         Some(WireStorage {
             capacity_bytes,
             free_bytes,
+            free_pages_bytes,
+            required_bytes,
             replicas: has_list.then(|| encode_replicas(replicas)),
         })
     }
@@ -114,7 +117,11 @@ impl Reports {
             let Some(replicas) = decode_replicas(list) else { return false };
             self.storage.entry(from).or_default().replicas = replicas;
         }
-        if let Some(report) = self.storage.get_mut(&from) {
+        // A node that starts has not measured its disk yet.
+        let is_measured = (storage.capacity_bytes, storage.free_bytes) != (0, 0);
+        if let Some(report) = self.storage.get_mut(&from).filter(|_| is_measured) {
+            (report.free_pages_bytes, report.required_bytes) =
+                (storage.free_pages_bytes, storage.required_bytes);
             (report.capacity_bytes, report.free_bytes) = (storage.capacity_bytes, storage.free_bytes);
         }
         true

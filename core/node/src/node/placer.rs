@@ -57,6 +57,12 @@ impl Node {
         recent.get_or_insert_with(compute).status.clone()
     }
 
+    /// The obstacle for each departing node that the placer cannot empty.
+    pub(super) fn departure_obstacles(&self, now: Now) -> BTreeMap<NodeId, String> {
+        let loads = self.recent_placer_status(now).nodes.into_iter();
+        loads.filter_map(|load| Some((load.node, load.obstacle?))).collect()
+    }
+
     /// This node's knowledge of the nodes, with the leaders.
     pub(super) fn placer_facts(&self, now: Now) -> PlacerFacts {
         let leaders =
@@ -74,6 +80,7 @@ impl Node {
             dead: dead.map(|(node, _)| *node).collect(),
             storage: storage.collect(),
             leaders: BTreeMap::new(),
+            exhausted: self.exhausted_among(&reachable),
             reachable,
         }
     }

@@ -69,6 +69,9 @@ impl Node {
         let (mut reports, mut is_moving) = (Vec::new(), false);
         for replica in self.own_replicas() {
             self.make_durable(replica);
+            if !replica.is_durable && replica.state != ReplicaState::Voter {
+                self.disk.checkpoint_meta_if_full(now, &mut self.outbox);
+            }
             self.erase_replica(now, replica)?;
             self.start_replica(now, replica)?;
             let report = self.report_replica(now, replica)?;
@@ -79,7 +82,7 @@ impl Node {
         if self.steering.reports.set_own_storage(
             now.mono_ms,
             self.config.node,
-            self.disk.storage_report(reports),
+            self.disk.storage_report(&self.config.limits, self.engines.raft.spooled_bytes(), reports),
         ) {
             self.peers.hasten_heartbeats();
         }

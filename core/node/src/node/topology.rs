@@ -12,7 +12,7 @@ use wire::PeerBody;
 
 use super::Node;
 use crate::{
-    api::{Fatal, NodeEvent, Op, Request, catalog::KeyspaceInfo},
+    api::{Fatal, NodeEvent, Op, Request, catalog::KeyspaceInfo, space_level::SpaceLevel},
     catalog::topology,
     directory::{Keyspace, META_NAME},
     members::reports::Reports,
@@ -128,6 +128,15 @@ impl Node {
         self.directory.topology().node_ids().filter(is_reachable).collect()
     }
 
+    /// Those of these nodes whose disks have no room for their leaders' entries.
+    pub(super) fn exhausted_among(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let is_full = |node: &NodeId| match *node == self.config.node {
+            true => self.disk.room() < SpaceLevel::Following,
+            false => self.disk.is_peer_exhausted(*node),
+        };
+        nodes.iter().copied().filter(is_full).collect()
+    }
+
     /// What this node knows for the check of a change.
     pub(super) fn change_facts(&self, now: Now) -> ChangeFacts {
         let reachable = self.reachable(now);
@@ -137,6 +146,9 @@ impl Node {
         let facts = ChangeFacts {
             wall_ms: now.wall_ms,
             reports: self.steering.reports.of(reachable.iter().copied()),
+            full: self.full_nodes(&reachable),
+            exhausted: self.exhausted_among(&reachable),
+            obstacles: self.departure_obstacles(now),
             reachable,
             members: informed.map(|group| (group.id(), group.raft().members().clone())).collect(),
             has_placement: self.cluster_version().has(Feature::Placement),
@@ -171,6 +183,9 @@ impl Node {
         self.tick_placer(now);
         let revision = self.directory.topology().revision;
         let is_durable = self.disk.store().checkpointed(GroupId::META).revision >= revision;
+        if !is_durable && self.directory.topology().state_of(self.config.own()) == Some(NodeState::Leaving) {
+            self.disk.checkpoint_meta_if_full(now, &mut self.outbox);
+        }
         if revision == 0 || now.mono_ms < self.steering.next_report_ms || !is_durable || self.is_joining() {
             return Ok(());
         }
@@ -218,7 +233,12 @@ impl Node {
             let has_handed_over = topology.is_moving
                 && engines.paxos.has_handed_over(context)
                 && engines.leaderless.has_handed_over(context);
-            let may_have_drained = is_leaving && report.is_settled() && !topology.is_moving;
+            if !is_leaving {
+                engines.cancel_drains(context);
+            }
+            let may_have_drained = is_leaving
+                && (report.is_settled() || context.space.holds_replicas_back())
+                && !topology.is_moving;
             let is_drained = may_have_drained
                 && (types::has_bug!(context.has_bug(types::Planted::RetiredBeforeDrained))
                     || (engines.leaderless.is_drained(context) && engines.are_shards_drained(context)?));

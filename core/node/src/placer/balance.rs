@@ -1,7 +1,8 @@
-//! The second and third rule: each shard spans the most zones, and the nodes have even numbers of replicas.
+//! The rules after the repair: no disk fills up while others have room, each shard spans the most zones, and the nodes
+//! have even numbers of replicas.
 //!
-//! Each move lowers a sum of squares: of a shard's replicas by zone, of a keyspace's replicas by node, or of the nodes'
-//! totals. It raises none of the earlier sums, so the moves end.
+//! Each move lowers the number of replicas on filling disks, or a sum of squares: of a shard's replicas by zone, of a
+//! keyspace's replicas by node, or of the nodes' totals. It raises none of the earlier numbers, so the moves end.
 
 use std::cmp::Reverse;
 
@@ -10,7 +11,10 @@ use types::{
     topology::{MoveReason, ReplicaState},
 };
 
-use super::layout::{Layout, Scope};
+use super::{
+    disks::DiskSize,
+    layout::{Layout, Scope},
+};
 use crate::api::placer::ObstacleKind;
 
 /// A move that improves the balance.
@@ -36,6 +40,8 @@ impl Layout<'_> {
         !self.shards[at].has_step()
             && !self.shards[at].placement.is_changing_voters()
             && !self.is_busy(at, to)
+            // A node that has not reported its disk yet may be full.
+            && (self.input.facts.storage.contains_key(&to) || self.shards[at].state_on(to).is_some())
     }
 
     fn take(&mut self, candidate: Candidate, reason: MoveReason) -> bool {
@@ -45,11 +51,50 @@ impl Layout<'_> {
 
     /// Whether a node has room for a shard that it should get. Otherwise that is an obstacle.
     fn finds_room(&mut self, at: usize, node: NodeId) -> bool {
-        let has_room = self.has_room(at, node);
+        let has_room = self.has_room(at, node, DiskSize::Writable);
         if !has_room {
             self.note(at, ObstacleKind::FullTarget, Some(node));
         }
         has_room
+    }
+
+    /// Moves replicas off the filling disks. The nodes take turns, so that they share the room of the targets.
+    pub(super) fn relieve_disks(&mut self) {
+        types::planted!(if types::Planted::FillingDiskKept.is_planted() {
+            return;
+        });
+        let mut sources = self.targets.clone();
+        sources.sort_by_key(|node| Reverse(self.loads[node].replicas.total));
+        while !sources.is_empty() {
+            sources.retain(|from| {
+                self.is_filling(*from)
+                    && self.best_relief(*from).is_some_and(|best| self.take(best, MoveReason::Full))
+            });
+        }
+    }
+
+    /// The move of a node's largest replica that fits elsewhere, and keeps its shard's spread over the zones.
+    fn best_relief(&self, from: NodeId) -> Option<Candidate> {
+        let own = (0..self.shards.len()).filter(|at| {
+            self.shards[*at].state_on(from) == Some(ReplicaState::Voter) && self.is_movable(*at)
+        });
+        let moves = own.flat_map(|at| self.targets.iter().map(move |&to| Candidate { at, from, to }));
+        let possible = moves.filter(|&Candidate { at, to, .. }| {
+            self.shards[at].state_on(to) != Some(ReplicaState::Voter)
+                && self.has_room(at, to, DiskSize::Writable)
+                && self.in_zone_of(at, to, Some(from)) <= self.in_zone_of(at, from, Some(from))
+        });
+        possible.min_by_key(|&candidate| {
+            let (shard, replicas) = (&self.shards[candidate.at], &self.loads[&candidate.to].replicas);
+            let crowd = self.in_zone_of(candidate.at, candidate.to, Some(from));
+            (
+                !self.is_ready(candidate),
+                Reverse(shard.bytes),
+                crowd,
+                replicas.of(shard.keyspace),
+                replicas.total,
+            )
+        })
     }
 
     pub(super) fn spread_over_zones(&mut self) {

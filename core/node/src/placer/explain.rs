@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use types::{
     NodeId,
-    topology::{PlacedReplica, ReplicaState},
+    topology::{NodeState, PlacedReplica, ReplicaState},
 };
 
 use super::{
     PlacerInput,
-    layout::{DISK_PERCENT_MAX, Layout, Shard},
+    disks::DISK_PERCENT_MAX,
+    layout::{Layout, Shard},
     planned,
 };
 use crate::api::placer::{
@@ -133,7 +134,31 @@ impl Layout<'_> {
                 .fold(0, u64::saturating_add),
             capacity_bytes: disk.map_or(0, |disk| disk.capacity_bytes),
             free_bytes: disk.map_or(0, |disk| disk.free_bytes),
+            obstacle: self.departure_obstacle(node),
         }
+    }
+
+    /// The first obstacle that keeps a replica on a departing node.
+    fn departure_obstacle(&self, node: NodeId) -> Option<String> {
+        if !matches!(self.input.topology.nodes[&node].state, NodeState::Leaving | NodeState::Lost) {
+            return None;
+        }
+        self.obstacles.iter().find_map(|(&(kind, cause), shards)| {
+            let is_kept = |at: &usize| match (kind, self.shards[*at].state_on(node)) {
+                (ObstacleKind::VitalZone, _) | (_, None | Some(ReplicaState::Erasing)) => false,
+                (ObstacleKind::NoQuorum, _) | (_, Some(ReplicaState::Voter)) => true,
+                _ => cause.is_some_and(|target| self.shards[*at].pending_targets().contains(&target)),
+            };
+            let kept: BTreeSet<usize> = shards.iter().copied().filter(is_kept).collect();
+            (!kept.is_empty()).then(|| self.obstacle(kind, cause, &kept).message)
+        })
+    }
+
+    /// A clause that names the first of these nodes whose disk is full; empty if none is.
+    fn full_disk(&self, mut nodes: impl Iterator<Item = NodeId>) -> String {
+        let full = nodes.find(|node| self.input.facts.exhausted.contains(node));
+        full.map(|node| format!("; if this lasts, free space on the full disk of node {node}"))
+            .unwrap_or_default()
     }
 
     fn shard_status(&self, at: usize) -> PlacedShardStatus {
@@ -176,7 +201,8 @@ impl Layout<'_> {
             ReplicaState::Leaving | ReplicaState::Erasing => !shard.placement.is_changing_voters(),
         });
         let Some(replica) = awaited.max_by_key(|replica| self.is_reachable(replica.node)) else {
-            return (MoveWait::Voters, "the leader exchanges the voters".to_owned());
+            let cause = self.full_disk(shard.placement.voters());
+            return (MoveWait::Voters, format!("the leader exchanges the voters{cause}"));
         };
         let (wait, state) = match (replica.state, self.is_reachable(replica.node)) {
             (ReplicaState::Voter, false) => (MoveWait::Unreachable, "cannot be reached"),
@@ -185,6 +211,9 @@ impl Layout<'_> {
             (ReplicaState::Leaving, true) => (MoveWait::Handover, "hands over the data that only it has"),
             (ReplicaState::Erasing, true) => (MoveWait::Erasure, "erases its replica"),
         };
-        (wait, format!("node {} {state}", replica.node))
+        // A target becomes a member by an entry that the other voters have to store.
+        let voters = shard.placement.voters().filter(|_| wait == MoveWait::Copy);
+        let cause = self.full_disk([replica.node].into_iter().chain(voters));
+        (wait, format!("node {} {state}{cause}", replica.node))
     }
 }

@@ -17,11 +17,6 @@ use crate::api::placer::ObstacleKind;
 
 /// Most replicas that the placer lets one node copy at a time.
 pub const COPIES_MAX: u32 = 2;
-/// Share of its disk that a target may use with the new replica, in percent.
-pub(super) const DISK_PERCENT_MAX: u64 = 80;
-/// Share of its disk above which a target gives up its copy, in percent. The distance from the limit for new copies
-/// keeps the move from beginning again.
-pub(super) const ABANDON_PERCENT: u64 = 90;
 /// Number of steps from which a plan takes no more. A last chain of leaders can add a step for each other node.
 const STEPS_MAX: usize = TXN_OPS_MAX - NODES_MAX;
 
@@ -64,9 +59,11 @@ pub(super) struct Load {
     pub replicas: Counts,
     pub leaders: Counts,
     /// Number of replicas that the node copies.
-    copies: u32,
+    pub copies: u32,
     /// Bytes that these copies will add.
-    incoming_bytes: u64,
+    pub incoming_bytes: u64,
+    /// Bytes of the replicas that the node gives up.
+    pub outgoing_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -153,7 +150,11 @@ impl<'a> Layout<'a> {
                 Some(before) if types::Planted::MovesNotCounted.is_planted() => before.contains(&replica.member.node),
                 _ => counts,
             });
-            self.load_mut(replica.member.node).replicas.add(keyspace, i32::from(counts));
+            let load = self.load_mut(replica.member.node);
+            load.replicas.add(keyspace, i32::from(counts));
+            if replica.state != ReplicaState::Voter {
+                load.outgoing_bytes = load.outgoing_bytes.saturating_add(bytes);
+            }
         }
         self.load_mut(placement.preferred_leader).leaders.add(keyspace, 1);
         self.shards.push(Shard { keyspace, group, bytes, placement });
@@ -197,29 +198,6 @@ impl<'a> Layout<'a> {
     pub fn in_zone_of(&self, at: usize, node: NodeId, without: Option<NodeId>) -> usize {
         let (zone, voters) = (self.loads[&node].zone, self.shards[at].placement.voters());
         voters.filter(|voter| Some(*voter) != without && self.loads[voter].zone == zone).count()
-    }
-
-    /// Whether a node stays within a share of its disk, with its copies and further bytes. An unknown disk does.
-    pub fn stays_within(&self, node: NodeId, percent: u64, bytes: u64) -> bool {
-        self.input.facts.storage.get(&node).filter(|disk| disk.capacity_bytes > 0).is_none_or(|disk| {
-            let parts = [
-                disk.capacity_bytes.saturating_sub(disk.free_bytes),
-                self.loads[&node].incoming_bytes,
-                bytes,
-            ];
-            parts.into_iter().map(u128::from).sum::<u128>() * 100
-                <= u128::from(disk.capacity_bytes) * u128::from(percent)
-        })
-    }
-
-    /// Whether a node has room for a shard. A leaving replica that has caught up needs none.
-    pub fn has_room(&self, at: usize, node: NodeId) -> bool {
-        let shard = &self.shards[at];
-        let kept = shard.placement.on(node).filter(|replica| replica.state == ReplicaState::Leaving);
-        kept.is_some_and(|replica| self.input.facts.is_caught_up(shard.group, replica.member))
-            || (self.stays_within(node, DISK_PERCENT_MAX, shard.bytes)
-                // A snapshot stays on the disk until its rows are installed.
-                && self.stays_within(node, ABANDON_PERCENT, shard.bytes.saturating_mul(2)))
     }
 
     /// Whether a node has to end other work before it becomes a shard's voter.
@@ -334,6 +312,9 @@ impl<'a> Layout<'a> {
             let load = self.load_mut(node);
             load.copies += 1;
             load.incoming_bytes = load.incoming_bytes.saturating_add(bytes);
+        }
+        if let Some(load) = from.map(|node| self.load_mut(node)) {
+            load.outgoing_bytes = load.outgoing_bytes.saturating_add(bytes);
         }
         for (node, change) in from.map(|node| (node, -1)).into_iter().chain(to.map(|node| (node, 1))) {
             types::planted!(let change = if types::Planted::MovesNotCounted.is_planted() { 0 } else { change });

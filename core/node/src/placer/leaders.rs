@@ -1,4 +1,4 @@
-//! The fourth rule: the nodes are the preferred leaders of even numbers of shards.
+//! The last rule: the nodes are the preferred leaders of even numbers of shards.
 //!
 //! The busiest node may share no shard with the idlest node. A chain of shards then passes one leadership along, and
 //! the counts of the nodes in between stay the same.

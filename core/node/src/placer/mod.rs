@@ -6,13 +6,15 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `layout` | the nodes' counts and room while a plan grows, and the guard of each move |
+//! | `layout` | the nodes' counts while a plan grows, and the guard of each move |
+//! | `disks` | the room on each disk |
 //! | `finish` | the later steps of the moves under way |
 //! | `repair`, `balance`, `leaders` | the rules, in their order |
 //! | `orders` | the first members of a new keyspace, and an operator's move |
 //! | `explain` | the status for operators |
 
 mod balance;
+mod disks;
 mod explain;
 mod finish;
 mod layout;
@@ -42,6 +44,8 @@ pub struct PlacerFacts {
     pub reachable: BTreeSet<NodeId>,
     /// The nodes that have been silent for `repair_after_s`.
     pub dead: BTreeSet<NodeId>,
+    /// The nodes that respond, and have no room for entries.
+    pub exhausted: BTreeSet<NodeId>,
     /// The last report of each node that responds.
     pub storage: BTreeMap<NodeId, StorageReport>,
     /// The known leaders, which only the status shows.
@@ -112,6 +116,7 @@ fn planned<'a>(input: &'a PlacerInput<'a>) -> Layout<'a> {
     let mut layout = Layout::new(input);
     layout.finish_moves();
     layout.repair();
+    layout.relieve_disks();
     layout.spread_over_zones();
     layout.balance_replicas();
     layout.balance_leaders();

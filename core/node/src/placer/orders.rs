@@ -10,7 +10,8 @@ use types::{
 
 use super::{
     PlacerInput,
-    layout::{DISK_PERCENT_MAX, Layout, Scope},
+    disks::{DISK_PERCENT_MAX, DiskSize},
+    layout::{Layout, Scope},
 };
 
 /// The first members of each shard of a new keyspace, beginning with its preferred leader. The cluster has enough
@@ -27,7 +28,8 @@ pub fn first_members(input: &PlacerInput<'_>, contract: &Contract) -> Vec<Vec<Re
             let best = free.iter().copied().min_by_key(|node| {
                 let load = &layout.loads[node];
                 let crowd = chosen.iter().filter(|other| layout.loads[*other].zone == load.zone).count();
-                let is_full = !layout.stays_within(*node, DISK_PERCENT_MAX, 0);
+                let is_full = [DiskSize::Whole, DiskSize::Writable]
+                    .map(|size| !layout.stays_within(*node, size, DISK_PERCENT_MAX, 0));
                 (!layout.is_reachable(*node), is_full, crowd, load.replicas.of(keyspace), load.replicas.total)
             });
             free.retain(|node| Some(*node) != best);
@@ -103,7 +105,7 @@ pub fn moved(
                 WAIT,
             );
         }
-        _ if !layout.has_room(at, to) => {
+        _ if !layout.has_room(at, to, DiskSize::Whole) => {
             let message = format!("node {to} would use over {DISK_PERCENT_MAX} % of its disk");
             return refuse(NoSpace, message, "free space there, or use another node");
         }

@@ -7,7 +7,10 @@ use types::{
     topology::{MoveReason, NodeState, ReplicaState},
 };
 
-use super::layout::{ABANDON_PERCENT, Layout};
+use super::{
+    disks::{DiskSize, FILLING_PERCENT},
+    layout::Layout,
+};
 use crate::api::placer::ObstacleKind;
 
 impl Layout<'_> {
@@ -51,7 +54,8 @@ impl Layout<'_> {
         } else {
             let copies =
                 shard.pending_targets().contains(&voter.node) && !facts.is_caught_up(shard.group, voter);
-            (copies && !self.stays_within(voter.node, ABANDON_PERCENT, 0)).then_some(MoveReason::Full)
+            (copies && !self.stays_within(voter.node, DiskSize::Whole, FILLING_PERCENT, 0))
+                .then_some(MoveReason::Full)
         }
     }
 
@@ -122,12 +126,24 @@ impl Layout<'_> {
         let shard = &self.shards[at];
         // A shard that lacks a copy takes any free node. Other shards wait for the best node, and save a second move.
         let is_urgent = reason != MoveReason::Leaving;
-        let best = targets.iter().copied().filter(|node| self.has_room(at, *node)).min_by_key(|node| {
-            let (replicas, is_busy) = (&self.loads[node].replicas, self.is_busy(at, *node));
-            let crowd = if heeds_zones { self.in_zone_of(at, *node, from) } else { 0 };
-            let needs_copy = shard.state_on(*node) != Some(ReplicaState::Leaving);
-            (crowd, needs_copy, is_urgent && is_busy, replicas.of(shard.keyspace), is_busy, replicas.total)
-        });
+        let best =
+            targets.iter().copied().filter(|node| self.has_room(at, *node, DiskSize::Whole)).min_by_key(
+                |node| {
+                    let (replicas, is_busy) = (&self.loads[node].replicas, self.is_busy(at, *node));
+                    let crowd = if heeds_zones { self.in_zone_of(at, *node, from) } else { 0 };
+                    let needs_copy = shard.state_on(*node) != Some(ReplicaState::Leaving);
+                    let is_tight = !self.has_room(at, *node, DiskSize::Writable);
+                    (
+                        crowd,
+                        needs_copy,
+                        is_tight,
+                        is_urgent && is_busy,
+                        replicas.of(shard.keyspace),
+                        is_busy,
+                        replicas.total,
+                    )
+                },
+            );
         if best.is_some() {
             self.begin(at, from, best, reason);
         } else {

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Pause between attempts, so that nodes that are all full do not keep changing leaders.
-const TRANSFER_EVERY_MS: u64 = 60_000;
+const TRANSFER_EVERY_MS: u64 = 3_000;
 /// Time within which the next leader sends its first message, in milliseconds. Until then other nodes send requests to
 /// this node, which must answer them.
 const SUCCESSION_MS: u64 = 100;
@@ -86,9 +86,12 @@ impl RaftGroups {
         }
         self.transfer_not_before_ms = context.now.mono_ms + TRANSFER_EVERY_MS;
         let has_room = |to: &Progress| context.peer_room(to.node) == SpaceLevel::Everything;
-        for group in self.groups.values_mut().filter(|group| group.raft.role() == Role::Leader) {
-            if let Some(to) = group.successor(context.now, context.config, context.peers, has_room) {
-                group.raft.transfer_leader(to);
+        for id in self.ids() {
+            let group = &self.groups[id];
+            if group.raft.role() == Role::Leader
+                && let Some(to) = group.successor(context.now, context.config, context.peers, has_room)
+            {
+                self.groups.get_mut(id).expect("it was just found").raft.transfer_leader(to);
             }
         }
     }

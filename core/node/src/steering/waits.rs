@@ -55,6 +55,8 @@ pub struct ChangeWait {
     pub node: NodeId,
     /// The reason.
     pub reason: WaitReason,
+    /// Whether the wait needs an operator: for its reason, for a full disk, or for an obstacle of the placer.
+    pub is_stalled: bool,
     /// A sentence for the operator, which names the affected keyspaces.
     pub message: String,
 }
@@ -85,16 +87,37 @@ pub fn of(topology: &Topology, facts: &ChangeFacts) -> Vec<ChangeWait> {
     let successors = topology.invitations.iter().filter(|(_, open)| open.promotion.replaces.is_some());
     let absent = successors.map(|(node, _)| *node).filter(|node| !topology.nodes.contains_key(node));
     let invited = absent.map(|node| (node, (WaitReason::Join, "is invited, and has not joined".to_owned())));
-    let wait = |(node, (reason, state)): (NodeId, (WaitReason, String))| ChangeWait {
-        node,
-        reason,
-        message: format!("the change of nodes waits for node {node}, which {state}"),
+    let wait = |(node, (reason, state)): (NodeId, (WaitReason, String))| {
+        let obstacle = obstacle(topology, facts, node, reason);
+        let cause = obstacle.map(|text| format!("; {text}")).unwrap_or_default();
+        ChangeWait {
+            node,
+            reason,
+            is_stalled: reason.is_stalled() || obstacle.is_some(),
+            message: format!("the change of nodes waits for node {node}, which {state}{cause}"),
+        }
     };
     let mut waits: Vec<ChangeWait> = bound.chain(invited).map(wait).collect();
     if waits.iter().any(|wait| wait.reason.is_stalled()) {
         waits.retain(|wait| !matches!(wait.reason, WaitReason::Handover | WaitReason::Voters));
     }
     waits
+}
+
+/// The condition that keeps a node from ending a wait, with the next step.
+fn obstacle<'a>(
+    topology: &Topology,
+    facts: &'a ChangeFacts,
+    node: NodeId,
+    reason: WaitReason,
+) -> Option<&'a str> {
+    if reason == WaitReason::Handover && for_placer(facts, node).is_some() {
+        return facts.obstacles.get(&node).map(String::as_str);
+    }
+    facts.exhausted.contains(&node).then(|| match topology.nodes.get(&node).map(|record| record.state) {
+        Some(NodeState::Leaving) => "its disk is full: if the wait lasts, free space there",
+        _ => "its disk is full: free space there, or remove the node",
+    })
 }
 
 fn holds(shard: &ShardReplicas, node: NodeId) -> bool {
@@ -106,10 +129,8 @@ fn for_placer(facts: &ChangeFacts, node: NodeId) -> Option<(WaitReason, String)>
     let placed = facts.shards.iter().filter(|shard| shard.contract.is_placed());
     let kept = placed.filter(|shard| holds(shard, node) || shard.former.contains(&node));
     let (count, names) = (kept.clone().count(), name_keyspaces(kept)?);
-    Some((
-        WaitReason::Handover,
-        format!("still has {count} of the replicas of {names}; see `quorate placer show`"),
-    ))
+    let hint = if facts.obstacles.contains_key(&node) { "" } else { "; see `quorate placer show`" };
+    Some((WaitReason::Handover, format!("still has {count} of the replicas of {names}{hint}")))
 }
 
 fn for_lost(facts: &ChangeFacts, node: NodeId) -> Option<(WaitReason, String)> {
@@ -172,8 +193,7 @@ fn for_running(
         return is_copying.then(|| (WaitReason::Copy, "copies the data".to_owned()));
     }
     let Some(report) = report else {
-        let state = "has not stored the last step; if this lasts, check its disk space";
-        return Some((WaitReason::Checkpoint, state.to_owned()));
+        return Some((WaitReason::Checkpoint, "has not stored the last step".to_owned()));
     };
     let is_outgoing = |shard: &&ShardReplicas| {
         shard.contract.replication != Replication::Raft
@@ -183,7 +203,8 @@ fn for_running(
     if let Some(names) = name_keyspaces(facts.shards.iter().filter(is_outgoing)) {
         return Some((WaitReason::Handover, format!("hands over the keys of {names}")));
     }
-    if !report.is_settled() {
+    // A full node leaves without storing its demotion.
+    if !report.is_settled() && (state != NodeState::Leaving || !facts.exhausted.contains(&node)) {
         let state = format!("has the final voters in {} of {} groups", report.groups_settled, report.groups);
         return Some((WaitReason::Voters, state));
     }

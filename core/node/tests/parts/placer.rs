@@ -27,6 +27,8 @@ struct Model {
     shards: BTreeMap<GroupId, ShardPlacement>,
     dead: BTreeSet<NodeId>,
     full: BTreeSet<NodeId>,
+    /// The capacities of disks that only their replicas fill.
+    small: BTreeMap<NodeId, u64>,
     is_held: bool,
     revision: u64,
     /// Decides which shards are slow in each round.
@@ -76,7 +78,7 @@ impl Model {
                 facts.reachable.insert(*node);
                 facts.storage.insert(
                     *node,
-                    StorageReport { capacity_bytes: DISK_BYTES, free_bytes, replicas: Vec::new() },
+                    StorageReport { capacity_bytes: DISK_BYTES, free_bytes, ..StorageReport::default() },
                 );
             }
         }
@@ -100,6 +102,13 @@ impl Model {
                     is_erased: !is_slow && replica.state == ReplicaState::Erasing,
                 });
             }
+        }
+        for (node, capacity_bytes) in &self.small {
+            let disk = facts.storage.get_mut(node).unwrap();
+            // A replica takes half as much again as its rows.
+            let used_bytes = 15 * disk.replicas.len() as u64;
+            (disk.capacity_bytes, disk.required_bytes) = (*capacity_bytes, 100);
+            disk.free_bytes = capacity_bytes.saturating_sub(used_bytes);
         }
         facts
     }
@@ -296,6 +305,45 @@ fn a_move_to_a_failed_target_is_taken_back() {
         model.settle();
         assert_eq!((model.replicas(), model.copies()), (vec![4, 4, 4, 0], COPIES_MAX), "{kind:?}");
     }
+}
+
+#[test]
+fn a_filling_disk_gives_up_replicas_and_gets_none_back() {
+    for (zones, capacity_bytes) in
+        [0, 3].into_iter().flat_map(|zones| (100..320).step_by(7).map(move |bytes| (zones, bytes)))
+    {
+        let mut model = Model::new(6, zones, &[24]);
+        model.small.insert(NodeId(0), capacity_bytes);
+        model.settle();
+        let (kept, fitting) = (model.replicas()[0], ((capacity_bytes - 100) * 9 / 10 / 15).min(12) as u32);
+        assert_eq!(kept, fitting, "{capacity_bytes} bytes");
+        let mut own = model.shards.values().filter_map(|shard| shard.on(NodeId(0)));
+        assert!(
+            own.all(|replica| model.topology.disk_of(replica.member) == replica.member),
+            "{capacity_bytes} bytes"
+        );
+        assert!(!model.obstacles().contains(&ObstacleKind::VitalZone));
+    }
+}
+
+#[test]
+fn free_pages_keep_the_replicas_on_their_disk() {
+    let mut model = Model::new(4, 0, &[8]);
+    model.full.insert(NodeId(0));
+    let mut facts = model.facts();
+    assert!(!placer::plan(&model.input(&facts)).is_empty());
+    facts.storage.get_mut(&NodeId(0)).unwrap().free_pages_bytes = DISK_BYTES / 2;
+    assert!(placer::plan(&model.input(&facts)).is_empty());
+}
+
+#[test]
+fn a_departure_names_the_full_target() {
+    let mut model = Model::new(4, 0, &[8]);
+    model.set_state(0, NodeState::Leaving);
+    assert_eq!(model.status().nodes[0].obstacle, None);
+    model.full.insert(NodeId(3));
+    model.settle();
+    assert!(model.status().nodes[0].obstacle.as_ref().unwrap().starts_with("node 3 is too full"));
 }
 
 proptest! {

@@ -330,6 +330,29 @@ fn nodes_beyond_the_voters_are_data_nodes_up_to_the_limit() {
     assert_eq!(cluster.in_state(NodeState::Data), Vec::from_iter((8..63).chain([64])));
 }
 
+#[test]
+fn a_removal_can_be_cancelled_until_it_ends() {
+    let cancel = TopologyChange::CancelRemoval(NodeId(3));
+    let mut cluster = Cluster::new(4);
+    for has_moved in [false, true] {
+        cluster.change(&remove(3, RUNNING)).unwrap();
+        assert!(!has_moved || cluster.step());
+        cluster.change(&cancel).unwrap();
+        cluster.settle();
+        assert_eq!((cluster.in_state(NodeState::Active), cluster.topology.size()), (vec![0, 1, 2, 3], 4));
+    }
+    cluster.change(&add(4, true, 7)).unwrap();
+    cluster.change(&replace(3, 4, RUNNING)).unwrap();
+    assert_refused(cluster.change(&cancel), "node 4 is about to take the place");
+    [4, 3].into_iter().for_each(|node| cluster.change(&remove(node, RUNNING)).unwrap());
+    cluster.silent.insert(NodeId(3));
+    assert_refused(cluster.change(&cancel), "cannot be reached");
+    cluster.change(&remove(3, LOST)).unwrap();
+    assert_refused(cluster.change(&cancel), "declared lost");
+    cluster.settle();
+    assert_refused(cluster.change(&cancel), "not a member");
+}
+
 /// One event of a history: its kind, two nodes, and two flags.
 type Event = (u8, u64, u64, bool, bool);
 
@@ -370,6 +393,7 @@ fn happen(cluster: &mut Cluster, serial: u8, event: Event) -> Option<TopologyCha
         15 | 16 => {
             cluster.silent = [node, other].into_iter().take(usize::from(kind) - 14).map(NodeId).collect()
         }
+        24 | 25 => return Some(TopologyChange::CancelRemoval(NodeId(node))),
         17 => cluster.wall_ms += INVITATION_MS / 2,
         _ => {
             cluster.step();
@@ -404,7 +428,7 @@ proptest! {
     fn every_history_keeps_the_rules_and_ends(
         founders in 1..=VOTERS_MAX as u64,
         has_placement in any::<bool>(),
-        events in vec((0..24_u8, 0..10_u64, 0..10_u64, any::<bool>(), any::<bool>()), 0..200),
+        events in vec((0..26_u8, 0..10_u64, 0..10_u64, any::<bool>(), any::<bool>()), 0..200),
     ) {
         let mut cluster = Cluster { has_placement, ..Cluster::new(founders) };
         for (serial, event) in (1..=u8::MAX).zip(events) {

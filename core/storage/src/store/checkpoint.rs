@@ -46,6 +46,8 @@ pub struct CheckpointJob {
     pub(super) checkpoint_rows: u64,
     /// The key from which a scan had to skip many deletions in the levels.
     pub(super) deleted_from: Option<Vec<u8>>,
+    /// For a checkpoint of [one small group](super::Store::begin_small_checkpoint): the most bytes that it writes.
+    pub(super) small_bytes: Option<u64>,
     pub(super) number: u64,
 }
 
@@ -75,6 +77,10 @@ impl CheckpointJob {
     /// Every other error is final.
     pub fn run(&self) -> Result<CheckpointDone, StoreError> {
         let engine = self.slot.engine();
+        if let Some(bytes) = self.small_bytes {
+            engine.on_reserve(bytes, || commit(&engine, self.allowed, |tables| self.write(tables, 0)))?;
+            return Ok(CheckpointDone { number: self.number, view: View::open(engine)? });
+        }
         let tail_bytes = self.frozen.tail_bytes();
         if tail_bytes > 0 && engine.files.free_bytes()? < tail_bytes {
             return Err(DiskError::NoSpace.into());

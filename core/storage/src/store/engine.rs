@@ -46,6 +46,10 @@ const FREE_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// Largest growth of the file for which space is required. The engine doubles a full file. On most disks the new
 /// part takes no space until it is written, but on some it does.
 const GROWTH_BYTES_MAX: u64 = 32 * 1024 * 1024;
+/// Space for the engine's own records in a small transaction.
+const SMALL_COMMIT_BYTES: u64 = 1024 * 1024;
+/// Most bytes of pages that a changed row rewrites.
+pub(super) const ROW_REWRITE_BYTES: u64 = 2 * PAGE_BYTES;
 /// Bytes of one page of the engine.
 const PAGE_BYTES: u64 = 4096;
 
@@ -117,13 +121,23 @@ impl Engine {
     /// Otherwise returns the number of further short rows that there is space for.
     pub fn check_space(&self, rows: u64, value_bytes: u64) -> Result<u64, StoreError> {
         let required = required_bytes(rows, value_bytes, self.file.len()?);
-        Ok(self.files.free_bytes()?.checked_sub(required).ok_or(DiskError::NoSpace)? / (2 * PAGE_BYTES))
+        Ok(self.files.free_bytes()?.checked_sub(required).ok_or(DiskError::NoSpace)? / ROW_REWRITE_BYTES)
+    }
+
+    /// Runs a transaction that writes few `bytes`, on a disk that fails [`Engine::check_space`]. It needs no margin for
+    /// growth, since it mostly reuses the pages that earlier commits have freed.
+    pub fn on_reserve<T>(
+        &self,
+        bytes: u64,
+        commit: impl FnOnce() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        crate::reserve::borrow(&*self.files, bytes.saturating_add(SMALL_COMMIT_BYTES), commit)?
     }
 }
 
 /// Free space that is required before a transaction begins, see [`Engine::check_space`].
 pub(super) fn required_bytes(rows: u64, value_bytes: u64, file_bytes: u64) -> u64 {
-    let rewritten = rows.saturating_mul(2 * PAGE_BYTES).min(file_bytes);
+    let rewritten = rows.saturating_mul(ROW_REWRITE_BYTES).min(file_bytes);
     let written = value_bytes.saturating_mul(2).saturating_add(rows.saturating_mul(256));
     let growth = file_bytes.min(GROWTH_BYTES_MAX);
     FREE_BYTES_MIN.saturating_add(rewritten).saturating_add(written).saturating_add(growth)

@@ -54,11 +54,12 @@ pub use install::{InstallDone, InstallJob, StagedSnapshot};
 pub use lent::LentRows;
 pub use reclaim::{ReclaimDone, ReclaimJob};
 pub use scrub::ScrubJob;
+pub(crate) use segments::end_file;
 pub use shrink::{ShrinkDone, ShrinkJob, ShrinkResult, SpaceShortage};
 pub use usage::DiskUsage;
 
 use crate::{Files, GroupState, SnapshotReader, StoreError, segments::SegmentFiles};
-use engine::{Engine, required_bytes};
+use engine::{Engine, ROW_REWRITE_BYTES, required_bytes};
 use lent::ExternalUsage;
 use memtable::Memtable;
 use shrink::Slot;
@@ -171,7 +172,7 @@ impl Store {
     /// Returns the size of all rows in the state file, if they are few enough that a shorter copy may be worthwhile.
     /// The size is 0 if it is unknown.
     pub fn sparse_file_rows_bytes(&self) -> Option<u64> {
-        let bytes = self.usage().map_or(0, |usage| usage.values().map(DiskUsage::state_file_bytes).sum());
+        let bytes = self.rows_bytes();
         shrink::has_lost_data(self.file_bytes(), bytes).then_some(bytes)
     }
 
@@ -233,6 +234,16 @@ impl Store {
         self.view().file_bytes()
     }
 
+    /// Returns the disk space that the state file took at the last checkpoint, in bytes.
+    pub fn occupied_bytes(&self) -> u64 {
+        self.file_bytes().saturating_sub(self.view().hole_bytes)
+    }
+
+    /// Returns the size of all rows at the last checkpoint; 0 before [`Format::Levels`].
+    pub fn rows_bytes(&self) -> u64 {
+        self.usage().map_or(0, |usage| usage.values().map(DiskUsage::state_file_bytes).sum())
+    }
+
     /// Returns the free space that the disk must have for a checkpoint of all changes in memory, in bytes.
     pub fn checkpoint_bytes_required(&self) -> u64 {
         let frozen = |size: fn(&Memtable) -> u64| self.frozen.as_ref().map_or(0, |at| size(&at.memtable));
@@ -265,24 +276,45 @@ impl Store {
     /// # Panics
     /// In the middle of an entry, between changing a row and setting the state.
     pub fn begin_checkpoint(&mut self) -> Option<CheckpointJob> {
-        assert_eq!(self.applying, None, "a checkpoint holds whole entries");
         if self.frozen.is_some() || self.active.is_empty() && !self.wants_checkpoint() {
             return None;
         }
-        let memtable = Arc::new(std::mem::take(&mut self.active));
+        let memtable = std::mem::take(&mut self.active);
+        Some(self.freeze(memtable))
+    }
+
+    /// Like [`Store::begin_checkpoint`], for one group without streams. The job may borrow from the
+    /// [reserve](crate::reserve), so that it succeeds on a full disk. The other groups keep their changes in memory, as
+    /// if they had applied their entries later.
+    pub fn begin_small_checkpoint(&mut self, group: GroupId) -> Option<CheckpointJob> {
+        if self.frozen.is_some() || !self.active.groups.contains_key(&group) || self.has_tail(group) {
+            return None;
+        }
+        let memtable = self.active.remove_group(group);
+        // A group's rows are neighbours, so they share their pages.
+        let usage = self.usage().map(|usage| usage.get(&group).copied().unwrap_or_default());
+        let pages_bytes = usage.map_or(u64::MAX, |usage| 2 * usage.state_file_bytes());
+        let bytes = (memtable.changes() * ROW_REWRITE_BYTES).min(pages_bytes) + 2 * memtable.bytes();
+        Some(CheckpointJob { small_bytes: Some(bytes), deleted_from: None, ..self.freeze(memtable) })
+    }
+
+    fn freeze(&mut self, memtable: Memtable) -> CheckpointJob {
+        assert_eq!(self.applying, None, "a checkpoint holds whole entries");
+        let memtable = Arc::new(memtable);
         let number = self.next_job();
         self.frozen =
             Some(ImmutableMemtable { memtable: memtable.clone(), job: number, void: BTreeSet::new() });
         self.check_invariants();
-        Some(CheckpointJob {
+        CheckpointJob {
             slot: self.slot.clone(),
             segments: self.segments.clone(),
             frozen: memtable,
             checkpoint_rows: (self.full_memtable_bytes / CHANGED_KEY_BYTES).max(1),
             deleted_from: self.view().deleted_from.get().cloned(),
             allowed: self.allowed,
+            small_bytes: None,
             number,
-        })
+        }
     }
 
     /// Ends a checkpoint that is durable. Reads now use its rows, and its memtable is freed.

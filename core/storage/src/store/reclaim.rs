@@ -9,10 +9,10 @@ use redb::ReadableTable;
 use types::GroupId;
 
 use crate::{
-    StoreError,
+    DiskError, StoreError,
     segments::SegmentFiles,
     store::{
-        engine::engine_error,
+        engine::{ROW_REWRITE_BYTES, engine_error},
         format::{Format, Place, ValueKey, decode_row, row_key},
         shrink::Slot,
         tables::{Tables, commit},
@@ -22,6 +22,8 @@ use crate::{
 
 /// Rows that one job removes. It bounds how long a checkpoint waits behind the job.
 const ROWS_PER_JOB: usize = 1_024;
+/// The same on a full disk.
+const ROWS_ON_RESERVE: usize = 128;
 
 /// Job that removes some rows of a group. Jobs of one store run one at a time, in the order in which they were
 /// begun.
@@ -50,24 +52,28 @@ impl ReclaimJob {
     /// Removes a limited number of rows with their values, in one durable commit.
     ///
     /// # Errors
-    /// [`crate::DiskError::NoSpace`] before anything was written: then call [`super::Store::abort_reclaim`]. Every
+    /// [`DiskError::NoSpace`] before anything was written: then call [`super::Store::abort_reclaim`]. Every
     /// other error is final.
     pub fn run(&self) -> Result<ReclaimDone, StoreError> {
         let engine = self.slot.engine();
-        engine.check_space(ROWS_PER_JOB as u64, 0)?;
-        let over = commit(&engine, Format::First, |tables| self.write(tables))?;
+        let remove = |rows| commit(&engine, Format::First, |tables| self.write(tables, rows));
+        let over = match engine.check_space(ROWS_PER_JOB as u64, 0) {
+            Err(StoreError::Disk(DiskError::NoSpace)) => {
+                engine.on_reserve(ROWS_ON_RESERVE as u64 * ROW_REWRITE_BYTES, || remove(ROWS_ON_RESERVE))?
+            }
+            checked => checked.and_then(|_| remove(ROWS_PER_JOB))?,
+        };
         let view = View::open(engine)?;
         self.segments.sweep(&view, over)?;
         Ok(ReclaimDone { number: self.number, group: self.group, over, view })
     }
 
-    fn write(&self, tables: &mut Tables<'_>) -> Result<bool, StoreError> {
+    fn write(&self, tables: &mut Tables<'_>, rows: usize) -> Result<bool, StoreError> {
         let levels = tables.levels.as_mut();
-        let of_levels =
-            levels.map_or(Ok(None), |levels| levels.remove_some(self.group, ROWS_PER_JOB as u64))?;
+        let of_levels = levels.map_or(Ok(None), |levels| levels.remove_some(self.group, rows as u64))?;
         let (mut places, over) = match of_levels {
             Some(places) => (places, false),
-            None => self.remove_rows(tables)?,
+            None => self.remove_rows(tables, rows)?,
         };
         places.sort_unstable();
         for place in &places {
@@ -86,13 +92,13 @@ impl ReclaimJob {
     }
 
     /// Removes rows of the table, and then of the history. Returns the places of their values, and whether no row is left.
-    fn remove_rows(&self, tables: &mut Tables<'_>) -> Result<(Vec<Place>, bool), StoreError> {
+    fn remove_rows(&self, tables: &mut Tables<'_>, rows: usize) -> Result<(Vec<Place>, bool), StoreError> {
         let first = row_key(self.group, &[]);
         // No group ever has the highest number, since group numbers follow from revisions of the meta group.
         let end = row_key(GroupId(self.group.0.saturating_add(1)), &[]);
         let (mut keys, mut places) = (Vec::new(), Vec::new());
         let range = tables.rows.range::<&[u8]>(first.as_slice()..end.as_slice()).map_err(engine_error)?;
-        for row in range.take(ROWS_PER_JOB) {
+        for row in range.take(rows) {
             let (key, row) = row.map_err(engine_error)?;
             places.extend(decode_row(key.value(), row.value())?.0.place);
             keys.push(key.value().to_vec());
@@ -100,7 +106,7 @@ impl ReclaimJob {
         for key in &keys {
             tables.rows.remove(key.as_slice()).map_err(engine_error)?;
         }
-        let rows_left = ROWS_PER_JOB - keys.len();
+        let rows_left = rows - keys.len();
         let over = match &mut tables.history {
             Some(history) if rows_left > 0 => history.remove_some(self.group, rows_left, &mut places)?,
             _ => rows_left > 0,

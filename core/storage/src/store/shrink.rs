@@ -91,6 +91,7 @@ pub struct ShrinkDone {
     pub(super) number: u64,
     pub(super) view: Option<View>,
     shrunk: ShrinkResult,
+    live_bytes: u64,
 }
 
 /// Result of shortening the state file.
@@ -114,6 +115,11 @@ pub struct SpaceShortage {
 }
 
 impl ShrinkDone {
+    /// Returns the size of the pages that were in use before the job.
+    pub fn live_bytes(&self) -> u64 {
+        self.live_bytes
+    }
+
     /// Returns the change of the file's length.
     pub fn shrunk(&self) -> ShrinkResult {
         self.shrunk
@@ -159,11 +165,11 @@ impl ShrinkJob {
             }
         }
         let before_bytes = old.file_bytes()?;
+        let live_bytes = guarded(|| old.live_bytes())?;
         let done = |view, after_bytes, lacks_room| {
             let shrunk = ShrinkResult { before_bytes, after_bytes, lacks_room };
-            ShrinkDone { number: self.number, view, shrunk }
+            ShrinkDone { number: self.number, view, shrunk, live_bytes }
         };
-        let live_bytes = guarded(|| old.live_bytes())?;
         let worth_it =
             if self.asked { live_bytes < before_bytes } else { has_lost_data(before_bytes, live_bytes) };
         if !worth_it {

@@ -53,6 +53,8 @@ pub(crate) struct View {
     has_key_records: BTreeMap<GroupId, OnceLock<bool>>,
     /// Length of the file when the view was opened.
     file_bytes: u64,
+    /// The part of that length that takes no space on the disk.
+    pub(super) hole_bytes: u64,
     /// Keeps the file open.
     pub(super) engine: Arc<Engine>,
 }
@@ -107,6 +109,7 @@ impl View {
             usage,
             has_key_records,
             file_bytes,
+            hole_bytes: engine.file.hole_bytes()?,
             engine,
         })
     }

@@ -73,6 +73,14 @@ fn within(count: u64, limit: u64, what: &str) -> Step {
     if count <= limit { Ok(()) } else { Err(Refusal::Limit { what: what.to_owned(), limit }.into()) }
 }
 
+/// Whether the applied entries have assigned this number of a segment file, or a higher number.
+///
+/// # Errors
+/// If the rows cannot be read.
+pub fn has_assigned_file(rows: &dyn ReadRows, group: GroupId, file: u64) -> Result<bool, StoreError> {
+    Ok(Rows::new(rows, group).get(&key::head())?.is_some_and(|head| file <= head.last_id))
+}
+
 /// The changes of one entry.
 #[derive(Debug, Default)]
 pub struct Writes {

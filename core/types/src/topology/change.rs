@@ -71,6 +71,8 @@ pub enum TopologyChange {
     Promote(NodeId),
     /// Lets a node leave, or withdraws its invitation.
     Remove(NodeId, Departure),
+    /// Lets a leaving node stay.
+    CancelRemoval(NodeId),
     /// Lets a node leave once another node, which is invited or a learner, is promoted. A lost node leaves at once.
     Replace {
         /// The node that leaves.
@@ -103,6 +105,12 @@ pub struct ChangeFacts {
     pub reachable: BTreeSet<NodeId>,
     /// The last report of each of these nodes.
     pub reports: BTreeMap<NodeId, NodeReport>,
+    /// The reachable nodes whose disks have no room for puts.
+    pub full: BTreeSet<NodeId>,
+    /// Those of these nodes whose disks have no room for their leaders' entries.
+    pub exhausted: BTreeSet<NodeId>,
+    /// The placer's obstacle for each departing node that it cannot empty, as a sentence.
+    pub obstacles: BTreeMap<NodeId, String>,
     /// Addresses from the configuration and from the peers' hellos. They complete the founders' records.
     pub addresses: BTreeMap<NodeId, NodeAddresses>,
     /// The members of the Raft groups, as far as the checking node knows them.
@@ -127,6 +135,12 @@ pub(super) fn unknown_node(node: NodeId) -> Problem {
 }
 
 impl ChangeFacts {
+    /// Whether a node has a replica of a balanced keyspace.
+    pub(super) fn keeps_placed_shards(&self, node: NodeId) -> bool {
+        let mut placed = self.shards.iter().filter(|shard| shard.contract.is_placed());
+        placed.any(|shard| shard.all().any(|holder| holder == node) || shard.former.contains(&node))
+    }
+
     /// Refuses a decision about a disk that would seem unreachable only because the checking node lags.
     pub(super) fn refuse_unknown_disk(&self, node: NodeId, replica: ReplicaId) -> Result<(), Problem> {
         if self.unknown_from.is_none_or(|unknown| replica < unknown) {
@@ -200,6 +214,7 @@ impl Topology {
                 next.invitations.remove(node);
                 next.let_leave(*node, *departure, false, facts)?;
             }
+            TopologyChange::CancelRemoval(node) => next.cancel_removal(*node, facts)?,
             TopologyChange::Replace { node, with, departure } => {
                 next.replace(*node, *with, *departure, facts)?
             }
@@ -352,10 +367,7 @@ impl Topology {
         let Some(&NodeRecord { replica, state: before, .. }) = self.nodes.get(&node) else { return Ok(()) };
         facts.refuse_unknown_disk(node, replica)?;
         let is_reachable = facts.reachable.contains(&node);
-        let keeps_shards = facts.shards.iter().any(|shard| {
-            shard.contract.is_placed()
-                && (shard.all().any(|holder| holder == node) || shard.former.contains(&node))
-        });
+        let keeps_shards = facts.keeps_placed_shards(node);
         let state = match before {
             NodeState::Lost => return Ok(()),
             NodeState::Leaving if !departure.is_lost => return Ok(()),

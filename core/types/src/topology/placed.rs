@@ -40,7 +40,7 @@ pub enum MoveReason {
     Silent,
     /// A node leaves the cluster.
     Leaving,
-    /// The disk of the previous target has filled up.
+    /// The disk of a replica, or of the previous target, fills up.
     Full,
     /// The shard has more or fewer replicas than its contract.
     Resize,
@@ -198,6 +198,10 @@ pub struct StorageReport {
     pub capacity_bytes: u64,
     /// The unused part of that size.
     pub free_bytes: u64,
+    /// Free pages in the state file, if the node can use them for writes.
+    pub free_pages_bytes: u64,
+    /// The free space that the node needs to accept writes.
+    pub required_bytes: u64,
     /// One item for each placement that names the node's disk, sorted by group.
     pub replicas: Vec<ReplicaReport>,
 }

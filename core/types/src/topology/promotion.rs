@@ -21,7 +21,13 @@ impl Topology {
         };
         match record.state {
             NodeState::Active => return Ok(()),
-            NodeState::Leaving | NodeState::Lost => {
+            NodeState::Leaving => {
+                return Err(refused(
+                    format!("node {node} is leaving"),
+                    format!("run `quorate node remove {node} --cancel` first"),
+                ));
+            }
+            NodeState::Lost => {
                 return Err(refused(format!("node {node} is leaving"), "add it again once it is removed"));
             }
             NodeState::Learner | NodeState::Data => {}

@@ -229,6 +229,7 @@ fn node_change(change: &TopologyChange) -> String {
         TopologyChange::AddData { node, .. } => format!("addition of data node {node}"),
         TopologyChange::AddNext { .. } => "addition of a node".to_owned(),
         TopologyChange::Bind { node, .. } => format!("binding of node {node}"),
+        TopologyChange::CancelRemoval(node) => format!("cancellation of the removal of node {node}"),
         TopologyChange::Promote(node) => format!("promotion of node {node}"),
         TopologyChange::Remove(node, _) => format!("removal of node {node}"),
         TopologyChange::Replace { node, with, .. } => format!("replacement of node {node} by node {with}"),

@@ -6,12 +6,12 @@
 
 use std::{
     fs, io,
-    os::unix::fs::{FileExt, OpenOptionsExt},
+    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use storage::{DiskError, File, Files, STATE_FILE};
+use storage::{DiskError, File, Files, STATE_FILE, reserve::RESERVE_FILE};
 
 use super::{
     direct::Direct,
@@ -186,8 +186,17 @@ impl File for RealFile {
         self.done(self.file.metadata()).map(|metadata| metadata.len())
     }
 
+    fn hole_bytes(&self) -> Result<u64, DiskError> {
+        // `stat` counts blocks of 512 bytes on every file system.
+        self.done(self.file.metadata()).map(|metadata| metadata.len().saturating_sub(metadata.blocks() * 512))
+    }
+
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         self.done(self.file.read_exact_at(buffer, offset))
+    }
+
+    fn read_uncached_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.done(super::direct::read(&self.file, offset, buffer))
     }
 
     #[cfg(target_os = "linux")]
@@ -197,7 +206,9 @@ impl File for RealFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         *self.appender() = None;
-        self.done(patiently(|| self.file.write_all_at(bytes, offset)))?;
+        let write = || self.file.write_all_at(bytes, offset);
+        // After a loan to a transaction, the reserve takes back only the space that is left.
+        self.done(if self.path.ends_with(RESERVE_FILE) { write() } else { patiently(write) })?;
         if self.written.as_ref().is_some_and(|written| written.add(bytes.len() as u64)) {
             // The database accepts nothing after a failed write, so this failure is as final as that of any sync.
             self.done(self.file.sync_data())?;

@@ -205,6 +205,14 @@ impl RaftGroups {
         }
         let (block, now_ms) = (Block { file, position, bytes, checksum }, context.now.mono_ms);
         let Some(data) = message.data.clone() else {
+            if message.is_check && super::handover::is_removed(context, id, file)? {
+                context.send(
+                    id,
+                    from,
+                    PeerBody::Block(SegmentBlock { data: Some(Vec::new().into()), ..message }),
+                );
+                return Ok(());
+            }
             let message =
                 PeerMessage { group: id.0, body: Some(PeerBody::Block(message)), ..Default::default() };
             let (read, is_leader) =

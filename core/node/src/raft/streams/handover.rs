@@ -1,8 +1,10 @@
 //! The check that a leaving replica does not have the last good copy of a block.
 //!
-//! Damage stays unnoticed until a block is read. The leaving node therefore requests the leader, which stays, to verify
+//! Damage may be newer than the last scrub. The leaving node therefore requests the leader, which stays, to verify
 //! each block. A leader that finds damage repairs it from the other replicas, among them the leaving node. Later
 //! segments need no check, since every voter writes them from its own log. A restart begins the check again.
+//!
+//! A replica on a full disk lags, and can have segments that the group has removed. The leader confirms these too.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -62,6 +64,14 @@ impl Handover {
         }
         Ok(())
     }
+}
+
+/// Whether committed entries have removed a segment, as opposed to one that this replica has not reached yet.
+/// A compaction's file has no blocks at first, and passes too: this replica will write them from its own log.
+pub(super) fn is_removed(context: &EngineContext<'_>, group: GroupId, file: u64) -> Result<bool, StoreError> {
+    Ok(!context.store.has_segment(group, file)?
+        && stream::has_assigned_file(&*context.store, group, file)?
+        && !types::has_bug!(context.has_bug(types::Planted::RemovedBlockAwaited)))
 }
 
 impl RaftGroups {
