@@ -12,7 +12,10 @@ use crate::{
         keyspaces::Keyspaces,
         ledger::Ledger,
         lost_writes::{LostAcknowledged, LostWrites},
-        nodes::{NewNode, NodeChange, NodeUpdate, Nodes, NodesInDetail, Promotion, Removal, Replacement},
+        nodes::{
+            NewNode, NodeChange, NodeUpdate, Nodes, NodesInDetail, Promotion, Removal, RemovalCancellation,
+            Replacement,
+        },
         plan::{PlanRequest, Prediction},
         slow::SlowRequests,
         status::{Defragmented, Status},
@@ -125,6 +128,11 @@ impl Client {
     /// Lets a node leave the cluster, or withdraws its invitation.
     pub fn remove_node(&self, node: u64, removal: &Removal) -> WriteCall<NodeChange> {
         self.change_node(Method::POST, node, "/remove", removal).repeatable()
+    }
+
+    /// Lets a leaving node stay. The call fails once the node is removed.
+    pub fn cancel_removal(&self, node: u64, cancellation: &RemovalCancellation) -> WriteCall<NodeChange> {
+        self.change_node(Method::POST, node, "/cancel-removal", cancellation).repeatable()
     }
 
     /// Lets another node or a new disk take a node's place.

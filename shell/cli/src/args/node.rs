@@ -202,6 +202,7 @@ Examples:
   quorate node remove 2 --dry-run
   quorate node remove 2 --wait
   quorate node remove 2 --lost --wait        the machine will never return
+  quorate node remove 2 --cancel             the node stays after all
 
 Keep the node running: it gives up its votes, hands over the data that only it has, and then exits by itself. Its data
 directory is refused from then on, and you can delete it. A removal is refused if the remaining nodes that run would be
@@ -216,6 +217,9 @@ pub struct RemoveNode {
     /// Allow fewer than three voters to remain; such a cluster survives no failure
     #[arg(long)]
     pub below_three: bool,
+    /// Cancel the removal under way; the node gets its votes and its share of the shards back
+    #[arg(long, conflicts_with_all = ["lost", "accept_data_loss", "below_three"])]
+    pub cancel: bool,
     /// Options of the change.
     #[command(flatten)]
     pub options: ChangeOptions,

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use quorate::{
     Applied, Client, Read, Response, WriteCall,
-    api::nodes::{Membership, NodeChange, NodeUpdate, Nodes, Promotion, Removal, Replacement},
+    api::nodes::{
+        Membership, NodeChange, NodeUpdate, Nodes, Promotion, Removal, RemovalCancellation, Replacement,
+    },
 };
 use tokio::time::timeout;
 
@@ -41,6 +43,7 @@ pub async fn run(command: NodeCommand, json: bool) -> Result<(), Failure> {
         NodeCommand::List(args) => list::run(args, json).await,
         NodeCommand::Add(args) => invite::add(args, json).await,
         NodeCommand::Promote(args) => promote(args, json).await,
+        NodeCommand::Remove(args) if args.cancel => cancel_removal(args, json).await,
         NodeCommand::Remove(args) => remove(args, json).await,
         NodeCommand::Replace(args) => match args.with {
             Some(with) => invite::replace(args, with, json).await,
@@ -98,7 +101,7 @@ async fn promote(PromoteNode { node, options, connection }: PromoteNode, json: b
 }
 
 async fn remove(args: RemoveNode, json: bool) -> Result<(), Failure> {
-    let RemoveNode { node, loss, below_three, options, connection } = args;
+    let RemoveNode { node, loss, below_three, options, connection, .. } = args;
     let client = client_for(&connection, &options).await?;
     let removal = Removal {
         lost: loss.lost,
@@ -130,6 +133,20 @@ async fn remove(args: RemoveNode, json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     report::finish(&client, &change, &summary, Goal::Removed(node), &options, json).await
+}
+
+async fn cancel_removal(
+    RemoveNode { node, options, connection, .. }: RemoveNode,
+    json: bool,
+) -> Result<(), Failure> {
+    let client = client_for(&connection, &options).await?;
+    let change = submit(client.cancel_removal(node, &RemovalCancellation::new(options.dry_run))).await?;
+    let summary = match (change.changed, options.dry_run) {
+        (false, _) => format!("node {node} is not leaving"),
+        (true, true) => format!("node {node} would stay"),
+        (true, false) => format!("the removal of node {node} is cancelled"),
+    };
+    report::finish(&client, &change, &summary, Goal::Joined(node), &options, json).await
 }
 
 async fn replace_disk(

@@ -54,7 +54,12 @@ impl Goal {
     fn progress(self, nodes: &Nodes) -> Result<Option<f64>, Failure> {
         Ok(match self {
             Goal::Joined(node) => joining(nodes, node)?,
-            Goal::Removed(node) => nodes.progress_of(node),
+            Goal::Removed(node) => match nodes.get(node).map(|listed| listed.membership) {
+                Some(Membership::Voter | Membership::Learner) => {
+                    return Err(interrupted(format!("the removal of node {node} was cancelled")));
+                }
+                _ => nodes.progress_of(node),
+            },
             Goal::Replaced { node, with } => match (joining(nodes, with)?, nodes.get(node)) {
                 (Some(part), _) => Some(part / 2.0),
                 (None, Some(old)) if old.changing => Some(old.progress.midpoint(1.0)),
@@ -120,7 +125,7 @@ pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<NodesInDe
                 stalled_since = stall.is_some().then(|| stalled_since.unwrap_or(answered));
                 let has_lasted = stalled_since.is_some_and(|since| since.elapsed() >= ADVISE_AFTER);
                 let text = match stall {
-                    Some(wait) if has_lasted => wait.message.clone(),
+                    Some(wait) if has_lasted || wait.reason == "handover" => wait.message.clone(),
                     Some(wait) => format!("waiting for node {}", wait.node),
                     None => {
                         let handover = waits.iter().find(|wait| wait.reason == "handover");

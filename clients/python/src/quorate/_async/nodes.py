@@ -67,6 +67,10 @@ class AsyncClusterNodes:
         """Makes a learner a voter. Raises `UnavailableError` if the learner has not caught up."""
         return await self.client.call(_change("POST", f"{node}/promote", _body(dry_run=dry_run)))
 
+    async def cancel_removal(self, node: int, *, dry_run: bool = False) -> NodeChange:
+        """Lets a leaving node stay. The call fails once the node is removed."""
+        return await self.client.call(_change("POST", f"{node}/cancel-removal", _body(dry_run=dry_run)))
+
     async def remove(
         self,
         node: int,
