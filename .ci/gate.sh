@@ -135,8 +135,8 @@ step_seeds() {
     target/ci/sim --scenarios verify/sim/scenarios/spread --seeds 0..12
     target/ci/sim --scenarios verify/sim/scenarios/redis --seeds 0..26
     target/ci/sim --scenarios verify/sim/scenarios/threads --seeds 0..15
-    target/ci/sim --scenarios verify/sim/scenarios/topology --seeds 0..20
-    target/ci/sim --scenarios verify/sim/scenarios/placement --seeds 0..27
+    target/ci/sim --scenarios verify/sim/scenarios/topology --seeds 0..26
+    target/ci/sim --scenarios verify/sim/scenarios/placement --seeds 0..30
 }
 
 step test works 45 "tests of all crates" workspace markdown faketime

@@ -160,6 +160,8 @@ faults! {
     PowerLossInCheckpoint "power_loss_in_checkpoint",
     /// A segment of a stream is damaged while its node runs. All such faults of a world hit one node.
     SegmentDamage "segment_damage",
+    /// A byte of a segment rots on one replica after another.
+    ColdRot "cold_rot",
     /// All processes are killed at once.
     KillEverywhere "kill_everywhere",
     /// One process after another is asked to stop, and starts again.
@@ -200,6 +202,12 @@ faults! {
     FullTarget "full_target",
     /// All nodes of a zone are down for longer than the placer waits.
     ZoneOutage "zone_outage",
+    /// A disk stays full until the placer has moved its replicas away.
+    FillingDisk "filling_disk",
+    /// A disk stays full, and an operator removes its node.
+    RemoveFullNode "remove_full_node",
+    /// An operator removes a node, and cancels the removal.
+    CancelRemoval "cancel_removal",
 }
 
 impl fmt::Display for Fault {

@@ -82,12 +82,14 @@ support! {
     KillInStart => Nearest(Fault::CrashLoop, "done as kills at random times, some of them during a start"),
     DisksShort => Nearest(Fault::DiskFull, "done as a full disk: nodes of one machine share its free space"),
     SyncFailure | BitRot | SlowDisk | ReadError | WriteError | StalledDisk | StoreRot | TruncatedFile | LyingSync
-        | MisdirectedWrite | LostTail | StaleRestore | DiskLoss | ForeignRow | SegmentDamage
+        | MisdirectedWrite | LostTail | StaleRestore | DiskLoss | ForeignRow | SegmentDamage | ColdRot
         => Never("needs a disk that fails on demand; the simulator has one"),
     EditedList => Never("needs an operator who removes members from a node's configuration; the simulator has one"),
     PlaceKeyspace => Nearest(Fault::MoveShard, "done as a move, which first converts the keyspace"),
     AddDataNode | DeadNode | DeadTarget | FullTarget | ZoneOutage
         => Never("needs data nodes, zones, or a placer that repairs within seconds; the simulator has them"),
+    FillingDisk | RemoveFullNode | CancelRemoval
+        => Never("only the simulator has this fault; verify/process/full_cluster.py tests real processes"),
     TwoOperators => Never("one operator changes the nodes here; the simulator has several"),
     TwoDisksLost => Never("a shard may lose acknowledged writes; use verify/process/lost_disks.py"),
     MajorityLoss => Never("a recovery may lose acknowledged writes, which no checker of histories accepts"),

@@ -91,7 +91,12 @@ impl Membership {
     }
 
     /// Records a newer topology, and checks it against its predecessor.
-    pub fn on_topology(&mut self, now_us: u64, topology: Arc<Topology>) -> Result<(), Violation> {
+    pub fn on_topology(
+        &mut self,
+        now_us: u64,
+        topology: Arc<Topology>,
+        may_cancel: bool,
+    ) -> Result<(), Violation> {
         let before = self.newest().clone();
         self.topologies.push((now_us, topology.clone()));
         let message = || format!("{} follows {}", TopologySummary(&topology), TopologySummary(&before));
@@ -103,7 +108,10 @@ impl Membership {
         for (node, record) in &topology.nodes {
             let is_in_order = match before.nodes.get(node).filter(|known| known.replica == record.replica) {
                 Some(known) => {
-                    known.disk == record.disk && (is_recovery || rank(known.state) <= rank(record.state))
+                    let earlier = if before.is_data(*node) { NodeState::Data } else { NodeState::Active };
+                    let stays = may_cancel && (known.state, record.state) == (NodeState::Leaving, earlier);
+                    known.disk == record.disk
+                        && (is_recovery || stays || rank(known.state) <= rank(record.state))
                 }
                 None => (before.next_replica..topology.next_replica).contains(&record.replica),
             };

@@ -44,7 +44,8 @@ impl World {
         let staying = topology.nodes.iter().filter(|(_, record)| record.state != NodeState::Lost);
         self.endpoints = staying.map(|(node, _)| *node).collect();
         let before = self.oracle.membership.newest().clone();
-        self.oracle.membership.on_topology(self.now_us, topology.clone()).unless_left_out()?;
+        let may_cancel = self.plan.faults.contains(&scenario::Fault::CancelRemoval);
+        self.oracle.membership.on_topology(self.now_us, topology.clone(), may_cancel).unless_left_out()?;
         for replica in before.in_state(NodeState::Leaving) {
             let has_disk = !self.oracle.membership.destroyed_us.contains_key(&replica.id);
             // A recovery may continue from a topology that does not know the replica.
@@ -97,6 +98,9 @@ impl World {
     pub(crate) fn moves_have_ended(&self) -> Result<(), String> {
         if let Some(step) = self.operators.open_steps().next() {
             return Err(format!("{step:?} does not succeed"));
+        }
+        if let Some(shortage) = self.operators.shortage {
+            return Err(format!("the disk of node {} is full", shortage.node));
         }
         let topology = self.oracle.membership.newest();
         let goal = topology.goal_voters();

@@ -141,6 +141,9 @@ effects! {
         /// world whose nodes change, the fault instead damages one block on all nodes but one, and removes that node.
         /// With placed keyspaces, it moves that replica.
         SegmentDamage,
+        /// A bit of a segment flips. Once the node has repaired it, the same bit flips on the next node. In these worlds,
+        /// a pass of the scrub begins every second.
+        ColdRot,
         /// While a node is down, its state store gets an extra row. The row has valid checksums, but no log entry wrote
         /// it. The other nodes must notice that this replica differs, and the replica must be rebuilt.
         ForeignRow,
@@ -187,6 +190,10 @@ effects! {
         AddNode | AddLearner | AddDataNode,
         /// An operator removes a running node. In some cases fewer than three voters remain.
         RemoveNode,
+        /// A disk is full, and stays so after the faults. An operator removes its node.
+        RemoveFullNode,
+        /// An operator removes a node, and tries to cancel the removal within a second.
+        CancelRemoval,
         /// A machine is lost, and an operator removes its node as lost.
         RemoveLostNode,
         /// An operator adds a learner, and lets it take another node's place. If the scenario also has
@@ -216,6 +223,8 @@ effects! {
         DeadNode | DeadTarget,
         /// The disk of a move's target is full, before or after the new replica starts.
         FullTarget,
+        /// A disk is full, also after the faults, until it has been without replicas for three seconds.
+        FillingDisk,
         /// All nodes of a zone are down for longer than `repair_after_s`.
         ZoneOutage,
     }

@@ -41,8 +41,9 @@ pub const PROGRESS_US: u64 = 20 * SECOND;
 /// Kinds of fault that were added after the first seeds were recorded: see [`Plan::draw`].
 const LATER: [Fault; 2] = [Fault::VoterCrash, Fault::SnapshotCut];
 /// Kinds of fault that occur only if a scenario names them.
-pub const NAMED_FAULTS: [Fault; 25] = [
+pub const NAMED_FAULTS: [Fault; 29] = [
     Fault::SegmentDamage,
+    Fault::ColdRot,
     Fault::PowerLossInCheckpoint,
     Fault::SplitInThree,
     Fault::Release,
@@ -67,6 +68,9 @@ pub const NAMED_FAULTS: [Fault; 25] = [
     Fault::DeadTarget,
     Fault::FullTarget,
     Fault::ZoneOutage,
+    Fault::FillingDisk,
+    Fault::RemoveFullNode,
+    Fault::CancelRemoval,
 ];
 /// Number of spare machines in a world whose nodes change, beyond the founders or three machines.
 const SPARES: u64 = 2;

@@ -3,12 +3,13 @@
 mod growth;
 mod orders;
 mod outages;
+mod shortage;
 
 use scenario::Fault;
 use types::{GroupId, NodeId, limits::SHARDS_MAX};
 
 use self::orders::PlacerStep;
-pub(crate) use self::{growth::Growth, orders::PlacerOrders, outages::Outages};
+pub(crate) use self::{growth::Growth, orders::PlacerOrders, outages::Outages, shortage::Shortage};
 use crate::{
     checks::placement::{LastCopy, staying_nodes},
     world::{
@@ -51,6 +52,7 @@ impl World {
     /// Continues all orders and outages, in a turn of the operators.
     pub(super) fn on_placement_turn(&mut self) -> Result<(), Violation> {
         self.end_outage_if_due();
+        self.continue_shortage()?;
         self.continue_placer_orders()?;
         self.continue_growth()
     }
@@ -59,6 +61,7 @@ impl World {
     pub(super) fn harm_placement(&mut self, kind: Fault, node: NodeId) -> bool {
         match kind {
             Fault::DeadNode => self.begin_outage(vec![node]),
+            Fault::FillingDisk => self.begin_shortage(node, false),
             Fault::ZoneOutage => {
                 self.plan.zone_of(node).is_some() && self.begin_outage(self.zone_around(node))
             }

@@ -54,6 +54,18 @@ impl World {
                 self.addition(true).map(|(node, add)| vec![add, TopologyChange::Promote(node)])
             }
             Fault::RemoveLostNode if !self.can_spare_machine() => None,
+            Fault::RemoveFullNode => {
+                return self
+                    .any_of(self.unclaimed_staying())
+                    .is_some_and(|node| self.begin_shortage(node, true));
+            }
+            Fault::CancelRemoval => self.any_of(self.unclaimed_staying()).map(|node| {
+                // Each repetition gives the removal more time.
+                let mut steps =
+                    vec![TopologyChange::Remove(node, Departure::default()); self.dice.pick(&[1, 1, 2, 4])];
+                steps.push(TopologyChange::CancelRemoval(node));
+                steps
+            }),
             Fault::RemoveNode => self.removal().map(|remove| vec![remove]),
             Fault::RemoveLostNode => self.destroy(false).map(|node| vec![TopologyChange::Remove(node, LOST)]),
             Fault::ReplaceNode => self.replacement(),

@@ -13,7 +13,7 @@ use wire::joining::InvitationClaim;
 
 use crate::{
     checks::{healed::Stage, invariants::CheckOutcome, rescue::Rescue},
-    faults::placement::{Growth, Outages, PlacerOrders},
+    faults::placement::{Growth, Outages, PlacerOrders, Shortage},
     world::{World, dice::Dice, event::Event, failure::Violation, plan::MS},
 };
 
@@ -53,6 +53,8 @@ pub(crate) struct Operators {
     pub placer: PlacerOrders,
     /// The nodes that stay down for a long time.
     pub outages: Outages,
+    /// The disk that stays full.
+    pub shortage: Option<Shortage>,
     /// The state of a cluster's growth, until the cluster has shrunk again.
     pub growth: Option<Growth>,
 }
@@ -68,6 +70,7 @@ impl Operators {
             rescue: None,
             placer: PlacerOrders::default(),
             outages: Outages::default(),
+            shortage: None,
             growth: None,
         }
     }
@@ -107,6 +110,7 @@ impl Operators {
             | TopologyChange::Bind { node, .. }
             | TopologyChange::ReplaceDisk { node, .. }
             | TopologyChange::Promote(node)
+            | TopologyChange::CancelRemoval(node)
             | TopologyChange::Remove(node, _)
             | TopologyChange::Update(node, _) => *node == asked,
             TopologyChange::AddNext { .. } => false,
@@ -120,7 +124,7 @@ fn is_given_up(step: &TopologyChange, problem: &Problem) -> bool {
         TopologyChange::Remove(_, departure) | TopologyChange::Replace { departure, .. } => {
             !departure.is_lost
         }
-        step => matches!(step, TopologyChange::Promote(_)),
+        step => matches!(step, TopologyChange::Promote(_) | TopologyChange::CancelRemoval(_)),
     };
     is_optional && problem.code == ErrorCode::InvalidArgument
 }
@@ -228,6 +232,8 @@ impl World {
         let is_done = match result {
             Ok(Reply { body: ReplyBody::Catalog(CatalogAnswer::Topology(answer)), .. }) => {
                 self.check_answer(&answer.topology).unless_left_out()?;
+                let is_cancelled = answer.is_changed && matches!(change, TopologyChange::CancelRemoval(_));
+                self.counts.add("removals_cancelled", is_cancelled.into());
                 self.on_accepted(&change, &answer.topology)
             }
             Ok(reply) => {
