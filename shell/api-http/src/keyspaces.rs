@@ -85,8 +85,9 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let (answer, receipt) = state.node()?.catalog(scope, CatalogOp::List).await?;
     let CatalogAnswer::Listed(mut found) = answer else { return Err(unexpected().into()) };
     if let Some(release) = older_clients::strict_release(&headers) {
+        let misleads = older_clients::misleads_plan(&headers, &state.node()?.topology().borrow());
         for keyspace in &mut found {
-            keyspace.contract = older_clients::listed(keyspace.contract, release, receipt.acks.of);
+            keyspace.contract = older_clients::listed(keyspace.contract, release, receipt.acks.of, misleads);
         }
     }
     let keyspaces = found.into_iter().map(described).collect();

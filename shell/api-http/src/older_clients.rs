@@ -1,11 +1,11 @@
 //! Contracts for the command lines up to release 0.4, which reject the fields of later releases.
 //!
-//! Such a client does not see these fields, but its changes keep them. Every value that it sees is true.
+//! Such a client does not see these fields, but its changes keep them.
 
 use axum::http::{HeaderMap, header};
 use serde_json::Value;
 use types::{
-    Contract,
+    Contract, Topology,
     contract::{FIELDS, ReleaseNumber},
 };
 
@@ -29,11 +29,19 @@ pub(crate) fn strict_release(headers: &HeaderMap) -> Option<ReleaseNumber> {
 /// Whether a request without `User-Agent` has the form of releases up to 0.3.0. They always send a time limit, and
 /// none of the headers that HTTP libraries add.
 fn is_unnamed_release(headers: &HeaderMap) -> bool {
-    let has_any = |names: &[&str]| names.iter().any(|name| headers.contains_key(*name));
+    headers.contains_key(params::TIMEOUT) && !has_any(headers, &["accept", "accept-encoding"])
+}
+
+fn has_any(headers: &HeaderMap, names: &[&str]) -> bool {
+    names.iter().any(|name| headers.contains_key(*name))
+}
+
+/// Whether a balanced keyspace would mislead an older `quorate plan`, which takes the voters for its replicas.
+pub(crate) fn misleads_plan(headers: &HeaderMap, topology: &Topology) -> bool {
     // Node's library adds only this header. Behind a proxy, the header says nothing about the client.
-    let keeps_alive = headers.get(header::CONNECTION).is_some_and(|value| value == "keep-alive")
-        && !has_any(&["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"]);
-    headers.contains_key(params::TIMEOUT) && !has_any(&["accept", "accept-encoding"]) && !keeps_alive
+    let is_library = headers.get(header::CONNECTION).is_some_and(|value| value == "keep-alive")
+        && !has_any(headers, &["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"]);
+    !is_library && topology.node_ids().any(|node| topology.is_data(node))
 }
 
 /// The client's release, if any field is hidden from it.
@@ -41,12 +49,19 @@ pub(crate) fn release_with_hidden_fields(headers: &HeaderMap) -> Option<ReleaseN
     strict_release(headers).filter(|release| FIELDS.iter().any(|field| field.since > Some(*release)))
 }
 
-/// A contract in the list of keyspaces. A `quorate plan` that does not know balanced keyspaces fails for the whole
-/// cluster at more replicas than voters, so such a number is omitted.
-pub(crate) fn listed(contract: Contract, release: ReleaseNumber, voters: u32) -> Contract {
+/// A contract in the list of keyspaces. A `quorate plan` that does not know balanced keyspaces skips one only if it has
+/// fewer replicas than voters. Where its prediction would be wrong, it therefore gets 0: no voter is certain to keep a
+/// shard. It fails for the whole cluster at more replicas than voters, so such a number is omitted.
+pub(crate) fn listed(
+    contract: Contract,
+    release: ReleaseNumber,
+    voters: u32,
+    misleads_plan: bool,
+) -> Contract {
     let mut seen = contract.seen_by(release);
-    if seen.placement != contract.placement {
-        seen.replicas.take_if(|replicas| *replicas > voters);
+    if seen.placement != contract.placement && seen.replicas >= Some(voters) {
+        seen.replicas =
+            if misleads_plan { Some(0) } else { seen.replicas.filter(|replicas| *replicas == voters) };
     }
     seen
 }
@@ -62,7 +77,7 @@ pub(crate) fn completed(
     Contract {
         // The catalog keeps a balanced keyspace's placement and replicas together, if the placement is missing.
         placement: wanted.placement,
-        // The client may have its contract from a node of 0.4.0, which lists a balanced keyspace with 0 replicas.
+        // The client may have its contract from a list with 0 replicas.
         replicas: wanted.replicas.filter(|replicas| *replicas != 0 || !existing.is_placed()),
         ..wanted.with_hidden_of(existing, release, |name| named.get(name).is_some())
     }
@@ -90,11 +105,13 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_true_or_omitted_and_survive_a_change() {
+    fn listed_replicas_suit_an_older_plan_and_survive_a_change() {
         let wide = Contract { placement: Placement::Balanced, replicas: Some(5), ..Contract::default() };
-        assert_eq!(listed(wide, [0, 4, 0], 3), wide);
-        for (voters, replicas) in [(3, None), (5, Some(5)), (7, Some(5))] {
-            let seen = listed(wide, LAST_UNNAMED, voters);
+        assert_eq!(listed(wide, [0, 4, 0], 3, true), wide);
+        for (voters, misleads, replicas) in
+            [(3, false, None), (5, false, Some(5)), (5, true, Some(0)), (7, true, Some(5))]
+        {
+            let seen = listed(wide, LAST_UNNAMED, voters, misleads);
             assert_eq!(seen, Contract { replicas, ..Contract::default() });
             assert_eq!(completed(seen, b"{}", &wide, LAST_UNNAMED).with_placement_of(&wide, voters), wide);
         }

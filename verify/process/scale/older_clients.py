@@ -70,14 +70,16 @@ def check_reads(cluster: Cluster, old: OlderCommandLine) -> None:
         assert name in old.cli("keyspace", "show", name)
         old.cli("lease", "list", "--keyspace", name)
     listed = {each["name"]: each["contract"] for each in json.loads(old.cli("keyspace", "list", "--json"))["keyspaces"]}
+    # Only this number makes an older plan skip a keyspace that data nodes may keep.
+    assert listed["orders"].pop("replicas") == (len(FOUNDERS) if old.sees_placement else 0), listed
     for name in KEYSPACES:
         assert listed[name].items() <= contract(cluster, name).items(), f"an invented value: {listed[name]}"
-    assert listed["orders"]["replicas"] == len(FOUNDERS), listed
     assert ("placement" in listed["orders"]) == old.sees_placement, listed
     plan = json.loads(old.cli("plan", "--lose", f"0,{DATA_NODE}", "--json"))
     # A release whose nodes cannot change takes the data node for a voter without replicas, and declines to predict.
-    named = plan["not_planned"] if old.release in ("0.1.0", "0.2.0") else [it["keyspace"] for it in plan["keyspaces"]]
-    assert KEYSPACES.keys() <= set(named), plan
+    skipped = {"0.1.0": set(KEYSPACES), "0.2.0": set(KEYSPACES), "0.3.0": {"orders"}}.get(old.release, set())
+    assert skipped <= set(plan["not_planned"]), plan
+    assert KEYSPACES.keys() - skipped <= {each["keyspace"] for each in plan["keyspaces"]}, plan
 
 
 def check_changes(cluster: Cluster, old: OlderCommandLine) -> None:

@@ -1,4 +1,4 @@
-//! The fields of a contract that each client sees. The order of the headers matters, so the requests are plain text.
+//! The fields of a contract that each client sees. HTTP libraries add headers, so the requests are plain text.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ async fn only_older_command_lines_miss_fields_and_their_changes_keep_them() {
         (UNNAMED, &older),
         (&[HOST, "x-forwarded-for: 127.0.0.1", "connection: keep-alive", LIMIT], &older),
         (&[LIMIT, "user-agent: quorate/0.4.0", HOST], &whole),
-        (&[LIMIT, HOST, "connection: keep-alive"], &whole),
+        (&[LIMIT, HOST, "connection: keep-alive"], &older),
         (&[LIMIT, "accept: */*", HOST], &whole),
         (&[HOST, "connection: close", LIMIT], &older),
     ];
