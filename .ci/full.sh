@@ -128,7 +128,7 @@ step_etcd() {
 
 step etcd_limits works 10 "large and numerous calls, on etcd and on Quorate" release etcd-current
 step_etcd_limits() {
-    process etcd_clients/limits
+    process etcd_clients/large_calls
 }
 
 step etcd_diff waits 15 "random operations on etcd and on Quorate" release programs etcd-current

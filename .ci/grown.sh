@@ -34,7 +34,7 @@ step grown_etcd waits 15 "etcdctl and etcd's client libraries, on the grown shap
 step_grown_etcd() {
     grown process etcd_clients/etcdctl
     grown process etcd_clients/clients --need 3
-    grown process etcd_clients/limits
+    grown process etcd_clients/large_calls
 }
 
 step grown_redis waits 20 "Redis' clients and libraries at both ports, on the grown shape" \
