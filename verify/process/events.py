@@ -54,7 +54,7 @@ def partition(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         elected = recorded(servers, servers.wait_leader(others), "elected", "default")
         assert elected[-1]["last_ms"] >= began_ms, elected
 
-        one_side = quorate_events(options.binary, servers, others, "--all")
+        one_side = quorate_events(options.binary, servers, others)
         assert f"node {others[0]} does not hear node {cut}" in one_side.stdout, one_side
         assert f"the events of node {cut} are missing" in one_side.stderr and "degraded" not in one_side.stdout
         both = json.loads(quorate_events(options.binary, servers, [0, 1, 2], "--json", "--problems").stdout)
@@ -123,7 +123,9 @@ def one_kill(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         wait_until("the elections name the shards of the dead node", lambda: led <= elected(), 60)
         timeline = servers.admin("GET", path)
         assert len(timeline["summary"]) <= 4 < len(timeline["events"]) / 2, timeline
-        printed = servers.cli("events", at=[0])
+        piped = servers.cli("events", at=[0])
+        assert all(f"node {node} does not hear node 4" in piped for node in range(4)), piped
+        printed = servers.cli("events", "--summary", at=[0])
         assert re.search(r"does not hear node 4 \(also nodes \d, \d, \d\)", printed), printed
         assert re.search(r"won the lead of .*orders \(shards \d", printed), printed
     return f"{len(timeline['summary'])} lines tell the {len(timeline['events'])} events of a kill"

@@ -1,5 +1,7 @@
 //! `quorate events`: the merged timelines of the nodes.
 
+use std::io::{self, IsTerminal};
+
 use quorate::api::timeline::Timeline;
 use serde_json::json;
 use spelling::printable;
@@ -16,7 +18,7 @@ use crate::{
 /// # Errors
 /// If no node answers, or the user lacks `monitor`.
 pub async fn run(args: Events, json: bool) -> Result<(), Failure> {
-    let Events { since, until, problems, all, connection } = args;
+    let Events { since, until, problems, all, summary, connection } = args;
     if until.is_some() && since > until {
         return Err(Failure::usage("--since is later than --until").next("swap the two times"));
     }
@@ -33,7 +35,8 @@ pub async fn run(args: Events, json: bool) -> Result<(), Failure> {
     }
     match json {
         true => say!("{}", json!(timeline)),
-        false => print(&timeline, all),
+        // Scripts search for the lines of single nodes.
+        false => print(&timeline, all || !(summary || io::stdout().is_terminal())),
     }
     Ok(())
 }

@@ -24,9 +24,12 @@ pub struct Events {
     /// Only faults, without recoveries and planned changes
     #[arg(long)]
     pub problems: bool,
-    /// Each node's own events, instead of one line for like events of several nodes
+    /// Each node's own events; the default in a pipe or a file
     #[arg(long)]
     pub all: bool,
+    /// One line for like events of several nodes; the default on a terminal
+    #[arg(long, conflicts_with = "all")]
+    pub summary: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,
