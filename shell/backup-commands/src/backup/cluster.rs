@@ -20,7 +20,7 @@ use tokio::{
 use types::contract::{OnPartition, RESERVED_NAME, Replication, Values};
 
 use super::{
-    ExistingKeyspace, PROBE_TIMEOUT,
+    ExistingKeyspace, PATIENCE, PROBE_TIMEOUT,
     caveats::{self, CLUSTER_STATE, HIDDEN_KEYSPACE},
     keyspaces,
     output::Output,
@@ -170,8 +170,10 @@ impl ClusterSource {
                 let progress = output.progress();
                 let advice =
                     if self.stopped.is_none() { "; --partial leaves out stopped shards" } else { "" };
-                let text =
-                    format!("waiting for shard {shard} of keyspace {name:?}; see `quorate status`{advice}");
+                let text = format!(
+                    "waiting for shard {shard} of keyspace {name:?}, for about {} s if it is stopped; see `quorate status`{advice}",
+                    PATIENCE.as_secs()
+                );
                 let copying = Box::pin(self.copier.copy(request, contract.replication, output));
                 let copied = progress.noting_stall(&text, copying).await;
                 if let (Err(Failure { exit: Exit::Unavailable, .. }), Some(stopped)) =

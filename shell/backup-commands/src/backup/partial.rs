@@ -66,6 +66,11 @@ pub async fn find_stopped(
     stopped
 }
 
+/// Whether none of these nodes names a leader of a Raft shard within the time of an election.
+pub async fn is_stopped(keyspace: &Keyspace, endpoints: &[Endpoint], shard: u32) -> bool {
+    !without_leader(keyspace, endpoints, [shard].into(), Instant::now() + ELECTION_TIME).await.is_empty()
+}
+
 /// The shards for which no node names a leader until that time. If no node says, the copy finds out.
 async fn without_leader(
     keyspace: &Keyspace,

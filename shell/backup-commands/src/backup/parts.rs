@@ -13,7 +13,7 @@ use backup::{
 use bytes::Bytes;
 use cli_support::{
     client::{Call, CallError, is_temporary, over, pause},
-    failure::Failure,
+    failure::{Exit, Failure},
 };
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -30,6 +30,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{
     PATIENCE, PROBE_TIMEOUT,
     output::{Output, SectionFailure},
+    partial::is_stopped,
     voters::Voters,
 };
 
@@ -265,7 +266,10 @@ impl ShardCopier {
         let is_wanted = |node: u64| voters.is_none_or(|voters| voters.contains(node));
         // The lists of holders that nodes without a replica have named.
         let mut named: Vec<Vec<NodeId>> = Vec::new();
+        let ShardRequest { keyspace, shard, .. } = request;
+        let needs_leader = voters.is_none() && !self.is_eventual;
         loop {
+            let began = Instant::now();
             let error = match self.part(&self.endpoints[0], request, &is_wanted, None, output).await {
                 Ok(Some(_)) => return Ok(()),
                 Ok(None) => lost("the node is not a voter"),
@@ -276,12 +280,26 @@ impl ShardCopier {
             if output.is_spoiled() {
                 return Err(self.spoiled(0, &error));
             }
+            // This node has waited for a leader. Each other node would wait as long, unless it knows one.
+            if needs_leader
+                && matches!(error, AttemptError::Problem(_))
+                && began.elapsed() >= PATIENCE
+                && is_stopped(&self.client.keyspace(keyspace), &self.endpoints, shard).await
+            {
+                let cause = Failure::from(CallError::of_read_at(&self.endpoints[0], error));
+                let message = format!(
+                    "no node sent shard {shard} of keyspace {keyspace}: it has no leader after {} s",
+                    PATIENCE.as_secs()
+                );
+                return Err(Failure { message, exit: Exit::Unavailable, ..cause }.next(
+                    "start the nodes that `quorate status` names, or save the other shards with --partial",
+                ));
+            }
             let holders = match &error {
                 AttemptError::Problem(problem) => holders_in(&problem.detail),
                 _ => None,
             };
             attempts.fail(&mut self.endpoints, error).await.map_err(|failure| {
-                let ShardRequest { keyspace, shard, .. } = request;
                 let message =
                     format!("no node sent shard {shard} of keyspace {keyspace}: {}", failure.message);
                 let failure = Failure { message, ..failure };
