@@ -6,6 +6,8 @@ usage: partial_outage.py BINARY [--only PART...]
 
 import argparse
 import json
+import subprocess
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -13,6 +15,7 @@ from random import Random
 import harness
 import shapes
 from cluster import WAIT_S, Cluster, wait_until
+from ports import REDIS, REDIS_CLUSTER
 
 ORDERS = ("--keyspace", "orders")
 
@@ -69,6 +72,60 @@ def stopped_shards(options: argparse.Namespace, folder: str, _dice: Random) -> s
     return "the survivors took traffic, and each view named the stopped shards"
 
 
+def check_views(cluster: Cluster) -> None:
+    def has_failed_slots(node: int) -> bool:
+        with closing(cluster.redis(None, node, at_cluster_port=True)) as redis:
+            info = set(redis.one("CLUSTER", "INFO").split())
+        return {b"cluster_state:ok", b"cluster_slots_ok:8192", b"cluster_slots_fail:8192"} <= info
+
+    wait_until("half of the slots fail", lambda: all(map(has_failed_slots, (0, 1, 3, 5))), WAIT_S, 0.5)
+    unled = b"no leader is known for orders (shard 0)"
+    wait_until("the probe names the shard", lambda: unled in cluster.ask(3, "GET", "/readyz")[2], WAIT_S, 0.2)
+    assert b"orders (shard 0) has no quorum" in cluster.ask(3, "GET", "/readyz")[2]
+    for node in (0, 3):
+        refused = cluster.run("put", "b", "1", *ORDERS, at=[node])
+        assert "replicas are on nodes 2, 3, 4" in refused.stderr, refused
+    shown = cluster.cli("status")
+    assert shown.count("partly: no leader for 1 of its") == 1 and shown.count("ready, but") == 3, shown
+    assert shown.count("suspects node 4") == 1, shown
+    wait_until("the placer waits", lambda: "the placer waits" in cluster.cli("placer", "show"), WAIT_S, 0.5)
+
+
+def check_removals(cluster: Cluster) -> None:
+    for removal, planned, expected in (
+        ("5", "--remove 5", "may wait for nodes 2 and 4"),
+        ("4 --lost", "--remove 4 --destroy 4", "will wait until these stopped shards have a quorum: orders (shard 0)"),
+    ):
+        warnings = json.loads(cluster.cli("node", "remove", *removal.split(), "--dry-run", "--json"))["warnings"]
+        plan = cluster.cli("plan", *planned.split())
+        assert expected in " ".join(warnings) and all(warning in plan for warning in warnings), (warnings, plan)
+        assert "Shards of orders have no quorum" not in plan, plan
+    cluster.cli("node", "remove", "5")
+    wait_until("node 5 leaves", lambda: b"is leaving" in cluster.ask(5, "GET", "/readyz")[2], WAIT_S, 0.2)
+    assert passes(cluster, 5, "/servez")
+    assert cluster.cli("status").count("waits for node 2") == 1
+
+
+def advice(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    shape = replace(with_data_nodes("abc"), data_nodes=3)
+    with Cluster(options.binary, folder, shape=shape, apis=(REDIS, REDIS_CLUSTER), databases=["orders"]) as cluster:
+        cluster.cli("keyspace", "create", "orders", "--shards", "2", "--placement", "balanced")
+        for shard, wanted in enumerate(((3, 4, 2), (0, 1, 5))):
+            for node in wanted:
+                # The other node of the zone may have the replica. Either way, the move pins the shard.
+                move = ("--from", str((node + 3) % 6), "--to", str(node), "--wait")
+                cluster.cli("shard", "move", str(shard), *move, *ORDERS)
+        cluster.wait_placed()
+        cluster.kill(2)
+        cluster.kill(4)
+        check_views(cluster)
+        check_removals(cluster)
+        command = [options.binary, "backup", f"{folder}/all.qbk", "--endpoints", cluster.endpoint(0)]
+        ran = subprocess.run(command, check=False, capture_output=True, text=True, timeout=110)
+        assert ran.returncode == 5 and "for about 60 s" in ran.stderr and "no leader after 60 s" in ran.stderr, ran
+    return "errors, plans and dry runs named the stopped shard, and a backup gave up in time"
+
+
 def zone_of_the_voters(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Cluster(options.binary, folder, shape=with_data_nodes("ababc"), users="enforced", apis=()) as cluster:
         cluster.cli("keyspace", "place", "default", "--replicas", "3", "--wait")
@@ -118,5 +175,5 @@ def restart_alone(options: argparse.Namespace, folder: str, _dice: Random) -> st
 
 
 if __name__ == "__main__":
-    parts = (stopped_shards, zone_of_the_voters, restart_alone)
+    parts = (stopped_shards, advice, zone_of_the_voters, restart_alone)
     harness.main_of_parts("partial_outage", __doc__, {part.__name__: part for part in parts})

@@ -5,13 +5,24 @@ use types::{
     contract::{Read, Replication},
 };
 
+/// The next step after a refusal by a shard that is on all voters.
+pub(crate) const RESTORE_MAJORITY: &str =
+    "bring a majority of the nodes back (quorate status shows which are missing), then send it again";
+
+/// The next step after a refusal by a shard that is on only these nodes.
+pub(crate) fn restore_majority_of(mut holders: Vec<NodeId>) -> String {
+    holders.sort_unstable();
+    let names = Vec::from_iter(holders.iter().map(ToString::to_string)).join(", ");
+    format!("the shard's replicas are on nodes {names}: bring a majority of them back, then send it again")
+}
+
 pub(crate) fn no_quorum_refused(keyspace: &str) -> Problem {
     Problem::not_applied(
         ErrorCode::NoQuorum,
         format!(
             "keyspace {keyspace:?} has no leader: no majority of its replicas can be reached from this node"
         ),
-        "bring a majority of the nodes back (quorate status shows which are missing), then send it again",
+        RESTORE_MAJORITY,
     )
 }
 
@@ -187,7 +198,7 @@ pub(crate) fn no_majority(keyspace: &str) -> Problem {
     Problem::not_applied(
         ErrorCode::NoQuorum,
         format!("no majority of the replicas of keyspace {keyspace:?} answered this node"),
-        "bring a majority of the nodes back (quorate status shows which are missing), then send it again",
+        RESTORE_MAJORITY,
     )
 }
 

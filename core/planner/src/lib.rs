@@ -40,7 +40,7 @@ pub use outcome::{Outcome, Staleness};
 pub use reach::UNEVEN_NODES_MAX;
 use reach::{Leaders, Reachability};
 pub use resize::{Resize, ResizePlan};
-pub use shards::{assumed_meta, assumed_placement, assumed_shards, shard_risks};
+pub use shards::{assumed_meta, assumed_placement, assumed_shards, removal_warnings, shard_risks};
 
 /// Inputs of a plan.
 #[derive(Clone, Debug)]

@@ -84,6 +84,9 @@ impl Case<'_> {
                 )
             }
         };
+        if let Some(verdict) = plan.says.first_mut().filter(|_| is_assumed || shards.len() > 1) {
+            verdict.insert_str(0, "For that shard: ");
+        }
         plan.says.insert(0, scope);
         plan.add_forwarders(self.replicas, self.faults);
         Ok(plan)
@@ -155,6 +158,7 @@ mod tests {
         let plan = without(&[3, 4]);
         assert_eq!(plan.budget.majority, None);
         assert!(plan.says[0].starts_with("The faults stop 1 of 2 shards: 1."), "{:?}", plan.says);
+        assert!(plan.says[1].starts_with("For that shard: No node serves"), "{:?}", plan.says);
         assert!(without(&[3, 4, 5]).says.last().unwrap().contains("even eventual reads fail"));
     }
 

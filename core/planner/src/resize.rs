@@ -13,7 +13,12 @@ use types::{
     },
 };
 
-use crate::{FaultError, Faults, faults::pair, shards::describe_loss, words::list};
+use crate::{
+    FaultError, Faults,
+    faults::pair,
+    shards::{describe_loss, removal_warnings},
+    words::list,
+};
 
 /// A change of the nodes. Each added node replaces the removed node at its position. The other additions follow, and
 /// then the other removals.
@@ -97,10 +102,19 @@ impl Resize {
                         );
                     }
                 }
+                if !self.add.is_empty()
+                    && !faults.full.is_empty()
+                    && shards.iter().any(|shard| shard.contract.is_placed())
+                {
+                    says.push(FULL_DISKS_STAY.to_owned());
+                }
                 let lost = self.remove.iter().copied().filter(|node| faults.destroyed.contains(node));
                 let losses = KeyspaceLoss::of(shards, &Vec::from_iter(lost));
                 says.extend((!losses.is_empty()).then(|| "The change needs --accept-data-loss.".to_owned()));
                 says.extend(losses.iter().map(describe_loss));
+                says.extend(
+                    removal_warnings(&topology, &facts).iter().map(|text| format!("Warning: {text}.")),
+                );
                 ResizePlan { accepted: true, refusal: None, voters: after, data_nodes, says }
             }
             Err(refusal) => {
@@ -179,7 +193,7 @@ impl Resize {
         let (count, running) = (after.len(), after.intersection(reachable).count());
         let majority = count / 2 + 1;
         let mut says = vec![format!(
-            "The change keeps the quorum. The voters become {}; a majority is {majority}, and {} more may fail.",
+            "The change keeps the quorum of the voters. They become {}; a majority is {majority}, and {} more may fail.",
             list(after.iter()),
             running.saturating_sub(majority)
         )];
@@ -198,6 +212,10 @@ impl Resize {
         says
     }
 }
+
+/// The planner knows no sizes, so it cannot say whether new nodes cure full disks.
+const FULL_DISKS_STAY: &str = "The plan assumes that the full disks stay full. It ignores the moves of balanced shards to \
+                               the new nodes, which free space and can end NO_SPACE.";
 
 /// The topology once a new node has caught up, as a data node or as a learner.
 fn joined(
@@ -255,10 +273,10 @@ mod tests {
         let mut moving = carts(5, &faults);
         (moving[0].contract.replication, moving[0].fixed_replicas) = (Replication::Paxos, None);
         assert_eq!(shrink.plan(&five, &faults, &moving).unwrap().says.len(), 1);
-        assert!(crate::shard_risks(&moving, &five, &faults).is_empty());
+        assert!(crate::shard_risks(&moving, &five, &faults, false, false).is_empty());
         moving[0].outgoing = nodes(&[0, 1, 2]);
         assert!(shrink.plan(&five, &faults, &moving).unwrap().says[1].contains("quorate recover"));
-        assert!(crate::shard_risks(&moving, &five, &faults)[1].contains("quorate recover"));
+        assert!(crate::shard_risks(&moving, &five, &faults, false, false)[1].contains("quorate recover"));
     }
 
     #[test]
@@ -267,6 +285,30 @@ mod tests {
         let seven = nodes(&[0, 1, 2, 3, 4, 5, 6]);
         let plan = resize.plan(&seven, &Faults::default(), &[]).unwrap();
         assert_eq!((plan.voters, plan.data_nodes), (seven, nodes(&[8, 9])), "{:?}", plan.says);
+    }
+
+    #[test]
+    fn a_plan_for_a_full_cluster_says_that_it_ignores_the_moves() {
+        let (three, full) = (nodes(&[0, 1, 2]), Faults { full: nodes(&[0, 1]), ..Faults::default() });
+        let contract = Contract { placement: types::contract::Placement::Balanced, ..Contract::default() };
+        let shards =
+            [ShardReplicas::settled("big", types::GroupId::of_keyspace(1), contract, nodes(&[0, 1, 2]))];
+        let grow = Resize { add: nodes(&[3]), remove: Vec::new(), data_nodes: Some(BTreeSet::new()) };
+        let says_so =
+            |faults| grow.plan(&three, &faults, &shards).unwrap().says.iter().any(|it| it == FULL_DISKS_STAY);
+        assert_eq!([full, Faults::default()].map(says_so), [true, false]);
+    }
+
+    #[test]
+    fn the_risks_name_each_keyspace_that_stops_with_the_voters() {
+        let shards = [("default", [0, 1, 2]), ("orders", [2, 3, 4])].map(|(name, set)| {
+            ShardReplicas::settled(name, types::GroupId::of_keyspace(1), Contract::default(), nodes(&set))
+        });
+        let faults = Faults { lost: nodes(&[0, 1]), ..Faults::default() };
+        let risks = |has_users| crate::shard_risks(&shards, &nodes(&[0, 1, 2]), &faults, has_users, false);
+        assert!(risks(false).is_empty());
+        assert!(risks(true)[0].starts_with("Shards of default have no quorum"));
+        assert!(risks(true)[1].starts_with("Shards of orders stop even with a quorum"));
     }
 
     fn code(plan: &ResizePlan) -> Option<ErrorCode> {

@@ -18,7 +18,7 @@ use quorate_api::{
     status::{self as api, Status, StatusInDetail},
 };
 use types::{
-    NodeId, Timing,
+    NodeId, Timing, describe_shards,
     limits::VALUE_BYTES_MAX,
     topology::{Impairment, NodeState, Service, ShardReplicas},
 };
@@ -253,15 +253,25 @@ fn differs(group: &GroupStatus) -> Option<String> {
     ))
 }
 
+fn shard_name(group: &GroupStatus) -> String {
+    describe_shards(&group.keyspace, group.group.shard_number().as_slice())
+}
+
 fn no_leader(group: &GroupStatus) -> Option<String> {
-    group
-        .leader
-        .is_none()
-        .then(|| format!("no leader is known for {} (group {})", group.keyspace, group.group))
+    group.leader.is_none().then(|| format!("no leader is known for {}", shard_name(group)))
 }
 
 fn incomplete(group: &GroupStatus) -> Option<String> {
-    group.is_new.then(|| format!("this node still copies {} (group {})", group.keyspace, group.group))
+    group.is_new.then(|| format!("this node still copies {}", shard_name(group)))
+}
+
+/// Whether this node leaves, but keeps replicas until an operator acts. Its clients need not move yet.
+fn is_removal_stalled(state: &Gateway, status: &NodeStatus) -> bool {
+    status.change_waits.iter().any(|wait| wait.is_stalled)
+        && status.shards.iter().any(|shard| shard.all().any(|node| node == status.node))
+        && state.view().is_ok_and(|view| {
+            view.topology().borrow().in_state(NodeState::Leaving).any(|replica| replica.node == status.node)
+        })
 }
 
 /// Reason why clients should use another node: this node has not joined the cluster yet, or leaves it.
@@ -332,7 +342,8 @@ pub(super) fn not_fit_for_traffic(
     if status.disk.room >= SpaceLevel::Following || led().next().is_none() {
         reasons.extend(state.known_members().and_then(|members| members.not_caught_up_with_leaders()));
     }
-    reasons.extend(led().filter_map(incomplete).chain(outside(state)));
+    reasons.extend(led().filter_map(incomplete));
+    reasons.extend(outside(state).filter(|_| !is_removal_stalled(state, status)));
     reasons.extend(state.not_admitting().or_else(|| state.users_outdated(&state.caller)));
     reasons
 }

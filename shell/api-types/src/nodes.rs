@@ -413,7 +413,9 @@ pub struct NodeChangeInDetail {
     /// The part that release 0.4.0 sends too.
     #[serde(flatten)]
     pub change: NodeChange,
-    /// A sentence for each zone whose loss would stop shards once the change is complete; absent if there is none.
+    /// A sentence for each zone whose loss would stop shards once the change is complete, and for each node that
+    /// lacks room for the replicas of a removed node. Further sentences name the stopped shards and the silent nodes
+    /// that can delay a removal. Absent if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

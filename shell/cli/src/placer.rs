@@ -202,6 +202,9 @@ fn shard_table(status: &PlacerStatus) -> Table {
 fn activity(status: &PlacerStatus) -> String {
     let state = match (status.is_held, status.is_settled) {
         (true, _) => HELD,
+        (false, true) if status.obstacles.iter().any(|it| it.cause == "no_quorum") => {
+            "the placer waits: it cannot repair a shard without a quorum"
+        }
         (false, true) => "the placer is settled",
         (false, false) => "the placer is at work; `quorate placer show --wait` follows it",
     };

@@ -14,7 +14,7 @@ use types::{
     topology::{Conditions, ShardReplicas},
 };
 
-use crate::{conditions, hears, newest_meta, suspects};
+use crate::{conditions, hears, newest_meta, suspects, words};
 
 /// The cluster that the faults are applied to, running or described.
 #[derive(Debug, Default)]
@@ -42,6 +42,8 @@ pub struct Cluster {
     pub shards: Vec<ShardReplicas>,
     /// Nodes whose disks are full already.
     pub full: BTreeSet<NodeId>,
+    /// Nodes whose disks have no room for appends to streams.
+    pub full_for_appends: BTreeSet<NodeId>,
     /// The voters that lag behind their leaders.
     pub lagging: BTreeSet<(GroupId, NodeId)>,
     /// Whether the cluster is known to have users.
@@ -238,7 +240,16 @@ impl Cluster {
     /// The [exceptions](planner::shard_risks) to the plans of the keyspaces.
     pub fn shard_risks(&self, faults: &Faults) -> Vec<String> {
         let planned = self.shards.iter().filter(|shard| self.contracts.contains_key(&shard.keyspace));
-        planner::shard_risks(&Vec::from_iter(planned.cloned()), &self.nodes, faults)
+        let mut risks = planner::shard_risks(
+            &Vec::from_iter(planned.cloned()),
+            &self.nodes,
+            faults,
+            self.has_users,
+            self.is_assumed,
+        );
+        let full = self.full_for_appends.iter().filter(|node| !faults.is_down(**node));
+        risks.extend(words::refused_appends(&Vec::from_iter(full)));
+        risks
     }
 
     /// Adds the nodes that are silent or full already to the faults.

@@ -1,9 +1,11 @@
 //! The problems that the statuses of the nodes reveal.
 
+use std::collections::BTreeMap;
+
 use quorate_api::{cluster::Warning, status::Status};
 use serde_json::Value;
 
-use crate::provisional;
+use crate::{provisional, words};
 
 /// Start of a warning about the placement of shards. All nodes report these warnings.
 pub const PLACER: &str = "placer: ";
@@ -35,6 +37,33 @@ pub fn of(statuses: &[&Status]) -> Vec<Warning> {
         }));
     }
     warnings
+}
+
+/// The warnings as lines. A suspicion or a waiting change that several nodes report has one line.
+pub fn lines(warnings: &[Warning]) -> Vec<String> {
+    let mut lines: Vec<(&str, Vec<u64>)> = Vec::new();
+    let mut positions = BTreeMap::new();
+    for warning in warnings {
+        let at = shared_subject(warning).map(|subject| *positions.entry(subject).or_insert(lines.len()));
+        match at.and_then(|at| lines.get_mut(at)) {
+            Some((_, others)) => others.extend(warning.node),
+            None => lines.push((&warning.message, Vec::new())),
+        }
+    }
+    let line = |(first, others): (&str, Vec<u64>)| match others.is_empty() {
+        true => first.to_owned(),
+        false => format!("{first} (also reported by {})", words::nodes(&others)),
+    };
+    lines.into_iter().map(line).collect()
+}
+
+/// The part of a warning about another node that is the same from each reporter.
+fn shared_subject(warning: &Warning) -> Option<&str> {
+    let text = warning.message.strip_prefix(&format!("node {}", warning.node?))?;
+    match text.starts_with(" suspects ") {
+        true => text.split(',').next(),
+        false => text.starts_with(": the change of nodes waits").then_some(text),
+    }
 }
 
 fn own(status: &Status) -> Vec<String> {

@@ -164,6 +164,7 @@ def outage(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         expect(answer(tab, SAFETY)).to_have_text("Shards are stopped")
         expect(answer(tab, TOLERANCE)).to_have_text("No node")
         expect(tab.page.get_by_role("table", name="Keyspaces")).to_contain_text("of 6 shards stopped")
+        expect(tab.page.get_by_label(": not ready").first).to_be_visible()
         assert not tab.page.evaluate(GREEN_PARTS)
         tab.review("overview-outage")
         for page in "shards", "keyspaces":

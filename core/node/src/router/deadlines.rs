@@ -113,28 +113,33 @@ impl Router {
         self.naming_shard(directory, id, problem)
     }
 
-    /// Makes a request's `NO_QUORUM` name its shard if the keyspace has several, since the others may work.
+    /// Makes a request's `NO_QUORUM` name its shard if the keyspace has several, since the others may work. A balanced
+    /// shard also names its nodes, since most other nodes may run.
     fn naming_shard(&self, directory: &Directory, id: u64, mut problem: Problem) -> Problem {
         if problem.code == ErrorCode::NoQuorum
             && let Some(waiting) = self.get(id)
-            && let Some(shard) = shard_among_several(directory, waiting)
+            && let Some(keyspace) = directory.get(&waiting.request.keyspace)
+            && let Some(group) = awaited_group(directory, waiting)
+            && let Some(shard) = keyspace.groups().position(|own| own == group)
         {
-            let whole = format!("keyspace {:?}", waiting.request.keyspace);
-            problem.message = problem.message.replacen(&whole, &format!("shard {shard} of {whole}"), 1);
+            if keyspace.contract.shards > 1 {
+                let whole = format!("keyspace {:?}", waiting.request.keyspace);
+                problem.message = problem.message.replacen(&whole, &format!("shard {shard} of {whole}"), 1);
+            }
+            if keyspace.contract.is_placed() && problem.next_step == problems::RESTORE_MAJORITY {
+                problem.next_step = problems::restore_majority_of(directory.replica_nodes(group));
+            }
         }
         problem
     }
 }
 
-fn shard_among_several(directory: &Directory, waiting: &PendingRequest) -> Option<usize> {
-    let keyspace =
-        directory.get(&waiting.request.keyspace).filter(|keyspace| keyspace.contract.shards > 1)?;
-    let group = match waiting.place {
-        Place::Raft(group) | Place::Proposing(group) | Place::Forwarded(group, _) => group,
-        Place::Unrouted => group_of(directory, &waiting.request, waiting.group)?.ok()?,
-        _ => return None,
-    };
-    keyspace.groups().position(|own| own == group)
+fn awaited_group(directory: &Directory, waiting: &PendingRequest) -> Option<GroupId> {
+    match waiting.place {
+        Place::Raft(group) | Place::Proposing(group) | Place::Forwarded(group, _) => Some(group),
+        Place::Unrouted => group_of(directory, &waiting.request, waiting.group)?.ok(),
+        _ => None,
+    }
 }
 
 /// Why a request that found no leader in time is refused.

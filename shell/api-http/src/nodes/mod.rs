@@ -314,7 +314,7 @@ impl ChangeCall {
     }
 }
 
-/// Adds the warnings about the layout that the change leads to.
+/// Adds the warnings about delays of the change, and about the layout that it leads to.
 fn with_warnings(
     state: &RequestState,
     answer: &TopologyAnswer,
@@ -327,7 +327,13 @@ fn with_warnings(
     let mut cluster =
         Cluster::after_changes(&change.cluster.nodes, &data_nodes(&answer.topology), contracts.collect());
     cluster.has_users = state.has_stored_users();
-    Json(NodeChangeInDetail { change, warnings: cluster.zone_warnings() })
+    let warnings = [
+        planner::removal_warnings(&answer.topology, &answer.facts),
+        cluster.zone_warnings(),
+        answer.warnings.clone(),
+    ]
+    .concat();
+    Json(NodeChangeInDetail { change, warnings })
 }
 
 /// The error of a step that follows a recorded change.

@@ -24,14 +24,17 @@ impl RedisApi {
             (b"keyslot", [key]) => return Ok(Reply::Int(slot_of(key).into())),
             (b"myid", []) => return Ok(Reply::text(self.master_id(self.gateway().node_id()))),
             (b"info", []) => {
-                let is_serving = self.slot_sharding(keyspace).is_ok() && self.check_serving(keyspace).is_ok();
                 let shards = match self.slot_sharding(keyspace) {
                     Ok(sharding) => {
                         self.slot_map(masters, keyspace, sharding).await.shards_of(self.gateway().node_id())
                     }
                     Err(_) => Vec::new(),
                 };
-                return Ok(info(&masters.known(), masters.epoch(&shards, self.now_ms()), is_serving));
+                return Ok(info(
+                    &masters.known(),
+                    masters.epoch(&shards, self.now_ms()),
+                    self.served_slots(keyspace),
+                ));
             }
             (b"nodes", []) => RedisApi::show_nodes,
             (b"shards", []) => RedisApi::show_shards,
@@ -49,6 +52,17 @@ impl RedisApi {
             Failure::new(format!("CLUSTERDOWN {}; {}", problem.message, problem.next_step))
         })?;
         Ok(show(self, &map))
+    }
+
+    /// Number of slots outside the shards whose election is overdue; `None` if this node cannot serve the database.
+    fn served_slots(&self, keyspace: &str) -> Option<usize> {
+        self.check_serving(keyspace).ok()?;
+        let (sharding, view) = (self.slot_sharding(keyspace).ok()?, self.gateway().view().ok()?);
+        let is_degraded = self.is_degraded(keyspace, None);
+        let is_served = Vec::from_iter(
+            (0..sharding.shards).map(|shard| is_degraded || !view.lacks_leader(keyspace, Some(shard))),
+        );
+        Some((0..SLOTS).filter(|slot| is_served[sharding.shard_of_slot(*slot) as usize]).count())
     }
 
     /// A node's name of 40 hexadecimal digits, which ends with its number.
@@ -114,9 +128,11 @@ fn fields<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
     Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into())
 }
 
-fn info(masters: &[Master], epoch: u64, is_serving: bool) -> Reply {
+fn info(masters: &[Master], epoch: u64, served_slots: Option<usize>) -> Reply {
     let (known, up) = (masters.len(), masters.iter().filter(|master| master.is_up).count());
-    let (state, served, failed) = if is_serving { ("ok", SLOTS, 0) } else { ("fail", 0, SLOTS) };
+    // Clients refuse to connect in the state `fail`, so stopped shards alone do not cause it.
+    let (state, served) = served_slots.map_or(("fail", 0), |served| ("ok", served));
+    let failed = usize::from(SLOTS) - served;
     Reply::text(format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{served}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{known}\r\n\

@@ -217,7 +217,7 @@ fn membership(answers: &[StatusResult]) -> Vec<String> {
 /// Lists the warnings that `GET /v1/cluster` has too, one a line.
 fn warnings(answers: &[StatusResult]) -> Vec<String> {
     let statuses: Vec<&Status> = statuses(answers).collect();
-    survey::warnings::of(&statuses).into_iter().map(|warning| warning.message).collect()
+    survey::warnings::lines(&survey::warnings::of(&statuses))
 }
 
 /// Describes the free disk space of all nodes in one line.
@@ -242,7 +242,7 @@ fn disk_usage(answers: &[StatusResult]) -> Vec<String> {
         ("history", usage.history_bytes),
         ("streams", usage.streams_bytes),
         ("idempotency records", usage.idempotency_bytes),
-        ("free pages", usage.free_pages_bytes),
+        ("overhead and free pages", usage.free_pages_bytes),
     ];
     let parts = parts.map(|(name, bytes)| format!("{name} {}", readable_bytes(bytes)));
     vec![format!("disk of node {}: {}", status.node, parts.join(", "))]

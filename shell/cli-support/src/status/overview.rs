@@ -9,11 +9,13 @@ use std::{
 use comfy_table::{Attribute, Cell, Color, Table, presets};
 use quorate::{
     api::{
+        health::ClusterHealth,
         replicas::{GroupStatus, ReplicaStatus},
         status::Status,
     },
     wire::Endpoint,
 };
+use serde::Deserialize;
 use serde_json::{Value, json};
 use spelling::printable;
 use survey::suspects;
@@ -103,9 +105,9 @@ impl NodeRow {
         match &self.answer {
             Err(error) => format!("no: {}", error.error),
             Ok(report) if report.status.healthy && is_whole => "yes".to_owned(),
-            Ok(report) if report.status.healthy => "partly: shards fail".to_owned(),
+            Ok(report) if report.status.healthy => "ready, but the cluster is impaired".to_owned(),
             Ok(report) if is_degraded(&report.status) => "no: degraded".to_owned(),
-            Ok(_) => "no".to_owned(),
+            Ok(report) => partial_service(report).unwrap_or_else(|| "no".to_owned()),
         }
     }
 
@@ -119,6 +121,17 @@ impl NodeRow {
         };
         with_fields(document, [("http", json!(self.endpoint.to_string()))])
     }
+}
+
+/// The verdict on a node that serves beside its shards without a leader.
+fn partial_service(report: &StatusReport) -> Option<String> {
+    let health = ClusterHealth::deserialize(&report.json["health"]).ok()?;
+    let own = report.status.groups.iter().filter(|group| group.group != GroupId::META.0);
+    let (count, unled) = (own.clone().count(), own.filter(|group| group.leader.is_none()).count());
+    let serves = report.status.disk_has_space
+        && report.status.groups.iter().any(|group| group.leader.is_some())
+        && health.keyspaces.iter().any(|keyspace| keyspace.stopped_shards < keyspace.shards);
+    (serves && unled > 0).then(|| format!("partly: no leader for {unled} of its {count} shards"))
 }
 
 /// One node's view of a Raft group.

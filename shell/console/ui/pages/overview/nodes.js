@@ -50,8 +50,7 @@ function describe(cluster, node) {
     [work.degraded, 'warn', 'degraded'],
     [cluster.health.full_nodes.includes(node.node), 'warn', 'disk full'],
     [lags, 'warn', work.lagMs ? `lags ${duration(work.lagMs)}` : 'lags'],
-    // A stopped shard makes all nodes unready, although they serve the other shards.
-    [node.status?.ready === false && cluster.health.state !== 'outage', 'warn', 'not ready'],
+    [node.status?.ready === false, 'warn', 'not ready'],
     [work.leads, 'leader', work.leads > 1 ? `leader ×${work.leads}` : 'leader'],
     [leadsMeta, 'leader', 'meta leader'],
   ];

@@ -12,7 +12,7 @@ use std::{
 
 use node::{GroupStatus, LeaderlessStatus, NodeStatus, suspicion::PeerStatus};
 use tokio::time::{Instant, sleep};
-use types::{ClusterVersion, Feature, GroupId, NodeId, members::is_majority};
+use types::{ClusterVersion, Feature, GroupId, NodeId, describe_shards, members::is_majority};
 
 use super::{MemberRequest, Members, Outcome};
 use crate::run::NodeLink;
@@ -64,19 +64,18 @@ impl Members {
     /// Reason why this node exchanges messages with no quorum of some group.
     pub fn no_quorum_contact(&self, status: &NodeStatus) -> Option<String> {
         let contacts = self.contacts(status);
-        let mut voter_sets =
-            status.settled_groups().flat_map(|group| [&group.voters, &group.outgoing_voters]);
-        voter_sets.find_map(|voters| {
-            let missing = voters.iter().filter(|voter| !contacts.contains(voter));
-            let missing: Vec<String> = missing.map(ToString::to_string).collect();
-            (!voters.is_empty() && !is_majority(voters.iter().copied(), |node| contacts.contains(&node)))
-                .then(|| {
-                    format!(
-                        "this node has contact with no quorum: it does not both reach and hear nodes {}",
-                        missing.join(", ")
-                    )
-                })
-        })
+        let mut voter_sets = status
+            .settled_groups()
+            .flat_map(|group| [(group, &group.voters), (group, &group.outgoing_voters)]);
+        let (group, voters) = voter_sets.find(|(_, voters)| {
+            !voters.is_empty() && !is_majority(voters.iter().copied(), |node| contacts.contains(&node))
+        })?;
+        let missing = voters.iter().filter(|voter| !contacts.contains(voter));
+        Some(format!(
+            "{} has no quorum in contact with this node, which does not both reach and hear nodes {}",
+            describe_shards(&group.keyspace, group.group.shard_number().as_slice()),
+            Vec::from_iter(missing.map(ToString::to_string)).join(", ")
+        ))
     }
 
     /// This node, and the peers that it both reaches and hears.
