@@ -40,6 +40,9 @@ def send(cluster: Cluster, method: str, path: str, body: bytes | str | None = No
 def new_nodes_cure(cluster: Cluster, dice: Random) -> None:
     cluster.cli("keyspace", "create", "orders", "--shards", "10", "--placement", "balanced")
     value, stored = dice.randbytes(MIB // 2 - 1_000), list[str]()
+    refusal = "Appends to the streams led by nodes 0, 1, 2 fail"
+    wait_until("the status names the refused appends", lambda: refusal in cluster.cli("status"), WAIT_S, 0.2)
+    assert refusal in cluster.cli("plan")
 
     def is_full() -> bool:
         path = key_path(f"key-{len(stored)}", "orders")
@@ -60,6 +63,13 @@ def new_nodes_cure(cluster: Cluster, dice: Random) -> None:
         send(cluster, "PUT", key_path(f"later-{number}", "orders"), value)
     send(cluster, "PUT", key_path("on-all-voters"), b"x")
     assert all(cluster.ask(0, "GET", path)[2] == value for path in stored[::10])
+
+    cluster.cli("placer", "hold")
+    for node in FOUNDERS:
+        spare_bytes = shutil.disk_usage(cluster.data_dir(node)).free - 120 * MIB
+        (cluster.data_dir(node) / "ballast").write_bytes(bytes(max(spare_bytes, 0)))
+    dry_run = ("node", "remove", "3", "--dry-run", "--json")
+    wait_until("a dry run warns of the full nodes", lambda: "do not fit" in cluster.cli(*dry_run), WAIT_S, 0.2)
 
 
 def full_node_leaves(cluster: Cluster, disks: Disks, dice: Random) -> None:

@@ -40,12 +40,18 @@ pub struct WireStorage {
     /// The result of [`encode_replicas`]. If it is absent, the receiver keeps the previous list.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub replicas: Option<Bytes>,
-    /// Usable free pages in the state file. Release 0.4.0 ignores this field and the next, and sends neither.
+    /// Usable free pages in the state file. Release 0.4.0 ignores this field and the later ones, and sends none.
     #[prost(uint64, tag = "4")]
     pub free_pages_bytes: u64,
     /// The free space that writes need.
     #[prost(uint64, tag = "5")]
     pub required_bytes: u64,
+    /// Whether appends to streams lack space.
+    #[prost(bool, tag = "6")]
+    pub refuses_appends: bool,
+    /// The groups whose snapshots lack space.
+    #[prost(uint64, repeated, tag = "7")]
+    pub refused_snapshots: Vec<u64>,
 }
 
 /// Encodes each replica as its group, member, revision and size (8 bytes each, little-endian), and a byte of flags.

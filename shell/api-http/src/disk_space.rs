@@ -68,7 +68,7 @@ pub(super) fn usage(disk: &DiskStatus) -> Option<api::DiskUsage> {
         history_bytes: usage.history_bytes,
         streams_bytes: usage.streams_bytes(),
         idempotency_bytes: usage.idempotency_bytes,
-        free_pages_bytes: disk.state_file_bytes.saturating_sub(usage.state_file_bytes()),
+        free_pages_bytes: disk.occupied_bytes.saturating_sub(usage.state_file_bytes()),
     })
 }
 
@@ -81,8 +81,11 @@ pub(super) fn warning(disk: &DiskStatus) -> Option<String> {
         SpaceLevel::Freeing | SpaceLevel::Following => {
             "the disk is nearly full: only writes that free space are accepted"
         }
+        SpaceLevel::Everything if free_bytes < disk.append_required_bytes => {
+            "the disk is filling up: puts are accepted, but appends to streams are refused"
+        }
         SpaceLevel::Everything if free_bytes < disk.required_bytes.saturating_mul(SCARCE_TIMES) => {
-            "the disk is almost full"
+            "the disk is filling up: all writes are still accepted"
         }
         SpaceLevel::Everything => return None,
     };
@@ -93,7 +96,15 @@ pub(super) fn warning(disk: &DiskStatus) -> Option<String> {
         0 => String::new(),
         mib => format!("; `quorate defragment` returns about {mib} MiB of free pages to the file system"),
     };
-    Some(format!("{refused} ({free} MiB free, puts need {required} MiB){pages}{shrink}"))
+    let appends = disk.append_required_bytes.div_ceil(MIB);
+    let needs = match disk.room {
+        SpaceLevel::Everything if free_bytes < disk.required_bytes => {
+            format!("appends need {appends} MiB, puts use free pages")
+        }
+        SpaceLevel::Everything => format!("appends need {appends} MiB, puts need {required} MiB"),
+        _ => format!("puts need {required} MiB"),
+    };
+    Some(format!("{refused} ({free} MiB free, {needs}){pages}{shrink}"))
 }
 
 #[cfg(test)]
@@ -105,20 +116,38 @@ mod tests {
             free_bytes: Some(free_mib * MIB),
             free_pages_bytes: 0,
             required_bytes: 128 * MIB,
+            append_required_bytes: 512 * MIB,
             room,
             state_file_bytes: 0,
+            occupied_bytes: 0,
             usage: None,
             shrink_lacks_bytes: None,
         }
     }
 
     #[test]
+    fn holes_are_no_free_pages() {
+        let sparse = DiskStatus {
+            state_file_bytes: 9 * MIB,
+            occupied_bytes: MIB,
+            usage: Some(Default::default()),
+            ..status(0, SpaceLevel::Nothing)
+        };
+        assert_eq!(usage(&sparse).unwrap().free_pages_bytes, MIB);
+    }
+
+    #[test]
     fn a_disk_is_warned_of_before_it_is_short() {
-        assert_eq!(warning(&status(256, SpaceLevel::Everything)), None);
+        assert_eq!(warning(&status(512, SpaceLevel::Everything)), None);
         assert_eq!(warning(&DiskStatus { free_bytes: None, ..status(0, SpaceLevel::Everything) }), None);
         assert_eq!(
-            warning(&status(255, SpaceLevel::Everything)).unwrap(),
-            "the disk is almost full (255 MiB free, puts need 128 MiB)"
+            warning(&status(511, SpaceLevel::Everything)).unwrap(),
+            "the disk is filling up: puts are accepted, but appends to streams are refused (511 MiB free, appends need \
+             512 MiB, puts need 128 MiB)"
+        );
+        let on_pages = DiskStatus { free_pages_bytes: 200 * MIB, ..status(109, SpaceLevel::Everything) };
+        assert!(
+            warning(&on_pages).unwrap().contains("(109 MiB free, appends need 512 MiB, puts use free pages)")
         );
         let short = DiskStatus { shrink_lacks_bytes: Some(200 * MIB), ..status(60, SpaceLevel::Freeing) };
         assert_eq!(

@@ -25,9 +25,19 @@ pub(crate) fn in_body(shards: &[ShardReplicas], conditions: &Conditions) -> Opti
         Some(1) => "Every shard is served, and any one node may fail.".to_owned(),
         Some(count) => format!("Every shard is served, and any {count} nodes may fail."),
     };
+    let full_for_appends = Vec::from_iter(conditions.full_for_appends.iter().map(|node| node.0));
+    let says = words::with_refused_appends(says, &full_for_appends);
     let (has_users, full_nodes) =
         (conditions.users_in.is_some(), conditions.full.iter().map(|node| node.0).collect());
-    Some(ClusterHealth { state, says, failures_tolerated, has_users, full_nodes, keyspaces })
+    Some(ClusterHealth {
+        state,
+        says,
+        failures_tolerated,
+        has_users,
+        full_nodes,
+        full_for_appends,
+        keyspaces,
+    })
 }
 
 fn of_keyspace(shards: &[ShardReplicas], conditions: &Conditions) -> KeyspaceHealth {
@@ -79,7 +89,9 @@ fn problem(
         Impairment::NoQuorum => format!("no quorum is connected; restore {culprits}"),
         Impairment::NoLeader => "no leader is known; see `quorate events`".to_owned(),
         Impairment::NoMeta => format!("no majority of the voters confirms the users; restore {culprits}"),
-        Impairment::NoSpace => format!("disks are full; free space on {culprits}"),
+        Impairment::NoSpace => {
+            format!("disks are full; free space on {culprits}, or add nodes if balanced keyspaces fill them")
+        }
         Impairment::Silent => format!("replicas are silent; restore {culprits}"),
         Impairment::Lag => format!("replicas lag; let {culprits} catch up"),
     };

@@ -17,6 +17,9 @@ pub struct ClusterHealth {
     pub has_users: bool,
     /// The nodes whose disks have no room for puts.
     pub full_nodes: Vec<u64>,
+    /// The nodes whose disks have no room for appends to the streams that they lead; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub full_for_appends: Vec<u64>,
     /// The group `meta`, and then all keyspaces by name.
     pub keyspaces: Vec<KeyspaceHealth>,
 }

@@ -261,6 +261,7 @@ async fn running(
     for health in status::health_views(&answers) {
         cluster.has_users |= health.has_users;
         cluster.full.extend(health.full_nodes.into_iter().map(NodeId));
+        cluster.full_for_appends.extend(health.full_for_appends.into_iter().map(NodeId));
     }
     cluster.set_data_nodes(&status::data_nodes(&answers));
     if !cluster.contracts.is_empty() {

@@ -25,6 +25,20 @@ pub fn nodes<N: Display>(nodes: &[N]) -> String {
     format!("node{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))
 }
 
+/// The sentence about nodes that have no room for appends; `None` without such nodes.
+pub fn refused_appends<N: Display>(full: &[N]) -> Option<String> {
+    (!full.is_empty())
+        .then(|| format!("Appends to the streams led by {} fail for lack of disk space.", nodes(full)))
+}
+
+/// A verdict on the shards, which holds only for keys if some nodes have no room for appends.
+pub fn with_refused_appends(verdict: String, full: &[u64]) -> String {
+    match refused_appends(full) {
+        Some(refusal) => format!("{refusal} For keys: {verdict}"),
+        None => verdict,
+    }
+}
+
 /// The time of day of a Unix time in milliseconds, with its distance in days unless it is today.
 pub fn time(at_ms: u64) -> String {
     let (at_s, now) = (at_ms / 1_000, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());

@@ -123,6 +123,8 @@ pub struct TopologyAnswer {
     pub is_changed: bool,
     /// What this node knew about the nodes when the request arrived.
     pub facts: ChangeFacts,
+    /// The placer's [warnings](crate::placer::removal_warnings) about a removal.
+    pub warnings: Vec<String>,
 }
 
 /// An operation on a fact; the request's keyspace is the fact's name.

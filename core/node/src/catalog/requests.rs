@@ -94,7 +94,7 @@ pub(crate) async fn run(task: Task, request: Request, arrival: ArrivalFacts) -> 
         CatalogOp::List => list(&mut meta).await,
         CatalogOp::Fact(op) => facts::run(&mut meta, &name, op).await.map(CatalogAnswer::Fact),
         CatalogOp::Upgrade(op) => upgrade(&mut meta, *op).await.map(CatalogAnswer::Upgraded),
-        CatalogOp::Topology(op) => topology::run(&mut meta, op, arrival.nodes).await,
+        CatalogOp::Topology(op) => topology::run(&mut meta, op, arrival.nodes, &arrival.placer).await,
         CatalogOp::Placer(op) => {
             let (_, version) = size_and_version(&mut meta).await;
             let facts = PlacingFacts { version, nodes: arrival.nodes, placer: arrival.placer };

@@ -23,6 +23,7 @@ use crate::{
         lost_writes::RecoveryRisks,
     },
     directory::{META_NAME, Placements},
+    placer::{PlacerFacts, removal_warnings},
     problems::{meta_mismatch, not_understood},
 };
 
@@ -100,7 +101,9 @@ pub(super) async fn run(
     meta: &mut MetaLink,
     op: &TopologyOp,
     mut facts: ChangeFacts,
+    placer: &PlacerFacts,
 ) -> Result<CatalogAnswer, Problem> {
+    let mut warnings = Vec::new();
     let (topology, is_changed) = match op {
         TopologyOp::Show => {
             let row = meta.get(KEY.to_vec()).await?;
@@ -109,10 +112,10 @@ pub(super) async fn run(
         }
         TopologyOp::Change { change, is_dry_run, addresses } => {
             facts.addresses = addresses.clone();
-            apply(meta, change, *is_dry_run, &mut facts).await?
+            apply(meta, change, *is_dry_run, &mut facts, placer, &mut warnings).await?
         }
     };
-    Ok(CatalogAnswer::Topology(Box::new(TopologyAnswer { topology, is_changed, facts })))
+    Ok(CatalogAnswer::Topology(Box::new(TopologyAnswer { topology, is_changed, facts, warnings })))
 }
 
 /// Returns the topology after a change, and whether it differs from the topology before.
@@ -121,6 +124,8 @@ async fn apply(
     change: &TopologyChange,
     is_dry_run: bool,
     facts: &mut ChangeFacts,
+    placer: &PlacerFacts,
+    warnings: &mut Vec<String>,
 ) -> Result<(Topology, bool), Problem> {
     let (subject, feature) = match change {
         TopologyChange::AddData { .. } => ("a data node", Feature::Placement),
@@ -131,6 +136,9 @@ async fn apply(
         let view = meta.view().await?;
         facts.shards = shards(&view.topology, &view.keyspaces, &view.placed, facts);
         let changed = view.topology.changed(change, facts)?;
+        if let TopologyChange::Remove(node, _) = change {
+            *warnings = removal_warnings(&view.placer_input(placer), *node);
+        }
         if changed == view.topology {
             return Ok((view.topology, false));
         }

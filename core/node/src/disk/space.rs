@@ -27,6 +27,8 @@ use crate::{
 /// First and longest pause before data is sent again to a peer that had no room for it, in milliseconds. The pause
 /// doubles each time.
 const RESEND_MS: (u64, u64) = (200, 30_000);
+/// Longest time for which a refused snapshot keeps its shard from this node, in milliseconds. The shard may shrink.
+const REFUSAL_MS_MAX: u64 = 300_000;
 
 /// Appends to streams need this multiple of `disk_free_bytes_min` more than puts, so that keys can still be written
 /// and consumers can still commit when streams have filled the disk.
@@ -41,10 +43,14 @@ pub struct DiskStatus {
     pub free_pages_bytes: u64,
     /// Puts are refused while less than this is free. Free pages count while the reserve is whole.
     pub required_bytes: u64,
+    /// Appends to streams are refused while less than this is free.
+    pub append_required_bytes: u64,
     /// Writes that there is room for.
     pub room: SpaceLevel,
     /// Length of the state file.
     pub state_file_bytes: u64,
+    /// Disk space of the state file: its length without its holes.
+    pub occupied_bytes: u64,
     /// Sizes of all groups at the last checkpoint, if the state file records them.
     #[serde(skip)]
     pub usage: Option<DiskUsage>,
@@ -79,6 +85,14 @@ impl ResendBackoff {
     }
 }
 
+/// A snapshot that this node had no room for.
+#[derive(Clone, Copy, Debug)]
+struct RefusedSnapshot {
+    /// Free space that a new attempt needs.
+    required_bytes: u64,
+    until_ms: u64,
+}
+
 /// Free space of this node's disk, and room on the disks of its peers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Space {
@@ -94,6 +108,8 @@ pub(crate) struct Space {
     peers: BTreeMap<NodeId, PeerSpace>,
     /// Free space needed by a snapshot that this node refused.
     wanted_bytes: Option<u64>,
+    /// The refusals that the placer is told. They outlast their replicas, or the placer would repeat the move at once.
+    refused: BTreeMap<GroupId, RefusedSnapshot>,
     news: u32,
     entries: BTreeMap<(GroupId, NodeId), ResendBackoff>,
     snapshots: BTreeMap<(GroupId, NodeId), ResendBackoff>,
@@ -110,6 +126,11 @@ fn reserve_bytes(store: &Store, limits: &Limits) -> u64 {
 pub(crate) fn required_bytes(store: &Store, limits: &Limits) -> u64 {
     let least_bytes = limits.disk_free_bytes_min;
     least_bytes.max(reserve_bytes(store, limits).saturating_add(least_bytes / 4))
+}
+
+/// Free space that appends need, in bytes, with a margin such as [`APPEND_MARGIN`].
+pub(crate) fn append_required_bytes(store: &Store, limits: &Limits, margin: u64) -> u64 {
+    required_bytes(store, limits).saturating_add(limits.disk_free_bytes_min.saturating_mul(margin))
 }
 
 /// Free space from which a leader's entries are accepted, in bytes: the reserve, with an eighth of the configured
@@ -203,6 +224,25 @@ impl Space {
         has_room
     }
 
+    /// Like [`Space::has_room_for_snapshot`], for a snapshot of which `staged_bytes` have arrived. The placer learns of a
+    /// refusal, since it can only estimate the space that a snapshot needs.
+    pub fn has_room_for_rest(
+        &mut self,
+        now: Now,
+        group: GroupId,
+        staged_bytes: u64,
+        rest_bytes: u64,
+    ) -> bool {
+        let has_room = self.has_room_for_snapshot(rest_bytes);
+        if !has_room {
+            let required_bytes = staged_bytes.saturating_add(rest_bytes);
+            self.refused.retain(|_, refused| now.mono_ms < refused.until_ms);
+            self.refused
+                .insert(group, RefusedSnapshot { required_bytes, until_ms: now.mono_ms + REFUSAL_MS_MAX });
+        }
+        has_room
+    }
+
     /// A copy for a lane. `None` while a peer lacks room, since a group's turn then records the entries that it sent.
     pub fn for_lane(&self) -> Option<Space> {
         let Space { free_bytes, spare_bytes, room, ref peers, .. } = *self;
@@ -245,9 +285,17 @@ impl Disk {
         self.space.peer_room(peer) < SpaceLevel::Following
     }
 
-    /// This disk's report, with these replicas. It ignores the memtable and the spools, which must not move replicas.
+    /// Whether this node refuses appends to the streams that it leads.
+    pub fn refuses_appends(&self, limits: &Limits) -> bool {
+        let required_bytes = append_required_bytes(&self.store, limits, APPEND_MARGIN);
+        self.space.free_bytes.is_some_and(|free_bytes| free_bytes < required_bytes)
+    }
+
+    /// This disk's report, with these replicas. Its sizes ignore the memtable and the spools, which
+    /// must not move replicas.
     pub fn storage_report(
         &self,
+        now: Now,
         limits: &Limits,
         spooled_bytes: u64,
         replicas: Vec<ReplicaReport>,
@@ -261,11 +309,14 @@ impl Disk {
         // The margin of appends would leave nothing of a small disk, which may have no streams at all.
         let for_appends =
             for_puts.saturating_add(least_bytes.saturating_mul(APPEND_MARGIN)).min(capacity_bytes / 4);
+        let refused = self.space.refused.iter().filter(|(_, refused)| now.mono_ms < refused.until_ms);
         StorageReport {
             capacity_bytes,
             free_bytes,
             free_pages_bytes: if has_reserve { free_pages.bytes() } else { 0 },
             required_bytes: for_puts.max(for_appends),
+            refuses_appends: self.refuses_appends(limits),
+            refused_snapshots: refused.map(|(group, _)| *group).collect(),
             replicas,
         }
     }
@@ -291,6 +342,7 @@ impl Disk {
         if room > before {
             room = self.space.room_of(free_bytes - free_bytes / 16, store, limits).max(before);
         }
+        self.space.refused.retain(|_, refused| free_bytes < refused.required_bytes);
         let wanted = self.space.wanted_bytes;
         let news = room >= SpaceLevel::Freeing && wanted.is_some_and(|wanted| free_bytes >= wanted);
         if news {
@@ -372,8 +424,10 @@ impl Disk {
             free_bytes: self.space.free_bytes,
             free_pages_bytes: self.space.free_pages.bytes(),
             required_bytes: required_bytes(&self.store, &config.limits),
+            append_required_bytes: append_required_bytes(&self.store, &config.limits, APPEND_MARGIN),
             room: self.room(),
             state_file_bytes: self.store.file_bytes(),
+            occupied_bytes: self.store.occupied_bytes(),
             usage: self.store.usage().map(|usage| usage.values().copied().sum()),
             shrink_lacks_bytes: lacks_room.map(|lacks| lacks.required_bytes),
         }

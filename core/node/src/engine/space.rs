@@ -13,7 +13,7 @@ use super::EngineContext;
 use crate::{
     api::{Op, space_level::SpaceLevel},
     directory::creates_keyspace,
-    disk::space::{APPEND_MARGIN, required_bytes},
+    disk::space::{APPEND_MARGIN, append_required_bytes},
     problems,
     request::streams::streams_of,
 };
@@ -148,9 +148,7 @@ impl EngineContext<'_> {
         let consumes =
             matches!(command, Command::StreamTxn { streams, .. } if streams.then.iter().any(commits));
         let margin = if consumes { CONSUMER_MARGIN } else { APPEND_MARGIN };
-        let limits = &self.config.limits;
-        let required = required_bytes(self.store, limits)
-            .saturating_add(limits.disk_free_bytes_min.saturating_mul(margin));
+        let required = append_required_bytes(self.store, &self.config.limits, margin);
         (self.space.free_bytes()? < required)
             .then(|| problems::no_space_for_records(self.config.node, required))
     }

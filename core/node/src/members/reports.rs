@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use types::{
-    NodeId,
+    GroupId, NodeId,
     topology::{NodeReport, ReplicaReport, StorageReport},
 };
 use wire::reports::{WireReport, WireStorage, decode_replicas, encode_replicas};
@@ -99,14 +99,23 @@ impl Reports {
 
     /// This node's storage, for the heartbeats of one poll.
     pub fn storage_for_heartbeats(&mut self, node: NodeId) -> Option<WireStorage> {
-        let StorageReport { capacity_bytes, free_bytes, free_pages_bytes, required_bytes, ref replicas } =
-            *self.storage.get(&node)?;
+        let StorageReport {
+            capacity_bytes,
+            free_bytes,
+            free_pages_bytes,
+            required_bytes,
+            refuses_appends,
+            ref refused_snapshots,
+            ref replicas,
+        } = *self.storage.get(&node)?;
         let has_list = std::mem::take(&mut self.is_list_due) || replicas.is_empty();
         Some(WireStorage {
             capacity_bytes,
             free_bytes,
             free_pages_bytes,
             required_bytes,
+            refuses_appends,
+            refused_snapshots: refused_snapshots.iter().map(|group| group.0).collect(),
             replicas: has_list.then(|| encode_replicas(replicas)),
         })
     }
@@ -123,6 +132,8 @@ impl Reports {
             (report.free_pages_bytes, report.required_bytes) =
                 (storage.free_pages_bytes, storage.required_bytes);
             (report.capacity_bytes, report.free_bytes) = (storage.capacity_bytes, storage.free_bytes);
+            report.refuses_appends = storage.refuses_appends;
+            report.refused_snapshots = storage.refused_snapshots.iter().copied().map(GroupId).collect();
         }
         true
     }

@@ -36,6 +36,11 @@ impl Node {
         let (mut conditions, mut shards) = (facts.conditions(), facts.shards);
         shards.retain(|shard| shard.keyspace != SYSTEM_KEYSPACE);
         let topology = self.directory.topology().with_zones(&self.config.zones);
+        let refuses_appends = |node: &NodeId| match *node == self.config.node {
+            true => self.disk.refuses_appends(&self.config.limits),
+            false => self.steering.reports.storage(*node).is_some_and(|disk| disk.refuses_appends),
+        };
+        conditions.full_for_appends = conditions.reachable.iter().copied().filter(refuses_appends).collect();
         conditions.zones =
             topology.node_ids().filter_map(|node| Some((node, topology.zone_of(node)?.to_owned()))).collect();
         let overdue = self.overdue_elections(now).into_iter().map(|group| (group, None));

@@ -82,7 +82,7 @@ impl Node {
         if self.steering.reports.set_own_storage(
             now.mono_ms,
             self.config.node,
-            self.disk.storage_report(&self.config.limits, self.engines.raft.spooled_bytes(), reports),
+            self.disk.storage_report(now, &self.config.limits, self.engines.raft.spooled_bytes(), reports),
         ) {
             self.peers.hasten_heartbeats();
         }

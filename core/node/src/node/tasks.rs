@@ -95,7 +95,7 @@ impl Node {
         if matches!(op, CatalogOp::Topology(_) | CatalogOp::Placer(PlacerOp::Place { .. })) {
             facts.nodes = self.change_facts(now);
         }
-        if matches!(op, CatalogOp::Placer(_) | CatalogOp::Create(_)) {
+        if matches!(op, CatalogOp::Placer(_) | CatalogOp::Create(_) | CatalogOp::Topology(_)) {
             facts.placer = self.placer_facts(now);
         }
         facts

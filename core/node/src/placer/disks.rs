@@ -4,6 +4,9 @@
 //!
 //! A disk gives up replicas above [`FILLING_PERCENT`], and gets replicas only up to [`DISK_PERCENT_MAX`]. A replica that
 //! has left a filling disk does not fit into the gap that it has left, so it does not return.
+//!
+//! The placer only estimates the space of a copy. The receiver decides: a node that has refused a shard's snapshot has
+//! no room for that shard.
 
 use types::{
     NodeId,
@@ -37,7 +40,7 @@ fn is_within(disk: &StorageReport, size: DiskSize, percent: u64, added_bytes: i1
 }
 
 impl Layout<'_> {
-    fn disk(&self, node: NodeId) -> Option<&StorageReport> {
+    pub(super) fn disk(&self, node: NodeId) -> Option<&StorageReport> {
         self.input.facts.storage.get(&node).filter(|disk| disk.capacity_bytes > 0)
     }
 
@@ -46,6 +49,16 @@ impl Layout<'_> {
         let added_bytes = self.loads[&node].incoming_bytes.saturating_add(bytes);
         !self.input.facts.exhausted.contains(&node)
             && self.disk(node).is_none_or(|disk| is_within(disk, size, percent, added_bytes.into()))
+    }
+
+    fn has_refused(&self, at: usize, node: NodeId) -> bool {
+        let disk = self.input.facts.storage.get(&node);
+        disk.is_some_and(|disk| disk.refused_snapshots.contains(&self.shards[at].group))
+    }
+
+    /// Whether a target has room for the rest of its copy.
+    pub(super) fn can_finish_copy(&self, at: usize, node: NodeId) -> bool {
+        !self.has_refused(at, node) && self.stays_within(node, DiskSize::Whole, FILLING_PERCENT, 0)
     }
 
     /// Whether a node has room for a shard.
@@ -57,13 +70,20 @@ impl Layout<'_> {
             // The replica needs no further space, but it may be leaving for lack of space.
             return matches!(size, DiskSize::Whole) || self.stays_within(node, size, DISK_PERCENT_MAX, 0);
         }
-        // A snapshot stays on the disk until its rows are installed, and its file cannot use free pages.
+        // A snapshot stays on the disk until its rows are installed. Its file cannot use free pages, and must leave
+        // the space that writes need.
         let peak_bytes = shard.bytes.saturating_mul(2);
         let takes_snapshot = |disk: &StorageReport| {
             let added_bytes = peak_bytes.saturating_add(self.loads[&node].incoming_bytes);
-            is_within(disk, size, 100, i128::from(added_bytes) + i128::from(disk.free_pages_bytes))
+            is_within(
+                disk,
+                DiskSize::Writable,
+                100,
+                i128::from(added_bytes) + i128::from(disk.free_pages_bytes),
+            )
         };
-        self.stays_within(node, size, DISK_PERCENT_MAX, shard.bytes)
+        !self.has_refused(at, node)
+            && self.stays_within(node, size, DISK_PERCENT_MAX, shard.bytes)
             && self.stays_within(node, size, FILLING_PERCENT, peak_bytes)
             && self.disk(node).is_none_or(takes_snapshot)
     }

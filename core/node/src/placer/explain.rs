@@ -9,7 +9,7 @@ use types::{
 
 use super::{
     PlacerInput,
-    disks::DISK_PERCENT_MAX,
+    disks::{DISK_PERCENT_MAX, DiskSize},
     layout::{Layout, Shard},
     planned,
 };
@@ -45,6 +45,31 @@ pub fn status(input: &PlacerInput<'_>) -> PlacerStatus {
         shards: (0..layout.shards.len()).map(|at| layout.shard_status(at)).collect(),
         obstacles: obstacles.collect(),
     }
+}
+
+/// A sentence for each node whose lack of room would keep replicas on a node that leaves. The estimate ignores zones.
+pub fn removal_warnings(input: &PlacerInput<'_>, leaving: NodeId) -> Vec<String> {
+    let mut layout = Layout::new(input);
+    for at in 0..layout.shards.len() {
+        let votes = |node: &NodeId| layout.shards[at].state_on(*node) == Some(ReplicaState::Voter);
+        if !votes(&leaving) {
+            continue;
+        }
+        let targets = Vec::from_iter(layout.targets.iter().copied().filter(|node| !votes(node)));
+        let with_room = targets.iter().filter(|node| layout.has_room(at, **node, DiskSize::Whole));
+        let best = with_room.min_by_key(|node| layout.loads[*node].incoming_bytes);
+        match best.and_then(|node| layout.loads.get_mut(node)) {
+            Some(load) => load.incoming_bytes = load.incoming_bytes.saturating_add(layout.shards[at].bytes),
+            None => {
+                targets.into_iter().for_each(|node| layout.note(at, ObstacleKind::FullTarget, Some(node)))
+            }
+        }
+    }
+    let obstacles =
+        layout.obstacles.iter().map(|((kind, node), shards)| layout.obstacle(*kind, *node, shards));
+    obstacles
+        .map(|it| format!("the replicas of node {leaving} do not fit elsewhere: {}", it.message))
+        .collect()
 }
 
 impl Layout<'_> {
@@ -83,8 +108,12 @@ impl Layout<'_> {
                 "no quorum runs for {shards}; start the silent nodes, or use `quorate recover` if their disks are lost"
             ),
             ObstacleKind::FullTarget => format!(
-                "node {number} is too full for {shards}: it would use over {DISK_PERCENT_MAX} % of its disk; free \
-                 space there, or add a node"
+                "node {number} is too full for {shards}: it would use over {DISK_PERCENT_MAX} % of its disk, or lacks \
+                 space for the copy; free space there{}, or add a node",
+                match node.and_then(|node| self.disk(node)).map_or(0, |disk| disk.free_pages_bytes >> 20) {
+                    0 => String::new(),
+                    mib => format!(" (`quorate defragment` returns about {mib} MiB)"),
+                }
             ),
             ObstacleKind::DeadTarget => format!(
                 "node {number} cannot be reached, and is the target of {shards}; start it, or the placer chooses \
@@ -207,6 +236,9 @@ impl Layout<'_> {
         let (wait, state) = match (replica.state, self.is_reachable(replica.node)) {
             (ReplicaState::Voter, false) => (MoveWait::Unreachable, "cannot be reached"),
             (_, false) => (MoveWait::Unreachable, "keeps its old replica until it returns or is removed"),
+            (ReplicaState::Voter, true) if !self.can_finish_copy(at, replica.node) => {
+                (MoveWait::Copy, "has no room for the copy")
+            }
             (ReplicaState::Voter, true) => (MoveWait::Copy, "copies the data"),
             (ReplicaState::Leaving, true) => (MoveWait::Handover, "hands over the data that only it has"),
             (ReplicaState::Erasing, true) => (MoveWait::Erasure, "erases its replica"),

@@ -31,7 +31,7 @@ use types::{
 
 use self::layout::Layout;
 pub use self::{
-    explain::status,
+    explain::{removal_warnings, status},
     layout::COPIES_MAX,
     orders::{first_members, moved},
 };

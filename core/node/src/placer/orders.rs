@@ -106,7 +106,9 @@ pub fn moved(
             );
         }
         _ if !layout.has_room(at, to, DiskSize::Whole) => {
-            let message = format!("node {to} would use over {DISK_PERCENT_MAX} % of its disk");
+            let message = format!(
+                "node {to} would use over {DISK_PERCENT_MAX} % of its disk, or lacks space for the copy"
+            );
             return refuse(NoSpace, message, "free space there, or use another node");
         }
         _ if !layout.keeps_quorum(at, Some(from), Some(to)) => {

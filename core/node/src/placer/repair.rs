@@ -7,10 +7,7 @@ use types::{
     topology::{MoveReason, NodeState, ReplicaState},
 };
 
-use super::{
-    disks::{DiskSize, FILLING_PERCENT},
-    layout::Layout,
-};
+use super::{disks::DiskSize, layout::Layout};
 use crate::api::placer::ObstacleKind;
 
 impl Layout<'_> {
@@ -54,8 +51,7 @@ impl Layout<'_> {
         } else {
             let copies =
                 shard.pending_targets().contains(&voter.node) && !facts.is_caught_up(shard.group, voter);
-            (copies && !self.stays_within(voter.node, DiskSize::Whole, FILLING_PERCENT, 0))
-                .then_some(MoveReason::Full)
+            (copies && !self.can_finish_copy(at, voter.node)).then_some(MoveReason::Full)
         }
     }
 

@@ -346,6 +346,21 @@ fn a_departure_names_the_full_target() {
     assert!(model.status().nodes[0].obstacle.as_ref().unwrap().starts_with("node 3 is too full"));
 }
 
+#[test]
+fn a_removal_warns_if_the_replicas_fit_nowhere() {
+    let model = Model::new(4, 0, &[8]);
+    let mut facts = model.facts();
+    assert!(placer::removal_warnings(&model.input(&facts), NodeId(0)).is_empty());
+    // The disk is half empty, but a snapshot cannot use its free pages.
+    let disk = facts.storage.get_mut(&NodeId(3)).unwrap();
+    (disk.capacity_bytes, disk.required_bytes) = (640 << 20, 160 << 20);
+    (disk.free_bytes, disk.free_pages_bytes) = (110 << 20, 200 << 20);
+    let [warning] = &placer::removal_warnings(&model.input(&facts), NodeId(0))[..] else {
+        panic!("not one warning")
+    };
+    assert!(warning.contains("node 3 is too full") && warning.contains("returns about 200 MiB"), "{warning}");
+}
+
 proptest! {
     #[test]
     fn every_history_settles_evenly(

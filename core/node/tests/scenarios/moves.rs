@@ -207,6 +207,31 @@ fn a_replica_leaves_a_disk_that_takes_no_puts() {
 }
 
 #[test]
+fn a_target_that_refuses_the_snapshot_is_given_up() {
+    let mut cluster = Cluster::new(4, lost::limits());
+    let (holders, others) = place(&mut cluster);
+    write_records(&mut cluster, holders[0]);
+    (0..100).for_each(|key| drop(cluster.call(holders[0], put(&key.to_string(), "1")).unwrap()));
+    // This suffices for puts and for the placer's estimate, but not for a snapshot with blocks.
+    let (from, to, free_bytes) = (holders[1], others[0], lost::limits().disk_free_bytes_min + (2 << 20));
+    let space = node::Input::Space { free_bytes, capacity_bytes: 2 * free_bytes, log_is_full: false };
+    cluster.machines.get_mut(&to).unwrap().node.handle(cluster.now, space).unwrap();
+    cluster.run_ms(3_000);
+    let status = cluster.machines[&from].node.status(cluster.now);
+    assert_eq!((status.conditions.full, status.conditions.full_for_appends), ([].into(), [to].into()));
+
+    begin_move(&mut cluster, from, to);
+    await_placed(&mut cluster);
+    assert_eq!([from, to].map(|node| state_on(&cluster, node)), [Some(ReplicaState::Voter), None]);
+    let again = Op::Catalog(CatalogOp::Placer(PlacerOp::Move { shard: 0, from, to }));
+    assert_eq!(cluster.call(holders[0], again).unwrap_err().code, types::ErrorCode::NoSpace);
+
+    cluster.log_space(to, true);
+    cluster.run_ms(3_000);
+    move_replica(&mut cluster, from, to);
+}
+
+#[test]
 fn a_deposed_leader_lists_its_lost_writes_before_its_erasure() {
     let mut cluster = Cluster::new(4, lost::limits());
     let (_, others) = place(&mut cluster);

@@ -23,6 +23,9 @@ pub struct Conditions {
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// The nodes whose disks have no room for puts.
     pub full: BTreeSet<NodeId>,
+    /// The nodes whose disks have no room for appends to streams. No verdict depends on them, since a shard may have
+    /// no streams.
+    pub full_for_appends: BTreeSet<NodeId>,
     /// The voters that [lag](LAGGING_FROM_MS) behind their leaders.
     pub lagging: BTreeSet<(GroupId, NodeId)>,
     /// The observed leaders; `None` for a group whose election is overdue. Any other group is assumed to elect a leader

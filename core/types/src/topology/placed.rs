@@ -202,6 +202,10 @@ pub struct StorageReport {
     pub free_pages_bytes: u64,
     /// The free space that the node needs to accept writes.
     pub required_bytes: u64,
+    /// Whether the node has too little space for appends to the streams that it leads.
+    pub refuses_appends: bool,
+    /// The groups whose snapshots the node has refused, and still has no room for.
+    pub refused_snapshots: BTreeSet<GroupId>,
     /// One item for each placement that names the node's disk, sorted by group.
     pub replicas: Vec<ReplicaReport>,
 }

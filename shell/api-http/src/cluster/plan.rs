@@ -49,6 +49,7 @@ pub(super) async fn predict(
     let mut cluster = Cluster { shards, ..Cluster::running(&snapshot.statuses(), contracts) };
     cluster.has_users = own_view.users_in.is_some();
     cluster.full.extend(own_view.full);
+    cluster.full_for_appends = own_view.full_for_appends;
     cluster.set_data_nodes(&nodes::data_nodes(&node.topology().borrow()));
     // A partial partition of many keyspaces takes the planner a while.
     let predicted = spawn_blocking(move || prediction(&cluster, &request)).await.map_err(|_| {

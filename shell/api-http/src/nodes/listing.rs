@@ -48,7 +48,7 @@ async fn unchecked_view(state: &RequestState, time_limit: Duration) -> Result<To
     let view = state.view()?;
     let topology = Topology::clone(&view.topology().borrow());
     let facts = ChangeFacts { wall_ms: view.wall_ms(), reachable, ..ChangeFacts::default() };
-    Ok(TopologyAnswer { topology, is_changed: false, facts })
+    Ok(TopologyAnswer { topology, is_changed: false, facts, warnings: Vec::new() })
 }
 
 /// The nodes of an answer. Its addresses come first, since the gateway may not have them yet.

@@ -61,7 +61,10 @@ impl<'a> HealthVerdict<'a> {
         let summary = match self.keyspace {
             KEYSPACE_DEFAULT => self.health.as_ref().map(|health| health.says.clone()),
             name => self.named().and_then(|it| it.failures_tolerated).map(|count| {
-                format!("Every shard of {name} is served; further nodes that may fail: {count}.")
+                let full = self.health.as_ref().map_or(&[][..], |health| &health.full_for_appends);
+                let verdict =
+                    format!("Every shard of {name} is served; further nodes that may fail: {count}.");
+                survey::words::with_refused_appends(verdict, full)
             }),
         };
         let mut lines = Vec::from_iter(summary);

@@ -91,7 +91,7 @@ pub(super) fn log_event(event: &NodeEvent) {
             tracing::warn!(%group, %to, sync_us, to_sync_us, "this node's log is slow: transferring leadership to a node with a faster log");
         }
         NodeEvent::Room { room: SpaceLevel::Everything, free_bytes } => {
-            tracing::info!(free_bytes, "the disk has space again: all writes are accepted");
+            tracing::info!(free_bytes, "the disk has space again: puts are accepted");
         }
         NodeEvent::Room { room: SpaceLevel::Nothing, free_bytes } => {
             tracing::error!(free_bytes, "the disk is full: all writes are rejected, including deletes");

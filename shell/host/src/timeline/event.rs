@@ -48,11 +48,11 @@ pub enum Kind {
     Restored,
     /// The disk has too little space for some writes.
     DiskFull,
-    /// The disk has space for all writes again.
+    /// The disk has space for puts again.
     DiskFree,
     /// This node transferred leadership because of its slow log.
     SlowLog,
-    /// Stored data is damaged, or replicas differ.
+    /// Stored data is damaged or was repaired, or replicas differ.
     Damaged,
     /// A node joined, left or changed its state.
     Membership,

@@ -94,7 +94,7 @@ impl Recorder {
             }
             NodeEvent::Room { room, free_bytes } => {
                 let (kind, text) = match room {
-                    SpaceLevel::Everything => (Kind::DiskFree, "has disk space for all writes again"),
+                    SpaceLevel::Everything => (Kind::DiskFree, "has disk space for puts again"),
                     SpaceLevel::Nothing => (Kind::DiskFull, "has a full disk, and rejects all writes"),
                     _ => (Kind::DiskFull, "has a nearly full disk, and rejects puts"),
                 };
@@ -113,6 +113,10 @@ impl Recorder {
                     None => (None, new(Kind::Damaged, &format!("found damage in {}", file.name))),
                 }
             }
+            NodeEvent::BlockRepaired { file, .. } => (
+                None,
+                new(Kind::Damaged, &format!("repaired a damaged block of {file} from another replica")),
+            ),
             NodeEvent::ReplicasDiffer { group, .. } => {
                 (Some(group), new(Kind::Damaged, "found replicas with different states in"))
             }

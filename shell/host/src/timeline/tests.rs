@@ -117,3 +117,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_repairs_of_a_file_are_one_event() {
+    let directory = tempfile::tempdir().unwrap();
+    let excerpt = run(directory.path(), |recorder, _| {
+        for position in 0..3 {
+            recorder.note(1_000, &NodeEvent::BlockRepaired { file: "seg".into(), position, from: NodeId(1) });
+        }
+    });
+    let [event] = of(&excerpt, Kind::Damaged)[..] else { panic!("not one event") };
+    assert_eq!((&*event.text, event.count), ("repaired a damaged block of seg from another replica", 3));
+}

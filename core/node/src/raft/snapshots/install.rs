@@ -269,7 +269,12 @@ impl RaftGroups {
         receiving.heard_ms = context.now.mono_ms;
         let next = receiving.next;
         let required_bytes = receiving.staging.required_bytes(context.store.file_bytes());
-        if !context.space.has_room_for_snapshot(required_bytes) {
+        if !context.space.has_room_for_rest(
+            context.now,
+            id,
+            receiving.staging.received_bytes(),
+            required_bytes,
+        ) {
             return self.fail_snapshot(context, id, DiskError::NoSpace.into());
         }
         if !chunk.last {
@@ -318,8 +323,14 @@ impl RaftGroups {
         }
         types::mark!("block_copied_for_snapshot");
         receiving.heard_ms = context.now.mono_ms;
-        let required_bytes = receiving.staging.required_bytes(context.store.file_bytes());
-        if !context.space.has_room_for_snapshot(required_bytes + context.config.limits.disk_free_bytes_min) {
+        let required_bytes = receiving.staging.required_bytes(context.store.file_bytes())
+            + context.config.limits.disk_free_bytes_min;
+        if !context.space.has_room_for_rest(
+            context.now,
+            id,
+            receiving.staging.received_bytes(),
+            required_bytes,
+        ) {
             return self.fail_snapshot(context, id, DiskError::NoSpace.into());
         }
         let restored = context.store.segments().restore(id, block, data);
