@@ -28,6 +28,8 @@ pub use crate::disk::log_speed::{LogSpeed, SECONDS};
 
 /// Time of a sync from which a log is slow, in microseconds. Shorter syncs are not worth a change of leaders.
 pub const SLOW_US: u64 = 10_000;
+/// The same while a replica copies the shard. The copy loads any leader's disk, and begins again at each new leader.
+pub const SLOW_DURING_COPY_US: u64 = 250_000;
 /// Factor by which another node's log must be faster to be worth a change of leaders.
 pub const TIMES: u64 = 4;
 /// Time for which a node leads a group before it transfers leadership because of a slow log, in milliseconds. It waits
@@ -74,7 +76,9 @@ impl RaftGroups {
             logs.filter(|(_, sync_us)| sync_us.saturating_mul(TIMES) <= own_us).collect();
         let led = self.groups.awake().filter(|group| group.raft.role() == Role::Leader);
         let settled = led.filter(|group| group.leadership.is_settled(context.now));
-        let moves = settled.filter_map(|group| {
+        let movable =
+            settled.filter(|group| own_us >= SLOW_DURING_COPY_US || !self.catch_ups.is_under_way(group.id()));
+        let moves = movable.filter_map(|group| {
             let is_ready =
                 |at: &Progress| fast.contains_key(&at.node) && at.matched >= group.raft.commit_index();
             Some((group.id(), group.successor(context.now, context.config, context.peers, is_ready)?))

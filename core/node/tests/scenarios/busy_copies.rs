@@ -105,6 +105,21 @@ fn a_shard_that_is_written_faster_than_it_is_copied_moves_in_one_copy() {
 }
 
 #[test]
+fn only_a_very_slow_log_makes_the_leader_abandon_a_copy() {
+    for (sync_us, expected) in [(50_000, 1), (300_000, 2)] {
+        // The copy outlasts the time after which a leader with a slow log yields.
+        let mut cluster = Cluster::new(4, Limits { move_bytes_per_s: 3_000, ..limits() });
+        let (leader, to) = begin_move(&mut cluster);
+        cluster.sync_us.insert(leader, sync_us);
+        write_until_moved(&mut cluster, (leader, to), |cluster| {
+            cluster.run_ms(700);
+            put("k", "v")
+        });
+        assert_eq!(copies(&cluster), expected, "syncs of {sync_us} microseconds");
+    }
+}
+
+#[test]
 fn writes_slow_down_for_a_learner_that_is_slower_than_they_are() {
     let mut cluster = Cluster::new(4, limits());
     let (leader, to) = begin_move(&mut cluster);
