@@ -82,6 +82,7 @@ impl Layout<'_> {
                 i128::from(added_bytes) + i128::from(disk.free_pages_bytes),
             )
         };
+        types::planted!(let takes_snapshot = |disk| types::Planted::FillingDiskRefilled.is_planted() || takes_snapshot(disk));
         !self.has_refused(at, node)
             && self.stays_within(node, size, DISK_PERCENT_MAX, shard.bytes)
             && self.stays_within(node, size, FILLING_PERCENT, peak_bytes)
