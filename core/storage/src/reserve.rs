@@ -41,14 +41,19 @@ pub fn with_room<T>(files: &dyn Files, bytes: u64, work: impl FnOnce() -> T) -> 
 /// # Errors
 /// Also [`DiskError::NoSpace`], before `work` has run.
 pub(crate) fn borrow<T>(files: &dyn Files, bytes: u64, work: impl FnOnce() -> T) -> Result<T, DiskError> {
+    if available_bytes(files)? < bytes {
+        return Err(DiskError::NoSpace);
+    }
+    with_room(files, bytes, work)
+}
+
+/// The most that [`borrow`] provides now.
+pub(crate) fn available_bytes(files: &dyn Files) -> Result<u64, DiskError> {
     let spare_bytes = match files.open(RESERVE_FILE) {
         Err(DiskError::NotFound(_)) => 0,
         opened => opened?.len()?.saturating_sub(START_BYTES),
     };
-    if files.free_bytes()?.saturating_add(spare_bytes) < bytes {
-        return Err(DiskError::NoSpace);
-    }
-    with_room(files, bytes, work)
+    Ok(files.free_bytes()?.saturating_add(spare_bytes))
 }
 
 /// Creates the reserve, or extends it to its full length, as far as the disk has room.

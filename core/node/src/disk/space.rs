@@ -224,6 +224,14 @@ impl Space {
         has_room
     }
 
+    /// Whether a group's snapshot must borrow from the file `RESERVE`. Only that of the meta group may, since replicas
+    /// cannot leave this disk without it.
+    pub fn borrows_for_snapshot(&self, group: GroupId) -> bool {
+        group == GroupId::META
+            && !self.log_is_full
+            && (self.room < SpaceLevel::Freeing || self.refused.contains_key(&group))
+    }
+
     /// Like [`Space::has_room_for_snapshot`], for a snapshot of which `staged_bytes` have arrived. The placer learns of a
     /// refusal, since it can only estimate the space that a snapshot needs.
     pub fn has_room_for_rest(

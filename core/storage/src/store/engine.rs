@@ -133,6 +133,11 @@ impl Engine {
     ) -> Result<T, StoreError> {
         crate::reserve::borrow(&*self.files, bytes.saturating_add(SMALL_COMMIT_BYTES), commit)?
     }
+
+    /// The most bytes that [`Engine::on_reserve`] accepts now.
+    pub fn small_bytes_max(&self) -> Result<u64, StoreError> {
+        Ok(crate::reserve::available_bytes(&*self.files)?.saturating_sub(SMALL_COMMIT_BYTES))
+    }
 }
 
 /// Free space that is required before a transaction begins, see [`Engine::check_space`].

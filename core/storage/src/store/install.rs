@@ -6,7 +6,7 @@ use std::{fmt, sync::Arc};
 use types::{GroupId, LogPosition, limits::is_history_key};
 
 use crate::{
-    File, Files, GroupState, RowMeta, StoreError,
+    DiskError, File, Files, GroupState, MemFiles, RowMeta, StoreError,
     segments::{Block, SegmentFiles},
     snapshot::{HEADER_BYTES, PIECE_BYTES_MAX, SnapshotDecoder, piece_bytes},
     store::{
@@ -27,6 +27,8 @@ const PREFIX: &str = "snapshot-";
 const SUFFIX: &str = ".tmp";
 /// Old rows of the levels that are in memory at once.
 const REMOVED_ROWS_MAX: u64 = 16_384;
+/// Most bytes that a stored row has besides its key and value.
+const ROW_HEAD_BYTES: u64 = 128;
 
 /// Name of the file in which a group's snapshot is collected.
 fn staging_file(group: GroupId) -> String {
@@ -48,6 +50,10 @@ pub struct StagedSnapshot {
     file: Arc<dyn File>,
     file_bytes: u64,
     decoder: SnapshotDecoder,
+    /// Most bytes of pages that the received rows fill. A page may stay half empty.
+    pages_bytes: u64,
+    /// For a [small snapshot](super::Store::begin_small_staging): the limit of `pages_bytes`.
+    small_bytes_max: Option<u64>,
     failed: bool,
     /// Received rows of blocks, until [`super::Store::missing_blocks`] takes them.
     pub(super) blocks: Vec<(Vec<u8>, Block)>,
@@ -65,9 +71,21 @@ impl StagedSnapshot {
             file,
             file_bytes: 0,
             decoder,
+            pages_bytes: 0,
+            small_bytes_max: None,
             failed: false,
             blocks: Vec::new(),
         })
+    }
+
+    pub(super) fn in_memory(group: GroupId, bytes_max: u64) -> Result<StagedSnapshot, StoreError> {
+        let staged = StagedSnapshot::create(Arc::new(MemFiles::new()), group)?;
+        Ok(StagedSnapshot { small_bytes_max: Some(bytes_max), ..staged })
+    }
+
+    /// Whether the snapshot [needs no free space](super::Store::begin_small_staging).
+    pub fn is_small(&self) -> bool {
+        self.small_bytes_max.is_some()
     }
 
     /// Adds the next piece, complete and as [`crate::SnapshotReader::next_chunk`] returned it.
@@ -87,8 +105,12 @@ impl StagedSnapshot {
     fn check_and_write(&mut self, chunk: &[u8]) -> Result<(), StoreError> {
         self.decoder.piece(chunk, &mut |key, _, value| {
             self.blocks.extend(Block::of_row(key, value).map(|(block, _)| (key.to_vec(), block)));
+            self.pages_bytes += 2 * ((key.len() + value.len()) as u64 + ROW_HEAD_BYTES);
             Ok(())
         })?;
+        if self.small_bytes_max.is_some_and(|most| self.pages_bytes > most) {
+            return Err(DiskError::NoSpace.into());
+        }
         self.file.write_at(self.file_bytes, chunk)?;
         self.file_bytes += chunk.len() as u64;
         Ok(())
@@ -195,15 +217,20 @@ impl InstallJob {
     /// removes the temporary file.
     ///
     /// # Errors
-    /// [`crate::DiskError::NoSpace`] before anything was written: the job can be repeated. Every other error is
+    /// [`DiskError::NoSpace`] before anything was written: the job can be repeated. Every other error is
     /// final; the database has either the group's old rows or the new ones.
     pub fn run(&self) -> Result<InstallDone, StoreError> {
         let group = self.staged.group;
         let sum = self.staged.decoder.sum();
         let engine = self.slot.engine();
-        engine.check_space(sum.keys, sum.bytes)?;
-        self.segments.sync_restored()?;
-        commit(&engine, self.allowed, |tables| self.write(tables))?;
+        let replace = || commit(&engine, self.allowed, |tables| self.write(tables));
+        if self.staged.is_small() {
+            engine.on_reserve(self.staged.pages_bytes, replace)?;
+        } else {
+            engine.check_space(sum.keys, sum.bytes)?;
+            self.segments.sync_restored()?;
+            replace()?;
+        }
         self.staged.files.remove(&self.staged.name)?;
         let view = View::open(engine)?;
         self.segments.release(group);

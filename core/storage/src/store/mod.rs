@@ -363,11 +363,23 @@ impl Store {
     /// # Errors
     /// [`StoreError::BadSnapshot`] while another snapshot of the group is being installed.
     pub fn begin_staging(&mut self, group: GroupId) -> Result<StagedSnapshot, StoreError> {
+        self.check_not_installing(group)?;
+        StagedSnapshot::create(self.slot.engine().files.clone(), group)
+    }
+
+    /// Like [`Store::begin_staging`], for a group without streams on a full disk. The snapshot stays in memory, and its
+    /// installation borrows from the [reserve](crate::reserve). A piece that would need more is refused.
+    pub fn begin_small_staging(&mut self, group: GroupId) -> Result<StagedSnapshot, StoreError> {
+        self.check_not_installing(group)?;
+        StagedSnapshot::in_memory(group, self.slot.engine().small_bytes_max()?)
+    }
+
+    fn check_not_installing(&self, group: GroupId) -> Result<(), StoreError> {
         if self.installing.contains_key(&group) {
             let reason = "another one is being installed".to_owned();
             return Err(StoreError::BadSnapshot { group, reason });
         }
-        StagedSnapshot::create(self.slot.engine().files.clone(), group)
+        Ok(())
     }
 
     /// Begins to replace the group's rows with a received snapshot. Until [`Store::finish_install`], the group has

@@ -236,11 +236,14 @@ impl RaftGroups {
                 group.snapshot.abandon()?;
                 // The sender of a snapshot without room tries again at growing intervals.
                 let may_wait = id != GroupId::META && !group.raft.is_voter();
-                if !context.space.has_room_for_snapshot(0) || may_wait && self.incoming() >= INCOMING_MAX {
+                let borrows = context.space.borrows_for_snapshot(id);
+                let has_room = context.space.has_room_for_snapshot(0) || borrows;
+                if !has_room || may_wait && self.incoming() >= INCOMING_MAX {
                     return self.refuse_snapshot(context, id, from, transfer, DiskError::NoSpace.into());
                 }
                 let group = self.groups.get_mut(id).expect("the caller found it");
-                let staging = match context.store.begin_staging(id) {
+                let begin = if borrows { Store::begin_small_staging } else { Store::begin_staging };
+                let staging = match begin(context.store, id) {
                     Ok(staging) => staging,
                     Err(error) => return self.refuse_snapshot(context, id, from, transfer, error),
                 };
@@ -269,12 +272,10 @@ impl RaftGroups {
         receiving.heard_ms = context.now.mono_ms;
         let next = receiving.next;
         let required_bytes = receiving.staging.required_bytes(context.store.file_bytes());
-        if !context.space.has_room_for_rest(
-            context.now,
-            id,
-            receiving.staging.received_bytes(),
-            required_bytes,
-        ) {
+        let staged_bytes = receiving.staging.received_bytes();
+        if !receiving.staging.is_small()
+            && !context.space.has_room_for_rest(context.now, id, staged_bytes, required_bytes)
+        {
             return self.fail_snapshot(context, id, DiskError::NoSpace.into());
         }
         if !chunk.last {

@@ -1,7 +1,7 @@
 //! Snapshots between two stores: intact snapshots arrive unchanged, damaged ones are rejected.
 
 use bytes::Bytes;
-use storage::{MemFiles, ReadRows, SnapshotReader, Store, StoreError};
+use storage::{DiskError, MemFiles, ReadRows, SnapshotReader, Store, StoreError, reserve};
 use types::{GroupId, LogPosition, limits::SNAPSHOT_CHUNK_BYTES};
 
 use super::support::{GroupModel, apply, checkpoint, fill, open, random, read, snapshot, value};
@@ -250,4 +250,26 @@ fn jobs_and_readers_are_send() {
     send::<storage::InstallDone>();
     send::<storage::ScrubJob>();
     send::<storage::StagedSnapshot>();
+}
+
+#[test]
+fn a_full_disk_takes_a_small_snapshot_and_refuses_a_large_one() {
+    let files = MemFiles::new();
+    let mut receiver = open(&files).unwrap();
+    fill(&mut receiver, GROUP, 60, 4);
+    checkpoint(&mut receiver).unwrap();
+    reserve::fill(&files).unwrap();
+    files.set_capacity(Some(files.used_bytes()));
+
+    let mut staging = receiver.begin_small_staging(GROUP).unwrap();
+    let refusal = data(&sender(1_500).0).iter().try_for_each(|piece| staging.append(piece));
+    assert!(matches!(refusal, Err(StoreError::Disk(DiskError::NoSpace))), "{refusal:?}");
+
+    let (small, model) = sender(80);
+    assert!(install(&mut receiver, &data(&small), position(&model)).is_err());
+    let mut staging = receiver.begin_small_staging(GROUP).unwrap();
+    data(&small).iter().for_each(|piece| staging.append(piece).unwrap());
+    let done = receiver.begin_install(GROUP, staging, position(&model)).unwrap().run().unwrap();
+    receiver.finish_install(done);
+    assert_eq!(data(&receiver), data(&small));
 }
