@@ -23,12 +23,12 @@ const causeOf = (/** @type {any} */ request) => request.cause ?? 'unknown';
 const keyOf = (/** @type {any} */ request) =>
   request.key == null ? '–' : printable(request.key, 512) + (request.key_truncated ? '…' : '');
 
-/** The slow links of requests that waited for other nodes, or else the usual reason. @param {any[]} group */
+/** The slow links of requests that waited for other nodes, and the usual reason. @param {any[]} group */
 function reasonOf(group) {
   const cause = causeOf(group[0]);
   const links = group.flatMap((r) => r.slow_links.map((/** @type {any} */ { peer }) => `${r.node}–${peer}`));
   const isRemote = ['forward', 'quorum', 'leader'].includes(cause);
-  return isRemote && links.length ? `Slow links: ${[...new Set(links)].join(', ')}.` : REASONS[cause];
+  return (isRemote && links.length ? `Slow links: ${[...new Set(links)].join(', ')}. ` : '') + REASONS[cause];
 }
 
 /** One row for each longest phase, the most recent first. @param {any[]} requests */
