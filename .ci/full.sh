@@ -8,7 +8,7 @@ each() {
 }
 
 # The folders of the simulator's scenarios that have required marks.
-folders=(fast degrade streams spread redis threads topology placement)
+folders=(fast degrade streams spread across redis threads topology placement)
 
 # `simulate FILE_OR_FOLDER SEEDS ARGUMENT...` runs scenarios on the optimized simulator.
 simulate() {
@@ -58,12 +58,13 @@ step_site() {
 }
 
 step packages works 20 "the binary has no planted bugs; the files of a release install and work, the console without a network" \
-    xtask markdown release chromium playwright ip mount curl jq etcdctl redis-cli kcat
+    xtask markdown release chromium playwright ip mount curl jq etcdctl redis-cli kcat go-client typescript-client openssl
 step_packages() {
     process no_planted
     rm -rf target/dist
     PATH="$venv:$PATH" target/ci/xtask dist "$quorate"
     process installed target/dist
+    process installed_clients target/dist
     local usr=$scratch/unpacked/usr
     dpkg-deb --extract target/dist/*.deb "$scratch/unpacked"
     dpkg-deb --field target/dist/*.deb Recommends | grep libfaketime
@@ -225,9 +226,22 @@ step_tutorial() {
     process tutorial
 }
 
-step recipes waits 10 "the manual's recipes in Python, Rust and curl" markdown release programs python-client curl jq
+step recipes waits 15 "the manual's recipes in four languages and curl" \
+    markdown release programs python-client go-client typescript-client curl jq
 step_recipes() {
     process_in_venv recipes --rust target/ci/release/recipes
+}
+
+step four_clients works 15 "the clients of four languages, with lost responses, a killed leader and a cut-off node" \
+    release programs python-client go-client typescript-client
+step_four_clients() {
+    process_in_venv four_clients/clients --rust target/ci/release/driver "$@"
+}
+
+step planted_clients works 30 "a planted bug in each of the four clients" \
+    release programs python-client go-client typescript-client
+step_planted_clients() {
+    step_four_clients --planted
 }
 
 step monitoring waits 10 "the alert rules and the dashboard's queries, with Prometheus and Alertmanager" \
@@ -366,6 +380,22 @@ step_nine_nodes() {
     process_in_venv scale/nine_nodes --old "target/releases/quorate-${releases[2]}"
 }
 
+step transfers works 15 "transfers across shards keep their total in reads and backups, under kills and partitions" release
+step_transfers() {
+    process scale/transfers
+    chaos transfers 0.5
+}
+
+step leases waits 10 "leases, locks and elections without tags, under kills and across a restore" release
+step_leases() {
+    process scale/leases
+}
+
+step cuts waits 15 "positions, merged watches and the cuts of backups, under kills and partitions" release releases
+step_cuts() {
+    process scale/cuts --old "target/releases/quorate-${releases[3]}"
+}
+
 step spread_topics works 15 "three of Kafka's clients on six nodes, while leaders are killed and shards move" \
     release kafka-libraries npm
 step_spread_topics() {
@@ -377,6 +407,12 @@ step backups waits 30 "consumers continue after a restore; S3, damaged backups, 
 step_backups() {
     process_in_venv backups/backups --old "target/releases/quorate-$fixed_release" \
         --releases "${releases[@]/#/target/releases/quorate-}"
+}
+
+step reshards works 15 "a keyspace gets other shards under three examples, while a node and the command are killed" \
+    release python-client kafka-libraries
+step_reshards() {
+    process_in_venv backups/reshards
 }
 
 source .ci/grown.sh

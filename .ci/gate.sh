@@ -108,6 +108,24 @@ step_clients() {
     process_in_venv kafka_clients/clients --only with_kcat
 }
 
+step typescript works 15 "the TypeScript client: the linter, tsc and its tests" quorate typescript-client
+step_typescript() {
+    cd clients/typescript
+    rm -rf dist
+    npm run --silent lint
+    QUORATE_BINARY=$quorate npm test --silent
+}
+
+step golang works 20 "the Go client: gofmt, go vet, and its tests with the race detector" quorate go-client cc
+step_golang() {
+    gofmt -l clients/go verify/process/four_clients | diff /dev/null -
+    cd clients/go
+    # With equal flags, both commands share one build of the standard library.
+    export CGO_ENABLED=1 CC=gcc GOFLAGS="-race -buildvcs=false"
+    go vet ./...
+    QUORATE_BINARY=$quorate go test -count 1 ./...
+}
+
 # The needs of the tests that drive a browser.
 browser=(chromium playwright npm console-packages)
 
@@ -133,6 +151,7 @@ step_seeds() {
     target/ci/sim --scenarios verify/sim/scenarios/degrade --seeds 0..30
     target/ci/sim --scenarios verify/sim/scenarios/streams --seeds 0..35
     target/ci/sim --scenarios verify/sim/scenarios/spread --seeds 0..12
+    target/ci/sim --scenarios verify/sim/scenarios/across --seeds 0..40
     target/ci/sim --scenarios verify/sim/scenarios/redis --seeds 0..26
     target/ci/sim --scenarios verify/sim/scenarios/threads --seeds 0..15
     target/ci/sim --scenarios verify/sim/scenarios/topology --seeds 0..26

@@ -6,7 +6,8 @@ grown() {
     QUORATE_SHAPE=grown "$@"
 }
 
-step grown_recipes waits 10 "the recipes, on the grown shape" markdown release programs python-client curl jq
+step grown_recipes waits 15 "the recipes, on the grown shape" \
+    markdown release programs python-client go-client typescript-client curl jq
 step_grown_recipes() {
     grown step_recipes
 }
@@ -21,6 +22,12 @@ step grown_python works 20 "the Python client and the tools for agents, on the g
 step_grown_python() {
     grown python_tests
     grown step_agents
+}
+
+step grown_four_clients works 15 "the clients of four languages, on the grown shape" \
+    release programs python-client go-client typescript-client
+step_grown_four_clients() {
+    grown step_four_clients
 }
 
 step grown_generated waits 15 "the generated clients, on the grown shape" \
@@ -50,10 +57,21 @@ step_grown_kafka() {
     grown process_in_venv kafka_clients/clients
 }
 
+step grown_kafka_streams works 15 "Kafka Streams counts each record once under kills, on the grown shape" \
+    release python-client kafka-libraries javac mvn
+step_grown_kafka_streams() {
+    grown process_in_venv kafka_clients/with_kafka_streams
+}
+
 step grown_backups waits 45 "backups and restores, on the grown shape" \
     release releases python-client kafka-libraries etcd etcdctl rclone mount systemd-analyze
 step_grown_backups() {
     grown step_backups
+}
+
+step grown_reshards works 20 "reshards, on the grown shape" release python-client kafka-libraries
+step_grown_reshards() {
+    grown step_reshards
 }
 
 step grown_access works 30 "the permissions of every call, teams and rules, on the grown shape" \

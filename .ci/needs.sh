@@ -12,9 +12,11 @@ declare -A debian=(
     [go]="golang-go"
     [ip]="iproute2"
     [java]="default-jre-headless"
+    [javac]="default-jdk-headless"
     [jq]="jq"
     [kcat]="kcat"
     [mount]="mount"
+    [mvn]="maven"
     [npm]="npm"
     [openssl]="openssl"
     [prometheus]="prometheus"
@@ -59,6 +61,21 @@ from_conda() {
     is_installed micromamba && micromamba "$verb" -y -q -p "$PWD/target/tools" -c conda-forge "$1"
 }
 
+# `at_least VERSION PACKAGE COMMAND...` installs conda-forge's package unless the command prints this version or a later
+# one. Debian 12 has older versions of Go and Node.js than the clients need.
+at_least() {
+    local found
+    found=$("${@:3}" 2>/dev/null || true)
+    [[ $found =~ [0-9]+\.[0-9]+ ]] && printf '%s\n' "$1" "${BASH_REMATCH[0]}" | sort --version-sort --check=quiet && return
+    from_conda "$2" || { echo "$3 $1 or newer is missing: install it, or micromamba" >&2 && return 1; }
+    hash -r
+}
+
+# `from_npm FOLDER` installs the dependencies of a package.
+from_npm() {
+    (cd "$1" && npm install --no-package-lock --no-audit --no-fund --loglevel error)
+}
+
 # `from_debian PACKAGE...` installs any number of packages.
 from_debian() {
     local sudo=()
@@ -95,7 +112,12 @@ provide() {
                 { echo "$need is missing: install it, or micromamba" >&2 && return 1; }
             ;;
         cargo-deny) is_installed cargo-deny || from_conda cargo-deny || cargo install --locked --debug cargo-deny ;;
-        console-packages) (cd shell/console && npm install --no-package-lock --no-audit --no-fund --loglevel error) ;;
+        console-packages) from_npm shell/console ;;
+        go-client) at_least 1.23 go=1.23 go version ;;
+        typescript-client)
+            at_least 20.0 nodejs=22 node --version
+            from_npm clients/typescript
+            ;;
         markdown | new-seed) ;;
         *) declare -F "step_$need" >/dev/null || [ -d "target/$need" ] || .ci/download "$need" "target/$need" ;;
         esac

@@ -33,11 +33,12 @@ step_long_fuzz() {
     fuzz_s=60 step_fuzz
 }
 
-step new_faults works 60 "the steps faults, more_chaos and redis with new seeds" \
+step new_faults works 60 "the steps faults, more_chaos, transfers and redis with new seeds" \
     release programs ip faketime mount redis-server redis-cli npm new-seed
 step_new_faults() {
     step_faults
     step_more_chaos
+    step_transfers
     step_redis
 }
 

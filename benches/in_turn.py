@@ -252,7 +252,8 @@ def compare(options, workload, clusters):
         before, after = ([run[figure] for run in side] for side in runs)
         ratios = [new / old for old, new in zip(before, after, strict=True)]
         cells += [f"{statistics.median(side):,.{digits}f}" for side in (before, after)]
-        cells.append(f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+        form = ".3f" if options.instructions else ".2f"
+        cells.append(f"{statistics.median(ratios):{form}} ({min(ratios):{form}} to {max(ratios):{form}})")
     return f"| {' | '.join(cells)} |"
 
 

@@ -19,10 +19,11 @@ jobs:
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$PWD"
       - name: The tag is the workspace's version
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: apt-get update -q && apt-get install -y -q python3-pip
+      - run: apt-get update -q && apt-get install -y -q python3-pip npm
       - run: cargo xtask dist
       - name: Package the same binary again, and try the files
         run: QUORATE_BINARY=target/dist/quorate .ci/run packages
@@ -34,6 +35,7 @@ jobs:
             target/dist/*.tar.gz
             target/dist/*.deb
             target/dist/*.whl
+            target/dist/*.tgz
             target/dist/SHA256SUMS
 
   draft:

@@ -24,7 +24,7 @@ inhibit_rules:
     equal: [cluster]
 
   - source_matchers: &outage ['alertname =~ "Quorate(NodeDown|ShardsStopped|NoLeader)"']
-    target_matchers: ['alertname =~ "Quorate(ReplicaLags|MoveSlow|NodeChangeStalled|NodeChangeSlow)"']
+    target_matchers: ['alertname =~ "Quorate(ReplicaLags|MoveSlow|NodeChangeStalled|NodeChangeSlow|TransactionsWait)"']
     equal: [cluster]
   - source_matchers: *outage
     target_matchers: [alertname = QuorateRefusesWrites, 'status =~ "503|504"']

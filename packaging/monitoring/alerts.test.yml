@@ -242,3 +242,16 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations: { summary: a file on a stays damaged; quorate status names it }
+
+  - name: transactions may wait for an election, but not for minutes
+    interval: 1m
+    input_series:
+      - { series: 'quorate_transaction_oldest_milliseconds{keyspace="busy"}', values: 3000x4 }
+      - { series: 'quorate_transaction_oldest_milliseconds{keyspace="orders"}', values: 0+60000x4 }
+    alert_rule_test:
+      - { alertname: QuorateTransactionsWait, eval_time: 2m }
+      - alertname: QuorateTransactionsWait
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { severity: warning, keyspace: orders }
+            exp_annotations: { summary: transactions in orders hold keys and wait for a shard; quorate status names it }

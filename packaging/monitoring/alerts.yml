@@ -193,6 +193,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} transferred its leadership because its disk is slow"
 
+      - alert: QuorateTransactionsWait
+        expr: max by (job, keyspace) (quorate_transaction_oldest_milliseconds) > 10000
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "transactions in {{ $labels.keyspace }} hold keys and wait for a shard; quorate status names it"
+
       - alert: QuorateBackupOld
         expr: time() - max by (job) (quorate_last_backup_timestamp_seconds) > 26 * 3600
         for: 15m

@@ -29,7 +29,7 @@ def installed(options: argparse.Namespace, scratch: str, dice: Random) -> str:
         subprocess.run(command, cwd=options.release, check=True, timeout=300)
 
     run("sha256sum", "--check", "SHA256SUMS")
-    tarball, package, wheel = (options.release / "SHA256SUMS").read_text().split()[1::2]
+    tarball, package, wheel, *_ = (options.release / "SHA256SUMS").read_text().split()[1::2]
     local, debian, venv = (Path(scratch, name) for name in ("local", "debian", "venv"))
     local.mkdir()
     run("tar", "-xzf", tarball, "--strip-components=2", "-C", local)

@@ -225,7 +225,7 @@ def grouping(_options: argparse.Namespace, folder: str, _dice: Random) -> str:
         return [{"alertname": f"Quorate{name}", "instance": instance, **labels} for instance in "ab"]
 
     lags, refuses = on_all("ReplicaLags"), on_all("RefusesWrites", status="504")
-    dead = on_all("NodeDown") + lags + refuses + on_all("NodeChangeStalled")
+    dead = on_all("NodeDown") + lags + refuses + on_all("NodeChangeStalled") + on_all("TransactionsWait")
     dead += on_all("PlacerBlocked", cause="too_few_zones")
     full = on_all("DiskFull") + on_all("DiskShort") + on_all("RefusesWrites", status="507") + lags
     full += on_all("PlacerBlocked", cause="full_target")

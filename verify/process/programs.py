@@ -16,7 +16,7 @@ import harness
 # The folder of Debian's Go libraries.
 GO_PATH = "/usr/share/gocode"
 PREPARE_SECONDS = 1800
-# Keeps the libraries from PyPI and npm between runs. Go has its own cache.
+# Keeps the libraries from PyPI, npm and Maven between runs. Go has its own cache.
 LIBRARIES = Path(__file__).resolve().parents[2] / "target/client-libraries"
 
 
@@ -67,6 +67,19 @@ def javascript(source: str, folder: str) -> list[str]:
     shutil.copytree(source, folder)
     Path(folder, "node_modules").symlink_to(_installed(package.read_text(), install) / "node_modules")
     return ["node", os.path.join(folder, "with_javascript.js")]
+
+
+def java(source: str) -> list[str]:
+    """Provides the dependencies of the program in `source`. The optimizing compiler would cost more than it saves."""
+    need("javac", "mvn")
+    project = Path(source, "pom.xml")
+
+    def install(shared: Path) -> None:
+        shutil.copy(project, shared)
+        prepare(["mvn", "--quiet", "--batch-mode", "dependency:copy-dependencies", "-DoutputDirectory=lib"], cwd=shared)
+
+    libraries = _installed(project.read_text(), install) / "lib/*"
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", str(libraries), os.path.join(source, "WithJava.java")]
 
 
 def go(source: str, folder: str, library: str, package: str) -> list[str]:

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
+import client_copies
 import harness
 import shapes
 from cluster import Cluster, wait_until
@@ -28,6 +29,9 @@ from machines import AS_TERMINAL, COMMAND_SECONDS
 from relays import Relays
 
 SOURCES = {"python": "examples/recipes/{}.py", "rust": "shell/client/examples/recipes/{}.rs"}
+# These recipes also exist in TypeScript and Go.
+MAIN_RECIPES = ("payment", "lock", "consumer")
+MAIN_SOURCES = {**SOURCES, "typescript": "clients/typescript/examples/{}.ts", "go": "clients/go/examples/{}/main.go"}
 CARGO_RUN = "cargo run -q -p quorate --example recipes"
 PAGE_NODES = 3
 EXPORTS = f"export PYTHONPATH={shlex.quote(str(Path(ROOT, 'clients/python/src')))}\n"
@@ -37,7 +41,7 @@ Terminal = tuple[int, Callable[[str], str]]
 
 def check_code(page: Path) -> None:
     """Each language has one block, which is the whole source file."""
-    for language, path in SOURCES.items():
+    for language, path in (MAIN_SOURCES if page.stem in MAIN_RECIPES else SOURCES).items():
         source = Path(ROOT, path.format(page.stem.replace("-", "_")))
         code, text = source.read_text(encoding="utf-8"), page.read_text(encoding="utf-8")
         [block] = re.finditer(f"```{language}\n(.*?)```", text, re.DOTALL)
@@ -105,16 +109,29 @@ def on_cluster(binary: str, scratch: str) -> Iterator[Terminal]:
         yield cluster.base, shell
 
 
+def build_programs(name: str, rust: str, scratch: str) -> dict[str, str]:
+    """Returns the page's command for each compiled program, with the command that runs this test's build."""
+    built = {CARGO_RUN: shlex.quote(rust)}
+    if name in MAIN_RECIPES:
+        client_copies.build_typescript(client_copies.copy("typescript", scratch))
+        node = f"node clients/typescript/dist/examples/{name}.js"
+        go = client_copies.build_go(client_copies.copy("go", scratch) / "examples" / name)
+        built |= {node: node, f"go -C clients/go run ./examples/{name}": shlex.quote(go)}
+    return built
+
+
 def recipe(page: Path, options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     check_code(page)
-    steps = blocks(page)
-    for program in ("curl", "python3 examples/recipes/", CARGO_RUN):
+    steps, built = blocks(page), build_programs(page.stem, options.rust, scratch)
+    for program in ("curl", "python3 examples/recipes/", *built):
         assert any(program in command for _, command, _ in steps), f"{page} does not run {program}"
     with (in_lab if options.shape is shapes.SMALL else on_cluster)(options.binary, scratch) as (base, shell):
         Path(scratch, "examples").symlink_to(Path(ROOT, "examples"))
         for line, command, expected in steps:
             moved = move_ports(command, PAGE_NODES, DEFAULT_PORT, base)
-            said = shell(moved.replace(CARGO_RUN, shlex.quote(options.rust)))
+            for shown, program in built.items():
+                moved = moved.replace(shown, program)
+            said = shell(moved)
             if options.shape.shards > 1:
                 # Each shard counts its own revisions.
                 expected = [re.sub(r"^written at revision \d+", "written at revision <n>", each) for each in expected]

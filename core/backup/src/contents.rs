@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value, json};
 use types::{
-    Contract,
+    Contract, Sharding,
     contract::Replication,
     limits::{KEY_BYTES_MAX, is_reserved_key},
 };
@@ -76,6 +76,12 @@ pub struct KeyspaceContent {
 }
 
 impl KeyspaceContent {
+    /// Whether the shards may have half a transaction: one is crossed, and they are not all from one cut.
+    pub fn lacks_cut(&self) -> bool {
+        let is_of_one_cut = self.shards.iter().all(|shard| shard.cut != 0 && shard.cut == self.shards[0].cut);
+        self.shards.iter().any(|shard| shard.is_crossed) && !is_of_one_cut
+    }
+
     /// The contract with its later settings.
     pub fn whole_contract(&self) -> Value {
         let mut whole = json!(self.contract);
@@ -83,6 +89,13 @@ impl KeyspaceContent {
             whole[name] = value.clone();
         }
         whole
+    }
+}
+
+impl Shard {
+    /// The shards of the keyspace when this shard was read; `None` if its contract is invalid.
+    pub fn sharding(&self) -> Option<Sharding> {
+        Some(split_contract(self.whole_contract.as_ref().unwrap_or(&self.contract)).ok()?.0.sharding())
     }
 }
 
@@ -121,6 +134,10 @@ pub struct ShardContent {
     pub node: u64,
     /// Present if it was read without a majority.
     pub local: Option<LocalCopy>,
+    /// See [`Shard::cut`].
+    pub cut: u64,
+    /// See [`Shard::is_crossed`].
+    pub is_crossed: bool,
 }
 
 impl Contents {
@@ -305,8 +322,9 @@ impl Contents {
                 shards: Vec::new(),
             });
         }
-        let Shard { shard, revision, format, node, local, .. } = head;
-        let shard = ShardContent { shard, revision, format, node, local, ..ShardContent::default() };
+        let Shard { shard, revision, format, node, local, cut, is_crossed, .. } = head;
+        let shard =
+            ShardContent { shard, revision, format, node, local, cut, is_crossed, ..ShardContent::default() };
         self.keyspaces.last_mut().expect("it was just there").shards.push(shard);
         let streams = StreamCheck::new(self.allows_left_out);
         self.open = Some(OpenShard {

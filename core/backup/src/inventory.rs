@@ -117,10 +117,11 @@ fn of_raft(row: RaftRow, rest: &[u8]) -> Option<Treatment> {
     use RaftRow::*;
     Some(match row {
         AutomaticKeyOrder | IdempotencyClock | IdempotencyKey | IdempotencyOrder | OutcomeChunk => BackedUp,
-        Lease | LeasedKey | Queue | Page | KeyRecord | Journal => BackedUp,
-        Expiry | RedisTotals => Rebuilt,
+        Lease | LeaseFloor | LeasedKey | Queue | Page | KeyRecord | Journal => BackedUp,
+        Expiry | RedisTotals | Guests => Rebuilt,
+        Commit => OfOldCluster("a backup with a cut has all effects of the decided transactions"),
         Dropped => OfOldCluster("the backup lacks the pages of dropped collections"),
-        Incoming | Restore | Frontier | Term | EarlyAck => OWN_LOG,
+        Freeze | Incoming | Restore | Frontier | Term | EarlyAck => OWN_LOG,
         Members => OWN_NODES,
         Event | Version | HistoryFloor | RetiredJournal => LeftOut(HISTORY),
         DeadlineLease => OWN_CLOCK,
@@ -150,6 +151,8 @@ fn of_stream(row: StreamRow) -> Treatment {
         Head | Stream | Partition | Segment | Block | Delayed => BackedUp,
         Producer | Sequence | Aborted | Group | Progress => BackedUp,
         Epoch | Name | Timer | Transactional | Shard | Spread | Uncopied | Start => Rebuilt,
+        Consumed | End => Rebuilt,
+        Guest | Hosts => OfOldCluster("open transactions are aborted"),
         Restore | Hidden | HiddenPartition | HiddenDelayed => OfOldCluster("its restore was not finished"),
         Membership => OfOldCluster("consumers join their groups again"),
         Deleted => OfOldCluster("the backup lacks the deleted streams"),

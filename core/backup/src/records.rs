@@ -77,6 +77,15 @@ pub struct Shard {
     /// The contract as JSON, if `contract` lacks fields that the backup's writer would have rejected.
     #[prost(string, optional, tag = "11")]
     pub whole_contract: Option<String>,
+    /// The ID of the cut from which it was read; 0 without a cut.
+    #[prost(uint64, tag = "12")]
+    pub cut: u64,
+    /// Whether it has had a transaction across shards.
+    #[prost(bool, tag = "13")]
+    pub is_crossed: bool,
+    /// The ID above which it assigns the IDs of leases; 0 unless its data has come from other shards.
+    #[prost(uint64, tag = "14")]
+    pub lease_floor: u64,
 }
 
 /// The cluster of a keyspace, and the protections that the keyspace had there.
@@ -177,6 +186,9 @@ pub struct Lease {
     /// Expiry of a lease that ends with its last key, by a wall clock, in milliseconds since the Unix epoch.
     #[prost(uint64, optional, tag = "3")]
     pub until_ms: Option<u64>,
+    /// Only in a restore with other shards: one bit for each other shard that gets keys of the lease.
+    #[prost(uint64, tag = "4")]
+    pub guests: u64,
 }
 
 /// Remaining time of a lease, read after all rows.

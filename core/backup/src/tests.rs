@@ -95,7 +95,10 @@ fn sections_follow_each_other_as_they_should() {
         (vec![shard("a"), shard("b")], "has ended"),
         (vec![shard("a"), end(0), shard("b"), end(0), shard("a")], "occurs twice"),
         (
-            vec![shard("a"), Section::of(Kind::Leases, &Lease { id: 0, ttl_ms: 5, until_ms: None })],
+            vec![
+                shard("a"),
+                Section::of(Kind::Leases, &Lease { id: 0, ttl_ms: 5, until_ms: None, guests: 0 }),
+            ],
             "without a number",
         ),
         (vec![shard("a"), end(0), Section::of(Kind::Start, &Start::default())], "a second header"),
@@ -109,7 +112,7 @@ fn numbers_that_a_restore_rejects_are_found_in_the_file() {
         let contract = format!(r#"{{"replication": "{replication}"}}"#);
         Section::of(Kind::Shard, &Shard { keyspace: "a".to_owned(), contract, revision, ..Shard::default() })
     };
-    let lease = Section::of(Kind::Leases, &Lease { id: u64::MAX, ttl_ms: 5, until_ms: None });
+    let lease = Section::of(Kind::Leases, &Lease { id: u64::MAX, ttl_ms: 5, until_ms: None, guests: 0 });
     assert_damage([
         (vec![head("raft", 5), rows(5 + REVISIONS_SKIPPED, 1)], ""),
         (vec![head("raft", 5), rows(6 + REVISIONS_SKIPPED, 1)], "the key k has revision 1000000006"),

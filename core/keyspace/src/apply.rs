@@ -7,6 +7,8 @@
 //! `create_revision` and `version` start again when a deleted key is put again. Only a place in a lock's queue can skip a
 //! revision.
 
+use std::cell::RefCell;
+
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows, rows::row_hash};
 use types::{
     GroupId, LogPosition, Members, Now, Sharding,
@@ -17,10 +19,11 @@ use types::{
 use crate::clock::{self, ClockEntry, Stamp};
 use crate::codec::{COMMAND, DecodeError};
 use crate::command::{Command, Expect, Outcome};
+use crate::commit::{self, CommitState, Footprint, Reservations, Shard};
 use crate::entry::{IdempotencyTerms, LogCommand, decode_entry};
 use crate::frontier;
 use crate::history::{self, Recorder};
-use crate::lease::{self, Fence};
+use crate::lease::{self, Fence, Records};
 use crate::members;
 use crate::operate;
 use crate::program::{self, DeadlinePuts};
@@ -46,6 +49,8 @@ pub enum Effect {
     KeyReused,
     /// No effect: a running restore has removed the key's command, and may yet bring it back.
     AwaitsRestore,
+    /// No effect: a transaction across shards holds a key of the command. The idempotency key is not used.
+    Held,
 }
 
 /// Reasons why an entry was not applied. Rows and state are unchanged, and the replica must stop.
@@ -80,7 +85,19 @@ pub fn apply(
     position: LogPosition,
     data: &[u8],
 ) -> Result<Option<Effect>, ApplyError> {
+    apply_with(rows, &mut CommitState::default(), group, position, data)
+}
+
+/// Like [`apply`], for a caller that keeps the group's [`CommitState`] between entries. It saves reading that state.
+pub fn apply_with(
+    rows: &mut dyn WriteRows,
+    commits: &mut CommitState,
+    group: GroupId,
+    position: LogPosition,
+    data: &[u8],
+) -> Result<Option<Effect>, ApplyError> {
     let mut state = rows.state(group);
+    commits.refresh_at(rows, group, &state)?;
     assert_eq!(position.index, state.applied_index + 1, "group {group}: entries are applied in order");
     assert!(position.term >= state.applied_term, "group {group}: terms never go back");
 
@@ -103,6 +120,7 @@ pub fn apply(
         None
     } else {
         let LogCommand { terms, command } = decode_entry(data).map_err(undecodable)?;
+        let markers = RefCell::default();
         let bounds = Bounds {
             outcome_bytes_max: None,
             quota_bytes: terms.quota_bytes,
@@ -116,13 +134,16 @@ pub fn apply(
             ids_from: terms.ids_from.unwrap_or(0),
             clock_ms: terms.clock_ms,
             stream_rules: terms.stream_rules,
+            reserved: Reservations::none(),
+            is_decided: false,
+            markers: &markers,
         };
         if let Some(mark_ms) = terms.mark_ms {
             history::record_mark(rows, group, &mut state, mark_ms)?;
         }
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
-        let revision = match &command {
+        let revision = match command.inner() {
             Command::Lease(command) => lease::next_revision(rows, group, &state, command)?,
             _ => state.revision + 1,
         };
@@ -130,14 +151,28 @@ pub fn apply(
         // A provisional write uses its idempotency key only if reconciliation lets it run.
         let own_key = if let Command::Provisional(own) = &command { own.idempotency_key() } else { None };
         let once = bounds.once.filter(|once| Some(&once.key) != own_key.as_ref());
-        let carry_out = |rows: &mut dyn WriteRows, state: &mut GroupState| match once {
-            None => run(rows, group, state, command, bounds)
-                .map(|outcome| Effect::Done { outcome, deduplicated: false }),
-            Some(once) => {
-                IdempotencyTable::of(rows, group, position.index, state).run_once(once, command, bounds)
+        let is_held = commits.has_holds() && !commits.has_prepared(&command) && {
+            let key = bounds.once.map(|once| &once.key);
+            !commits.holders(&Footprint::of_command(rows, group, &command, bounds.fence, key)?).is_empty()
+        };
+        let carry_out = |rows: &mut dyn WriteRows, state: &mut GroupState| {
+            if let Command::Step { step, .. } = command {
+                return Shard { records: Records { rows, group, state }, commits: &mut *commits, bounds }
+                    .apply(*step);
+            }
+            let bounds = Bounds { reserved: commits.reserved(), ..bounds };
+            match once {
+                None => run(rows, group, state, command, bounds)
+                    .map(|outcome| Effect::Done { outcome, deduplicated: false }),
+                Some(once) => {
+                    IdempotencyTable::of(rows, group, position.index, state).run_once(once, command, bounds)
+                }
             }
         };
-        let effect = if !recorded {
+        let effect = if is_held {
+            types::mark!("entry_met_hold");
+            Effect::Held
+        } else if !recorded {
             carry_out(rows, &mut state)?
         } else {
             let mut recorder = Recorder::new(rows, group, revision);
@@ -148,6 +183,12 @@ pub fn apply(
             }
             effect
         };
+        commit::decide_markers(
+            &mut Records { rows, group, state: &mut state },
+            commits,
+            position.index,
+            markers.take(),
+        )?;
         frontier::raise(rows, group, &mut state, &terms.seen)?;
         if let Some(now_ms) = terms.clock_ms {
             clock::record_stamp(rows, group, &mut state, Stamp { now_ms, term: position.term })?;
@@ -159,6 +200,7 @@ pub fn apply(
     };
     state.applied_index = position.index;
     state.applied_term = position.term;
+    commits.set_valid_at(&state);
     rows.set_state(group, state);
     Ok(effect)
 }
@@ -190,6 +232,12 @@ pub(crate) struct Bounds<'a> {
     pub now: Now,
     /// See [`crate::Terms::clock_ms`].
     pub clock_ms: Option<u64>,
+    /// The shares of limits that prepared parts have taken.
+    pub reserved: &'a Reservations,
+    /// Whether the command is a part of a transaction that has taken effect, so that no limit applies.
+    pub is_decided: bool,
+    /// Collects the ends of Kafka transactions that other shards must learn.
+    pub markers: &'a RefCell<Vec<stream::Markers>>,
 }
 
 impl Bounds<'_> {
@@ -197,7 +245,7 @@ impl Bounds<'_> {
     /// quota.
     pub fn refuse(self, state: &GroupState, bytes_after: u64) -> Option<Outcome> {
         let quota_bytes = self.quota_bytes?;
-        let over = bytes_after > quota_bytes && bytes_after > state.bytes;
+        let over = bytes_after + self.reserved.bytes > quota_bytes && bytes_after > state.bytes;
         if over {
             types::mark!("quota_refused");
         }
@@ -234,7 +282,7 @@ pub(crate) fn run(
                 return Ok(Outcome::Lease(refused));
             }
             let leased = lease.map(|lease| (key.as_slice(), lease));
-            if let Some(refused) = lease::refuse_leased(rows, group, state, leased.into_iter())? {
+            if let Some(refused) = lease::refuse_leased(rows, group, state, bounds, leased.into_iter())? {
                 return Ok(Outcome::Lease(refused));
             }
             let held = old.map_or(0, |old| key.len() as u64 + old.value_bytes);
@@ -294,6 +342,8 @@ pub(crate) fn run(
         Command::Lease(command) => lease::run(rows, group, state, command, bounds),
         Command::Provisional(command) => provisional::run(rows, group, state, command, bounds),
         Command::Restore { restore, .. } => restore::run(rows, group, state, restore, bounds),
+        // A step inside another command has no effect.
+        Command::Step { .. } => Ok(conflict(state, None)),
     }
 }
 

@@ -15,6 +15,7 @@ use crate::command::{Command, Expect, Item, KeyRange, Outcome, Query, QueryAnswe
 use crate::history::{
     AtBody, CompactBody, CompactedBody, NotReadable, NotReadableBody, ReclaimBody, ReclaimedBody,
 };
+pub use crate::kind;
 use crate::lease;
 use crate::messages::{
     ConflictOutcomeBody, CountAnswerBody, CountBody, DeleteBody, DeletedOutcomeBody, FencedOutcomeBody,
@@ -31,154 +32,6 @@ use crate::txn;
 
 /// The format version that this build writes, and the only one it reads.
 pub const FORMAT_VERSION: u8 = 1;
-
-/// Numbers of the kinds. They are never reused, and are distinct across commands, queries, outcomes and responses.
-pub mod kind {
-    /// [`crate::Command::Put`].
-    pub const PUT: u8 = 1;
-    /// [`crate::Command::Delete`].
-    pub const DELETE: u8 = 2;
-    /// [`crate::Command::Txn`].
-    pub const TXN: u8 = 16;
-    /// A command with [`crate::Terms`]. Only in a log entry.
-    pub const ENTRY: u8 = 32;
-    /// [`crate::Command::Compact`].
-    pub const COMPACT: u8 = 40;
-    /// [`crate::Command::Reclaim`]. Only in a log entry.
-    pub const RECLAIM: u8 = 41;
-    /// [`crate::Command::CompactBefore`]. From cluster version 7 on.
-    pub const COMPACT_BEFORE: u8 = 42;
-    /// [`crate::clock::ClockEntry`]. Only in a log entry, from cluster version 7 on.
-    pub const CLOCK: u8 = 43;
-    /// [`crate::Command::Restore`]. Written from cluster version 2 on.
-    pub const RESTORE: u8 = 44;
-    /// [`crate::remembered::ExpiryEntry`]. Only in a log entry, from cluster version 9 on.
-    pub const IDEMPOTENCY_EXPIRY: u8 = 45;
-    /// [`crate::LeaseCommand::Grant`].
-    pub const LEASE_GRANT: u8 = 48;
-    /// [`crate::LeaseCommand::Revoke`].
-    pub const LEASE_REVOKE: u8 = 49;
-    /// [`crate::LeaseCommand::Expire`].
-    pub const LEASE_EXPIRE: u8 = 50;
-    /// [`crate::LeaseCommand::Enter`].
-    pub const LOCK_ENTER: u8 = 51;
-    /// [`crate::LeaseCommand::StopWaiting`].
-    pub const LOCK_STOP_WAITING: u8 = 52;
-    /// [`crate::LeaseCommand::GrantToKeys`]. From cluster version 2 on.
-    pub const LEASE_GRANT_TO_KEYS: u8 = 53;
-    /// [`crate::LeaseCommand::RevokeWithin`].
-    pub const LEASE_REVOKE_WITHIN: u8 = 54;
-    /// [`types::Members`]. Only in a log entry, from cluster version 7 on.
-    pub const MEMBERS: u8 = types::members::ENTRY_KIND;
-    /// [`crate::Command::Provisional`]. From cluster version 3 on.
-    pub const PROVISIONAL: u8 = 57;
-    /// [`crate::Command::Stream`]. From cluster version 4 on.
-    pub const STREAM: u8 = 58;
-    /// [`crate::Command::StreamTxn`]. From cluster version 4 on.
-    pub const STREAM_TXN: u8 = 59;
-    /// [`crate::Command::Operate`].
-    pub const OPERATE: u8 = 60;
-    /// [`crate::Command::Program`]. Only in a log entry, from cluster version 8 on.
-    pub const PROGRAM: u8 = 61;
-    /// [`crate::Command::Rewind`]. From cluster version 7 on.
-    pub const REWIND: u8 = 62;
-    /// [`crate::Command::ReclaimPages`]. Only in a log entry, from cluster version 8 on.
-    pub const RECLAIM_PAGES: u8 = 63;
-    /// [`crate::Query::Get`].
-    pub const GET: u8 = 64;
-    /// [`crate::Query::Range`].
-    pub const RANGE: u8 = 65;
-    /// [`crate::Query::Count`].
-    pub const COUNT: u8 = 66;
-    /// [`crate::rewind::RewindQuery::Time`]. From cluster version 7 on.
-    pub const REWIND_TIME: u8 = 68;
-    /// [`crate::rewind::RewindQuery::Differences`]. From cluster version 7 on.
-    pub const REWIND_DIFFERENCES: u8 = 69;
-    /// [`crate::Query::At`].
-    pub const AT: u8 = 70;
-    /// [`crate::LeaseQuery::KeepAlive`].
-    pub const LEASE_KEEP_ALIVE: u8 = 72;
-    /// [`crate::LeaseQuery::Show`].
-    pub const LEASE_SHOW: u8 = 73;
-    /// [`crate::LeaseQuery::List`].
-    pub const LEASE_LIST: u8 = 74;
-    /// [`crate::LeaseQuery::Lock`].
-    pub const LOCK_SHOW: u8 = 75;
-    /// [`crate::Query::Value`].
-    pub const VALUE: u8 = 76;
-    /// [`crate::Query::Txn`].
-    pub const QUERY_TXN: u8 = 80;
-    /// [`crate::Query::Stream`]. From cluster version 4 on.
-    pub const QUERY_STREAM: u8 = 84;
-    /// [`crate::Outcome::Put`].
-    pub const OUTCOME_PUT: u8 = 128;
-    /// [`crate::Outcome::Deleted`].
-    pub const OUTCOME_DELETED: u8 = 129;
-    /// [`crate::Outcome::Conflict`].
-    pub const OUTCOME_CONFLICT: u8 = 130;
-    /// [`crate::Outcome::OverQuota`].
-    pub const OUTCOME_OVER_QUOTA: u8 = 131;
-    /// [`crate::Outcome::Txn`].
-    pub const OUTCOME_TXN: u8 = 144;
-    /// [`crate::Outcome::Compacted`].
-    pub const OUTCOME_COMPACTED: u8 = 150;
-    /// [`crate::Outcome::Reclaimed`].
-    pub const OUTCOME_RECLAIMED: u8 = 151;
-    /// [`crate::LeaseOutcome::Granted`].
-    pub const OUTCOME_LEASE_GRANTED: u8 = 154;
-    /// [`crate::LeaseOutcome::Ended`].
-    pub const OUTCOME_LEASE_ENDED: u8 = 155;
-    /// [`crate::LeaseOutcome::Entered`].
-    pub const OUTCOME_LOCK_ENTERED: u8 = 156;
-    /// [`crate::LeaseOutcome::NotFound`].
-    pub const OUTCOME_LEASE_NOT_FOUND: u8 = 157;
-    /// [`crate::LeaseOutcome::Exists`].
-    pub const OUTCOME_LEASE_EXISTS: u8 = 158;
-    /// [`crate::LeaseOutcome::Full`].
-    pub const OUTCOME_LEASE_FULL: u8 = 159;
-    /// [`crate::Outcome::Fenced`].
-    pub const OUTCOME_FENCED: u8 = 160;
-    /// [`crate::LeaseOutcome::Forbidden`].
-    pub const OUTCOME_LEASE_FORBIDDEN: u8 = 161;
-    /// [`crate::LeaseOutcome::Ambiguous`].
-    pub const OUTCOME_LEASE_AMBIGUOUS: u8 = 162;
-    /// [`crate::Outcome::Operated`].
-    pub const OUTCOME_OPERATED: u8 = 164;
-    /// [`crate::Outcome::OperateRefused`].
-    pub const OUTCOME_OPERATE_REFUSED: u8 = 165;
-    /// [`crate::Outcome::Restored`].
-    pub const OUTCOME_RESTORED: u8 = 168;
-    /// [`crate::Outcome::Provisional`].
-    pub const OUTCOME_PROVISIONAL: u8 = 170;
-    /// [`crate::Outcome::Stream`].
-    pub const OUTCOME_STREAM: u8 = 172;
-    /// [`crate::Outcome::StreamTxn`].
-    pub const OUTCOME_STREAM_TXN: u8 = 173;
-    /// [`crate::QueryAnswer::Get`].
-    pub const ANSWER_GET: u8 = 192;
-    /// [`crate::QueryAnswer::Range`].
-    pub const ANSWER_RANGE: u8 = 193;
-    /// [`crate::QueryAnswer::Count`].
-    pub const ANSWER_COUNT: u8 = 194;
-    /// [`crate::rewind::RewindAnswer::Time`].
-    pub const ANSWER_REWIND_TIME: u8 = 196;
-    /// [`crate::rewind::RewindAnswer::Differences`].
-    pub const ANSWER_REWIND_DIFFERENCES: u8 = 197;
-    /// [`crate::QueryAnswer::NotReadable`].
-    pub const ANSWER_NOT_READABLE: u8 = 198;
-    /// [`crate::LeaseAnswer::Lease`].
-    pub const ANSWER_LEASE: u8 = 202;
-    /// [`crate::LeaseAnswer::List`].
-    pub const ANSWER_LEASES: u8 = 203;
-    /// [`crate::LeaseAnswer::Lock`].
-    pub const ANSWER_LOCK: u8 = 204;
-    /// [`crate::QueryAnswer::Value`].
-    pub const ANSWER_VALUE: u8 = 206;
-    /// [`crate::QueryAnswer::Txn`].
-    pub const ANSWER_TXN: u8 = 208;
-    /// [`crate::QueryAnswer::Stream`].
-    pub const ANSWER_STREAM: u8 = 212;
-}
 
 /// Decoding errors. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -253,6 +106,7 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
         Command::Stream(command) => streams::encode(kind::STREAM, command),
         Command::StreamTxn { txn, streams } => streams::encode_txn(txn, streams),
         Command::Lease(command) => lease::encode_command(command),
+        Command::Step { shard, step } => streams::encode(kind::STEP, &(step, shard)),
         Command::Rewind(rewind) => encode(kind::REWIND, rewind),
         Command::Provisional(command) => provisional::encode_command(command),
         Command::Restore { shard, restore } => {
@@ -294,6 +148,7 @@ pub fn decode_command(data: &[u8]) -> Result<Command, DecodeError> {
         kind::RECLAIM_PAGES => Ok(Command::ReclaimPages { pages_max: strict(COMMAND, body)? }),
         kind::STREAM => streams::decode(COMMAND, body).map(Command::Stream),
         kind::STREAM_TXN => streams::decode_txn(body),
+        kind::STEP => streams::decode(COMMAND, body).map(|(step, shard)| Command::Step { shard, step }),
         kind::REWIND => strict(COMMAND, body).map(Command::Rewind),
         kind::PROVISIONAL => provisional::decode_command(body).map(Command::Provisional),
         kind::RESTORE => {
@@ -403,6 +258,11 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
         Outcome::Stream { revision, result } => streams::encode(kind::OUTCOME_STREAM, &(revision, result)),
         Outcome::StreamTxn { txn, appended } => streams::encode_txn_outcome(txn, appended),
         Outcome::Lease(outcome) => lease::encode_outcome(outcome),
+        Outcome::Across { txn, appended, mod_revisions } => streams::encode(
+            kind::OUTCOME_ACROSS,
+            &(streams::encode_keys_outcome(txn), appended, mod_revisions),
+        ),
+        Outcome::Step { revision, outcome } => streams::encode(kind::OUTCOME_STEP, &(revision, outcome)),
         &Outcome::Fenced { revision, current } => {
             encode(kind::OUTCOME_FENCED, &FencedOutcomeBody { revision, current })
         }
@@ -452,6 +312,13 @@ pub fn decode_outcome(data: &[u8]) -> Result<Outcome, DecodeError> {
             streams::decode(OUTCOME, body).map(|(revision, result)| Outcome::Stream { revision, result })
         }
         kind::OUTCOME_STREAM_TXN => streams::decode_txn_outcome(body),
+        kind::OUTCOME_ACROSS => {
+            let (keys, appended, mod_revisions): (bytes::Bytes, _, _) = streams::decode(OUTCOME, body)?;
+            Ok(Outcome::Across { txn: txn::codec::decode_outcome(OUTCOME, &keys)?, appended, mod_revisions })
+        }
+        kind::OUTCOME_STEP => {
+            streams::decode(OUTCOME, body).map(|(revision, outcome)| Outcome::Step { revision, outcome })
+        }
         kind::OUTCOME_PROVISIONAL => provisional::decode_outcome(body),
         kind::OUTCOME_RESTORED => {
             let DeletedOutcomeBody { revision, .. } = lenient(OUTCOME, body)?;

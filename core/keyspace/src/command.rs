@@ -1,9 +1,11 @@
 //! The commands and queries of a keyspace, and their responses.
 
+use serde::{Deserialize, Serialize};
 use storage::Row;
 use types::LeaseId;
 use values::{Answer, Operation, Part, Refusal};
 
+use crate::commit::{Step, StepOutcome};
 use crate::history::NotReadable;
 use crate::lease::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery};
 use crate::operate::ValueRow;
@@ -11,7 +13,7 @@ use crate::program::ProgramEntry;
 use crate::provisional::{ProvisionalCommand, ProvisionalOutcome};
 use crate::restore::Restore;
 use crate::rewind::{Rewind, RewindAnswer, RewindQuery};
-use crate::txn::{Txn, TxnOutcome};
+use crate::txn::{PutLease, Txn, TxnOp, TxnOutcome};
 
 /// Condition of a write on the key's current state (compare-and-set).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,6 +109,38 @@ pub enum Command {
         /// The part on streams.
         streams: stream::TxnPart,
     },
+    /// A step of a request across shards. Only nodes send it, never a client.
+    Step {
+        /// The shard.
+        shard: u32,
+        /// The step.
+        step: Box<Step>,
+    },
+}
+
+impl Command {
+    /// The part on keys, if the command is a transaction.
+    pub fn txn(&self) -> Option<&Txn> {
+        if let Command::Txn(txn) | Command::StreamTxn { txn, .. } = self { Some(txn) } else { None }
+    }
+
+    /// The keys of all puts that name a lease, in any branch.
+    pub(crate) fn leased_keys(&self) -> Vec<(&[u8], LeaseId)> {
+        if let Command::Put { key, lease: Some(id), .. } = self {
+            return vec![(key, *id)];
+        }
+        let mut found = Vec::new();
+        if let Some(txn) = self.txn() {
+            txn.visit_levels(&mut |level| {
+                for op in level.then.iter().chain(&level.otherwise) {
+                    if let TxnOp::Put { key, lease: PutLease::Given(Some(id)), .. } = op {
+                        found.push((key.as_slice(), *id));
+                    }
+                }
+            });
+        }
+        found
+    }
 }
 
 /// Outcome of an applied command.
@@ -219,9 +253,33 @@ pub enum Outcome {
         /// Positions of the appended records.
         appended: Vec<stream::RecordPosition>,
     },
+    /// Outcome of an applied transaction whose keys are in several shards.
+    Across {
+        /// The results, with the revision [`types::shard::NO_REVISION`].
+        txn: TxnOutcome,
+        /// Positions of the appended records.
+        appended: Vec<stream::RecordPosition>,
+        /// For each result, the revision of its changes; 0 if it has none, or is of a range in all shards.
+        mod_revisions: Vec<u64>,
+    },
+    /// Outcome of [`Command::Step`].
+    Step {
+        /// The shard's revision after the step.
+        revision: u64,
+        /// The result.
+        outcome: Box<StepOutcome>,
+    },
 }
 
 impl Outcome {
+    /// The outcome of the part on keys, if the command was a transaction.
+    pub fn txn(&self) -> Option<&TxnOutcome> {
+        match self {
+            Outcome::Txn(txn) | Outcome::StreamTxn { txn, .. } | Outcome::Across { txn, .. } => Some(txn),
+            _ => None,
+        }
+    }
+
     /// The keyspace's revision after the command.
     pub fn revision(&self) -> u64 {
         match self {
@@ -235,6 +293,11 @@ impl Outcome {
             | Outcome::Restored { revision }
             | Outcome::Provisional { revision, .. }
             | Outcome::Stream { revision, .. }
+            | Outcome::Step { revision, .. }
+            | Outcome::Across {
+                txn: TxnOutcome::Done { revision, .. } | TxnOutcome::Refused { revision, .. },
+                ..
+            }
             | Outcome::StreamTxn {
                 txn: TxnOutcome::Done { revision, .. } | TxnOutcome::Refused { revision, .. },
                 ..
@@ -250,7 +313,7 @@ impl Outcome {
 }
 
 /// Keys from `start` up to, not including, `end`; no end means to the last key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
     /// First key.
     pub start: Vec<u8>,

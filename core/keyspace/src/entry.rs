@@ -109,7 +109,7 @@ pub struct Terms {
     /// The [shard's clock](crate::clock) at the proposal, in milliseconds, for grants of leases, commands on
     /// streams, programs and restored deadlines. Written from cluster version 7 on.
     pub clock_ms: Option<u64>,
-    /// The rules for a command on streams. The second set is written from cluster version 7 on.
+    /// The rules for a command on streams. Cluster version 7 adds the second set, and version 10 the third.
     pub stream_rules: RuleSet,
     /// A [time mark](crate::history::MARK_SPAN_MS): the leader's wall clock at the proposal, in milliseconds since the
     /// Unix epoch. Written from cluster version 7 on.
@@ -186,7 +186,11 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
             now,
             ids_from: *ids_from,
             clock_ms: *clock_ms,
-            stream_rules: (*stream_rules == RuleSet::Second).then_some(2),
+            stream_rules: match stream_rules {
+                RuleSet::First => None,
+                RuleSet::Second => Some(2),
+                RuleSet::Third => Some(3),
+            },
             mark_ms: *mark_ms,
         },
     )
@@ -290,6 +294,7 @@ fn decode_rules(number: Option<u32>) -> Result<RuleSet, DecodeError> {
     match number {
         None => Ok(RuleSet::First),
         Some(2) => Ok(RuleSet::Second),
+        Some(3) => Ok(RuleSet::Third),
         Some(number) => Err(malformed(format!("no rules of streams have number {number}"))),
     }
 }

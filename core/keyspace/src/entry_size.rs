@@ -6,6 +6,7 @@ use types::GroupId;
 use crate::{
     Command, Keys, LogCommand, Restore, Txn, TxnOp,
     codec::{FORMAT_VERSION, kind},
+    commit::{Step, prepared_command},
     entry::{command_in, decode_entry},
     program,
     query::visible_end,
@@ -27,13 +28,22 @@ pub fn changes_more_than(
     most: usize,
 ) -> Result<bool, StoreError> {
     let mut count = program::codec::changes_in(data).unwrap_or(0);
-    if let Some([FORMAT_VERSION, kind::TXN | kind::RESTORE, ..]) = command_in(data)
+    if let Some([FORMAT_VERSION, kind::TXN | kind::RESTORE | kind::STEP, ..]) = command_in(data)
         && let Ok(LogCommand { command, .. }) = decode_entry(data)
     {
         match command {
             Command::Txn(txn) => count_changes(rows, group, &txn, most, &mut count)?,
+            Command::Step { ref step, .. } => {
+                let prepared = match **step {
+                    Step::Finish { attempt, .. } => prepared_command(rows, group, attempt)?,
+                    _ => None,
+                };
+                if let Command::Txn(txn) = prepared.as_ref().unwrap_or(command.inner()) {
+                    count_changes(rows, group, txn, most, &mut count)?;
+                }
+            }
             // These records arrive in the order of their age, so each is looked up in another page.
-            Command::Restore { restore: Restore::Once(records), .. } => {
+            Command::Restore { restore: Restore::Once(records) | Restore::MergedOnce(records), .. } => {
                 count = records.len() * UNCACHED_WEIGHT
             }
             _ => {}

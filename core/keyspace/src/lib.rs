@@ -6,15 +6,24 @@
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
 
+/// Whether a deliberate bug acts: `false` in builds without bugs.
+macro_rules! has_bug {
+    ($bug:ident) => {
+        types::has_bug!(types::Planted::$bug.is_planted())
+    };
+}
+
 pub mod apply;
 pub mod clock;
 pub mod codec;
 pub mod command;
+pub mod commit;
 mod counts;
 pub mod entry;
 mod entry_size;
 mod frontier;
 pub mod history;
+pub mod kind;
 pub mod lease;
 pub mod members;
 mod messages;
@@ -29,6 +38,7 @@ pub mod query;
 mod records;
 pub mod recovery;
 pub mod remembered;
+pub mod reshard;
 pub mod restore;
 pub mod rewind;
 mod shown;
@@ -37,7 +47,7 @@ mod term_table;
 pub mod txn;
 pub mod validate;
 
-pub use apply::{ApplyError, Effect, apply};
+pub use apply::{ApplyError, Effect, apply, apply_with};
 pub use codec::DecodeError;
 pub use command::{Command, Expect, Item, KeyRange, Outcome, Query, QueryAnswer};
 pub use counts::{COUNT_UNLIMITED, KeyCounts, count_limit};

@@ -1,11 +1,16 @@
 //! The shards of a keyspace that an operation involves.
 
-use types::{ErrorCode, NodeId, Problem, Sharding, shard::has_tag};
+use types::{
+    ErrorCode, NodeId, Problem, Sharding,
+    shard::{NO_REVISION, has_tag},
+};
 
-use crate::command::{Command, KeyRange, Query};
-use crate::lease::same_shard;
-use crate::txn::{Keys, PutLease, Txn, TxnOp};
+use crate::command::{Command, Expect, KeyRange, Query};
+
+use crate::txn::{Keys, Target, Txn, TxnOp};
 use crate::validate::invalid;
+
+const A_TXN: &str = "a transaction";
 
 /// The shards that an operation runs in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,38 +27,73 @@ impl Command {
     /// The shard that applies the command. A request about streams may name another shard than shard 0.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a transaction whose keys are in several shards, or that has ranges.
+    /// `INVALID_ARGUMENT` for a transaction whose keys are in several shards. [`crate::commit::home`] accepts it.
     pub fn shard(&self, sharding: Sharding) -> Result<u32, Problem> {
         let shards = sharding.shards;
         match self {
-            Command::Put { key, lease: Some(lease), .. } => {
-                let shard = sharding.shard_of(key);
-                same_shard(*lease, shard, shards)?;
-                Ok(shard)
-            }
             Command::Put { key, .. } | Command::Delete { key, .. } | Command::Operate { key, .. } => {
                 Ok(sharding.shard_of(key))
             }
             Command::Lease(command) => command.shard(sharding),
             // A transaction without keys changes nothing, in any shard.
-            Command::Txn(txn) => Ok(txn.shard(sharding)?.unwrap_or(0)),
+            Command::Txn(txn) => Ok(txn.shard(sharding, A_TXN)?.unwrap_or(0)),
             &Command::Compact { shard, .. } | &Command::CompactBefore { shard, .. } => {
                 checked_shard(shard, shards)
             }
             Command::Provisional(command) => command.shard(sharding),
             Command::Stream(_) => Ok(0),
-            Command::StreamTxn { txn, .. } => match txn.shard(sharding)? {
-                None | Some(0) => Ok(0),
-                Some(shard) => Err(apart_from_streams(shard, sharding)),
-            },
+            Command::StreamTxn { txn, streams } => {
+                let home = streams.home(shards).unwrap_or(0);
+                let mut all = txn.shard(sharding, A_TXN)?.into_iter().chain(streams.shards(shards));
+                all.find(|shard| *shard != home)
+                    .map_or(Ok(home), |shard| Err(apart_from_streams(shard, sharding)))
+            }
             Command::Reclaim { .. } | Command::Program(_) | Command::ReclaimPages { .. } => Ok(0),
             Command::Rewind(rewind) => rewind.checked_shard(sharding),
-            &Command::Restore { shard, .. } => checked_shard(Some(shard), shards),
+            &Command::Restore { shard, .. } | &Command::Step { shard, .. } => {
+                checked_shard(Some(shard), shards)
+            }
+        }
+    }
+
+    /// Checks the command for a keyspace with several shards. `spans_shards`: the keyspace has
+    /// [`types::Feature::AcrossShards`].
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for the revision of no shard. Without the feature, also for ranges and for leases of other shards.
+    pub fn check_sharded(&self, sharding: Sharding, spans_shards: bool) -> Result<(), Problem> {
+        if !spans_shards && let Some((lease, guests)) = self.guests(sharding).pop_first() {
+            return Err(invalid(
+                format!(
+                    "lease {lease} is in shard {} of the keyspace, and the key in shard {}",
+                    lease.shard(sharding.shards),
+                    guests.trailing_zeros()
+                ),
+                "grant a lease with `beside` set to the key, or finalize the upgrade: quorate upgrade finalize",
+            ));
+        }
+        match self {
+            Command::Put { expect: Expect::Revision(revision), .. }
+            | Command::Delete { expect: Expect::Revision(revision), .. }
+            | Command::Operate { expect: Expect::Revision(revision), .. }
+            | Command::Compact { revision, .. }
+            | Command::CompactBefore { revision, .. } => check_revision(*revision),
+            command => command.txn().map_or(Ok(()), |txn| txn.check_sharded(sharding, spans_shards)),
         }
     }
 }
 
 impl KeyRange {
+    /// A range from a key up to the key followed by `0x00` contains that key only.
+    fn is_one_key(&self) -> bool {
+        self.end.as_ref().and_then(|end| end.strip_suffix(&[0])) == Some(&self.start[..])
+    }
+
+    /// The shard of a range that is one key, or has a tag.
+    pub(crate) fn only_shard(&self, sharding: Sharding) -> Option<u32> {
+        if self.is_one_key() { Some(sharding.shard_of(&self.start)) } else { self.tagged_shard(sharding) }
+    }
+
     /// The shard of all keys in the range, if they share a prefix with a whole tag.
     pub fn tagged_shard(&self, sharding: Sharding) -> Option<u32> {
         let open = self.start.iter().position(|byte| *byte == b'{')?;
@@ -64,6 +104,18 @@ impl KeyRange {
 }
 
 impl Query {
+    /// Like [`Command::check_sharded`].
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`.
+    pub fn check_sharded(&self, sharding: Sharding, spans_shards: bool) -> Result<(), Problem> {
+        match self {
+            Query::Txn(txn) => txn.check_sharded(sharding, spans_shards),
+            Query::At { revision, .. } => check_revision(*revision),
+            _ => Ok(()),
+        }
+    }
+
     /// The shard of a list whose range [has a tag](KeyRange::tagged_shard).
     pub fn tagged_shard(&self, sharding: Sharding) -> Option<u32> {
         let Query::Range { range, .. } = self else { return None };
@@ -85,7 +137,7 @@ impl Query {
             Query::Stream(_) => Ok(Placement::One(0)),
             Query::Lease(query) => query.placement(sharding),
             Query::Rewind(query) => query.checked_shard(shards).map(Placement::One),
-            Query::Txn(txn) => Ok(txn.shard(sharding)?.map_or(Placement::Any, Placement::One)),
+            Query::Txn(txn) => Ok(txn.shard(sharding, A_TXN)?.map_or(Placement::Any, Placement::One)),
             Query::At { query, .. } if let Some(shard) = query.tagged_shard(sharding) => {
                 Ok(Placement::One(shard))
             }
@@ -94,12 +146,26 @@ impl Query {
                     format!(
                         "the keyspace has {shards} shards, each with revisions of its own: no revision applies to all of them"
                     ),
-                    "read single keys or a prefix with a {tag} at revisions of their shards, or use a keyspace with one shard",
+                    "read at the position of an earlier list instead: at=17,4,9",
                 )),
                 one => Ok(one),
             },
         }
     }
+}
+
+/// Refuses [`NO_REVISION`] and its successor, which a client may have taken from a response of several shards.
+///
+/// # Errors
+/// `INVALID_ARGUMENT`, with the replacements.
+pub fn check_revision(revision: u64) -> Result<(), Problem> {
+    if !(NO_REVISION..=NO_REVISION + 1).contains(&revision) {
+        return Ok(());
+    }
+    Err(invalid(
+        format!("revision {revision} comes from a response about several shards, and no shard has it"),
+        "use the `mod_revision` of the write's result for a key, or the `position` of a list for a range",
+    ))
 }
 
 /// The selected shard, for requests about the revisions of one shard.
@@ -116,7 +182,7 @@ pub fn checked_shard(shard: Option<u32>, shards: u32) -> Result<u32, Problem> {
         )),
         None => Err(invalid(
             format!("the keyspace has {shards} shards, each with revisions of its own"),
-            "name the shard: shard=0 is the first",
+            "name the shard: shard=0 is the first; a watch or a compaction of all shards takes a position",
         )),
     }
 }
@@ -140,11 +206,33 @@ pub fn holders_in(message: &str) -> Option<Vec<NodeId>> {
 }
 
 impl Txn {
-    fn shard(&self, sharding: Sharding) -> Result<Option<u32>, Problem> {
+    fn check_sharded(&self, sharding: Sharding, spans_shards: bool) -> Result<(), Problem> {
+        let check_range = |range: &KeyRange| match spans_shards || range.is_one_key() {
+            true => Ok(()),
+            false => Err(not_of_one(range, sharding.shards, A_TXN)),
+        };
+        for compare in &self.compares {
+            if let Keys::Range(range) = &compare.keys {
+                check_range(range)?;
+            }
+            if let Target::ModRevision(revision) | Target::CreateRevision(revision) = compare.target {
+                check_revision(revision)?;
+            }
+        }
+        self.then.iter().chain(&self.otherwise).try_for_each(|op| match op {
+            TxnOp::Range { range, at, .. } => check_range(range).and(at.map_or(Ok(()), check_revision)),
+            TxnOp::Delete { keys: Keys::Range(range), .. } => check_range(range),
+            TxnOp::Txn(nested) => nested.check_sharded(sharding, spans_shards),
+            _ => Ok(()),
+        })
+    }
+
+    /// The shard of all keys. `what` names the transaction in an error.
+    pub(crate) fn shard(&self, sharding: Sharding, what: &str) -> Result<Option<u32>, Problem> {
         if sharding.shards == 1 {
             return Ok(Some(0));
         }
-        let mut found = ShardFinder { sharding, first: None };
+        let mut found = ShardFinder { sharding, what, first: None };
         found.txn(self)?;
         Ok(found.first.map(|(shard, _)| shard))
     }
@@ -153,6 +241,7 @@ impl Txn {
 /// The shard of all keys so far, and one of these keys.
 struct ShardFinder<'a> {
     sharding: Sharding,
+    what: &'a str,
     first: Option<(u32, &'a [u8])>,
 }
 
@@ -160,10 +249,6 @@ impl<'a> ShardFinder<'a> {
     fn txn(&mut self, txn: &'a Txn) -> Result<(), Problem> {
         txn.compares.iter().try_for_each(|compare| self.keys(&compare.keys))?;
         txn.then.iter().chain(&txn.otherwise).try_for_each(|op| match op {
-            TxnOp::Put { key, lease: PutLease::Given(Some(lease)), .. } => {
-                self.key(key)?;
-                same_shard(*lease, self.sharding.shard_of(key), self.sharding.shards)
-            }
             TxnOp::Put { key, .. } | TxnOp::Increment { key, .. } | TxnOp::Get { key } => self.key(key),
             TxnOp::Range { range, .. } => self.range(range),
             TxnOp::Delete { keys, .. } => self.keys(keys),
@@ -183,9 +268,10 @@ impl<'a> ShardFinder<'a> {
         match self.first {
             Some((first, with)) if first != shard => Err(invalid(
                 format!(
-                    "the keys {} and {} are in different shards of the keyspace, and a transaction can use only one shard",
+                    "the keys {} and {} are in different shards of the keyspace, and {} can use only one shard",
                     with.escape_ascii(),
-                    key.escape_ascii()
+                    key.escape_ascii(),
+                    self.what
                 ),
                 "use the same tag in keys that change together, as in {order-17}/total: the text in braces selects \
                  the shard; or use a keyspace with one shard",
@@ -199,11 +285,10 @@ impl<'a> ShardFinder<'a> {
     }
 
     fn range(&mut self, range: &'a KeyRange) -> Result<(), Problem> {
-        // A range from a key up to the key followed by `0x00` contains that key only.
-        if range.end.as_ref().and_then(|end| end.strip_suffix(&[0])) == Some(&range.start[..]) {
+        if range.only_shard(self.sharding).is_some() {
             return self.key(&range.start);
         }
-        Err(not_of_one(range, self.sharding.shards, "a transaction"))
+        Err(not_of_one(range, self.sharding.shards, self.what))
     }
 }
 

@@ -8,6 +8,7 @@ use types::{Entry, GroupId, LeaseId, LogPosition, limits::RESERVED_KEY_PREFIX};
 use crate::{
     ApplyError, Command, Effect, LeaseCommand, LeaseOutcome, Outcome,
     apply::{add, subtract},
+    commit::{self, CommitState},
     entry::decode_entry,
     history,
     lease::{self, Records},
@@ -69,7 +70,9 @@ pub fn jump(
                 .into_iter()
                 .map(with_record)
                 .collect::<Result<Vec<_>, _>>()?;
-            Records { rows: &mut *rows, group, state: &mut state }.end(id)?;
+            let mut records = Records { rows: &mut *rows, group, state: &mut state };
+            records.unlist_guests(id)?;
+            records.end(id)?;
             program::drop_records(rows, group, &mut state, &keys)?;
         }
     }
@@ -83,7 +86,14 @@ pub fn jump(
     }
     if let Some(gaps) = &gaps {
         let writes = Machine::recover(&*rows, group, term, jump.wall_ms, jump.ids_from, gaps)?;
-        streams::write(rows, group, &mut state, writes)?;
+        let markers = streams::write(rows, group, &mut state, writes)?;
+        let mut commits = CommitState::load(&*rows, group)?;
+        commit::decide_markers(
+            &mut Records { rows: &mut *rows, group, state: &mut state },
+            &mut commits,
+            index,
+            markers,
+        )?;
     }
     (state.applied_index, state.applied_term) = (index, term);
     rows.set_state(group, state);
@@ -100,7 +110,7 @@ fn apply_unproven(
     let mut leases = Vec::new();
     open_gaps(rows, group, gaps)?;
     for entry in entries {
-        let command = decode_entry(&entry.data).ok().map(|decoded| decoded.command);
+        let command = decode_entry(&entry.data).ok().map(|decoded| decoded.command.inner().clone());
         let change = if let Some(Command::Stream(own)) = &command { Some(&own.change) } else { None };
         // Compacted batches have their original offsets, so the compaction is left unfinished.
         let data: &[u8] = if matches!(change, Some(Change::EndRewrite { .. })) { &[] } else { &entry.data };
@@ -110,7 +120,7 @@ fn apply_unproven(
         }
         if matches!(command, Some(Command::Lease(LeaseCommand::Grant { id: None, .. })))
             && let Some(Effect::Done { outcome, deduplicated: false }) = effect
-            && let Outcome::Lease(LeaseOutcome::Granted { id, .. }) = outcome
+            && let Outcome::Lease(LeaseOutcome::Granted { id, .. }) = *outcome.own()
         {
             leases.push(id);
         }

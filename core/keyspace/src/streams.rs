@@ -3,13 +3,14 @@
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
-use stream::{Machine, RecordPosition, TxnEffects, TxnPart, Writes};
+use stream::{Change, ChangeResult, Machine, RecordPosition, TxnEffects, TxnPart, Writes};
 use types::GroupId;
 
 use crate::{
     DecodeError, Outcome, Txn, TxnOutcome,
     apply::Bounds,
     codec::{COMMAND, FORMAT_VERSION, OUTCOME, kind},
+    commit::decisions_of_producer,
     records, txn,
 };
 
@@ -23,16 +24,43 @@ pub(crate) fn run(
     command: stream::Command,
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
+    let ending = if let Change::End { by, .. } = &command.change { Some(by.producer.id) } else { None };
     let result = match begin(rows, group, bounds)?.run(command)? {
         Ok((changed, _)) if exceeds(&(state.revision, Ok::<_, ()>(&changed)), bounds) => {
             Err(stream::Refusal::Invalid(
                 "the result is too long for an idempotency key; omit the key".to_owned(),
             ))
         }
-        Ok((changed, writes)) => write(rows, group, state, writes).map(|()| Ok(changed))?,
+        Ok((mut changed, writes)) => {
+            if let (ChangeResult::Producer(producer), 2..) = (&changed, bounds.sharding.shards) {
+                let mut ended = writes.markers.clone();
+                // A repetition waits for the same markers, and a new epoch for those of a timeout.
+                if ended.is_empty() {
+                    let decisions = decisions_of_producer(rows, group, ending.unwrap_or(producer.id))?;
+                    ended.extend(decisions.into_iter().filter_map(|decision| decision.markers));
+                }
+                if !ended.is_empty() {
+                    changed = ChangeResult::Unmarked(*producer, ended);
+                }
+            }
+            bounds.markers.borrow_mut().extend(write(rows, group, state, writes)?);
+            Ok(changed)
+        }
         Err(refusal) => Err(refusal),
     };
     Ok(Outcome::Stream { revision: state.revision, result })
+}
+
+impl Outcome {
+    /// The outcome of a batch of records, which has run as a transaction if it spanned shards.
+    pub fn into_append(self) -> Outcome {
+        match self {
+            Outcome::StreamTxn { txn: TxnOutcome::Done { revision, .. }, appended } => {
+                Outcome::Stream { revision, result: Ok(ChangeResult::Appended(appended)) }
+            }
+            outcome => outcome,
+        }
+    }
 }
 
 fn begin<'a>(rows: &'a dyn ReadRows, group: GroupId, bounds: Bounds<'_>) -> Result<Machine<'a>, StoreError> {
@@ -55,10 +83,19 @@ pub(crate) fn transact(
 ) -> Result<Outcome, StoreError> {
     let keys_hold = match txn::read(rows, group, &Txn { compares, ..Txn::default() })? {
         TxnOutcome::Done { succeeded, .. } => succeeded,
-        txn => return Ok(Outcome::StreamTxn { txn, appended: Vec::new() }),
+        txn => {
+            let outdated = refuse_routes(rows, group, state, &streams, bounds)?;
+            return Ok(outdated.unwrap_or(Outcome::StreamTxn { txn, appended: Vec::new() }));
+        }
     };
     let machine = begin(rows, group, bounds)?;
-    let TxnEffects { succeeded, appended, writes } = match machine.transact(streams, keys_hold)? {
+    let transacted = if bounds.is_decided {
+        let steps = if keys_hold { streams.then } else { streams.otherwise };
+        Ok(TxnEffects { succeeded: keys_hold, ..machine.finish_part(steps)? })
+    } else {
+        machine.transact(streams, keys_hold)?
+    };
+    let TxnEffects { succeeded, appended, writes } = match transacted {
         Ok(transacted) => transacted,
         Err(refusal) => return Ok(Outcome::Stream { revision: state.revision, result: Err(refusal) }),
     };
@@ -78,12 +115,25 @@ pub(crate) fn transact(
     })
 }
 
+/// The refusal of a transaction with an outdated route. It precedes every outcome that uses an idempotency key.
+pub(crate) fn refuse_routes(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    state: &GroupState,
+    streams: &TxnPart,
+    bounds: Bounds<'_>,
+) -> Result<Option<Outcome>, StoreError> {
+    let refusal = begin(rows, group, bounds)?.check_routes(streams)?.err();
+    Ok(refusal.map(|refusal| Outcome::Stream { revision: state.revision, result: Err(refusal) }))
+}
+
+/// Writes the rows and segments. Returns the markers that other shards need.
 pub(crate) fn write(
     rows: &mut dyn WriteRows,
     group: GroupId,
     state: &mut GroupState,
     writes: Writes,
-) -> Result<(), StoreError> {
+) -> Result<Vec<stream::Markers>, StoreError> {
     for (key, value) in writes.rows {
         match value {
             Some(value) => records::put(rows, group, state, &key, value)?,
@@ -91,7 +141,7 @@ pub(crate) fn write(
         }
     }
     writes.segments.into_iter().for_each(|change| rows.change_segments(group, change));
-    Ok(())
+    Ok(writes.markers)
 }
 
 pub(crate) fn encode(kind: u8, body: &impl Serialize) -> Vec<u8> {
@@ -113,10 +163,14 @@ pub(crate) fn decode_txn(body: &[u8]) -> Result<crate::Command, DecodeError> {
     Ok(crate::Command::StreamTxn { txn: txn::codec::decode_txn(COMMAND, &keys)?, streams })
 }
 
-pub(crate) fn encode_txn_outcome(txn: &TxnOutcome, appended: &[RecordPosition]) -> Vec<u8> {
+pub(crate) fn encode_keys_outcome(txn: &TxnOutcome) -> Bytes {
     let mut keys = Vec::new();
     txn::codec::encode_outcome(txn, &mut keys);
-    encode(kind::OUTCOME_STREAM_TXN, &(Bytes::from(keys), appended))
+    keys.into()
+}
+
+pub(crate) fn encode_txn_outcome(txn: &TxnOutcome, appended: &[RecordPosition]) -> Vec<u8> {
+    encode(kind::OUTCOME_STREAM_TXN, &(encode_keys_outcome(txn), appended))
 }
 
 pub(crate) fn decode_txn_outcome(body: &[u8]) -> Result<Outcome, DecodeError> {

@@ -13,7 +13,7 @@ use values::Operation;
 
 use crate::command::{Command, Expect, KeyRange, Query};
 use crate::counts::COUNT_UNLIMITED;
-use crate::lease::{LeaseCommand, validate_leased};
+use crate::lease::{LeaseCommand, LeaseQuery, validate_leased, validate_lock_name};
 
 /// Longest bound of a range, in bytes. It is one byte longer than a key, so that `key + 0x00`, the first possible
 /// key after `key`, is a valid bound.
@@ -68,6 +68,11 @@ impl Command {
                 return txn.validate_any().and_then(|()| Ok(streams.validate()?));
             }
             Command::Restore { restore, .. } => return restore.validate(),
+            Command::Step { step, .. } => {
+                let Some(part) = step.part() else { return Ok(()) };
+                part.fence.iter().try_for_each(|fence| validate_lock_name(&fence.name))?;
+                return part.command.iter().try_for_each(Command::validate);
+            }
         };
         if *expect == Expect::Revision(0) {
             return Err(invalid(
@@ -96,11 +101,17 @@ impl Command {
                 Feature::LargePrograms
             }
             Command::Program(_) => Feature::RedisPrograms,
+            Command::Step { .. } | Command::Lease(LeaseCommand::Guest(_)) => Feature::AcrossShards,
             Command::Restore { restore: crate::Restore::Pages(_) | crate::Restore::Keys(_), .. }
             | Command::ReclaimPages { .. } => Feature::Pages,
             Command::CompactBefore { .. } => Feature::CompactBefore,
             Command::Rewind(rewind) if rewind.restores_deadlines => Feature::RewindDeadlines,
             Command::Rewind(_) => Feature::Rewind,
+            Command::Restore {
+                restore:
+                    crate::Restore::MergedOnce(_) | crate::Restore::LeaseFloor(_) | crate::Restore::Freeze { .. },
+                ..
+            } => Feature::Reshard,
             Command::Restore { restore: crate::Restore::Begin { replaces: true, .. }, .. } => {
                 Feature::IdempotencyTime
             }
@@ -128,6 +139,9 @@ impl Query {
                 Feature::RewindDeadlines.since()
             }
             Query::Rewind(_) => Feature::Rewind.since(),
+            Query::Lease(LeaseQuery::ShowGuest { .. } | LeaseQuery::Find { .. }) => {
+                Feature::AcrossShards.since()
+            }
             Query::At { query, .. } => query.cluster_version(),
             Query::Stream(query) => query.cluster_version(),
             _ => versions::FIRST,

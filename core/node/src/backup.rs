@@ -1,13 +1,16 @@
-//! Sources of backups: shards as of a durable checkpoint. A checkpoint does not change while any thread reads it.
+//! Sources of backups: shards as of a durable checkpoint, or of the fork of a [cut](crate::cuts). Neither changes while
+//! any thread reads it.
 //!
 //! A checkpoint consists of whole log entries. A Raft shard in it is therefore at a single revision. A leaderless
 //! replica in it includes all changes on which its values depend, unless the replica was taking values from another one
 //! at that moment.
 
+use std::sync::Arc;
+
 use leaderless::{ReplicaFailure, beside};
 use paxos::Register;
 use storage::{
-    Checkpoint, ReadRows, Row, Store, StoreError,
+    Checkpoint, GroupState, ReadRows, Row, RowMeta, Store, StoreError,
     segments::{Block, BlockRead, PinnedSegments},
 };
 use types::{
@@ -21,9 +24,10 @@ use crate::{
     engines::Engines,
     leaderless::ReadOnlyRows,
     problems,
+    raft::cuts::ShardFork,
 };
 
-/// A shard as of a checkpoint.
+/// A shard as of a checkpoint or a fork.
 #[derive(Clone, Debug)]
 pub struct ShardView {
     /// Group of the shard.
@@ -34,11 +38,61 @@ pub struct ShardView {
     pub nodes: u32,
     /// The node that took the checkpoint.
     pub node: NodeId,
-    /// The rows of all groups.
-    pub rows: Checkpoint,
-    segments: PinnedSegments,
+    /// The rows.
+    pub rows: ViewRows,
     /// The shard's clock on a running node, when the view was taken.
     running_clock_ms: Option<u64>,
+}
+
+/// The rows of a view. In a fork, the other groups are as of the checkpoint below the fork.
+#[derive(Clone, Debug)]
+pub struct ViewRows {
+    checkpoint: Checkpoint,
+    segments: PinnedSegments,
+    fork: Option<(GroupId, Arc<ShardFork>)>,
+}
+
+impl ViewRows {
+    fn of(&self, group: GroupId) -> &dyn ReadRows {
+        match &self.fork {
+            Some((forked, fork)) if *forked == group => fork.rows.store(),
+            _ => &self.checkpoint,
+        }
+    }
+}
+
+impl ReadRows for ViewRows {
+    fn state(&self, group: GroupId) -> GroupState {
+        self.of(group).state(group)
+    }
+
+    fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError> {
+        self.of(group).meta(group, key)
+    }
+
+    fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {
+        self.of(group).get(group, key)
+    }
+
+    fn scan(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], Row) -> bool,
+    ) -> Result<(), StoreError> {
+        self.of(group).scan(group, start, end, visit)
+    }
+
+    fn scan_meta(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], RowMeta) -> bool,
+    ) -> Result<(), StoreError> {
+        self.of(group).scan_meta(group, start, end, visit)
+    }
 }
 
 /// Whether a recent enough checkpoint exists.
@@ -100,6 +154,9 @@ pub(crate) fn view(
     if engines.raft.get(group).is_some_and(|group| group.is_new()) {
         return Err(problems::joining(config.node));
     }
+    if engines.raft.get(group).is_some_and(|group| group.is_partial_copy()) {
+        return Err(problems::keyspace_paused(name));
+    }
     // A checkpoint has both logs as of one moment, so the sum of their indexes identifies that moment.
     let logs = [group, group.provisional_log()];
     let applied: u64 = logs.iter().map(|log| store.state(*log).applied_index).sum();
@@ -117,6 +174,33 @@ pub(crate) fn view(
     Ok(ViewOutcome::Now(Box::new(ShardView { running_clock_ms, ..view })))
 }
 
+/// A shard as of the fork that this node keeps for a cut.
+pub(crate) fn view_of_fork(
+    config: &NodeConfig,
+    directory: &Directory,
+    engines: &Engines,
+    (name, shard): (&str, u32),
+    (cut, index): (u64, u64),
+) -> Result<ShardView, Problem> {
+    let keyspace = directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
+    let group = keyspace.group.shard(keyspace::checked_shard(Some(shard), keyspace.contract.shards)?);
+    if engines.raft.get(group).is_some_and(|group| group.differs().is_some()) {
+        return Err(problems::replica_differs(name, config.node));
+    }
+    let fork = engines.raft.forks.get(cut, group, index).ok_or_else(|| {
+        Problem::not_applied(
+            ErrorCode::Compacted,
+            format!("node {} does not have shard {shard} as of this cut", config.node),
+            "use the node that the cut names; if that node has restarted or dropped the cut, take a new cut",
+        )
+    })?;
+    let mut view =
+        ShardView::of(fork.rows.store(), group, keyspace.contract, directory.topology().size(), config.node);
+    view.running_clock_ms = Some(fork.clock_ms);
+    view.rows.fork = Some((group, fork));
+    Ok(view)
+}
+
 impl ShardView {
     /// A shard in the store's last checkpoint.
     pub(crate) fn of(
@@ -131,8 +215,11 @@ impl ShardView {
             contract,
             nodes,
             node,
-            rows: store.checkpoint(),
-            segments: store.pin_segments(group),
+            rows: ViewRows {
+                checkpoint: store.checkpoint(),
+                segments: store.pin_segments(group),
+                fork: None,
+            },
             running_clock_ms: None,
         }
     }
@@ -148,7 +235,10 @@ impl ShardView {
 
     /// Prepares the read of a block of the shard's streams. The segment files stay while the view exists.
     pub fn block(&self, block: Block) -> BlockRead {
-        self.segments.block(block)
+        match &self.rows.fork {
+            Some((group, fork)) => fork.rows.store().block(*group, block),
+            None => self.rows.segments.block(block),
+        }
     }
 
     /// The value that this node has accepted for a key of a Paxos keyspace. A majority may not have accepted it.

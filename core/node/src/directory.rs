@@ -9,14 +9,16 @@ use keyspace::{Command, Expect, Keys, Target};
 use serde::{Deserialize, Serialize};
 use storage::{ReadRows, Store};
 use types::{
-    Contract, GroupId, Guarantee, Members, NodeId, Replica, SessionToken, Topology,
+    Applied, Contract, GroupId, Guarantee, Members, NodeId, Problem, Replica, SessionToken, Topology,
     contract::{Read, Replication},
+    shard::{split_successor, successor_name},
     topology::{Holders, NodeState, ReplicaState, ShardPlacement},
 };
 
 use crate::{
     api::{Op, Request, locks::needs_leader},
     goal::Goal,
+    problems,
 };
 
 /// Name under which the meta group appears in status; no keyspace may have it.
@@ -47,6 +49,28 @@ pub(crate) struct Keyspace {
     /// The newest cluster version that the node which created the keyspace knew; 0 if a release up to 0.3.0
     /// created or altered the keyspace.
     pub creator_version: u32,
+    /// Present if its shards replace earlier shards.
+    pub lineage: Option<Lineage>,
+}
+
+/// The link from the shards of a [reshard](crate::catalog::reshard) to the shards that they replace.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Lineage {
+    /// The number in the successor's name.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The revision of the keyspace's record when the reshard began.
+    #[prost(uint64, tag = "2")]
+    pub replaced_revision: u64,
+    /// The term in which the new groups begin.
+    #[prost(uint64, tag = "3")]
+    pub first_term: u64,
+    /// The first group that had this data; `None` for the data of a backup.
+    #[prost(uint64, optional, tag = "4")]
+    pub origin: Option<u64>,
+    /// After the switch: the group of the first shard.
+    #[prost(uint64, optional, tag = "5")]
+    pub group: Option<u64>,
 }
 
 impl Keyspace {
@@ -115,6 +139,8 @@ pub(crate) struct Directory {
     keyspaces: BTreeMap<String, Keyspace>,
     /// The groups of all these keyspaces.
     groups: BTreeSet<GroupId>,
+    /// Number of the successors among these keyspaces.
+    successors: usize,
     /// Revision of the meta group up to which every created keyspace is either here or deleted.
     revision: u64,
     topology: Arc<Topology>,
@@ -209,6 +235,39 @@ impl Directory {
         self.keyspaces.get(name)
     }
 
+    /// The hidden keyspace of a keyspace's running reshard.
+    pub fn successor_of(&self, name: &str) -> Option<&Keyspace> {
+        if self.successors == 0 {
+            return None;
+        }
+        let (first, keyspace) = self.keyspaces.range(successor_name(name, 0)..).next()?;
+        split_successor(first).filter(|(of, _)| *of == name).map(|_| keyspace)
+    }
+
+    /// Whether the reshard that began at this revision of the meta group has ended, and no other has taken its place.
+    pub fn has_cancelled(&self, name: &str, reshard: u64) -> bool {
+        reshard <= self.revision && self.successor_of(name).is_none()
+    }
+
+    /// Whether a session may have used shards that have replaced those which this node knows under a name.
+    pub fn may_have_switched(&self, name: &str, session: &SessionToken) -> bool {
+        let Some((newest, _)) = session.iter().last() else { return false };
+        let has_used =
+            |first: GroupId| session.iter().any(|(it, _)| it.create_revision() == first.create_revision());
+        newest.create_revision() > self.revision
+            || self.successor_of(name).is_some_and(|next| has_used(next.group))
+    }
+
+    /// The term in which a keyspace's Raft groups begin.
+    pub fn first_term(&self, name: &str) -> u64 {
+        self.get(name).and_then(|own| own.lineage).map_or(0, |lineage| lineage.first_term)
+    }
+
+    /// The error for a request whose shards have stopped for good.
+    pub fn shards_gone(&self, name: &str, applied: Applied) -> Problem {
+        problems::shards_gone(name, self.get(name).and_then(|own| own.lineage).is_some(), applied)
+    }
+
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Keyspace> {
         self.keyspaces.get_mut(name)
     }
@@ -218,6 +277,7 @@ impl Directory {
     }
 
     pub fn insert(&mut self, name: String, keyspace: Keyspace) {
+        self.successors += usize::from(split_successor(&name).is_some());
         self.groups.extend(keyspace.groups());
         self.holders.extend(keyspace.holders(&self.topology));
         self.keyspaces.insert(name, keyspace);
@@ -225,6 +285,7 @@ impl Directory {
 
     pub fn remove(&mut self, name: &str) -> Option<Keyspace> {
         let keyspace = self.keyspaces.remove(name)?;
+        self.successors -= usize::from(split_successor(name).is_some());
         for group in keyspace.groups() {
             self.groups.remove(&group);
             self.holders.remove(&group);

@@ -38,6 +38,9 @@
 //! | [`watch`], [`backup`], [`status`] | watches, views for backups, and the types of the status |
 //! | `request_path` | the steps of a request that the node and its lanes have in common |
 //! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
+//! | [`cuts`] | reads and backups of several shards that show no half transaction |
+//! | `commit` | transactions across shards: their attempts, and the work that failures leave |
+//! | `guests` | leases with keys in several shards |
 //! | `spread` | streams in several shards: the split of requests, and the copies of the list of streams |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version and its nodes |
 //! | `tasks` | the runner of requests with several steps, which are `async` functions |
@@ -60,12 +63,15 @@ pub mod api;
 pub mod backup;
 pub mod catalog;
 mod clock;
+mod commit;
+pub mod cuts;
 pub mod degrade;
 mod directory;
 mod disk;
 mod engine;
 mod engines;
 mod goal;
+mod guests;
 pub mod key_sizes;
 pub mod lanes;
 pub mod leaderless;
@@ -117,8 +123,8 @@ pub use raft::{
 };
 pub use router::acquire::{leave, proclaim};
 pub use status::{
-    GroupStatus, IdempotencyLimit, IdempotencyStatus, LeaderlessStatus, NodeStatus, PaxosStatus, PeerReplica,
-    RedisStatus, RemoteShard, ReplicaStatus,
+    GroupStatus, IdempotencyLimit, IdempotencyStatus, LeaderlessStatus, NodeStatus, OpenTransactions,
+    PaxosStatus, PeerReplica, RedisStatus, RemoteShard, ReplicaStatus,
 };
 pub use types::Timing;
 pub use watch::{WatchEvent, WatchRequest};

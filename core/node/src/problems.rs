@@ -145,10 +145,10 @@ pub(crate) fn replica_left(node: NodeId) -> Problem {
     )
 }
 
-/// A reservation belongs to the node of its request. A new voter gets a replica, but no retry succeeds at a data node.
-pub(crate) fn no_replica_for_reservations(node: NodeId, is_data: bool) -> Problem {
+/// A reservation belongs to the node of its request. The code makes a client try its next node.
+pub(crate) fn no_replica_for_reservations(node: NodeId) -> Problem {
     Problem::not_applied(
-        if is_data { ErrorCode::InvalidArgument } else { ErrorCode::Unavailable },
+        ErrorCode::Unavailable,
         format!("node {node} has no replica of the counter, and only a voter can have a reservation"),
         "reserve and spend on an active voter; `quorate node list` shows the nodes",
     )
@@ -423,6 +423,21 @@ pub(crate) fn keyspace_deleted(name: &str, applied: Applied) -> Problem {
     let message = format!("keyspace {name:?} was deleted while the request waited");
     let next_step = "its data is gone, whether or not the request was applied; create the keyspace again if you still need it";
     Problem { applied, ..Problem::not_applied(ErrorCode::KeyspaceNotFound, message, next_step) }
+}
+
+/// The error for a request whose shards were deleted, or replaced by a reshard.
+pub(crate) fn shards_gone(name: &str, is_replaced: bool, applied: Applied) -> Problem {
+    if !is_replaced {
+        return keyspace_deleted(name, applied);
+    }
+    let message = format!("keyspace {name:?} got other shards while the request waited");
+    let next_step = "retry; a write with an unknown outcome needs its idempotency key";
+    Problem { applied, ..Problem::not_applied(ErrorCode::Unavailable, message, next_step) }
+}
+
+pub(crate) fn keyspace_paused(name: &str) -> Problem {
+    let message = format!("keyspace {name:?} is paused while it gets other shards");
+    Problem::not_applied(ErrorCode::Unavailable, message, "retry; `quorate status` shows the reshard")
 }
 
 pub(crate) fn joining(node: NodeId) -> Problem {

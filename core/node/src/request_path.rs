@@ -9,7 +9,7 @@
 //! engines and for operations of several requests.
 
 use storage::Store;
-use types::{GroupId, Hlc, NodeId, Now, Problem, Receipt};
+use types::{GroupId, Hlc, NodeId, Now, Phase, Problem, Receipt};
 use wire::message::{Forward, ForwardReply};
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     outbox::Outbox,
     raft::{NextStep, RaftGroups, reads::Replicas},
     request::{Origin, Place, Submission},
-    router::{Router, ack_none, forwarding},
+    router::{Router, ack_none, forwarding, routing},
 };
 
 /// State that a step borrows from the owner of its request.
@@ -64,10 +64,11 @@ pub(crate) trait RequestPath {
 
     /// Accepts a request, or refuses it at once.
     fn admit(&mut self, mut submission: Submission) {
-        let Submission { origin, ref request, attempts, .. } = submission;
         let StepContext { config, directory, cluster_version, router, clock, .. } = self.borrowed();
+        let homed = routing::send_home(config, directory, cluster_version, &mut submission);
+        let Submission { origin, ref request, attempts, .. } = submission;
         clock.observe(request.options.session.hlc());
-        if let Err(problem) = router.check(config, directory, cluster_version, request) {
+        if let Err(problem) = router.check(config, directory, cluster_version, request).and(homed) {
             return self.reply(origin, Err(problem), Journey::default());
         }
         let Replicas { directory, raft, .. } = self.replicas();
@@ -100,6 +101,7 @@ pub(crate) trait RequestPath {
         match next {
             NextStep::Kept(phase) => router.place(id, Place::Raft(group), phase),
             NextStep::Forward(leader) => router.forward(now, raft, id, group, leader, outbox),
+            NextStep::AtHome => router.place(id, Place::Home(group), Phase::Admission),
             NextStep::Done => {}
             NextStep::NoLeader => return Ok(false),
         }

@@ -200,6 +200,25 @@ pub struct GroupStatus {
     pub replicas: Vec<ReplicaStatus>,
     /// Data and work of the Redis API.
     pub redis: RedisStatus,
+    /// Transactions across shards that have not ended; none unless this node leads.
+    pub open_transactions: OpenTransactions,
+    /// Whether the shard has applied its share of a transaction across shards.
+    pub crossed: bool,
+}
+
+/// A shard's transactions across shards, as its leader saw them within the last 100 ms.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct OpenTransactions {
+    /// Transactions of other homes that hold keys here.
+    pub parts: u32,
+    /// Transactions that this shard has decided, and not yet forgotten.
+    pub decisions: u32,
+    /// Requests that wait for held keys.
+    pub queued: u32,
+    /// Age of the oldest transaction that waits for another shard, counted from this leader's election at most.
+    pub oldest_ms: u64,
+    /// The shards for which a transaction has waited a second.
+    pub waits_for: Vec<u32>,
 }
 
 /// A replica as its leader sees it.

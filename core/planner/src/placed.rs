@@ -15,6 +15,10 @@ use crate::{
     words::{capital, named},
 };
 
+/// The effect of stopped shards on the other shards of their keyspace.
+const DEPENDENT_SHARDS: &str = "The other shards depend on a stopped shard: transactions and lists that include it \
+    fail, the keys of open transactions that it decides stay unavailable, and leases with keys in it do not end.";
+
 /// The replicas of the least lucky shard that the placer may create: they are in as many zones as possible, and
 /// otherwise on the nodes that fail. A node without a zone is its own zone.
 pub(crate) fn assumed_replicas(
@@ -88,6 +92,10 @@ impl Case<'_> {
             verdict.insert_str(0, "For that shard: ");
         }
         plan.says.insert(0, scope);
+        let stopped = shards.iter().filter(|shard| conditions.health(shard).service.is_stopped()).count();
+        if stopped > 0 && (stopped < shards.len() || is_assumed && self.contract.shards > 1) {
+            plan.says.push(DEPENDENT_SHARDS.to_owned());
+        }
         plan.add_forwarders(self.replicas, self.faults);
         Ok(plan)
     }
@@ -159,6 +167,8 @@ mod tests {
         assert_eq!(plan.budget.majority, None);
         assert!(plan.says[0].starts_with("The faults stop 1 of 2 shards: 1."), "{:?}", plan.says);
         assert!(plan.says[1].starts_with("For that shard: No node serves"), "{:?}", plan.says);
+        let has_dependents = |lost: &[u64]| without(lost).says.iter().any(|line| line == DEPENDENT_SHARDS);
+        assert!(has_dependents(&[3, 4]) && !has_dependents(&[0, 3]) && !has_dependents(&[0, 1, 3, 4]));
         assert!(without(&[3, 4, 5]).says.last().unwrap().contains("even eventual reads fail"));
     }
 

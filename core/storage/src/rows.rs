@@ -23,7 +23,7 @@ pub struct Row {
 /// Longest value of a row with a reserved key, in bytes. It is stored in the row itself, so that several records
 /// can share one revision. Records of the history have a new revision, so their values may be as long as any other
 /// ([`types::limits::is_history_key`]). So may those of streams ([`crate::segments::is_stream_key`]), and
-/// pages ([`types::limits::is_page_key`]) with their journals.
+/// pages ([`types::limits::is_page_key`]) with their journals, and those of transactions across shards.
 pub const RECORD_BYTES_MAX: usize = 64;
 
 /// A row without its value, which is sufficient to check a write's condition.

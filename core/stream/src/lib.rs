@@ -25,9 +25,9 @@ mod versions;
 pub use api::*;
 pub use codec::{decode, encode, encoded_bytes};
 pub use machine::{
-    EMPTIED_MEMBERSHIP, Gaps, ListState, LocatedBlocks, Machine, TxnEffects, Writes, answer, by_shard_clock,
-    create_revision, export, has_assigned_file, list_state, locate, needs_all_replicas, needs_clock,
-    new_starts, next_copy, wants_tick,
+    EMPTIED_MEMBERSHIP, Gaps, Hold, ListState, LocatedBlocks, Machine, TrimPage, TxnEffects, Writes, answer,
+    begins_transaction, by_shard_clock, create_revision, due_trims, export, has_assigned_file, list_state,
+    locate, needs_all_replicas, needs_clock, new_starts, next_copy, wants_tick,
 };
 pub use validate::validate_name;
 pub use versions::RuleSet;

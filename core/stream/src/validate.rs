@@ -124,7 +124,11 @@ impl Command {
                 range("the length of the transactional ID", id.len(), 1..=NAME_BYTES_MAX)?;
                 range("the transaction's timeout in milliseconds", *timeout_ms, 1..=TRANSACTION_MS_MAX)
             }
-            Change::Join { partitions, .. } | Change::DeleteOffsets { partitions, .. } => parts(partitions),
+            Change::NoteEnds { ends } => parts(ends),
+            Change::Admit(permit) => parts(&permit.partitions),
+            Change::Enlist { partitions, .. }
+            | Change::Join { partitions, .. }
+            | Change::DeleteOffsets { partitions, .. } => parts(partitions),
             Change::Stage { group, offsets, .. }
             | Change::StageAhead { group, offsets, .. }
             | Change::Commit { group, offsets, .. }
@@ -152,6 +156,8 @@ impl Command {
             Change::Tick
             | Change::Copied { .. }
             | Change::NoteStarts { .. }
+            | Change::Recall { .. }
+            | Change::Mark(_)
             | Change::Expire
             | Change::Delete { .. }
             | Change::Trim { .. }
@@ -167,11 +173,15 @@ impl Command {
 impl TxnPart {
     /// Checks the limits, which are those of the part on keys.
     pub fn validate(&self) -> Validation {
+        // The client's request was checked before it got its routes, and may have been a batch or a dead letter.
+        if self.is_routed() {
+            return size(encoded_bytes(self), RESTORE_BYTES_MAX);
+        }
         size(encoded_bytes(self), types::limits::TXN_BYTES_MAX)?;
         let most = self.compares.len().max(self.then.len()).max(self.otherwise.len());
-        range("the number of compares or operations on streams", most, 0..=types::limits::TXN_OPS_MAX)?;
-        self.then.iter().chain(&self.otherwise).try_for_each(|step| match step {
-            TxnStep::Append { .. } => Ok(()),
+        range("the number of compares or operations on streams", most, 0..=types::limits::TXN_LIST_MAX)?;
+        self.steps().try_for_each(|step| match step {
+            TxnStep::Append { .. } | TxnStep::Routed(_) => Ok(()),
             TxnStep::CommitOffset { group, .. } | TxnStep::CommitPolled { group, .. } => group_name(group),
         })
     }
@@ -183,6 +193,9 @@ impl Query {
         if let Query::Committed { partitions, .. } = self {
             range("the number of partitions", partitions.len(), 0..=COMMITTED_PARTITIONS_MAX)?;
             return size(encoded_bytes(self), PAGE_BYTES_MAX);
+        }
+        if let Query::Admitted { partitions, .. } = self {
+            return parts(partitions).and(size(encoded_bytes(self), COMMAND_BYTES_MAX));
         }
         if let Query::Producers { partitions, .. } = self {
             return parts(partitions).and(check(partitions.is_sorted(), "the partitions must ascend"));

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The rules under which an entry is applied. The entry names them, so it has the same effect in every release.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RuleSet {
     /// The rules of an entry that names none.
     #[default]
@@ -16,19 +16,27 @@ pub enum RuleSet {
     /// A transaction may span all partitions of a keyspace. The active segment is also closed for the deadlines of
     /// retention and compaction. The refusal of a record without a key names the record.
     Second,
+    /// A spread stream has every feature. With several shards, the sender chooses the partition of each record.
+    Third,
 }
 
 impl RuleSet {
     /// The rules for the new entries of a cluster at this version.
     pub fn of_cluster(version: u32) -> RuleSet {
-        if version.has(Feature::SecondStreamRules) { RuleSet::Second } else { RuleSet::First }
+        if version.has(Feature::ThirdStreamRules) {
+            RuleSet::Third
+        } else if version.has(Feature::SecondStreamRules) {
+            RuleSet::Second
+        } else {
+            RuleSet::First
+        }
     }
 
     /// Most partitions, and most offsets, of a producer's transaction.
     pub(crate) fn transaction_parts_max(self) -> u64 {
         match self {
             RuleSet::First => TRANSACTION_PARTS_MAX as u64,
-            RuleSet::Second => PARTITIONS_MAX,
+            RuleSet::Second | RuleSet::Third => PARTITIONS_MAX,
         }
     }
 }
@@ -60,6 +68,12 @@ impl Command {
             | Change::Copy { .. }
             | Change::Copied { .. }
             | Change::NoteStarts { .. } => Feature::SpreadStreams.since(),
+            Change::NoteEnds { .. }
+            | Change::Recall { .. }
+            | Change::Enlist { .. }
+            | Change::Admit(_)
+            | Change::Mark(_) => Feature::ThirdStreamRules.since(),
+            Change::Restore { step: crate::RestoreStep::KeptStream(_), .. } => Feature::Reshard.since(),
             Change::Restore { .. } => Feature::CompleteRestores.since(),
             _ => Feature::Streams.since(),
         }
@@ -69,8 +83,10 @@ impl Command {
 impl TxnPart {
     /// The first cluster version whose releases can all carry out this part.
     pub fn cluster_version(&self) -> u32 {
-        let has_id =
-            self.then.iter().chain(&self.otherwise).any(|step| matches!(step, TxnStep::CommitPolled { .. }));
+        if self.is_routed() {
+            return Feature::ThirdStreamRules.since();
+        }
+        let has_id = self.steps().any(|step| matches!(step, TxnStep::CommitPolled { .. }));
         if has_id { Feature::CommitStreamIds.since() } else { Feature::Streams.since() }
     }
 }
@@ -89,6 +105,7 @@ impl Query {
             | Query::OfferWithin { .. }
             | Query::Copies { .. }
             | Query::RestoredId { .. } => Feature::SpreadStreams.since(),
+            Query::Admitted { .. } | Query::Stranded => Feature::ThirdStreamRules.since(),
             Query::Restored { .. } => Feature::CompleteRestores.since(),
             _ => Feature::Streams.since(),
         }

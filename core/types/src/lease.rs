@@ -23,7 +23,7 @@ pub const EXPIRY_BITS: u32 = 44;
 pub struct LeaseId(pub u64);
 
 impl LeaseId {
-    /// The shard of the lease and of all its keys.
+    /// The home of the lease: the shard that measures its time.
     pub fn shard(self, shards: u32) -> u32 {
         (self.0 % u64::from(shards.max(1))) as u32
     }

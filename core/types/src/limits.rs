@@ -13,10 +13,14 @@ pub const RANGE_ITEMS_MAX: u32 = 1_000;
 pub const COUNT_KEYS_MAX: u32 = 16_384;
 /// Most bytes of keys and values in one page of a range read (one item is always returned).
 pub const RANGE_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Most compares, and most operations in each branch, of one transaction, as in etcd.
+/// Most compares, and most operations in each branch, of one transaction of the etcd API.
 pub const TXN_OPS_MAX: usize = 128;
-/// Most compares and operations of one transaction, including nested ones. It bounds how long applying the
+/// The same over HTTP. It leaves ten operations for each record of a default poll.
+pub const TXN_LIST_MAX: usize = 1_024;
+/// Most compares and operations of one transaction over HTTP, including nested ones. It bounds how long applying the
 /// transaction delays others.
+pub const TXN_ELEMENTS_MAX: usize = 4_096;
+/// Most compares and operations of one transaction below cluster version 2, including nested ones.
 pub const TXN_PARTS_MAX: usize = 512;
 /// Deepest nesting of a transaction of the HTTP API, including the outermost level. Below cluster version 7 it is the
 /// limit of all transactions.
@@ -34,6 +38,10 @@ pub const TXN_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Most bytes of values that one transaction replaces or deletes, since they are moved to the history through
 /// memory.
 pub const TXN_SUPERSEDED_BYTES_MAX: u64 = 32 * 1024 * 1024;
+/// Most unfinished parts of transactions across shards in one shard. Further transactions are rejected with `OVERLOADED`.
+pub const PARTS_MAX: usize = 4_096;
+/// Most bytes of such parts. Each replica keeps them in memory.
+pub const PARTS_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most changes of keys and pages in the log entry of one Redis program. More would not fit into the entry.
 pub const PROGRAM_CHANGES_MAX: usize = 500_000;
 /// The same limit without [`crate::Feature::LargePrograms`].
@@ -59,7 +67,7 @@ pub const LEASE_TTL_MS_MAX: u64 = 9_000_000_000 * 1_000;
 /// Most leases of a group. Their leader keeps their times in memory, about 24 MiB for this many. A new leader first
 /// reads them, some in each poll ([`Limits::leases_per_poll`]).
 pub const LEASES_MAX: u64 = 262_144;
-/// Most keys of one lease. One entry removes them all, which takes a tenth of a second (`benches/README.md`).
+/// Most keys of one lease in one shard. One entry removes them all, in a tenth of a second (`benches/README.md`).
 pub const LEASE_KEYS_MAX: u64 = 16_384;
 /// Longest key that may be bound to a lease, in bytes, since records repeat it after a prefix.
 pub const LEASED_KEY_BYTES_MAX: usize = 4_000;
@@ -92,6 +100,14 @@ pub const GROUPS_MAX: u64 = 1_024;
 /// Most shards of a keyspace. Each is a group with its own timers and log on every node. Group numbers are spaced
 /// by this number, so it is part of the format of a cluster's data and never changes.
 pub const SHARDS_MAX: u32 = 64;
+/// Longest pause of writes for one round of a read of several shards, in milliseconds.
+pub const CUT_PAUSE_MS_MAX: u64 = 1_000;
+/// Longest pause of transactions across shards for the cut of a backup, in milliseconds.
+pub const BACKUP_PAUSE_MS_MAX: u64 = 8_000;
+/// Longest time for which a node keeps a backup's cut that is neither read nor renewed, in milliseconds.
+pub const FORK_IDLE_MS_MAX: u64 = 60_000;
+/// Most cuts of one shard that a node keeps for backups. A further cut replaces the least recently used.
+pub const SHARD_FORKS_MAX: usize = 4;
 /// Most voters that a cluster grows to. Each further voter costs every write a message, and adds little safety.
 pub const VOTERS_MAX: usize = 7;
 
@@ -180,6 +196,12 @@ pub fn is_page_key(key: &[u8]) -> bool {
 #[inline]
 pub fn is_journal_key(key: &[u8]) -> bool {
     RaftRow::Journal.suffix(key).is_some_and(|numbers| numbers.len() == 24)
+}
+
+/// Whether a key belongs to a record of transactions across shards. Its value may be long.
+#[inline]
+pub fn is_commit_key(key: &[u8]) -> bool {
+    RaftRow::Commit.suffix(key).is_some()
 }
 
 /// Longest key of a row, in bytes: that of a version in the history. It has a prefix of 9 bytes, the escaped key

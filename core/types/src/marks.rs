@@ -11,8 +11,15 @@ use std::{cell::Cell, collections::BTreeMap};
 
 /// Every mark, with the event that it stands for.
 pub const MARKS: &[(&str, &str)] = &[
+    ("entry_met_hold", "An entry had no effect, since a transaction across shards held its keys"),
+    ("guest_admitted", "A lease got a guest in another shard"),
+    ("lease_ended_with_guests", "A lease ended together with its guests in other shards"),
     ("early_vote_counted", "A vote request that came too soon was looked at once it might be granted"),
     ("no_campaign_while_installing", "A tick began no campaign, for a snapshot was installed"),
+    ("request_met_hold", "A request waited at the leader for a transaction across shards, or for a pause"),
+    ("attempt_gave_way", "An attempt released its parts for an older request"),
+    ("finish_repeated", "A leader finished a decision whose attempt had ended"),
+    ("orphan_part_asked", "A leader asked the home about an old part that holds keys"),
     ("leader_slept", "The leader of an idle group sent no heartbeats and got no ticks"),
     ("sleeper_lost_leader", "A follower woke because its leader's node no longer listed the group"),
     ("lead_returned", "A leader transferred the lead to the preferred leader"),
@@ -113,6 +120,11 @@ pub const MARKS: &[(&str, &str)] = &[
     ("block_copied_for_snapshot", "The receiver of a snapshot copied a block from a peer"),
     ("block_repaired", "A damaged block was replaced with a peer's copy"),
     ("scrub_found_block", "The scrub found a damaged block"),
+    ("guest_marked", "A shard wrote the markers of a Kafka transaction that shard 0 had ended"),
+    ("late_permit_refused", "A shard refused the permit of a Kafka transaction that had ended"),
+    ("part_appended", "A shard appended records when it finished its part of a transaction"),
+    ("consumed_trimmed", "A transaction removed consumed records from another shard than shard 0"),
+    ("outdated_trim_refused", "A reset or a new contract came before the trim of consumed records"),
     ("late_copy_refused", "A shard refused a copy from an older list of streams"),
     ("stream_request_redirected", "A request about a spread stream began again, with a fresh route"),
     (
@@ -159,6 +171,9 @@ pub const MARKS: &[(&str, &str)] = &[
     ("waiter_passed_over", "A blocked client lost its place because it did not return"),
     ("keys_expired", "A leader proposed the deletion of due keys"),
     ("dropped_pages_removed", "A leader proposed the removal of dropped pages"),
+    ("cut_confirmed", "A round of a cut found the keys of all shards unchanged"),
+    ("cut_paused", "A cut paused writes, since its keys had changed"),
+    ("backup_cut_confirmed", "The forks of a backup had no decision between them"),
     ("journal_restarted", "The journal of a collection began its next generation"),
 ];
 

@@ -23,11 +23,13 @@ pub enum Phase {
     Apply,
     /// The client has asked to wait, for example for a lock or for records.
     Wait,
+    /// A transaction across shards holds a key, or a snapshot of several shards pauses writes.
+    Hold,
 }
 
 impl Phase {
     /// All phases, in the order of a write.
-    pub const ALL: [Phase; 7] = [
+    pub const ALL: [Phase; 8] = [
         Phase::Admission,
         Phase::Leader,
         Phase::Forward,
@@ -35,6 +37,7 @@ impl Phase {
         Phase::Quorum,
         Phase::Apply,
         Phase::Wait,
+        Phase::Hold,
     ];
 
     /// The lower-case name, as in JSON.
@@ -47,6 +50,7 @@ impl Phase {
             Phase::Quorum => "quorum",
             Phase::Apply => "apply",
             Phase::Wait => "wait",
+            Phase::Hold => "hold",
         }
     }
 }
@@ -95,7 +99,8 @@ impl From<BTreeMap<Phase, u32>> for Phases {
 
 impl From<Phases> for BTreeMap<Phase, u32> {
     fn from(phases: Phases) -> BTreeMap<Phase, u32> {
-        Phase::ALL.into_iter().zip(phases.0).collect()
+        // Programs of release 0.4.0 may expect exactly the other phases.
+        Phase::ALL.into_iter().zip(phases.0).filter(|time| *time != (Phase::Hold, 0)).collect()
     }
 }
 

@@ -145,6 +145,10 @@ pub struct Receipt {
     /// are those of the first shard, and the other fields are the weakest of all parts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
+    /// The shards of a transaction across shards, with the deciding shard first. Such a transaction takes effect at
+    /// one instant, and the node and the term are those of the deciding shard.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard_numbers: Option<Box<[u32]>>,
     /// Number of siblings of a key in a keyspace with `values = siblings`, where it was read or written, including
     /// this write. A client that knows the meaning of the values should resolve two or more.
     #[serde(default, skip_serializing_if = "Option::is_none")]

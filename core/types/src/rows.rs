@@ -30,6 +30,14 @@ macro_rules! letters {
 letters! {
     /// Rows of a Raft group, after the reserved prefix.
     RaftRow {
+        /// The [`CommitRow`]s.
+        Commit = b'C',
+        /// The other shards in which a lease has guests.
+        Guests = b'G',
+        /// The last step of a reshard.
+        Freeze = b'F',
+        /// The ID above which the shard assigns the IDs of leases.
+        LeaseFloor = b'I',
         /// The journal of a Redis collection: its generation, or a part of its bytes.
         Journal = b'J',
         /// A journal that only the history refers to.
@@ -88,6 +96,16 @@ letters! {
         Stream = b'z',
     }
 
+    /// Rows after [`RaftRow::Commit`].
+    CommitRow {
+        /// A decided transaction across shards, until all its parts are finished.
+        Decision = b'd',
+        /// One row: the marks and counters of these transactions.
+        Head = b'h',
+        /// This shard's part of a transaction that another shard decides.
+        Part = b'p',
+    }
+
     /// Rows after [`RaftRow::Clock`].
     ClockRow {
         /// A revision, with a span of wall-clock time.
@@ -128,6 +146,14 @@ letters! {
 
     /// Rows after [`RaftRow::Stream`].
     StreamRow {
+        /// A partition of another shard that may have consumed records.
+        Consumed = b'C',
+        /// A lower bound for the end of a partition of another shard.
+        End = b'E',
+        /// A transactional producer in another shard than shard 0.
+        Guest = b'G',
+        /// The shards that may have a guest of an open transaction.
+        Hosts = b'H',
         /// An aborted transaction.
         Aborted = b'a',
         /// A block of record batches.

@@ -13,6 +13,9 @@ use crate::contract::KeyHash;
 /// Number of slots in Redis Cluster.
 pub const SLOTS: u16 = 16_384;
 
+/// The revision in a response that concerns keys of several shards. No shard reaches it, and JavaScript can represent it.
+pub const NO_REVISION: u64 = 9_000_000_000_000_000;
+
 /// The rule that maps the keys of a keyspace to its shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sharding {
@@ -63,6 +66,22 @@ pub fn describe_shards(keyspace: &str, shards: &[u32]) -> String {
         [shard] => format!("{keyspace} (shard {shard})"),
         _ => format!("{keyspace} (shards {})", Vec::from_iter(runs).join(", ")),
     }
+}
+
+/// The name of the hidden keyspace that has a keyspace's new shards during a reshard. No client can create it.
+pub fn successor_name(keyspace: &str, number: u64) -> String {
+    format!("{keyspace}~{number}")
+}
+
+/// The inverse of [`successor_name`]; `None` for any other name.
+pub fn split_successor(name: &str) -> Option<(&str, u64)> {
+    let (keyspace, number) = name.split_once('~')?;
+    Some((keyspace, number.parse().ok()?))
+}
+
+/// The name by which clients know a keyspace or its successor.
+pub fn client_name(name: &str) -> &str {
+    split_successor(name).map_or(name, |(keyspace, _)| keyspace)
 }
 
 /// The slot of a key in Redis Cluster.

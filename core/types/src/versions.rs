@@ -130,6 +130,13 @@ features! {
     9 LargePrograms: "Redis API: scripts and transactions that change more than 100,000 keys", else "rejected";
     9 AclActions: "an action for each operation of Kafka's ACLs",
         else "an ACL is stored as `read`, `write` or `manage`, which may allow more";
+    10 AcrossShards: "transactions, fences, leases and locks across shards",
+        else "each needs keys of one shard, and a lock needs a tag";
+    10 ThirdStreamRules: "a third set of rules for streams",
+        else "spread streams reject transactions, `exactly_once`, `consumed` and dead letters";
+    10 PutTtl: "puts with a time to live", else "rejected";
+    10 Reshard: "`keyspace reshard`, and restores with other shards that lose nothing",
+        else "such a restore needs `--drop` for leases, idempotency keys and spread streams";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

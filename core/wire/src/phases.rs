@@ -42,16 +42,20 @@ pub struct PhaseTimes {
     apply: u32,
     #[prost(uint32, tag = "7")]
     wait: u32,
+    #[prost(uint32, tag = "8")]
+    hold: u32,
 }
 
 impl From<Phases> for PhaseTimes {
-    fn from(Phases([admission, leader, forward, sync, quorum, apply, wait]): Phases) -> PhaseTimes {
-        PhaseTimes { admission, leader, forward, sync, quorum, apply, wait }
+    fn from(Phases([admission, leader, forward, sync, quorum, apply, wait, hold]): Phases) -> PhaseTimes {
+        PhaseTimes { admission, leader, forward, sync, quorum, apply, wait, hold }
     }
 }
 
 impl From<PhaseTimes> for Phases {
-    fn from(PhaseTimes { admission, leader, forward, sync, quorum, apply, wait }: PhaseTimes) -> Phases {
-        Phases([admission, leader, forward, sync, quorum, apply, wait])
+    fn from(
+        PhaseTimes { admission, leader, forward, sync, quorum, apply, wait, hold }: PhaseTimes,
+    ) -> Phases {
+        Phases([admission, leader, forward, sync, quorum, apply, wait, hold])
     }
 }

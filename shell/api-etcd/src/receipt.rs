@@ -142,6 +142,7 @@ mod tests {
             pending: None,
             hint: None,
             phases_us: None,
+            shard_numbers: None,
         }
     }
 

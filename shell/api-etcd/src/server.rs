@@ -6,6 +6,7 @@ use access::Api;
 use axum::body::Body;
 use gateway::{
     Gateway,
+    bound_clients::BoundKind,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
     idle::{self, HEAD_TIMEOUT, IDLE_TIMEOUT},
 };
@@ -46,6 +47,8 @@ impl Protocol for App {
         };
         let origin = Connection::new(client.caller());
         let ended = if stream.is_http2() {
+            // Probes and scrapes use HTTP/1.1, and do not depend on the shards.
+            let _counted = self.api.gateway().bound_clients().add(self.api.keyspace(), BoundKind::Etcd);
             let call = |request, responder: Responder| {
                 let (app, origin) = (&self, &origin);
                 async move { responder.send(pin!(app.answer(origin, request))).await }

@@ -1,6 +1,7 @@
 //! Keyspaces and their contracts: create, alter, delete, show and list. A contract's entity tag is its version.
 
 mod check;
+mod reshard;
 
 use axum::{
     body::Body,
@@ -45,7 +46,7 @@ pub(super) fn routes() -> Vec<Route> {
     let alter_summary = "Change fields of a keyspace's contract while the keyspace is in use";
     let altered = "The contract was changed, and the new contract is in effect on this node.";
     let deleted = "The keyspace was deleted. The body describes the keyspace as it was before the deletion.";
-    vec![
+    let mut routes = vec![
         check::route(),
         Route::new(Method::GET, "/v1/keyspaces", list, "listKeyspaces", list_summary)
             .parameters(&[READ_OF_CATALOG, SESSION, DEADLINE])
@@ -76,7 +77,9 @@ pub(super) fn routes() -> Vec<Route> {
             "Delete a keyspace with all its data",
         ))
         .response(200, Content::json::<KeyspaceDeleted>(deleted)),
-    ]
+    ];
+    routes.extend(reshard::routes());
+    routes
 }
 
 /// `GET /v1/keyspaces`.

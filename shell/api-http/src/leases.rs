@@ -38,7 +38,7 @@ pub(super) fn routes() -> Vec<Route> {
     let grant_summary = "Grant a lease. When the lease ends, the keys that are bound to it are deleted";
     let granted = "The lease was granted. The client should measure the lease's time to live from the moment when it \
         sent the request.";
-    let revoke_summary = "Revoke a lease, and delete all its keys atomically, in a single revision";
+    let revoke_summary = "Revoke a lease, and delete all its keys atomically";
     let renew_path = "/v1/keyspaces/{keyspace}/leases/{lease}/keepalive";
     let renew_summary = "Renew a lease for its full time to live";
     let renewed = "The lease stays valid for at least `remaining_ms`, measured from the moment when the client sent \

@@ -48,6 +48,7 @@ mod past;
 mod path;
 mod pipeline;
 mod placer;
+mod positions;
 mod problem;
 mod provisional;
 mod receipt;

@@ -8,17 +8,21 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
-use gateway::{NodeHandle, Scope, unexpected};
+use gateway::{NodeHandle, unexpected};
 use keyspace::{Item, KeyRange, Query, QueryAnswer};
-use node::Options;
+use node::{
+    Op, Options, Reply, ReplyBody, Request,
+    cuts::{CutOption, CutReply, ListMoment, Position},
+};
 use quorate_api::keys::{self as api, Page};
+use tokio::time::Instant;
 use types::{
-    Receipt,
-    contract::Replication,
+    ClusterVersion, Feature, Receipt,
+    contract::{Read, Replication},
     limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
 };
 
-use super::{HttpProblem, RequestState, options, params, past, path, receipt};
+use super::{HttpProblem, RequestState, options, params, past, path, positions, receipt};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route,
     parameters::{
@@ -26,7 +30,7 @@ use crate::route::{
     },
 };
 
-const PARAMETERS: &str = "prefix, start, end, delimiter, limit, cursor, values, read, revision";
+const PARAMETERS: &str = "prefix, start, end, delimiter, limit, cursor, values, read, snapshot, at, revision";
 
 const VALUES: Parameter = Parameter::query("values", flag, "Include the values.");
 
@@ -37,6 +41,19 @@ const DELIMITER: Parameter = Parameter::query(
      however many keys it has.",
 );
 
+const SNAPSHOT: Parameter = Parameter::query(
+    "snapshot",
+    flag,
+    "Make the `position` of a strong list one instant for the whole range, so that the later pages at that position \
+     show no half transaction.",
+);
+
+const AT: Parameter = Parameter::query(
+    "at",
+    positions::schema,
+    "Read the keys as they were at the `position` of an earlier page.",
+);
+
 pub(super) fn routes() -> Vec<Route> {
     let summary =
         "List keys in order, one page at a time. The filters `prefix`, `start` and `end` can be combined";
@@ -44,7 +61,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::GET, "/v1/keyspaces/{keyspace}/keys", list, "listKeys", summary)
             .parameters(&[
                 KEYSPACE, PREFIX, START, END, DELIMITER, LIMIT, CURSOR, VALUES, READ, REVISION, SESSION,
-                DEADLINE,
+                DEADLINE, SNAPSHOT, AT,
             ])
             .response(200, Content::json::<Page>("A page of keys."))
             .errors(READ_ERRORS)
@@ -65,12 +82,20 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let range = range_within(prefix, &mut query)?;
     let mut options = options::of_plain_read(&mut query, &headers)?;
     let revision = query.revision("revision")?;
+    let moment = match (positions::parameter(&mut query, "at")?, query.flag("snapshot")?) {
+        (Some(_), _) if revision.is_some() => return Err(params::malformed("at", "given without revision")),
+        (Some(position), _) => ListMoment::At(position),
+        (None, true) => ListMoment::Snapshot,
+        (None, false) if delimiter.is_empty() => ListMoment::Page,
+        (None, false) => ListMoment::Range,
+    };
     query.end(PARAMETERS)?;
     let node = state.node()?;
     let contract = node.contract(&keyspace).filter(|contract| contract.replication == Replication::Raft);
     options.shard = contract.filter(|it| it.shards > 1).and_then(|it| range.tagged_shard(it.sharding()));
-    let reader = RangeReader { node, keyspace, revision, values, options };
-    let Listing { items, folders, next, receipt } = match delimiter.is_empty() {
+    let shards = contract.map_or(1, |contract| contract.shards);
+    let reader = RangeReader { node, keyspace, shards, revision, moment, values, options };
+    let Listing { items, folders, next, position, receipt } = match delimiter.is_empty() {
         true => reader.read(range, limit, time_limit).await?,
         false => folders::read(reader, range, prefix_bytes, &delimiter, limit, time_limit).await?,
     };
@@ -80,6 +105,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
         items: items.into_iter().map(|item| listed(item, values)).collect(),
         folders: folders.into_iter().map(folder).collect(),
         next: next.map(|key| hex(&key)),
+        position: position.map(|position| position.to_string()),
         receipt: receipt::in_body(&receipt),
     };
     Ok(receipt::json(StatusCode::OK, page, &receipt))
@@ -89,7 +115,10 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
 struct RangeReader {
     node: NodeHandle,
     keyspace: String,
+    shards: u32,
+    /// The parameter `revision`, which overrides the moment.
     revision: Option<u64>,
+    moment: ListMoment,
     values: bool,
     options: Options,
 }
@@ -100,20 +129,50 @@ struct Listing {
     folders: Vec<Vec<u8>>,
     /// First key of the next page.
     next: Option<Vec<u8>>,
+    position: Option<Position>,
     receipt: Receipt,
 }
 
 impl RangeReader {
-    /// Reads the first keys of a range with one request to the node.
+    /// Reads the first keys of a range.
     async fn read(&self, range: KeyRange, limit: u32, time_limit: Duration) -> Result<Listing, HttpProblem> {
-        let query = past::at(self.revision, Query::Range { range, limit, keys_only: !self.values });
-        let scope = Scope::new(&self.keyspace, time_limit).with(self.options.clone());
-        let (answer, receipt) = self.node.query(scope.reserving(RANGE_BYTES_MAX), query).await?;
-        past::check(&answer, &receipt)?;
-        let QueryAnswer::Range { items, next, .. } = answer else {
-            return Err(unexpected().into());
+        let deadline = Instant::now() + time_limit;
+        let at = if let ListMoment::At(position) = &self.moment { Some(position) } else { None };
+        // Only the node reads several shards at a position. A mismatch is reported after the permission was checked.
+        let only_shard = self.options.shard.or((self.shards == 1).then_some(0));
+        let of_shard = at.zip(only_shard).map(|(position, shard)| position.of_shard(shard, self.shards));
+        let revision = self.revision.or(of_shard.clone().and_then(Result::ok));
+        let op = Op::Query(past::at(revision, Query::Range { range, limit, keys_only: !self.values }));
+        let cut = Some(Box::new(CutOption::List(self.moment.clone())));
+        let mut request =
+            Request { keyspace: self.keyspace.clone(), op, options: Options { cut, ..self.options.clone() } };
+        let Reply { body, receipt } = loop {
+            let time_limit = deadline.saturating_duration_since(Instant::now());
+            let reply = self.node.request_with_room(request.clone(), RANGE_BYTES_MAX, time_limit).await?;
+            let is_ahead = matches!(reply.body, ReplyBody::Answer(QueryAnswer::NotReadable(it)) if it.asked > it.revision);
+            // The position may be from a replica that is ahead of the replica for this weak read.
+            if !is_ahead || at.is_none() || request.options.read.replace(Read::Strong) == Some(Read::Strong) {
+                break reply;
+            }
         };
-        Ok(Listing { items, folders: Vec::new(), next, receipt })
+        let (items, next, position) = match body {
+            ReplyBody::Cut(CutReply::Page { items, next, position }) => (items, next, position),
+            ReplyBody::Answer(answer) => {
+                past::check(&answer, &receipt)?;
+                let QueryAnswer::Range { items, next, .. } = answer else { return Err(unexpected().into()) };
+                if let (Some(position), None) = (at, revision) {
+                    // The keyspace may also have become one shard during the request.
+                    let mismatch = of_shard.and_then(Result::err).or(position.of_all(1).err());
+                    return Err(mismatch.unwrap_or_else(unexpected).into());
+                }
+                let has_position = receipt.degraded.is_none()
+                    && (self.shards == 1 || self.node.cluster_version().has(Feature::AcrossShards));
+                let own = receipt.revision.filter(|_| has_position).map(|revision| Position(vec![revision]));
+                (items, next, at.cloned().or(own))
+            }
+            _ => return Err(unexpected().into()),
+        };
+        Ok(Listing { items, folders: Vec::new(), next, position, receipt })
     }
 }
 

@@ -38,8 +38,8 @@ const NAME: Parameter = Parameter::path(
     "name",
     || json!({"type": "string", "minLength": 1, "example": "job"}),
     "Name of the lock or election: 1 to 1024 bytes, percent-encoded. A `/` does not need to be encoded. In a keyspace \
-     with several shards, the name must contain a hash tag in braces, such as `{order-17}` in `{order-17}/lock`. The \
-     tag selects the shard.",
+     with several shards, a hash tag in braces selects the lock's shard, such as `{order-17}` in `{order-17}/lock`. \
+     A name without a tag cannot contain a brace there.",
 );
 
 const LEASE: Parameter = Parameter::query(
@@ -307,6 +307,7 @@ async fn run(
     let key = idempotency::key(headers)?;
     let time_limit = params::time_limit(headers)?;
     let command = keyspace::Command::Txn(txn);
+    let options = Options { key_names_lock: true, ..options };
     let Reply { body, receipt } = keys::write(node, keyspace, key, command, 0, options, time_limit).await?;
     match body {
         ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded, revision, .. })) => {

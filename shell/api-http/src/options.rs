@@ -44,7 +44,7 @@ fn priority(headers: &HeaderMap) -> Result<Priority, HttpProblem> {
 /// Options of a read.
 pub(super) fn of_read(query: &mut Query, headers: &HeaderMap) -> Result<Options, HttpProblem> {
     let read = word(query, "read")?;
-    Ok(Options { read, session: session(headers)?, ..Options::default() })
+    Ok(Options { read, session: session(headers)?, may_cross: true, ..Options::default() })
 }
 
 /// Options of a read of keys or values, which a degraded node serves unless they name a level.
@@ -67,6 +67,7 @@ pub(super) fn of_write(query: &mut Query, headers: &HeaderMap) -> Result<Options
         client,
         request_id,
         fence: fence::of(headers)?,
+        may_cross: true,
         ..Options::default()
     })
 }

@@ -59,6 +59,14 @@ impl HttpProblem {
         HttpProblem { basis: Some(Box::new(basis)), ..self }
     }
 
+    /// The error of a later step of a request, whose earlier steps may have had effects.
+    pub(super) fn after_effects(mut self, has_effects: bool) -> HttpProblem {
+        if has_effects {
+            self.problem.applied = types::Applied::Unknown;
+        }
+        self
+    }
+
     /// Marks the error as that of a write with an idempotency key, which is always safe to send again.
     pub(super) fn under_key(self) -> HttpProblem {
         HttpProblem { under_key: true, ..self }

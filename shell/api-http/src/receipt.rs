@@ -43,6 +43,7 @@ pub(super) fn in_body(receipt: &Receipt) -> api::Receipt {
         attempts: receipt.attempts,
         deduplicated: receipt.deduplicated,
         shards: receipt.shards,
+        shard_numbers: receipt.shard_numbers.as_deref().map(Vec::from),
         siblings: receipt.siblings,
         read_lease: receipt.read_lease.map(read_lease),
         pending: receipt.pending,
@@ -54,7 +55,10 @@ pub(super) fn in_body(receipt: &Receipt) -> api::Receipt {
 
 /// Phases as a field of a body.
 pub(super) fn phases_us(phases: Phases) -> BTreeMap<String, u64> {
-    phases.times_us().map(|(phase, time_us)| (phase.name().to_owned(), time_us)).collect()
+    BTreeMap::from(phases)
+        .into_iter()
+        .map(|(phase, time_us): (types::Phase, u32)| (phase.name().to_owned(), time_us.into()))
+        .collect()
 }
 
 /// A degradation as a field of a body, or as an event.
@@ -158,6 +162,7 @@ mod tests {
                 pending: is_full.then_some(15),
                 hint: is_full.then(|| "use a batch".to_owned()),
                 phases_us: None,
+                shard_numbers: None,
             };
             let shared = serde_json::to_string(&in_body(&receipt)).unwrap();
             assert_eq!(receipt_json::of(&receipt).0, shared);

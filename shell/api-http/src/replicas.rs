@@ -131,6 +131,8 @@ fn corrupt(reason: String) -> Problem {
 
 pub(super) fn group(status: GroupStatus) -> api::GroupStatus {
     let GroupStatus {
+        open_transactions: _,
+        crossed: _,
         group,
         keyspace,
         shard,

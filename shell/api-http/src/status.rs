@@ -1,5 +1,7 @@
 //! Status of this node, and of the cluster as it sees it.
 
+use std::collections::BTreeSet;
+
 use access::Need;
 use axum::{
     Json,
@@ -87,9 +89,11 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let mut warnings = warnings(state, Some(&status));
     // The probes leave these warnings out, since they would tell anybody which API is open.
     warnings.extend(state.setup_warning());
+    warnings.extend(waiting_transactions(&status.groups));
     warnings.extend(state.weaker_peer_warnings());
     warnings.extend(state.access_warnings());
     warnings.extend(state.shards_warning());
+    warnings.extend(state.cut_warning().filter(|_| status.groups.iter().any(|group| group.crossed)));
     warnings.extend(stalled_changes(&status));
     warnings.extend(placer::warnings(state, &status));
     warnings.extend(status.idempotency.iter().filter_map(idempotency::short_window));
@@ -196,6 +200,26 @@ fn stalled_changes(status: &NodeStatus) -> impl Iterator<Item = String> {
         .iter()
         .filter(move |wait| has_leader && wait.reason.is_stalled())
         .map(|wait| wait.message.clone())
+}
+
+/// A warning for each keyspace in which the shards that this node leads have transactions that wait for other shards.
+fn waiting_transactions(groups: &[GroupStatus]) -> Vec<String> {
+    let mut waiting =
+        Vec::from_iter(groups.iter().filter(|group| !group.open_transactions.waits_for.is_empty()));
+    waiting.sort_by_key(|group| (&group.keyspace, group.shard));
+    let warnings = waiting.chunk_by(|one, next| one.keyspace == next.keyspace).map(|shards| {
+        let (name, open) = (&shards[0].keyspace, || shards.iter().map(|shard| &shard.open_transactions));
+        let awaited = BTreeSet::from_iter(open().flat_map(|open| open.waits_for.iter().copied()));
+        format!(
+            "transactions in {} wait for {}: {} open, the oldest for {} s. Their keys stay unavailable until the \
+             awaited shards serve; start or reconnect their nodes",
+            describe_shards(name, &Vec::from_iter(shards.iter().map(|shard| shard.shard))),
+            describe_shards(name, &Vec::from_iter(awaited)),
+            open().map(|open| open.parts + open.decisions).sum::<u32>(),
+            open().map(|open| open.oldest_ms / 1_000).max().unwrap_or(0),
+        )
+    });
+    warnings.collect()
 }
 
 /// Warning that merging has made values of a leaderless shard longer than a client may write them.

@@ -1,10 +1,12 @@
-//! Watches, as server-sent events (WHATWG HTML, section 9.2): one event for each revision, with the revision as its
-//! id, so that a client that reconnects continues at its position.
+//! Watches, as server-sent events (WHATWG HTML, section 9.2): one event for each revision, with a position as its
+//! id, so that a client that reconnects continues there.
 //!
 //! The bytes on their way to a client are bounded: the node sends a watch no more than its credit, which is renewed
 //! only when the connection takes the next bytes.
 
-use std::{sync::Arc, time::Duration};
+mod merged;
+
+use std::time::Duration;
 
 use axum::{
     extract::Extension,
@@ -12,24 +14,22 @@ use axum::{
     response::Response,
 };
 use futures_util::stream;
-use gateway::connections::Stopped;
-use keyspace::{
-    KeyRange, Keys,
-    history::{KeyEvent, Revision, Version},
-};
-use node::{WatchEvent, WatchRequest};
-use quorate_api::{
-    keys::Version as KeyVersion,
-    watch::{self as api, Change, KeyEventKind, WatchProgress, WatchStart},
-};
+use gateway::{Scope, bound_clients::BoundKind, connections::Stopped};
+use keyspace::{KeyRange, Keys, commit::check_revision};
+use node::{WatchRequest, cuts::Position};
 use serde_json::json;
 use tokio::time::timeout;
-use types::limits::WATCH_BUFFER_BYTES_MAX;
+use types::{
+    ErrorCode, Problem, Sharding,
+    contract::Replication,
+    limits::{SHARDS_MAX, WATCH_BUFFER_BYTES_MAX},
+};
 
+use self::merged::MergedWatch;
 use super::{
     HttpProblem, RequestState,
-    events::{self, EventStream, Frames, LAST_EVENT_ID, frame, stopping},
-    list, options, params, path, receipt,
+    events::{self, EventStream, LAST_EVENT_ID},
+    list, options, params, path, positions,
 };
 use crate::route::{
     Content, Parameter, Route,
@@ -39,12 +39,19 @@ use crate::route::{
 /// Time for which the response's headers wait for the watch to begin, so that a rejected watch gets an error
 /// status.
 const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
-const PARAMETERS: &str = "key, or prefix, start and end; from_revision, prev, shard, for_ms";
+const PARAMETERS: &str = "key, or prefix, start and end; after, from_revision, prev, shard, for_ms";
 
 const KEY: Parameter = Parameter::query(
     "key",
     || json!({"type": "string", "minLength": 1}),
     "Watch only this key. This parameter cannot be combined with `prefix`, `start` or `end`.",
+);
+
+const AFTER: Parameter = Parameter::query(
+    "after",
+    || json!({"type": "string", "pattern": format!("^(now|{})$", positions::pattern())}),
+    "The `position` of a list, the ID of an event, or `now`. The watch reports all later changes, in every shard of its \
+     keys. This parameter cannot be combined with `from_revision`.",
 );
 
 const FROM: Parameter = Parameter::query(
@@ -57,19 +64,19 @@ const PREV: Parameter =
     Parameter::query("prev", flag, "Include the key's previous version with each change.");
 
 const OF_SHARD: Parameter = SHARD.described(
-    "Shard to watch. With several shards, a key range needs this parameter unless its prefix has a whole tag.",
+    "Watch only this shard. With several shards, a range without a whole tag needs this parameter or `after`.",
 );
 
 const LAST_REVISION: Parameter = Parameter::header(
     "Last-Event-ID",
-    || json!({"type": "string", "pattern": "^[0-9]{1,18}$"}),
-    "ID of the last event that the client received, which is a revision. The watch continues after that revision, and \
-     `from_revision` is ignored.",
+    positions::schema,
+    "ID of the last event that the client received. The watch continues after that position, whatever `after` or \
+     `from_revision` says.",
 );
 
 pub(super) fn routes() -> Vec<Route> {
     let summary = "Stream every change to the selected keys in order, as server-sent events. The ID of each event is \
-        a revision";
+        a position";
     let events = "Events: `started`, then `changes` (all changes of one revision) and `progress` (everything up to a \
         revision was sent), `degraded` and `restored` (the node serves without a majority, or no longer does), and at \
         the end `error` with a problem. Comments keep a quiet connection open.";
@@ -88,6 +95,7 @@ pub(super) fn routes() -> Vec<Route> {
                 FOR_MS,
                 SESSION,
                 LAST_REVISION,
+                AFTER,
             ])
             .response(200, Content::events("The stream."))
             .errors(&[400, 404, 410, 429, 503])
@@ -109,40 +117,85 @@ async fn watch(
     let (prev, shard) = (query.flag("prev")?, query.shard_named()?);
     let duration = events::duration(&mut query)?;
     let session = options::of_read(&mut query, &headers)?.session;
+    let after = query.bytes("after");
     query.end(PARAMETERS)?;
-    let from = match last_event(&headers)? {
-        Some(seen) => Some(seen.saturating_add(1)),
-        None => from,
-    };
+    let merges = after.is_some();
+    if merges && from.is_some() {
+        return Err(params::malformed("after", "given without from_revision"));
+    }
+    let after = after.filter(|text| text != b"now").map(|text| positions::parse(&text)).transpose()?;
+    let after = headers.get(LAST_EVENT_ID).map(|id| positions::parse(id.as_bytes())).transpose()?.or(after);
     let buffer_bytes = WATCH_BUFFER_BYTES_MAX;
     let request = WatchRequest { keyspace, keys, shard, from, prev, session, buffer_bytes };
     request.validate()?;
-    let node = state.node()?;
-    let keyspace = request.keyspace.clone();
-    let shard = node.contract(&keyspace).and_then(|contract| request.shard(contract.sharding()).ok());
-    let mut watching = node.watch(request).await?;
-    let stream = EventStream::open(&node, &keyspace, shard, stopped, duration)?;
-    let first = match timeout(BEGIN_TIMEOUT, watching.next()).await {
-        Ok(Some(event)) => Some(event),
-        Ok(None) => return Err(stopping().into()),
-        // The replica has to catch up first.
-        Err(_) => None,
-    };
-    let receipt = match &first {
-        Some(WatchEvent::Started { receipt, .. }) => Some(receipt.clone()),
-        _ => None,
-    };
-    let untaken = first.as_ref().map_or(0, WatchEvent::bytes);
-    let changes = stream::unfold((watching, untaken), async |(mut watching, untaken)| {
-        // The connection asks for more, so it has taken the previous event.
-        if untaken > 0 {
-            watching.taken(untaken);
+    let (node, keyspace) = (state.node()?, &request.keyspace);
+    let permitted = node.permit_watch(request.clone()).await?;
+    let contract = match node.contract(keyspace) {
+        // This node may not have learned of a new keyspace yet.
+        None if merges => {
+            Some(node.keyspace(Scope::new(keyspace, params::time_limit(&headers)?)).await?.0.contract)
         }
-        let event = watching.next().await.unwrap_or_else(|| WatchEvent::Ended(stopping()));
-        let untaken = event.bytes();
-        Some((framed(event), (watching, untaken)))
-    });
-    Ok(stream.respond(first.map(framed).transpose()?, changes, receipt.as_deref()))
+        known => known,
+    };
+    let starts = match contract.filter(|contract| contract.replication == Replication::Raft) {
+        Some(contract) => starts(&request, contract.sharding(), after.as_ref(), merges)?,
+        None => {
+            vec![(shard, after.map(|position| position.of_shard(0, 1)).transpose()?.map(following).or(from))]
+        }
+    };
+    let mut watching = MergedWatch::begin(node.watch_many(), &permitted, &starts, merges)?;
+    let stream =
+        EventStream::open(&node, keyspace, starts[0].0.filter(|_| starts.len() == 1), stopped, duration)?;
+    // Without a first event, a replica has to catch up.
+    let first = timeout(BEGIN_TIMEOUT, watching.next_frame()).await.ok().transpose()?;
+    if contract.zip(node.contract(keyspace)).is_some_and(|(before, now)| before.sharding() != now.sharding())
+    {
+        let message = "the keyspace's shards changed while the watch began";
+        return Err(Problem::not_applied(ErrorCode::Unavailable, message, "watch again").into());
+    }
+    let receipt = watching.receipt.clone();
+    let has_own_shard =
+        WatchRequest { shard: None, ..request.clone() }.shard(Sharding::xxh3(SHARDS_MAX)).is_ok();
+    let is_bound = shard.is_some() || !merges && !has_own_shard;
+    let bound = is_bound.then(|| state.bound_clients().add(keyspace, BoundKind::Watch));
+    let changes = stream::unfold((watching, bound), async |mut open| Some((open.0.next_frame().await, open)));
+    Ok(stream.respond(first, changes, receipt.as_ref()))
+}
+
+/// A shard to watch, and its first revision. The node chooses those that are `None`.
+type ShardStart = (Option<u32>, Option<u64>);
+
+/// The shards of a watch in a Raft keyspace. Released clients drop events whose revisions decrease, so only a request
+/// that `merges` gets several shards.
+fn starts(
+    request: &WatchRequest,
+    sharding: Sharding,
+    after: Option<&Position>,
+    merges: bool,
+) -> Result<Vec<ShardStart>, Problem> {
+    let shards = sharding.shards;
+    request.from.filter(|_| shards > 1).map_or(Ok(()), check_revision)?;
+    match request.shard(sharding) {
+        Ok(shard) => {
+            let after = after.map(|position| position.of_shard(shard, shards)).transpose()?;
+            Ok(vec![(Some(shard), after.map(following).or(request.from))])
+        }
+        Err(problem) if request.shard.is_some() => Err(problem),
+        Err(_) if merges => {
+            let after = after.map(|position| position.of_all(shards)).transpose()?;
+            Ok((0..shards)
+                .map(|shard| (Some(shard), after.map(|all| following(all[shard as usize]))))
+                .collect())
+        }
+        Err(problem) => {
+            let next_step = "watch all shards with after=POSITION of a list, or after=now; or name the shard: shard=0 is the first";
+            Err(Problem { next_step: next_step.into(), ..problem })
+        }
+    }
+}
+
+fn following(revision: u64) -> u64 {
+    revision.saturating_add(1)
 }
 
 fn keys(query: &mut params::Query) -> Result<Keys, HttpProblem> {
@@ -154,51 +207,4 @@ fn keys(query: &mut params::Query) -> Result<Keys, HttpProblem> {
         ));
     }
     Ok(Keys::One(key))
-}
-
-/// The revision of the last event that the client received.
-fn last_event(headers: &HeaderMap) -> Result<Option<u64>, HttpProblem> {
-    let Some(value) = headers.get(LAST_EVENT_ID) else { return Ok(None) };
-    let revision = value.to_str().ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
-    match revision.and_then(|text| text.parse().ok()) {
-        Some(revision) => Ok(Some(revision)),
-        None => Err(HttpProblem::invalid(
-            format!("the header {LAST_EVENT_ID} is not a revision"),
-            "send the id of the last event, or omit the header",
-        )),
-    }
-}
-
-fn framed(event: WatchEvent) -> Frames {
-    let id = |revision: u64| Some(revision.to_string());
-    Ok(match event {
-        WatchEvent::Started { from, receipt } => {
-            let start = WatchStart { from_revision: from, receipt: receipt::in_body(&receipt) };
-            frame("started", id(from.saturating_sub(1)), &start)
-        }
-        WatchEvent::Changed(changes) => {
-            let Revision { revision, events, .. } = Arc::unwrap_or_clone(changes);
-            let events = events.into_iter().map(change).collect();
-            frame("changes", id(revision), &Change { revision, events })
-        }
-        WatchEvent::Progress(revision) | WatchEvent::Reached(revision) => {
-            frame("progress", id(revision), &WatchProgress { revision })
-        }
-        WatchEvent::Ended(problem) => return Err(problem),
-    })
-}
-
-fn change(event: KeyEvent) -> api::KeyEvent {
-    api::KeyEvent {
-        kind: if event.put.is_some() { KeyEventKind::Put } else { KeyEventKind::Delete },
-        key_encoded: path::encode(&event.key),
-        key: event.key,
-        now: event.put.map(version),
-        prev_revision: event.prev_revision,
-        before: event.prev.map(version),
-    }
-}
-
-fn version(Version { create_revision, mod_revision, version, value, .. }: Version) -> KeyVersion {
-    KeyVersion { create_revision, mod_revision, version, value }
 }

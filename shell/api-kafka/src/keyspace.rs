@@ -13,7 +13,9 @@ use keyspace::Outcome;
 use node::{Op, Options, ReplyBody, Request};
 use stream::{Answer, Change, ChangeResult, Command, Fetch, LocatedBlocks, Query, Refusal};
 use tokio::time::timeout;
-use types::{ClusterId, ErrorCode, GroupId, NodeId, Problem, SessionToken, contract::Read};
+use types::{
+    ClusterId, ClusterVersion, ErrorCode, Feature, GroupId, NodeId, Problem, SessionToken, contract::Read,
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Time limit of a request to the node. Clients wait for 30 s by default.
@@ -146,14 +148,17 @@ impl Keyspace {
 
     /// Applies a coordinator's command as the server. The request behind it must have been checked.
     pub(super) async fn coordinate(&self, command: Command) -> Result<ChangeResult, Failure> {
-        self.submit_through(
-            &self.shared.server.serving(access::Api::Kafka),
-            Some(FIRST_SHARD),
-            command,
-            TIME_LIMIT,
-        )
-        .await
-        .await
+        // These changes also need other shards. All others go straight into the log, and so keep their order.
+        let leaves_first_shard = matches!(
+            command.change,
+            Change::InitTransactions { .. }
+                | Change::End { .. }
+                | Change::Enlist { .. }
+                | Change::NoteEnds { .. }
+        );
+        let (server, shard) =
+            (self.shared.server.serving(access::Api::Kafka), (!leaves_first_shard).then_some(FIRST_SHARD));
+        self.submit_through(&server, shard, command, TIME_LIMIT).await.await
     }
 
     async fn submit_through(
@@ -283,7 +288,11 @@ impl Keyspace {
     }
 
     fn remember(&self, group: GroupId, version: u64, all: Vec<stream::Stream>) -> Arc<Topics> {
-        let topics = Arc::new(Topics::new(xxh3_64_with_seed(&self.shared.cluster.0, group.0), version, all));
+        let topics = Arc::new(Topics::new(
+            xxh3_64_with_seed(&self.shared.cluster.0, self.node.origin(group).0),
+            version,
+            all,
+        ));
         let mut known = self.known();
         (known.checked, known.topics) = (Some((group, Instant::now() + CACHE_AGE_MAX)), topics.clone());
         topics
@@ -329,9 +338,15 @@ impl Keyspace {
         if is_same_keyspace { known.topics.clone() } else { Arc::default() }
     }
 
-    /// The refusal of a transaction's write to a stream. It is logged, since many clients show only its code.
+    /// Whether a transaction can write to all shards.
+    pub(super) fn has_guests(&self) -> bool {
+        self.node.cluster_version().has(Feature::ThirdStreamRules)
+    }
+
+    /// The refusal of a transaction's write to a spread stream during an upgrade. It is logged, since many clients show
+    /// only its code.
     pub(super) fn check_transactional(&self, stream: &stream::Stream) -> Result<(), Failure> {
-        if !stream.is_spread(self.shards()) {
+        if !stream.is_spread(self.shards()) || self.has_guests() {
             return Ok(());
         }
         let refusal = Refusal::spread(&stream.name, "a transactional write");

@@ -1,7 +1,7 @@
 //! Produce: checks batches, and appends them with as few log entries in each shard as possible.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     iter, mem,
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -14,13 +14,18 @@ use kafka::{
     messages::{ProduceRequest, ProduceResponse, ProducedPartition, RecordError},
 };
 use stream::{
-    BatchPosition, Change, ChangeResult, Command, Partition, Refusal,
+    BatchPosition, Change, ChangeResult, Command, Partition, Producer, Refusal,
     batch::{self, BatchError, BatchRules, Codec, Header},
     limits::{BATCH_BYTES_MAX, COMMAND_BYTES_MAX, PARTITIONS_MAX},
 };
 
 use super::{
-    Call, Close, Response, api::KafkaApi, inspection, keyspace::TIME_LIMIT, leader::Leaders, message_sets,
+    Call, Close, Response,
+    api::KafkaApi,
+    inspection,
+    keyspace::{FIRST_SHARD, TIME_LIMIT},
+    leader::Leaders,
+    message_sets,
     metadata::Redirect,
 };
 
@@ -73,7 +78,9 @@ pub(super) async fn submit(
     let producers = transactional_producers(call, &requests).await;
     let admitted = admit(kafka_api, &requests, topics.as_deref(), producers.as_ref()).await;
     let (mut shards, mut destinations) = (BTreeMap::<ShardTerm, Vec<Batch>>::new(), Vec::new());
-    for checked in check(kafka_api, admitted).await {
+    let mut batches = check(kafka_api, admitted).await;
+    enlist(kafka_api, &mut batches, joins).await;
+    for checked in batches {
         destinations.push(checked.map(|(to, batch)| {
             shards.entry(to).or_default().push(batch);
             to.0
@@ -255,6 +262,34 @@ async fn check(
         work()
     } else {
         kafka_api.verifiers().run(work).await
+    }
+}
+
+/// Gets the permits of the transactional batches outside the first shard, or fails these batches. The connection's later
+/// batches wait meanwhile, so they keep their order.
+async fn enlist(kafka_api: &KafkaApi, batches: &mut [Result<(ShardTerm, Batch), Failure>], joins: bool) {
+    let mut guests = BTreeMap::<(i64, i16), (BTreeSet<Partition>, Vec<usize>)>::new();
+    for (index, batch) in batches.iter().enumerate() {
+        if let Ok(((shard, _), (at, bytes))) = batch
+            && *shard != FIRST_SHARD
+            && let Some(header) = Header::parse(bytes).ok().filter(Header::is_transactional)
+            && kafka_api.keyspace().has_guests()
+        {
+            let (partitions, indexes) =
+                guests.entry((header.producer_id, header.producer_epoch)).or_default();
+            partitions.insert(at.clone());
+            indexes.push(index);
+        }
+    }
+    for ((id, epoch), (partitions, indexes)) in guests {
+        let change = Change::Enlist {
+            producer: Producer { id, epoch },
+            partitions: Vec::from_iter(partitions),
+            joins,
+        };
+        if let Err(failure) = kafka_api.keyspace().coordinate(change.into()).await {
+            indexes.into_iter().for_each(|index| batches[index] = Err(failure.clone()));
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Producer IDs and transactions. Each request is one log entry, which the state machine decides.
+//! Producer IDs and transactions. One log entry of the first shard decides each request.
 
 use std::collections::BTreeSet;
 

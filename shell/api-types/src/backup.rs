@@ -17,6 +17,42 @@ pub struct LastBackup {
     pub completed_ms: Option<u64>,
 }
 
+/// Whether the backup of a keyspace needs a cut.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct CutNeed {
+    /// Whether the keyspace has had a transaction across shards.
+    pub crossed: bool,
+}
+
+/// A copy of each shard of a keyspace. Together, the copies have every transaction wholly or not at all.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct BackupCut {
+    /// ID of the cut.
+    pub cut: u64,
+    /// The copies, in the order of the shards.
+    pub shards: Vec<ShardOfCut>,
+}
+
+/// The copy of one shard in a cut.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct ShardOfCut {
+    /// The node that keeps the copy.
+    pub node: u64,
+    /// The log index of the copy.
+    pub index: u64,
+}
+
+/// A node's part of a cut.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct KeptCut {
+    /// Number of the copies that the node had.
+    pub shards: u32,
+}
+
 /// Result of restoring one section of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SectionRestored {

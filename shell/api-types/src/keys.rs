@@ -70,7 +70,7 @@ pub struct ProvisionalAck {
     pub disks: Vec<u64>,
 }
 
-/// A page of keys in order. Without a delimiter, each shard's keys are read at one moment.
+/// A page of keys in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Page {
@@ -79,8 +79,12 @@ pub struct Page {
     /// With the parameter `delimiter`: the folders of the page, in order. The field is absent if the page has none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub folders: Vec<Folder>,
-    /// Position at which the next page starts; null on the last page.
+    /// The `cursor` of the next page; null on the last page.
     pub next: Option<String>,
+    /// The revision of each shard that the page covers, as in `17,4,9`. Later pages take it as `at`, and a watch as
+    /// `after`. It is absent if the page has no revisions, as in a leaderless keyspace or a degraded response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
     /// The consistency and durability guarantees that apply to this response.
     pub receipt: Receipt,
 }

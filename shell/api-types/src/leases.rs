@@ -91,8 +91,8 @@ pub struct LeaseGrant {
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub id: Option<LeaseId>,
-    /// A key that selects the lease's shard. The lease is created in the shard that this key belongs to. Only keys in
-    /// the same shard can be bound to the lease.
+    /// A key that selects the lease's shard. The lease is created in the shard that this key belongs to. Keys of other
+    /// shards can be bound to it too, at a higher cost.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub beside: String,
 }

@@ -42,6 +42,7 @@ pub mod problem;
 pub mod provisional;
 pub mod receipt;
 pub mod replicas;
+pub mod reshard;
 pub mod rewind;
 mod shapes;
 pub mod slow;

@@ -130,6 +130,9 @@ pub struct Receipt {
     /// Number of shards whose data is combined in the response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
+    /// Shards that took part in a write across shards. The first of them decided the write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard_numbers: Option<Vec<u32>>,
     /// Number of concurrent values that the key has. The field is present only if the contract has
     /// `values = siblings`.
     #[serde(skip_serializing_if = "Option::is_none")]

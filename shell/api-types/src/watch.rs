@@ -20,10 +20,16 @@ pub struct WatchStart {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Change {
-    /// The revision.
+    /// The revision in the keys' shard.
     pub revision: u64,
     /// The events, one for each key.
     pub events: Vec<KeyEvent>,
+    /// With the parameter `after`: the shard of the keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<u32>,
+    /// With the parameter `after`: the position after which a watch continues with the next event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
 }
 
 /// A change of one key.

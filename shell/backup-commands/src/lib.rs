@@ -21,6 +21,11 @@ pub fn restore(args: args::Restore, json: bool) -> CommandFuture<'static> {
     Box::pin(backup::restore(args, json))
 }
 
+/// Runs `quorate keyspace reshard`.
+pub fn reshard(args: args::Reshard, json: bool) -> CommandFuture<'static> {
+    Box::pin(backup::run_reshard(args, json))
+}
+
 /// Runs `quorate repository`.
 pub fn repository(args: args::RepositoryCommand, json: bool) -> CommandFuture<'static> {
     Box::pin(repository::run(args, json))

@@ -78,6 +78,8 @@ pub(crate) struct ShardExport<'a> {
     pub known: &'a BTreeSet<[u8; 16]>,
     pub authority: Authority,
     pub origin: Origin,
+    /// The ID of the view's cut, if it has one.
+    pub cut: Option<u64>,
 }
 
 /// Records of one kind on their way to the receiver.
@@ -180,6 +182,14 @@ impl ShardExport<'_> {
             node: view.node.0,
             format: if self.format > 1 { self.format } else { 0 },
             index: state.applied_index,
+            cut: self.cut.unwrap_or(0),
+            lease_floor: if replication == Replication::Raft {
+                keyspace::restore::lease_floor(&view.rows, view.group)?
+            } else {
+                0
+            },
+            is_crossed: replication == Replication::Raft
+                && keyspace::commit::is_crossed(&view.rows, view.group)?,
             origin: Some(self.origin.clone()),
             local: match self.authority {
                 Authority::Majority(_) => None,

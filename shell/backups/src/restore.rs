@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem,
     contract::{Ack, Read, ReleaseNumber, Replication},
+    shard::client_name,
 };
 
 use crate::{
@@ -89,8 +90,12 @@ async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -
     match section.kind().subject() {
         Subject::EtcdUsers => {
             let Users { value } = section.record().map_err(damaged)?;
-            let restoring =
-                target.node.restore_etcd_users(&target.keyspace, &value, target.replace, target.time_left());
+            let restoring = target.node.restore_etcd_users(
+                client_name(&target.keyspace),
+                &value,
+                target.replace,
+                target.time_left(),
+            );
             report.changes = restoring.await?;
             Ok(1)
         }
@@ -104,7 +109,7 @@ async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -
         }
         Subject::Superseded => Err(unsupported(replication)),
         _ if replication != Replication::Raft => Err(unsupported(replication)),
-        Subject::Leases => leases::restore(target, section).await,
+        Subject::Leases => leases::restore(target, info.contract.shards, section).await,
         Subject::Redis => redis::restore(target, &info, section).await,
         Subject::Idempotency => idempotency::restore(target, section).await,
         Subject::Streams => {
@@ -148,10 +153,21 @@ async fn take_head(
     if !is_raft {
         return Ok(());
     }
+    // An older command line cannot ask for consent, and has already deleted the old data.
+    if target.strict_release.is_some() && head.is_crossed && head.cut == 0 {
+        skipped.push(format!(
+            "perhaps parts of transactions across shards, since shard {} was saved without a cut",
+            head.shard
+        ));
+    }
     if head.local.is_some() {
         target.note(|notes| notes.local_copies.extend([(target.shard, head.node)])).await?;
     }
-    target.begin_shard(head.restored_revision().map_err(inconsistent)?).await
+    target.begin_shard(head.restored_revision().map_err(inconsistent)?).await?;
+    if head.lease_floor > 0 && target.has_reshards() {
+        target.restore(Restore::LeaseFloor(head.lease_floor)).await?;
+    }
+    Ok(())
 }
 
 /// Runs lookups concurrently, and returns their results in order. A repeated request begins its lookups again, so all
@@ -191,12 +207,17 @@ pub(crate) fn inconsistent(message: String) -> Problem {
 impl Target<'_> {
     /// The permission for a restore.
     pub(crate) fn need(&self) -> Need<'static> {
-        Need::Admin(self.keyspace.clone().into())
+        Need::Admin(client_name(&self.keyspace).to_owned().into())
     }
 
     /// The node, for requests that need only the permission for a restore.
     pub(crate) fn as_admin(&self) -> NodeHandle {
         self.node.under(vec![self.need()])
+    }
+
+    /// Whether the cluster has the steps for data from other shards.
+    pub(crate) fn has_reshards(&self) -> bool {
+        self.node.cluster_version().has(Feature::Reshard)
     }
 
     pub(crate) fn time_left(&self) -> Duration {
@@ -248,7 +269,7 @@ impl Target<'_> {
     }
 
     pub(crate) fn mark_name(&self) -> String {
-        format!("restore/{}", self.keyspace)
+        format!("restore/{}", client_name(&self.keyspace))
     }
 
     fn mark_value(&self, info: &KeyspaceInfo) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! Sends the [export](super::export) of a shard to a client, from a durable checkpoint, while the node keeps working.
+//! Sends the [export](super::export) of a shard to a client, from a checkpoint or a cut, while the node keeps working.
 //!
 //! Unless the client asks for the node's own copy, the checkpoint of a Raft shard has everything that was acknowledged
 //! before the request. The checkpoint and its segment files are released when the client stops reading.
@@ -52,6 +52,8 @@ pub struct ShardRequest {
     pub users: Option<Vec<u8>>,
     /// Digests of the closed segments that the client has.
     pub known: BTreeSet<[u8; 16]>,
+    /// The ID of the cut to read, and the shard's index in it.
+    pub fork: Option<(u64, u64)>,
 }
 
 /// Starts to send a shard, and returns once the checkpoint exists from which it is read.
@@ -73,18 +75,21 @@ async fn stream(
     deadline: Instant,
     place: OwnedSemaphorePermit,
 ) -> Result<SectionStream, Problem> {
-    let ShardRequest { cluster, keyspace, shard, format, strict_release, is_eventual, users, known } =
+    let ShardRequest { cluster, keyspace, shard, format, strict_release, is_eventual, users, known, fork } =
         request;
     let needs = [Need::Copy(keyspace.clone().into())];
     let (node, runtime) = (node.under(needs.to_vec()), Handle::current());
     let majority = Majority { node: node.clone(), keyspace: keyspace.clone(), runtime: runtime.clone() };
     let is_raft = node.contract(&keyspace).is_none_or(|contract| contract.replication == Replication::Raft);
-    let session = if is_raft && !is_eventual {
+    let session = if is_raft && !is_eventual && fork.is_none() {
         majority.session(shard, deadline).await?
     } else {
         SessionToken::default()
     };
-    let view = node.checkpointed(&keyspace, shard, session, deadline).await?;
+    let view = match fork {
+        Some(fork) => node.forked(&keyspace, shard, fork).await?,
+        None => node.checkpointed(&keyspace, shard, session, deadline).await?,
+    };
     if format == 1
         && view.contract.replication == Replication::Raft
         && let Err(ExportError::Failed(problem)) = redis::check_first_format(&view)
@@ -118,6 +123,7 @@ async fn stream(
             known: &known,
             authority,
             origin,
+            cut: fork.map(|(cut, _)| cut),
         };
         let exported = export.run(&mut |section| {
             // A long backup ends with its permission.

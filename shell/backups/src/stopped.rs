@@ -45,6 +45,7 @@ pub fn export_shard(
         known,
         authority,
         origin,
+        cut: None,
     }
     .run(emit)
 }

@@ -22,7 +22,7 @@ use types::{
 use crate::{
     args::{Change, Cli, Completions, Delete, Explain, Get, List, Put, ReadOptions, WriteOptions},
     client::{Call, SESSION},
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, note},
     output::{escaped, readable, say, say_result, tell, verbatim, verbatim_items},
     provisional::notices,
 };
@@ -193,6 +193,7 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
     let (mut left, mut cursor) = (args.limit.unwrap_or(u64::MAX), None::<String>);
     let mut out = io::BufWriter::new(io::stdout());
     let (mut count, mut weakest, mut receipt) = (0_u64, None::<Receipt>, Value::Null);
+    let mut position = args.at.clone();
     // The JSON document begins with the first item, so that a rejected request prints nothing.
     let opening = "{\"items\":[";
     while left > 0 {
@@ -200,8 +201,33 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
         let call = keyspace.list(&prefix).limit(limit);
         let call = if args.values { call } else { call.without_values() };
         let call = cursor.as_deref().into_iter().fold(call, ReadCall::after);
-        let call = args.revision.into_iter().fold(call, ReadCall::at_revision);
-        let page = with_options(call, &args.reading).send().await?;
+        let call = match (args.revision, &position) {
+            (Some(revision), _) => call.at_revision(revision),
+            (None, Some(position)) => call.at(position),
+            (None, None) if cursor.is_none() => call.snapshot(),
+            (None, None) => call,
+        };
+        let page = match with_options(call, &args.reading).send().await {
+            Err(error)
+                if error.code() == Some("COMPACTED")
+                    && position.is_some()
+                    && args.at.is_none()
+                    && args.revision.is_none() =>
+            {
+                if !json {
+                    note(
+                        "the list is no snapshot: its position was compacted, so the later keys are newer",
+                        None,
+                    );
+                }
+                position = None;
+                continue;
+            }
+            page => page?,
+        };
+        if cursor.is_none() {
+            position.clone_from(&page.position);
+        }
         left -= (page.items.len() as u64).min(left);
         if json {
             for item in verbatim_items(&page, "items") {
@@ -225,9 +251,10 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
     if json {
         writeln!(
             out,
-            "{}],\"count\":{count},\"complete\":{},\"receipt\":{}}}",
+            "{}],\"count\":{count},\"complete\":{},\"position\":{},\"receipt\":{}}}",
             if count == 0 { opening } else { "" },
             cursor.is_none(),
+            json!(position),
             escaped(&receipt.to_string()),
         )?;
     }

@@ -55,6 +55,7 @@ pub async fn run(command: KeyspaceCommand, json: bool) -> Result<(), Failure> {
         KeyspaceCommand::List(args) => list(&args.connection.client()?, json).await,
         KeyspaceCommand::Alter(args) => alter(&args, json).await,
         KeyspaceCommand::Place(args) => placer::place(&args, json).await,
+        KeyspaceCommand::Reshard(args) => backup_commands::reshard(args, json).await,
         KeyspaceCommand::Delete(args) => delete(&args, json).await,
         KeyspaceCommand::Protect(args) => {
             set_protection(&args.connection, &args.name, None, true, json).await

@@ -1,14 +1,14 @@
 //! `quorate lock` and `quorate election`: run a command while a lock is held.
 //!
-//! The lock has a lease that is kept alive until the command ends. The lock counts as lost in two cases: a
-//! keep-alive reports that the lease does not exist, or the lease's time to live, less a margin for clock
-//! differences, has passed since the last successful keep-alive was *sent*. This process can detect the loss only
-//! while it runs. Late writes are made harmless by the fence that the command's writes carry.
+//! The lock has a lease that is kept alive until the command ends. The lock counts as lost in three cases: a read
+//! finds another holder or none, a keep-alive reports that the lease does not exist, or the lease's time to live, less a
+//! margin for clock differences, has passed since the last successful keep-alive was *sent*. This process can detect the
+//! loss only while it runs. Late writes are made harmless by the fence that the command's writes carry.
 
 use std::{os::unix::process::ExitStatusExt, process::ExitStatus, time::Duration};
 
 use quorate::{
-    Keyspace, Response,
+    Keyspace, Read, Response,
     api::{
         leases::{LeaseGrant, LeaseId},
         locks::{self, LockAcquire, LockGrant},
@@ -41,6 +41,8 @@ const DRIFT_MARGIN: u32 = 50;
 const WAIT_MS: u64 = 55_000;
 /// Longest wait of a request for the lock until a node has responded, in milliseconds.
 const FIRST_WAIT_MS: u64 = 3_000;
+/// Longest time between the reads that check the lock's holder, in milliseconds.
+const CHECK_EVERY_MS: u64 = 1_000;
 /// Exit code when the lock was lost although the command reported success.
 const LOST: u8 = 6;
 /// Added to the number of the signal that ended the command, as shells do.
@@ -128,6 +130,7 @@ async fn hold(
     if json {
         say!("{}", acquired.json());
     }
+    let keyspace = connection.keyspace()?;
     let (program, arguments) = running.command.split_first().expect("clap demands a command");
     let child = Command::new(program)
         .args(arguments)
@@ -140,7 +143,40 @@ async fn hold(
         Failure::error(format!("cannot run {}: {error}", program.to_string_lossy()))
             .next("name a command after `--`")
     })?;
-    watch_command(child, running, lost, terminate).await
+    let is_replaced = || is_replaced(&keyspace, &held.name, acquired.token);
+    let until_replaced = async {
+        let pause =
+            Duration::from_millis(CHECK_EVERY_MS.min(running.ttl_ms / u64::from(KEEP_ALIVES_PER_TTL)));
+        loop {
+            tokio::time::sleep(pause).await;
+            match is_replaced().await {
+                Some(true) => return,
+                Some(false) => {}
+                None => std::future::pending::<()>().await,
+            }
+        }
+    };
+    let loss = async {
+        tokio::select! {
+            () = until_lost(&mut lost) => "its lease has ended, or may have",
+            () = until_replaced => "its key was deleted, or its lease has ended",
+        }
+    };
+    let code = watch_command(child, running, loss, terminate).await?;
+    // The command of an election's leader may resign as its last step.
+    if code == 0 && held.value.is_none() && is_replaced().await == Some(true) {
+        tell!("the lock was lost before the command ended");
+        return Ok(LOST.into());
+    }
+    Ok(code)
+}
+
+/// Whether the lock is known to have another holder, or none. `None` if the user may not read the lock.
+async fn is_replaced(keyspace: &Keyspace, name: &[u8], token: u64) -> Option<bool> {
+    match keyspace.leader(name, None).read(Read::Strong).await {
+        Ok(state) => Some(state.holder.is_none_or(|holder| holder.token != token)),
+        Err(error) => (!error.is_denial()).then_some(false),
+    }
 }
 
 /// Requests the lock under one lease until it is held or the time is up.
@@ -198,20 +234,21 @@ async fn acquire(
 async fn watch_command(
     mut child: Child,
     running: &LockedCommand,
-    mut lost: watch::Receiver<bool>,
+    loss: impl Future<Output = &'static str>,
     mut terminate: unix::Signal,
 ) -> Result<i32, Failure> {
     let mut interrupt = signal(SignalKind::interrupt())?;
-    loop {
+    let mut loss = std::pin::pin!(loss);
+    let reason = loop {
         tokio::select! {
             status = child.wait() => return Ok(code(status?)),
             // A terminal sends Ctrl-C to the command as well, and the command decides what to do.
             _ = interrupt.recv() => {}
             _ = terminate.recv() => send(&child, Signal::TERM),
-            () = until_lost(&mut lost) => break,
+            reason = &mut loss => break reason,
         }
-    }
-    tell!("the lock is lost: its lease has ended, or may have; ending the command");
+    };
+    tell!("the lock is lost: {reason}; ending the command");
     send(&child, Signal::TERM);
     let grace = Duration::from_millis(running.grace_ms);
     let status = match tokio::time::timeout(grace, child.wait()).await {

@@ -37,9 +37,10 @@ pub async fn run(args: Watch, json: bool) -> Result<(), Failure> {
         ("key", key) => keyspace.watch(key),
         (_, prefix) => keyspace.watch_prefix(prefix),
     };
-    if let Some(from) = args.from_revision {
-        request = request.from_revision(from);
-    }
+    request = match args.from_revision {
+        Some(from) => request.from_revision(from),
+        None => request.after(args.after.as_deref().unwrap_or("now")),
+    };
     if args.prev {
         request = request.with_previous();
     }
@@ -95,7 +96,10 @@ fn print(data: &Value, json: bool) -> io::Result<()> {
 /// # Errors
 /// If the cluster rejects the request.
 pub async fn compact(args: Compact, json: bool) -> Result<(), Failure> {
-    let call = |keyspace: &Keyspace| keyspace.compact(args.revision, args.shard);
+    let call = |keyspace: &Keyspace| match args.revision {
+        Some(revision) => keyspace.compact(revision, args.shard),
+        None => keyspace.compact_to(args.position.as_deref().unwrap_or_default()),
+    };
     let answer =
         commands::write(args.connection.keyspace()?, &args.writing, args.idempotency_key.as_deref(), call)
             .await?;
@@ -103,7 +107,10 @@ pub async fn compact(args: Compact, json: bool) -> Result<(), Failure> {
         say!("{}", with_attempts(&answer));
         return Ok(());
     }
-    say!("compacted: the oldest revision that can be watched is {}", answer.oldest_revision);
+    match &args.position {
+        Some(position) => say!("compacted up to position {position}"),
+        None => say!("compacted: the oldest revision that can be watched is {}", answer.oldest_revision),
+    }
     if args.receipt {
         say!("{:#}", verbatim(&answer, "receipt"));
     }

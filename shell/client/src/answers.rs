@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, de::DeserializeOwned};
 
-use crate::{Receipt, client::Answer};
+use crate::{Guarantee, Page, Receipt, client::Answer};
 
 /// Result of reading one key. The guarantee also covers the absence of the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Entry {
         let reply = match answer {
             Answer::Reply(reply) => reply,
             Answer::Absent(receipt) => {
-                let receipt = receipt.clone().ok_or("a missing key without a receipt")?;
+                let receipt = *receipt.clone().ok_or("a missing key without a receipt")?;
                 return Ok(Entry { value: None, create_revision: 0, mod_revision: 0, version: 0, receipt });
             }
         };
@@ -94,6 +94,15 @@ pub struct Created {
     pub version: u64,
     /// Guarantees of the response.
     pub receipt: Receipt,
+}
+
+/// Parses a page. A node of an earlier release sends no position, but the revision of a single shard is one.
+pub(crate) fn page(answer: &Answer) -> Result<Page, String> {
+    let mut page: Page = json(answer)?;
+    if page.position.is_none() && page.receipt.delivered == Guarantee::Linearizable {
+        page.position = page.receipt.revision.map(|revision| revision.to_string());
+    }
+    Ok(page)
 }
 
 /// Parses the JSON document of a response.

@@ -135,14 +135,22 @@ impl<T> ReadCall<T> {
     /// # Errors
     /// As for an awaited read. A key that does not exist is the error [`Code::KeyNotFound`](crate::Code::KeyNotFound).
     pub async fn response(self) -> Result<Response<T>, Error> {
-        self.client.response(&self.outgoing, self.parse).await
+        respond(&self.client, self.outgoing, self.parse).await
     }
 
     /// Sends the read to one node, once, and waits for at most `wait`.
     ///
     /// # Errors
     /// The failure of the attempt.
-    pub async fn response_of(self, endpoint: &Endpoint, wait: Duration) -> Result<Response<T>, AttemptError> {
+    pub async fn response_of(
+        mut self,
+        endpoint: &Endpoint,
+        wait: Duration,
+    ) -> Result<Response<T>, AttemptError> {
+        // A single attempt has no fallback for a node of an earlier release.
+        if !self.client.explicit {
+            self.outgoing.omit("snapshot");
+        }
         self.client.response_of(endpoint, &self.outgoing, self.parse, wait).await
     }
 }
@@ -165,11 +173,37 @@ impl ReadCall<Page> {
         self
     }
 
-    /// Continues the listing at the position in a previous page's `next`.
+    /// Continues the listing at a previous page's `next`.
     pub fn after(mut self, next: &str) -> ReadCall<Page> {
         self.outgoing.ask("cursor", next);
+        self.without_snapshot()
+    }
+
+    /// Reads the keys at the `position` of an earlier page, so that all pages show the same state.
+    pub fn at(self, position: &str) -> ReadCall<Page> {
+        self.parameter("at", position).without_snapshot()
+    }
+
+    /// Makes a strong list's `position` one instant for the whole prefix, and not only for this page. That is the
+    /// default for a first page, unless the client is [explicit](Client::explicit).
+    pub fn snapshot(self) -> ReadCall<Page> {
+        self.parameter("snapshot", "true")
+    }
+
+    /// Omits the [snapshot](ReadCall::snapshot), which can briefly pause writes to the prefix in several shards.
+    pub fn without_snapshot(mut self) -> ReadCall<Page> {
+        self.outgoing.omit("snapshot");
         self
     }
+}
+
+async fn respond<T>(client: &Client, outgoing: Outgoing, parse: Parser<T>) -> Result<Response<T>, Error> {
+    let began = client.now();
+    let error = match client.response(&outgoing, parse).await {
+        Ok(response) => return Ok(response),
+        Err(error) => error,
+    };
+    client.response(&client.fallback(outgoing, began, error)?, parse).await
 }
 
 impl<T: Send + 'static> IntoFuture for ReadCall<T> {
@@ -179,9 +213,14 @@ impl<T: Send + 'static> IntoFuture for ReadCall<T> {
     fn into_future(self) -> CallFuture<T> {
         let ReadCall { client, outgoing, parse, coalesce } = self;
         Box::pin(async move {
+            let began = client.now();
             let answer =
                 if coalesce { client.call_coalesced(&outgoing).await } else { client.call(&outgoing).await };
-            parse(&answer?).map_err(|error| Error::misread(Applied::NotApplied, error))
+            let answer = match answer {
+                Ok(answer) => answer,
+                Err(error) => client.call(&client.fallback(outgoing, began, error)?).await?,
+            };
+            parse(&answer).map_err(|error| Error::misread(Applied::NotApplied, error))
         })
     }
 }
@@ -214,7 +253,7 @@ impl<T> WriteCall<T> {
             let next_step = "make it 1 to 255 printable ASCII characters, such as a UUID";
             self.refused = Some(Error::invalid("this cannot be an idempotency key", next_step));
         }
-        self.outgoing.idempotency_key = Some(key);
+        (self.outgoing.idempotency_key, self.outgoing.is_key_automatic) = (Some(key), false);
         self
     }
 
@@ -223,7 +262,7 @@ impl<T> WriteCall<T> {
     pub fn ack(mut self, ack: Ack) -> WriteCall<T> {
         self.outgoing.ask("ack", ack.name());
         if matches!(ack, Ack::None | Ack::Leader) {
-            self.outgoing.idempotency_key = None;
+            (self.outgoing.idempotency_key, self.outgoing.is_key_automatic) = (None, false);
         }
         self
     }
@@ -249,7 +288,11 @@ impl<T> WriteCall<T> {
         if let Some(error) = refused {
             return Err(error);
         }
-        let answer = client.write(outgoing).await?;
+        let began = client.now();
+        let answer = match client.write(&outgoing).await {
+            Ok(answer) => answer,
+            Err(error) => client.call(&client.fallback(outgoing, began, error)?).await?,
+        };
         match undecided_write(&answer).map_err(|error| Error::misread(Applied::Unknown, error))? {
             Some((write, receipt)) => {
                 Ok(Accepted::Provisional { write, preview: parse(&answer).ok(), receipt: Box::new(receipt) })
@@ -303,7 +346,7 @@ impl<T> WriteCall<T> {
         if let Some(error) = self.refused {
             return Err(error);
         }
-        self.client.response(&self.outgoing, self.parse).await
+        respond(&self.client, self.outgoing, self.parse).await
     }
 
     /// Sends the write to one node, once, and waits for at most `wait`.
@@ -327,6 +370,11 @@ impl WriteCall<Written> {
     /// call fails with [`Code::Conflict`](crate::Code::Conflict).
     pub fn if_revision(self, revision: u64) -> WriteCall<Written> {
         self.on_condition(revision)
+    }
+
+    /// Removes the key after this time, unless a later put replaces it.
+    pub fn ttl(self, ttl: Duration) -> WriteCall<Written> {
+        self.parameter("ttl_ms", ttl.as_millis().to_string())
     }
 
     /// Binds the key to this [lease](crate::Lease). The key is removed when the lease ends.

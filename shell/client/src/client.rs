@@ -95,7 +95,7 @@ pub(crate) enum Answer {
     /// The response.
     Reply(Reply),
     /// The key does not exist, which is a valid result of some calls.
-    Absent(Option<Receipt>),
+    Absent(Option<Box<Receipt>>),
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -454,7 +454,7 @@ impl Client {
             Err(AttemptError::Problem(problem))
                 if outgoing.absent_is_answer && Code::from_name(&problem.code) == Code::KeyNotFound =>
             {
-                Ok(Answer::Absent(problem.typed_receipt()))
+                Ok(Answer::Absent(problem.typed_receipt().map(Box::new)))
             }
             result => result.map(Answer::Reply),
         }

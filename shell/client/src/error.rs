@@ -255,6 +255,16 @@ impl Error {
         self
     }
 
+    /// The error of a function's commit. Its idempotency key is of no use, since another run may write other values.
+    pub(crate) fn of_function(mut self) -> Error {
+        self.0.idempotency_key = None;
+        if self.0.applied == Applied::Unknown {
+            self.0.next_step =
+                "read the keys before you call again: the function took effect at most once".to_owned();
+        }
+        self
+    }
+
     /// The stable error code.
     pub fn code(&self) -> Code {
         self.0.code

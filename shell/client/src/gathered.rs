@@ -37,7 +37,7 @@ pub(crate) struct BatchedWrite {
 impl Client {
     /// Sends a change. It is batched with others if the settings allow it, and if the change is small and safe to
     /// repeat.
-    pub(crate) fn write(&self, outgoing: Outgoing) -> Erased<'_, Result<Answer, Error>> {
+    pub(crate) fn write<'a>(&'a self, outgoing: &'a Outgoing) -> Erased<'a, Result<Answer, Error>> {
         Box::pin(async move {
             let settings = self.settings();
             let fits = |settings: GatherSettings| {
@@ -49,14 +49,15 @@ impl Client {
                     && bytes <= settings.write_bytes_max
             };
             if !settings.gather.is_some_and(fits) {
-                return self.call(&outgoing).await;
+                return self.call(outgoing).await;
             }
             let time = outgoing.deadline.unwrap_or(settings.deadline);
             let key = outgoing.idempotency_key.clone();
             let (answer, receiver) = oneshot::channel();
             let keyspace = outgoing.keyspace.clone();
             let (trace, deadline) = (self.trace(), self.now() + time);
-            let write = BatchedWrite { client: self.clone(), outgoing, trace, deadline, answer };
+            let write =
+                BatchedWrite { client: self.clone(), outgoing: outgoing.clone(), trace, deadline, answer };
             let queues = self.shared.queues(&keyspace);
             let (sent, due_at) = {
                 let mut writes = lock(&queues.writes);

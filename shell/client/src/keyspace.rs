@@ -56,12 +56,13 @@ impl Keyspace {
         self.remove(&format!("keys/{}", encode(key.as_ref())))
     }
 
-    /// Reads the keys with this prefix, with their values: up to 1000, and the position of the next page.
+    /// Reads the keys with this prefix, with their values: up to 1000, and the cursor of the next page.
     pub fn list(&self, prefix: impl AsRef<[u8]>) -> ReadCall<Page> {
         let mut outgoing = self.outgoing(Class::Read, Method::GET, "keys");
         outgoing.ask("prefix", prefix);
         outgoing.ask("values", "true");
-        ReadCall::new(self.client.clone(), outgoing, answers::json)
+        let call = ReadCall::new(self.client.clone(), outgoing, answers::page);
+        if self.client.explicit { call } else { call.snapshot() }
     }
 
     /// Watches a key: every change arrives once and in order, across failures of nodes.
@@ -75,7 +76,7 @@ impl Keyspace {
     }
 
     /// Runs `then` if all conditions in `when` hold, otherwise `otherwise`. All operations are applied at one
-    /// revision, or none is. See [`txn`](crate::txn).
+    /// instant, or none is. See [`txn`](crate::txn).
     pub fn transact(
         &self,
         when: impl IntoIterator<Item = Compare>,
@@ -86,7 +87,7 @@ impl Keyspace {
         self.post("txn", &document, answers::json)
     }
 
-    /// Runs a transaction from the JSON text of a [`Txn`](crate::api::txn::v2::Txn). The node validates the text.
+    /// Runs a transaction from the JSON text of a [`Txn`](crate::api::txn::v3::Txn). The node validates the text.
     pub fn transact_json(&self, document: impl Into<Bytes>) -> WriteCall<TxnAnswer> {
         let outgoing = self.outgoing(Class::Write, Method::POST, "txn").json_bytes(document.into());
         WriteCall::new(self.client.clone(), outgoing, answers::json)
@@ -141,7 +142,7 @@ impl Keyspace {
     /// The keys with this prefix, with a cache that a watch keeps fresh.
     ///
     /// # Errors
-    /// If they cannot be watched, because the keyspace is leaderless or uses Paxos, or has several shards.
+    /// If they cannot be watched, because the keyspace is leaderless or uses Paxos.
     pub async fn watched(
         &self,
         prefix: impl AsRef<[u8]>,
@@ -198,6 +199,7 @@ impl Keyspace {
         let mut outgoing = Outgoing::new(&self.name, class, method, path);
         if class != Class::Read {
             outgoing.idempotency_key = self.keyed.then(|| self.client.new_key());
+            outgoing.is_key_automatic = self.keyed;
             let fence = self.fence.clone();
             outgoing.headers.extend(fence.map(|fence| (HeaderName::from_static("quorate-fence"), fence)));
         }

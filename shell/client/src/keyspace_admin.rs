@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::{
     Client, Keyspace, ReadCall, WriteCall, answers,
     api::{
-        backup::{RestoreContents, RestorePlan, SectionRestored},
+        backup::{BackupCut, CutNeed, KeptCut, RestoreContents, RestorePlan, SectionRestored},
         conflicts::Conflicts,
         keys::{Compacted, Compaction},
         keyspaces::{ContractChecked, KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails},
@@ -145,6 +145,12 @@ impl Keyspace {
         self.post("compact", &Compaction { revision, shard }, answers::json).repeatable()
     }
 
+    /// Discards the history of all shards up to the position of a list.
+    pub fn compact_to(&self, position: &str) -> WriteCall<Compacted> {
+        let outgoing = self.outgoing(Class::Write, Method::POST, "compact");
+        self.client.administer(outgoing).parameter("position", position).repeatable()
+    }
+
     /// Finds a shard's revision at a time, in milliseconds since the Unix epoch.
     pub fn revision_at(&self, at_ms: u64, shard: u32) -> ReadCall<RevisionAtTime> {
         self.query("revision", None)
@@ -202,6 +208,12 @@ impl Keyspace {
         shard: u32,
         options: &BackupOptions,
     ) -> Result<Incoming, AttemptError> {
+        self.client
+            .open_sections(endpoint, &self.backup_path(shard, options), options.known_segments.clone())
+            .await
+    }
+
+    fn backup_path(&self, shard: u32, options: &BackupOptions) -> String {
         let mut path = format!("{}/backup?shard={shard}", self.path());
         if options.format > 1 {
             path += &format!("&format={}", options.format);
@@ -209,6 +221,48 @@ impl Keyspace {
         if options.is_eventual {
             path += "&read=eventual";
         }
+        path
+    }
+
+    /// Asks whether the keyspace has had a transaction across shards, so that its backup needs a cut.
+    pub fn needs_cut(&self) -> ReadCall<CutNeed> {
+        self.query("cut", None)
+    }
+
+    /// Takes a cut for a backup. A node keeps its part for a minute after its last use.
+    pub fn take_cut(&self) -> WriteCall<BackupCut> {
+        self.client.administer(self.unkeyed(Class::Write, Method::POST, "cut")).repeatable()
+    }
+
+    /// Makes the responding node keep its part of a cut for another minute.
+    pub fn keep_cut(&self, cut: u64) -> WriteCall<KeptCut> {
+        self.client
+            .administer(self.unkeyed(Class::Write, Method::PUT, "cut"))
+            .parameter("cut", cut.to_string())
+            .repeatable()
+    }
+
+    /// Makes the responding node drop its part of a cut.
+    pub fn release_cut(&self, cut: u64) -> WriteCall<KeptCut> {
+        self.client
+            .administer(self.unkeyed(Class::Write, Method::DELETE, "cut"))
+            .parameter("cut", cut.to_string())
+            .repeatable()
+    }
+
+    /// Like [`Keyspace::back_up_with`], from the node that keeps the shard for a cut.
+    ///
+    /// # Errors
+    /// The failure of the single attempt.
+    pub async fn back_up_cut(
+        &self,
+        endpoint: &Endpoint,
+        cut: &BackupCut,
+        shard: u32,
+        options: &BackupOptions,
+    ) -> Result<Incoming, AttemptError> {
+        let index = cut.shards.get(shard as usize).map_or(0, |copy| copy.index);
+        let path = format!("{}&cut={}&index={index}", self.backup_path(shard, options), cut.cut);
         self.client.open_sections(endpoint, &path, options.known_segments.clone()).await
     }
 

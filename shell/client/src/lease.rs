@@ -1,32 +1,30 @@
 //! Leases and locks: a background task keeps each alive until it is released or dropped. They need the runtime that
 //! they were created on.
 
-use std::{
-    fmt,
-    future::IntoFuture,
-    pin::Pin,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{fmt, future::IntoFuture, pin::Pin, time::Duration};
 
-use tokio::task::AbortHandle;
+use tokio::{sync::watch, task::AbortHandle};
 
 use crate::{
-    Code, Error, Keyspace,
+    Applied, Code, Error, Keyspace, Read,
     api::{
         leases::{LeaseGrant, LeaseId},
-        locks::LockAcquire,
+        locks::{LockAcquire, LockGrant},
     },
-    client::lock,
     outgoing::Class,
     policy::call::WAIT_MIN,
+    watch::AbortOnDrop,
 };
 
 /// Percentage of a lease's time that its holder does not rely on, since clocks differ in speed.
 const MARGIN_PERCENT: u32 = 2;
 /// Longest wait for a lock at one node. If that node fails, the call continues at another, and keeps its place in
 /// the queue.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Limit on the estimated time for taking a free lock. The request spends that time waiting if the lock is held.
+const FIRST_TRY_MAX: Duration = Duration::from_secs(1);
+/// Longest time between a holder's checks that the lock is still its own.
+const CHECK_EVERY_MAX: Duration = Duration::from_secs(1);
 
 /// A lease. Keys that are put with it exist as long as it does. It is kept alive until it is revoked or dropped. If
 /// the process dies, it expires.
@@ -36,8 +34,8 @@ pub struct Lease {
     id: LeaseId,
     id_text: String,
     ttl: Duration,
-    /// Guaranteed end of the lease on the client's time scale; zero once it is known to have ended.
-    lives_until: Arc<Mutex<Duration>>,
+    /// Guaranteed end of the lease on the client's time scale; `None` for good once it or its lock has ended.
+    lives_until: watch::Sender<Option<Duration>>,
     keeper: AbortHandle,
 }
 
@@ -54,8 +52,8 @@ impl Lease {
         };
         let sent_at = keyspace.client.now();
         let id = keyspace.grant_lease(&grant).await?.id;
-        let lives_until = Arc::new(Mutex::new(sent_at + surely(ttl)));
-        let keeper = tokio::spawn(keep(keyspace.clone(), id, ttl, Arc::clone(&lives_until))).abort_handle();
+        let lives_until = watch::Sender::new(Some(sent_at + surely(ttl)));
+        let keeper = tokio::spawn(keep(keyspace.clone(), id, ttl, lives_until.clone())).abort_handle();
         Ok(Lease { keyspace: keyspace.clone(), id, id_text: id.to_string(), ttl, lives_until, keeper })
     }
 
@@ -66,7 +64,7 @@ impl Lease {
 
     /// Time for which the lease certainly still exists; zero if it may have ended.
     pub fn left(&self) -> Duration {
-        lock(&self.lives_until).saturating_sub(self.keyspace.client.now())
+        self.lives_until.borrow().unwrap_or_default().saturating_sub(self.keyspace.client.now())
     }
 
     /// Ends the lease, and removes its keys.
@@ -74,9 +72,17 @@ impl Lease {
     /// # Errors
     /// [`Code::LeaseNotFound`] if it had already ended. After any other error it expires by itself.
     pub async fn revoke(self) -> Result<(), Error> {
+        self.end().await.map(drop)
+    }
+
+    /// Revokes the lease, and returns the number of its keys.
+    async fn end(self) -> Result<u64, Error> {
         self.keeper.abort();
         let revoked = self.keyspace.revoke_lease(self.id);
-        revoked.deadline(self.ttl.min(self.keyspace.client.settings().deadline)).await.map(drop)
+        revoked
+            .deadline(self.ttl.min(self.keyspace.client.settings().deadline))
+            .await
+            .map(|revoked| revoked.keys)
     }
 }
 
@@ -92,35 +98,51 @@ fn surely(time: Duration) -> Duration {
 
 /// Renews a lease three times in its time to live. It continues even after that time seems to have passed, since
 /// the lease still exists if a node accepts the renewal.
-async fn keep(keyspace: Keyspace, id: LeaseId, ttl: Duration, lives_until: Arc<Mutex<Duration>>) {
+async fn keep(keyspace: Keyspace, id: LeaseId, ttl: Duration, lives_until: watch::Sender<Option<Duration>>) {
     let mut pause = ttl / 3;
     loop {
         tokio::time::sleep(pause).await;
         let sent_at = keyspace.client.now();
-        let patience = lock(&lives_until).saturating_sub(sent_at).max(ttl / 3);
+        let Some(until) = *lives_until.borrow() else { return };
+        let patience = until.saturating_sub(sent_at).max(ttl / 3);
         let mut renewal = keyspace.renew_lease(id);
         let outgoing = &mut renewal.outgoing;
         (outgoing.class, outgoing.repeatable, outgoing.patience) = (Class::Keep, true, Some(patience / 2));
         match renewal.deadline(patience).await {
             Ok(renewed) => {
                 let remaining = Duration::from_millis(renewed.remaining_ms);
-                let mut until = lock(&lives_until);
-                *until = (*until).max(sent_at + surely(remaining));
+                lives_until.send_modify(|end| *end = end.map(|end| end.max(sent_at + surely(remaining))));
                 pause = ttl / 3;
             }
             Err(error) if error.code() == Code::LeaseNotFound => {
-                *lock(&lives_until) = Duration::ZERO;
+                lives_until.send_replace(None);
                 tracing::warn!(target: "quorate", lease = %id, "a lease ended");
                 return;
             }
             Err(error) => {
                 tracing::warn!(target: "quorate", lease = %id, %error, "a lease was not renewed");
-                if error.is_denial() && *lock(&lives_until) <= keyspace.client.now() {
+                if error.is_denial() && until <= keyspace.client.now() {
                     return;
                 }
                 // A denied renewal is not repeated before the next one is due.
                 pause = if error.is_denial() { ttl / 3 } else { ttl / 20 };
             }
+        }
+    }
+}
+
+/// Reads a lock until it has another holder or none. A deletion of the holder's key leaves the lease alive, so the
+/// renewals do not notice it.
+async fn check_holder(request: LockRequest, token: u64, lives_until: watch::Sender<Option<Duration>>) {
+    while lives_until.borrow().is_some() {
+        tokio::time::sleep(CHECK_EVERY_MAX.min(request.ttl / 3)).await;
+        match request.keyspace.leader(&request.name, None).read(Read::Strong).await {
+            Ok(state) if state.holder.as_ref().is_none_or(|holder| holder.token != token) => {
+                lives_until.send_replace(None);
+            }
+            // Taking a lock needs only the permission to write.
+            Err(error) if error.is_denial() => return,
+            Ok(_) | Err(_) => {}
         }
     }
 }
@@ -133,12 +155,14 @@ pub struct LockRequest {
     name: String,
     ttl: Duration,
     wait: Duration,
+    /// The value of an election's candidate.
+    pub(crate) value_base64: Option<String>,
 }
 
 impl LockRequest {
     pub(crate) fn new(keyspace: Keyspace, name: &str) -> LockRequest {
         let (ttl, wait) = (Duration::from_secs(10), Duration::from_secs(60));
-        LockRequest { keyspace, name: name.to_owned(), ttl, wait }
+        LockRequest { keyspace, name: name.to_owned(), ttl, wait, value_base64: None }
     }
 
     /// Sets how long the lock stays held after its holder has disappeared. The default is 10 s.
@@ -146,40 +170,59 @@ impl LockRequest {
         LockRequest { ttl, ..self }
     }
 
-    /// Sets how long to wait for the lock. The default is 60 s.
+    /// Sets how long to wait for other holders. The default is 60 s. A free lock is acquired even with zero.
     pub fn wait(self, wait: Duration) -> LockRequest {
         LockRequest { wait, ..self }
     }
 
     async fn acquire(self) -> Result<Lock, Error> {
-        let client = &self.keyspace.client;
-        let until = client.now() + self.wait;
+        let began = self.keyspace.client.now();
         let lease = Lease::grant(&self.keyspace, self.ttl, Some(&self.name)).await?;
-        let request = LockAcquire { lease: Some(lease.id), keep_place: true, ..LockAcquire::default() };
+        match self.wait_for_turn(lease.id, began).await {
+            Ok(LockGrant { token, fence, .. }) => {
+                let keyspace = self.keyspace.fenced(&fence)?;
+                let checks = tokio::spawn(check_holder(self, token, lease.lives_until.clone()));
+                Ok(Lock { keyspace, token, lease, _checks: AbortOnDrop(checks.abort_handle()) })
+            }
+            Err(error) => {
+                // A call that fails must not keep its place. If revoking the lease fails too, it expires.
+                drop(lease.revoke().await);
+                Err(error)
+            }
+        }
+    }
+
+    /// A request has one time limit for the network, the write and the wait, so a timeout does not show that the lock
+    /// is held. After the wait, the call thus continues until it has seen another holder, within the client's deadline.
+    async fn wait_for_turn(&self, lease: LeaseId, began: Duration) -> Result<LockGrant, Error> {
+        let client = &self.keyspace.client;
+        let until = began.saturating_add(self.wait);
+        let deadline = until.saturating_add(client.settings().deadline);
+        // Taking a free lock is one write, like the grant.
+        let mut least = FIRST_TRY_MAX.min(WAIT_MIN + (client.now() - began) * 2);
+        let value_base64 = self.value_base64.clone();
+        let request =
+            LockAcquire { lease: Some(lease), keep_place: true, value_base64, ..LockAcquire::default() };
         loop {
             let mut acquired = self.keyspace.acquire_lock(&self.name, &request).repeatable();
             acquired.outgoing.patience = Some(WAIT_MAX);
-            let left = until.saturating_sub(client.now()).min(WAIT_MAX);
-            match acquired.deadline(left).await {
-                Ok(grant) => {
-                    return Ok(Lock {
-                        keyspace: self.keyspace.fenced(&grant.fence)?,
-                        token: grant.token,
-                        lease,
-                    });
-                }
-                // Each attempt has its own deadline, but keeps the place in the queue.
-                Err(error) if error.code() == Code::DeadlineExceeded && client.now() + WAIT_MIN < until => {}
-                Err(error) => {
-                    if error.code() == Code::DeadlineExceeded {
-                        // The call does not time out before its deadline.
-                        tokio::time::sleep(until.saturating_sub(client.now())).await;
-                    }
-                    // A call that fails must not keep its place. If revoking the lease fails too, it expires.
-                    drop(lease.revoke().await);
-                    return Err(error);
-                }
+            // Each request has its own deadline, but keeps the place in the queue.
+            let error =
+                match acquired.deadline(until.saturating_sub(client.now()).max(least).min(WAIT_MAX)).await {
+                    Err(error) if error.code() == Code::DeadlineExceeded => error,
+                    result => return result,
+                };
+            if client.now() + WAIT_MIN < until {
+                continue;
             }
+            let left = deadline.saturating_sub(client.now());
+            let state = self.keyspace.leader(&self.name, None).read(Read::Strong).deadline(left).await;
+            if !state.is_ok_and(|state| state.holder.is_none_or(|holder| holder.lease == lease)) {
+                // The call does not time out before the end of its wait.
+                tokio::time::sleep(until.saturating_sub(client.now())).await;
+                return Err(error);
+            }
+            least = WAIT_MAX.min(least * 2);
         }
     }
 }
@@ -202,6 +245,7 @@ pub struct Lock {
     keyspace: Keyspace,
     token: u64,
     lease: Lease,
+    _checks: AbortOnDrop,
 }
 
 impl Lock {
@@ -220,12 +264,32 @@ impl Lock {
         self.lease.left()
     }
 
+    /// Waits until the lock is lost or may be lost, for any reason. Use it in a `select!` beside the work.
+    pub async fn lost(&self) {
+        let mut renewals = self.lease.lives_until.subscribe();
+        while !self.left().is_zero() {
+            let _ = tokio::time::timeout(self.left(), renewals.changed()).await;
+        }
+    }
+
+    pub(crate) fn lease_id(&self) -> LeaseId {
+        self.lease.id
+    }
+
     /// Releases the lock.
     ///
     /// # Errors
     /// [`Code::LeaseNotFound`] if it was lost before.
     pub async fn release(self) -> Result<(), Error> {
-        self.lease.revoke().await
+        let was_lost = self.lease.lives_until.borrow().is_none();
+        let keys = self.lease.end().await;
+        // The holder's key is the only key of the lease.
+        if was_lost || keys? == 0 {
+            let detail = "the lock was lost before its release: its lease ended, or its key was deleted";
+            let next_step = "acquire the lock again, and check the work that was not fenced";
+            return Err(Error::new(Code::LeaseNotFound, Applied::NotApplied, detail, next_step));
+        }
+        Ok(())
     }
 }
 

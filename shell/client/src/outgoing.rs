@@ -52,6 +52,8 @@ pub(crate) struct Outgoing {
     pub deadline: Option<Duration>,
     pub patience: Option<Duration>,
     pub idempotency_key: Option<String>,
+    /// Whether the client made the idempotency key, so that the caller does not rely on it.
+    pub is_key_automatic: bool,
     /// Whether a change without an idempotency key has the same effect if it is repeated.
     pub repeatable: bool,
     /// Whether the change must not be a part of a batch.
@@ -77,6 +79,7 @@ impl Outgoing {
             deadline: None,
             patience: None,
             idempotency_key: None,
+            is_key_automatic: false,
             repeatable: false,
             alone: false,
             absent_is_answer: false,
@@ -99,8 +102,13 @@ impl Outgoing {
 
     /// Sets a query parameter, and replaces an earlier value.
     pub fn ask(&mut self, name: &'static str, value: impl AsRef<[u8]>) {
-        self.query.retain(|(other, _)| *other != name);
+        self.omit(name);
         self.query.push((name, encode(value.as_ref())));
+    }
+
+    /// Removes a query parameter.
+    pub fn omit(&mut self, name: &str) {
+        self.query.retain(|(other, _)| *other != name);
     }
 
     /// Extends each attempt, and the default deadline, by the time for which the node waits for records.

@@ -1,4 +1,4 @@
-//! Transactions: compares and operations over many keys of a keyspace, applied at one revision or not at all.
+//! Transactions: compares and operations over many keys of a keyspace, applied at one instant or not at all.
 //!
 //! ```no_run
 //! use quorate::txn;
@@ -11,6 +11,8 @@
 //! # Ok(()) }
 //! ```
 
+use std::time::Duration;
+
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use serde::Deserialize;
@@ -21,8 +23,8 @@ use crate::{
     api::{
         binary::in_base64,
         txn::{
-            GroupPartition, NumberOrText, Relation, TxnDelete, TxnGet, TxnIncrement, TxnPut, TxnRange,
-            v2::{CompareTarget, Txn, TxnCommitOffset, TxnCompare, TxnOp},
+            GroupPartition, NumberOrText, Relation, TxnDelete, TxnGet, TxnIncrement, TxnRange,
+            v3::{CompareTarget, Txn, TxnCommitOffset, TxnCompare, TxnOp, TxnPut},
         },
     },
     streams::{Batch, NewRecord, Position},
@@ -64,6 +66,11 @@ pub fn absent(key: impl AsRef<[u8]>) -> Compare {
     compare(key, CompareTarget::Version, Relation::Equal, 0)
 }
 
+/// No key exists from `start` up to `end`. An empty `end` is no limit.
+pub(crate) fn empty_range(start: &[u8], end: &[u8]) -> Compare {
+    Compare(TxnCompare { range_end_base64: encoded(end), ..absent(start).0 })
+}
+
 /// The key's last change has this revision; 0: the key does not exist.
 pub fn unchanged(key: impl AsRef<[u8]>, revision: u64) -> Compare {
     compare(key, CompareTarget::ModRevision, Relation::Equal, revision)
@@ -99,11 +106,18 @@ pub fn committed_offset(group: &str, stream: &str, partition: u32, next: u64) ->
 
 /// Sets a key.
 pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Operation {
-    Operation(TxnOp::Put(TxnPut {
-        key_base64: encoded(key),
-        value_base64: encoded(value),
-        ..TxnPut::default()
-    }))
+    put_with(key.as_ref(), value.as_ref(), None)
+}
+
+/// Sets a key, which expires after `ttl` unless a later put replaces it.
+pub fn put_for(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) -> Operation {
+    put_with(key.as_ref(), value.as_ref(), Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)))
+}
+
+fn put_with(key: &[u8], value: &[u8], ttl_ms: Option<u64>) -> Operation {
+    let mut put = TxnPut::default();
+    (put.key_base64, put.value_base64, put.ttl_ms) = (encoded(key), encoded(value), ttl_ms);
+    Operation(TxnOp::Put(put))
 }
 
 /// Adds to the decimal number in a key. A key that does not exist counts as 0.
@@ -180,8 +194,10 @@ pub(crate) fn document(
 pub struct Transacted {
     /// Whether the conditions held, so that `then` ran instead of `otherwise`.
     pub succeeded: bool,
-    /// The revision of its changes, or of its reads.
+    /// The revision of its changes, or of its reads. With keys in several shards, it is a placeholder.
     pub revision: u64,
+    /// For each operation in `done` that changed a key: that key's new revision, also with several shards.
+    pub mod_revisions: Vec<Option<u64>>,
     /// Results of the branch that ran, one for each operation, in order.
     pub done: Vec<Done>,
     /// Whether a [`list`], at any level, has more keys than it returned.
@@ -204,8 +220,16 @@ impl TryFrom<TransactedBody> for Transacted {
     fn try_from(body: TransactedBody) -> Result<Transacted, serde_json::Error> {
         let TransactedBody { succeeded, revision, responses, receipt } = body;
         let (done, is_truncated) = (Vec::deserialize(&responses)?, is_truncated(&responses));
-        Ok(Transacted { succeeded, revision, done, is_truncated, receipt })
+        let results = responses.as_array().into_iter().flatten();
+        let mod_revisions = results.map(|result| mod_revision(result, receipt.revision)).collect();
+        Ok(Transacted { succeeded, revision, mod_revisions, done, is_truncated, receipt })
     }
+}
+
+/// Nodes of earlier releases send only the revision of the whole transaction.
+fn mod_revision(result: &Value, of_transaction: Option<u64>) -> Option<u64> {
+    let write = ["put", "increment", "delete"].into_iter().find_map(|name| result.get(name))?;
+    write["mod_revision"].as_u64().or(of_transaction).filter(|_| write["deleted"] != 0)
 }
 
 fn is_truncated(responses: &Value) -> bool {

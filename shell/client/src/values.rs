@@ -181,7 +181,7 @@ fn scored(answer: &Answer) -> Result<Valued<f64>, String> {
 /// The result of a read; `absent` if the key does not exist.
 fn found<T>(answer: &Answer, absent: T, parse: fn(&Value) -> Option<T>) -> Result<Valued<T>, String> {
     if let Answer::Absent(receipt) = answer {
-        let receipt = receipt.clone().ok_or("a missing key without a receipt")?;
+        let receipt = *receipt.clone().ok_or("a missing key without a receipt")?;
         return Ok(Valued { value: absent, revision: 0, receipt });
     }
     let ValueAnswer { part, mod_revision, receipt, .. } = answers::json(answer)?;

@@ -47,6 +47,7 @@ pub struct WatchRequest {
     client: Client,
     outgoing: Outgoing,
     from: Option<u64>,
+    after: Option<String>,
     patience: Duration,
     /// Notified when the node that serves the watch is found to be behind.
     pub(crate) leave: Arc<Notify>,
@@ -58,13 +59,26 @@ impl WatchRequest {
         outgoing.ask(keys, bytes);
         outgoing.patience = Some(BEGIN_MAX);
         let leave = Arc::new(Notify::new());
-        WatchRequest { client: keyspace.client.clone(), outgoing, from: None, patience: PATIENCE, leave }
+        WatchRequest {
+            client: keyspace.client.clone(),
+            outgoing,
+            from: None,
+            after: None,
+            patience: PATIENCE,
+            leave,
+        }
     }
 
     /// Begins at this revision, which can be in the past as long as the history is available. By default a watch
     /// begins after everything that this client has seen.
     pub fn from_revision(self, revision: u64) -> WatchRequest {
-        WatchRequest { from: Some(revision), ..self }
+        WatchRequest { from: Some(revision), after: None, ..self }
+    }
+
+    /// Begins after the position of a [page](crate::Page) or of another [watch](Watch::position), or with `"now"` at the
+    /// present. The watch then merges all shards. Their changes have no order among each other.
+    pub fn after(self, position: &str) -> WatchRequest {
+        WatchRequest { from: None, after: Some(position.to_owned()), ..self }
     }
 
     /// Adds the previous version to each event.
@@ -73,7 +87,7 @@ impl WatchRequest {
         self
     }
 
-    /// Selects the shard, which is required for a prefix in a keyspace with several.
+    /// Selects one shard. With several shards, a prefix needs this or a [position](WatchRequest::after).
     pub fn shard(mut self, shard: u32) -> WatchRequest {
         self.outgoing.ask("shard", shard.to_string());
         self
@@ -98,30 +112,47 @@ impl WatchRequest {
     ) -> Result<Incoming, AttemptError> {
         let mut outgoing = self.outgoing.clone();
         outgoing.ask("for_ms", duration.as_millis().to_string());
-        if let Some(from) = self.from {
-            outgoing.ask("from_revision", from.to_string());
-        }
+        set_start(&mut outgoing, self.after.as_deref(), self.from);
         let headers = self.client.headers(self.client.trace());
         self.client.transport().open(endpoint, &outgoing.address(), &headers, wait).await
     }
 
     async fn begin(self) -> Result<Watch, Error> {
-        let WatchRequest { client, outgoing, from, patience, leave } = self;
+        let WatchRequest { client, outgoing, from, after, patience, leave } = self;
         let (notifications, mut heard) = mpsc::channel(WAITING_MAX);
+        let from = from.or_else(|| after.as_ref()?.parse::<u64>().ok()?.checked_add(1));
         let follow = Follow::new(client.now(), from, patience, client.settings().backoff);
         let degraded = Arc::default();
-        let listener =
-            Listener { client, outgoing, follow, leave, notifications, degraded: Arc::clone(&degraded) };
+        let listener = Listener {
+            client,
+            outgoing,
+            follow,
+            after,
+            leave,
+            notifications,
+            degraded: Arc::clone(&degraded),
+        };
         let task = AbortOnDrop(tokio::spawn(listener.run()).abort_handle());
         match heard.recv().await {
-            Some(Ok(Notification::Started { next, receipt })) => {
-                Ok(Watch { heard, next, receipt, degraded, _task: task, over: false })
+            Some(Ok((Notification::Started { next, receipt }, position))) => {
+                Ok(Watch { heard, next, position, receipt, degraded, _task: task, over: false })
             }
             Some(Err(error)) => Err(error),
             _ => Err(Error::misread(Applied::NotApplied, "a watch that does not say where it begins")),
         }
     }
 }
+
+fn set_start(outgoing: &mut Outgoing, after: Option<&str>, from: Option<u64>) {
+    match (after, from) {
+        (Some(position), _) => outgoing.ask("after", position),
+        (None, Some(from)) => outgoing.ask("from_revision", from.to_string()),
+        (None, None) => {}
+    }
+}
+
+/// A notification with the position after it, or the error that ends the watch.
+type WatchMessage = Result<(Notification<Value>, String), Error>;
 
 impl IntoFuture for WatchRequest {
     type Output = Result<Watch, Error>;
@@ -141,7 +172,8 @@ impl IntoFuture for WatchRequest {
 /// not include it yet, unless it is strong.
 #[derive(Debug)]
 pub struct Watch {
-    heard: mpsc::Receiver<Result<Notification<Value>, Error>>,
+    heard: mpsc::Receiver<WatchMessage>,
+    position: String,
     next: u64,
     receipt: Option<Box<Receipt>>,
     degraded: Arc<Mutex<Option<Degraded>>>,
@@ -167,7 +199,13 @@ impl Watch {
         }
     }
 
-    /// The next revision: everything before it was delivered. Store it to continue [from
+    /// The position up to which everything was delivered. Store it to continue [after](WatchRequest::after) it in
+    /// another process.
+    pub fn position(&self) -> &str {
+        &self.position
+    }
+
+    /// The next revision of a single shard: everything before it was delivered. Store it to continue [from
     /// there](WatchRequest::from_revision) in another process.
     pub fn next_revision(&self) -> u64 {
         self.next
@@ -202,7 +240,12 @@ impl Watch {
         if self.over {
             return Poll::Ready(None);
         }
-        let notification = ready!(self.heard.poll_recv(context));
+        let notification = ready!(self.heard.poll_recv(context)).map(|message| {
+            message.map(|(notification, position)| {
+                self.position = position;
+                notification
+            })
+        });
         match &notification {
             Some(Ok(Notification::Started { next, receipt })) => {
                 (self.next, self.receipt) = (*next, receipt.clone())
@@ -273,22 +316,31 @@ struct Listener {
     client: Client,
     outgoing: Outgoing,
     follow: Follow,
+    /// The position, if the watch began at one.
+    after: Option<String>,
     leave: Arc<Notify>,
     degraded: Arc<Mutex<Option<Degraded>>>,
-    notifications: mpsc::Sender<Result<Notification<Value>, Error>>,
+    notifications: mpsc::Sender<WatchMessage>,
 }
 
 impl Listener {
     async fn run(mut self) {
         while !self.notifications.is_closed() {
-            if let Some(from) = self.follow.next() {
-                self.outgoing.ask("from_revision", from.to_string());
-            }
+            set_start(&mut self.outgoing, self.after.as_deref(), self.follow.next());
             let error = match self.client.open(&self.outgoing).await {
                 Ok((node, body)) => {
                     let error = self.listen(node, body).await;
                     self.client.rest(node, REST);
                     error
+                }
+                // A node of an earlier release can continue a single shard from its revision.
+                Err(error)
+                    if error.is_unknown_parameter("after")
+                        && self.after.as_deref().is_some_and(is_of_one_shard) =>
+                {
+                    self.after = None;
+                    self.outgoing.omit("after");
+                    continue;
                 }
                 Err(error) => error,
             };
@@ -321,6 +373,8 @@ impl Listener {
             }
             while let Some(event) = parser.next_event() {
                 *lock(&self.degraded) = parser.degraded().cloned();
+                // The revisions of several shards have no order. Their node continues exactly after the position.
+                let is_merged = parser.position().is_some_and(|position| position.contains(','));
                 let notification = match event {
                     Event::Problem(problem) => {
                         return self.client.error_of(node, AttemptError::Problem(problem));
@@ -333,21 +387,32 @@ impl Listener {
                         let next = self.follow.next().unwrap_or(from);
                         Notification::Started { next, receipt: serde_json::from_value(receipt).ok() }
                     }
-                    Event::Progress { revision } if self.follow.on_told(revision) => {
+                    Event::Progress { revision } if is_merged || self.follow.on_told(revision) => {
                         Notification::Progress(revision)
                     }
-                    Event::Changes { revision, data } if self.follow.on_told(revision) => {
+                    Event::Changes { revision, data } if is_merged || self.follow.on_told(revision) => {
                         Notification::Change(revision, data)
                     }
                     // The event was already delivered, or is from a newer version.
                     Event::Progress { .. } | Event::Changes { .. } | Event::Unknown => continue,
                 };
-                if self.notifications.send(Ok(notification)).await.is_err() {
+                let position = match self.follow.next() {
+                    Some(next) if !is_merged => next.saturating_sub(1).to_string(),
+                    _ => parser.position().unwrap_or_default().to_owned(),
+                };
+                if let Some(after) = &mut self.after {
+                    after.clone_from(&position);
+                }
+                if self.notifications.send(Ok((notification, position))).await.is_err() {
                     return lost(&client, node, "nobody watches any more");
                 }
             }
         }
     }
+}
+
+fn is_of_one_shard(position: &str) -> bool {
+    position == "now" || position.parse::<u64>().is_ok()
 }
 
 /// Gives the next bytes of a node's stream to the parser.

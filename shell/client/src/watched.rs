@@ -14,17 +14,24 @@ use tokio::sync::Notify;
 use crate::{
     Applied, Error, Keyspace, Read, Version, Watch, WatchRequest,
     client::lock,
+    freshness::{Freshness, LAG_MAX, Probe},
     policy::{Watched, WatchedSettings},
     watch::{AbortOnDrop, Notification},
 };
 
-/// Time after which a watch that has not caught up with a strong read continues at another node. In a busy keyspace
-/// catching up takes a second without any fault.
-const LAG_MAX: Duration = Duration::from_secs(3);
 /// Pause before a watch that failed permanently is started again, in case the keyspace was created again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-type State = Arc<Mutex<Watched<Option<Version>>>>;
+type State = Arc<Mutex<CacheState>>;
+
+#[derive(Debug)]
+struct CacheState {
+    keys: Watched<Option<Version>>,
+    /// The revision of each shard, if the watch merges several. `keys` then follows no revision.
+    shards: Option<Freshness>,
+    /// Start of the last probe of all shards.
+    probed_at: Duration,
+}
 
 /// The keys with a prefix, with a cache that a watch keeps fresh. It is cheap to clone, and clones share the cache.
 ///
@@ -65,7 +72,7 @@ impl WatchedCache {
         prefix: &[u8],
         settings: WatchedSettings,
     ) -> Result<WatchedCache, Error> {
-        let request = keyspace.watch_prefix(prefix);
+        let request = keyspace.watch_prefix(prefix).after("now");
         let leave = Arc::clone(&request.leave);
         let watch = request.clone().await?;
         let state: State = Arc::new(Mutex::new(begun(settings, &watch)));
@@ -121,13 +128,16 @@ impl WatchedCache {
 
     fn kept(&self, key: &[u8]) -> (Option<(Option<Version>, Duration)>, WatchedSettings) {
         let mut state = lock(&self.state);
-        (state.get(self.keyspace.client.now(), key), *state.settings())
+        (state.keys.get(self.keyspace.client.now(), key), *state.keys.settings())
     }
 
     async fn fetch(&self, key: &[u8]) -> Result<Kept, Error> {
         let client = &self.keyspace.client;
-        lock(&self.state).on_read(key);
-        let began = client.now();
+        let began = {
+            let (mut state, now) = (lock(&self.state), client.now());
+            state.keys.track(now, key);
+            now
+        };
         let entry = self.keyspace.get(key).read(Read::Strong).coalesced().await?;
         let revision = entry.receipt.revision;
         let revision =
@@ -137,17 +147,41 @@ impl WatchedCache {
             .value
             .map(|value| Version::new(value, entry.create_revision, entry.mod_revision, entry.version));
         let mut state = lock(&self.state);
-        state.on_answer(began, key, revision, now.clone(), bytes);
-        if state.lag(client.now()) > LAG_MAX {
-            state.on_left();
-            self.leave.notify_waiters();
+        if state.shards.is_some() {
+            state.keys.store(began, key, revision, now.clone(), bytes);
+            if began.saturating_sub(state.probed_at) >= state.keys.settings().age_max / 4 {
+                state.probed_at = began;
+                tokio::spawn(self.clone().probe_shards());
+            }
+        } else {
+            state.keys.on_answer(began, key, revision, now.clone(), bytes);
+            if state.keys.lag(client.now()) > LAG_MAX {
+                state.keys.on_left();
+                self.leave.notify_waiters();
+            }
         }
         Ok(Kept { now, age: client.now() - began, degraded: None })
     }
+
+    /// Makes the keys of all shards fresh. After a failure, each key ages until its own next read.
+    async fn probe_shards(self) {
+        let Ok(probe) = Probe::take(&self.keyspace, &self.prefix).await else { return };
+        let mut state = lock(&self.state);
+        let CacheState { keys, shards: Some(shards), .. } = &mut *state else { return };
+        if shards.leaves_node(self.keyspace.client.now()) {
+            self.leave.notify_waiters();
+        }
+        shards.on_probe(probe);
+        keys.on_proven(shards.as_of());
+    }
 }
 
-fn begun(settings: WatchedSettings, watch: &Watch) -> Watched<Option<Version>> {
-    Watched::new(settings, watch.next_revision() - 1)
+fn begun(settings: WatchedSettings, watch: &Watch) -> CacheState {
+    let revision: Option<u64> = watch.position().parse().ok();
+    let mut shards = Freshness::default();
+    shards.on_position(watch.position());
+    let keys = Watched::new(settings, revision.unwrap_or(0));
+    CacheState { keys, shards: revision.is_none().then_some(shards), probed_at: Duration::ZERO }
 }
 
 /// Applies the watch's events as long as the cache exists. A denial empties the cache, and ends the task.
@@ -155,7 +189,7 @@ async fn keep(request: WatchRequest, mut watch: Watch, state: State) {
     loop {
         let error = match watch.next_notification().await {
             Some(Ok(notification)) => {
-                take(&mut lock(&state), notification);
+                take(&mut lock(&state), notification, &watch);
                 continue;
             }
             Some(Err(error)) => error,
@@ -165,9 +199,9 @@ async fn keep(request: WatchRequest, mut watch: Watch, state: State) {
         if error.is_denial() {
             return empty(&state, &watch);
         }
-        let mut from = error.is_temporary().then(|| watch.next_revision());
+        let mut from = error.is_temporary().then(|| watch.position().to_owned());
         watch = loop {
-            let again = from.map_or(request.clone(), |from| request.clone().from_revision(from));
+            let again = request.clone().after(from.as_deref().unwrap_or("now"));
             match again.await {
                 Ok(watch) => break watch,
                 Err(error) if error.is_temporary() => {}
@@ -187,19 +221,21 @@ async fn keep(request: WatchRequest, mut watch: Watch, state: State) {
 
 fn empty(state: &State, watch: &Watch) {
     let mut state = lock(state);
-    *state = begun(*state.settings(), watch);
+    *state = begun(*state.keys.settings(), watch);
 }
 
-fn take(state: &mut Watched<Option<Version>>, notification: Notification) {
-    match notification {
-        Notification::Started { .. } => {}
-        Notification::Progress(revision) => state.on_told(revision),
-        Notification::Change(_, change) => {
-            for event in change.events {
-                let bytes = event.now.as_ref().map_or(0, |now| now.value.len());
-                state.on_change(&event.key, change.revision, event.now, bytes);
-            }
-            state.on_told(change.revision);
+fn take(state: &mut CacheState, notification: Notification, watch: &Watch) {
+    if let Notification::Change(_, change) = notification {
+        for event in change.events {
+            let bytes = event.now.as_ref().map_or(0, |now| now.value.len());
+            state.keys.on_change(&event.key, change.revision, event.now, bytes);
         }
+    }
+    match &mut state.shards {
+        Some(shards) => {
+            shards.on_position(watch.position());
+            state.keys.on_proven(shards.as_of());
+        }
+        None => state.keys.on_told(watch.next_revision() - 1),
     }
 }

@@ -13,11 +13,13 @@ use crate::{
     access::{RECORD_FACT, entropy, etcd_fact},
     caller::Caller,
     handle::NodeHandle,
+    state::Gateway,
     typed_calls::Scope,
     user_changes,
 };
 
-/// The fact with the end of the last complete backup: milliseconds since the Unix epoch, 8 bytes, little-endian.
+/// The fact with the end of the last complete backup: milliseconds since the Unix epoch, 8 bytes, little-endian. A
+/// further byte follows unless the backup is known to have the cuts that it needs.
 const LAST_BACKUP_FACT: &str = "backup/last";
 
 /// The end of the last complete backup in this node's replica, in milliseconds since the Unix epoch.
@@ -42,6 +44,19 @@ pub fn stopped_etcd_users(
     with_new_secret(decode(users)?).map(Some)
 }
 
+impl Gateway {
+    /// The warning for a last backup without cuts, at a node that has had a transaction across shards.
+    pub fn cut_warning(&self) -> Option<String> {
+        let lacks_cuts =
+            self.view().ok()?.facts().borrow().get(LAST_BACKUP_FACT)?.value.len() > size_of::<u64>();
+        lacks_cuts.then(|| {
+            "the last backup has no cut, so it may have half a transaction across shards; take another with \
+             `quorate backup` of this release"
+                .to_owned()
+        })
+    }
+}
+
 impl NodeHandle {
     /// Checks the permissions for a backup of this node's own copy. A node that is cut off decides by its own copy of
     /// the users for `stale_s`, and appends the audit record once it has a majority again.
@@ -58,11 +73,12 @@ impl NodeHandle {
     }
 
     /// Records that a complete backup has ended now, and returns that time.
-    pub async fn report_backup(&self, time_limit: Duration) -> Result<u64, Problem> {
+    pub async fn report_backup(&self, has_cuts: bool, time_limit: Duration) -> Result<u64, Problem> {
         self.check_admin(&[Need::Cluster(Action::Backup)], "report a backup").await?;
         let known = self.ask_as_server(LAST_BACKUP_FACT, FactOp::Revision, time_limit).await?;
         let now_ms = self.wall_ms();
-        let put = FactOp::Put { value: now_ms.to_le_bytes().to_vec(), revision: known.revision };
+        let value = now_ms.to_le_bytes().into_iter().chain((!has_cuts).then_some(1)).collect();
+        let put = FactOp::Put { value, revision: known.revision };
         match self.ask_as_server(LAST_BACKUP_FACT, put, time_limit).await {
             // After a conflict, the fact has the time of a concurrent report.
             Err(problem) if problem.code != ErrorCode::Conflict => Err(problem),

@@ -49,6 +49,23 @@ impl NodeHandle {
         })
     }
 
+    /// A shard as of the fork with this cut and index: see [`node::Node::forked_shard`].
+    ///
+    /// # Errors
+    /// If the caller may not copy the shard, or this node does not have the fork.
+    pub fn forked<'a>(
+        &'a self,
+        keyspace: &'a str,
+        shard: u32,
+        fork: (u64, u64),
+    ) -> BoxFuture<'a, Result<Box<ShardView>, Problem>> {
+        Box::pin(async move {
+            self.pass().check_own("copy", Need::Copy(keyspace.into())).await?;
+            self.pass().check_not_system("copy", keyspace)?;
+            self.running().link.forked_shard(keyspace.to_owned(), shard, fork).await.map(Box::new)
+        })
+    }
+
     /// The records in this node's checkpoint of a keyspace's first shard.
     ///
     /// # Errors

@@ -51,6 +51,7 @@ fn turns(op: &Op) -> u64 {
         | Op::Lost(_)
         | Op::Superseded { .. }
         | Op::Copies(_)
+        | Op::Backup(_)
         | Op::Replica(_)
         | Op::Provisional(_) => 0,
     }

@@ -9,6 +9,7 @@
 pub mod access;
 mod admission;
 mod backups;
+pub mod bound_clients;
 mod caller;
 mod checkpoint;
 mod cluster_ports;

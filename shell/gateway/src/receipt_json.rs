@@ -32,6 +32,7 @@ pub fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
         pending,
         hint,
         phases_us,
+        shard_numbers,
     } = receipt;
     let mut text = Text(Vec::with_capacity(BYTES));
     text.push("{\"keyspace\":");
@@ -69,6 +70,10 @@ pub fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
     text.push(if *deduplicated { ",\"deduplicated\":true" } else { ",\"deduplicated\":false" });
     if let Some(shards) = shards {
         text.number(",\"shards\":", Some((*shards).into()));
+    }
+    if let Some(numbers) = shard_numbers {
+        text.push(",\"shard_numbers\":");
+        serde_json::to_writer(&mut text.0, numbers).expect("a vector grows");
     }
     if let Some(siblings) = siblings {
         text.number(",\"siblings\":", Some((*siblings).into()));
@@ -188,7 +193,7 @@ mod tests {
                     .map(|(left_ms, clock_drift_percent_max)| ReadLease { left_ms, clock_drift_percent_max }),
                 pending: revision,
                 hint,
-                phases_us: shards.map(|time_us| Box::new(types::Phases([time_us; 7]))),
+                phases_us: shards.map(|time_us| Box::new(types::Phases([time_us; _]))), shard_numbers: shards.map(|last| [last, 0].into()),
             }
         }
     }

@@ -18,6 +18,7 @@ use types::{ClusterId, NodeId, Problem, Timing};
 use crate::{
     access::{AccessCollector, AccessOptions, AccessState, audit::Audit, starting},
     admission::FreeMemory,
+    bound_clients::BoundClients,
     caller::Caller,
     credentials::{Credentials, ExpiryCollector},
     handle::{NodeHandle, RunningNode},
@@ -83,6 +84,7 @@ struct Inner {
     stream_metrics: StreamMetrics,
     body_room: Arc<Semaphore>,
     fetch_budget: FetchBudget,
+    bound_clients: BoundClients,
 }
 
 impl Gateway {
@@ -110,6 +112,7 @@ impl Gateway {
             metrics,
             body_room: Arc::new(Semaphore::new(BODIES_BYTES_MAX as usize)),
             fetch_budget: FetchBudget::default(),
+            bound_clients: BoundClients::default(),
         }))
     }
 
@@ -255,6 +258,11 @@ impl Gateway {
     /// Time since the server started.
     pub fn uptime_ms(&self) -> u64 {
         self.0.started.elapsed().as_millis() as u64
+    }
+
+    /// The clients that a reshard would break.
+    pub fn bound_clients(&self) -> &BoundClients {
+        &self.0.bound_clients
     }
 
     /// The metrics of the process.

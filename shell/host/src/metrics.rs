@@ -16,6 +16,7 @@ mod process;
 mod provisional;
 mod redis;
 mod scrub;
+mod transactions;
 
 use std::{
     collections::BTreeMap,

@@ -68,6 +68,8 @@ pub struct List {
     /// Number of keys on the page at most, 1 to 200.
     #[serde(default = "page")]
     pub limit: u32,
+    /// `position` of the first page, so that all pages show the same state.
+    pub at: Option<String>,
     /// `next` of the previous page.
     pub cursor: Option<String>,
     /// The keyspace. Default: the server's keyspace.
@@ -86,9 +88,11 @@ pub struct Watch {
     pub key: Option<String>,
     /// Watch all keys with this prefix.
     pub prefix: Option<String>,
-    /// The shard, from 0. A prefix needs it if the keyspace has several shards.
+    /// `position` of a list or of the last response, so that no change is missed. Default: changes from now on.
+    pub after: Option<String>,
+    /// Watch only this shard, from 0.
     pub shard: Option<u32>,
-    /// `next_revision` of the last response, so that no change is missed. Default: changes from now on.
+    /// The first revision of a single shard, in place of after.
     pub from_revision: Option<u64>,
     /// Time to wait at most, in milliseconds, 1 to 30000.
     #[serde(default = "patience")]

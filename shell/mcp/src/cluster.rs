@@ -84,7 +84,9 @@ impl Cluster {
                     }
                 }
             }
-            let mut response = json!({"changes": found, "next_revision": next});
+            let position = parser.position();
+            let next = next.filter(|_| position.is_none_or(|position| !position.contains(',')));
+            let mut response = json!({"changes": found, "position": position, "next_revision": next});
             if let Some(state) = parser.degraded().map(notices::of_degraded) {
                 response["warning"] =
                     format!("changes may be missing until a majority is back: the node is {state}").into();

@@ -166,12 +166,18 @@ impl Tools {
         self.within_budget(async {
             let call = self.keys(arguments.keyspace.as_deref()).list(&arguments.prefix).without_values();
             let call = arguments.cursor.as_deref().into_iter().fold(call, ReadCall::after);
+            let call = match &arguments.at {
+                Some(position) => call.at(position),
+                None if arguments.cursor.is_none() => call.snapshot(),
+                None => call,
+            };
             let page = call.limit(arguments.limit.clamp(1, PAGE_MAX)).send().await.map_err(describe_error)?;
             let keys = page.items.iter().map(|item| {
                 let key = text_or_base64(&item.key);
                 json!({"key": key, "revision": item.mod_revision, "value_bytes": item.value_bytes})
             });
-            let mut response = json!({"keys": keys.collect::<Value>(), "next": page.next});
+            let mut response =
+                json!({"keys": keys.collect::<Value>(), "next": page.next, "position": page.position});
             if let Some(warning) = notices::of_read(&page.receipt) {
                 response["warning"] = warning.into();
             }
@@ -181,7 +187,7 @@ impl Tools {
     }
 
     /// Wait until a key, or any key with a prefix, changes. Use this tool instead of reading a key repeatedly. The
-    /// response contains the changes of one or more revisions, or none if the time is over, and next_revision, from
+    /// response contains the changes of one or more revisions, or none if the time is over, and a position, after
     /// which to continue without a gap.
     #[tool(annotations(read_only_hint = true))]
     async fn watch(&self, Parameters(arguments): Parameters<Watch>) -> ToolResult {
@@ -193,8 +199,22 @@ impl Tools {
                 _ => return Err("name either a key or a prefix".to_owned()),
             };
             let watch = arguments.shard.into_iter().fold(watch, quorate::WatchRequest::shard);
-            let watch = arguments.from_revision.into_iter().fold(watch, quorate::WatchRequest::from_revision);
-            self.cluster.changes(&watch, Duration::from_millis(arguments.wait_ms.clamp(1, WAIT_MS_MAX))).await
+            let wait = Duration::from_millis(arguments.wait_ms.clamp(1, WAIT_MS_MAX));
+            let after = match (arguments.from_revision, &arguments.after) {
+                (Some(_), Some(_)) => return Err("name either after or from_revision".to_owned()),
+                (Some(from), None) => return self.cluster.changes(&watch.from_revision(from), wait).await,
+                (None, after) => after.as_deref().unwrap_or("now"),
+            };
+            let changes = self.cluster.changes(&watch.clone().after(after), wait).await;
+            // A node of an earlier release knows only the revisions of one shard.
+            let is_earlier = changes.as_ref().is_err_and(|error| error.contains("unknown parameter"));
+            match after.parse::<u64>() {
+                Ok(revision) if is_earlier => {
+                    self.cluster.changes(&watch.from_revision(revision.saturating_add(1)), wait).await
+                }
+                Err(_) if is_earlier && after == "now" => self.cluster.changes(&watch, wait).await,
+                _ => changes,
+            }
         })
         .await
     }

@@ -21,6 +21,7 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
         term,
         deduplicated,
         shards,
+        shard_numbers,
         siblings,
         read_lease,
         pending,
@@ -63,7 +64,9 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
             "It lacks {pending} of the session's provisional writes, which have no outcome yet."
         ));
     }
-    if let Some(shards) = shards {
+    if let Some(numbers) = shard_numbers {
+        said.push(format!("It took effect at one instant in the shards {numbers:?}."));
+    } else if let Some(shards) = shards {
         said.push(format!("It combines {shards} shards, which were read at different times."));
     }
     if let Some(siblings) = siblings.filter(|siblings| *siblings > 1) {

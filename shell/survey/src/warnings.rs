@@ -1,6 +1,6 @@
 //! The problems that the statuses of the nodes reveal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::{cluster::Warning, status::Status};
 use serde_json::Value;
@@ -29,6 +29,14 @@ pub fn of(statuses: &[&Status]) -> Vec<Warning> {
     };
     let messages = statuses.iter().max_by_key(rank).map(of_placer).unwrap_or_default();
     warnings.extend(messages.into_iter().map(|message| Warning { node: None, keyspace: None, message }));
+    let names =
+        BTreeSet::from_iter(statuses.iter().flat_map(|status| &status.groups).map(|group| &group.keyspace));
+    for (name, _) in names.into_iter().filter_map(|name| types::shard::split_successor(name)) {
+        let message = format!(
+            "keyspace {name} is paused for a reshard; if its command has stopped, run it again, or run `quorate keyspace reshard {name} --cancel`"
+        );
+        warnings.push(Warning { node: None, keyspace: Some(name.to_owned()), message });
+    }
     for (name, state) in provisional::of(statuses.iter().copied()) {
         warnings.extend(state.lines(&name).into_iter().map(|line| Warning {
             node: None,
@@ -62,7 +70,10 @@ fn shared_subject(warning: &Warning) -> Option<&str> {
     let text = warning.message.strip_prefix(&format!("node {}", warning.node?))?;
     match text.starts_with(" suspects ") {
         true => text.split(',').next(),
-        false => text.starts_with(": the change of nodes waits").then_some(text),
+        false => [": the change of nodes waits", ": the last backup"]
+            .iter()
+            .any(|start| text.starts_with(start))
+            .then_some(text),
     }
 }
 

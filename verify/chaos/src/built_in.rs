@@ -2,7 +2,7 @@
 
 use scenario::{Problem, Scenario};
 
-const TEXTS: [(&str, &str); 13] = [
+const TEXTS: [(&str, &str); 14] = [
     ("quiet", include_str!("../scenarios/quiet.toml")),
     ("processes", include_str!("../scenarios/processes.toml")),
     ("partitions", include_str!("../scenarios/partitions.toml")),
@@ -15,6 +15,7 @@ const TEXTS: [(&str, &str); 13] = [
     ("leaderless", include_str!("../scenarios/leaderless.toml")),
     ("contracts", include_str!("../scenarios/contracts.toml")),
     ("redis", include_str!("../scenarios/redis.toml")),
+    ("transfers", include_str!("../scenarios/transfers.toml")),
     ("all", include_str!("../scenarios/all.toml")),
 ];
 

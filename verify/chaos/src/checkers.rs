@@ -23,10 +23,12 @@ pub const CHANGES: &str = "changes";
 pub const OUTCOMES: &str = "outcomes";
 /// Check that no acknowledged write is missing after the last fault.
 pub const WRITES_KEPT: &str = "writes-kept";
+/// Check that every strong read of all accounts finds their total.
+pub const TOTAL: &str = "total";
 
 const FAMILIES: &[Family] = &[
     ("linearizability", &["linearizable", "linearizable-map", "revisions"]),
-    ("transactions", &["read-committed", "snapshot-isolation", "serializable", "strict-serializable"]),
+    ("transactions", &["read-committed", "snapshot-isolation", "serializable", "strict-serializable", TOTAL]),
     ("sessions", &["session", "causal", "causal-convergent"]),
     ("staleness", &["bounded"]),
     ("receipts", &["receipts", "provisional", OUTCOMES]),

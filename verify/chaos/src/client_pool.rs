@@ -26,7 +26,7 @@ use crate::{
     verdict::{self, Case},
     work::{
         self, Client, ClientSettings, EPOCH, Effects, Locks, MovedElements, PRODUCERS, Queues, Registers,
-        Sessions, Streams, Transactions, Watches,
+        Sessions, Streams, Totals, Transactions, Transfers, Watches,
     },
 };
 
@@ -71,6 +71,8 @@ pub struct ClientPool {
     /// Number of the set of lists that the clients use now.
     generation: Arc<AtomicU64>,
     moved: MovedElements,
+    /// The totals of the accounts.
+    pub totals: Totals,
 }
 
 #[derive(Debug)]
@@ -89,6 +91,7 @@ fn name_of(kind: Kind) -> &'static str {
         Kind::Watches => "watches",
         Kind::Streams => "streams",
         Kind::Redis => "queues",
+        Kind::Transfers => Transfers::NAME,
         _ => "registers",
     }
 }
@@ -108,8 +111,8 @@ impl ClientPool {
     pub fn new(context: ClientContext, seed: u64) -> ClientPool {
         let dice = fastrand::Rng::with_seed(seed ^ 0x636c_6965_6e74_7321);
         let (stop, _) = watch::channel(false);
-        let (histories, generation, moved) = Default::default();
-        ClientPool { context, dice, stop, histories, working: JoinSet::new(), generation, moved }
+        let (histories, generation, moved, totals) = Default::default();
+        ClientPool { context, dice, stop, histories, working: JoinSet::new(), generation, moved, totals }
     }
 
     /// Starts the clients for these kinds of operation. `clients` is the number of clients with registers, and
@@ -120,7 +123,7 @@ impl ClientPool {
     pub fn begin(&mut self, kinds: &[Kind], clients: usize) -> Result<(), ChaosError> {
         for kind in kinds {
             let count = match kind {
-                Kind::Registers => clients,
+                Kind::Registers | Kind::Transfers => clients,
                 Kind::Redis => PRODUCERS + clients,
                 Kind::Locks | Kind::Watches => clients.clamp(2, 4),
                 _ => clients.div_ceil(2),
@@ -155,6 +158,9 @@ impl ClientPool {
                     }
                     Kind::Redis => {
                         self.working.spawn(Queues::new(client, Arc::clone(&self.moved)).run());
+                    }
+                    Kind::Transfers => {
+                        self.working.spawn(Transfers::new(client, self.totals.clone()).run());
                     }
                     Kind::Watches => {
                         self.working.spawn(Watches::new(client).run());
@@ -220,6 +226,10 @@ impl ClientPool {
             if let Some(client) = self.client_of(Kind::Streams, process).and_then(Streams::new) {
                 asked.spawn(async move { (number, client.progress(node, within).await) });
             }
+            if let Some(client) = self.client_of(Kind::Transfers, process) {
+                let client = Transfers::new(client, self.totals.clone());
+                asked.spawn(async move { (number, client.progress(node, within).await) });
+            }
             for keyspace in
                 keyspaces(self.context.threads).into_iter().filter(|keyspace| *keyspace != KEYSPACE)
             {
@@ -264,6 +274,9 @@ impl ClientPool {
             reads.spawn(finale::read_keys(client, node, self.register_keys()));
             if let Some(client) = self.client_of(Kind::Streams, process).and_then(Streams::new) {
                 reads.spawn(client.read_all(node));
+            }
+            if let Some(client) = self.client_of(Kind::Transfers, process) {
+                reads.spawn(Transfers::new(client, self.totals.clone()).read_all(node));
             }
             if let Some(client) = self.client_of(Kind::Transactions, process) {
                 reads.spawn(finale::read_lists(client, node, self.list_keys()));
@@ -313,7 +326,7 @@ impl ClientPool {
         let mut cases = Vec::new();
         for (name, history) in &self.histories {
             verdict::finish(&history.recorder).map_err(ChaosError::start)?;
-            let strict = *name == name_of(Kind::Transactions);
+            let strict = [Kind::Transactions, Kind::Transfers].map(name_of).contains(name);
             cases.push(Case {
                 name: (*name).to_owned(),
                 path: history.recorder.path().clone(),

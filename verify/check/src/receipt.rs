@@ -141,6 +141,9 @@ pub struct Receipt {
     /// Number of parts with states of their own, if the response was combined from several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u64>,
+    /// The parts that a transaction involved. They are not checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard_numbers: Option<Vec<u64>>,
     /// Number of concurrent values of the key, in keyspaces that keep them. It is not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub siblings: Option<u64>,

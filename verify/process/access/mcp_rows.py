@@ -55,7 +55,8 @@ def ask(shop: Shop, login: Login | None, method: str, parameters: object) -> Any
 
 def row(tool: str, arguments: str, *needs: Permission, **options: Unpack[Options]) -> Row:
     def send(shop: Shop, login: Login | None) -> Reply:
-        result = ask(shop, login, "tools/call", {"name": tool, "arguments": json.loads(quoted(f"{{{arguments}}}"))})
+        filled = json.loads(shop.fill(quoted(f"{{{arguments}}}")))
+        result = ask(shop, login, "tools/call", {"name": tool, "arguments": filled})
         text = "".join(part["text"] for part in result["content"])
         error = text if result.get("isError") else None
         return Reply(error, ("PERMISSION_DENIED" if login else "UNAUTHENTICATED") in (error or ""), text.encode())
@@ -73,7 +74,7 @@ ROWS = [
     row("read", "key: shop/a", READ_KEY, reads=True),
     row("read_many", "keys: [shop/a, shop/b]", *READ_BOTH, reads=True),
     row("list", "prefix: shop/", READ_RANGE),
-    row("watch", "prefix: shop/, from_revision: 1", READ_RANGE, reads=True),
+    row("watch", "prefix: shop/, after: $start", READ_RANGE, reads=True),
     row("write", "key: shop/a, value: new", WRITE_KEY),
     row("outcome", "id: p-0-0-9f3a2c10b7e4-17", VISIBLE),
     row("differences", "", COPY),

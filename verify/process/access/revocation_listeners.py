@@ -30,7 +30,7 @@ FETCH_WAIT_MS = 30_000
 Source = Callable[[Site, Login, int], Iterator[bytes]]
 
 
-def http_watch(site: Site, login: Login, node: int, query: str = "prefix=shop/") -> Iterator[bytes]:
+def http_watch(site: Site, login: Login, node: int, query: str = "prefix=shop/&after=now") -> Iterator[bytes]:
     with closing(HTTPConnection(*site.cluster.http_address(node))) as connection:
         headers = {"Authorization": f"Bearer {login.token}"}
         connection.request("GET", f"/v1/keyspaces/default/watch?{query}", headers=headers)

@@ -85,6 +85,10 @@ class Shop:
 
     def fill(self, text: str) -> str:
         """Replaces the placeholders in a sample. A JSON string that is only a placeholder becomes a number."""
+        # The positions before and after the first revision in the shard of `KEY`.
+        for placeholder, revision in ("$start", "0"), ("$first", "1"):
+            shards, own = range(self.cluster.shape.shards), self._numbers["$shard"]
+            text = text.replace(placeholder, ",".join(revision if shard == own else "0" for shard in shards))
         for placeholder, number in self._numbers.items():
             text = text.replace(f'"{placeholder}"', str(number)).replace(placeholder, str(number))
         return text

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Backs up and restores a large stream and many keys in bounded memory, rewinds the keys, and changes their shards.
 
-The clusters have one node. The test prints each speed as a ratio to that of `cp` and `sync` of the node's files, and
+Most clusters have one node. The test prints each speed as a ratio to that of `cp` and `sync` of the node's files, and
 does not assert it. It needs the Python client, and five times `--gib` of disk space.
 """
 
@@ -24,6 +24,7 @@ from bulk import memory_mib
 from cluster import wait_until
 from parts import equal
 from redis_keys import send
+from resharding import RESHARD_VERSION
 from rewinds import ALL, key, put_keys
 
 RECORD_BYTES = MIB // 2
@@ -141,7 +142,7 @@ def reshard(options: argparse.Namespace, folder: str, dice: Random) -> str:
         keys = site.keys()
         for old, new, shards in ("default", "wide", 64), ("wide", "narrow", 3):
             site.cli.run(f"backup one.qbk --keyspace {old}")
-            measure(site, f"restore one.qbk --keyspace {old} --as {new} --shards {shards} --drop idempotency-keys")
+            measure(site, f"restore one.qbk --keyspace {old} --as {new} --shards {shards}")
         assert site.keys("narrow") == keys, "the moved keys differ"
         moved = hashlib.sha256()
         for batch in batches:
@@ -150,10 +151,21 @@ def reshard(options: argparse.Namespace, folder: str, dice: Random) -> str:
     return f"{options.keys} keys with {options.gib} GiB move from 1 to 64 to 3 shards"
 
 
+def pause(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The pause of `quorate keyspace reshard`, on three nodes."""
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        put_keys(site, options.keys)
+        reports = [site.cli.json(f"keyspace reshard default --shards {shards}") for shards in (12, 4)]
+        equal(len(site.keys()), options.keys)
+    pauses = (f"{report['pause_seconds']:.1f} s for {report['shards']} shards" for report in reports)
+    return f"{options.keys} keys pause {', and then '.join(pauses)}"
+
+
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--gib", type=float, default=GIB_MIN, help=f"size of the stream [{GIB_MIN}]")
     parser.add_argument("--keys", type=int, default=50_000, help="number of keys [50000]")
 
 
 if __name__ == "__main__":
-    harness.main_of_parts("large", __doc__, {"backup": backup, "rewind": rewind, "reshard": reshard}, add_arguments)
+    PARTS = {part.__name__: part for part in (backup, rewind, reshard, pause)}
+    harness.main_of_parts("large", __doc__, PARTS, add_arguments)

@@ -1,19 +1,23 @@
 """Parts of backups.py: a restore gives a keyspace another number of shards, or another hash."""
 
 import argparse
+import contextlib
 import subprocess
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import harness
+from api_clients import key_path
 from backup_cluster import RECIPIENT, BackupSite, relay_to
 from cluster import wait_until
 from parts import WAIT_S, equal
 from ports import REDIS
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 
+RESHARD_VERSION = 10
 DROP = "--drop idempotency-keys"
 # So many keys reach each of a few shards.
 NAMES = [f"key-{number}" for number in range(32)]
@@ -26,6 +30,31 @@ def revisions(site: BackupSite, keyspace: str) -> dict[str, int]:
 
 def contract(site: BackupSite, keyspace: str) -> Any:
     return site.cluster.admin("GET", f"/v1/keyspaces/{keyspace}")["contract"]
+
+
+def shards_of(site: BackupSite) -> int:
+    return int(contract(site, "default")["shards"])
+
+
+def is_paused(site: BackupSite) -> bool:
+    return b"is paused" in site.cluster.http(site.cluster.root, "GET", key_path("any")).body
+
+
+@contextlib.contextmanager
+def paused(site: BackupSite, shards: int) -> Iterator[subprocess.Popen[str]]:
+    """Runs a slow reshard of `default` until its pause. The end of the block kills the command."""
+    link = relay_to(site.cluster.http_address(site.node))
+    link.delay_s = 0.3
+    cli = site.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
+    with cli.started(f"keyspace reshard default --shards {shards}") as command:
+        wait_until("the keyspace is paused", lambda: is_paused(site), WAIT_S)
+        yield command
+
+
+def kill_in_pause(site: BackupSite, shards: int) -> None:
+    with paused(site, shards):
+        pass
+    assert shards_of(site) != shards, "the reshard was not interrupted"
 
 
 def redis_values(options: argparse.Namespace, folder: str, dice: Random) -> str:
@@ -78,7 +107,7 @@ def growing_numbers(options: argparse.Namespace, folder: str, _dice: Random) -> 
                 highest = max(source.put(name, f"{old} {name}").revision or 0 for name in NAMES + NAMES[:1] * 40)
                 site.cli.run("backup all.qbk")
                 names = f"--keyspace {replication}-{old} --as {replication}-{new}"
-                site.cli.run(f"restore all.qbk {names} --shards {new} {DROP}")
+                site.cli.run(f"restore all.qbk {names} --shards {new}")
                 for name in NAMES:
                     equal(target.get(name).value, f"{old} {name}".encode())
                     revision = target.put(f"{new}-{name}", "x").revision or 0
@@ -101,8 +130,7 @@ def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cli.fails("restore all.qbk --keyspace absent --shards 2", "has no keyspace")
         line = "restore all.qbk --keyspace default --as wide --replace --shards 4"
         drop_all = f"{DROP},leases,streams"
-        for flags in "", "--dry-run", DROP:
-            cli.fails(f"{line} {flags}", "nothing was changed", "1 leased key ({job}/", f"{DROP},leases")
+        cli.run(f"{line} {drop_all} --dry-run")
         equal(site.keys("wide"), {"earlier": b"x"})
         stream = "spread stream" if options.shape.shards > 1 else "stream"
         cli.fails(f"{line} {drop_all}", "without 1 lease", f"without 1 {stream}", "1 shard above the quota", code=0)
@@ -110,13 +138,12 @@ def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cli.run("keyspace alter wide --quota-bytes 80000")
         with site.client().keyspace("wide").lock("{job}") as lock:
             assert lock.token > old_lock.token, (lock.token, old_lock.token)
-        with harness.check("streams"):
-            cli.run(f"restore all.qbk --keyspace default --as streams --shards 3 {DROP},leases")
-            cli.run("stream show orders --keyspace streams")
+        cli.run("restore all.qbk --keyspace default --as streams --shards 3")
+        cli.run("stream show orders --keyspace streams")
         # With one shard, no hash moves a key. A balanced shape already has this hash.
         report = cli.json("restore all.qbk --keyspace default --as same --hash slots")
         equal((report["keys"], report["streams"], contract(site, "same")["hash"]), (2, 1, "slots"))
-    return "data that cannot move is refused or dropped by name, and fencing tokens grow"
+    return "data is dropped only by name, and fencing tokens grow"
 
 
 def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -152,7 +179,7 @@ def releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
                     old.cluster.binary = old.cli.binary = new.cluster.binary
                     old.cluster.start().wait_ready()
                 old.cli.run("backup old.qbk")
-            new.cli.run(f"restore old.qbk --keyspace default --as wide --replace --shards 3 {DROP}")
+            new.cli.run("restore old.qbk --keyspace default --as wide --replace --shards 3")
             equal(send(new, *reads, database=1), saved)
             for name in NAMES:
                 has_remaining_time(new, name, since, database=1)

@@ -1,7 +1,6 @@
 """The page Keys."""
 
 import argparse
-import binascii
 import random
 import urllib.parse
 
@@ -12,7 +11,6 @@ from browser import HTML, Tab, console_of
 from cluster import Cluster
 from fixture import with_users
 
-SLOTS = 16_384
 LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "eventual"}
 
 
@@ -79,12 +77,6 @@ def change(tab: Tab, cluster: Cluster) -> None:
     page, form = tab.page, tab.page.get_by_role("dialog")
     tab.go("keys", key="config")
     press(tab, "Watch")
-    with harness.check("watch") as outcome:
-        assert not page.get_by_role("combobox", name="Shard").count(), "the watch covers only one shard"
-    if outcome.verdict != "passed":
-        shard = binascii.crc_hqx(b"config", 0) % SLOTS * cluster.shape.shards // SLOTS
-        with page.expect_response(lambda response: "/watch?" in response.url and f"shard={shard}" in response.url):
-            page.get_by_role("combobox", name="Shard").select_option(str(shard))
     expect(page.locator(".card", has_text="Live changes").locator(".receipt")).to_be_visible()
     press(tab, "Edit")
     cluster.admin("PUT", key_path("config"), b"theirs")

@@ -20,12 +20,13 @@ class LiftedRefusal:
 
 LIFTED = [
     LiftedRefusal(
-        commit="2b346ad",
+        commit=commit,
         part="manual",
-        check="docs/reference/contracts.md:514",
-        fails_with="revisions of its own\n    |   next: stop the writers, back up, and run quorate restore",
-        reason="a restore can change the number of shards, so the refusal names it as the next step",
-    ),
+        check=f"docs/reference/contracts.md:{line}",
+        fails_with="revisions of its own\n    |   next: run quorate keyspace reshard",
+        reason="a reshard changes the number of shards, so the refusal names it as the next step",
+    )
+    for commit, line in (("2b346ad", 514), ("99f4c56", 531))
 ]
 
 

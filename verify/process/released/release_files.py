@@ -42,16 +42,21 @@ def tree_of(commit: str) -> Path:
 
 
 def build_rust(release: Path, clients: Path) -> dict[str, Path]:
-    """Builds the release's programs with the client in the tree `clients`, and returns each program's binary.
+    """Builds the release's programs with the client in the tree `clients`, and returns each program's binary."""
+    sources = {name: release / "shell/client/examples" / file for name, file in RUST_PROGRAMS.items()}
+    return build_programs(f"{release.name}-{'released' if clients == release else 'today'}", clients, sources)
+
+
+def build_programs(variant: str, clients: Path, sources: dict[str, Path]) -> dict[str, Path]:
+    """Builds those programs whose sources exist, with the client in the tree `clients`.
 
     The package is that of a user: as examples of the client, the programs would also build the server. All such
     packages share today's lock file and one target folder, so their dependencies are compiled once.
     """
-    variant = f"{release.name}-{'released' if clients == release else 'today'}"
     manifest = MANIFEST.format(variant=variant, client=json.dumps(str(clients / "shell/client")))
     binaries = {}
-    for name, file in RUST_PROGRAMS.items():
-        if (source := release / "shell/client/examples" / file).exists():
+    for name, source in sources.items():
+        if source.exists():
             manifest += f'\n[[bin]]\nname = "{name}-{variant}"\npath = {json.dumps(str(source))}\n'
             binaries[name] = CACHE / f"build/debug/{name}-{variant}"
     package = CACHE / variant

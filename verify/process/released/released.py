@@ -41,6 +41,11 @@ def python_readme_today(options: argparse.Namespace, scratch: Path) -> Failures:
     return run_pytest(options, scratch, ROOT, "tests/test_readme.py")
 
 
+def python_older_server(options: argparse.Namespace, scratch: Path) -> Failures:
+    older = argparse.Namespace(**{**vars(options), "binary": options.old})
+    return run_pytest(older, scratch, ROOT, "-k=test_keyspace or test_locks or test_contracts")
+
+
 def run_pytest(options: argparse.Namespace, scratch: Path, clients: Path, tests: str) -> Failures:
     """Runs released tests with the client in the tree `clients`. A skipped test counts as failed."""
     client, report = clients / "clients/python/src", scratch / "report.xml"
@@ -146,6 +151,7 @@ PARTS: dict[str, Callable[[argparse.Namespace, Path], Failures]] = {
     "recipes": recipes,
     "recipes_today": partial(recipes, clients=ROOT),
     "python_readme_today": python_readme_today,
+    "python_older_server": python_older_server,
 }
 
 

@@ -5,12 +5,10 @@ The test needs Kafka's libraries.
 """
 
 import argparse
-import asyncio
 import base64
 import hashlib
 import http.server
 import json
-import logging
 import sys
 import threading
 import urllib.parse
@@ -22,28 +20,21 @@ from typing import Any
 HERE = Path(__file__).resolve().parent
 sys.path[1:1] = [str(HERE.parent / folder) for folder in ("", "kafka_clients", "redis_clients")]
 
-from aiokafka import AIOKafkaProducer
-from aiokafka.errors import PolicyViolationError
-from aiokafka.protocol.produce import ProduceRequest_v8
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import ConfigResource, NewPartitions, OffsetSpec
 
 import harness
-import wire
 from api_clients import Client, key_path
 from cluster import WAIT_S, Cluster, wait_until
 from parts import equal
 from ports import ETCD, KAFKA, REDIS
-from rdkafka import Kafka, checked, refused, result, send
+from rdkafka import Kafka, checked, result, send
 from resp import Connection
 from topology_cluster import FOUNDERS, with_spares
 
 DATA_NODE, SHARDS = 3, 4
 PLACED = "placed"
 PATH = f"/v1/keyspaces/{PLACED}"
-
-# aiokafka logs each refusal with a traceback, also through a future that it never awaits.
-logging.disable(logging.ERROR)
 
 
 def cli(cluster: Cluster, line: str) -> str:
@@ -154,39 +145,17 @@ def kafka_api(cluster: Cluster) -> None:
     equal(result(kafka.admin.delete_records([TopicPartition("spread", 2, 1)])).low_watermark, 1)
 
 
-async def refuse_aiokafka(bootstrap: str) -> None:
-    """If only Produce refused the second record, aiokafka would commit the first."""
-    async with AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id="refused") as producer:
-        await producer.begin_transaction()
-        await producer.send_and_wait("whole", b"half", partition=0)
-        report = await producer.send("spread", b"refused", partition=1)
-        outcomes = await asyncio.gather(report, producer.commit_transaction(), return_exceptions=True)
-        assert all(isinstance(outcome, Exception) for outcome in outcomes), outcomes
-        equal(type(outcomes[1].__cause__), PolicyViolationError)
-
-
-def refused_transactions(cluster: Cluster) -> None:
-    kafka, setting = Kafka(cluster.address(DATA_NODE, KAFKA)), "quorate.spread=false"
-    asyncio.run(asyncio.wait_for(refuse_aiokafka(cluster.address(DATA_NODE, KAFKA)), WAIT_S))
-    producer = kafka.transactional("refused")
-    for accepted in [], [b"half"]:
+def spread_transactions(cluster: Cluster) -> None:
+    kafka = Kafka(cluster.address(DATA_NODE, KAFKA))
+    producer, partitions = kafka.transactional("wide"), [("whole", 0), *(("ledger", at) for at in range(SHARDS))]
+    kafka.create("ledger", SHARDS)
+    for value, end in (b"aborted", producer.abort_transaction), (b"committed", producer.commit_transaction):
         producer.begin_transaction()
-        send(producer, "whole", accepted, partition=0)
-        producer.produce("spread", b"refused", partition=1)
-        with refused("POLICY_VIOLATION"):
-            producer.commit_transaction(WAIT_S)
-        producer.abort_transaction(WAIT_S)
-    assert any(setting in cluster.log(node) for node in FOUNDERS)
-    with wire.Connection(("127.0.0.1", cluster.port(DATA_NODE, KAFKA))) as broker:
-        topics = [("spread", [(1, wire.batch([b"refused"], (0, 0), 0, transactional=True))])]
-        response = broker.ask(ProduceRequest_v8("refused", -1, WAIT_S * 1000, topics))
-    code, *_, message = wire.only_partition(response.topics)
-    assert wire.error_name(code) == "INVALID_RECORD" and setting in message, response
-    producer.begin_transaction()
-    send(producer, "whole", [b"next"], partition=0)
-    producer.commit_transaction(WAIT_S)
-    equal(kafka.values("whole"), [b"next"])
-    equal(kafka.values("spread", 1, {"isolation.level": "read_uncommitted"}), [b"1"] * 2)
+        for topic, at in partitions:
+            send(producer, topic, [value], partition=at)
+        end(WAIT_S)
+    for topic, at in partitions:
+        equal(kafka.values(topic, at), [b"committed"])
 
 
 def append_and_commit(cluster: Cluster, keyspace: str) -> None:
@@ -284,10 +253,8 @@ def backups(cluster: Cluster) -> None:
         call(cluster, "PUT", f"{PATH}/streams/after-{name}", "{}")
         append_and_commit(cluster, PLACED)
     # `default` cannot be deleted, so this restore converts it.
-    line = f"restore {file} --keyspace {PLACED} --as default --replace --shards 1 --hash xxh3 --drop idempotency-keys"
-    refusal = cluster.run(*line.split(), at=[DATA_NODE]).stderr
-    assert "nothing was changed" in refusal and "spread stream" in refusal, refusal
-    cli(cluster, f"{line},streams")
+    cli(cluster, f"restore {file} --keyspace {PLACED} --as default --replace --shards 1 --hash xxh3")
+    equal(orders(cluster, "default"), saved)
     equal(cli(cluster, "get kept").strip(), "value")
     cli(cluster, f"restore {file} --replace")
     equal(cluster.ask(DATA_NODE, "GET", key_path("kept"))[0], 404)
@@ -302,7 +269,7 @@ STEPS: list[Callable[[Cluster], None]] = [
     redis_api,
     etcd_snapshot_with_deadline,
     kafka_api,
-    refused_transactions,
+    spread_transactions,
     capture_order,
     deletion_during_backup,
     backups,

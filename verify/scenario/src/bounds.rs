@@ -102,6 +102,7 @@ pub fn check(scenario: &Scenario) -> Vec<String> {
     found.span("workload.clients", workload.clients, (1, 64));
     found.span("workload.keys", workload.keys, (1, 100_000));
     found.span("workload.keyspaces", workload.keyspaces, (1, 1_000));
+    found.list("workload.shards", workload.shards.as_ref(), (1, 64));
     found.list("workload.stream_shards", workload.stream_shards.as_ref(), (1, 64));
     found.list("workload.value_bytes", workload.value_bytes.as_ref(), (1, 1_048_576));
     found.span("workload.etcd_holders", workload.etcd_holders, (0, 16));

@@ -208,6 +208,8 @@ faults! {
     RemoveFullNode "remove_full_node",
     /// An operator removes a node, and cancels the removal.
     CancelRemoval "cancel_removal",
+    /// A leader fails, or a message is late, between two steps of a transaction across shards.
+    BetweenSteps "between_steps",
 }
 
 impl fmt::Display for Fault {

@@ -98,6 +98,12 @@ pub struct Workload {
     pub value_bytes: Option<Vec<u64>>,
     /// Possible numbers of shards over which the streams are spread. Only the simulator spreads them.
     pub stream_shards: Option<Vec<u64>>,
+    /// Whether the streams use transactions across these shards.
+    pub streams_across: Option<bool>,
+    /// Possible numbers of shards of the keyspace with the transfers.
+    pub shards: Option<Vec<u64>>,
+    /// Whether that keyspace keeps changing between these numbers. Only the simulator changes it.
+    pub reshards: Option<bool>,
     /// Mean pause of a client between two operations.
     pub think_ms: Option<Span>,
     /// Number of keyspaces that are created and deleted during the run.
@@ -161,11 +167,13 @@ pub enum Kind {
     Streams,
     /// Redis' commands and scripts: queues with blocking pops, counters, and keys that expire.
     Redis,
+    /// Transfers between accounts in several shards, and reads of their total.
+    Transfers,
 }
 
 impl Kind {
     /// All kinds of operation.
-    pub const ALL: [Kind; 14] = [
+    pub const ALL: [Kind; 15] = [
         Kind::Registers,
         Kind::Transactions,
         Kind::Sessions,
@@ -180,6 +188,7 @@ impl Kind {
         Kind::Degrade,
         Kind::Streams,
         Kind::Redis,
+        Kind::Transfers,
     ];
 
     /// Returns the kind's name in scenario files.
@@ -199,6 +208,7 @@ impl Kind {
             Kind::Degrade => "degrade",
             Kind::Streams => "streams",
             Kind::Redis => "redis",
+            Kind::Transfers => "transfers",
         }
     }
 }

@@ -10,7 +10,7 @@ about = "Every node sees a majority, and no two see the same one"
 nodes = [3, 5]
 clock_drift_ppm = [10000]
 [workload]
-kinds = ["registers", "transactions", "sessions", "locks", "counters", "watches", "keyspaces", "early_acks", "paxos", "leaderless", "increments", "degrade", "streams", "redis"]
+kinds = ["registers", "transactions", "sessions", "locks", "counters", "watches", "keyspaces", "early_acks", "paxos", "leaderless", "increments", "degrade", "streams", "redis", "transfers"]
 clients = { from = 2, to = 8 }
 keys = { from = 1, to = 6 }
 keyspaces = { from = 2, to = 4 }

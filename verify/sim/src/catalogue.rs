@@ -164,6 +164,40 @@ pub fn search(bug: Planted) -> Search {
         | Planted::OffsetsFromIndexes
         | Planted::StagedOffsetWins
         | Planted::CommittedAtDelivery => Outcomes("streams_late_requests"),
+        Planted::DecideInLaterTerm
+        | Planted::FinishIgnoresIndex
+        | Planted::ReleaseAfterUnknown
+        | Planted::RunningEndsAtDeadline
+        | Planted::RunningReadLast
+        | Planted::DeposedHomeAnswers
+        | Planted::ForgottenBeforeFinished => Outcomes("across_steps"),
+        Planted::FinishChecksQuota
+        | Planted::VotesBeforeRecord
+        | Planted::RefusalSkipsDecide
+        | Planted::CompareNotHeld
+        | Planted::RangeAdmitsInsert
+        | Planted::ReadPassesHold
+        | Planted::CausalPassesHold
+        | Planted::LeaseEndsUnderHold
+        | Planted::GuestOutlivesLease
+        | Planted::CutIgnoresHold
+        | Planted::BackupBeforeMarkers => Outcomes("across_one_node"),
+        Planted::HomeVaries
+        | Planted::FinishOmitsPositions
+        | Planted::EarlyAckMeetsHold
+        | Planted::CutUnconfirmed => Outcomes("across_late_links"),
+        Planted::EveryoneWaits | Planted::RestartLosesPlace => Breach(Promise::Liveness, "across_hot_key"),
+        Planted::RecordInOneShard
+        | Planted::RestoredLeaseIdReused
+        | Planted::LockNotCopied
+        | Planted::SequencesStayBehind
+        | Planted::FrozenShardReads
+        | Planted::TokenFalls
+        | Planted::CancelAfterSwitch => Outcomes("across_reshard_failovers"),
+        Planted::OutboxOvertakes => Outcomes("across_streams_failovers"),
+        Planted::TrimOvertakesReset | Planted::BatchWithoutJoin | Planted::EndOvertakesGuest => {
+            Outcomes("across_streams_late")
+        }
         Planted::AgeByProducer => Outcomes("streams_clocks"),
         Planted::DamageEndsSegment => Outcomes("streams_damage"),
         Planted::ScrubSkipsLastBlock => Breach(Promise::Liveness, "streams_cold_rot"),
@@ -261,7 +295,7 @@ pub struct Detection {
 pub fn options(like: Planted, bug: Option<Planted>, left_out: OmittedInvariants) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
-        let folder = ["degrade", "placement", "redis", "spread", "streams", "threads", "topology"]
+        let folder = ["across", "degrade", "placement", "redis", "spread", "streams", "threads", "topology"]
             .into_iter()
             .find(|folder| name.starts_with(folder))
             .unwrap_or("fast");

@@ -1,8 +1,9 @@
-//! `cargo xtask dist`: the files of a release. They are a tarball, a Debian package with the same files, the Python
-//! client's wheel, and their checksums. Needs `tar`, `gzip`, `dpkg-deb`, `sha256sum` and Python with pip.
+//! `cargo xtask dist`: the files of a release. They are a tarball, a Debian package with the same files, the clients'
+//! packages, and their checksums. Needs `tar`, `gzip`, `dpkg-deb`, `sha256sum`, npm, and Python with pip.
 
 mod bolt;
 pub mod build;
+mod clients;
 mod man;
 
 use std::{
@@ -56,16 +57,15 @@ pub fn run(root: &Path, binary: &Path) -> Result<Vec<PathBuf>, String> {
         write(&tree.join(to), &(script + "\n"), 0o644)?;
     }
     man::write_pages(&tree.join(BINARY), &tree.join("usr/share/man/man1"))?;
-    let tarball = out.join(format!("{name}.tar.gz"));
-    let owned = ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"];
-    output(Command::new("tar").args(owned).arg("-czf").arg(&tarball).arg("-C").arg(&out).arg(&name))?;
+    let tarball = archive(&out, &name, &name)?;
     let bytes = fs::read(binary).map_err(|error| failed(binary, &error))?;
     write(&tree.join("DEBIAN/control"), &control(version, &architecture, newest_libc(&bytes)), 0o644)?;
     install(&root.join("packaging/postinst"), &tree.join("DEBIAN/postinst"), 0o755)?;
     empty_folder(&tree.join("etc/quorate"))?;
     let package = out.join(format!("{name}.deb"));
     output(Command::new("dpkg-deb").args(["--root-owner-group", "-z3", "--build"]).arg(&tree).arg(&package))?;
-    let mut files = vec![tarball, package, wheel(root, &out, version)?];
+    let mut files = vec![tarball, package];
+    files.extend(clients::packages(root, &out, version)?);
     let names = files.iter().filter_map(|file| file.file_name());
     let sums = output(Command::new("sha256sum").args(names).current_dir(&out))?;
     let checksums = out.join("SHA256SUMS");
@@ -74,16 +74,12 @@ pub fn run(root: &Path, binary: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-fn wheel(root: &Path, out: &Path, version: &str) -> Result<PathBuf, String> {
-    let pip = ["-m", "pip", "wheel", "--no-deps", "--wheel-dir"];
-    output(Command::new("python3").args(pip).arg(out).arg(root.join("clients/python")))?;
-    let wheel = out.join(format!("quorate-{version}-py3-none-any.whl"));
-    if !wheel.exists() {
-        return Err(format!(
-            "pip built no wheel of {version}; set that version in clients/python/pyproject.toml"
-        ));
-    }
-    Ok(wheel)
+/// Packs a folder of `out` as `NAME.tar.gz`.
+fn archive(out: &Path, folder: &str, name: &str) -> Result<PathBuf, String> {
+    let tarball = out.join(format!("{name}.tar.gz"));
+    let owned = ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"];
+    output(Command::new("tar").args(owned).arg("-czf").arg(&tarball).arg("-C").arg(out).arg(folder))?;
+    Ok(tarball)
 }
 
 fn control(version: &str, architecture: &str, libc: (u32, u32)) -> String {

@@ -41,5 +41,6 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
 
 fn is_source(file: &SourceFile) -> bool {
     let is_generated = file.path.contains("/generated/");
-    !is_generated && [".rs", ".py", ".sh", ".js", ".ts", ".css"].iter().any(|end| file.path.ends_with(end))
+    !is_generated
+        && [".rs", ".py", ".sh", ".js", ".ts", ".go", ".css"].iter().any(|end| file.path.ends_with(end))
 }

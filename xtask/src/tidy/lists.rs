@@ -32,6 +32,8 @@ const LISTS: [List; 3] = [
             part("shell/api-types/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
             part("clients/python/src/quorate/_receipt.py", "class Receipt:", "    def parse", "\n    *: "),
             part("clients/python/src/quorate/_receipt.py", "return cls(", "", "\n            *="),
+            part("clients/typescript/src/receipt.ts", "interface Receipt {", "\n}", "\n  *: or \n  *?:"),
+            part("clients/go/receipt.go", "type Receipt struct {", "\n}", "json:\"*\" or json:\"*,"),
             part("verify/check/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
             part("docs/reference/http-api.md", "\n## Receipts", "\n## ", "`*`"),
             part("docs/reference/history-format.md", "[`Quorate-Receipt`]", "\n\n", "`*`"),
@@ -54,7 +56,11 @@ const LISTS: [List; 3] = [
     List {
         entry: "the error code",
         source: part("core/types/src/error.rs", "fn name(", "\n    }\n", " => \"*\","),
-        copies: &[part("shell/client/src/error.rs", "\ncodes! {", "\n}", " = \"*\",")],
+        copies: &[
+            part("shell/client/src/error.rs", "\ncodes! {", "\n}", " = \"*\","),
+            part("clients/typescript/src/errors.ts", "export type Code =", ";", "'*'"),
+            part("clients/go/errors.go", "\nconst (", "\n)", " = \"*\""),
+        ],
     },
 ];
 

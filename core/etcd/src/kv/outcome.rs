@@ -18,6 +18,8 @@ pub fn refusal(outcome: &Outcome) -> Option<Refused> {
         | Outcome::Restored { .. }
         | Outcome::Stream { .. }
         | Outcome::StreamTxn { .. }
+        | Outcome::Across { .. }
+        | Outcome::Step { .. }
         | Outcome::Provisional { .. }
         | Outcome::Compacted { ahead: false, already: false, .. }
         | Outcome::Txn(TxnOutcome::Done { .. }) => None,
@@ -65,7 +67,18 @@ pub fn of_read(not_readable: &NotReadable) -> Refused {
 /// The error for an outcome of a lease command; `None` if the command succeeded.
 pub fn of_lease(outcome: &LeaseOutcome) -> Option<Refused> {
     match outcome {
-        LeaseOutcome::Granted { .. } | LeaseOutcome::Ended { .. } | LeaseOutcome::Entered { .. } => None,
+        LeaseOutcome::Granted { .. }
+        | LeaseOutcome::Ended { .. }
+        | LeaseOutcome::Listed { .. }
+        | LeaseOutcome::Entered { .. } => None,
+        LeaseOutcome::HasGuests { id, .. } => Some(Refused::new(
+            Code::Unavailable,
+            format!("quorate: lease {} has keys in other shards, and was not ended; retry", id.0),
+        )),
+        LeaseOutcome::OfExpiry { id, .. } => Some(Refused::new(
+            Code::InvalidArgument,
+            format!("quorate: lease {} is the expiry of a key in another shard; use a granted lease", id.0),
+        )),
         LeaseOutcome::NotFound { .. } => Some(LEASE_NOT_FOUND),
         LeaseOutcome::Exists { .. } => Some(LEASE_EXISTS),
         LeaseOutcome::Forbidden { .. } => Some(PERMISSION_DENIED),

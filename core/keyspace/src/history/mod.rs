@@ -27,12 +27,14 @@ mod marks;
 mod messages;
 mod record;
 mod traces;
+mod unchanged;
 
 pub use at::{NotReadable, at, has_no_version_after};
 pub use compact::{Floor, begin_above, count_records, floor};
 pub use events::{Events, KeyEvent, PageRequest, Revision, Version, events, events_with_heads};
 pub use marks::{MARK_SPAN_MS, MARKS_UNJOINED, RevisionAtTime, count_marks};
 pub use messages::RECLAIM_EVENTS_MAX;
+pub use unchanged::ReadSet;
 
 pub(crate) use at::{
     FoundRow, Record, count_at, find, have_same_value, key_of, load, not_readable, visit_page, walk,

@@ -9,8 +9,8 @@ use super::messages::{
     StopWaitingBody, WaitKind,
 };
 use super::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockHolder, LockWait};
-use crate::KeyRange;
 use crate::codec::{ANSWER, COMMAND, DecodeError, OUTCOME, QUERY, encode, kind, lenient, strict};
+use crate::{KeyRange, streams};
 
 pub(crate) fn encode_command(command: &LeaseCommand) -> Vec<u8> {
     match command {
@@ -22,6 +22,7 @@ pub(crate) fn encode_command(command: &LeaseCommand) -> Vec<u8> {
             let body = GrantToKeysBody { id: id.0, ttl_ms: *ttl_ms, until_ms: *until_ms };
             encode(kind::LEASE_GRANT_TO_KEYS, &body)
         }
+        LeaseCommand::Guest(command) => streams::encode(kind::LEASE_GUEST, command),
         LeaseCommand::Revoke { id } => {
             encode(kind::LEASE_REVOKE, &LeaseBody { id: id.0, ..LeaseBody::default() })
         }
@@ -61,6 +62,7 @@ pub(crate) fn decode_command(kind: u8, body: &[u8]) -> Option<Result<LeaseComman
             let ranges = ranges.into_iter().map(|KeyRangeBody { start, end }| KeyRange { start, end });
             LeaseCommand::RevokeWithin { id: LeaseId(id), ranges: ranges.collect() }
         }),
+        kind::LEASE_GUEST => streams::decode(COMMAND, body).map(LeaseCommand::Guest),
         kind::LEASE_EXPIRE => strict(COMMAND, body)
             .map(|LeaseBody { id, granted, term }| LeaseCommand::Expire { id: LeaseId(id), granted, term }),
         kind::LOCK_ENTER => strict(COMMAND, body).map(|EnterBody { name, lease, value, leaves_gap }| {
@@ -79,6 +81,8 @@ pub(crate) fn encode_query(query: &LeaseQuery) -> Vec<u8> {
     match query {
         LeaseQuery::KeepAlive { id } => encode(kind::LEASE_KEEP_ALIVE, &lease(id)),
         LeaseQuery::Show { id } => encode(kind::LEASE_SHOW, &lease(id)),
+        LeaseQuery::ShowGuest { id, shard } => streams::encode(kind::LEASE_SHOW_GUEST, &(id, shard)),
+        LeaseQuery::Find { shard, ids } => streams::encode(kind::LEASE_FIND, &(shard, ids)),
         LeaseQuery::List { shard, after, limit } => {
             let after = after.map(|after| after.0);
             encode(kind::LEASE_LIST, &ListBody { shard: *shard, after, limit: *limit })
@@ -101,6 +105,10 @@ pub(crate) fn decode_query(kind: u8, body: &[u8]) -> Option<Result<LeaseQuery, D
     let query = match kind {
         kind::LEASE_KEEP_ALIVE => lease(body).map(|id| LeaseQuery::KeepAlive { id }),
         kind::LEASE_SHOW => lease(body).map(|id| LeaseQuery::Show { id }),
+        kind::LEASE_SHOW_GUEST => {
+            streams::decode(QUERY, body).map(|(id, shard)| LeaseQuery::ShowGuest { id, shard })
+        }
+        kind::LEASE_FIND => streams::decode(QUERY, body).map(|(shard, ids)| LeaseQuery::Find { shard, ids }),
         kind::LEASE_LIST => strict(QUERY, body).map(|ListBody { shard, after, limit }| LeaseQuery::List {
             shard,
             after: after.map(LeaseId),
@@ -144,6 +152,13 @@ pub(crate) fn encode_outcome(outcome: &LeaseOutcome) -> Vec<u8> {
         LeaseOutcome::Ambiguous { id, .. } => {
             encode(kind::OUTCOME_LEASE_AMBIGUOUS, &OutcomeBody { id: id.0, ..body })
         }
+        LeaseOutcome::HasGuests { id, guests, .. } => {
+            encode(kind::OUTCOME_LEASE_HAS_GUESTS, &OutcomeBody { id: id.0, guests, ..body })
+        }
+        LeaseOutcome::Listed { .. } => encode(kind::OUTCOME_LEASE_LISTED, &body),
+        LeaseOutcome::OfExpiry { id, .. } => {
+            encode(kind::OUTCOME_LEASE_OF_EXPIRY, &OutcomeBody { id: id.0, ..body })
+        }
         LeaseOutcome::Full { id, .. } => {
             encode(kind::OUTCOME_LEASE_FULL, &OutcomeBody { id: id.map_or(0, |id| id.0), ..body })
         }
@@ -152,15 +167,13 @@ pub(crate) fn encode_outcome(outcome: &LeaseOutcome) -> Vec<u8> {
 
 /// The outcome of this kind; `None` if the kind belongs to another module.
 pub(crate) fn decode_outcome(kind: u8, body: &[u8]) -> Option<Result<LeaseOutcome, DecodeError>> {
-    const KINDS: std::ops::RangeInclusive<u8> = kind::OUTCOME_LEASE_GRANTED..=kind::OUTCOME_LEASE_FULL;
-    if !KINDS.contains(&kind)
-        && kind != kind::OUTCOME_LEASE_FORBIDDEN
-        && kind != kind::OUTCOME_LEASE_AMBIGUOUS
+    if !(kind::OUTCOME_LEASE_HAS_GUESTS..=kind::OUTCOME_LEASE_OF_EXPIRY).contains(&kind)
+        || kind == kind::OUTCOME_FENCED
     {
         return None;
     }
     Some(lenient(OUTCOME, body).map(|body: OutcomeBody| {
-        let OutcomeBody { revision, id, ttl_ms, granted, keys, token, held } = body;
+        let OutcomeBody { revision, id, ttl_ms, granted, keys, token, held, guests } = body;
         let given = (id > 0).then_some(LeaseId(id));
         let id = LeaseId(id);
         match kind {
@@ -171,6 +184,9 @@ pub(crate) fn decode_outcome(kind: u8, body: &[u8]) -> Option<Result<LeaseOutcom
             kind::OUTCOME_LEASE_EXISTS => LeaseOutcome::Exists { revision, id },
             kind::OUTCOME_LEASE_FORBIDDEN => LeaseOutcome::Forbidden { revision, id },
             kind::OUTCOME_LEASE_AMBIGUOUS => LeaseOutcome::Ambiguous { revision, id },
+            kind::OUTCOME_LEASE_HAS_GUESTS => LeaseOutcome::HasGuests { revision, id, guests },
+            kind::OUTCOME_LEASE_LISTED => LeaseOutcome::Listed { revision },
+            kind::OUTCOME_LEASE_OF_EXPIRY => LeaseOutcome::OfExpiry { revision, id },
             _ => LeaseOutcome::Full { revision, id: given },
         }
     }))
@@ -188,17 +204,25 @@ fn record_from_wire(body: RecordBody) -> (LeaseId, LeaseRecord) {
 
 pub(crate) fn encode_answer(answer: &LeaseAnswer) -> Vec<u8> {
     match answer {
-        LeaseAnswer::Lease { revision, id, lease, remaining_ms, keys, also_renewed } => {
+        LeaseAnswer::Lease { revision, id, lease, remaining_ms, keys, guests, also_renewed } => {
             let lease = lease.as_ref().map(|record| record_to_wire(*id, record));
             let (remaining_ms, keys) = (*remaining_ms, keys.clone());
             let also_renewed = also_renewed.iter().map(|(id, record)| record_to_wire(*id, record)).collect();
-            let body =
-                LeaseAnswerBody { revision: *revision, id: id.0, lease, remaining_ms, keys, also_renewed };
+            let body = LeaseAnswerBody {
+                revision: *revision,
+                id: id.0,
+                lease,
+                remaining_ms,
+                keys,
+                guests: *guests,
+                also_renewed,
+            };
             encode(kind::ANSWER_LEASE, &body)
         }
-        LeaseAnswer::List { revision, leases, more } => {
+        LeaseAnswer::List { revision, leases, guests, more } => {
+            let guests = guests.iter().map(|(id, shards)| (id.0, *shards)).collect();
             let leases = leases.iter().map(|(id, record)| record_to_wire(*id, record)).collect();
-            encode(kind::ANSWER_LEASES, &ListAnswerBody { revision: *revision, leases, more: *more })
+            encode(kind::ANSWER_LEASES, &ListAnswerBody { revision: *revision, leases, guests, more: *more })
         }
         LeaseAnswer::Lock { revision, holder, waiters, queued } => {
             let holder = holder.as_ref().map(|holder| HolderBody {
@@ -222,11 +246,13 @@ pub(crate) fn decode_answer(kind: u8, body: &[u8]) -> Option<Result<LeaseAnswer,
             lease: body.lease.map(|record| record_from_wire(record).1),
             remaining_ms: body.remaining_ms,
             keys: body.keys,
+            guests: body.guests,
             also_renewed: body.also_renewed.into_iter().map(record_from_wire).collect(),
         }),
         kind::ANSWER_LEASES => lenient(ANSWER, body).map(|body: ListAnswerBody| LeaseAnswer::List {
             revision: body.revision,
             leases: body.leases.into_iter().map(record_from_wire).collect(),
+            guests: body.guests.into_iter().map(|(id, shards)| (LeaseId(id), shards)).collect(),
             more: body.more,
         }),
         kind::ANSWER_LOCK => lenient(ANSWER, body).map(|body: LockAnswerBody| LeaseAnswer::Lock {

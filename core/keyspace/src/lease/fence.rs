@@ -5,6 +5,7 @@
 
 use std::{fmt, str::FromStr};
 
+use serde::{Deserialize, Serialize};
 use storage::{GroupState, ReadRows, StoreError};
 use types::{GroupId, limits::LOCK_NAME_BYTES_MAX};
 
@@ -12,7 +13,7 @@ use super::queue;
 use crate::command::Outcome;
 
 /// A lock, and the fencing token of its holder. The text form is `NAME:TOKEN`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
     /// The lock.
     pub name: Vec<u8>,

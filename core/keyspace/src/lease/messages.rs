@@ -127,6 +127,8 @@ pub struct OutcomeBody {
     pub token: u64,
     #[prost(bool, tag = "7")]
     pub held: bool,
+    #[prost(uint64, tag = "8")]
+    pub guests: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -159,6 +161,8 @@ pub struct LeaseAnswerBody {
     pub keys: Vec<Vec<u8>>,
     #[prost(message, repeated, tag = "6")]
     pub also_renewed: Vec<RecordBody>,
+    #[prost(uint64, tag = "7")]
+    pub guests: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -169,6 +173,8 @@ pub struct ListAnswerBody {
     pub leases: Vec<RecordBody>,
     #[prost(bool, tag = "3")]
     pub more: bool,
+    #[prost(btree_map = "uint64, uint64", tag = "4")]
+    pub guests: std::collections::BTreeMap<u64, u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

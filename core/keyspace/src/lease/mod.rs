@@ -6,7 +6,7 @@
 //! the **fencing token**.
 //!
 //! Guarantee G-LEASE, of keys: a key is bound to at most one lease, and it exists as long as the lease unless a
-//! client changes it. The entry that ends the lease removes all its keys, at one revision. Guarantee G-FENCE, of
+//! client changes it. The entry that ends the lease removes all its keys, at one instant. Guarantee G-FENCE, of
 //! tokens: the tokens of a lock's successive holders only grow, in the order of the log. A key takes its place in
 //! the queue when it is created, never later, so every later key has a greater token. Of writes: an entry with a
 //! fence changes nothing unless its token is the current holder's.
@@ -22,13 +22,17 @@
 
 mod codec;
 mod fence;
+mod guests;
 mod messages;
+mod names;
 mod queue;
 mod records;
 mod refusal;
 mod run;
 
 pub use fence::Fence;
+pub use guests::{GuestCommand, guest_shards, listed_guests};
+pub use names::{client_lock_name, stored_lock_name, with_stored_name};
 pub use queue::{has_place, lock_changes, lock_key};
 pub use records::{LeaseRecord, count, leases, record};
 pub use refusal::{lease_not_found, refusal};
@@ -38,11 +42,15 @@ pub(crate) use codec::{
     encode_outcome, encode_query,
 };
 pub(crate) use fence::refuse as refuse_fenced;
+pub(crate) use guests::{is_foreign, is_of_expiry};
 pub(crate) use messages::FenceBody;
-pub(crate) use queue::place_again;
-pub(crate) use records::{Records, bind, changed, end_unused, keys, refuse as refuse_leased};
-pub(crate) use refusal::{KEY_TTL_MS_MAX, same_shard, validate_leased};
-pub(crate) use run::{answer, next_revision, run};
+pub(crate) use names::with_client_name;
+pub(crate) use queue::{first as first_in_queue, names as lock_of_key, place_again};
+pub(crate) use records::{Records, bind, bound_key, changed, end_unused, keys, refuse as refuse_leased};
+pub(crate) use refusal::{KEY_TTL_MS_MAX, lock_shard, validate_leased, validate_lock_name};
+pub(crate) use run::{answer, bound_keys, next_revision, run};
+
+use std::collections::BTreeMap;
 
 use types::LeaseId;
 
@@ -57,8 +65,8 @@ pub enum LeaseCommand {
         id: Option<LeaseId>,
         /// Time to live without keep-alives, in milliseconds.
         ttl_ms: u64,
-        /// A key whose shard the new lease belongs to, if the store chooses the id. The lease can have keys of that
-        /// shard only.
+        /// A key whose shard the new lease belongs to, if the store chooses the id. Keys of other shards need
+        /// guests.
         beside: Vec<u8>,
     },
     /// Grants a lease that ends with its last key, whether that key is removed or bound to another lease. Available
@@ -115,6 +123,8 @@ pub enum LeaseCommand {
         /// Release the place only if it has this token; `None` releases any.
         token: Option<u64>,
     },
+    /// Changes the guests of a lease.
+    Guest(GuestCommand),
 }
 
 /// Outcome of a change of leases or locks.
@@ -177,6 +187,27 @@ pub enum LeaseOutcome {
         /// The lease.
         id: LeaseId,
     },
+    /// The lease has guests, so only [`GuestCommand::End`] with these shards can end it; nothing changed.
+    HasGuests {
+        /// The keyspace's revision.
+        revision: u64,
+        /// The lease.
+        id: LeaseId,
+        /// One bit for each shard with a guest.
+        guests: u64,
+    },
+    /// Outcome of a [`GuestCommand`] that ends no lease in its shard.
+    Listed {
+        /// The keyspace's revision.
+        revision: u64,
+    },
+    /// The lease stands for the expiry of a Redis key, and a request across shards cannot add keys to it; nothing changed.
+    OfExpiry {
+        /// The keyspace's revision.
+        revision: u64,
+        /// The lease.
+        id: LeaseId,
+    },
     /// A limit is reached; nothing changed.
     Full {
         /// The keyspace's revision.
@@ -197,6 +228,9 @@ impl LeaseOutcome {
             | LeaseOutcome::Exists { revision, .. }
             | LeaseOutcome::Forbidden { revision, .. }
             | LeaseOutcome::Ambiguous { revision, .. }
+            | LeaseOutcome::HasGuests { revision, .. }
+            | LeaseOutcome::Listed { revision }
+            | LeaseOutcome::OfExpiry { revision, .. }
             | LeaseOutcome::Full { revision, .. } => *revision,
         }
     }
@@ -215,6 +249,20 @@ pub enum LeaseQuery {
     Show {
         /// The lease.
         id: LeaseId,
+    },
+    /// Reads the keys of a lease in another shard than its home. Only nodes send it, from cluster version 10 on.
+    ShowGuest {
+        /// The lease.
+        id: LeaseId,
+        /// The shard of the guest.
+        shard: u32,
+    },
+    /// Lists those of some leases that a shard has, also as guests. Only nodes send it, from cluster version 10 on.
+    Find {
+        /// The shard.
+        shard: u32,
+        /// At most [`types::limits::RANGE_ITEMS_MAX`] leases.
+        ids: Vec<LeaseId>,
     },
     /// Lists the leases of a shard, ordered by id.
     List {
@@ -282,15 +330,19 @@ pub enum LeaseAnswer {
         remaining_ms: Option<u64>,
         /// The keys bound to it, if they were requested.
         keys: Vec<Vec<u8>>,
+        /// One bit for each other shard that may have further keys, if the keys were requested.
+        guests: u64,
         /// Other leases that shared the keep-alive. The leader renewed each for its whole time to live.
         also_renewed: Vec<(LeaseId, LeaseRecord)>,
     },
-    /// Response to [`LeaseQuery::List`].
+    /// Response to [`LeaseQuery::List`] and [`LeaseQuery::Find`].
     List {
         /// The keyspace's revision at the read.
         revision: u64,
         /// The page.
         leases: Vec<(LeaseId, LeaseRecord)>,
+        /// The leases of the page that have guests, each with one bit for each of these shards.
+        guests: BTreeMap<LeaseId, u64>,
         /// Whether more leases follow.
         more: bool,
     },

@@ -28,7 +28,7 @@ pub fn lock_key(name: &[u8], lease: LeaseId) -> Vec<u8> {
 }
 
 /// The lock and the lease in a key's name, if it has that format.
-fn names(key: &[u8]) -> Option<(&[u8], LeaseId)> {
+pub(crate) fn names(key: &[u8]) -> Option<(&[u8], LeaseId)> {
     let slash = key.iter().rposition(|byte| *byte == b'/').filter(|slash| *slash > 0)?;
     let lease = std::str::from_utf8(&key[slash + 1..]).ok()?.parse().ok()?;
     Some((&key[..slash], lease))
@@ -119,7 +119,7 @@ pub(super) fn is_queued(
 }
 
 /// The token and the lease of a lock's holder.
-pub(super) fn first(
+pub(crate) fn first(
     rows: &dyn ReadRows,
     group: GroupId,
     name: &[u8],

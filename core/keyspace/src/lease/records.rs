@@ -18,8 +18,11 @@ use types::{
     rows::RaftRow,
 };
 
-use super::{LeaseOutcome, queue};
-use crate::{apply::subtract, records};
+use super::{LeaseOutcome, listed_guests, queue};
+use crate::{
+    apply::{Bounds, subtract},
+    records,
+};
 
 /// Last byte of a lease's record that has an end on the shard's clock.
 const HAS_END: u8 = 1;
@@ -31,7 +34,7 @@ pub struct LeaseRecord {
     pub ttl_ms: u64,
     /// Number of keys that are bound to it.
     pub keys: u64,
-    /// Index of the entry that granted it; 0 for the lease of a deadline.
+    /// Index of the entry that granted it; 0 for the lease of a deadline, and the largest number for a guest.
     pub granted: u64,
     /// Intended expiry of a lease that ends with its last key, by the wall clock of the client's node, in
     /// milliseconds since the Unix epoch.
@@ -42,6 +45,16 @@ pub struct LeaseRecord {
 }
 
 impl LeaseRecord {
+    /// A new guest of a lease with this time to live.
+    pub(crate) fn guest(ttl_ms: u64) -> LeaseRecord {
+        LeaseRecord { ttl_ms, keys: 0, granted: u64::MAX, until_ms: None, ends_ms: None }
+    }
+
+    /// Whether the lease has its home in another shard, which measures its time and counts it.
+    pub fn is_guest(&self) -> bool {
+        self.granted == u64::MAX
+    }
+
     /// Whether the lease stands for the deadline of a Redis key. The leader has no timer for such a lease.
     pub fn is_of_deadline(&self) -> bool {
         self.granted == 0
@@ -89,11 +102,13 @@ impl Records<'_> {
 
     /// Adds a new lease. Returns false if there are too many.
     pub fn grant(&mut self, id: LeaseId, record: LeaseRecord) -> Result<bool, StoreError> {
-        let count = count(self.rows, self.group)?;
-        if count >= LEASES_MAX {
-            return Ok(false);
+        if !record.is_guest() {
+            let count = count(self.rows, self.group)?;
+            if count >= LEASES_MAX {
+                return Ok(false);
+            }
+            self.put(&count_key(), (count + 1).to_le_bytes().to_vec())?;
         }
-        self.put(&count_key(), (count + 1).to_le_bytes().to_vec())?;
         self.put(&lease_key(id), record.encode())?;
         Ok(true)
     }
@@ -118,7 +133,11 @@ impl Records<'_> {
 
     /// Removes the record of an existing lease.
     fn forget(&mut self, id: LeaseId) -> Result<(), StoreError> {
+        let is_guest = record(self.rows, self.group, id)?.is_some_and(|record| record.is_guest());
         self.delete(&lease_key(id))?;
+        if is_guest {
+            return Ok(());
+        }
         let count = count(self.rows, self.group)?
             .checked_sub(1)
             .ok_or_else(|| bad(self.group, "more leases than counted"))?;
@@ -133,7 +152,9 @@ impl Records<'_> {
     pub fn end_unused(&mut self, leases: impl IntoIterator<Item = LeaseId>) -> Result<(), StoreError> {
         for id in leases {
             let unused = |record: LeaseRecord| record.keys == 0 && record.until_ms.is_some();
-            if record(self.rows, self.group, id)?.is_some_and(unused) {
+            if record(self.rows, self.group, id)?.is_some_and(unused)
+                && listed_guests(self.rows, self.group, id)? == 0
+            {
                 types::mark!("lease_ended_with_its_keys");
                 self.forget(id)?;
             }
@@ -226,6 +247,7 @@ pub(crate) fn refuse<'a>(
     rows: &dyn ReadRows,
     group: GroupId,
     state: &GroupState,
+    bounds: Bounds<'_>,
     puts: impl Iterator<Item = (&'a [u8], LeaseId)>,
 ) -> Result<Option<LeaseOutcome>, StoreError> {
     let revision = state.revision;
@@ -234,7 +256,7 @@ pub(crate) fn refuse<'a>(
         let keys = match bound.get(&id) {
             Some(keys) => *keys,
             None => match record(rows, group, id)? {
-                Some(record) => record.keys,
+                Some(record) => record.keys + bounds.reserved.lease_keys.get(&id).unwrap_or(&0),
                 None => return Ok(Some(LeaseOutcome::NotFound { revision, id })),
             },
         };
@@ -279,7 +301,7 @@ pub(crate) fn keys(rows: &dyn ReadRows, group: GroupId, id: LeaseId) -> Result<V
     Ok(keys)
 }
 
-/// Visits the leases of a group after a given one, ordered by id, until `visit` returns false.
+/// Visits the leases and guests of a group after a given one, ordered by id, until `visit` returns false.
 ///
 /// # Errors
 /// If the store cannot be read. Invalid records are omitted.
@@ -308,7 +330,7 @@ fn lease_key(id: LeaseId) -> Vec<u8> {
     RaftRow::Lease.key(&[&id.0.to_be_bytes()])
 }
 
-fn bound_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
+pub(crate) fn bound_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
     RaftRow::LeasedKey.key(&[&id.0.to_be_bytes(), key])
 }
 

@@ -10,9 +10,9 @@ use types::{
     },
 };
 
-use super::{Fence, LeaseCommand, LeaseOutcome, LeaseQuery};
+use super::{Fence, LeaseCommand, LeaseOutcome, LeaseQuery, client_lock_name};
 use crate::command::Outcome;
-use crate::placement::Placement;
+use crate::placement::{Placement, checked_shard};
 use crate::program::{DeadlineLease, LeaseSearch, SEARCH_ROWS_MAX};
 use crate::validate::invalid;
 
@@ -43,6 +43,16 @@ pub fn refusal(outcome: &Outcome) -> Option<Problem> {
             ErrorCode::PermissionDenied,
             format!("the lease {id} has keys outside the caller's grants"),
             "let the lease expire, or have a user who may write all its keys revoke it",
+        ),
+        Outcome::Lease(LeaseOutcome::HasGuests { id, .. }) => (
+            ErrorCode::Unavailable,
+            format!("lease {id} has keys in other shards, and was not ended"),
+            "retry",
+        ),
+        Outcome::Lease(LeaseOutcome::OfExpiry { id, .. }) => (
+            ErrorCode::InvalidArgument,
+            format!("lease {id} is the expiry of another key, and cannot get further keys across shards"),
+            "give the key a time to live of its own, or a granted lease",
         ),
         Outcome::Lease(LeaseOutcome::Full { id: None, .. }) => {
             let message = format!("the keyspace has {LEASES_MAX} leases (in this shard), which is the limit");
@@ -114,7 +124,9 @@ impl LeaseCommand {
                 }
                 Ok(())
             }
-            LeaseCommand::Revoke { .. } | LeaseCommand::RevokeWithin { .. } => Ok(()),
+            LeaseCommand::Revoke { .. } | LeaseCommand::RevokeWithin { .. } | LeaseCommand::Guest(_) => {
+                Ok(())
+            }
             LeaseCommand::Expire { .. } => {
                 Err(invalid("only the leader can expire a lease".to_owned(), "revoke the lease"))
             }
@@ -143,11 +155,17 @@ impl LeaseCommand {
             | LeaseCommand::RevokeWithin { id, .. }
             | LeaseCommand::Expire { id, .. } => Ok(id.shard(shards)),
             LeaseCommand::Grant { id: None, beside, .. } => Ok(sharding.shard_of(beside)),
-            LeaseCommand::Enter { name, lease, .. } | LeaseCommand::StopWaiting { name, lease, .. } => {
-                let shard = lock_shard(name, sharding)?;
-                same_shard(*lease, shard, shards)?;
-                Ok(shard)
+            LeaseCommand::Enter { name, .. } | LeaseCommand::StopWaiting { name, .. } => {
+                lock_shard(name, sharding)
             }
+            LeaseCommand::Guest(command) if command.part().is_some_and(|(guests, _)| guests != 0) => {
+                Err(Problem::not_applied(
+                    ErrorCode::Unavailable,
+                    "the lease has keys in other shards, and this node cannot reach across shards yet",
+                    "retry",
+                ))
+            }
+            LeaseCommand::Guest(command) => command.shard(sharding),
         }
     }
 }
@@ -168,12 +186,16 @@ impl LeaseQuery {
 
     pub(crate) fn validate(&self) -> Result<(), Problem> {
         match self {
-            LeaseQuery::KeepAlive { .. } | LeaseQuery::Show { .. } => Ok(()),
+            LeaseQuery::KeepAlive { .. } | LeaseQuery::Show { .. } | LeaseQuery::ShowGuest { .. } => Ok(()),
             LeaseQuery::List { limit, .. } if !(1..=RANGE_ITEMS_MAX).contains(limit) => Err(invalid(
                 format!("a limit of {limit} leases is not within 1 to {RANGE_ITEMS_MAX}"),
                 "use a limit in this range; the next page starts after the last lease",
             )),
-            LeaseQuery::List { .. } => Ok(()),
+            LeaseQuery::Find { ids, .. } if ids.len() > RANGE_ITEMS_MAX as usize => Err(invalid(
+                format!("{} leases are more than {RANGE_ITEMS_MAX}", ids.len()),
+                "ask for fewer leases",
+            )),
+            LeaseQuery::List { .. } | LeaseQuery::Find { .. } => Ok(()),
             LeaseQuery::Lock { name, .. } => validate_lock_name(name),
         }
     }
@@ -183,11 +205,9 @@ impl LeaseQuery {
         let shards = sharding.shards;
         match self {
             LeaseQuery::KeepAlive { id } | LeaseQuery::Show { id } => Ok(Placement::One(id.shard(shards))),
-            LeaseQuery::List { shard, .. } if *shard < shards => Ok(Placement::One(*shard)),
-            LeaseQuery::List { shard, .. } => Err(invalid(
-                format!("shard {shard} does not exist: the keyspace has {shards} shards, numbered from 0"),
-                "use the number of an existing shard",
-            )),
+            LeaseQuery::List { shard, .. }
+            | LeaseQuery::Find { shard, .. }
+            | LeaseQuery::ShowGuest { shard, .. } => checked_shard(Some(*shard), shards).map(Placement::One),
             LeaseQuery::Lock { name, .. } => Ok(Placement::One(lock_shard(name, sharding)?)),
         }
     }
@@ -199,7 +219,6 @@ impl Fence {
     /// # Errors
     /// `INVALID_ARGUMENT`.
     pub fn check_shard(&self, shard: u32, sharding: Sharding) -> Result<(), Problem> {
-        validate_lock_name(&self.name)?;
         if lock_shard(&self.name, sharding)? == shard {
             return Ok(());
         }
@@ -210,7 +229,7 @@ impl Fence {
     }
 }
 
-/// Checks a key that is bound to a lease: it must fit into the records, and the lease must be in the same shard.
+/// Checks a key that is bound to a lease: it must fit into the records.
 pub(crate) fn validate_leased(key: &[u8]) -> Result<(), Problem> {
     if key.len() <= LEASED_KEY_BYTES_MAX {
         return Ok(());
@@ -222,21 +241,8 @@ pub(crate) fn validate_leased(key: &[u8]) -> Result<(), Problem> {
     Err(invalid(message, "use a shorter key, or do not bind it to a lease"))
 }
 
-/// Checks that a lease is in this shard, since it can only have keys of its own shard.
-pub(crate) fn same_shard(lease: LeaseId, shard: u32, shards: u32) -> Result<(), Problem> {
-    if lease.shard(shards) == shard {
-        return Ok(());
-    }
-    Err(invalid(
-        format!(
-            "lease {lease} is in shard {} of the keyspace, and the key in shard {shard}",
-            lease.shard(shards)
-        ),
-        "grant a lease with `beside` set to the key: a lease can only have keys of one shard",
-    ))
-}
-
-fn validate_lock_name(name: &[u8]) -> Result<(), Problem> {
+pub(crate) fn validate_lock_name(name: &[u8]) -> Result<(), Problem> {
+    let name = client_lock_name(name);
     if !(1..=LOCK_NAME_BYTES_MAX).contains(&name.len()) || is_reserved_key(name) {
         return Err(invalid(
             format!(
@@ -249,7 +255,8 @@ fn validate_lock_name(name: &[u8]) -> Result<(), Problem> {
 }
 
 /// The shard of a lock's keys, which are all in the same one.
-fn lock_shard(name: &[u8], sharding: Sharding) -> Result<u32, Problem> {
+pub(crate) fn lock_shard(name: &[u8], sharding: Sharding) -> Result<u32, Problem> {
+    validate_lock_name(name)?;
     let shards = sharding.shards;
     if shards == 1 || has_tag(name) {
         return Ok(sharding.shard_of(name));

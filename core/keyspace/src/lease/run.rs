@@ -1,10 +1,15 @@
 //! Applies changes of leases and locks, and answers queries about them.
 
+use std::collections::BTreeMap;
+
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
-use types::{GroupId, LeaseId, limits::RANGE_ITEMS_MAX};
+use types::{GroupId, LeaseId, lease::CHOSEN_LEASES_END, limits::RANGE_ITEMS_MAX};
 
 use super::records::{Records, changed, keys, leases, record, refuse};
-use super::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockWait, lock_key, queue};
+use super::{
+    LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockWait, listed_guests, lock_key,
+    queue,
+};
 use crate::apply::{Bounds, add, subtract};
 use crate::command::{KeyRange, Outcome};
 use crate::program::{DeadlineLease, LeaseSearch};
@@ -25,7 +30,11 @@ pub(crate) fn run(
     let outcome = match command {
         LeaseCommand::Grant { id, ttl_ms, beside } => {
             let shard = bounds.sharding.shard_of(&beside);
-            let number = bounds.ids_from.saturating_add(bounds.position.index);
+            let floor = crate::restore::lease_floor(rows, group)?.saturating_sub(CHOSEN_LEASES_END);
+            let number = bounds
+                .ids_from
+                .max(floor.div_ceil(bounds.sharding.shards.into()))
+                .saturating_add(bounds.position.index);
             match id.or_else(|| LeaseId::granted(number, shard, bounds.sharding.shards)) {
                 None => LeaseOutcome::Full { revision: state.revision, id: None },
                 Some(id) => grant(rows, group, state, id, begun(ttl_ms, None))?,
@@ -40,13 +49,16 @@ pub(crate) fn run(
         LeaseCommand::Revoke { id } | LeaseCommand::RevokeWithin { id, .. } => {
             match DeadlineLease::find(rows, group, id)? {
                 LeaseSearch::Found(lease) => end_deadline(rows, group, state, id, &lease.keys)?,
-                LeaseSearch::Missing => end(rows, group, state, id, |_| true)?,
+                LeaseSearch::Missing => Records { rows, group, state }.end_at_home(id, 0, |_| true)?,
                 LeaseSearch::Ambiguous => LeaseOutcome::Ambiguous { revision: state.revision, id },
             }
         }
         LeaseCommand::Expire { id, granted, term } => {
             let means_it = |record: LeaseRecord| record.granted == granted && term == bounds.position.term;
-            end(rows, group, state, id, means_it)?
+            Records { rows, group, state }.end_at_home(id, 0, means_it)?
+        }
+        LeaseCommand::Guest(command) => {
+            Records { rows, group, state }.run_guest(command, bounds.position.term)?
         }
         LeaseCommand::Enter { name, lease, value, .. } => {
             return enter(rows, group, state, (&name, lease), value, revision, bounds);
@@ -78,7 +90,11 @@ pub(crate) fn next_revision(
 }
 
 /// The keys of a granted lease, or of the lease of a deadline.
-fn bound_keys(rows: &dyn ReadRows, group: GroupId, id: LeaseId) -> Result<Vec<Vec<u8>>, StoreError> {
+pub(crate) fn bound_keys(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    id: LeaseId,
+) -> Result<Vec<Vec<u8>>, StoreError> {
     DeadlineLease::find(rows, group, id)?
         .found()
         .map_or_else(|| keys(rows, group, id), |lease| Ok(lease.keys))
@@ -103,7 +119,7 @@ fn end_deadline(
 }
 
 /// Whether each key is in one of the ranges. Both lists are in order.
-fn are_within(keys: &[Vec<u8>], ranges: &[KeyRange]) -> bool {
+pub(super) fn are_within(keys: &[Vec<u8>], ranges: &[KeyRange]) -> bool {
     let mut ranges = ranges.iter().peekable();
     keys.iter().all(|key| {
         while ranges.next_if(|range| range.end.as_ref().is_some_and(|end| end <= key)).is_some() {}
@@ -131,20 +147,6 @@ fn grant(
     })
 }
 
-fn end(
-    rows: &mut dyn WriteRows,
-    group: GroupId,
-    state: &mut GroupState,
-    id: LeaseId,
-    means_it: impl Fn(LeaseRecord) -> bool,
-) -> Result<LeaseOutcome, StoreError> {
-    if !record(rows, group, id)?.is_some_and(means_it) {
-        return Ok(LeaseOutcome::NotFound { revision: state.revision, id });
-    }
-    let keys = Records { rows, group, state }.end(id)?;
-    Ok(LeaseOutcome::Ended { revision: state.revision, id, keys })
-}
-
 fn enter(
     rows: &mut dyn WriteRows,
     group: GroupId,
@@ -155,7 +157,7 @@ fn enter(
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
     let key = lock_key(name, lease);
-    if let Some(refused) = refuse(rows, group, state, [(&key[..], lease)].into_iter())? {
+    if let Some(refused) = refuse(rows, group, state, bounds, [(&key[..], lease)].into_iter())? {
         return Ok(Outcome::Lease(refused));
     }
     let mut old = rows.get(group, &key)?;
@@ -237,10 +239,9 @@ pub(crate) fn answer(
 ) -> Result<LeaseAnswer, StoreError> {
     let revision = rows.state(group).revision;
     match query {
-        LeaseQuery::KeepAlive { id } | LeaseQuery::Show { id } => {
-            let of_deadline = DeadlineLease::find(rows, group, *id)?.found().map(|lease| lease.record());
-            let lease = record(rows, group, *id)?.or(of_deadline);
-            let show = matches!(query, LeaseQuery::Show { .. });
+        LeaseQuery::KeepAlive { id } | LeaseQuery::Show { id } | LeaseQuery::ShowGuest { id, .. } => {
+            let lease = find(rows, group, *id)?;
+            let show = !matches!(query, LeaseQuery::KeepAlive { .. });
             let keys = if show { bound_keys(rows, group, *id)? } else { Vec::new() };
             Ok(LeaseAnswer::Lease {
                 revision,
@@ -248,19 +249,30 @@ pub(crate) fn answer(
                 lease,
                 remaining_ms: None,
                 keys,
+                guests: if show { listed_guests(rows, group, *id)? } else { 0 },
                 also_renewed: Vec::new(),
             })
         }
         LeaseQuery::List { after, limit, .. } => {
             let (mut found, mut more) = (Vec::new(), false);
             leases(rows, group, *after, &mut |id, lease| {
+                if lease.is_guest() {
+                    return true;
+                }
                 more = found.len() >= (*limit).min(RANGE_ITEMS_MAX) as usize;
                 if !more {
                     found.push((id, lease));
                 }
                 !more
             })?;
-            Ok(LeaseAnswer::List { revision, leases: found, more })
+            list(rows, group, found, more)
+        }
+        LeaseQuery::Find { ids, .. } => {
+            let mut found = Vec::new();
+            for id in ids {
+                found.extend(find(rows, group, *id)?.map(|lease| (*id, lease)));
+            }
+            list(rows, group, found, false)
         }
         LeaseQuery::Lock { name, wait } => {
             let (holder, waiters) = queue::look(rows, group, name)?;
@@ -271,4 +283,24 @@ pub(crate) fn answer(
             Ok(LeaseAnswer::Lock { revision, holder, waiters, queued })
         }
     }
+}
+
+/// The data of a granted lease, of a guest, or of the lease of a deadline.
+fn find(rows: &dyn ReadRows, group: GroupId, id: LeaseId) -> Result<Option<LeaseRecord>, StoreError> {
+    let of_deadline = DeadlineLease::find(rows, group, id)?.found().map(|lease| lease.record());
+    Ok(record(rows, group, id)?.or(of_deadline))
+}
+
+fn list(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    leases: Vec<(LeaseId, LeaseRecord)>,
+    more: bool,
+) -> Result<LeaseAnswer, StoreError> {
+    let mut guests = BTreeMap::new();
+    for (id, _) in &leases {
+        let shards = listed_guests(rows, group, *id)?;
+        guests.extend((shards != 0).then_some((*id, shards)));
+    }
+    Ok(LeaseAnswer::List { revision: rows.state(group).revision, leases, guests, more })
 }

@@ -53,7 +53,7 @@ pub(crate) fn run(
     }
     plan.keys.retain(|_, change| change.old.is_some() || change.new.is_some());
     let leased = plan.keys.iter().filter_map(|(key, change)| Some((&key[..], change.new.as_ref()?.lease?)));
-    if let Some(refused) = lease::refuse_leased(rows, group, state, leased)? {
+    if let Some(refused) = lease::refuse_leased(rows, group, state, bounds, leased)? {
         return Ok(Outcome::Lease(refused));
     }
     if let Some(refused) = bounds.refuse(state, plan.bytes_after(state.bytes)) {

@@ -15,6 +15,8 @@ mod outcomes;
 mod restores;
 mod summary;
 
+use std::ops::ControlFlow;
+
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
 use types::{GroupId, LogPosition, limits::OUTCOME_BYTES_MAX};
 
@@ -24,12 +26,12 @@ use crate::{
     codec::{encode_command, encode_outcome},
     command::{Command, Outcome},
     entry::{IdempotencyKey, IdempotencyTerms},
-    lease::{LeaseOutcome, lock_changes},
+    lease::{LeaseOutcome, is_foreign, lock_changes},
     records,
 };
 pub use expiry::{AutomaticRetention, ExpiryEntry, Retention};
 use outcomes::{Fingerprint, fingerprint};
-pub(crate) use outcomes::{repetition, withhold_after};
+pub(crate) use outcomes::{client_fingerprint, repetition, withhold_after};
 pub(crate) use restores::read;
 use summary::KeyKind;
 pub use summary::Summary;
@@ -51,6 +53,15 @@ pub(crate) struct IdempotencyTable<'a> {
     state: &'a mut GroupState,
 }
 
+/// An idempotency key without a record, while its command runs.
+pub(crate) struct UnusedKey<'a> {
+    once: &'a IdempotencyTerms,
+    fingerprint: Fingerprint,
+    summary: Summary,
+    /// Whether the entry has advanced the idempotency clock.
+    has_advanced: bool,
+}
+
 impl<'a> IdempotencyTable<'a> {
     pub(crate) fn of(
         rows: &'a mut dyn WriteRows,
@@ -68,44 +79,71 @@ impl<'a> IdempotencyTable<'a> {
         command: Command,
         bounds: Bounds<'_>,
     ) -> Result<Effect, StoreError> {
-        let (key, fingerprint) = (once.key.as_bytes(), fingerprint(&command));
-        let mut summary = self.summary()?;
-        let before_ms = summary.now_ms;
-        summary = summary.after(once.elapsed_ms);
-        let has_advanced = summary.now_ms > before_ms;
-        if let Some(record) = outcomes::find(self.rows, self.group, key)? {
-            if let Some(effect) = record.effect_of(self.rows, self.group, &command, fingerprint)? {
-                if has_advanced {
-                    self.save(&summary)?;
-                }
-                let same = (record.fingerprint == fingerprint).then_some(&command);
-                let is_undone = record.is_undone(self.rows, self.group, same)?;
-                return Ok(if is_undone { Effect::AwaitsRestore } else { effect });
-            }
-            self.remove_outcome(key, u64::MAX)?;
-        }
+        let mut unused = match self.look_up(once, &command, client_fingerprint(&command, bounds.sharding))? {
+            ControlFlow::Break(effect) => return Ok(effect),
+            ControlFlow::Continue(unused) => unused,
+        };
         let may_record = matches!(command, Command::Provisional(_));
         let bounds = Bounds { outcome_bytes_max: Some(OUTCOME_BYTES_MAX), ..bounds };
         let outcome = run(self.rows, self.group, self.state, command, bounds)?;
         if may_record {
             // The command may have remembered the key of a provisional write, even this very key.
-            if outcomes::find(self.rows, self.group, key)?.is_some() {
+            if outcomes::find(self.rows, self.group, once.key.as_bytes())?.is_some() {
                 return Ok(Effect::Done { outcome, deduplicated: false });
             }
-            let now_ms = summary.now_ms;
-            summary = self.summary()?;
-            summary.now_ms = now_ms;
+            let now_ms = unused.summary.now_ms;
+            unused.summary = self.summary()?;
+            unused.summary.now_ms = now_ms;
         }
-        if uses_key(&outcome) {
-            self.add(summary, once, fingerprint, &outcome)?;
-        } else {
-            types::mark!("key_not_used_up");
-            // Entries below cluster version 9 lose their time here.
-            if has_advanced && once.retention.automatic.is_some() {
-                self.save(&summary)?;
-            }
-        }
+        // The request runs again once the shard has the lease's guest.
+        let lacks_guest = match outcome {
+            Outcome::Lease(LeaseOutcome::NotFound { id, .. }) => is_foreign(id, self.group, bounds.sharding),
+            _ => false,
+        };
+        self.remember(unused, (uses_key(&outcome) && !lacks_guest).then_some(&outcome))?;
         Ok(Effect::Done { outcome, deduplicated: false })
+    }
+
+    /// Ends an entry whose key has a record, or lets its command run.
+    pub(crate) fn look_up<'k>(
+        &mut self,
+        once: &'k IdempotencyTerms,
+        command: &Command,
+        fingerprint: Fingerprint,
+    ) -> Result<ControlFlow<Effect, UnusedKey<'k>>, StoreError> {
+        let (key, before) = (once.key.as_bytes(), self.summary()?);
+        let summary = before.after(once.elapsed_ms);
+        let has_advanced = summary.now_ms > before.now_ms;
+        if let Some(record) = outcomes::find_for(self.rows, self.group, key, fingerprint)? {
+            if let Some(effect) = record.effect_of(self.rows, self.group, command, fingerprint)? {
+                if has_advanced {
+                    self.save(&summary)?;
+                }
+                let same = (record.fingerprint == fingerprint).then_some(command);
+                let is_undone = record.is_undone(self.rows, self.group, same)?;
+                return Ok(ControlFlow::Break(if is_undone { Effect::AwaitsRestore } else { effect }));
+            }
+            self.remove_outcome(key, u64::MAX)?;
+        }
+        Ok(ControlFlow::Continue(UnusedKey { once, fingerprint, summary, has_advanced }))
+    }
+
+    /// Stores a final outcome under a key. Without an outcome, the key stays unused.
+    pub(crate) fn remember(
+        &mut self,
+        key: UnusedKey<'_>,
+        outcome: Option<&Outcome>,
+    ) -> Result<(), StoreError> {
+        let UnusedKey { once, fingerprint, summary, has_advanced } = key;
+        if let Some(outcome) = outcome {
+            return self.add(summary, once, fingerprint, outcome);
+        }
+        types::mark!("key_not_used_up");
+        // Entries below cluster version 9 lose their time here.
+        if has_advanced && once.retention.automatic.is_some() {
+            self.save(&summary)?;
+        }
+        Ok(())
     }
 
     /// Remembers the outcome of a command that ran, and was no [`repetition`].
@@ -181,7 +219,14 @@ pub fn key_outweighs_removal(
     let (before, mut pending) = (rows.state(group), Pending::default());
     let mut trial = pending.over(rows);
     let position = LogPosition { index: before.applied_index + 1, term: before.applied_term };
-    apply(&mut trial, group, position, &encode_command(command))?;
+    let effect = apply(&mut trial, group, position, &encode_command(command))?;
+    // These commands have their effect later, or together with other shards.
+    if matches!(
+        effect,
+        Some(Effect::Held | Effect::Done { outcome: Outcome::Lease(LeaseOutcome::HasGuests { .. }), .. })
+    ) {
+        return Ok(false);
+    }
     let after = trial.state(group);
     if matches!(command, Command::Lease(_)) || lock_changes(&trial, group)? != lock_changes(rows, group)? {
         return Ok(after.state_hash == before.state_hash);
@@ -192,12 +237,13 @@ pub fn key_outweighs_removal(
 
 /// Whether an outcome is final. After any other, the client may repeat the request once there is space, or once it has
 /// the lock.
-fn uses_key(outcome: &Outcome) -> bool {
+pub(crate) fn uses_key(outcome: &Outcome) -> bool {
     !matches!(
         outcome,
         Outcome::OverQuota { .. }
             | Outcome::Fenced { .. }
-            | Outcome::Lease(LeaseOutcome::Forbidden { .. })
+            | Outcome::Lease(LeaseOutcome::Forbidden { .. } | LeaseOutcome::HasGuests { .. })
+            | Outcome::Step { .. }
             | Outcome::Stream { result: Err(_), .. }
     )
 }

@@ -2,13 +2,14 @@
 
 use storage::{GroupState, ReadRows, StoreError, WriteRows, rows::RECORD_BYTES_MAX};
 use stream::Change;
-use types::{GroupId, rows::RaftRow};
+use types::{GroupId, Sharding, rows::RaftRow};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{IdempotencyTable, damaged, summary::KeyKind};
 use crate::{
     Command, Effect, IdempotencyKey, LeaseCommand, Outcome,
-    codec::{decode_outcome, encode_command},
+    codec::{decode_outcome, encode_command, encode_outcome},
+    lease::{self, GuestCommand},
     records, restore,
 };
 
@@ -19,19 +20,52 @@ const FIRST_BYTES_MAX: usize = RECORD_BYTES_MAX - FINGERPRINT_BYTES;
 /// The digest by which a repeated command is recognized.
 pub(super) type Fingerprint = [u8; FINGERPRINT_BYTES];
 
+/// The fingerprint that a client's request has with any number of shards. Entries below cluster version 10 name no
+/// shards for a lock, and so keep their fingerprints.
+pub(crate) fn client_fingerprint(command: &Command, sharding: Sharding) -> Fingerprint {
+    match command {
+        Command::Txn(txn)
+            if sharding.shards > 1
+                && let Some(txn) = lease::with_client_name(txn) =>
+        {
+            fingerprint(&Command::Txn(txn))
+        }
+        _ => fingerprint(command),
+    }
+}
+
 pub(super) fn fingerprint(command: &Command) -> Fingerprint {
     // The ranges are not a part of the client's request, and its grants may change before a retry.
-    if let Command::Lease(LeaseCommand::RevokeWithin { id, .. }) = *command {
+    if let Command::Lease(
+        LeaseCommand::RevokeWithin { id, .. } | LeaseCommand::Guest(GuestCommand::End { id, .. }),
+    ) = *command
+    {
         return fingerprint(&Command::Lease(LeaseCommand::Revoke { id }));
     }
     // Neither is the route, which changes when the stream gets more partitions.
-    if let Command::Stream(stream::Command { change: Change::AppendRouted { stream, records, .. }, .. }) =
-        command
-    {
-        let append = Change::Append { stream: stream.clone(), records: records.clone() };
-        return fingerprint(&Command::Stream(append.into()));
+    let requested = match command {
+        Command::Stream(stream::Command { change: Change::Recall { fingerprint, .. }, .. }) => {
+            return *fingerprint;
+        }
+        Command::Stream(stream::Command { change: Change::AppendRouted { stream, records, .. }, .. }) => {
+            &Command::Stream(Change::Append { stream: stream.clone(), records: records.clone() }.into())
+        }
+        Command::StreamTxn { streams, .. } if let Some(batch) = streams.as_batch() => {
+            &Command::Stream(batch.into())
+        }
+        Command::StreamTxn { txn, streams } if streams.is_routed() => {
+            &Command::StreamTxn { txn: txn.clone(), streams: streams.without_routes() }
+        }
+        _ => command,
+    };
+    xxh3_128(&encode_command(requested)).to_le_bytes()
+}
+
+impl Command {
+    /// The digest by which an idempotency record recognizes the command.
+    pub fn fingerprint(&self) -> [u8; FINGERPRINT_BYTES] {
+        fingerprint(self)
     }
-    xxh3_128(&encode_command(command)).to_le_bytes()
 }
 
 /// The stored record of a key.
@@ -60,7 +94,13 @@ impl KeyRecord {
             return Ok(Some(Effect::KeyReused));
         }
         types::mark!("dedup_hit");
-        Ok(Some(Effect::Done { outcome: self.decode(group)?, deduplicated: true }))
+        let outcome = match command {
+            Command::Stream(own) if !matches!(own.change, Change::Recall { .. }) => {
+                self.decode(group)?.into_append()
+            }
+            _ => self.decode(group)?,
+        };
+        Ok(Some(Effect::Done { outcome, deduplicated: true }))
     }
 
     pub fn decode(&self, group: GroupId) -> Result<Outcome, StoreError> {
@@ -82,6 +122,30 @@ pub(super) fn find(rows: &dyn ReadRows, group: GroupId, key: &[u8]) -> Result<Op
     Ok(Some(KeyRecord { fingerprint: *fingerprint, outcome, revision: row.create_revision }))
 }
 
+/// The record that answers a command. Old shards may have used one key for different commands, so a restore from
+/// several shards keeps the further records under their [`rival_key`].
+pub(super) fn find_for(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &[u8],
+    fingerprint: Fingerprint,
+) -> Result<Option<KeyRecord>, StoreError> {
+    match find(rows, group, key)? {
+        Some(other) if other.fingerprint != fingerprint => {
+            // A restore that replaces the data also ends the rivals, and must not remove the key's own record for them.
+            let replaced_at = super::restores::replaced_at(rows, group)?;
+            let rival = find(rows, group, &rival_key(key, fingerprint))?;
+            Ok(rival.filter(|rival| rival.revision >= replaced_at).or(Some(other)))
+        }
+        found => Ok(found),
+    }
+}
+
+/// The key of a further record under an idempotency key. No header can contain its first byte.
+pub(super) fn rival_key(key: &[u8], fingerprint: Fingerprint) -> Vec<u8> {
+    [&[0][..], &xxh3_128(&[&fingerprint[..], key].concat()).to_le_bytes()].concat()
+}
+
 /// The effect of a command whose idempotency key is remembered; `None` if the key is not.
 pub(crate) fn repetition(
     rows: &dyn ReadRows,
@@ -89,8 +153,9 @@ pub(crate) fn repetition(
     key: &IdempotencyKey,
     command: &Command,
 ) -> Result<Option<Effect>, StoreError> {
-    let Some(record) = find(rows, group, key.as_bytes())? else { return Ok(None) };
-    record.effect_of(rows, group, command, fingerprint(command))
+    let fingerprint = fingerprint(command);
+    let Some(record) = find_for(rows, group, key.as_bytes(), fingerprint)? else { return Ok(None) };
+    record.effect_of(rows, group, command, fingerprint)
 }
 
 impl IdempotencyTable<'_> {
@@ -101,6 +166,24 @@ impl IdempotencyTable<'_> {
         for (number, chunk) in (0_u16..).zip(rest.chunks(RECORD_BYTES_MAX)) {
             self.insert(&chunk_key(key, number), chunk.to_vec());
         }
+    }
+
+    /// Replaces the outcome of a key, unless the key is forgotten. The record keeps its revision and its place in the queue.
+    pub(crate) fn replace_outcome(&mut self, key: &[u8], outcome: &Outcome) -> Result<(), StoreError> {
+        let Some(record) = find(self.rows, self.group, key)? else { return Ok(()) };
+        let [old, new] = [record.outcome, encode_outcome(outcome)]
+            .map(|outcome| [&record.fingerprint[..], &outcome].concat());
+        let (mut old, mut new) = (old.chunks(RECORD_BYTES_MAX), new.chunks(RECORD_BYTES_MAX));
+        let chunks = (0..u16::MAX).map(|number| chunk_key(key, number));
+        for row_key in [RaftRow::IdempotencyKey.key(&[key])].into_iter().chain(chunks) {
+            match (old.next(), new.next()) {
+                (None, None) => break,
+                (old, new) if old == new => {}
+                (_, Some(new)) => records::put(self.rows, self.group, self.state, &row_key, new.to_vec())?,
+                (_, None) => drop(records::delete(self.rows, self.group, self.state, &row_key)?),
+            }
+        }
+        Ok(())
     }
 
     /// Removes a key's record, unless it was written after this revision. Returns whether it did.

@@ -23,7 +23,7 @@ fn replacement_key() -> Vec<u8> {
 }
 
 /// The revision at which the last restore that replaced the group's data began; 0 if there was none.
-fn replaced_at(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreError> {
+pub(super) fn replaced_at(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreError> {
     Ok(rows.meta(group, &replacement_key())?.map_or(0, |row| row.mod_revision))
 }
 
@@ -35,17 +35,28 @@ impl IdempotencyTable<'_> {
 
     /// Restores idempotency keys and outcomes from a backup. Each is kept for its remaining time, or longer if the
     /// group's clock does not reach back so far. A known key stays as it is, unless its data was replaced.
-    pub(crate) fn restore(&mut self, records: Vec<RestoredOnce>) -> Result<(), StoreError> {
+    /// With `merges`, the record of another command under a known key is kept beside it.
+    pub(crate) fn restore(&mut self, records: Vec<RestoredOnce>, merges: bool) -> Result<(), StoreError> {
         let (before, replaced_at) = (self.summary()?, replaced_at(self.rows, self.group)?);
         let mut summary = before;
-        for RestoredOnce { key, fingerprint, outcome, age_ms } in records {
-            if let Some(known) = outcomes::find(self.rows, self.group, &key)? {
+        for RestoredOnce { mut key, fingerprint, outcome, age_ms } in records {
+            let (fingerprint, mut known) =
+                (fingerprint.to_le_bytes(), outcomes::find(self.rows, self.group, &key)?);
+            if merges
+                && known
+                    .as_ref()
+                    .is_some_and(|it| it.revision >= replaced_at && it.fingerprint != fingerprint)
+            {
+                key = outcomes::rival_key(&key, fingerprint);
+                known = outcomes::find(self.rows, self.group, &key)?;
+            }
+            if let Some(known) = known {
                 if known.revision >= replaced_at {
                     continue;
                 }
                 self.remove_outcome(&key, known.revision)?;
             }
-            self.insert_outcome(&key, fingerprint.to_le_bytes(), &outcome);
+            self.insert_outcome(&key, fingerprint, &outcome);
             self.enqueue(&mut summary, KeyKind::Chosen, &key, before.now_ms.saturating_sub(age_ms));
         }
         if summary == before { Ok(()) } else { self.save(&summary) }
@@ -66,15 +77,16 @@ impl KeyRecord {
             return Ok(false);
         }
         let Some(streams) = command.and_then(streams_written) else {
-            return Ok(matches!(
-                self.decode(group)?,
+            return Ok(match self.decode(group)? {
                 Outcome::Put { .. }
-                    | Outcome::Deleted { .. }
-                    | Outcome::Conflict { .. }
-                    | Outcome::Operated { .. }
-                    | Outcome::OperateRefused { .. }
-                    | Outcome::Txn(_)
-            ));
+                | Outcome::Deleted { .. }
+                | Outcome::Conflict { .. }
+                | Outcome::Operated { .. }
+                | Outcome::OperateRefused { .. }
+                | Outcome::Txn(_) => true,
+                Outcome::Across { appended, .. } => appended.is_empty(),
+                _ => false,
+            });
         };
         for name in streams {
             if stream::create_revision(rows, group, name)?.is_some_and(|created| created < replaced_at) {
@@ -92,13 +104,10 @@ fn streams_written(command: &Command) -> Option<Vec<&str>> {
             change: Change::Append { stream, .. } | Change::AppendRouted { stream, .. },
             ..
         }) => Some(vec![stream]),
-        Command::StreamTxn { streams, .. } => {
-            let names = streams.then.iter().chain(&streams.otherwise).map(|step| match step {
-                TxnStep::Append { stream, .. } => stream.as_str(),
-                TxnStep::CommitOffset { at, .. } | TxnStep::CommitPolled { at, .. } => at.stream.as_str(),
-            });
-            Some(names.collect())
+        Command::Stream(stream::Command { change: Change::Recall { streams, .. }, .. }) => {
+            Some(streams.iter().map(String::as_str).collect())
         }
+        Command::StreamTxn { streams, .. } => Some(streams.steps().map(TxnStep::stream).collect()),
         _ => None,
     }
 }

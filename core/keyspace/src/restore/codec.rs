@@ -6,10 +6,11 @@ use storage::Row;
 use types::LeaseId;
 
 use super::{
-    LeaseTime, RECORDS_MAX, Restore, RestoredExpiry, RestoredKey, RestoredLease, RestoredOnce, RestoredPage,
-    RestoredRow,
+    FreezeStep, LeaseTime, RECORDS_MAX, Restore, RestoredExpiry, RestoredKey, RestoredLease, RestoredOnce,
+    RestoredPage, RestoredRow,
 };
-use crate::codec::DecodeError;
+use crate::codec::{COMMAND, DecodeError, FORMAT_VERSION, kind};
+use crate::entry::command_in;
 use crate::messages::{lease_from_wire, lease_to_wire};
 use crate::program::PageId;
 
@@ -23,6 +24,11 @@ const SUPERSEDED: u32 = 6;
 const PAGES: u32 = 7;
 const KEYS: u32 = 8;
 const REPLACE: u32 = 9;
+const MERGED_ONCE: u32 = 10;
+const LEASE_FLOOR: u32 = 11;
+const FREEZE: u32 = 12;
+const THAW: u32 = 13;
+const OPEN: u32 = 14;
 
 #[derive(Clone, PartialEq, Message)]
 struct Head {
@@ -141,10 +147,15 @@ pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
         Restore::Superseded(_) => (SUPERSEDED, 0),
         Restore::Pages(_) => (PAGES, 0),
         Restore::Keys(_) => (KEYS, 0),
+        Restore::MergedOnce(_) => (MERGED_ONCE, 0),
+        Restore::LeaseFloor(floor) => (LEASE_FLOOR, *floor),
+        Restore::Freeze { step: FreezeStep::Freeze, reshard } => (FREEZE, *reshard),
+        Restore::Freeze { step: FreezeStep::Thaw, reshard } => (THAW, *reshard),
+        Restore::Freeze { step: FreezeStep::Open, reshard } => (OPEN, *reshard),
     };
     append(data, &Head { shard, step, revision, records: restore.records() as u32 });
     match restore {
-        Restore::Begin { .. } | Restore::End => {}
+        Restore::Begin { .. } | Restore::End | Restore::LeaseFloor(_) | Restore::Freeze { .. } => {}
         Restore::Superseded(writes) => writes.iter().for_each(|write| append(data, write)),
         Restore::Leases(leases) => {
             leases.iter().for_each(|lease| {
@@ -165,7 +176,7 @@ pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
                 append(data, &KeyBody { row: row.into(), collection, expiry });
             }
         }
-        Restore::Once(records) => {
+        Restore::Once(records) | Restore::MergedOnce(records) => {
             for RestoredOnce { key, fingerprint, outcome, age_ms } in records {
                 let (fingerprint_high, fingerprint_low) = ((fingerprint >> 64) as u64, *fingerprint as u64);
                 let (key, outcome, age_ms) = (key.clone(), outcome.clone(), *age_ms);
@@ -182,8 +193,8 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
     if records as usize > RECORDS_MAX {
         return Err(malformed("it claims too many records"));
     }
-    let has_records = matches!(step, LEASES | ROWS | ONCE | TIMES | SUPERSEDED | PAGES | KEYS);
-    if (!matches!(step, BEGIN | REPLACE) && revision != 0) || (!has_records && records != 0) {
+    let has_records = matches!(step, LEASES | ROWS | ONCE | TIMES | SUPERSEDED | PAGES | KEYS | MERGED_ONCE);
+    if ((has_records || step == END) && revision != 0) || (!has_records && records != 0) {
         return Err(DecodeError::NotCanonical { what });
     }
     let body = &mut body;
@@ -191,6 +202,10 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
         match step {
             BEGIN | REPLACE => Restore::Begin { revision, replaces: step == REPLACE },
             END => Restore::End,
+            LEASE_FLOOR => Restore::LeaseFloor(revision),
+            FREEZE => Restore::Freeze { step: FreezeStep::Freeze, reshard: revision },
+            THAW => Restore::Freeze { step: FreezeStep::Thaw, reshard: revision },
+            OPEN => Restore::Freeze { step: FreezeStep::Open, reshard: revision },
             SUPERSEDED => Restore::Superseded(all(what, body, records, |write: Vec<u8>| write)?),
             LEASES => Restore::Leases(all(what, body, records, |LeaseBody { id, ms: ttl_ms, until_ms }| {
                 RestoredLease { id: LeaseId(id), ttl_ms, until_ms }
@@ -205,14 +220,22 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
             KEYS => Restore::Keys(all(what, body, records, |KeyBody { row, collection, expiry }| {
                 RestoredKey { row: row.into(), collection, expiry }
             })?),
-            ONCE => Restore::Once(all(what, body, records, |body: OnceBody| {
-                let OnceBody { key, fingerprint_high, fingerprint_low, outcome, age_ms } = body;
-                let fingerprint = u128::from(fingerprint_high) << 64 | u128::from(fingerprint_low);
-                RestoredOnce { key, fingerprint, outcome, age_ms }
-            })?),
+            ONCE => Restore::Once(all(what, body, records, once_of)?),
+            MERGED_ONCE => Restore::MergedOnce(all(what, body, records, once_of)?),
             _ => return Err(malformed("it is no step that this build knows")),
         };
     if body.is_empty() { Ok((shard, restore)) } else { Err(DecodeError::NotCanonical { what }) }
+}
+
+fn once_of(OnceBody { key, fingerprint_high, fingerprint_low, outcome, age_ms }: OnceBody) -> RestoredOnce {
+    let fingerprint = u128::from(fingerprint_high) << 64 | u128::from(fingerprint_low);
+    RestoredOnce { key, fingerprint, outcome, age_ms }
+}
+
+/// Reads only the header of an entry's step.
+pub(super) fn is_freeze(data: &[u8]) -> bool {
+    let body = command_in(data).and_then(|command| command.strip_prefix(&[FORMAT_VERSION, kind::RESTORE]));
+    body.is_some_and(|mut body| next::<Head>(COMMAND, &mut body).is_ok_and(|head| head.step == FREEZE))
 }
 
 pub(crate) fn append(data: &mut Vec<u8>, message: &impl Message) {

@@ -14,12 +14,15 @@
 //! Quotas are not checked: a keyspace that exceeded its quota, since the quota was lowered, is restored whole.
 
 pub(crate) mod codec;
+mod freeze;
+mod sections;
 
 use std::{fmt::Display, ops::RangeInclusive};
 
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::{
     GroupId, LeaseId, Problem,
+    lease::LEASE_ID_MAX,
     limits::{
         IDEMPOTENCY_KEY_BYTES_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, OUTCOME_BYTES_MAX, PAGE_BYTES_MAX,
         RESERVED_KEY_PREFIX, VALUE_BYTES_MAX,
@@ -39,8 +42,14 @@ use crate::{
     validate::{invalid, validate_key},
 };
 
+pub use backup::REVISIONS_SKIPPED;
+pub use freeze::{FreezeRow, FreezeStep};
+
 /// Most records of one command. It bounds the time to apply the command.
 pub const RECORDS_MAX: usize = 4_096;
+
+/// Longest stored outcome. A transaction across shards gets its revisions and offsets after the check of its length.
+const STORED_OUTCOME_BYTES_MAX: usize = 8 * OUTCOME_BYTES_MAX;
 
 /// A step of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +80,17 @@ pub enum Restore {
     Pages(Vec<RestoredPage>),
     /// Keys that have pages or a deadline. The entry needs a stamp of the shard's clock.
     Keys(Vec<RestoredKey>),
+    /// Like [`Restore::Once`], but records with the same key and different commands all stay.
+    MergedOnce(Vec<RestoredOnce>),
+    /// Raises the [`lease_floor`].
+    LeaseFloor(u64),
+    /// A step of a reshard. It needs no running restore.
+    Freeze {
+        /// The step.
+        step: FreezeStep,
+        /// The revision of the meta group that began the reshard.
+        reshard: u64,
+    },
 }
 
 /// A page of a Redis collection.
@@ -151,10 +171,10 @@ pub struct LeaseTime {
 impl Restore {
     fn records(&self) -> usize {
         match self {
-            Restore::Begin { .. } | Restore::End => 0,
+            Restore::Begin { .. } | Restore::End | Restore::LeaseFloor(_) | Restore::Freeze { .. } => 0,
             Restore::Leases(leases) => leases.len(),
             Restore::Rows(rows) => rows.len(),
-            Restore::Once(records) => records.len(),
+            Restore::Once(records) | Restore::MergedOnce(records) => records.len(),
             Restore::Times(times) => times.len(),
             Restore::Superseded(writes) => writes.len(),
             Restore::Pages(pages) => pages.len(),
@@ -169,7 +189,8 @@ impl Restore {
             Restore::Begin { revision, .. } => {
                 check("a restored shard's revision", *revision, 1..=u64::MAX / 2)
             }
-            Restore::Times(_) | Restore::End => Ok(()),
+            Restore::Times(_) | Restore::End | Restore::Freeze { .. } => Ok(()),
+            Restore::LeaseFloor(floor) => check("the floor of lease IDs", *floor, 0..=LEASE_ID_MAX),
             Restore::Superseded(writes) => {
                 let bytes: usize = writes.iter().map(Vec::len).sum();
                 check("the size of superseded writes in bytes", bytes, 0..=VALUE_BYTES_MAX)
@@ -180,7 +201,9 @@ impl Restore {
             Restore::Pages(pages) => pages
                 .iter()
                 .try_for_each(|page| check("the length of a page", page.bytes.len(), 0..=PAGE_BYTES_MAX)),
-            Restore::Once(records) => records.iter().try_for_each(RestoredOnce::validate),
+            Restore::Once(records) | Restore::MergedOnce(records) => {
+                records.iter().try_for_each(RestoredOnce::validate)
+            }
         }
     }
 }
@@ -227,7 +250,7 @@ impl RestoredOnce {
     fn validate(&self) -> Result<(), Problem> {
         check("the length of an idempotency key", self.key.len(), 1..=IDEMPOTENCY_KEY_BYTES_MAX)?;
         let what = format_args!("the outcome of idempotency key {}", self.key.escape_ascii());
-        check(format_args!("the length of {what}"), self.outcome.len(), 0..=OUTCOME_BYTES_MAX)?;
+        check(format_args!("the length of {what}"), self.outcome.len(), 0..=STORED_OUTCOME_BYTES_MAX)?;
         decode_outcome(&self.outcome)
             .map(drop)
             .map_err(|error| rejected(format!("{what} is invalid: {error}")))
@@ -278,6 +301,7 @@ pub(crate) fn run(
             pages.iter().all(|restored| restored.page.collection < u64::from_le_bytes(*begun))
         }),
         Restore::Keys(_) => begun.is_some() && bounds.clock_ms.is_some(),
+        Restore::Freeze { .. } => true,
         _ => begun.is_some(),
     };
     if !proceed {
@@ -306,7 +330,10 @@ pub(crate) fn run(
         }
         Restore::Leases(leases) => {
             for RestoredLease { id, ttl_ms, until_ms } in leases {
-                let record = LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms, ends_ms: None };
+                let record = match lease::is_foreign(id, group, bounds.sharding) {
+                    true => LeaseRecord::guest(ttl_ms),
+                    false => LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms, ends_ms: None },
+                };
                 if lease::record(rows, group, id)?.is_none()
                     && !(Records { rows, group, state }).grant(id, record)?
                 {
@@ -329,14 +356,30 @@ pub(crate) fn run(
             let revision = state.revision;
             history::compact(rows, group, state, revision)?;
         }
-        Restore::Once(records) => IdempotencyTable::of(rows, group, index, state).restore(records)?,
+        Restore::Once(records) => IdempotencyTable::of(rows, group, index, state).restore(records, false)?,
+        Restore::MergedOnce(records) => {
+            IdempotencyTable::of(rows, group, index, state).restore(records, true)?
+        }
+        Restore::LeaseFloor(floor) => {
+            let floor = floor.max(lease_floor(rows, group)?);
+            records::put(rows, group, state, &RaftRow::LeaseFloor.key(&[]), floor.to_le_bytes().to_vec())?;
+        }
+        Restore::Freeze { step, reshard } => {
+            return freeze::run(rows, group, state, (step, reshard), bounds.clock_ms);
+        }
     }
     Ok(Outcome::Restored { revision: state.revision })
 }
 
 /// Whether a restore has begun and not ended.
-pub(crate) fn is_running(rows: &dyn ReadRows, group: GroupId) -> Result<bool, StoreError> {
+pub fn is_running(rows: &dyn ReadRows, group: GroupId) -> Result<bool, StoreError> {
     Ok(rows.meta(group, &begun_key())?.is_some())
+}
+
+/// The ID above which a shard assigns the IDs of leases. The shards that had its data may have assigned any lower ID.
+pub fn lease_floor(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreError> {
+    let row = rows.get(group, &RaftRow::LeaseFloor.key(&[]))?;
+    Ok(row.and_then(|row| row.value.try_into().ok()).map_or(0, u64::from_le_bytes))
 }
 
 fn begun_key() -> Vec<u8> {

@@ -282,12 +282,13 @@ impl From<&TxnOp> for OpBody {
                     PutValue::Given(value) => (value.clone(), false),
                     PutValue::Keep => (Vec::new(), true),
                 };
-                let (lease, keep_lease) = match lease {
-                    PutLease::Given(lease) => (lease_to_wire(*lease), false),
-                    PutLease::Keep => (0, true),
+                let (lease, keep_lease, ttl_ms) = match lease {
+                    PutLease::Given(lease) => (lease_to_wire(*lease), false, None),
+                    PutLease::Keep => (0, true, None),
+                    PutLease::Ttl(ttl_ms) => (0, false, Some(*ttl_ms)),
                 };
                 let (kind, key, prev) = (OpKind::Put as i32, key.clone(), *prev);
-                OpBody { kind, key, value, lease, keep_value, keep_lease, prev, ..body }
+                OpBody { kind, key, value, lease, keep_value, keep_lease, prev, ttl_ms, ..body }
             }
             TxnOp::Increment { key, by } => {
                 OpBody { kind: OpKind::Increment as i32, key: key.clone(), by: *by, ..body }
@@ -322,7 +323,7 @@ fn op(mut body: OpBody) -> Option<TxnOp> {
     let op = match OpKind::try_from(body.kind).ok()? {
         OpKind::Put => {
             let value = if body.keep_value { PutValue::Keep } else { PutValue::Given(value) };
-            let given = PutLease::Given(lease_from_wire(body.lease));
+            let given = body.ttl_ms.map_or(PutLease::Given(lease_from_wire(body.lease)), PutLease::Ttl);
             let lease = if body.keep_lease { PutLease::Keep } else { given };
             TxnOp::Put { key, value, lease, prev }
         }

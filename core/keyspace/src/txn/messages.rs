@@ -95,6 +95,8 @@ pub struct OpBody {
     pub count: bool,
     #[prost(uint64, optional, tag = "14")]
     pub at: Option<u64>,
+    #[prost(uint64, optional, tag = "15")]
+    pub ttl_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]

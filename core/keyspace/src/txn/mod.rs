@@ -13,7 +13,8 @@ mod run;
 mod staged;
 mod validate;
 
-pub(crate) use run::{apply, read};
+pub(crate) use run::{apply, compare_each, read};
+pub(crate) use staged::ROW_BYTES;
 
 use storage::Row;
 use types::LeaseId;
@@ -91,6 +92,8 @@ pub enum PutLease {
     Given(Option<LeaseId>),
     /// The current lease; [`TxnRefusal::KeyNotFound`] if the key does not exist.
     Keep,
+    /// No lease, but a deadline this many milliseconds after the entry's stamp. Available from cluster version 10 on.
+    Ttl(u64),
 }
 
 /// An operation of a transaction.
@@ -177,6 +180,16 @@ impl Txn {
     /// Deepest nesting of any transaction, including the outermost level. In etcd, each level uses at least one of
     /// [`TXN_OPS_MAX`] operations, except an empty innermost level.
     pub const DEPTH_MAX: usize = TXN_OPS_MAX + 1;
+
+    /// Visits the transaction, and all that are nested in it.
+    pub(crate) fn visit_levels<'a>(&'a self, visit: &mut impl FnMut(&'a Txn)) {
+        visit(self);
+        for op in self.then.iter().chain(&self.otherwise) {
+            if let TxnOp::Txn(nested) = op {
+                nested.visit_levels(visit);
+            }
+        }
+    }
 
     /// Whether no branch, at any depth, changes anything.
     pub fn is_read_only(&self) -> bool {

@@ -14,6 +14,7 @@ use super::{
 use crate::apply::{Bounds, add, subtract};
 use crate::codec::encode_outcome;
 use crate::command::{Item, KeyRange, Outcome};
+use crate::commit::CompareResult;
 use crate::lease::{self, LeaseOutcome};
 use crate::program::{self, KeptParts};
 
@@ -66,7 +67,7 @@ pub(crate) fn apply(
         Some((key.as_slice(), lease))
     });
     if let Some(refused) =
-        lease::refuse_leased(rows, group, state, leased)?.or(deadlines.refuse(state.revision))
+        lease::refuse_leased(rows, group, state, bounds, leased)?.or(deadlines.refuse(state.revision))
     {
         return Ok(Outcome::Lease(refused));
     }
@@ -90,6 +91,11 @@ pub(crate) fn apply(
         }
         if let Some(&id) = deadline_leases.get(&key) {
             deadlines.write(rows, group, state, (&key, id), change.kept.collection)?;
+        } else if let Some(ttl_ms) = change.ttl_ms {
+            // The stamp is rounded down, so one more millisecond keeps the key for its whole time.
+            let clock_ms = bounds.clock_ms.unwrap_or(0).saturating_add(ttl_ms).saturating_add(1);
+            let wall_ms = bounds.now.wall_ms.saturating_add(ttl_ms);
+            program::set_deadline(rows, group, state, &key, program::Deadline { clock_ms, wall_ms })?;
         } else if change.kept != KeptParts::default() {
             program::keep_record(rows, group, state, &key, change.kept)?;
         }
@@ -120,6 +126,31 @@ pub(crate) fn read(rows: &dyn ReadRows, group: GroupId, txn: &Txn) -> Result<Txn
     }
 }
 
+/// Evaluates a shard's share of the compares of a transaction, up to the first that fails in any case.
+pub(crate) fn compare_each(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    compares: &[Compare],
+) -> Result<Vec<CompareResult>, StoreError> {
+    let (mut staged, mut results) = (StagedRows::new(rows, group), Vec::new());
+    for compare in compares {
+        results.push(match compare_holds(&mut staged, compare) {
+            Ok(Some(holds)) => CompareResult::Holds(holds),
+            Ok(None) => CompareResult::Empty(meta_holds(compare, None)),
+            Err(TxnAbort::Refused(refusal)) => CompareResult::Refused(Outcome::Txn(TxnOutcome::Refused {
+                revision: rows.state(group).revision,
+                refusal,
+            })),
+            Err(TxnAbort::NoLease(id)) => unreachable!("a compare needs lease {id}"),
+            Err(TxnAbort::Store(error)) => return Err(error),
+        });
+        if results.last().is_some_and(CompareResult::has_failed) {
+            break;
+        }
+    }
+    Ok(results)
+}
+
 fn run(staged: &mut StagedRows<'_>, revision: u64, txn: &Txn) -> Result<(bool, Vec<TxnResult>), TxnAbort> {
     let mut decisions = VecDeque::new();
     decide(staged, txn, &mut decisions)?;
@@ -133,7 +164,7 @@ fn run(staged: &mut StagedRows<'_>, revision: u64, txn: &Txn) -> Result<(bool, V
 fn decide(staged: &mut StagedRows<'_>, txn: &Txn, decisions: &mut VecDeque<bool>) -> Result<(), TxnAbort> {
     let mut holds = true;
     for compare in &txn.compares {
-        holds = holds && compare_holds(staged, compare)?;
+        holds = holds && compare_holds(staged, compare)?.unwrap_or_else(|| meta_holds(compare, None));
     }
     decisions.push_back(holds);
     for op in if holds { &txn.then } else { &txn.otherwise } {
@@ -172,11 +203,12 @@ fn check_puts(
     Ok(())
 }
 
-fn compare_holds(staged: &mut StagedRows<'_>, compare: &Compare) -> Result<bool, TxnAbort> {
+/// Whether a compare holds; `None` for a range without keys.
+fn compare_holds(staged: &mut StagedRows<'_>, compare: &Compare) -> Result<Option<bool>, TxnAbort> {
     let range = match &compare.keys {
         Keys::One(key) => {
             let meta = staged.meta(key)?;
-            return one_holds(staged, compare, key, meta);
+            return one_holds(staged, compare, key, meta).map(Some);
         }
         Keys::Range(range) => range,
     };
@@ -192,15 +224,13 @@ fn compare_holds(staged: &mut StagedRows<'_>, compare: &Compare) -> Result<bool,
         }
         holds
     })?;
-    if !any {
-        return Ok(meta_holds(compare, None));
-    }
+
     for (key, meta) in found {
         if !one_holds(staged, compare, &key, Some(meta))? {
-            return Ok(false);
+            return Ok(Some(false));
         }
     }
-    Ok(holds)
+    Ok(any.then_some(holds))
 }
 
 fn one_holds(
@@ -306,11 +336,15 @@ impl Run<'_, '_> {
             PutValue::Given(value) => value.clone(),
             PutValue::Keep => before.as_ref().map(|row| row.value.clone()).unwrap_or_default(),
         };
-        let lease = match lease {
+        let bound = match lease {
             PutLease::Given(lease) => lease,
             PutLease::Keep => old.and_then(|old| old.lease),
+            PutLease::Ttl(_) => None,
         };
-        let (create_revision, version) = self.set(key, value, lease, kept)?;
+        let (create_revision, version) = self.set(key, value, bound, kept)?;
+        if let PutLease::Ttl(ttl_ms) = lease {
+            self.staged.expire(key, ttl_ms);
+        }
         Ok(TxnResult::Put { create_revision, version, prev: before.filter(|_| prev) })
     }
 

@@ -19,7 +19,7 @@ use crate::query::visible_end;
 use crate::shown::{self, ShownRows};
 
 /// Overhead that is counted for each read row besides its key and value, for the numbers in the response.
-const ROW_BYTES: u64 = 64;
+pub(crate) const ROW_BYTES: u64 = 64;
 
 /// Reason why a transaction stops.
 pub(super) enum TxnAbort {
@@ -46,6 +46,8 @@ pub(super) struct Change {
     pub new: Option<Row>,
     /// The parts of the key's record that all its writes keep.
     pub kept: KeptParts,
+    /// The time to live that a put gives the key.
+    pub ttl_ms: Option<u64>,
 }
 
 /// Rows as clients see them, with the transaction's changes over them.
@@ -215,10 +217,15 @@ impl<'a> StagedRows<'a> {
             }
             None => {
                 let old = self.rows.meta(self.group, key)?;
-                self.changes.insert(key.to_vec(), Change { old, new, kept });
+                self.changes.insert(key.to_vec(), Change { old, new, kept, ttl_ms: None });
             }
         }
         Ok(())
+    }
+
+    /// Gives a time to live to a key whose put is staged.
+    pub fn expire(&mut self, key: &[u8], ttl_ms: u64) {
+        self.changes.get_mut(key).expect("the put is staged").ttl_ms = Some(ttl_ms);
     }
 
     /// Stages the removal of an existing key.
@@ -228,7 +235,7 @@ impl<'a> StagedRows<'a> {
             return self.set(&key, None, KeptParts::default());
         }
         let old = self.changes.get(&key).map_or(Some(meta), |change| change.old);
-        self.changes.insert(key, Change { old, new: None, kept: KeptParts::default() });
+        self.changes.insert(key, Change { old, new: None, kept: KeptParts::default(), ttl_ms: None });
         Ok(())
     }
 }

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use types::{
     Feature, Problem,
-    limits::{TXN_BYTES_MAX, TXN_DEPTH_MAX, TXN_KEYS_MAX, TXN_OPS_MAX, TXN_PARTS_MAX, VALUE_BYTES_MAX},
+    limits::{
+        LEASE_TTL_MS_MAX, TXN_BYTES_MAX, TXN_DEPTH_MAX, TXN_ELEMENTS_MAX, TXN_KEYS_MAX, TXN_LIST_MAX,
+        TXN_PARTS_MAX, VALUE_BYTES_MAX,
+    },
     versions,
 };
 
@@ -26,7 +29,8 @@ struct SizeLimits {
 }
 
 /// Limits for transactions that clients write themselves.
-const WRITTEN: SizeLimits = SizeLimits { elements: TXN_OPS_MAX, parts: TXN_PARTS_MAX, depth: TXN_DEPTH_MAX };
+const WRITTEN: SizeLimits =
+    SizeLimits { elements: TXN_LIST_MAX, parts: TXN_ELEMENTS_MAX, depth: TXN_DEPTH_MAX };
 /// Limits for transactions that are translated from another API. Each key of a command may be compared and changed.
 const MADE: SizeLimits =
     SizeLimits { elements: TXN_KEYS_MAX as usize, parts: 2 * TXN_KEYS_MAX as usize, depth: Txn::DEPTH_MAX };
@@ -58,11 +62,18 @@ impl Txn {
             txn.compares.len() + txn.then.len() + txn.otherwise.len() + txn.nested().map(parts).sum::<usize>()
         }
         match self {
+            txn if txn.sets_deadlines() => Feature::PutTtl.since(),
             txn if txn.compares_numbers() => Feature::NumberCompares.since(),
             txn if txn.is_deep() => Feature::DeepTransactions.since(),
             txn if parts(txn) > TXN_PARTS_MAX => Feature::LargeCommands.since(),
             _ => versions::FIRST,
         }
+    }
+
+    /// Whether any level has a put with [`PutLease::Ttl`]. Its entry then needs the leader's clocks.
+    pub fn sets_deadlines(&self) -> bool {
+        let has_ttl = |op: &TxnOp| matches!(op, TxnOp::Put { lease: PutLease::Ttl(_), .. });
+        self.then.iter().chain(&self.otherwise).any(has_ttl) || self.nested().any(Txn::sets_deadlines)
     }
 
     /// Whether any level has a compare with [`Target::Number`].
@@ -169,6 +180,12 @@ impl Totals {
     fn op(&mut self, op: &TxnOp, path: &str, depth: usize) -> Result<(), Problem> {
         match op {
             TxnOp::Put { key, value, lease, .. } => {
+                if let PutLease::Ttl(ttl_ms) = lease
+                    && !(1..=LEASE_TTL_MS_MAX).contains(ttl_ms)
+                {
+                    let message = format!("{path}put.ttl_ms: {ttl_ms} is not within 1 to {LEASE_TTL_MS_MAX}");
+                    return Err(invalid(message, "use such a time, or omit it for a key that stays"));
+                }
                 if matches!(lease, PutLease::Given(Some(_))) {
                     validate_leased(key).map_err(|problem| at(&format!("{path}put.key"), problem))?;
                 }

@@ -114,10 +114,15 @@ fn answers() -> impl Strategy<Value = LeaseAnswer> {
                 lease,
                 remaining_ms,
                 keys,
+                guests: !revision,
                 also_renewed
             }),
-        (any::<u64>(), vec((leases(), records()), 0..4), any::<bool>())
-            .prop_map(|(revision, leases, more)| LeaseAnswer::List { revision, leases, more }),
+        (any::<u64>(), vec((leases(), records()), 0..4), any::<bool>()).prop_map(
+            |(revision, leases, more)| {
+                let guests = leases.iter().map(|(id, lease)| (*id, lease.keys)).collect();
+                LeaseAnswer::List { revision, leases, guests, more }
+            }
+        ),
         (any::<u64>(), option::of(holders), any::<u64>(), any::<bool>()).prop_map(
             |(revision, holder, waiters, queued)| LeaseAnswer::Lock { revision, holder, waiters, queued }
         ),

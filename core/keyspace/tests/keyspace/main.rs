@@ -1,5 +1,6 @@
 //! Tests of the state machine. They share one binary, so that they build once and run side by side.
 
+mod across;
 mod clock;
 mod counts;
 mod history;

@@ -12,7 +12,9 @@ use keyspace::{
 };
 use serde::de::DeserializeOwned;
 use storage::{Files, MemFiles, ReadRows, Store, StoreOptions, segments::KEY_PREFIX};
-use stream::{Answer, Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Producer, batch};
+use stream::{
+    Answer, Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Producer, RuleSet, batch,
+};
 use types::{GroupId, LogPosition, Now, Sharding};
 
 const GROUP: GroupId = GroupId(64);
@@ -24,6 +26,7 @@ struct Shard {
     store: Store,
     log: Vec<(LogPosition, Vec<u8>)>,
     term: u64,
+    stream_rules: RuleSet,
     now: Now,
     /// The last producer's ID, and the tokens of the last offer and the last two claims.
     producer: i64,
@@ -53,6 +56,7 @@ impl Shard {
             files,
             log: Vec::new(),
             term: 1,
+            stream_rules: RuleSet::First,
             now: Now { mono_ms: 0, wall_ms: 1_000_000 },
             producer: 0,
             offer: 0,
@@ -131,7 +135,12 @@ impl Shard {
     fn apply(&mut self, command: &Command) -> Outcome {
         let position = LogPosition { index: self.log.len() as u64 + 1, term: self.term };
         let entry = encode_entry(
-            &Terms { now: Some(self.now), sharding: self.sharding, ..Terms::default() },
+            &Terms {
+                now: Some(self.now),
+                sharding: self.sharding,
+                stream_rules: self.stream_rules,
+                ..Terms::default()
+            },
             command,
         );
         let effect = keyspace::apply(&mut self.store, self.group, position, &entry).unwrap();
@@ -263,7 +272,8 @@ impl Shard {
 }
 
 /// The shards of a keyspace. A line goes to shard 0, or with a prefix such as `1:` to another shard. `copy` lets shard 0
-/// bring that shard up to date, and `late` repeats the first copy that any shard has got.
+/// bring that shard up to date, and `late` repeats the first copy that any shard has got. `finalize` begins the rules
+/// of cluster version 10.
 struct Keyspace {
     shards: Vec<Shard>,
     first_copy: Option<Change>,
@@ -276,6 +286,10 @@ impl Keyspace {
         self.shards[number].producer = self.shards[0].producer;
         match line {
             "copy" => self.copy(number),
+            "finalize" => {
+                self.shards.iter_mut().for_each(|shard| shard.stream_rules = RuleSet::Third);
+                String::new()
+            }
             "late" => self.shards[number].change(self.first_copy.clone().unwrap()),
             _ => self.shards[number].step(line),
         }

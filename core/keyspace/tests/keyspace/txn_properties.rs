@@ -17,7 +17,7 @@ use crate::{memory::MemoryRows, properties::rows};
 
 const GROUP: GroupId = GroupId(7);
 /// Number of existing leases, counted from 1.
-const LEASES: u64 = 2;
+pub const LEASES: u64 = 2;
 
 fn keys() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![4 => vec(97..100_u8, 1..2), 1 => vec(97..99_u8, 2..3)]
@@ -76,7 +76,7 @@ fn ops() -> impl Strategy<Value = TxnOp> {
     ]
 }
 
-fn txns() -> impl Strategy<Value = Txn> {
+pub fn txns() -> impl Strategy<Value = Txn> {
     let flat = (vec(compares(), 0..2), vec(ops(), 0..4), vec(ops(), 0..3))
         .prop_map(|(compares, then, otherwise)| Txn { compares, then, otherwise });
     flat.prop_recursive(2, 16, 2, |inner| {
@@ -219,6 +219,7 @@ impl Model {
                 let lease = match lease {
                     PutLease::Given(lease) => *lease,
                     PutLease::Keep => old.clone()?.lease,
+                    PutLease::Ttl(_) => None,
                 };
                 let (create_revision, version) = self.put(key, value, lease);
                 TxnResult::Put { create_revision, version, prev: old.filter(|_| *prev) }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use types::{
-    Contract, GroupId, NodeId, Topology,
+    Contract, GroupId, NodeId, Sharding, Topology,
     contract::Changes,
     topology::{ChangeFacts, NodeAddresses, TopologyChange},
 };
@@ -39,6 +39,65 @@ pub enum CatalogOp {
     Topology(Box<TopologyOp>),
     /// Operation on the placement of shards.
     Placer(PlacerOp),
+    /// A phase of a change of its shards.
+    Reshard(ReshardOp),
+}
+
+/// A phase of a [reshard](crate::catalog::reshard). Each may be repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReshardOp {
+    /// Read the successor, and the sizes of this node's replicas.
+    Show,
+    /// Create an empty successor in place of any other. The answer is [`CatalogAnswer::Created`].
+    Begin(SuccessorContract),
+    /// Close the old shards to clients.
+    Freeze {
+        /// The number in the successor's name.
+        number: u64,
+    },
+    /// Give the keyspace's name to the successor. The answer is [`CatalogAnswer::Altered`].
+    Switch {
+        /// The number in the successor's name.
+        number: u64,
+    },
+    /// Delete the successor, after which the old shards open again.
+    Cancel {
+        /// The number in the successor's name; `None` for any successor.
+        number: Option<u64>,
+    },
+}
+
+/// A keyspace's running reshard, and the data that a reshard must copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReshardFacts {
+    /// The successor, and whether it gets a backup.
+    pub successor: Option<(KeyspaceInfo, bool)>,
+    /// This node's replicas, by their shards.
+    pub shards: BTreeMap<u32, ShardSize>,
+    /// The most idempotency keys of a shard, if this node's configuration limits them.
+    pub idempotency_keys_max: Option<u64>,
+}
+
+/// The data of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShardSize {
+    /// Its revision.
+    pub revision: u64,
+    /// Number of its keys.
+    pub keys: u64,
+    /// Size of its keys, values and records of streams.
+    pub bytes: u64,
+    /// Number of its idempotency keys.
+    pub idempotency_keys: u64,
+}
+
+/// The contract of the new shards, by the source of their data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SuccessorContract {
+    /// They get the old shards' data and contract.
+    Moved(Sharding),
+    /// They get a backup, so Kafka's topics get new IDs.
+    Restored(Contract),
 }
 
 /// The new contract of a keyspace.
@@ -81,6 +140,12 @@ pub enum CatalogAnswer {
     Topology(Box<TopologyAnswer>),
     /// Answer to [`CatalogOp::Placer`]. It waits in the same way.
     Placer(Box<PlacerAnswer>),
+    /// Answer to [`ReshardOp::Show`].
+    Reshard(Box<ReshardFacts>),
+    /// Answer to [`ReshardOp::Cancel`]: whether it has deleted a successor.
+    Cancelled(bool),
+    /// Answer to [`ReshardOp::Freeze`]: for each old shard, a log index after its last change, and its last revision.
+    Frozen(Vec<(u64, u64)>),
 }
 
 /// A keyspace as the meta group records it.

@@ -3,6 +3,7 @@
 pub(crate) mod blocks;
 pub(crate) mod catalog;
 mod config;
+pub(crate) mod cuts;
 mod failure;
 mod fatal;
 pub(crate) mod locks;
@@ -41,11 +42,12 @@ pub use self::{
     config::{NodeConfig, REPAIR_AFTER_S},
     failure::failure_code,
     fatal::Fatal,
-    options::{CLIENT_BYTES_MAX, Options},
+    options::{CLIENT_BYTES_MAX, Options, Pause},
     spans::{Destination, ForwardedSpan, Journey},
 };
 use self::{
     catalog::{CatalogAnswer, CatalogOp},
+    cuts::{BackupOp, CutReply},
     locks::{Acquire, HeldLock},
     long_jobs::{LongJob, LongJobDone},
     lost_writes::{LostAnswer, LostOp},
@@ -227,6 +229,8 @@ pub enum Op {
     Script(ScriptOp),
     /// A read that this node makes for its watches and programs, if it has no replica.
     Replica(ReplicaOp),
+    /// Operation on the cut of a keyspace for a backup.
+    Backup(BackupOp),
 }
 
 impl Op {
@@ -312,6 +316,8 @@ pub enum ReplyBody {
     Script(Option<bytes::Bytes>),
     /// To [`Op::Replica`].
     Replica(ReplicaAnswer),
+    /// To [`Op::Backup`], and to a query with [`Options::cut`].
+    Cut(CutReply),
 }
 
 /// Something the driver must do. Carry them out in the order given.

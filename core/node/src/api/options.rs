@@ -2,9 +2,11 @@
 
 use keyspace::Fence;
 use types::{
-    ErrorCode, LeaseId, Problem, SessionToken, SpanIds,
+    ErrorCode, Hlc, LeaseId, Problem, SessionToken, SpanIds,
     contract::{Ack, Copies, Read, Reconcile},
 };
+
+use super::cuts::{CutOption, StepKind};
 
 /// Options of a request. Unset options default to the keyspace's contract.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub struct Options {
     pub request_id: String,
     /// Fencing condition: the write is carried out only while this fence belongs to the lock's current holder.
     pub fence: Option<Fence>,
+    /// Whether the request is a [`crate::leave`] or a [`crate::proclaim`], whose key has a client's name of a lock.
+    pub key_names_lock: bool,
     /// Whether the client's API can deliver a degraded response. Without it, the request counts as naming the guarantee
     /// of the contract.
     pub may_degrade: bool,
@@ -40,6 +44,23 @@ pub struct Options {
     pub refuses_records: bool,
     /// The request's span at the client's node, if that node exports it.
     pub span: Option<Box<SpanIds>>,
+    /// Whether the request may span shards. Its admission clears this unless it is a command that does so.
+    pub may_cross: bool,
+    /// Whether a step of an attempt gives way to older requests, since the attempt may hold keys in other shards.
+    pub gives_way: bool,
+    /// The pause that a strong query begins or ends.
+    pub pause: Option<Pause>,
+    /// The role of a query in a cut.
+    pub cut: Option<Box<CutOption>>,
+}
+
+/// A leader's pause of the writes that would change the answer to a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pause {
+    /// The age and the name of the pause. Older writes pass it.
+    pub age: Hlc,
+    /// Its length in milliseconds. With 0, the query's answer ends the pause.
+    pub ms: u32,
 }
 
 /// Longest name of a client or a request, in bytes. The names are stored in the entry of every write that is
@@ -47,6 +68,14 @@ pub struct Options {
 pub const CLIENT_BYTES_MAX: usize = 64;
 
 impl Options {
+    /// The step of a cut that a query carries.
+    pub(crate) fn cut_step(&self) -> Option<&StepKind> {
+        match self.cut.as_deref()? {
+            CutOption::Step(step) => Some(&step.0),
+            CutOption::List(_) => None,
+        }
+    }
+
     /// Validates the options.
     ///
     /// # Errors

@@ -25,6 +25,7 @@ impl Catalog {
         let creation = records::Creation {
             revisions_from: self.revisions_from_now(clock),
             version: config.newest_version,
+            lineage: None,
         };
         let meta = raft.meta().raft();
         if meta.role() != Role::Leader {

@@ -50,5 +50,6 @@ pub(crate) fn revisions_from(store: &Store, name: &str) -> Result<u64, Fatal> {
     };
     let deleted = store.meta(GroupId::META, &deleted_key())?;
     let again = deleted.is_some_and(|deleted| deleted.create_revision < record.create_revision);
-    Ok(if again { records::creation(&record.value).revisions_from } else { 0 })
+    let creation = records::creation(&record.value);
+    Ok(if again || creation.lineage.is_some() { creation.revisions_from } else { 0 })
 }

@@ -16,6 +16,7 @@ mod placing;
 pub mod records;
 mod refusals;
 pub(crate) mod requests;
+pub mod reshard;
 pub(crate) mod scripts;
 pub mod topology;
 mod view;
@@ -31,7 +32,8 @@ use crate::{
 };
 
 pub use crate::api::catalog::{
-    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, TopologyAnswer, TopologyOp,
+    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, ReshardFacts, ReshardOp, ShardSize,
+    SuccessorContract, TopologyAnswer, TopologyOp,
 };
 
 /// The cluster's list of keyspaces, as this node follows it.

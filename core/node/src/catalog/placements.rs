@@ -29,6 +29,11 @@ pub(super) fn all() -> KeyRange {
     prefix_range(PLACEMENTS)
 }
 
+/// The rows of the shards of one keyspace, given its first group.
+pub(super) fn of_keyspace(first: GroupId) -> KeyRange {
+    KeyRange { start: key(first), end: Some(key(GroupId::of_keyspace(first.create_revision() + 1))) }
+}
+
 /// The inverse of [`key`].
 pub(super) fn group_of(key: &[u8]) -> Option<GroupId> {
     Some(GroupId(u64::from_be_bytes(key.strip_prefix(PLACEMENTS)?.try_into().ok()?)))
@@ -126,8 +131,7 @@ pub(crate) fn write(
 /// The change that deletes a balanced keyspace with its rows, if its record still has this revision.
 pub(super) fn delete(keyspace: &KeyspaceInfo, revision: u64) -> Command {
     let record = records::keyspace_key(&keyspace.name);
-    let end = GroupId::of_keyspace(keyspace.group.create_revision() + 1);
-    let rows = KeyRange { start: key(keyspace.group), end: Some(key(end)) };
+    let rows = of_keyspace(keyspace.group);
     let then = vec![TxnOp::delete(Keys::One(record.clone())), TxnOp::delete(Keys::Range(rows))];
     transaction(vec![(record, revision)], then)
 }

@@ -33,15 +33,15 @@ pub(super) struct PlacingFacts {
 }
 
 /// A transaction that is being built, and the state after it.
-struct Draft {
-    view: MetaView,
-    unchanged: Vec<(Vec<u8>, u64)>,
-    writes: Vec<TxnOp>,
+pub(super) struct Draft {
+    pub view: MetaView,
+    pub unchanged: Vec<(Vec<u8>, u64)>,
+    pub writes: Vec<TxnOp>,
 }
 
 impl Draft {
     /// Begins with the meta group's current state.
-    async fn read(meta: &mut MetaLink) -> Result<Draft, Problem> {
+    pub async fn read(meta: &mut MetaLink) -> Result<Draft, Problem> {
         let mut view = meta.view().await?;
         let zones = meta.task.read(|local| local.config.zones.clone()).await;
         view.topology = view.topology.with_zones(&zones);
@@ -50,7 +50,7 @@ impl Draft {
 
     /// Applies the writes, if any, in a cluster of this version. Returns the state after them, or `None` after a
     /// conflict. Nothing was written then, so the request may begin again until its deadline fails a step.
-    async fn commit(self, meta: &mut MetaLink, version: u32) -> Result<Option<MetaView>, Problem> {
+    pub async fn commit(self, meta: &mut MetaLink, version: u32) -> Result<Option<MetaView>, Problem> {
         let Draft { mut view, mut unchanged, writes } = self;
         if writes.is_empty() {
             return Ok(Some(view));
@@ -66,13 +66,13 @@ impl Draft {
         Ok(succeeded.then_some(view))
     }
 
-    fn put(&mut self, key: Vec<u8>, revision: u64, value: Vec<u8>) {
+    pub fn put(&mut self, key: Vec<u8>, revision: u64, value: Vec<u8>) {
         self.unchanged.push((key.clone(), revision));
         self.writes.push(TxnOp::put(key, value));
     }
 
     /// Writes a keyspace's record, and the topology.
-    fn put_record(&mut self, name: &str, revision: u64, value: Vec<u8>) {
+    pub fn put_record(&mut self, name: &str, revision: u64, value: Vec<u8>) {
         self.put(records::keyspace_key(name), revision, value);
         self.writes.push(TxnOp::put(topology::KEY, topology::encode(&self.view.topology)));
     }
@@ -229,7 +229,7 @@ impl PlacingFacts {
         Ok(())
     }
 
-    fn admit(&self, contract: &Contract, view: &MetaView) -> Result<(), Problem> {
+    pub fn admit(&self, contract: &Contract, view: &MetaView) -> Result<(), Problem> {
         if !view.topology.can_place() {
             let message = "a founder's number is too high for balanced keyspaces".to_owned();
             return Err(invalid(message, "restore a backup into a cluster whose nodes are numbered from 0"));

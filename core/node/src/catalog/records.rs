@@ -12,7 +12,7 @@ use types::{
 use crate::{
     api::catalog::KeyspaceInfo,
     catalog::facts,
-    directory::{KEYSPACES, creates_keyspace},
+    directory::{KEYSPACES, Lineage, creates_keyspace},
 };
 
 /// Name under which the cluster's version is stored among the keyspaces. No keyspace can have this name. Releases of
@@ -48,6 +48,9 @@ struct KeyspaceRecord {
     /// The first members of each shard, if the keyspace was balanced from its creation on.
     #[prost(message, repeated, tag = "8")]
     first_members: Vec<FirstMembers>,
+    /// See [`Creation::lineage`].
+    #[prost(message, optional, tag = "9")]
+    lineage: Option<Lineage>,
 }
 
 /// The first members of one shard, beginning with the preferred leader.
@@ -67,6 +70,8 @@ pub(crate) struct Creation {
     pub revisions_from: u64,
     /// The newest cluster version that the creating node knew. Releases up to 0.3.0 neither write nor read it.
     pub version: u32,
+    /// Present if the shards replace earlier shards. Written from cluster version 10 on.
+    pub lineage: Option<Lineage>,
 }
 
 /// The cluster's version. Releases of version 1 read it as a [`KeyspaceRecord`], and show `needs` when they stop.
@@ -136,6 +141,7 @@ pub(super) fn encode_record(
         contract: Some(serde_json::to_string(contract).expect("a contract is plain data")),
         revisions_from: creation.revisions_from,
         creator_version: creation.version,
+        lineage: creation.lineage,
         has_fixed_replicas: (contract.replication == Replication::Leaderless).then_some(has_fixed_replicas),
     };
     record.encode_to_vec()
@@ -155,12 +161,32 @@ pub(super) fn first_members(bytes: &[u8]) -> Vec<Vec<Replica>> {
 /// The facts of its creation in a keyspace's record.
 pub(crate) fn creation(bytes: &[u8]) -> Creation {
     let record = KeyspaceRecord::decode(bytes).unwrap_or_default();
-    Creation { revisions_from: record.revisions_from, version: record.creator_version }
+    Creation {
+        revisions_from: record.revisions_from,
+        version: record.creator_version,
+        lineage: record.lineage,
+    }
 }
 
-/// See [`Creation::version`].
-pub(crate) fn creator_version(rows: &dyn ReadRows, name: &str) -> Result<u32, StoreError> {
-    Ok(rows.get(GroupId::META, &keyspace_key(name))?.map_or(0, |record| creation(&record.value).version))
+/// The facts of a keyspace's creation in a replica of the meta group.
+pub(crate) fn creation_of(rows: &dyn ReadRows, name: &str) -> Result<Creation, StoreError> {
+    Ok(rows
+        .get(GroupId::META, &keyspace_key(name))?
+        .map(|record| creation(&record.value))
+        .unwrap_or_default())
+}
+
+/// The group of the first shard of the keyspace with this record.
+pub(super) fn group_of(record: &Row) -> GroupId {
+    let named = creation(&record.value).lineage.and_then(|lineage| lineage.group);
+    named.map_or(GroupId::of_keyspace(record.create_revision), GroupId)
+}
+
+/// A successor's record for the name of its keyspace.
+pub(super) fn switched(successor: &KeyspaceInfo, record: &Row) -> Vec<u8> {
+    let created = creation(&record.value);
+    let lineage = created.lineage.map(|lineage| Lineage { group: Some(successor.group.0), ..lineage });
+    encode_record(&successor.contract, false, Creation { lineage, ..created }, &first_members(&record.value))
 }
 
 /// The contract in a group's record, for the cluster's present size, and the number of replicas if it is fixed.
@@ -284,7 +310,7 @@ pub(crate) fn all_keyspaces() -> keyspace::KeyRange {
 /// When this version does not understand its record.
 pub(crate) fn info(key: &[u8], row: &Row, topology: &Topology) -> Result<KeyspaceInfo, String> {
     let name = String::from_utf8_lossy(key.get(KEYSPACES.len()..).unwrap_or_default()).into_owned();
-    let group = GroupId::of_keyspace(row.create_revision);
+    let group = group_of(row);
     let (contract, fixed_replicas) = decode_contract(&row.value, group, topology)
         .map_err(|reason| format!("keyspace {name:?}: {reason}"))?;
     Ok(KeyspaceInfo { name, group, version: row.version, contract, fixed_replicas })
@@ -340,6 +366,7 @@ mod tests {
             creator_version: 0,
             has_fixed_replicas: None,
             first_members: Vec::new(),
+            lineage: None,
         };
         assert_eq!(decode(&old.encode_to_vec(), 3), Ok((Contract::default().resolved(3), None)));
         let unknown = KeyspaceRecord { replication: "chain".into(), ..old };
@@ -360,7 +387,7 @@ mod tests {
     #[test]
     fn a_contract_survives_its_record() {
         let contract = Contract { idempotency_ttl_s: 60, ..Contract::default() }.resolved(3);
-        let created = Creation { revisions_from: 7, version: 9 };
+        let created = Creation { revisions_from: 7, version: 9, lineage: None };
         let record = encode_contract(&contract, false, created);
         assert_eq!((decode(&record, 3), creation(&record)), (Ok((contract, None)), created));
     }

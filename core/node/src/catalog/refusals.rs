@@ -47,9 +47,11 @@ pub(super) fn fixed(found: &KeyspaceInfo, field: &str, reason: &str) -> Problem 
     let is_exportable =
         found.contract.values == Values::Register && found.contract.replication != Replication::Paxos;
     let next_step = match is_exportable {
+        _ if matches!(field, "shards" | "hash") && found.contract.replication == Replication::Raft => {
+            "run quorate keyspace reshard NAME --shards N"
+        }
         _ if matches!(field, "shards" | "hash") => {
-            "stop the writers, back up, and run quorate restore --as NEW with --shards or --hash; then name NEW \
-             in clients and configurations"
+            "stop the writers, back up, and run quorate restore --replace with --shards or --hash"
         }
         _ if field == "placement" && found.contract.is_placed() => {
             "for more replicas, run quorate keyspace place NAME --replicas N"
@@ -83,4 +85,9 @@ pub(super) fn not_a_change() -> Problem {
         "the cluster's own records change only when keyspaces are created, altered or deleted",
         "create a keyspace with PUT /v1/keyspaces/{keyspace}",
     )
+}
+
+pub(super) fn being_resharded(name: &str) -> Problem {
+    let next_step = format!("wait for its end, or run `quorate keyspace reshard {name} --cancel`");
+    Problem::not_applied(ErrorCode::Conflict, format!("a reshard of keyspace {name:?} is running"), next_step)
 }

@@ -24,8 +24,11 @@ use super::{
     placements,
     placing::PlacingFacts,
     records::{self, Creation},
-    refusals::{changed_meanwhile, configured, fixed, other_contract, other_version, upgraded_meanwhile},
-    topology,
+    refusals::{
+        being_resharded, changed_meanwhile, configured, fixed, other_contract, other_version,
+        upgraded_meanwhile,
+    },
+    reshard, topology,
 };
 use crate::{
     api::{
@@ -100,9 +103,19 @@ pub(crate) async fn run(task: Task, request: Request, arrival: ArrivalFacts) -> 
             let facts = PlacingFacts { version, nodes: arrival.nodes, placer: arrival.placer };
             facts.order(&mut meta, &name, *op).await
         }
+        CatalogOp::Reshard(op) => {
+            let (_, version) = size_and_version(&mut meta).await;
+            let facts = PlacingFacts { version, nodes: arrival.nodes, placer: arrival.placer };
+            reshard::run(&mut meta, &name, *op, facts).await
+        }
     };
     let answer = match result.map_err(|problem| of_change(&op, problem))? {
-        answer @ (CatalogAnswer::Shown(_) | CatalogAnswer::Listed(_) | CatalogAnswer::Fact(_)) => answer,
+        answer @ (CatalogAnswer::Shown(_)
+        | CatalogAnswer::Listed(_)
+        | CatalogAnswer::Fact(_)
+        | CatalogAnswer::Reshard(_)
+        | CatalogAnswer::Cancelled(_)
+        | CatalogAnswer::Frozen(_)) => answer,
         answer => catch_up(&mut meta.task, &name, answer).await?,
     };
     let receipt = meta.receipt.expect("every answer rests on a step");
@@ -193,6 +206,10 @@ async fn alter(
 
 async fn delete(meta: &mut MetaLink, name: &str, version: Option<u64>) -> Result<CatalogAnswer, Problem> {
     let (mut found, mut row) = find(meta, name, version).await?;
+    let own = name.to_owned();
+    if meta.task.read(move |local| local.directory.successor_of(&own).is_some()).await {
+        return Err(being_resharded(name));
+    }
     // The fact precedes the cluster's first deletion, so no crash lets a later keyspace repeat this one's revisions.
     if let Some(note) = meta.task.read(first_revisions::note_deletion).await {
         // A conflict means that another deletion has recorded the fact.
@@ -317,7 +334,7 @@ fn of_change(op: &CatalogOp, problem: Problem) -> Problem {
         }
         CatalogOp::Fact(_) => "read the record again: its revision shows whether the change was applied",
         CatalogOp::Upgrade(_) => "check the result with quorate upgrade status",
-        CatalogOp::Topology(_) | CatalogOp::Placer(_) => {
+        CatalogOp::Topology(_) | CatalogOp::Placer(_) | CatalogOp::Reshard(_) => {
             "repeat the command: this is safe, and shows the result"
         }
         CatalogOp::Show | CatalogOp::List => return problem,

@@ -2,7 +2,7 @@
 
 use keyspace::{Item, Query, Txn, TxnOp, TxnOutcome, TxnResult};
 use storage::Row;
-use types::{GroupId, NodeId, Problem, Topology};
+use types::{NodeId, Problem, Topology};
 
 use super::{placements, records, topology};
 use crate::{
@@ -55,7 +55,7 @@ impl MetaView {
         let settings = placements::decode_settings(settings.as_ref())?;
         let mut placed = Placements { settings, ..Placements::default() };
         for Item { row, .. } in &records {
-            placed.add_first(GroupId::of_keyspace(row.create_revision), records::first_members(&row.value));
+            placed.add_first(records::group_of(row), records::first_members(&row.value));
         }
         for item in shards {
             let group = placements::group_of(&item.key).ok_or("the key of a placement names no group")?;

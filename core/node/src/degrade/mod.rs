@@ -99,6 +99,11 @@ pub(crate) struct Fallback {
 }
 
 impl Fallback {
+    /// Follows the switch of a reshard.
+    pub(crate) fn rename(&mut self, name: &str) {
+        name.clone_into(&mut self.keyspace);
+    }
+
     /// Starts with the shard's provisional writes on disk.
     pub fn start(
         context: &mut EngineContext<'_>,

@@ -81,6 +81,10 @@ pub(crate) enum Effect {
     /// Send an empty read to a group's leader, so that the answer shows the leader's position. It goes to node
     /// `leader`, or else to the leader that is known when the request is routed.
     ProbeLeader { origin: Origin, keyspace: String, group: GroupId, deadline_ms: u64, leader: Option<NodeId> },
+    /// Start the task of a request whose home this node leads. Its keys in the home may be contended.
+    AtHome { id: u64, group: GroupId, term: u64, is_contended: bool },
+    /// Start the [review](crate::guests::review) of the guests of a group that this node leads.
+    ReviewGuests { group: GroupId, term: u64 },
     /// End the watches of a group.
     EndWatches { group: GroupId, problem: Problem },
     /// The list of keyspaces in the meta group changed.

@@ -2,7 +2,8 @@
 //! of this node and its peers.
 
 use keyspace::{
-    Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, program, provisional::ProvisionalCommand,
+    Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, lease::GuestCommand, program,
+    provisional::ProvisionalCommand,
 };
 use raft_group::RaftGroup;
 use stream::{Change, TxnStep};
@@ -33,13 +34,23 @@ fn frees(group: GroupId, command: &Command) -> bool {
         | Command::CompactBefore { .. }
         | Command::Reclaim { .. }
         | Command::ReclaimPages { .. } => true,
+        Command::Restore { restore: keyspace::Restore::Freeze { .. }, .. } => true,
         Command::Program(entry) => only_removes(&entry.changes),
         Command::Txn(txn) => only_deletes(txn),
+        Command::StreamTxn { streams, .. } => streams.only_trims(),
+        // A decided transaction must end whatever its size, since it holds keys.
+        Command::Step { step, .. } => {
+            step.part().and_then(|part| part.command.as_ref()).is_none_or(|own| frees(group, own))
+        }
         Command::Lease(command) => match command {
             LeaseCommand::Revoke { .. }
             | LeaseCommand::RevokeWithin { .. }
             | LeaseCommand::Expire { .. }
             | LeaseCommand::StopWaiting { .. } => true,
+            LeaseCommand::Guest(command) => matches!(
+                command,
+                GuestCommand::End { .. } | GuestCommand::Evict { .. } | GuestCommand::Leave { .. }
+            ),
             LeaseCommand::Grant { .. } | LeaseCommand::GrantToKeys { .. } | LeaseCommand::Enter { .. } => {
                 false
             }
@@ -57,11 +68,7 @@ fn frees(group: GroupId, command: &Command) -> bool {
                 | Change::End { .. }
                 | Change::DeleteGroup { .. }
         ),
-        Command::Put { .. }
-        | Command::Operate { .. }
-        | Command::StreamTxn { .. }
-        | Command::Rewind(_)
-        | Command::Restore { .. } => false,
+        Command::Put { .. } | Command::Operate { .. } | Command::Rewind(_) | Command::Restore { .. } => false,
     }
 }
 
@@ -139,7 +146,7 @@ impl EngineContext<'_> {
         if self.room() < SpaceLevel::Everything {
             return Some(problems::no_space(&[self.config.node]));
         }
-        self.refuse_append(command).or_else(|| self.refuse_for_majority(members))
+        self.refuse_append(command.inner()).or_else(|| self.refuse_for_majority(members))
     }
 
     fn refuse_append(&self, command: &Command) -> Option<Problem> {

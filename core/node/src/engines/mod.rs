@@ -80,6 +80,14 @@ impl Engines {
         Ok(self.raft.stop(store, group)? || self.paxos.stop(group) || self.leaderless.stop(group))
     }
 
+    /// Gives a Raft shard to the keyspace with this name. Returns whether the shard runs here.
+    pub fn rename(&mut self, group: GroupId, name: &str) -> bool {
+        if let Some(fallback) = self.fallbacks.get_mut(&group) {
+            fallback.rename(name);
+        }
+        self.raft.rename(group, name)
+    }
+
     /// Adapts the groups without a log to their holders in a new topology. Raft's leaders follow it on their ticks.
     pub fn follow_topology(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         self.paxos.follow_topology(context)?;
@@ -182,7 +190,7 @@ impl Engines {
             Place::Proposing(group) => self.paxos.forget(group, id),
             Place::Leaderless(_) => self.leaderless.forget(id),
             Place::Provisional(group) => self.forget_provisional(group, id),
-            Place::Unrouted | Place::Changes | Place::Forwarded(..) => {}
+            Place::Unrouted | Place::Home(_) | Place::Changes | Place::Forwarded(..) => {}
         }
     }
 

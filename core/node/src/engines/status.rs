@@ -66,6 +66,9 @@ impl Engines {
             learners: nodes(&members.learners),
             replicas: raft.progress.iter().map(replica).collect(),
             redis: group.redis_status(store),
+            // The node has the reports of its settlers.
+            open_transactions: Default::default(),
+            crossed: group.commits().is_crossed(),
         }
     }
 

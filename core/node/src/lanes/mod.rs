@@ -31,6 +31,7 @@ pub trait Lanes {
 
 /// An input that a lane can handle.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "a box would cost each request an allocation")]
 pub(crate) enum LaneInput {
     /// A command or query for one shard.
     Client { token: u64, request: Request, deadline_ms: u64 },

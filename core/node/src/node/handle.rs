@@ -128,6 +128,7 @@ impl Node {
         self.router.repeat_unanswered(now);
         self.watches.on_tick();
         self.copiers.on_tick();
+        self.start_settlers();
         self.change_reads.on_tick();
         self.tick_sessions(now);
         self.engines.paxos.tick();
@@ -179,7 +180,7 @@ impl Node {
                 if self.engines.raft.get(group).is_none()
                     && self.directory.is_deleted(self.disk.store(), group)
                 {
-                    forwarding::refuse_deleted(from, group, &forward, &mut self.outbox);
+                    forwarding::refuse_deleted(&self.directory, from, group, &forward, &mut self.outbox);
                 } else {
                     self.on_forward(now, from, group, &forward);
                 }

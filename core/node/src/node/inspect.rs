@@ -41,7 +41,10 @@ impl Node {
     pub fn status(&self, now: Now) -> NodeStatus {
         let Node { config, directory, engines, peers, .. } = self;
         let store = self.disk.store();
-        let group_status = |id| engines.group_status(now, config, directory, store, peers, id);
+        let group_status = |id| crate::status::GroupStatus {
+            open_transactions: self.ledger.with(|ledger| ledger.open_transactions(id)),
+            ..engines.group_status(now, config, directory, store, peers, id)
+        };
         let groups = Vec::from_iter(engines.raft.ids().into_iter().map(group_status));
         let (shards, conditions) = self.observe(now, &groups);
         NodeStatus {
@@ -279,6 +282,11 @@ impl Node {
     /// The group of a keyspace's first shard, if this node knows the keyspace.
     pub fn known_keyspace_group(&self, name: &str) -> Option<GroupId> {
         self.directory.get(name).map(|keyspace| keyspace.group)
+    }
+
+    /// For each keyspace with data from a reshard: the group of its first shard, and the first group that had the data.
+    pub fn origins(&self) -> impl Iterator<Item = (GroupId, GroupId)> {
+        self.directory.values().filter_map(|own| Some((own.group, GroupId(own.lineage?.origin?))))
     }
 
     /// The groups of a keyspace's shards, in order.

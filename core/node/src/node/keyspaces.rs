@@ -26,8 +26,13 @@ impl Node {
             return Ok(());
         }
         let recorded = self.known_keyspaces()?;
+        // A keyspace's name sorts before that of its successor, so the name is free by the time that it is needed.
         for name in catalog::deleted_names(&self.config, &self.directory, &recorded) {
-            self.stop_keyspace(&name)?;
+            let group = self.directory.get(&name).filter(|own| own.lineage.is_some()).map(|own| own.group);
+            match recorded.iter().find(|info| Some(info.group) == group) {
+                Some(info) => self.rename_keyspace(&name, &info.name),
+                None => self.stop_keyspace(&name)?,
+            }
         }
         catalog::placements::follow(&mut self.directory.placed, self.disk.store(), &recorded)?;
         for info in recorded {
@@ -36,7 +41,8 @@ impl Node {
                     (own.version, own.contract) = (info.version, info.contract);
                     own.fixed_replicas = info.fixed_replicas;
                     // A node of release 0.3.0 drops this field when it alters the contract.
-                    own.creator_version = catalog::records::creator_version(self.disk.store(), &info.name)?;
+                    own.creator_version =
+                        catalog::records::creation_of(self.disk.store(), &info.name)?.version;
                 }
                 None => self.start_keyspace(now, info)?,
             }
@@ -65,8 +71,10 @@ impl Node {
         let KeyspaceInfo { name, group, version, contract, fixed_replicas } = info;
         types::planted!(let group = crate::planted::group(&self.config, &self.directory, group));
         let revisions_from = catalog::first_revisions::revisions_from(self.disk.store(), &name)?;
-        let creator_version = catalog::records::creator_version(self.disk.store(), &name)?;
-        let keyspace = Keyspace { group, version, contract, fixed_replicas, revisions_from, creator_version };
+        let catalog::records::Creation { version: creator_version, lineage, .. } =
+            catalog::records::creation_of(self.disk.store(), &name)?;
+        let keyspace =
+            Keyspace { group, version, contract, fixed_replicas, revisions_from, creator_version, lineage };
         self.directory.insert(name.clone(), keyspace);
         self.start_groups(now, &name)
     }
@@ -104,19 +112,39 @@ impl Node {
         Ok(())
     }
 
-    /// Ends the requests, groups and watches of a deleted keyspace.
-    fn stop_keyspace(&mut self, name: &str) -> Result<(), Fatal> {
-        let Some(keyspace) = self.directory.remove(name) else { return Ok(()) };
-        for id in self.router.of_keyspace(name, &keyspace) {
-            if let Some(applied) = self.router.effect_of(&self.engines.raft, id) {
-                self.answer(id, Err(problems::keyspace_deleted(name, applied)));
+    /// Gives a successor the name of its keyspace. Its groups keep running.
+    fn rename_keyspace(&mut self, hidden: &str, name: &str) {
+        let Some(keyspace) = self.directory.remove(hidden) else { return };
+        self.end_requests(hidden, &keyspace, true);
+        for group in keyspace.groups() {
+            let problem = problems::keyspace_deleted(hidden, Applied::NotApplied);
+            self.watches.end_all(group, &problem, &mut self.outbox);
+            if self.engines.rename(group, name) {
+                self.outbox.event(NodeEvent::GroupStarted { group, keyspace: name.to_owned() });
             }
         }
+        assert!(!self.directory.contains(name), "the old shards of {name} have stopped");
+        self.directory.insert(name.to_owned(), keyspace);
+    }
+
+    fn end_requests(&mut self, name: &str, keyspace: &Keyspace, is_replaced: bool) {
+        for id in self.router.of_keyspace(name, keyspace) {
+            if let Some(applied) = self.router.effect_of(&self.engines.raft, id) {
+                self.answer(id, Err(problems::shards_gone(name, is_replaced, applied)));
+            }
+        }
+    }
+
+    /// Ends the requests, groups and watches of a keyspace that was deleted, or has got other shards.
+    fn stop_keyspace(&mut self, name: &str) -> Result<(), Fatal> {
+        let Some(keyspace) = self.directory.remove(name) else { return Ok(()) };
+        let is_replaced = catalog::records::creation_of(self.disk.store(), name)?.lineage.is_some();
+        self.end_requests(name, &keyspace, is_replaced);
         for group in keyspace.groups() {
             let has_run = self.engines.stop(self.disk.store(), group, &mut self.outbox)?;
             // A node also serves the Raft shards of which it has no replica.
             if has_run || keyspace.contract.replication == Replication::Raft {
-                let problem = problems::keyspace_deleted(name, Applied::NotApplied);
+                let problem = problems::shards_gone(name, is_replaced, Applied::NotApplied);
                 self.watches.end_all(group, &problem, &mut self.outbox);
                 self.outbox.event(NodeEvent::GroupStopped { group, keyspace: name.to_owned() });
             }

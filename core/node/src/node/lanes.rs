@@ -10,9 +10,11 @@ use crate::{
     api::{Fatal, Op, Request, participation::Participation, redis::RedisOp},
     disk::space::Space,
     engine::SPARE_ITEMS_MAX,
+    guests,
     lanes::{Lane, LaneInput, Lanes, Parts, SharedState, counts_pending},
     members::Peers,
     outbox::Outbox,
+    request::lock_names,
     router::routing::{is_for_fallback, only_group_of},
 };
 
@@ -31,6 +33,11 @@ impl Node {
         }
         // Only the node sees all waits, of which this request ends one.
         if matches!(request.op, Op::Redis(RedisOp::Leave { .. })) {
+            return None;
+        }
+        if lock_names::has_any(request)
+            || guests::needs_task(&self.directory, request, self.cluster_version()).is_some()
+        {
             return None;
         }
         self.directory.shorten(&mut request.options.session);

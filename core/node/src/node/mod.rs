@@ -7,6 +7,7 @@
 //! | `arrivals` | clients' requests and watches, until their keyspace is known |
 //! | `requests` | the node's part of a request's path: submit, route, expire |
 //! | `tasks` | start and resumption of requests with several steps |
+//! | `commits` | the tasks of transactions across shards |
 //! | `routes`, `remote` | shards that no replica serves here: their leaders, requests and watches |
 //! | `sessions` | checks of the positions in session tokens and frontiers |
 //! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
@@ -18,6 +19,8 @@
 //! | `inspect`, `operations` | read-only access, and operators' commands |
 
 mod arrivals;
+mod commits;
+mod cuts;
 mod handle;
 mod health;
 mod idempotency;
@@ -49,6 +52,7 @@ use crate::{
     api::{Fatal, NodeConfig, NodeEvent, Op, Output, Request, participation::Participation},
     catalog::Catalog,
     clock::NodeClock,
+    commit::Ledger,
     degrade::{self, Fallback},
     directory::{Directory, META_NAME},
     disk::{Disk, pacing::PacedBacklog},
@@ -61,7 +65,7 @@ use crate::{
     request_path::RequestPath,
     router::{Router, positions::PositionChecks, unknown_keyspaces::UnknownKeyspaces},
     spread::{StreamRouting, copier::Copiers},
-    tasks::Tasks,
+    tasks::{Shared, Tasks},
     watch::{ChangeReads, Watches},
 };
 
@@ -81,6 +85,7 @@ pub struct Node {
     queues: Vec<Queue>,
     router: Router,
     tasks: Tasks,
+    ledger: Shared<Ledger>,
     streams: StreamRouting,
     copiers: Copiers,
     engines: Engines,
@@ -121,6 +126,7 @@ impl Node {
             queues: (0..config.lanes).map(|_| Queue::new()).collect(),
             router: Router::new(boot),
             tasks: Tasks::default(),
+            ledger: Shared::default(),
             streams: StreamRouting::default(),
             copiers: Copiers::default(),
             engines: Engines::new(now, config.node, boot, &store)?,
@@ -232,6 +238,7 @@ impl Node {
                     }
                 }
                 Effect::TermApplied { group, term } => self.router.on_term_applied(group, term),
+                Effect::ReviewGuests { group, term } => self.review_guests(group, term),
                 Effect::LogSkipped { group } => self.router.on_log_skipped(group),
                 Effect::Ask { origin, request, group, deadline_ms } => {
                     self.submit(Submission { group, ..Submission::new(origin, request, deadline_ms) });
@@ -246,6 +253,9 @@ impl Node {
                 }
                 Effect::EndWatches { group, problem } => {
                     self.watches.end_all(group, &problem, &mut self.outbox)
+                }
+                Effect::AtHome { id, group, term, is_contended } => {
+                    self.begin_at_home(id, group, term, is_contended)
                 }
                 Effect::KeyspacesChanged => self.catalog.on_changed(),
             }

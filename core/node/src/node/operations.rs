@@ -43,6 +43,7 @@ impl Node {
     /// running also have the responses to the writes that they forwarded to this node.
     pub fn may_stop(&self, now: Now) -> bool {
         self.engines.raft.may_stop(now, &self.config, &self.peers)
+            && !self.ledger.with(|ledger| ledger.has_attempts())
             && self.peers.have_released(now, &self.config, self.directory.topology())
     }
 

@@ -112,7 +112,9 @@ impl Node {
     /// Continues the tasks that wait for a round, and the copiers. Returns whether they submitted requests.
     fn poll_tasks(&mut self, now: Now) -> Result<bool, Fatal> {
         let has_steps = self.resume_due_tasks(Turn::Round);
-        let copies = self.copiers.poll(now, &self.directory, &self.engines.raft, self.disk.store())?;
+        let version = self.cluster_version();
+        let copies =
+            self.copiers.poll(now, &self.directory, &self.engines.raft, self.disk.store(), version)?;
         let has_submitted = has_steps || !copies.is_empty();
         self.submit_all(copies);
         Ok(has_submitted)

@@ -26,8 +26,7 @@ impl Node {
             return self.answer(id, Err(problems::not_leader(leader.map(|(node, _)| node))));
         }
         if request.op.is_for_fallback() && !request.op.is_query() {
-            let is_data = self.directory.topology().is_data(self.config.node);
-            return self.answer(id, Err(problems::no_replica_for_reservations(self.config.node, is_data)));
+            return self.answer(id, Err(problems::no_replica_for_reservations(self.config.node)));
         }
         let is_read = matches!(&request.op, Op::Query(_))
             || matches!(&request.op, Op::Redis(op) if op.as_read().is_some());

@@ -16,20 +16,21 @@ use crate::{
     engine::{EngineContext, ReceiptFacts},
     problems,
     raft::{RaftGroups, reads::Replicas},
-    request::{Origin, Place, Submission},
+    request::{Origin, Place, Submission, TaskKind, lock_names, steps},
     request_path::{RequestPath, StepContext},
     router::Router,
 };
 
 impl Node {
     /// Accepts a client's request whose positions are checked.
-    pub(super) fn submit_client(&mut self, now: Now, token: u64, request: Request, deadline_ms: u64) {
+    pub(super) fn submit_client(&mut self, now: Now, token: u64, mut request: Request, deadline_ms: u64) {
         if self.standing == Participation::Refused {
             return self.outbox.reply(token, Err(problems::disk_refused(self.config.node)));
         }
         if let Some(id) = self.router.wait_ended_by(&request) {
             self.answer(id, Err(problems::waiter_left()));
         }
+        lock_names::store(&self.directory, &mut request, self.cluster_version());
         if self.needs_task(&request) {
             self.submit_task(now, token, request, deadline_ms);
         } else {
@@ -260,8 +261,15 @@ impl RequestPath for Node {
         let raft = &mut self.engines.raft;
         match origin {
             Origin::Task { id, step } => {
+                // A failed step may have reached the deadline, and its task must answer before the router does.
+                let is_urgent = id.kind == TaskKind::Commit
+                    && result.as_ref().is_err_and(|problem| !steps::is_restart(problem));
                 self.tasks.on_result(id, step, result, journey);
-                self.wake_task(id);
+                if is_urgent {
+                    self.resume_task(id, None);
+                } else {
+                    self.wake_task(id);
+                }
             }
             Origin::Copy { first, term, shard } => self.copiers.on_result(first, term, shard, result),
             Origin::Watch(read) => self.watches.on_page(read, result),

@@ -1,7 +1,7 @@
 //! The node's side of [tasks](crate::tasks): it begins them, resumes them, and submits their steps.
 
 use keyspace::Query;
-use types::{Now, Problem};
+use types::{GroupId, Now, Problem};
 
 use super::Node;
 use crate::{
@@ -11,9 +11,10 @@ use crate::{
         requests::{self, ArrivalFacts},
         scripts,
     },
+    cuts, guests,
     raft::lost_writes,
     request::{TaskId, TaskKind},
-    router::{acquire, gather, routing::refuse_by_contract},
+    router::{acquire, routing::refuse_by_contract},
     spread,
     tasks::{LocalState, Turn},
 };
@@ -22,9 +23,14 @@ impl Node {
     /// Whether a client's request takes several steps.
     pub(super) fn needs_task(&self, request: &Request) -> bool {
         match request.op {
-            Op::Query(Query::Range { .. }) => gather::needs_task(&self.directory, request).is_some(),
-            Op::Acquire(_) | Op::Script(_) | Op::Lost(_) | Op::Catalog(_) => true,
-            _ => spread::needs_task(&self.directory, request).is_some(),
+            Op::Query(Query::Range { .. } | Query::Txn(_)) => {
+                cuts::needs_task(&self.directory, request, self.cluster_version()).is_some()
+            }
+            Op::Acquire(_) | Op::Script(_) | Op::Lost(_) | Op::Catalog(_) | Op::Backup(_) => true,
+            _ => {
+                spread::needs_task(&self.directory, request).is_some()
+                    || guests::needs_task(&self.directory, request, self.cluster_version()).is_some()
+            }
         }
     }
 
@@ -41,18 +47,14 @@ impl Node {
     fn begin_task(&mut self, now: Now, client: (u64, u64), request: Request) -> Result<TaskId, Problem> {
         let (config, directory, version) = (&self.config, &self.directory, self.cluster_version());
         match request.op {
-            Op::Query(Query::Range { .. }) => {
-                let keyspace = gather::needs_task(directory, &request).expect("the range needs a task");
-                self.clock.observe(request.options.session.hlc());
-                self.router.check(config, directory, version, &request)?;
-                self.tasks.begin(config, TaskKind::Range, client, |task| {
-                    gather::run(task, keyspace.clone(), request)
-                })
-            }
+            Op::Query(Query::Range { .. } | Query::Txn(_)) => self.begin_read(client, request),
+            Op::Backup(op) => self.begin_backup(now, client, request, op),
             Op::Acquire(_) => {
+                let sharding = guests::sharding_of(directory, &request.keyspace, version);
                 let leaves_gap = !types::has_bug!(config.planted == Some(types::Planted::TokenWithoutGap));
-                self.tasks
-                    .begin(config, TaskKind::Lock, client, |task| acquire::run(task, request, leaves_gap))
+                self.tasks.begin(config, TaskKind::Lock, client, |task| {
+                    acquire::run(task, request, leaves_gap, sharding)
+                })
             }
             Op::Script(op) => {
                 let read = request.options.read;
@@ -72,9 +74,15 @@ impl Node {
                 self.tasks.begin(config, TaskKind::Catalog, client, |task| {
                     if creates {
                         let revisions_from = self.catalog.revisions_from_now(&mut self.clock);
-                        arrival.creation = Creation { revisions_from, version: config.newest_version };
+                        arrival.creation =
+                            Creation { revisions_from, version: config.newest_version, lineage: None };
                     }
                     requests::run(task, request, arrival)
+                })
+            }
+            _ if let Some(sharding) = guests::needs_task(directory, &request, version) => {
+                self.tasks.begin(config, TaskKind::Lock, client, |mut task| async move {
+                    guests::call(&mut task, request, sharding).await
                 })
             }
             _ => {
@@ -89,13 +97,21 @@ impl Node {
         }
     }
 
+    pub(super) fn review_guests(&mut self, group: GroupId, term: u64) {
+        let id = self.tasks.spawn(TaskKind::Lock, 0, |task| guests::review(task, group, term));
+        self.tasks.defer(id);
+    }
+
     /// Collects only the facts about nodes and shards that an operation needs, since they cost a pass over all groups.
     fn arrival_facts(&self, now: Now, op: &CatalogOp) -> ArrivalFacts {
         let mut facts = ArrivalFacts::default();
         if matches!(op, CatalogOp::Topology(_) | CatalogOp::Placer(PlacerOp::Place { .. })) {
             facts.nodes = self.change_facts(now);
         }
-        if matches!(op, CatalogOp::Placer(_) | CatalogOp::Create(_) | CatalogOp::Topology(_)) {
+        if matches!(
+            op,
+            CatalogOp::Placer(_) | CatalogOp::Create(_) | CatalogOp::Reshard(_) | CatalogOp::Topology(_)
+        ) {
             facts.placer = self.placer_facts(now);
         }
         facts
@@ -103,7 +119,7 @@ impl Node {
 
     /// Continues a task that is new, or has a new result.
     pub(super) fn wake_task(&mut self, id: TaskId) {
-        if id.kind == TaskKind::Stream {
+        if matches!(id.kind, TaskKind::Stream | TaskKind::Commit) {
             // A poll adds rounds for such steps, so a chain of local reads ends within that poll.
             self.tasks.defer(id);
         } else {
@@ -121,7 +137,7 @@ impl Node {
     }
 
     /// Returns whether the task submitted requests.
-    fn resume_task(&mut self, id: TaskId, turn: Option<Turn>) -> bool {
+    pub(super) fn resume_task(&mut self, id: TaskId, turn: Option<Turn>) -> bool {
         let local = LocalState {
             config: &self.config,
             directory: &self.directory,
@@ -136,14 +152,17 @@ impl Node {
         if let Some(reply) = effects.reply {
             self.outbox.push(reply);
         }
-        let has_submitted = !effects.submissions.is_empty();
-        if has_submitted && id.kind == TaskKind::Lock {
+        let has_submitted = !effects.submissions.is_empty() || effects.answer.is_some();
+        if let Some((request, result, journey)) = effects.answer {
+            self.end_at_home(request, result, journey);
+        }
+        if has_submitted && matches!(id.kind, TaskKind::Lock | TaskKind::Range | TaskKind::Commit) {
             self.router.note_more_to_do();
         }
         // A refused step resumes its task from within this loop. That is safe, since the task is suspended by now.
         for submission in effects.submissions {
-            if id.kind == TaskKind::Range {
-                // The range was admitted as a whole, so the limit of waiting requests refuses none of its parts.
+            if matches!(id.kind, TaskKind::Range | TaskKind::Commit) {
+                // The request was admitted as a whole, so the limit of waiting requests refuses none of its parts.
                 self.router.insert(submission);
             } else {
                 self.submit(submission);

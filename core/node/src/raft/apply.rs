@@ -2,11 +2,11 @@
 
 use std::task::Poll;
 
-use keyspace::{Effect, LeaseOutcome, Outcome, provisional::ProvisionalOutcome};
+use keyspace::{Effect, Outcome, provisional::ProvisionalOutcome, restore::FreezeStep};
 use storage::ReadRows;
 use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role, members::is_members_entry};
 
-use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck, streams::appends};
+use super::{RaftGroups, group::Group, pending_acks::PendingAck, requests::Stage, streams::appends};
 use crate::{
     api::{Fatal, NodeEvent, ReplyBody},
     directory::PLACER_CHANGES,
@@ -67,19 +67,8 @@ impl RaftGroups {
             {
                 context.keyspaces_changed();
             }
-            if let Some(Effect::Done { outcome: Outcome::Lease(outcome), deduplicated: false }) = &effect {
-                let now = context.now;
-                types::planted!(let now = super::planted::clock(context, now));
-                let free = group.leases.applied(now.mono_ms, outcome);
-                group.reads.await_round(free);
-                if let LeaseOutcome::Granted { id, .. } = *outcome
-                    && keyspace::clock::reading_in(&entry.data).is_none()
-                {
-                    group.leases.request_first_end(id);
-                }
-            }
-            if let Some(Effect::Done { outcome: Outcome::Restored { .. }, .. }) = &effect {
-                time_restored(context, group, keyspace::restore::times(&entry.data))?;
+            if let Some(effect) = &effect {
+                group.follow_leases(context, entry, effect, leads)?;
             }
             if let Some(Effect::Done { outcome: Outcome::Provisional { outcome, .. }, deduplicated: false }) =
                 &effect
@@ -94,6 +83,16 @@ impl RaftGroups {
             if let Some(Effect::Done { outcome, .. }) = &effect {
                 group.follow_outcome(context, entry, outcome);
             }
+            // A freeze that waits for decisions has a conflict as its outcome.
+            if let Some(Effect::Done { outcome, .. }) = &effect
+                && (matches!(outcome, Outcome::Restored { .. })
+                    || matches!(outcome, Outcome::Conflict { .. }) && FreezeStep::is_freeze(&entry.data))
+            {
+                group.load_freeze(context)?;
+            }
+            if matches!(effect, Some(Effect::Held)) {
+                group.programs.cleanup.rescan();
+            }
             let mut own = None;
             for (term, id) in group.proposals.take_at(entry.index) {
                 if term == entry.term {
@@ -105,6 +104,10 @@ impl RaftGroups {
                 }
             }
             let (Some(id), Some(effect)) = (own, effect) else { continue };
+            if matches!(effect, Effect::Held) {
+                self.on_entry_held(context, group, id, &entry.data)?;
+                continue;
+            }
             if matches!(effect, Effect::AwaitsRestore) {
                 self.refuse(context, id, problems::key_awaits_restore());
                 continue;
@@ -135,6 +138,7 @@ impl RaftGroups {
         }
         if let Some(last) = entries.last() {
             group.raft.applied(last.index);
+            group.follow_holds();
         }
         Ok(())
     }
@@ -150,6 +154,12 @@ impl RaftGroups {
         AckSummary { acks, deduplicated, read_lease }: AckSummary,
     ) {
         let Some(taken) = self.requests.remove(id) else { return };
+        // A read may have arrived before this replica applied the freeze.
+        if group.freeze.refuses(&taken.request.op)
+            && !matches!(taken.stage, Stage::Proposed(_) | Stage::PendingAck(_))
+        {
+            return context.refuse(id, problems::keyspace_paused(group.name()));
+        }
         let facts = ReceiptFacts {
             revision: Some(
                 taken
@@ -186,7 +196,7 @@ pub(super) fn revision_of(rows: &dyn ReadRows, group: GroupId, body: &ReplyBody)
     match body {
         ReplyBody::Outcome(outcome) => outcome.revision(),
         ReplyBody::Answer(answer) => answer.revision(),
-        ReplyBody::Redis(_) => rows.state(group).revision,
+        ReplyBody::Redis(_) | ReplyBody::Cut(_) => rows.state(group).revision,
         ReplyBody::Catalog(_)
         | ReplyBody::Script(_)
         | ReplyBody::Lost(_)

@@ -7,13 +7,13 @@ use types::{GroupId, NodeId, Now, Problem, Role, SessionToken};
 use wire::message::{Forward, RaftMessage};
 
 use super::{
-    RaftGroups, compare::ComparisonState, early_acks::EarlyWrites, history_retention::HistoryRetention,
-    idempotency::IdempotencyTimers, lag::AppendTimes, large_entries::Backlog, leases::Leases,
-    logged_positions::LoggedPositions, lost_writes::LostOfGroup, members::Membership,
-    pending_acks::PendingAcks, positions::Frontier, preferred::Preference, programs::ForwardedPrograms,
-    programs::Programs, propose::Proposals, roles::LeaderState, shard_clock::ShardClock, sleep::Sleep,
-    snapshots::SnapshotReceiver, staleness::Staleness, streams::Streams, streams::pace::Pace,
-    strong_reads::StrongReads, time_marks::LastMark,
+    RaftGroups, compare::ComparisonState, cuts::DecisionPauses, early_acks::EarlyWrites, freeze::Freeze,
+    history_retention::HistoryRetention, holds::Holds, idempotency::IdempotencyTimers, lag::AppendTimes,
+    large_entries::Backlog, leases::Leases, logged_positions::LoggedPositions, lost_writes::LostOfGroup,
+    members::Membership, pending_acks::PendingAcks, positions::Frontier, preferred::Preference,
+    programs::ForwardedPrograms, programs::Programs, propose::Proposals, roles::LeaderState,
+    shard_clock::ShardClock, sleep::Sleep, snapshots::SnapshotReceiver, staleness::Staleness,
+    streams::Streams, streams::pace::Pace, strong_reads::StrongReads, time_marks::LastMark,
 };
 use crate::{engine::EngineContext, problems, request::forwards_seen::ReplicaForwards};
 
@@ -41,7 +41,10 @@ pub(crate) struct Group {
     pub(super) sleep: Sleep,
     pub(super) logged: LoggedPositions,
     pub(super) proposals: Proposals,
+    pub(super) decision_pauses: DecisionPauses,
     pub(super) backlog: Backlog,
+    pub(super) holds: Holds,
+    pub(super) freeze: Freeze,
     pub(super) pending_acks: PendingAcks,
     pub(super) early: EarlyWrites,
     pub(super) lost: LostOfGroup,
@@ -93,7 +96,10 @@ impl Group {
             sleep: Sleep::default(),
             logged: LoggedPositions::default(),
             proposals: Proposals::default(),
+            decision_pauses: DecisionPauses::default(),
             pending_acks: PendingAcks::default(),
+            holds: Holds::default(),
+            freeze: Freeze::default(),
             early: EarlyWrites::default(),
             lost: LostOfGroup::default(),
             appended: AppendTimes::default(),
@@ -140,6 +146,7 @@ impl Group {
         self.follow_catch_up(context);
         self.move_members(context);
         self.pace.tick(context);
+        self.holds.tick(context.now.mono_ms);
         self.retention.request_check();
         self.streams.request_check();
         self.programs.cleanup.request_check();
@@ -165,6 +172,7 @@ impl Group {
             || !self.snapshot.is_idle()
             || self.comparing.is_replaced()
             || self.leases.has_work()
+            || self.freeze.is_closed()
             || self.retention.has_work()
             || self.streams.has_work();
         !has_requests && !has_own_work && self.leadership.has_leader() && !self.has_new_role()
@@ -271,7 +279,11 @@ impl Group {
 
     /// Removes and returns every request that has left no trace in the log, and so can be retried elsewhere.
     pub(crate) fn take_unstarted(&mut self) -> Vec<u64> {
-        let ids = self.proposals.take_queued().chain(self.reads.take_unconfirmed());
+        let ids = self
+            .holds
+            .take_unstarted()
+            .chain(self.proposals.take_queued())
+            .chain(self.reads.take_unconfirmed());
         ids.chain(self.programs.take_unstarted(self.raft.last_index())).collect()
     }
 }
@@ -303,6 +315,14 @@ impl RaftGroups {
         } else {
             problems::not_leader(group.raft.leader())
         }))
+    }
+
+    /// Follows the switch of a reshard. Returns whether the group runs here.
+    pub fn rename(&mut self, id: GroupId, name: &str) -> bool {
+        let Some(group) = self.groups.get_mut(id) else { return false };
+        name.clone_into(&mut group.name);
+        group.freeze.reveal();
+        true
     }
 
     /// Takes the forwards that a replica has seen, since the replica is about to stop.

@@ -78,6 +78,7 @@ impl Group {
         if let Some(done) = self.backlog.done.take() {
             if context.store.adopt(group, done.fork) {
                 types::mark!("large_entry_adopted");
+                self.holds.commits.refresh(context.store, group)?;
                 self.leases.postpone(self.backlog.since_ms, now_ms);
                 self.programs.await_renewals();
                 return Ok(Poll::Ready(done.effect));
@@ -90,9 +91,15 @@ impl Group {
         {
             self.backlog.since_ms = now_ms;
         } else {
-            return keyspace::apply(context.store, group, position, &entry.data)
-                .map(Poll::Ready)
-                .map_err(failed);
+            return keyspace::apply_with(
+                context.store,
+                &mut self.holds.commits,
+                group,
+                position,
+                &entry.data,
+            )
+            .map(Poll::Ready)
+            .map_err(failed);
         }
         let (mut fork, data) = (context.store.fork(group), entry.data.clone());
         let member = self.own().id;

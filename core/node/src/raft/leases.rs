@@ -43,6 +43,7 @@ use crate::{
     raft::{
         RaftGroups,
         group::Group,
+        lease_ends::GuestWork,
         renewals::{RENEWAL_SLACK_MS, inherited_ms},
         strong_reads::ConfirmedReads,
     },
@@ -115,6 +116,7 @@ pub(crate) struct Leases {
     /// Number of leases to sweep before the next poll ends, and the lease that was swept last: see [`sweep_leases`].
     to_sweep: usize,
     swept_to: Option<LeaseId>,
+    pub(super) guests: GuestWork,
 }
 
 impl Leases {
@@ -125,7 +127,10 @@ impl Leases {
 
     /// Whether a new leader still reads its leases, or keep-alives are held.
     pub(crate) fn has_work(&self) -> bool {
-        self.reading.is_some() || !self.held.is_empty() || !self.held_for_log.is_empty()
+        self.reading.is_some()
+            || !self.held.is_empty()
+            || !self.held_for_log.is_empty()
+            || !self.guests.is_empty()
     }
 
     /// Whether a lease has a timer here.
@@ -136,7 +141,7 @@ impl Leases {
 
     /// Whether there is nothing to forget, as on a follower.
     fn is_empty(&self) -> bool {
-        self.term.is_none() && self.timed.is_empty() && self.held.is_empty()
+        self.term.is_none() && self.timed.is_empty() && self.held.is_empty() && self.guests.is_empty()
     }
 
     /// Forgets all leases, since this node no longer leads. Returns the keep-alives that were held.
@@ -173,6 +178,10 @@ impl Leases {
 
     /// Starts the timer of a lease that this leader has not granted.
     fn start(&mut self, id: LeaseId, record: &LeaseRecord, ends_ms: u64) {
+        if record.is_guest() {
+            self.guests.needs_review |= self.reading.is_some();
+            return;
+        }
         self.insert(id, record.ttl_ms, record.granted, ends_ms);
         if record.ends_ms.is_none() {
             self.request_first_end(id);
@@ -347,6 +356,11 @@ impl Leases {
         found
     }
 
+    /// Whether a lease gets no renewal any more.
+    pub(super) fn is_expiring(&self, id: LeaseId) -> bool {
+        self.timed.get(&id).is_some_and(|timed| timed.expiring)
+    }
+
     /// Records that the expiry of a lease is proposed.
     pub(crate) fn expiring(&mut self, id: LeaseId) {
         if let Some(timed) = self.timed.get_mut(&id) {
@@ -366,7 +380,7 @@ impl RaftGroups {
         let term = group.raft.term();
         let now = context.now;
         types::planted!(let now = super::planted::clock(context, now));
-        if group.raft.role() != Role::Leader {
+        if group.raft.role() != Role::Leader || group.freeze.is_closed() {
             types::planted!(if super::planted::revoke(context, group) {
                 return Ok(());
             });
@@ -391,6 +405,7 @@ impl RaftGroups {
             // An expiry would change the keys under a long program, or overtake keep-alives behind a large entry.
             if !group.programs.holds_writes() && group.backlog.is_empty() {
                 end_leases(context, now, group, term)?;
+                group.serve_guests(context)?;
             }
         }
         Ok(())
@@ -441,7 +456,9 @@ fn read_leases(
     types::planted!(let (now, found) = super::planted::leases(context, now, &group.leases, found));
     let clock_ms = group.clock.at(context.now.mono_ms);
     let outages = group.clock.outages(context.store, group.id())?;
-    group.leases.inherit(now.mono_ms, found, to, |record| inherited_ms(record, clock_ms, &outages));
+    group.leases.inherit(now.mono_ms, found, to, |record| {
+        inherited_ms(record, clock_ms, &outages).max(group.freeze.least_left_ms(record, clock_ms))
+    });
     Ok(())
 }
 
@@ -471,120 +488,17 @@ fn end_leases(context: &EngineContext<'_>, now: Now, group: &mut Group, term: u6
         ended += 1;
     }
     due.truncate(ended);
+    let due = group.divert_held(context, due)?;
     let expire = |(id, granted): &(LeaseId, u64)| {
         let (id, granted) = (*id, *granted);
         Command::Lease(LeaseCommand::Expire { id, granted, term })
     };
     // If the proposal is rejected, the next poll tries again, and the leases live a little longer.
-    if group.propose_marked(context, due.iter().map(expire)) {
+    if !due.is_empty() && group.propose_marked(context, due.iter().map(expire)) {
         due.iter().for_each(|(id, _)| group.leases.expiring(*id));
     }
     Ok(())
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const A: LeaseId = LeaseId(10);
-    const B: LeaseId = LeaseId(11);
-
-    fn record(ttl_ms: u64) -> LeaseRecord {
-        LeaseRecord { ttl_ms, keys: 0, granted: 3, until_ms: None, ends_ms: None }
-    }
-
-    fn whole(record: &LeaseRecord) -> u64 {
-        record.ttl_ms
-    }
-
-    fn ended(id: LeaseId) -> LeaseOutcome {
-        LeaseOutcome::Ended { revision: 1, id, keys: 0 }
-    }
-
-    #[test]
-    fn a_new_leader_starts_a_timer_for_every_lease() {
-        let mut leases = Leases::default();
-        leases.begin(4);
-        leases.inherit(1_000, vec![(A, record(500)), (B, record(2_000))], None, whole);
-        assert!(leases.counts_in(4) && !leases.counts_in(5));
-        assert_eq!(leases.due(1_499), []);
-        assert_eq!(leases.due(1_500), [(A, 3)]);
-        assert_eq!(leases.remaining_ms(B, 1_500), Some(1_500));
-    }
-
-    #[test]
-    fn a_keep_alive_counts_from_when_it_was_asked() {
-        let mut leases = Leases::default();
-        leases.begin(4);
-        leases.inherit(0, vec![(A, record(500))], None, whole);
-        assert_eq!(leases.keep_alive(A, 300), KeepAliveOutcome::Alive(500));
-        assert_eq!(leases.due(799), []);
-        assert_eq!(leases.due(800), [(A, 3)]);
-        // Rounds may end in another order than they began in. No round shortens the lease.
-        assert_eq!(leases.keep_alive(A, 200), KeepAliveOutcome::Alive(500));
-        assert_eq!(leases.due(799), []);
-        assert_eq!(leases.keep_alive(B, 300), KeepAliveOutcome::Unknown);
-    }
-
-    #[test]
-    fn no_time_counts_before_all_leases_were_read() {
-        let mut leases = Leases::default();
-        leases.begin(4);
-        leases.inherit(1_000, vec![(A, record(500))], Some(A), whole);
-        assert!(!leases.counts_in(4));
-        // Grants and ends during the read are tracked: of a lease that will be read, and of a lease that never will.
-        let granted = LeaseOutcome::Granted { revision: 1, id: B, ttl_ms: 300, granted: 9 };
-        assert_eq!(leases.applied(1_010, &granted), [0_u64; 0]);
-        assert_eq!(leases.applied(1_020, &ended(A)), [0_u64; 0]);
-        leases.inherit(1_030, vec![(B, record(300))], None, whole);
-        assert!(leases.counts_in(4));
-        assert_eq!(leases.due(1_329), []);
-        assert_eq!(leases.due(1_330), [(B, 3)]);
-        assert_eq!(leases.keep_alive(A, 1_031), KeepAliveOutcome::Unknown);
-    }
-
-    #[test]
-    fn from_its_end_on_no_keep_alive_counts() {
-        let mut leases = Leases::default();
-        leases.begin(4);
-        leases.inherit(0, vec![(A, record(500)), (B, record(500))], None, whole);
-        leases.expiring(A);
-        assert_eq!(leases.keep_alive(A, 499), KeepAliveOutcome::Ending);
-        assert_eq!(leases.remaining_ms(A, 100), Some(0));
-        leases.hold(A, 7);
-        assert_eq!(leases.due(600), [(B, 3)]);
-        assert_eq!(leases.applied(510, &ended(B)), [0_u64; 0]);
-        assert_eq!(leases.applied(510, &ended(A)), [7]);
-        assert_eq!(leases.keep_alive(A, 499), KeepAliveOutcome::Unknown);
-    }
-
-    #[test]
-    fn a_lease_that_is_granted_anew_is_another() {
-        let mut leases = Leases::default();
-        leases.begin(4);
-        leases.inherit(0, vec![(A, record(500))], None, whole);
-        leases.expiring(A);
-        leases.hold(A, 7);
-        let granted = LeaseOutcome::Granted { revision: 1, id: A, ttl_ms: 300, granted: 9 };
-        assert_eq!(leases.applied(600, &granted), [7]);
-        assert_eq!(leases.due(900), [(A, 9)]);
-        assert_eq!(leases.keep_alive(A, 700), KeepAliveOutcome::Alive(300));
-    }
-
-    #[test]
-    fn a_former_leader_forgets_all_leases() {
-        let mut leases = Leases::default();
-        leases.begin(4);
-        leases.inherit(0, vec![(A, record(500))], None, whole);
-        leases.expiring(A);
-        leases.hold(A, 7);
-        assert_eq!(leases.clear(), [7]);
-        assert!(!leases.counts_in(4));
-        assert_eq!(leases.due(u64::MAX), []);
-        assert_eq!(
-            leases.applied(0, &LeaseOutcome::Granted { revision: 1, id: B, ttl_ms: 1, granted: 1 }),
-            [0_u64; 0]
-        );
-        assert_eq!(leases.keep_alive(B, 0), KeepAliveOutcome::Unknown);
-    }
-}
+mod tests;

@@ -52,6 +52,7 @@ impl RaftGroups {
         self.applied_bytes += lent.applied_bytes;
         self.key_use = self.key_use.max(lent.key_use);
         self.budget.join(lent.budget);
+        self.forks.append(lent.forks);
         self.scripts.take_back(lent.scripts);
         for (id, to, announce) in lent.postponed_snapshots.into_iter().flatten() {
             types::mark!("snapshot_asked_on_lane");

@@ -7,13 +7,17 @@
 
 mod apply;
 pub mod compare;
+pub mod cuts;
 pub mod early_acks;
+mod freeze;
 pub mod group;
 mod groups;
 mod history_retention;
+mod holds;
 pub(crate) mod idempotency;
 mod lag;
 mod large_entries;
+mod lease_ends;
 mod leases;
 mod lend;
 mod logged_positions;
@@ -107,6 +111,7 @@ pub(crate) struct RaftGroups {
     transfer_not_before_ms: u64,
     /// Whether this node has been a data node since its start.
     pub was_data_node: bool,
+    pub forks: cuts::Forks,
 }
 
 /// A client's request, and the ways in which it may be handled.
@@ -126,6 +131,8 @@ pub(crate) struct RoutedRequest {
 pub(crate) enum NextStep {
     /// The engine works on it, in this phase.
     Kept(Phase),
+    /// A task of this node carries the request out.
+    AtHome,
     /// The request was answered or refused, or has to wait.
     Done,
     /// The given node leads the group: forward the request to it.
@@ -158,6 +165,7 @@ impl RaftGroups {
             spare_output: None,
             postponed_snapshots: None,
             was_data_node: false,
+            forks: cuts::Forks::default(),
             slow_log: LeadershipTransfers::default(),
             key_use: streams::pace::KeyUse::default(),
             budget: WorkBudget::default(),
@@ -183,7 +191,7 @@ impl RaftGroups {
                 RecoveredLog { hard_state: log.hard_state, start: log.start, entries: log.entries, applied }
             }
             None => RecoveredLog {
-                hard_state: HardState::default(),
+                hard_state: HardState { term: context.directory.first_term(&name), ..HardState::default() },
                 start: LogPosition::default(),
                 entries: Vec::new(),
                 applied,
@@ -216,8 +224,10 @@ impl RaftGroups {
         let mut group = Group::new(id, name, raft, membership, context.now.mono_ms);
         self.recover_differing(&mut group);
         group.load_clock(context)?;
+        group.load_freeze(context)?;
         group.frontier.load(context.store, id)?;
         group.early.load(context.store, id)?;
+        group.holds.commits.refresh(context.store, id)?;
         group.keep_copied_blocks(context);
         self.groups.insert(Box::new(group));
         types::planted!(planted::lose_records(context, id, types::Planted::KeyApartFromEffect)?);
@@ -251,10 +261,15 @@ impl RaftGroups {
         if group_id != GroupId::META {
             self.key_use.note(context.now.mono_ms, &asked.request.op);
         }
+        let group = &self.groups[group_id];
+        if group.is_paused_for(context, &asked.request)? {
+            context.refuse(id, problems::keyspace_paused(group.name()));
+            return Ok(NextStep::Done);
+        }
         if let Op::Fetch(fetch) = &asked.request.op {
             return Ok(self.take_fetch(context, group_id, id, asked, fetch.wait_ms));
         }
-        if self.groups[group_id].differs().is_some() {
+        if group.differs().is_some() {
             return Ok(self.route_around(context, id, group_id, asked));
         }
         if asked.may_read_here && self.read_here(context, id, group_id, &asked.request)? {
@@ -262,6 +277,9 @@ impl RaftGroups {
         }
         let asks_leader = self.may_read_at_follower(context, asked, group_id);
         let group = self.groups.get_mut(group_id).expect("a keyspace's group runs");
+        if let Some(next) = group.take_at_home(context, id, &asked.request)? {
+            return Ok(next);
+        }
         let stage = match (group.raft.role(), group.raft.leader()) {
             (Role::Leader, _) => match &asked.request.op {
                 Op::Command(command) | Op::Once(_, command) => {
@@ -273,6 +291,7 @@ impl RaftGroups {
                     Stage::Queued
                 }
                 Op::Query(_) => {
+                    group.take_pause(context, &asked.request)?;
                     group.take_read(context, id, asked.from_peer, &asked.request);
                     Stage::Reading
                 }
@@ -397,6 +416,7 @@ impl RaftGroups {
         takes_part: bool,
         log_sync_us: Option<u64>,
     ) -> Result<(), Fatal> {
+        self.forks.expire(context.now.mono_ms);
         self.tick_comparisons(context)?;
         self.find_damage(context)?;
         self.groups.tick_awake(|group| {
@@ -428,6 +448,7 @@ impl RaftGroups {
         let name = &taken.request.keyspace;
         match taken.stage {
             Stage::Queued => problems::deadline_not_applied(),
+            Stage::AtHold => group.why_held(request, &taken.request.op),
             Stage::Proposed(_) if taken.is_query() => problems::read_unconfirmed(name),
             Stage::Proposed(index) if group.raft.commit_index() >= index => problems::deadline_unknown(),
             Stage::Proposed(_) => problems::no_quorum_unknown(name),
@@ -526,7 +547,9 @@ impl RaftGroups {
     /// Facts for the receipt of a watch or a degraded read, which see a group's state as it is here.
     pub fn watch_facts(&self, rows: &Store, _config: &NodeConfig, now: Now, id: GroupId) -> ReceiptFacts {
         let (group, state) = (&self.groups[id], rows.state(id));
-        let staleness_ms = group.staleness.staleness_ms(state.applied_index, now.mono_ms);
+        // A held key may have changed at any time since its Prepare.
+        let staleness_ms =
+            group.staleness_ms(state.applied_index, now).filter(|_| !group.commits().has_holds());
         types::planted!(let staleness_ms = planted::staleness(_config, staleness_ms));
         let facts = early_acks::receipt_facts(group.local_acks(), group.raft.role(), group.raft.term());
         let facts = group.facts_at(state.applied_index, facts);

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use keyspace::{Command, LeaseCommand, Terms, entry::encode_entry, restore::Restore};
 use raft_group::{ProposeError, RaftGroup};
+use storage::StoreError;
 use stream::RuleSet;
 use types::{ClusterVersion, Feature, Phase, SessionToken, Sharding};
 
 use super::{
-    RaftGroups, early_acks,
+    RaftGroups, early_acks, freeze,
     group::Group,
     requests::{ActiveRequest, Requests, Stage},
     streams::appends,
@@ -41,6 +42,11 @@ pub(super) struct Proposals {
 impl Proposals {
     pub fn enqueue(&mut self, id: u64) {
         self.queue.push_back(id);
+    }
+
+    /// Takes back a command that has waited for a hold. It enters the log next.
+    pub fn resume(&mut self, id: u64) {
+        self.queue.push_front(id);
     }
 
     /// Number of commands that wait to enter the log.
@@ -94,12 +100,16 @@ impl Proposals {
 impl RaftGroups {
     /// Puts waiting commands into the log, as one proposal. Returns whether commands wait: appends to streams for room,
     /// or commands on streams for the shard's clock.
-    pub(super) fn propose(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> bool {
+    pub(super) fn propose(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+    ) -> Result<bool, StoreError> {
         group.pace.charge(context.now.mono_ms, &group.raft, self.key_use.paces(context));
         if group.programs.holds_writes()
             && !types::has_bug!(context.has_bug(types::Planted::WritesPassLongProgram))
         {
-            return false;
+            return Ok(false);
         }
         let late_ms = context.late_ms();
         let mut ids = Vec::new();
@@ -107,6 +117,8 @@ impl RaftGroups {
         let (mut bytes, mut bulk_bytes) = (0, 0);
         // Stream appends that have to wait, and that other commands overtake.
         let mut passed = Vec::new();
+        // Decisions that wait for the cut of a backup, likewise.
+        let mut paused = Vec::new();
         // Whether a command of this proposal is stamped with the time.
         let mut stamped = false;
         // Whether a command of this proposal has a time mark.
@@ -114,23 +126,40 @@ impl RaftGroups {
         let memtable_full = context.is_memory_full();
         let mut seen = SessionToken::default();
         let mut awaits_clock = false;
-        while let Some(&id) = group.proposals.queue.front() {
+        // Whether the last command of this proposal closes the shard.
+        let mut freezes = false;
+        while !freezes && let Some(&id) = group.proposals.queue.front() {
             // A request that was answered meanwhile, or is about to be refused since its deadline passed, must no
             // longer take effect.
             let in_time = |waiting: &&ActiveRequest| waiting.deadline_ms > late_ms;
-            let Some(ActiveRequest { request, .. }) = self.requests.get(id).filter(in_time) else {
+            let (mut taken, mut holds) = (self.requests.get(id).filter(in_time), None);
+            if taken.is_some_and(|taken| group.holds.is_busy() || taken.request.op.step().is_some()) {
+                let is_admitted = self.admit_command(context, group, id, &mut holds)?;
+                taken = self.requests.get(id).filter(|_| is_admitted);
+            }
+            let Some(ActiveRequest { request, .. }) = taken else {
                 group.proposals.queue.pop_front();
                 continue;
             };
+            if group.freeze.refuses(&request.op) {
+                group.proposals.queue.pop_front();
+                self.refuse(context, id, problems::keyspace_paused(group.name()));
+                continue;
+            }
             let (command, key) = match &request.op {
                 Op::Command(command) => (command, None),
                 Op::Once(key, command) => (command, Some(key)),
                 _ => unreachable!("only commands are proposed"),
             };
+            if group.decision_pauses.delay(context.now.mono_ms, command) {
+                paused.extend(group.proposals.queue.pop_front());
+                continue;
+            }
             // A grant need not wait, since the leader records the end of an unstamped lease afterwards.
-            let is_of_streams = matches!(command, Command::Stream(_) | Command::StreamTxn { .. });
-            let needs_wall_clock =
-                is_of_streams || matches!(command, Command::Rewind(rewind) if rewind.restores_deadlines);
+            let is_of_streams = has_terms_of_streams(command);
+            let needs_wall_clock = is_of_streams
+                || matches!(command, Command::Txn(txn) if txn.sets_deadlines())
+                || matches!(command, Command::Rewind(rewind) if rewind.restores_deadlines);
             let needs_clock =
                 needs_wall_clock || matches!(command, Command::Restore { restore: Restore::Keys(_), .. });
             if needs_clock && group.awaits_clock(context) {
@@ -138,7 +167,7 @@ impl RaftGroups {
                 break;
             }
             let is_grant = matches!(
-                command,
+                command.inner(),
                 Command::Lease(LeaseCommand::Grant { .. } | LeaseCommand::GrantToKeys { .. })
             );
             let is_bulk = appends::is_bulk(command);
@@ -154,8 +183,11 @@ impl RaftGroups {
                 self.refuse_backlog(context, group);
                 break;
             }
-            let refusal = crate::degrade::refuse_reservation(group.raft.members(), command);
-            if let Some(problem) = refusal.or_else(|| group.refuse_key_for_space(context, key?, command)) {
+            let refusal = crate::degrade::refuse_reservation(group.raft.members(), command)
+                .or_else(|| group.refuse_outdated_expiry(command));
+            if let Some(problem) =
+                refusal.or_else(|| group.refuse_key_for_space(context, key?, command.inner()))
+            {
                 group.proposals.queue.pop_front();
                 self.refuse(context, id, problem);
                 continue;
@@ -170,7 +202,10 @@ impl RaftGroups {
                 once: key.map(|key| group.idempotency_terms(context, key, !stamped)),
                 seen: group.positions_to_log(context, request, &seen),
                 quota_bytes: quota_of(context, group),
-                early: early_acks::early(context, request),
+                early: early_acks::early(context, request).filter(|_| {
+                    group.is_free_of_holds(context)
+                        || types::has_bug!(context.has_bug(types::Planted::EarlyAckMeetsHold))
+                }),
                 fence: request.options.fence.clone(),
                 sharding: sharding_of(context, group, command),
                 values: typed.map(|contract| contract.values),
@@ -189,7 +224,12 @@ impl RaftGroups {
             };
             let early = terms.early.is_some();
             // Restored keys must not age by the time before their restore.
-            stamped |= key.is_some() || matches!(command, Command::Restore { restore: Restore::Once(_), .. });
+            stamped |= key.is_some()
+                || matches!(
+                    command,
+                    Command::Restore { restore: Restore::Once(_) | Restore::MergedOnce(_), .. }
+                );
+            freezes = freeze::freezes(command);
             let command = encode_entry(&terms, command);
             if !is_bulk && bytes > 0 && bytes + command.len() > PROPOSE_BYTES_MAX {
                 break;
@@ -201,15 +241,21 @@ impl RaftGroups {
             // The log cache counts only the length of an entry, and a clone has no spare capacity.
             commands.push(if command.capacity() > command.len() { command.clone() } else { command }.into());
             ids.push((id, early));
+            if let Some(holds) = holds {
+                group.holds.propose(group.raft.last_index() + ids.len() as u64, holds);
+            }
             group.proposals.queue.pop_front();
         }
-        passed.iter().rev().for_each(|id| group.proposals.queue.push_front(*id));
+        passed.iter().chain(&paused).rev().for_each(|id| group.proposals.queue.push_front(*id));
         if ids.is_empty() {
-            return awaits_clock || !passed.is_empty();
+            return Ok(awaits_clock || !passed.is_empty());
         }
-        match group.raft.propose(commands) {
+        match group.raft.propose(commands).inspect_err(|_| group.follow_holds()) {
             Ok(proposed) => {
                 group.note_logged(context, &seen);
+                if freezes {
+                    group.freeze.proposed(group.raft.last_index());
+                }
                 group.pace.proposed_keys(bytes - bulk_bytes);
                 if bulk_bytes > 0 {
                     group.pace.proposed((proposed.term, group.raft.last_index()), bulk_bytes);
@@ -249,7 +295,7 @@ impl RaftGroups {
                 }
             }
         }
-        awaits_clock || !passed.is_empty()
+        Ok(awaits_clock || !passed.is_empty())
     }
 
     /// Refuses the end of a queue that has waited too long for checkpoints. Appends to streams keep their order.
@@ -261,7 +307,11 @@ impl RaftGroups {
         }
         for id in queue.split_off(PACED_WRITES_MAX) {
             match self.requests.get(id) {
-                Some(waiting) if appends::is_ordered(&waiting.request.op) => queue.push_back(id),
+                Some(waiting)
+                    if appends::is_ordered(&waiting.request.op) || waiting.request.op.ends_holds() =>
+                {
+                    queue.push_back(id)
+                }
                 _ => self.refuse(context, id, problems::checkpoints_behind()),
             }
         }
@@ -277,22 +327,32 @@ pub(super) fn quota_of(context: &EngineContext<'_>, group: &Group) -> Option<u64
 
 /// The keyspace's shards and hash, for a command that depends on them.
 fn sharding_of(context: &EngineContext<'_>, group: &Group, command: &Command) -> Option<Sharding> {
-    let chooses = matches!(
-        command,
-        Command::Lease(LeaseCommand::Grant { id: None, .. }) | Command::Stream(_) | Command::StreamTxn { .. }
-    );
-    let sharding = context.directory.get(group.name()).filter(|_| chooses)?.contract.sharding();
-    (sharding.shards > 1).then_some(sharding)
+    if matches!(command, Command::Put { lease: None, .. } | Command::Delete { .. }) {
+        return None;
+    }
+    let sharding = context.directory.get(group.name())?.contract.sharding();
+    let has_guests =
+        || context.cluster_version.has(Feature::AcrossShards) && command.concerns_guests(sharding);
+    (sharding.shards > 1 && (chooses_ids(command) || has_guests())).then_some(sharding)
+}
+
+/// Whether a command's entry needs the clocks, the shards and the rules of streams.
+fn has_terms_of_streams(command: &Command) -> bool {
+    match command {
+        Command::Step { step, .. } => step.needs_clocks(),
+        _ => matches!(command, Command::Stream(_) | Command::StreamTxn { .. }),
+    }
+}
+
+fn chooses_ids(command: &Command) -> bool {
+    has_terms_of_streams(command)
+        || matches!(command.inner(), Command::Lease(LeaseCommand::Grant { id: None, .. }))
 }
 
 /// Number above which a command chooses IDs, so that a client of a deleted keyspace cannot act on those of its
 /// successor. A group uses fewer than a million IDs per second, so the first revision is high enough.
 fn ids_from_of(context: &EngineContext<'_>, group: &Group, command: &Command) -> Option<u64> {
-    let chooses = matches!(
-        command,
-        Command::Lease(LeaseCommand::Grant { id: None, .. }) | Command::Stream(_) | Command::StreamTxn { .. }
-    );
-    if !chooses || !context.cluster_version.has(Feature::ContinuedIds) {
+    if !chooses_ids(command) || !context.cluster_version.has(Feature::ContinuedIds) {
         return None;
     }
     context.directory.get(group.name()).map(|keyspace| keyspace.revisions_from).filter(|from| *from > 0)

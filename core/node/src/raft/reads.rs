@@ -65,7 +65,12 @@ impl<'a> Replicas<'a> {
                 None
             }
             Read::Eventual => Some(Guarantee::Eventual),
-            Read::Causal if request.options.session.seen(group.id()) <= applied => Some(Guarantee::Causal),
+            Read::Causal
+                if request.options.session.seen(group.id()) <= applied
+                    && !self.directory.may_have_switched(group.name(), &request.options.session) =>
+            {
+                Some(Guarantee::Causal)
+            }
             Read::Bounded(bound_ms) if staleness_ms.is_some_and(|staleness_ms| staleness_ms <= bound_ms) => {
                 Some(Guarantee::Bounded)
             }
@@ -89,6 +94,7 @@ impl<'a> Replicas<'a> {
         request: &Request,
     ) -> Result<LocalRead, StoreError> {
         match &request.op {
+            op if group.freeze.refuses(op) => Ok(LocalRead::default()),
             Op::Query(query) if refuse_records(self.store, group.id(), request)?.is_none() => {
                 types::planted!(let query = &super::planted::query(self.config, query));
                 let answer = group.answer(self.store, now, query)?;
@@ -110,6 +116,14 @@ impl<'a> Replicas<'a> {
     ) -> Result<(Option<ReadResponse>, u64), StoreError> {
         let (Op::Query(_) | Op::Redis(_)) = &request.op else { return Ok((None, 0)) };
         let Some(delivered) = self.level_here(now, group, request) else { return Ok((None, 0)) };
+        // The transaction of a held key may have taken effect at any time since its Prepare.
+        let is_held = group.meets_hold(self.store, request)?;
+        if is_held
+            && delivered != Guarantee::Eventual
+            && !types::has_bug!(self.config.has_bug(types::Planted::CausalPassesHold))
+        {
+            return Ok((None, 0));
+        }
         let LocalRead { body, work_us } = self.read_rows(now, group, id, request)?;
         let Some(body) = body else { return Ok((None, work_us)) };
         let applied = self.store.state(group.id()).applied_index;
@@ -118,7 +132,7 @@ impl<'a> Replicas<'a> {
         let acks = group.local_acks();
         let facts = ReceiptFacts {
             revision: Some(revision_of(self.store, group.id(), &body)),
-            staleness_ms,
+            staleness_ms: staleness_ms.filter(|_| !is_held),
             role: group.raft.role(),
             term: group.raft.term(),
             ..group.facts_at(applied, ReceiptFacts::new(self.directory.requested(request), delivered, acks))
@@ -156,6 +170,9 @@ impl<'a> Replicas<'a> {
         let applied = self.store.state(id).applied_index;
         if applied < proof.index && !types::has_bug!(self.config.has_bug(types::Planted::ReadSkipsIndex)) {
             types::mark!("proof_ahead_of_replica");
+            return Ok(None);
+        }
+        if group.meets_hold(self.store, request)? {
             return Ok(None);
         }
         types::mark!("strong_read_without_poll");

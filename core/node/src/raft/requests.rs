@@ -13,6 +13,8 @@ use crate::{
 pub(super) enum Stage {
     /// A command waits to enter this leader's log, or a blocked client for its turn.
     Queued,
+    /// Waits at this leader for a key that a transaction across shards holds.
+    AtHold,
     /// The command is in this node's log at this index, and may be committed.
     Proposed(u64),
     /// Applied, at this index; waits until every replica has it.
@@ -50,7 +52,7 @@ impl ActiveRequest {
 
     /// Whether the request is safe to retry even if an earlier attempt was carried out.
     pub fn is_repeatable(&self) -> bool {
-        self.is_query() || matches!(self.request.op, Op::Once(..))
+        self.is_query() || matches!(self.request.op, Op::Once(..)) || self.request.op.is_repeatable_step()
     }
 }
 

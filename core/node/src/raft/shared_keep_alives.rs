@@ -44,6 +44,7 @@ pub fn reply_for(id: LeaseId, shared: &Reply) -> Option<Reply> {
         lease: Some(*lease),
         remaining_ms: Some(lease.ttl_ms),
         keys: Vec::new(),
+        guests: 0,
         also_renewed: Vec::new(),
     };
     Some(Reply { body: ReplyBody::Answer(QueryAnswer::Lease(answer)), receipt: shared.receipt.clone() })

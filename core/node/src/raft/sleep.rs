@@ -185,7 +185,8 @@ impl Group {
             && context.cluster_version.has(Feature::LeaderLists)
             && self.raft.is_settled()
             && !self.is_replaced()
-            && self.is_at_goal(context)
+            && self.is_at_goal(context) && self.holds.is_idle()
+            && !self.freeze.is_closed()
             // Replicas that may degrade ask their leader for a proof every second.
             && context.directory.get(self.name()).is_some_and(|own| own.contract.on_partition != OnPartition::Degrade)
     }

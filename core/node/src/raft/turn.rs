@@ -32,9 +32,10 @@ impl RaftGroups {
     }
 
     fn turn(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> Result<(), Fatal> {
+        group.follow_freeze(context);
         self.take_read_index_answers(context, group);
         self.finish_long_program(context, group)?;
-        let commands_wait = self.propose(context, group);
+        let commands_wait = self.propose(context, group)?;
         self.serve_programs(context, group)?;
         let queued = group.programs.queued();
         self.keep_time(context, group)?;
@@ -50,6 +51,15 @@ impl RaftGroups {
             self.leave_to_others(context, group);
         }
         self.answer_reads(context, group)?;
+        // Each request that runs may end the wait of a Prepare behind it.
+        while group.hold_waiters() > 0 && group.differs().is_none() && self.wake_at_holds(context, group) {
+            self.answer_reads(context, group)?;
+            self.serve_programs(context, group)?;
+            let commands_wait = self.propose(context, group)?;
+            self.ask_reads(context, group);
+            self.run_engine(context, group, commands_wait)?;
+            self.answer_reads(context, group)?;
+        }
         // Reads have just met due keys, and should not wait for the next poll.
         if group.programs.queued() > queued {
             self.serve_programs(context, group)?;
@@ -81,7 +91,7 @@ impl RaftGroups {
         let mut output = self.spare_output.take().unwrap_or_default();
         group.raft.poll(&mut output);
         while self.carry_out(context, group, &mut output)? {
-            commands_wait = commands_wait && self.propose(context, group);
+            commands_wait = commands_wait && self.propose(context, group)?;
             group.raft.poll(&mut output);
         }
         output.committed.shrink_to(SPARE_ITEMS_MAX);

@@ -32,6 +32,9 @@ pub(super) fn of_raft(contract: &Contract, shards: &[GroupPlan]) -> Vec<String> 
     }
     if shards.iter().any(|shard| !shard.has_quorum) {
         risks.push("a lock may have two holders until a lost lease would have ended".to_owned());
+        if shards.len() > 1 {
+            risks.push("a transaction across shards may survive in only some of its shards".to_owned());
+        }
     }
     if contract.allows_single_copy() {
         risks.push(SINGLE_COPY.to_owned());

@@ -1,6 +1,8 @@
 //! Origins, numbers and checks of requests, which the router shares with the engines and the catalog.
 
 pub mod forwards_seen;
+pub mod lock_names;
+pub mod steps;
 pub mod streams;
 pub mod value_kinds;
 pub mod versions;
@@ -32,6 +34,8 @@ pub(crate) enum Place {
     Leaderless(GroupId),
     /// In the provisional log of a shard, and waiting for disks.
     Provisional(GroupId),
+    /// With a task of this node, which leads the home of a transaction across shards.
+    Home(GroupId),
     /// Waiting at a replica for the changes of a watch.
     Changes,
     /// Forwarded to the leader; the outcome is unknown.
@@ -91,14 +95,16 @@ pub(crate) struct WatchRead {
 pub(crate) enum TaskKind {
     /// Keyspaces, facts, nodes or placements.
     Catalog,
-    /// A lock.
+    /// A lock, or a lease with guests.
     Lock,
     /// A list in the meta group: the scripts, or the lost writes.
     MetaList,
-    /// A range in all shards. Its steps are the parts of one admitted read, and end with that read.
+    /// A read of several shards. Its steps are the parts of one admitted read, and end with that read.
     Range,
     /// Streams in several shards.
     Stream,
+    /// A leader's work for transactions across shards. Its steps are parts of admitted requests.
+    Commit,
 }
 
 impl TaskKind {

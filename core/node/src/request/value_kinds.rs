@@ -14,7 +14,7 @@ use crate::{
 
 /// The keyspace's contract, for a command whose entry has to state the kind and the minimum of values.
 pub(crate) fn typed_contract(directory: &Directory, keyspace: &str, command: &Command) -> Option<Contract> {
-    let (Command::Operate { .. } | Command::Provisional(_)) = command else { return None };
+    let (Command::Operate { .. } | Command::Provisional(_)) = command.inner() else { return None };
     directory.get(keyspace).map(|keyspace| keyspace.contract)
 }
 
@@ -111,6 +111,7 @@ pub(crate) fn refuse_op(kind: Values, op: &Op) -> Option<Problem> {
         | Op::Redis(_)
         | Op::Script(_)
         | Op::Acquire(_)
+        | Op::Backup(_)
         | Op::Superseded { .. }
         | Op::Each(_)
         | Op::Fetch(_)

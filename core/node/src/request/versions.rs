@@ -1,7 +1,7 @@
 //! Refusals of requests that need a newer cluster version.
 
 use keyspace::{Command, Query};
-use types::{Contract, Feature, Problem, versions};
+use types::{ClusterVersion, Contract, Feature, Problem, contract::Replication, versions};
 
 use super::value_kinds::is_of_streams;
 use crate::{
@@ -35,4 +35,17 @@ pub(crate) fn refuse_spread(shards: u32, op: &Op, version: u32) -> Option<Proble
     }
     versions::require("a stream in a keyspace with several shards", Feature::SpreadStreams.since(), version)
         .err()
+}
+
+/// Refuses the revision of no shard, and the ranges and leases that a leader of an earlier release would not accept.
+pub(crate) fn refuse_sharded(contract: &Contract, op: &Op, version: u32) -> Option<Problem> {
+    if contract.shards == 1 || contract.replication != Replication::Raft {
+        return None;
+    }
+    let (sharding, spans_shards) = (contract.sharding(), version.has(Feature::AcrossShards));
+    match op {
+        Op::Command(command) | Op::Once(_, command) => command.check_sharded(sharding, spans_shards).err(),
+        Op::Query(query) => query.check_sharded(sharding, spans_shards).err(),
+        _ => None,
+    }
 }

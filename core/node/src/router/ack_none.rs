@@ -31,7 +31,8 @@ pub(crate) fn early_facts(
         return None;
     }
     let group = keyspace.group.shard(command.shard(keyspace.contract.sharding()).ok()?);
-    if may_degrade(request) && is_degraded(group) {
+    // A reshard may refuse the write, which its client must learn.
+    if may_degrade(request) && is_degraded(group) || directory.successor_of(&request.keyspace).is_some() {
         return None;
     }
     Some(match raft.get(group) {

@@ -11,13 +11,14 @@ use keyspace::{
     Command, Compare, Keys, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LockWait, Outcome, PutLease,
     PutValue, Query, QueryAnswer, Relation, Target, Txn, TxnOp, lease::lock_key,
 };
-use types::{Applied, ErrorCode, LeaseId, Problem};
+use types::{Applied, ErrorCode, LeaseId, Problem, Sharding};
 
 use crate::{
     api::{
         Op, Options, Reply, ReplyBody, Request,
         locks::{Acquire, HeldLock, LockLease},
     },
+    guests,
     tasks::Task,
 };
 
@@ -32,6 +33,8 @@ struct Contender {
     keyspace: String,
     acquire: Acquire,
     options: Options,
+    /// The keyspace's shards, if the lease may need a guest.
+    sharding: Option<Sharding>,
     lease: Option<LeaseId>,
     /// The place in the queue, once it is taken.
     place: Option<u64>,
@@ -40,12 +43,17 @@ struct Contender {
 }
 
 /// Carries out a client's [`Op::Acquire`]. [`LeaseCommand::Enter`] explains `leaves_gap`.
-pub(crate) async fn run(task: Task, request: Request, leaves_gap: bool) -> Result<Reply, Problem> {
+pub(crate) async fn run(
+    task: Task,
+    request: Request,
+    leaves_gap: bool,
+    sharding: Option<Sharding>,
+) -> Result<Reply, Problem> {
     let Request { keyspace, op: Op::Acquire(acquire), options } = request else {
         unreachable!("the caller matched the operation")
     };
     let mut contender =
-        Contender { task, keyspace, acquire, options, lease: None, place: None, keep_alive_ms: 0 };
+        Contender { task, keyspace, acquire, options, sharding, lease: None, place: None, keep_alive_ms: 0 };
     let problem = match contender.lock(leaves_gap).await {
         Ok(reply) => match reply.body {
             ReplyBody::Acquired(_) => return Ok(reply),
@@ -103,6 +111,8 @@ impl Contender {
             return Ok(acquired(lease, token, reply));
         }
         self.place = Some(token);
+        // The fence has guarded the entry, and its lock may be in another shard.
+        self.options.fence = None;
         self.options.session = reply.receipt.session;
         let (name, wait) = (self.acquire.name.clone(), LockWait::Turn { token });
         let reply = self.call(Op::Query(Query::Lease(LeaseQuery::Lock { name, wait }))).await?;
@@ -120,7 +130,10 @@ impl Contender {
     async fn call(&mut self, op: Op) -> Result<Reply, Problem> {
         let request = Request { keyspace: self.keyspace.clone(), op, options: self.options.clone() };
         let (LockLease::Ttl(ttl_ms), Some(id), Some(_)) = (self.acquire.under, self.lease, self.place) else {
-            return self.task.call(request).await;
+            return match self.sharding {
+                Some(sharding) => guests::call(&mut self.task, request, sharding).await,
+                None => self.task.call(request).await,
+            };
         };
         let step = self.task.send(request);
         loop {

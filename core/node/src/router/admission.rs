@@ -32,7 +32,7 @@ impl Router {
                 .validate()
                 .and_then(|()| versions::require("the request", query.cluster_version(), cluster_version)),
             Op::Fetch(fetch) => fetch.validate().map_err(Problem::from),
-            Op::Superseded { .. } | Op::Provisional(_) => Ok(()),
+            Op::Superseded { .. } | Op::Provisional(_) | Op::Backup(_) => Ok(()),
             // These reads have their own limits.
             Op::Replica(_) => return request.options.validate(),
             Op::Each(ops) => leaderless::validate(ops),
@@ -50,7 +50,7 @@ impl Router {
             early_acks::validate(request)?;
         }
         let limit = config.limits.pending_requests_max;
-        if self.len() >= limit {
+        if self.len() >= limit && !request.op.ends_holds() {
             return Err(problems::overloaded("requests waiting on this node", limit));
         }
         Ok(())

@@ -65,7 +65,11 @@ impl Router {
         let waiting = self.get(id)?;
         let effect = match waiting.place {
             Place::Raft(_) => raft.effect_of(id),
-            Place::Forwarded(..) | Place::Proposing(_) | Place::Leaderless(_) | Place::Provisional(_)
+            Place::Home(_)
+            | Place::Forwarded(..)
+            | Place::Proposing(_)
+            | Place::Leaderless(_)
+            | Place::Provisional(_)
                 if !waiting.is_query() =>
             {
                 Applied::Unknown

@@ -12,7 +12,11 @@ use prost::Message;
 use types::{Acks, Applied, ErrorCode, Guarantee, Hlc, LeaseId, NodeId, Problem, ReadLease, Receipt, Role};
 
 use super::{redis_codec::WireRedis, replica_codec};
-use crate::api::{Op, Options, Reply, ReplyBody, Request, redis::FORWARDED_RESULT_BYTES_MAX};
+use crate::api::{
+    Op, Options, Pause, Reply, ReplyBody, Request,
+    cuts::{CutOption, CutReply, ShardStep},
+    redis::FORWARDED_RESULT_BYTES_MAX,
+};
 
 /// Length of each part of a long answer.
 const PART_BYTES: usize = 1024 * 1024;
@@ -49,6 +53,16 @@ struct WireOptions {
     also_renew: Vec<u64>,
     #[prost(bool, tag = "9")]
     refuses_records: bool,
+    #[prost(bool, tag = "10")]
+    may_cross: bool,
+    #[prost(bool, tag = "11")]
+    gives_way: bool,
+    #[prost(fixed64, optional, tag = "12")]
+    pause_age: Option<u64>,
+    #[prost(uint32, tag = "13")]
+    pause_ms: u32,
+    #[prost(bytes = "vec", optional, tag = "20")]
+    cut_step: Option<Vec<u8>>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -85,7 +99,7 @@ struct WireOnce {
 struct WireReply {
     #[prost(message, optional, tag = "1")]
     receipt: Option<WireReceipt>,
-    #[prost(oneof = "WireBody", tags = "2, 3, 4, 5, 6, 7, 40")]
+    #[prost(oneof = "WireBody", tags = "2, 3, 4, 5, 6, 7, 20, 40")]
     body: Option<WireBody>,
 }
 
@@ -103,6 +117,8 @@ enum WireBody {
     Part(WirePart),
     #[prost(bytes, tag = "7")]
     OfReplica(Vec<u8>),
+    #[prost(bytes, tag = "20")]
+    OfCutStep(Vec<u8>),
     #[prost(message, tag = "40")]
     Accepted(WireAccepted),
 }
@@ -159,6 +175,8 @@ struct WireReceipt {
     read_lease: Option<WireReadLease>,
     #[prost(uint64, optional, tag = "71")]
     pending: Option<u64>,
+    #[prost(uint32, repeated, tag = "72")]
+    shard_numbers: Vec<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -199,7 +217,7 @@ pub fn encode_request(request: &Request) -> Vec<u8> {
         op @ (Op::Fetch(_) | Op::Replica(_) | Op::Provisional(_) | Op::Superseded { .. }) => {
             WireOp::ForReplica(replica_codec::encode_op(op))
         }
-        Op::Catalog(_) | Op::Script(_) | Op::Lost(_) | Op::Acquire(_) => {
+        Op::Catalog(_) | Op::Script(_) | Op::Lost(_) | Op::Acquire(_) | Op::Backup(_) => {
             unreachable!("the node asked answers it, or turns it into requests to the meta group")
         }
         Op::Each(_) | Op::Copies(_) => unreachable!("replicas without a leader answer themselves"),
@@ -246,8 +264,13 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         fence,
         also_renew,
         refuses_records,
+        may_cross,
+        gives_way,
+        pause,
+        key_names_lock: _,
         // The span is a field of the message.
         span: _,
+        cut: _,
         copies: _,
         shard: _,
         allows_partial: _,
@@ -267,6 +290,11 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         fence,
         also_renew,
         refuses_records: *refuses_records,
+        cut_step: options.cut_step().map(|step| stream::encode(step, Vec::new())),
+        may_cross: *may_cross,
+        gives_way: *gives_way,
+        pause_age: pause.map(|pause| pause.age.0),
+        pause_ms: pause.map_or(0, |pause| pause.ms),
     })
 }
 
@@ -280,6 +308,8 @@ fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
     let fence = wire.fence.map(|fence| Fence { name: fence.name, token: fence.token });
     let (client, request_id) = (wire.client, wire.request_id);
     let also_renew = wire.also_renew.into_iter().map(LeaseId).collect();
+    let step = wire.cut_step.map(|bytes| stream::decode(&bytes).map_err(|_| malformed("a step of a cut")));
+    let cut = step.transpose()?.map(|step| Box::new(CutOption::Step(ShardStep(step))));
     Ok(Options {
         ack,
         read,
@@ -289,6 +319,10 @@ fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
         fence,
         also_renew,
         refuses_records: wire.refuses_records,
+        may_cross: wire.may_cross,
+        gives_way: wire.gives_way,
+        pause: wire.pause_age.map(|age| Pause { age: Hlc(age), ms: wire.pause_ms }),
+        cut,
         span: None,
         ..Options::default()
     })
@@ -308,7 +342,11 @@ pub fn encode_reply(result: &Result<Reply, Problem>) -> Vec<u8> {
                 | ReplyBody::Replica(_)
                 | ReplyBody::Lookup(_)
                 | ReplyBody::Superseded(_)) => WireBody::OfReplica(replica_codec::encode_answer(body)),
+                ReplyBody::Cut(CutReply::Shard(reply)) => {
+                    WireBody::OfCutStep(stream::encode(reply, Vec::new()))
+                }
                 ReplyBody::Catalog(_)
+                | ReplyBody::Cut(_)
                 | ReplyBody::Script(_)
                 | ReplyBody::Lost(_)
                 | ReplyBody::Acquired(_)
@@ -381,6 +419,9 @@ fn decode_whole(wire: WireReply, records: &[u8]) -> Result<Result<Reply, Problem
         Some(WireBody::OfReplica(bytes)) => {
             replica_codec::decode_answer(&bytes, records).ok_or_else(|| malformed("a replica's answer"))?
         }
+        Some(WireBody::OfCutStep(bytes)) => ReplyBody::Cut(CutReply::Shard(
+            stream::decode(&bytes).map_err(|_| malformed("an answer in a cut"))?,
+        )),
         Some(WireBody::Part(_)) | None => return Err(malformed("answer of an unknown kind")),
     };
     let receipt = wire.receipt.ok_or_else(|| malformed("answer without a receipt"))?;
@@ -406,6 +447,7 @@ fn encode_receipt(receipt: &Receipt) -> WireReceipt {
         session: receipt.session.to_string(),
         hlc: receipt.hlc.0,
         pending: receipt.pending,
+        shard_numbers: receipt.shard_numbers.as_deref().map(Vec::from).unwrap_or_default(),
         read_lease: receipt.read_lease.map(|lease| WireReadLease {
             left_ms: lease.left_ms,
             clock_drift_percent_max: lease.clock_drift_percent_max,
@@ -436,7 +478,8 @@ fn decode_receipt(wire: WireReceipt) -> Result<Receipt, DecodeError> {
         session: wire.session.parse().map_err(|_| malformed("a receipt's session token"))?,
         hlc: Hlc(wire.hlc),
         degraded: None,
-        shards: None,
+        shards: Some(wire.shard_numbers.len() as u32).filter(|count| *count > 0),
+        shard_numbers: (!wire.shard_numbers.is_empty()).then(|| wire.shard_numbers.into()),
         read_lease: wire.read_lease.map(|lease| ReadLease {
             left_ms: lease.left_ms,
             clock_drift_percent_max: lease.clock_drift_percent_max,

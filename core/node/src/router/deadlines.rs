@@ -102,7 +102,7 @@ impl Router {
             Place::Provisional(_) => problems::provisional_unknown(),
             Place::Proposing(group) => engines.paxos.why_late(group, id),
             Place::Leaderless(_) if waiting.is_query() => problems::deadline_not_applied(),
-            Place::Leaderless(_) => problems::deadline_unknown(),
+            Place::Home(_) | Place::Leaderless(_) => problems::deadline_unknown(),
             Place::Forwarded(group, _) => match (waiting.is_query(), no_leader(group)) {
                 (true, true) => problems::read_unconfirmed(name),
                 (true, false) => problems::deadline_not_applied(),

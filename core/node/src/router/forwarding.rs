@@ -3,7 +3,7 @@
 use storage::Store;
 use types::{
     Applied, ErrorCode, FORWARD_SILENCE_MS, GroupId, Guarantee, NodeId, Now, Phase, Phases, Problem,
-    ReplicaId, limits::FRAME_BYTES_MAX,
+    ReplicaId, limits::FRAME_BYTES_MAX, shard::client_name,
 };
 use wire::{
     PeerBody, PeerMessage,
@@ -259,7 +259,11 @@ pub(crate) fn admit(
     let own = request.keyspace == META_NAME && id != GroupId::META;
     // Without the group, this node may know only an earlier keyspace of that name.
     let is_in_keyspace = may_come_by(directory, &request, id);
-    if own || !is_in_keyspace && raft.get(id).is_some() {
+    // Only one of the two nodes has followed the switch of a reshard.
+    let is_renamed = raft.get(id).is_some_and(|group| {
+        group.name() != request.keyspace && client_name(group.name()) == client_name(&request.keyspace)
+    });
+    if own || !is_in_keyspace && !is_renamed && raft.get(id).is_some() {
         out.disconnect(from, "a forwarded request came by another keyspace's group");
         return None;
     }
@@ -289,7 +293,7 @@ pub(crate) fn admit(
         }
         None => Err(router.refuse_without_replica(config, (from, id), forward, is_command)?),
     };
-    match admitted {
+    match admitted.and_then(|()| if is_renamed { Err(problems::not_leader(None)) } else { Ok(()) }) {
         Ok(()) => {
             let deadline_ms = now.mono_ms + forward.timeout_ms.min(FORWARD_TIMEOUT_MS_MAX);
             Some(Submission {
@@ -308,12 +312,18 @@ pub(crate) fn admit(
 }
 
 /// Refuses a request of a peer that does not know yet that the keyspace was deleted.
-pub(crate) fn refuse_deleted(from: NodeId, id: GroupId, forward: &Forward, out: &mut Outbox) {
+pub(crate) fn refuse_deleted(
+    directory: &Directory,
+    from: NodeId,
+    id: GroupId,
+    forward: &Forward,
+    out: &mut Outbox,
+) {
     match codec::decode_request(&forward.request) {
         Ok(request) => {
             // A duplicate of the request may have arrived while the group still ran.
             let applied = if request.op.is_query() { Applied::NotApplied } else { Applied::Unknown };
-            let problem = problems::keyspace_deleted(&request.keyspace, applied);
+            let problem = directory.shards_gone(&request.keyspace, applied);
             reply(from, forward.boot, forward.id, &Err(problem), Phases::default(), out);
         }
         Err(error) => {

@@ -13,7 +13,6 @@ mod answers;
 mod codec;
 mod deadlines;
 pub mod forwarding;
-pub mod gather;
 pub mod positions;
 mod programs;
 mod receipts;

@@ -136,7 +136,11 @@ impl KnownPositions<'_> {
         let own = if stores { only_group_of(self.directory, request) } else { None };
         let shard = request.options.shard;
         let is_fetched = |group| {
-            (0..).zip(keyspace.groups()).any(|(at, id)| id == group && shard.is_none_or(|shard| shard == at))
+            // An unknown group may have replaced the keyspace's shards.
+            self.followed.is_some_and(|followed| GroupId::create_revision(group) > followed)
+                || (0..)
+                    .zip(keyspace.groups())
+                    .any(|(at, id)| id == group && shard.is_none_or(|shard| shard == at))
         };
         let has_stopped = |group| self.lacks_leader(group) && self.directory.placement(group).is_some();
         let matters = |group| {

@@ -44,6 +44,7 @@ impl Replicas<'_> {
             read_lease: facts.read_lease,
             hint: None,
             phases_us: None,
+            shard_numbers: None,
         }
     }
 

@@ -1,11 +1,11 @@
 //! The group of a request, and the terms on which an engine gets the request.
 
-use keyspace::{Placement, Query};
-use types::{GroupId, Problem, Sharding};
+use keyspace::{Command, Placement, Query};
+use types::{Feature, GroupId, Problem, Sharding, contract::Replication};
 
 use super::{programs, waiting::PendingRequest};
 use crate::{
-    api::{NodeConfig, Op, Request},
+    api::{NodeConfig, Op, Request, cuts::StepKind},
     degrade,
     directory::{Directory, META_NAME},
     engines::Engines,
@@ -13,8 +13,8 @@ use crate::{
     problems,
     raft::RoutedRequest,
     request::{
-        Origin, TaskKind, value_kinds,
-        versions::{refuse_restore, refuse_spread, refuse_tagged_past},
+        Origin, Submission, TaskKind, value_kinds,
+        versions::{refuse_restore, refuse_sharded, refuse_spread, refuse_tagged_past},
     },
     spread,
 };
@@ -60,12 +60,14 @@ impl PendingRequest {
 
     /// The request as the Raft engine takes it.
     pub fn for_raft(&self) -> RoutedRequest {
+        // The client of a backup may reach only this node, so its own replica should keep the fork.
+        let is_fork = matches!(self.request.options.cut_step(), Some(StepKind::Fork { .. }));
         RoutedRequest {
             request: self.request.clone(),
             deadline_ms: self.deadline_ms,
             from_peer: if let Origin::Peer(peer) = self.origin { Some(peer) } else { None },
             may_read_here: self.may_read_anywhere(),
-            is_first: self.attempts == 1 && matches!(self.origin, Origin::Client { .. }),
+            is_first: self.attempts == 1 && (matches!(self.origin, Origin::Client { .. }) || is_fork),
         }
     }
 }
@@ -81,6 +83,7 @@ pub(crate) fn refuse_by_contract(
         .or_else(|| value_kinds::refuse_copies(&contract, request))
         .or_else(|| degrade::refuse_by_contract(&contract, request))
         .or_else(|| refuse_tagged_past(&contract, request, cluster_version))
+        .or_else(|| refuse_sharded(&contract, &request.op, cluster_version))
         .or_else(|| refuse_restore(directory, request, cluster_version))
         .or_else(|| refuse_spread(contract.shards, &request.op, cluster_version))
         .or_else(|| programs::refuse_by_contract(&contract, request, cluster_version))
@@ -89,6 +92,68 @@ pub(crate) fn refuse_by_contract(
 /// Whether the fallback of a Raft shard sees a client's request before the Raft engine does.
 pub(crate) fn is_for_fallback(engines: &Engines, request: &Request, group: GroupId) -> bool {
     request.options.may_degrade && engines.has_fallback(group) || request.op.is_for_fallback()
+}
+
+/// Directs a command that spans shards to its home, and clears `may_cross` in every other request.
+#[inline]
+pub(crate) fn send_home(
+    _config: &NodeConfig,
+    directory: &Directory,
+    cluster_version: u32,
+    submission: &mut Submission,
+) -> Result<(), Problem> {
+    let Submission { origin, request, group, .. } = submission;
+
+    let is_candidate = may_cross(request);
+    request.options.may_cross = false;
+    if !is_candidate {
+        return Ok(());
+    }
+    if let Err(problem) = types::versions::require(
+        "a transaction across shards",
+        Feature::AcrossShards.since(),
+        cluster_version,
+    ) {
+        // The peer has learned of the version first. A client's request gets the refusal of earlier releases.
+        return if matches!(origin, Origin::Peer(_)) { Err(problem) } else { Ok(()) };
+    }
+    let home = home_of(directory, request, *group)?;
+    types::planted!(let home = home.map(|home| crate::planted::home(_config, directory, request, home)));
+    request.options.may_cross = home.is_some();
+    *group = group.or(home);
+    Ok(())
+}
+
+/// Whether a request is a command that could span shards. The test is cheap, and rules out plain writes.
+#[inline]
+fn may_cross(request: &Request) -> bool {
+    let (Op::Command(command) | Op::Once(_, command)) = &request.op else { return false };
+    let is_of_one_key =
+        matches!(command, Command::Put { .. } | Command::Delete { .. } | Command::Operate { .. });
+    request.options.may_cross && (!is_of_one_key || request.options.fence.is_some())
+}
+
+/// The home of a command that spans the shards of a Raft keyspace. `addressed` is the group that its sender has chosen.
+fn home_of(
+    directory: &Directory,
+    request: &Request,
+    addressed: Option<GroupId>,
+) -> Result<Option<GroupId>, Problem> {
+    let keyspace = directory
+        .get(&request.keyspace)
+        .filter(|own| own.contract.shards > 1 && own.contract.replication == Replication::Raft);
+    let (Op::Command(command) | Op::Once(_, command), Some(keyspace)) = (&request.op, keyspace) else {
+        return Ok(None);
+    };
+    let addressed = addressed.and_then(|group| group.shard_number()).or(request.options.shard).unwrap_or(0);
+    let addressed = keyspace::checked_shard(Some(addressed), keyspace.contract.shards)?;
+    let home = keyspace::commit::home(
+        command,
+        request.options.fence.as_ref(),
+        keyspace.contract.sharding(),
+        addressed,
+    )?;
+    Ok(home.map(|shard| keyspace.group.shard(shard)))
 }
 
 /// The group that a request concerns, unless that is `known` already. `None` when this node knows no such keyspace.
@@ -125,7 +190,7 @@ pub(crate) fn group_of(
         )),
         // Each part of a batch is routed to its own shard later.
         Op::Copies(_) | Op::Each(_) => Ok(0),
-        Op::Catalog(_) | Op::Lost(_) | Op::Script(_) | Op::Acquire(_) => {
+        Op::Catalog(_) | Op::Lost(_) | Op::Script(_) | Op::Acquire(_) | Op::Backup(_) => {
             unreachable!("it was turned into other requests")
         }
     };
@@ -139,6 +204,9 @@ pub(crate) fn group_of(
 /// The group of a command or query that concerns one shard. The request need not be valid.
 pub(crate) fn only_group_of(directory: &Directory, request: &Request) -> Option<GroupId> {
     let keyspace = directory.get(&request.keyspace)?;
+    if may_cross(request) && !matches!(home_of(directory, request, None), Ok(None)) {
+        return None;
+    }
     if spread::needs_task(directory, request).is_some() {
         return None;
     }
@@ -154,7 +222,10 @@ pub(crate) fn only_group_of(directory: &Directory, request: &Request) -> Option<
 /// Whether a request that a peer forwarded belongs to this group. True if this node does not know the keyspace.
 pub(super) fn may_come_by(directory: &Directory, request: &Request, group: GroupId) -> bool {
     let Some(keyspace) = directory.get(&request.keyspace) else { return true };
-    if request.op.is_for_replica() {
+    if may_cross(request) && matches!(home_of(directory, request, Some(group)), Ok(Some(_)))
+        || request.op.is_for_replica()
+        || request.options.cut_step().is_some()
+    {
         return keyspace.groups().any(|of_shard| of_shard == group);
     }
     match placement(&request.op, keyspace.contract.sharding()) {
@@ -162,7 +233,7 @@ pub(super) fn may_come_by(directory: &Directory, request: &Request, group: Group
         Some(Ok(Placement::One(shard))) => keyspace.group.shard(shard) == group,
         Some(Ok(Placement::Any | Placement::All)) => keyspace.groups().any(|of_shard| of_shard == group),
         // The sender has selected one shard.
-        _ if matches!(request.op, Op::Query(Query::Count { .. })) => {
+        _ if matches!(request.op, Op::Query(Query::Count { .. } | Query::At { .. })) => {
             keyspace.groups().any(|of_shard| of_shard == group)
         }
         Some(Err(_)) | None => false,

@@ -43,6 +43,13 @@ impl Router {
         self.now_us = self.now_us.max(mono_us);
     }
 
+    /// Takes the phases of a request's steps out of its current phase.
+    pub fn include(&mut self, id: u64, steps: Phases) {
+        if let Some(waiting) = self.waiting.get_mut(id) {
+            waiting.stopwatch.include(self.now_us, steps);
+        }
+    }
+
     /// Starts a phase of a request. Returns whether the request waits here.
     pub fn enter(&mut self, id: u64, phase: Phase) -> bool {
         let Some(waiting) = self.waiting.get_mut(id) else { return false };

@@ -68,7 +68,7 @@ impl PendingRequest {
 
     /// Whether the request can be sent again after an attempt with an unknown outcome.
     pub(crate) fn is_repeatable(&self) -> bool {
-        self.is_query() || self.is_once()
+        self.is_query() || self.is_once() || self.request.op.is_repeatable_step()
     }
 }
 
@@ -120,6 +120,7 @@ impl Router {
             waiting.routed_to = match place {
                 Place::Forwarded(group, peer) => Some(Destination { group, peer: Some(peer) }),
                 Place::Raft(group)
+                | Place::Home(group)
                 | Place::Proposing(group)
                 | Place::Leaderless(group)
                 | Place::Provisional(group) => Some(Destination { group, peer: None }),

@@ -1,17 +1,25 @@
 //! The leader of shard 0 compares each other shard's copies with its list of streams, and sends the difference. It does
 //! so after each change, in each new term, and once a minute, when it also collects the partitions' starts.
+//!
+//! In each new term, it also aborts the Kafka transactions that a recovery has left open without a decision.
 
 use std::collections::BTreeMap;
 
-use keyspace::{Command, Outcome};
+use keyspace::{
+    Command, Outcome,
+    commit::{Step, decisions_of_producer},
+};
 use storage::{ReadRows, Store, StoreError};
-use stream::{Answer, Change, ListState, Query};
+use stream::{Answer, Change, ListState, Markers, Query};
 use types::{
-    GroupId, Now, Problem, Role, SessionToken,
+    ClusterVersion, Feature, GroupId, Now, Problem, Role, SessionToken,
     contract::{Ack, Read},
 };
 
-use super::link::{answer_of, op_of};
+use super::{
+    link::{answer_of, op_of},
+    trimmer::Trimmer,
+};
 use crate::{
     api::{Op, Options, Reply, ReplyBody, Request},
     directory::{Directory, Keyspace},
@@ -25,6 +33,9 @@ const COMPARE_EVERY_MS: u64 = 60_000;
 const TIMEOUT_MS: u64 = 2_000;
 /// Pause after a failed request, in milliseconds.
 const RETRY_MS: u64 = 200;
+
+/// A shard, and a command for it whose result nobody needs.
+type ShardCommand = (u32, Op);
 
 /// The copying for all keyspaces whose shard 0 this node leads, by the group of that shard.
 #[derive(Debug, Default)]
@@ -43,6 +54,7 @@ struct Copier {
     session: SessionToken,
     /// By shard. Shard 0 gets the confirmations.
     targets: Vec<Target>,
+    trimmer: Trimmer,
 }
 
 /// A shard, to which at most one request is under way.
@@ -51,6 +63,8 @@ struct Target {
     /// The version of the list that the shard is known to have.
     version: u64,
     compare_at_ms: u64,
+    /// Whether the shard may have stranded transactions.
+    needs_sweep: bool,
     /// End of a pause; the highest number while a request is under way.
     not_before_ms: u64,
     result: Option<Result<Reply, Problem>>,
@@ -75,6 +89,7 @@ impl Copiers {
         directory: &Directory,
         raft: &RaftGroups,
         store: &Store,
+        cluster_version: u32,
     ) -> Result<Vec<Submission>, StoreError> {
         let mut submissions = Vec::new();
         if !std::mem::take(&mut self.is_due) {
@@ -87,10 +102,9 @@ impl Copiers {
                 .get(first)
                 .filter(|group| group.raft().role() == Role::Leader && group.differs().is_none());
             let Some(term) = leader.map(|group| group.raft().term()) else { continue };
-            let copier = before
-                .remove(&first)
-                .filter(|copier| copier.term == term)
-                .unwrap_or_else(|| Copier::new(term, keyspace));
+            let copier = before.remove(&first).filter(|copier| copier.term == term).unwrap_or_else(|| {
+                Copier::new(term, keyspace, cluster_version.has(Feature::ThirdStreamRules))
+            });
             let copier = self.led.entry(first).or_insert(copier);
             let applied = store.state(first).applied_index;
             if copier.list.0 != applied {
@@ -99,14 +113,18 @@ impl Copiers {
             let Some(list) = copier.list.1 else { continue };
             let mut send = |origin, shard, op, session| {
                 let (read, ack) = (Some(Read::Strong), Some(Ack::Quorum));
-                let options = Options { shard: Some(shard), read, ack, session, ..Options::default() };
+                let options =
+                    Options { shard: Some(shard), read, ack, session, may_cross: true, ..Options::default() };
                 let request = Request { keyspace: name.to_owned(), op, options };
                 submissions.push(Submission::new(origin, request, now.mono_ms + TIMEOUT_MS));
             };
+            for trim in copier.trimmer.poll(now, store, first)? {
+                send(Origin::Nobody, 0, Op::Command(trim), SessionToken::default());
+            }
             for shard in (0..keyspace.contract.shards).rev() {
-                let (copy, starts) = copier.take_result(now, shard, list, store, first)?;
-                if let Some(starts) = starts {
-                    send(Origin::Nobody, 0, command(starts), SessionToken::default());
+                let (copy, others) = copier.take_result(now, shard, list, store, first)?;
+                for (to, op) in others {
+                    send(Origin::Nobody, to, op, SessionToken::default());
                 }
                 if let Some(op) = copy.map(command).or_else(|| copier.next_request(now, shard, list)) {
                     copier.targets[shard as usize].not_before_ms = u64::MAX;
@@ -120,17 +138,17 @@ impl Copiers {
 }
 
 impl Copier {
-    fn new(term: u64, keyspace: &Keyspace) -> Copier {
+    fn new(term: u64, keyspace: &Keyspace, needs_sweep: bool) -> Copier {
         Copier {
             term,
             list: (0, None),
             session: SessionToken::default(),
-            targets: keyspace.groups().map(|_| Target::default()).collect(),
+            targets: keyspace.groups().map(|_| Target { needs_sweep, ..Target::default() }).collect(),
+            trimmer: Trimmer::default(),
         }
     }
 
-    /// Ends a shard's request if its result has come. Returns the copy that the shard needs, and the starts that shard
-    /// 0 needs.
+    /// Ends a shard's request if its result has come. Returns the copy that the shard needs, and further commands.
     fn take_result(
         &mut self,
         now: Now,
@@ -138,9 +156,9 @@ impl Copier {
         list: ListState,
         store: &Store,
         first: GroupId,
-    ) -> Result<(Option<Change>, Option<Change>), StoreError> {
+    ) -> Result<(Option<Change>, Vec<ShardCommand>), StoreError> {
         let target = &mut self.targets[shard as usize];
-        let Some(result) = target.result.take() else { return Ok((None, None)) };
+        let Some(result) = target.result.take() else { return Ok((None, Vec::new())) };
         target.not_before_ms = 0;
         if let Ok(mut reply) = result {
             self.session.join(&reply.receipt.session);
@@ -152,14 +170,22 @@ impl Copier {
                         target.compare_at_ms = now.mono_ms + COMPARE_EVERY_MS;
                     }
                 }
-                return Ok((copy, stream::new_starts(store, first, copies)?));
+                let starts = stream::new_starts(store, first, copies)?;
+                return Ok((copy, starts.map(|starts| (0, command(starts))).into_iter().collect()));
+            }
+            if let Some(Answer::Stranded(aborts)) = answer_of(&mut reply) {
+                target.needs_sweep = !aborts.is_empty();
+                if target.needs_sweep {
+                    target.not_before_ms = now.mono_ms + RETRY_MS;
+                }
+                return Ok((None, undecided(store, first, shard, std::mem::take(aborts))?));
             }
             if matches!(reply.body, ReplyBody::Outcome(Outcome::Stream { result: Ok(_), .. })) {
-                return Ok((None, None));
+                return Ok((None, Vec::new()));
             }
         }
         (target.version, target.not_before_ms) = (0, now.mono_ms + RETRY_MS);
-        Ok((None, None))
+        Ok((None, Vec::new()))
     }
 
     /// The query of a shard's copies, or for shard 0 the confirmation, if it is due.
@@ -170,8 +196,10 @@ impl Copier {
         }
         if shard > 0 {
             let with_starts = target.compare_at_ms <= now.mono_ms;
-            return (with_starts || target.version < list.version)
-                .then(|| op_of(Query::Copies { with_starts }));
+            if with_starts || target.version < list.version {
+                return Some(op_of(Query::Copies { with_starts }));
+            }
+            return target.needs_sweep.then(|| op_of(Query::Stranded));
         }
         let version = others.iter().map(|other| other.version).min()?;
         (list.has_uncopied && version > target.version).then(|| {
@@ -179,6 +207,24 @@ impl Copier {
             command(Change::Copied { version })
         })
     }
+}
+
+/// The aborts of those stranded transactions that have no decision. The recovery has ended all transactions in shard 0,
+/// so none can follow. A forgotten decision has had its markers, and its abort changes nothing.
+fn undecided(
+    store: &Store,
+    first: GroupId,
+    shard: u32,
+    aborts: Vec<Markers>,
+) -> Result<Vec<ShardCommand>, StoreError> {
+    let mut commands = Vec::new();
+    for abort in aborts {
+        let decisions = decisions_of_producer(store, first, abort.producer.id)?;
+        if decisions.iter().all(|decision| decision.attempt.number != abort.transaction) {
+            commands.push((shard, Op::Command(Step::Mark(abort).at(shard))));
+        }
+    }
+    Ok(commands)
 }
 
 fn command(change: Change) -> Op {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyspace::{Outcome, QueryAnswer};
-use stream::{Answer, ChangeResult, NameState, Partition, Query, Refusal, Route};
+use keyspace::{Command, IdempotencyKey, Outcome, QueryAnswer};
+use stream::{Answer, Change, ChangeResult, NameState, Partition, Query, Refusal, Route};
 use types::{
-    Applied, Contract, ErrorCode, GroupId, Problem,
+    Applied, ClusterVersion, Contract, ErrorCode, Feature, GroupId, Problem,
     contract::{Ack, Read},
 };
 
@@ -98,6 +98,16 @@ impl Link {
         &self.contract
     }
 
+    /// The group of shard 0.
+    pub fn first_group(&self) -> GroupId {
+        self.group
+    }
+
+    /// Whether the cluster has transactions across shards.
+    pub async fn may_cross(&mut self) -> bool {
+        self.task.read(|local| local.cluster_version.has(Feature::ThirdStreamRules)).await
+    }
+
     pub fn is_fenced(&self) -> bool {
         self.options.fence.is_some()
     }
@@ -114,13 +124,31 @@ impl Link {
         self.task.left_ms()
     }
 
-    /// Sends a request to a shard. `read` replaces the client's level.
+    /// A request for a shard, without the client's fence. A transaction finds its shards itself.
+    fn request(&self, shard: u32, op: Op, read: Option<Read>) -> Request {
+        let (shard, read) = (Some(shard), read.or(self.options.read));
+        let options = Options { shard, read, fence: None, may_cross: true, ..self.options.clone() };
+        Request { keyspace: self.keyspace.clone(), op, options }
+    }
+
+    /// Sends a query, or a command that the client's fence does not concern. `read` replaces the client's level.
     pub fn send(&mut self, shard: u32, op: Op, read: Option<Read>) {
-        let mut options =
-            Options { shard: Some(shard), read: read.or(self.options.read), ..self.options.clone() };
-        options.fence.take_if(|_| matches!(op, Op::Query(_)));
-        let step = self.task.send(Request { keyspace: self.keyspace.clone(), op, options });
-        self.awaited.insert(step, shard);
+        self.awaited.insert(self.task.send(self.request(shard, op, read)), shard);
+    }
+
+    /// Sends a command to shard 0 whose result nobody needs.
+    pub fn detach(&mut self, op: Op) {
+        self.task.detach(self.request(0, op, None), self.task.deadline_ms());
+    }
+
+    /// Waits for the responses to all sent requests, or for the first failure.
+    pub async fn receive_all(&mut self) -> Result<Vec<(u32, Reply)>, Stop> {
+        let mut replies = Vec::new();
+        while !self.awaited.is_empty() {
+            let (shard, result) = self.receive().await;
+            replies.push((shard, result?));
+        }
+        Ok(replies)
     }
 
     /// Waits for the next result of a sent request, and returns it with its shard.
@@ -146,9 +174,19 @@ impl Link {
         if is_misdirected { Err(Stop::Misdirected) } else { Ok(reply) }
     }
 
-    /// Sends a request while no other is awaited, and waits for its result.
+    /// Sends a request while no other is awaited, and waits for its result. A command gets the client's fence.
     pub async fn call(&mut self, shard: u32, op: Op) -> Result<Reply, Stop> {
-        self.send(shard, op, None);
+        let mut request = self.request(shard, op, None);
+        if !matches!(request.op, Op::Query(_)) {
+            request.options.fence.clone_from(&self.options.fence);
+        }
+        let result = self.task.call(request).await;
+        self.accept(result)
+    }
+
+    /// Like [`Link::call`], for a change that only prepares the client's request.
+    pub async fn change(&mut self, shard: u32, change: Change) -> Result<Reply, Stop> {
+        self.send(shard, Op::Command(Command::Stream(change.into())), None);
         self.receive().await.1
     }
 
@@ -318,6 +356,13 @@ impl Link {
 
 fn valid(names: BTreeSet<String>) -> Vec<String> {
     names.into_iter().filter(|name| stream::validate_name(name).is_ok()).collect()
+}
+
+pub(super) fn command_op(key: Option<&IdempotencyKey>, command: Command) -> Op {
+    match key {
+        Some(key) => Op::Once(key.clone(), command),
+        None => Op::Command(command),
+    }
 }
 
 pub(super) fn op_of(query: Query) -> Op {

@@ -7,13 +7,19 @@
 //! |---|---|
 //! | `link` | a task's requests and pauses, and the cache of routes |
 //! | `commands`, `queries`, `fetches` | the shards of each kind of request, and the combination of their results |
+//! | `appends`, `ends`, `transactions` | commands with records, with offsets, and of Kafka's transactions |
+//! | `trimmer` | the leader of shard 0 removes consumed records from the other shards |
 //! | `copier` | the leader of shard 0 copies the list of streams to the other shards |
 
+mod appends;
 mod commands;
 pub mod copier;
+mod ends;
 mod fetches;
 mod link;
 mod queries;
+mod transactions;
+mod trimmer;
 
 use keyspace::{Command, Query};
 use types::{Problem, contract::Replication};
@@ -62,13 +68,17 @@ impl StreamRouting {
     /// The work for a valid request that [`needs_task`].
     pub fn work(
         &mut self,
-        task: Task,
+        mut task: Task,
         keyspace: &Keyspace,
         request: Request,
     ) -> impl Future<Output = Result<Reply, Problem>> + use<> {
         self.last_lot += 1;
-        let Request { keyspace: name, op, options } = request;
-        run(Link::new(name, keyspace, options, task, self.routes.clone()), op, self.last_lot)
+        let (keyspace, routes, lot) = (keyspace.clone(), self.routes.clone(), self.last_lot);
+        async move {
+            crate::guests::admit(&mut task, &request, keyspace.contract.sharding()).await?;
+            let Request { keyspace: name, op, options } = request;
+            run(Link::new(name, &keyspace, options, task, routes), op, lot).await
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use super::link::{Link, Stop, answer_of, mismatch, op_of};
 use crate::api::Reply;
 
 /// A stream's ID and a partition's number.
-type Place = (u64, u32);
+pub(super) type Place = (u64, u32);
 
 pub(super) fn leaves_first_shard(query: &Query) -> bool {
     query.partition().is_some()

@@ -2,6 +2,7 @@
 //!
 //! Such a request becomes a *task*: an `async` function whose result is the client's response. Its *steps* are ordinary
 //! requests with the client's deadline. The router answers each step by then, so the runner never interrupts a task.
+//! A task may also answer a request that waits in the router, or work in the background without a response.
 //!
 //! A task awaits only the methods of its [`Task`]. There is no waker: the node resumes a task when a step has ended, or
 //! in a [`Turn`] that the task waits for. The order of all work therefore depends only on the node's inputs.
@@ -58,6 +59,8 @@ pub(crate) struct TaskEffects {
     pub has_abandoned_steps: bool,
     /// The client's response, if the task has ended.
     pub reply: Option<Output>,
+    /// The number and the result of the waiting request that the task has ended.
+    pub answer: Option<(u64, Result<Reply, Problem>, Journey)>,
     pub submissions: Vec<Submission>,
 }
 
@@ -73,8 +76,16 @@ pub(crate) struct Tasks {
     wakes: BTreeSet<((Turn, u64), TaskId)>,
 }
 
+/// The result of a task, with its receiver.
+enum TaskEnd {
+    /// For the client with this token.
+    Client(u64, Result<Reply, Problem>),
+    /// For the request with this number in the router.
+    Request(u64, Result<Reply, Problem>),
+    Nobody,
+}
+
 struct RunningTask {
-    token: u64,
     /// Number of submitted steps without a result.
     open_steps: usize,
     /// The turn in which the task continues, and the earliest time.
@@ -82,12 +93,12 @@ struct RunningTask {
     /// The sum of the steps' phases, and the last step's destination.
     journey: Journey,
     mailbox: Shared<Mailbox>,
-    work: Pin<Box<dyn Future<Output = Result<Reply, Problem>> + Send + Sync>>,
+    work: Pin<Box<dyn Future<Output = TaskEnd> + Send + Sync>>,
 }
 
 impl fmt::Debug for RunningTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RunningTask").field("token", &self.token).finish_non_exhaustive()
+        f.debug_struct("RunningTask").field("open_steps", &self.open_steps).finish_non_exhaustive()
     }
 }
 
@@ -111,13 +122,45 @@ impl Tasks {
         if kind.has_own_limit() && *count >= limit {
             return Err(problems::overloaded("requests waiting on this node", limit));
         }
-        *count += 1;
+        Ok(self.insert(kind, deadline_ms, work, move |result| TaskEnd::Client(token, result)))
+    }
+
+    /// Like [`Tasks::begin`], for a request that waits in the router, whose limit it has passed.
+    pub fn adopt<F>(
+        &mut self,
+        kind: TaskKind,
+        (request, deadline_ms): (u64, u64),
+        work: impl FnOnce(Task) -> F,
+    ) -> TaskId
+    where
+        F: Future<Output = Result<Reply, Problem>> + Send + Sync + 'static,
+    {
+        self.insert(kind, deadline_ms, work, move |result| TaskEnd::Request(request, result))
+    }
+
+    /// Like [`Tasks::begin`], for work of this node. The caller limits the number of such tasks.
+    pub fn spawn<F>(&mut self, kind: TaskKind, deadline_ms: u64, work: impl FnOnce(Task) -> F) -> TaskId
+    where
+        F: Future<Output = ()> + Send + Sync + 'static,
+    {
+        self.insert(kind, deadline_ms, work, |()| TaskEnd::Nobody)
+    }
+
+    fn insert<F: Future + Send + Sync + 'static>(
+        &mut self,
+        kind: TaskKind,
+        deadline_ms: u64,
+        work: impl FnOnce(Task) -> F,
+        end: impl FnOnce(F::Output) -> TaskEnd + Send + Sync + 'static,
+    ) -> TaskId {
+        *self.counts.entry(kind).or_default() += 1;
         self.last_number += 1;
         let (id, mailbox) = (TaskId { number: self.last_number, kind }, Shared::<Mailbox>::default());
         let work = Box::pin(work(Task::new(mailbox.clone(), deadline_ms)));
+        let work = Box::pin(async move { end(work.await) });
         let journey = Journey::default();
-        self.running.insert(id, RunningTask { token, open_steps: 0, wake: None, journey, mailbox, work });
-        Ok(id)
+        self.running.insert(id, RunningTask { open_steps: 0, wake: None, journey, mailbox, work });
+        id
     }
 
     /// Takes the result of a step. The caller must resume or defer the task. Numbers are never used again, so a result
@@ -153,18 +196,24 @@ impl Tasks {
             (mailbox.now_ms, mailbox.late_ms) = (self.now.mono_ms, local.config.late_ms(self.now));
             mailbox.turn = turn;
         });
-        let Poll::Ready(mut result) = task.run(id, local, &mut effects.submissions) else {
+        let Poll::Ready(end) = task.run(id, local, &mut effects.submissions) else {
             let wake = task.mailbox.with(|mailbox| mailbox.wake);
             assert!(task.open_steps > 0 || wake.is_some(), "a task waits for a step or a turn");
             self.set_wake(id, wake);
             return effects;
         };
-        // The task may have joined the tokens of several steps.
-        if let Ok(reply) = &mut result {
-            local.directory.shorten(&mut reply.receipt.session);
-        }
         effects.has_abandoned_steps = task.open_steps > 0;
-        effects.reply = Some(Output::Reply { token: task.token, result, journey: task.journey });
+        match end {
+            TaskEnd::Client(token, mut result) => {
+                // The task may have joined the tokens of several steps.
+                if let Ok(reply) = &mut result {
+                    local.directory.shorten(&mut reply.receipt.session);
+                }
+                effects.reply = Some(Output::Reply { token, result, journey: task.journey });
+            }
+            TaskEnd::Request(request, result) => effects.answer = Some((request, result, task.journey)),
+            TaskEnd::Nobody => {}
+        }
         self.set_wake(id, None);
         self.running.remove(&id);
         *self.counts.get_mut(&id.kind).expect("a running task is counted") -= 1;
@@ -189,7 +238,7 @@ impl RunningTask {
         id: TaskId,
         local: &LocalState<'_>,
         submissions: &mut Vec<Submission>,
-    ) -> Poll<Result<Reply, Problem>> {
+    ) -> Poll<TaskEnd> {
         loop {
             let state = self.work.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             let (steps, read, keyspace) = self.mailbox.with(|mailbox| {
@@ -204,7 +253,7 @@ impl RunningTask {
             for Step { number, request, group, deadline_ms } in steps {
                 let current = || local.directory.get(&request.keyspace).map(|keyspace| keyspace.group);
                 if keyspace.is_some() && keyspace != current() {
-                    let problem = problems::keyspace_deleted(&request.keyspace, Applied::NotApplied);
+                    let problem = local.directory.shards_gone(&request.keyspace, Applied::NotApplied);
                     self.mailbox.with(|mailbox| mailbox.results.push_back((number, Err(problem))));
                     is_answered = true;
                 } else {

@@ -91,6 +91,11 @@ impl Task {
         self.deadline_ms
     }
 
+    /// Sets the deadline of later steps.
+    pub fn set_deadline(&mut self, deadline_ms: u64) {
+        self.deadline_ms = deadline_ms;
+    }
+
     /// Time until the task must answer.
     pub fn left_ms(&self) -> u64 {
         self.mailbox.with(|mailbox| self.deadline_ms.saturating_sub(mailbox.late_ms))
@@ -105,6 +110,16 @@ impl Task {
     /// Carries out one step. Results of earlier steps are dropped meanwhile.
     pub async fn call(&mut self, request: Request) -> Result<Reply, Problem> {
         let step = self.send(request);
+        self.result_of(step).await
+    }
+
+    /// Like [`Task::call`], in this group.
+    pub async fn call_at(&mut self, group: GroupId, request: Request) -> Result<Reply, Problem> {
+        let step = self.send_to(Some(group), request);
+        self.result_of(step).await
+    }
+
+    async fn result_of(&mut self, step: u64) -> Result<Reply, Problem> {
         loop {
             let (ended, result) = self.receive().await;
             if ended == step {
@@ -135,7 +150,8 @@ impl Task {
         self.send_to(None, request)
     }
 
-    fn send_to(&mut self, group: Option<GroupId>, request: Request) -> u64 {
+    /// Like [`Task::send`], in this group if there is one.
+    pub fn send_to(&mut self, group: Option<GroupId>, request: Request) -> u64 {
         self.last_step += 1;
         let step = Step { number: self.last_step, request, group, deadline_ms: self.deadline_ms };
         self.mailbox.with(|mailbox| mailbox.steps.push(step));
@@ -144,7 +160,12 @@ impl Task {
 
     /// Submits a request whose result nobody needs. The request may outlive the task and its deadline.
     pub fn detach(&mut self, request: Request, deadline_ms: u64) {
-        let submission = Submission::new(Origin::Nobody, request, deadline_ms);
+        self.detach_to(None, request, deadline_ms);
+    }
+
+    /// Like [`Task::detach`], in this group if there is one.
+    pub fn detach_to(&mut self, group: Option<GroupId>, request: Request, deadline_ms: u64) {
+        let submission = Submission { group, ..Submission::new(Origin::Nobody, request, deadline_ms) };
         self.mailbox.with(|mailbox| mailbox.detached.push(submission));
     }
 
@@ -164,7 +185,12 @@ impl Task {
 
     /// Waits for this long, but only until the task must answer.
     pub async fn pause(&mut self, time_ms: u64) {
-        let until_ms = self.now_ms() + time_ms.min(self.left_ms());
+        self.sleep(time_ms.min(self.left_ms())).await;
+    }
+
+    /// Waits for this long.
+    pub async fn sleep(&mut self, time_ms: u64) {
+        let until_ms = self.now_ms() + time_ms;
         self.wait(|mailbox| {
             mailbox.wake = Some((Turn::Round, until_ms));
             (mailbox.now_ms >= until_ms).then_some(())

@@ -123,7 +123,7 @@ impl Watches {
         let floor = history::floor(store, id)?.revision;
         // A watch that begins now waits for the writes that this node has answered, so that it does not report them.
         let known = raft.get(id).map_or(0, |group| group.known_index());
-        let is_new = raft.get(id).is_some_and(|group| group.is_new());
+        let is_new = raft.get(id).is_some_and(|group| group.is_new() || group.is_partial_copy());
         watched.recent.fill(store, id, state.revision)?;
         let mut sources = Sources { rows: store, group: id, floor, selections: Selections::default(), pages };
         let (tokens, idle_from) = watched.in_turn(now.mono_ms, floor);

@@ -1,5 +1,6 @@
 //! Scenarios for rarer paths: repeated and late messages, and disturbed snapshots.
 
+mod across;
 mod backlog;
 mod backup;
 mod busy_copies;
@@ -16,6 +17,7 @@ mod first_revisions;
 mod follower_reads;
 mod foreign_sessions;
 mod forwards;
+mod guests;
 mod idempotency;
 mod inventory;
 mod keyspaces;

@@ -1,11 +1,14 @@
 //! Streams in a keyspace with several shards, on whole nodes.
 
-use keyspace::{Command, Outcome, Txn, TxnOp};
-use node::{CatalogOp, Op, ReplyBody};
-use stream::{Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Refusal, TxnPart, TxnStep};
+use keyspace::{Command, IdempotencyKey, Outcome, QueryAnswer, Txn, TxnOp};
+use node::{CatalogOp, Op, ReplyBody, Request};
+use stream::{
+    Change, ChangeResult, Commit, CommittedOffset, Delivery, Fetch, FetchPart, NewRecord, Partition, Permit,
+    Producer, Refusal, TxnPart, TxnStep, batch,
+};
 use types::{Contract, ErrorCode, Feature, Limits, NodeId, contract::Placement};
 
-use super::streams::change;
+use super::{recovery::recover, streams::change};
 use crate::cluster::{Answer, Cluster};
 
 const KEYSPACE: &str = "wide";
@@ -172,5 +175,144 @@ fn fetches_appends_and_sessions_pass_over_a_stopped_shard() {
         let expected =
             if stream::shard_of(id, partition, 3) == 1 { Err(Refusal::ShardStopped(1)) } else { Ok(false) };
         assert_eq!(fetched.map(|fetched| fetched.batches.is_empty()), expected);
+    }
+}
+
+fn outcome(answer: Answer) -> Outcome {
+    let ReplyBody::Outcome(outcome) = answer.unwrap().body else { panic!("no outcome") };
+    outcome
+}
+
+fn refusal(answer: Answer) -> Refusal {
+    let Outcome::Stream { result, .. } = outcome(answer) else { panic!("no refusal") };
+    result.unwrap_err()
+}
+
+fn record_for(partition: u32) -> NewRecord {
+    NewRecord { partition: Some(partition), ..NewRecord::default() }
+}
+
+fn batch_for_all() -> Op {
+    change(Change::Append { stream: "s".into(), records: (0..3).map(record_for).collect() })
+}
+
+fn bounds(cluster: &mut Cluster) -> Vec<stream::Bounds> {
+    let query = keyspace::Query::Stream(stream::Query::Stream { stream: "s".into() });
+    match call(cluster, 0, Op::Query(query)).unwrap().body {
+        ReplyBody::Answer(QueryAnswer::Stream {
+            result: Ok(stream::Answer::Stream { partitions, .. }),
+            ..
+        }) => partitions,
+        body => panic!("{body:?}"),
+    }
+}
+
+#[test]
+fn appends_across_shards_wait_for_the_upgrade() {
+    let mut cluster =
+        with_shards(Cluster::knowing(Feature::ThirdStreamRules.since() - 1, 3, Limits::default()));
+    created(&mut cluster);
+    let streams = vec![TxnStep::Append { stream: "s".into(), record: record_for(0) }].into();
+    for op in [batch_for_all(), Op::Command(Command::StreamTxn { txn: Txn::default(), streams })] {
+        assert!(matches!(refusal(call(&mut cluster, 0, op)), Refusal::Spread { .. }));
+    }
+}
+
+#[test]
+fn one_refused_record_stops_its_batch_in_all_shards() {
+    let mut cluster = with_shards(Cluster::new(1, Limits::default()));
+    created(&mut cluster);
+    for refused in 0..3 {
+        let mut records = Vec::from_iter((0..3).map(record_for));
+        records[refused].deliver_at_ms = Some(u64::MAX);
+        let append = change(Change::Append { stream: "s".into(), records });
+        assert!(matches!(refusal(call(&mut cluster, 0, append)), Refusal::Invalid(_)));
+    }
+    changed(call(&mut cluster, 0, batch_for_all()));
+    assert!(bounds(&mut cluster).iter().all(|bounds| bounds.end == 1));
+}
+
+#[test]
+fn a_retry_finds_a_transaction_from_before_its_stream() {
+    let mut cluster = with_shards(Cluster::new(1, Limits::default()));
+    let count = |partition: u32| {
+        let txn = Txn { then: vec![TxnOp::Increment { key: "count".into(), by: 1 }], ..Txn::default() };
+        let otherwise = vec![TxnStep::Append { stream: "s".into(), record: record_for(partition) }];
+        let key = IdempotencyKey::new(partition.to_string().into()).unwrap();
+        Op::Once(key, Command::StreamTxn { txn, streams: TxnPart { otherwise, ..TxnPart::default() } })
+    };
+    let first = [0, 1, 2].map(|partition| outcome(call(&mut cluster, 0, count(partition))));
+    created(&mut cluster);
+    assert_eq!([0, 1, 2].map(|partition| outcome(call(&mut cluster, 0, count(partition)))), first);
+}
+
+#[test]
+fn a_contract_relies_on_no_offset_beyond_the_end_in_another_shard() {
+    let mut cluster = with_shards(Cluster::new(1, Limits::default()));
+    let stream::Stream { id, version, contract, .. } = created(&mut cluster);
+    let partition = u32::from(stream::shard_of(id, 0, 3) == 0);
+    let commit = |cluster: &mut Cluster, next| {
+        let offset = CommittedOffset { next, ..CommittedOffset::default() };
+        let offsets = vec![Commit { at: Partition::new("s", partition), offset }];
+        let result = changed(call(
+            cluster,
+            0,
+            change(Change::CommitAhead { group: "g".into(), offsets, reset: true }),
+        ));
+        result == ChangeResult::Each(vec![Ok(())])
+    };
+    let contract = Box::new(stream::Contract { delivery: Delivery::ExactlyOnce, ..contract });
+    let alter = change(Change::Alter { stream: "s".into(), id, version, contract });
+    assert!(commit(&mut cluster, 1));
+    assert!(refusal(call(&mut cluster, 0, alter.clone())).to_string().contains("would skip records"));
+    changed(call(&mut cluster, 0, batch_for_all()));
+    changed(call(&mut cluster, 0, alter));
+    changed(call(&mut cluster, 0, batch_for_all()));
+    changed(call(&mut cluster, 0, change(Change::NoteEnds { ends: vec![((id, partition), 9)] })));
+    assert_eq!([3, 2].map(|next| commit(&mut cluster, next)), [false, true]);
+}
+
+#[test]
+fn a_recovery_aborts_kafka_transactions_in_all_shards() {
+    let mut cluster = with_shards(Cluster::new(3, Limits::default()));
+    let id = created(&mut cluster).id;
+    let produce = |cluster: &mut Cluster, producer, partition| {
+        let batch = batch::encode_from(producer, 0, true, &[&NewRecord::default()], 1);
+        let batches = vec![(Partition::new("s", partition), batch.into())];
+        let result = changed(call(cluster, 0, change(Change::Produce { batches, joins: true })));
+        assert!(matches!(&result, ChangeResult::Produced(all) if all[0].is_ok()), "{result:?}");
+    };
+    let init = Change::InitTransactions { id: "t".into(), timeout_ms: 600_000, current: None };
+    let ChangeResult::Producer(producer) = changed(call(&mut cluster, 0, change(init))) else {
+        panic!("no producer")
+    };
+    let partitions = (0..3).map(|partition| Partition::new("s", partition)).collect();
+    changed(call(&mut cluster, 0, change(Change::Enlist { producer, partitions, joins: true })));
+    (0..3).for_each(|partition| produce(&mut cluster, producer, partition));
+
+    // Shard 0 has lost every trace of a second transaction.
+    let (lost, partition) =
+        (Producer { id: producer.id + 9, epoch: 0 }, u32::from(stream::shard_of(id, 0, 3) == 0));
+    let permit = Permit { producer: lost, transaction: 1, partitions: vec![(id, partition)] };
+    let mut request = Request::new(KEYSPACE, change(Change::Admit(permit)));
+    request.options.shard = Some(stream::shard_of(id, partition, 3));
+    cluster.ask_request(NodeId(0), request, 5_000);
+    cluster.run_ms(200);
+    produce(&mut cluster, lost, partition);
+    cluster.run_ms(200);
+    assert!(bounds(&mut cluster).iter().all(|bounds| bounds.stable == 0));
+
+    recover(&mut cluster, &[NodeId(0)]);
+    let parts =
+        (0..3).map(|partition| FetchPart { at: Partition::new("s", partition), offset: 0, max_bytes: 9_999 });
+    let fetch =
+        Fetch { parts: parts.collect(), min_bytes: 0, wait_ms: 0, max_bytes: 99_999, committed: true };
+    let ReplyBody::Records(located) = call(&mut cluster, 0, Op::Fetch(fetch)).unwrap().body else {
+        panic!("no records")
+    };
+    for (number, fetched) in (0..).zip(located.load()) {
+        let fetched = fetched.unwrap();
+        assert_eq!(fetched.bounds.stable, fetched.bounds.end);
+        assert_eq!(fetched.aborted.len(), 1 + usize::from(number == partition));
     }
 }

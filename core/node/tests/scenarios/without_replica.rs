@@ -394,7 +394,7 @@ fn a_data_node_holds_no_reservation() {
     let (mut cluster, at) = with_data_node(contract);
     let release = Op::Command(Command::Provisional(ProvisionalCommand::Release { key: "n".into() }));
     let problem = call(&mut cluster, at, "k", release).unwrap_err();
-    assert_eq!((problem.code, problem.applied), (ErrorCode::InvalidArgument, Applied::NotApplied));
+    assert_eq!((problem.code, problem.applied), (ErrorCode::Unavailable, Applied::NotApplied));
 }
 
 #[test]

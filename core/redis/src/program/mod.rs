@@ -169,6 +169,12 @@ impl Program {
         named.chain(self.watched.iter().map(|(key, _)| key)).filter(|key| !key.is_empty())
     }
 
+    /// Whether the program uses only its [`Program::keys`]. A script, or a command such as `KEYS`, may use any key.
+    pub fn names_all_keys(&self) -> bool {
+        self.scripts.is_empty()
+            && self.known_commands().all(|(command, arguments)| command.keys_of(arguments).next().is_some())
+    }
+
     /// Whether the commands that must run together name so many keys that a trial is in vain.
     pub fn has_many_keys(&self) -> bool {
         let together = if self.is_atomic { self.commands.len() } else { 1 };

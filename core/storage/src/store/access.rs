@@ -3,8 +3,8 @@
 use types::{
     GroupId,
     limits::{
-        KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX, is_history_key, is_journal_key, is_page_key,
-        is_reserved_key,
+        KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX, is_commit_key, is_history_key, is_journal_key,
+        is_page_key, is_reserved_key,
     },
 };
 
@@ -169,7 +169,8 @@ impl WriteRows for Store {
                 row.value.len() <= RECORD_BYTES_MAX
                     || is_stream_key(key)
                     || is_page_key(key)
-                    || is_journal_key(key),
+                    || is_journal_key(key)
+                    || is_commit_key(key),
                 "a record of {} bytes",
                 row.value.len()
             );

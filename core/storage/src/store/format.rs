@@ -5,7 +5,7 @@
 
 use types::{
     GroupId,
-    limits::{is_journal_key, is_page_key},
+    limits::{is_commit_key, is_journal_key, is_page_key},
 };
 
 use crate::{
@@ -72,7 +72,9 @@ pub(super) struct Head {
 /// Whether a value of this length is stored in its row.
 pub(super) fn is_inline(row_key: &[u8], value_bytes: u64) -> bool {
     value_bytes <= INLINE_BYTES_MAX
-        || row_key.get(8..).is_some_and(|key| is_stream_key(key) || is_page_key(key) || is_journal_key(key))
+        || row_key.get(8..).is_some_and(|key| {
+            is_stream_key(key) || is_page_key(key) || is_journal_key(key) || is_commit_key(key)
+        })
 }
 
 /// Whether a value of this length is stored in its block of the packed history.

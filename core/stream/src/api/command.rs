@@ -1,9 +1,11 @@
 //! Commands, each of which is one log entry, and their outcomes. A refused command changes nothing.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Contract, LogStart, Refusal, RestoreStep, Stream, StreamCopy};
+use super::{Contract, LogStart, Markers, Permit, Refusal, RestoreStep, RoutedStep, Stream, StreamCopy};
 
 /// A change of a keyspace's streams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -196,6 +198,30 @@ pub enum Change {
     NoteStarts {
         starts: Vec<((u64, u32), LogStart)>,
     },
+    /// Notes in shard 0 that partitions of other shards end at these offsets or later. For a request that names no
+    /// shard, the node replaces the offsets with the ends that it reads.
+    NoteEnds {
+        ends: Vec<((u64, u32), u64)>,
+    },
+    /// Only finds the outcome of its idempotency key, as the transaction with this fingerprint and these streams would.
+    /// Otherwise it is refused like an `AppendRouted` to the first stream without `any`.
+    Recall {
+        streams: Vec<String>,
+        id: u64,
+        partitions: u32,
+        fingerprint: [u8; 16],
+    },
+    /// `Permits`. Precedes transactional batches for other shards than shard 0, with the `joins` of their `Produce`. For
+    /// a request that names no shard, the node also delivers the permits, and the result is `Done`.
+    Enlist {
+        producer: Producer,
+        partitions: Vec<Partition>,
+        joins: bool,
+    },
+    /// Lets a transaction write to this shard. Refused with `Taken` after its end, and before the previous one's end.
+    Admit(Permit),
+    /// Ends a transaction in this shard. A repetition has no effect.
+    Mark(Markers),
 }
 
 /// The result of a change.
@@ -219,6 +245,11 @@ pub enum ChangeResult {
     },
     /// The change has done a part of its work, and must be repeated.
     Unfinished,
+    /// By shard.
+    Permits(BTreeMap<u32, Permit>),
+    /// A `Producer` whose ended transactions may lack markers in other shards. For a request that names no shard, the
+    /// node waits for these.
+    Unmarked(Producer, Vec<Markers>),
 }
 
 /// A partition of a stream.
@@ -371,4 +402,6 @@ pub enum TxnStep {
         next: u64,
         stream_id: u64,
     },
+    /// Only nodes make this step.
+    Routed(RoutedStep),
 }

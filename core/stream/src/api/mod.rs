@@ -8,17 +8,21 @@
 mod command;
 mod contract;
 mod fetch;
+mod guests;
 mod hints;
 mod query;
 mod refusal;
 mod restore;
+mod routed;
 mod spread;
 
 pub use command::*;
 pub use contract::*;
 pub use fetch::*;
+pub use guests::*;
 pub use hints::*;
 pub use query::*;
 pub use refusal::*;
 pub use restore::*;
+pub use routed::*;
 pub use spread::*;

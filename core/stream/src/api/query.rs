@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Backlog, CommittedOffset, Contract, Copies, GroupSummary, NameState, Partition, Producer};
+use super::{
+    Backlog, CommittedOffset, Contract, Copies, GroupSummary, Markers, NameState, Partition, Producer,
+};
 
 /// The queries. Each is answered by the variant of [`Answer`] with its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +111,13 @@ pub enum Query {
     RestoredId {
         id: u64,
     },
+    /// Whether a transactional producer has a permit for these partitions of one shard.
+    Admitted {
+        producer: Producer,
+        partitions: Vec<Partition>,
+    },
+    /// The markers that would abort some transactions which a recovery has left open in a shard.
+    Stranded,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,6 +177,8 @@ pub enum Answer {
     Backlogs(Vec<Backlog>),
     Copies(Copies),
     RestoredId(u64),
+    Admitted(bool),
+    Stranded(Vec<Markers>),
     /// An answer to `Stream`, `Offsets`, `Committed` or `Offer` whose bounds and lags are unknown in some partitions.
     /// The client's node makes it on request, so no node sends it to another.
     #[serde(skip_deserializing)]

@@ -63,8 +63,8 @@ pub enum Refusal {
     #[error("the partition is in another shard, or a shard has not received the stream's last change")]
     OtherShard,
     #[error(
-        "{what} needs a stream in one shard, but {stream:?} is spread; create the stream with spread = false (for \
-         Kafka: quorate.spread=false)"
+        "{what} needs a stream in one shard until the cluster's upgrade is finalized, but {stream:?} is spread; finalize \
+         it, or create the stream with spread = false (for Kafka: quorate.spread=false)"
     )]
     Spread { stream: String, what: String },
     /// Only the client's node makes this refusal, for a part of a fetch.
@@ -73,7 +73,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The refusal of a use that needs one shard.
+    /// The refusal of a use that needs one shard below cluster version 10.
     pub fn spread(stream: &str, what: &str) -> Refusal {
         Refusal::Spread { stream: stream.to_owned(), what: what.to_owned() }
     }
@@ -134,7 +134,9 @@ impl From<Refusal> for Problem {
                 ErrorCode::Unavailable,
                 "send the request again; quorate status shows a shard without a leader",
             ),
-            Refusal::Spread { .. } => (InvalidArgument, "use such a stream, or a keyspace with one shard"),
+            Refusal::Spread { .. } => {
+                (InvalidArgument, "upgrade all nodes, and run quorate upgrade finalize")
+            }
             Refusal::ShardStopped(_) => {
                 (ErrorCode::NoQuorum, "use the other partitions; quorate status shows the missing nodes")
             }

@@ -47,6 +47,8 @@ pub enum RestoreStep {
     /// Makes the streams visible, and aborts their open transactions. It must be repeated while the result is
     /// `Unfinished`.
     Finish,
+    /// Like `Stream` without `replaces`. The stream keeps its ID if the shard has never had a visible stream.
+    KeptStream(Box<Stream>),
 }
 
 /// Consecutive blocks of a segment.
@@ -124,10 +126,36 @@ fn all<M: Message + Default>(section: &Section) -> Result<Vec<M>, Refusal> {
     section.records().collect::<Result<_, _>>().map_err(Refusal::inconsistent)
 }
 
-fn stream_step(StreamRecord { name, id, version, contract }: StreamRecord) -> Result<RestoreStep, Refusal> {
-    let contract = serde_json::from_str(&contract)
-        .map_err(|error| Refusal::Inconsistent(format!("a stream's contract is invalid: {error}")))?;
-    Ok(RestoreStep::Stream { stream: Box::new(Stream { name, id, version, contract }), replaces: false })
+fn stream_step(record: StreamRecord) -> Result<RestoreStep, Refusal> {
+    let (keeps_id, stream) = (record.keeps_id, Box::new(Stream::of_record(record)?));
+    Ok(if keeps_id {
+        RestoreStep::KeptStream(stream)
+    } else {
+        RestoreStep::Stream { stream, replaces: false }
+    })
+}
+
+impl Stream {
+    /// The stream in a backup's record.
+    pub fn of_record(
+        StreamRecord { name, id, version, contract, .. }: StreamRecord,
+    ) -> Result<Stream, Refusal> {
+        let contract = serde_json::from_str(&contract)
+            .map_err(|error| Refusal::Inconsistent(format!("a stream's contract is invalid: {error}")))?;
+        Ok(Stream { name, id, version, contract })
+    }
+
+    /// The stream's record in a backup.
+    pub fn record(&self) -> StreamRecord {
+        let contract = serde_json::to_string(&self.contract).expect("a contract has a JSON form");
+        StreamRecord {
+            name: self.name.clone(),
+            id: self.id,
+            version: self.version,
+            contract,
+            keeps_id: false,
+        }
+    }
 }
 
 /// Divides consecutive blocks of one segment into runs.

@@ -26,7 +26,7 @@ impl Contract {
         self.hints.insert(SPREAD.to_owned(), is_spread.to_string());
     }
 
-    /// A setting that needs the records and the groups in the same shard.
+    /// A setting that needs the records and the groups in the same shard below cluster version 10.
     pub(crate) fn setting_of_one_shard(&self) -> Option<&'static str> {
         let settings = [
             ("delivery = exactly_once", self.delivery == Delivery::ExactlyOnce),
@@ -45,7 +45,11 @@ impl Stream {
 
     /// The shard that has a partition's records.
     pub fn shard_of(&self, partition: u32, shards: u32) -> u32 {
-        if self.is_spread(shards) { shard_of(self.id, partition, shards) } else { 0 }
+        self.route(shards).shard_of(partition, shards)
+    }
+
+    pub fn route(&self, shards: u32) -> Route {
+        Route { id: self.id, partitions: self.contract.partitions, is_spread: self.is_spread(shards) }
     }
 }
 
@@ -79,6 +83,9 @@ impl Change {
                     | Change::Restore { .. }
                     | Change::AppendRouted { .. }
                     | Change::Copy { .. }
+                    | Change::Recall { .. }
+                    | Change::Admit(_)
+                    | Change::Mark(_)
             )
     }
 }
@@ -103,6 +110,13 @@ pub struct Route {
     pub id: u64,
     pub partitions: u32,
     pub is_spread: bool,
+}
+
+impl Route {
+    /// The shard that has a partition's records.
+    pub fn shard_of(&self, partition: u32, shards: u32) -> u32 {
+        if self.is_spread { shard_of(self.id, partition, shards) } else { 0 }
+    }
 }
 
 /// The way in which appends under a name have found their shard.

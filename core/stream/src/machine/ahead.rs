@@ -4,9 +4,9 @@
 //! stream's contract relies on it.
 
 use super::{
-    Step, require,
+    Machine, Step, require,
     rows::Rows,
-    schema::{Log, key},
+    schema::{Log, Place, Progress, key},
 };
 use crate::{Contract, Delivery, Partition, Refusal, Stream};
 
@@ -15,6 +15,8 @@ use crate::{Contract, Delivery, Partition, Refusal, Stream};
 pub(super) enum OffsetLimit {
     /// The partition's end.
     End,
+    /// The same, but the sender has checked the end of another shard's partition, and names the stream's ID.
+    CheckedEnd,
     /// The partition's end if the contract relies on the group's offsets, and otherwise none.
     ByContract,
 }
@@ -28,7 +30,8 @@ impl Contract {
 }
 
 impl Rows<'_> {
-    /// The partition, if a group can commit an offset in it. The end of another shard's partition is unknown here.
+    /// The partition, if a group can commit an offset in it. In another shard's partition, only an offset that the
+    /// contract relies on is checked here.
     pub fn committable(
         &self,
         group: &str,
@@ -37,12 +40,27 @@ impl Rows<'_> {
         limit: OffsetLimit,
     ) -> Step<(Stream, Log)> {
         let (stream, log) = self.any_partition(at)?;
-        let is_free = limit == OffsetLimit::ByContract && !stream.contract.relies_on_offsets(group);
-        require(
-            is_free || offset <= log.end || !self.owns(&stream, at.partition)?,
-            Refusal::OutOfRange { offset, start: log.start, end: log.end },
-        )?;
+        let is_relied_on = stream.contract.relies_on_offsets(group);
+        let end = match self.owns(&stream, at.partition)? {
+            true if is_relied_on || limit != OffsetLimit::ByContract => log.end,
+            false if is_relied_on && limit != OffsetLimit::CheckedEnd => {
+                let progress =
+                    self.progress(self.get(&key::group(group))?.map_or(0, |group| group.id), log.place)?;
+                self.known_end(&stream, &progress)?.max(progress.next())
+            }
+            _ => u64::MAX,
+        };
+        require(offset <= end, Refusal::OutOfRange { offset, start: log.start, end })?;
         Ok((stream, log))
+    }
+
+    /// A partition's end. For another shard it is a lower bound, since ends never go back: the last noted end, or that of
+    /// the group's last poll.
+    fn known_end(&self, stream: &Stream, progress: &Progress) -> Step<u64> {
+        if self.owns(stream, progress.place.1)? {
+            return Ok(self.log(progress.place)?.end);
+        }
+        Ok(self.get(&key::end(progress.place))?.max(progress.claim.map(|(_, until)| until)).unwrap_or(0))
     }
 
     /// Refuses a contract that would begin to rely on an offset beyond the end. Only `CommitAhead` and `StageAhead`
@@ -62,7 +80,7 @@ impl Rows<'_> {
             for (_, progress) in self.take(key::progress(group.id, (stream.id, 0)).onwards(2), usize::MAX)? {
                 let offset =
                     progress.staged.iter().map(|(_, staged)| staged.next).fold(progress.next(), u64::max);
-                let (partition, end) = (progress.place.1, self.log(progress.place)?.end);
+                let (partition, end) = (progress.place.1, self.known_end(stream, &progress)?);
                 if offset > end {
                     return Err(Refusal::Invalid(format!(
                         "group {name:?} has offset {offset} in partition {partition}, which ends at {end}, so the \
@@ -70,6 +88,19 @@ impl Rows<'_> {
                     ))
                     .into());
                 }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Machine<'_> {
+    pub(super) fn note_ends(&mut self, ends: &[(Place, u64)]) -> Step {
+        for &(place, end) in ends {
+            if self.rows.get(&key::stream_name(place.0))?.is_some()
+                && self.rows.get(&key::end(place))?.unwrap_or(0) < end
+            {
+                self.rows.put(key::end(place), &end);
             }
         }
         Ok(())

@@ -12,11 +12,21 @@ use super::{
 };
 use crate::{
     Cleanup, NewRecord, RecordPosition, Refusal, RuleSet, Stream, batch,
-    limits::{DELAY_MS_MAX, DELAYED_BYTES_MAX, DELAYED_MAX},
+    limits::{COMMAND_BYTES_MAX, DELAY_MS_MAX, DELAYED_BYTES_MAX, DELAYED_MAX},
 };
 
 /// Most delayed records, and most of their bytes, that one tick appends.
 const RELEASED_PER_TICK: (usize, usize) = (1_024, 2 * 1024 * 1024);
+
+/// Refuses a record without a key for a compacted stream. `index` is the record's place in its request.
+pub(super) fn check_key(stream: &Stream, record: &NewRecord, index: Option<usize>) -> Step {
+    if record.key.is_some() || !stream.contract.cleanup.contains(&Cleanup::Compact) {
+        return Ok(());
+    }
+    let mut message = "the stream has cleanup = compact, so each record needs a key".to_owned();
+    message.extend(index.map(|index| format!("; the record at index {index} has none")));
+    Err(Refusal::Invalid(message).into())
+}
 
 impl Machine<'_> {
     pub(super) fn append(&mut self, name: &str, records: &[NewRecord]) -> Step<Vec<RecordPosition>> {
@@ -25,7 +35,6 @@ impl Machine<'_> {
         self.append_to(&stream, records, None)
     }
 
-    /// Appends to a stream, if it has the ID and the number of partitions by which the sender chose this shard.
     pub(super) fn append_routed(
         &mut self,
         name: &str,
@@ -33,12 +42,9 @@ impl Machine<'_> {
         any: Option<u32>,
         records: &[NewRecord],
     ) -> Step<Vec<RecordPosition>> {
-        let stream = self.rows.get(&key::stream(name))?;
-        let (id, partitions) =
-            stream.as_ref().map_or((0, 0), |stream| (stream.id, stream.contract.partitions));
-        require((id, partitions) == expected, Refusal::OtherShard)?;
-        let (stream, any) = stream.zip(any).ok_or(Refusal::Taken)?;
-        if !self.rows.is_spread(&stream)? {
+        let (stream, any) = self.rows.routed(name, expected)?.zip(any).ok_or(Refusal::Taken)?;
+        let partitions = stream.contract.partitions;
+        if self.rules < RuleSet::Third && !self.rows.is_spread(&stream)? {
             return self.append_to(&stream, records, None);
         }
         for record in records {
@@ -56,16 +62,23 @@ impl Machine<'_> {
         records: &[NewRecord],
         any: Option<u32>,
     ) -> Step<Vec<RecordPosition>> {
-        if stream.contract.cleanup.contains(&Cleanup::Compact)
-            && let Some(index) = records.iter().position(|record| record.key.is_none())
-        {
-            let mut message = "the stream has cleanup = compact, so each record needs a key".to_owned();
-            if self.rules != RuleSet::First && records.len() > 1 {
-                message += &format!("; the record at index {index} has none");
-            }
-            return Err(Refusal::Invalid(message).into());
+        let names_record = self.rules != RuleSet::First && records.len() > 1;
+        for (index, record) in records.iter().enumerate() {
+            check_key(stream, record, names_record.then_some(index))?;
         }
         self.append_records(stream, records, any, stream.contract.batch_bytes_max)
+    }
+
+    /// The target's limits do not apply: a refusal would block the letter's origin.
+    pub(super) fn append_dead_letter(
+        &mut self,
+        target: &Stream,
+        record: NewRecord,
+        partition: Option<u32>,
+    ) -> Step {
+        types::mark!("dead_letter_moved");
+        let record = NewRecord { partition, deliver_at_ms: None, ..record };
+        self.append_records(target, &[record], partition, 2 * COMMAND_BYTES_MAX as u64).map(drop)
     }
 
     /// Appends one batch to each partition that gets records. `any` is the partition for records without a key.
@@ -92,7 +105,9 @@ impl Machine<'_> {
         for (place, numbers) in batches {
             let own: Vec<_> = numbers.iter().map(|number| &records[*number]).collect();
             let batch = batch::encode(&own, self.wall_ms);
-            check_size(batch.len(), bytes_max)?;
+            if !self.is_decided {
+                check_size(batch.len(), bytes_max)?;
+            }
             let mut log = self.rows.log(place)?;
             let first = self.append_batch(&stream.contract, &mut log, batch)?.offset;
             (first..).zip(numbers).for_each(|(offset, number)| appended[number].offset = Some(offset));
@@ -101,15 +116,17 @@ impl Machine<'_> {
     }
 
     fn delay(&mut self, place: Place, record: &NewRecord, due_wall_ms: u64, bytes_max: u64) -> Step {
-        if due_wall_ms - self.wall_ms > DELAY_MS_MAX {
-            let message =
-                format!("deliver_at_ms is more than a year after the current time, {}", self.wall_ms);
-            return Err(Refusal::Invalid(message).into());
-        }
-        self.head.delayed += 1;
-        within(self.head.delayed, DELAYED_MAX, "delayed records of a keyspace")?;
         let batch = batch::encode(&[record], due_wall_ms);
-        check_size(batch.len(), bytes_max.min(DELAYED_BYTES_MAX as u64))?;
+        self.head.delayed += 1;
+        if !self.is_decided {
+            if due_wall_ms - self.wall_ms > DELAY_MS_MAX {
+                let message =
+                    format!("deliver_at_ms is more than a year after the current time, {}", self.wall_ms);
+                return Err(Refusal::Invalid(message).into());
+            }
+            within(self.head.delayed, DELAYED_MAX, "delayed records of a keyspace")?;
+            check_size(batch.len(), bytes_max.min(DELAYED_BYTES_MAX as u64))?;
+        }
         self.head.due_wall_ms = self.head.due_wall_ms.min(due_wall_ms);
         let key = key::delayed(due_wall_ms, self.next_id());
         self.rows.put(key, &DelayedBatch { due_wall_ms, place, batch: batch.into() });

@@ -7,7 +7,7 @@ use super::{
     within,
 };
 use crate::{
-    ChangeResult, Contract, Partition, Refusal, Stream,
+    ChangeResult, Contract, Partition, Refusal, RuleSet, Stream,
     limits::{PARTITIONS_MAX, STREAMS_MAX},
 };
 
@@ -78,13 +78,17 @@ impl Machine<'_> {
             Refusal::Invalid(format!("the stream has {partitions} partitions, and their number only grows"));
         require(contract.partitions >= partitions, shrinks)?;
         self.rows.settle_spread(&mut contract, Some(&old))?;
-        if !self.rows.is_spread(&old)? {
+        let is_spread = self.rows.is_spread(&old)?;
+        if !is_spread || self.rules >= RuleSet::Third {
             self.rows.check_reliance(&old, &contract)?;
-        } else if contract.partitions > partitions {
+        }
+        if is_spread && contract.partitions > partitions {
             self.end_route(&old)?;
         }
         self.review_partitions(old.id)?;
-        self.record(Stream { version: old.version + 1, contract, ..old }, partitions)
+        let stream = Stream { version: old.version + 1, contract, ..old };
+        self.review_elsewhere(&stream)?;
+        self.record(stream, partitions)
     }
 
     /// Schedules a review of a stream's partitions under its new contract.
@@ -98,7 +102,7 @@ impl Machine<'_> {
 
     fn record(&mut self, stream: Stream, partitions_before: u32) -> Step<ChangeResult> {
         if let Some(setting) = stream.contract.setting_of_one_shard() {
-            self.rows.check_unspread(&stream, setting)?;
+            self.check_spread(&stream, setting)?;
         }
         if let Some(name) = &stream.contract.dead_letter {
             require(
@@ -107,7 +111,7 @@ impl Machine<'_> {
             )?;
             let missing = format!("dead_letter must name a stream of the keyspace; create {name:?} first");
             let target = self.rows.get(&key::stream(name))?.ok_or(Refusal::Invalid(missing))?;
-            self.rows.check_unspread(&target, "dead_letter")?;
+            self.check_spread(&target, "dead_letter")?;
         }
         self.head.partitions += u64::from(stream.contract.partitions - partitions_before);
         within(self.head.partitions, PARTITIONS_MAX, "partitions of a keyspace")?;
@@ -143,6 +147,8 @@ impl Machine<'_> {
         self.count_change(stream)?;
         if self.rows.is_spread(stream)? {
             self.rows.delete(key::spread(stream.id));
+            self.purge(key::end((stream.id, 0)).onwards(1))?;
+            self.purge(key::consumed((stream.id, 0)).onwards(1))?;
             self.purge(key::start((stream.id, 0)).onwards(1))?;
         }
         let deleted_at = self.next_id();

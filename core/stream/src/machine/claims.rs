@@ -11,10 +11,7 @@ use super::{
     rows::Rows,
     schema::{Lease, Place, Progress, Timer, key},
 };
-use crate::{
-    Answer, Bounds, ChangeResult, Delivery, NewRecord, Offer, Partition, Purpose, Refusal, batch,
-    limits::COMMAND_BYTES_MAX,
-};
+use crate::{Answer, Bounds, ChangeResult, Delivery, Offer, Partition, Purpose, Refusal, batch};
 
 /// Most ranges with different numbers of deliveries in a partition. Beyond it, the furthest records count as new.
 pub(super) const DELIVERY_RANGES_MAX: usize = 64;
@@ -120,11 +117,9 @@ impl Machine<'_> {
             }
             Purpose::Deliver { .. } | Purpose::Skip => self.set_next(&stream, &mut progress, until)?,
             Purpose::DeadLetter(record) => {
-                types::mark!("dead_letter_moved");
                 let target = self.rows.stream(stream.contract.dead_letter.as_ref().ok_or(Refusal::Taken)?)?;
-                // The target's limits do not apply: a refusal would block the partition.
-                let record = NewRecord { partition: None, deliver_at_ms: None, ..*record };
-                self.append_records(&target, &[record], None, 2 * COMMAND_BYTES_MAX as u64)?;
+                require(!self.rows.is_spread(&target)?, Refusal::OtherShard)?;
+                self.append_dead_letter(&target, *record, None)?;
                 self.set_next(&stream, &mut progress, until)?;
             }
         }

@@ -10,7 +10,7 @@ use backup::{
     stream_records::{
         self as records, AbortedRecord, DIGEST_BYTES, DelayedRecord, DeliveryCount, GroupRecord,
         OffsetRecord, OpenTransaction, PartitionRecord, ProducerEpoch, ProducerRecord, RecentBatch,
-        SegmentBlock, SequenceRecord, StreamCounters, StreamRecord, UsedStream,
+        SegmentBlock, SequenceRecord, StreamCounters, UsedStream,
     },
 };
 use bytes::Bytes;
@@ -151,8 +151,7 @@ impl Source<'_> {
     fn streams<E: From<StoreError>>(&mut self, out: &mut Output<'_, E>) -> Result<(), E> {
         for (_, name) in self.rows.take(key::stream_name(0).onwards(0), usize::MAX)? {
             let Some(stream) = self.rows.get(&key::stream(&name))? else { continue };
-            let contract = serde_json::to_string(&stream.contract).expect("a contract has a JSON form");
-            out.push(&StreamRecord { name, id: stream.id, version: stream.version, contract })?;
+            out.push(&stream.record())?;
             self.streams.insert(stream.id, (stream.name, stream.contract.partitions));
         }
         Ok(())
@@ -171,7 +170,10 @@ impl Source<'_> {
         })?;
         let mut open = Vec::new();
         for &(producer, first) in &log.open {
-            let epoch = self.rows.get(&key::producer(producer))?.map_or(0, |row| row.producer.epoch);
+            let epoch = match self.rows.get(&key::guest(producer))? {
+                Some(guest) => guest.open.map_or(guest.epoch, |open| open.producer.epoch),
+                None => self.rows.get(&key::producer(producer))?.map_or(0, |row| row.producer.epoch),
+            };
             open.push(OpenTransaction { producer, epoch: epoch.into(), first });
         }
         let Log { place: (_, partition), start, end, records_end, .. } = *log;

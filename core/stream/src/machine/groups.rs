@@ -129,10 +129,15 @@ impl Machine<'_> {
             self.end_lease(progress);
         }
         (progress.committed, progress.committed_wall_ms) = (Some(offset), Some(self.wall_ms));
-        if stream.contract.cleanup.contains(&Cleanup::Consumed) {
+        if !stream.contract.cleanup.contains(&Cleanup::Consumed) {
+            return Ok(());
+        }
+        if self.rows.owns(stream, progress.place.1)? {
             let mut log = self.rows.log(progress.place)?;
             self.review_in(&mut log, REVIEW_PAUSE_MS);
             self.save_log(&log);
+        } else {
+            self.rows.put(key::consumed(progress.place), &progress.place);
         }
         Ok(())
     }
@@ -173,10 +178,10 @@ impl Machine<'_> {
         &mut self,
         group: &str,
         at: &Partition,
-        next: u64,
+        (next, limit): (u64, OffsetLimit),
         is_guarded: bool,
     ) -> Step {
-        let (stream, log) = self.rows.committable(group, at, next, OffsetLimit::End)?;
+        let (stream, log) = self.rows.committable(group, at, next, limit)?;
         let mut progress = self.use_group(group, &stream, log.place)?;
         let committed = progress.next();
         // The end of that Kafka transaction would set the offset back.

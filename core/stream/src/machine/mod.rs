@@ -9,9 +9,12 @@ mod ahead;
 mod append;
 mod catalog;
 mod claims;
+mod consumed;
 mod copies;
 mod export;
 mod groups;
+mod guests;
+mod holds;
 mod inspection;
 mod locate;
 mod log;
@@ -24,6 +27,7 @@ mod rewrite;
 mod rows;
 mod schema;
 mod shards;
+mod steps;
 mod timers;
 mod transactions;
 
@@ -32,14 +36,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::{ReadRows, StoreError, segments::SegmentChange};
 use types::{GroupId, Now};
 
+pub use consumed::{TrimPage, due_trims};
 pub use copies::{ListState, list_state, new_starts, next_copy};
 pub use export::export;
+pub use holds::Hold;
 pub use locate::{LocatedBlocks, locate};
 pub use queries::answer;
 pub use recovery::{EMPTIED_MEMBERSHIP, Gaps};
+pub use steps::TxnEffects;
 pub use timers::{by_shard_clock, needs_clock, wants_tick};
 
-use crate::{Change, ChangeResult, Command, OffsetCompare, Refusal, Relation, RuleSet, TxnPart, TxnStep};
+use crate::{Change, ChangeResult, Command, Markers, Refusal, RuleSet};
 use ahead::OffsetLimit;
 use rows::Rows;
 use schema::{Head, ShardRow, key};
@@ -88,6 +95,8 @@ pub struct Writes {
     pub rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// Changes of segments, in order.
     pub segments: Vec<SegmentChange>,
+    /// The ends of Kafka transactions that other shards need. The caller stores them as decisions.
+    pub markers: Vec<Markers>,
 }
 
 /// The application of one entry.
@@ -102,6 +111,9 @@ pub struct Machine<'a> {
     last_group: Option<schema::Group>,
     segments: Vec<SegmentChange>,
     touched: BTreeSet<(u64, u32)>,
+    markers: Vec<Markers>,
+    /// Whether the entry finishes a part of a transaction, which no limit may refuse.
+    is_decided: bool,
 }
 
 impl<'a> Machine<'a> {
@@ -124,6 +136,8 @@ impl<'a> Machine<'a> {
             last_group: None,
             segments: Vec::new(),
             touched: BTreeSet::new(),
+            markers: Vec::new(),
+            is_decided: false,
         })
     }
 
@@ -155,48 +169,6 @@ impl<'a> Machine<'a> {
             return Ok(Err(Refusal::OtherTerm));
         }
         Ok(split(self.change(command.change))?.map(|changed| (changed, self.finish())))
-    }
-
-    /// Runs the streams' part of a transaction, given whether the compares of keys hold.
-    pub fn transact(
-        mut self,
-        part: TxnPart,
-        keys_hold: bool,
-    ) -> Result<Result<TxnEffects, Refusal>, StoreError> {
-        let (mut succeeded, mut appended) = (keys_hold, Vec::new());
-        let run = || -> Step {
-            for compare in &part.compares {
-                succeeded &= self.offset_holds(compare)?;
-            }
-            for step in if succeeded { part.then } else { part.otherwise } {
-                match step {
-                    TxnStep::Append { stream, record } => {
-                        let stream = self.rows.stream(&stream)?;
-                        self.rows.check_unspread(&stream, "an append in a transaction")?;
-                        appended.extend(self.append_to(&stream, &[record], None)?);
-                    }
-                    TxnStep::CommitPolled { at, stream_id, .. }
-                        if self.rows.stream(&at.stream)?.id != stream_id =>
-                    {
-                        return Err(Refusal::Recreated(at.stream).into());
-                    }
-                    TxnStep::CommitOffset { group, at, next }
-                    | TxnStep::CommitPolled { group, at, next, .. } => {
-                        let guards = |compare: &OffsetCompare| {
-                            (&compare.group, &compare.at, compare.relation) == (&group, &at, Relation::Equal)
-                        };
-                        self.commit_in_transaction(
-                            &group,
-                            &at,
-                            next,
-                            succeeded && part.compares.iter().any(guards),
-                        )?;
-                    }
-                }
-            }
-            Ok(())
-        };
-        Ok(split(run())?.map(|()| TxnEffects { succeeded, appended, writes: self.finish() }))
     }
 
     fn change(&mut self, change: Change) -> Step<ChangeResult> {
@@ -261,6 +233,16 @@ impl<'a> Machine<'a> {
             Change::Copy { version, removed, changed } => self.copy(version, &removed, changed).map(done),
             Change::Copied { version } => self.confirm_copies(version).map(done),
             Change::NoteStarts { starts } => self.note_starts(&starts).map(done),
+            Change::NoteEnds { ends } => self.note_ends(&ends).map(done),
+            Change::Recall { streams, id, partitions, .. } => {
+                self.rows.routed(streams.first().ok_or(Refusal::Taken)?, (id, partitions))?;
+                Err(Refusal::Taken.into())
+            }
+            Change::Enlist { producer, partitions, joins } => {
+                self.enlist(producer, &partitions, joins).map(ChangeResult::Permits)
+            }
+            Change::Admit(permit) => self.admit(permit).map(done),
+            Change::Mark(markers) => self.mark(markers).map(done),
         }
     }
 
@@ -284,24 +266,30 @@ impl<'a> Machine<'a> {
         self.segments.extend(
             self.touched.into_iter().map(|(stream, partition)| SegmentChange::Touch(stream, partition)),
         );
-        Writes { rows: self.rows.into_staged(), segments: self.segments }
+        Writes { rows: self.rows.into_staged(), segments: self.segments, markers: self.markers }
     }
-}
-
-/// The result of [`Machine::transact`].
-#[derive(Debug)]
-pub struct TxnEffects {
-    /// Whether all compares held.
-    pub succeeded: bool,
-    /// Positions of the appends of the branch that ran.
-    pub appended: Vec<crate::RecordPosition>,
-    /// Changes that the transaction made.
-    pub writes: Writes,
 }
 
 /// The group's revision when a stream was created or restored; `None` if the stream does not exist.
 pub fn create_revision(rows: &dyn ReadRows, group: GroupId, stream: &str) -> Result<Option<u64>, StoreError> {
     Ok(rows.meta(group, &key::stream(stream).into_bytes())?.map(|row| row.create_revision))
+}
+
+/// Whether a change in shard 0 would open a transaction of a Kafka producer.
+pub fn begins_transaction(rows: &dyn ReadRows, group: GroupId, change: &Change) -> Result<bool, StoreError> {
+    let producer = match change {
+        Change::Join { by, .. }
+        | Change::Stage { by, joins: true, .. }
+        | Change::StageAhead { by, joins: true, .. } => Some(by.producer.id),
+        Change::Enlist { producer, joins: true, .. } => Some(producer.id),
+        Change::Produce { batches, joins: true } => {
+            let header = batches.first().and_then(|(_, batch)| log::header_of(batch).ok());
+            header.filter(|header| header.is_transactional()).map(|header| header.producer_id)
+        }
+        _ => None,
+    };
+    let Some(id) = producer else { return Ok(false) };
+    Ok(Rows::new(rows, group).get(&key::producer(id))?.is_some_and(|row| row.open.is_none()))
 }
 
 /// Whether a stream's contract has `ack = all`.

@@ -8,7 +8,7 @@ use super::{
     Machine, Step,
     log::{check_size, header_of},
     require,
-    schema::{ProducedBatch, ProducerRow, RECENT_BATCHES, Sequence, Timer, USE_NOTED_MS, key},
+    schema::{Guest, ProducedBatch, ProducerRow, RECENT_BATCHES, Sequence, Timer, USE_NOTED_MS, key},
     within,
 };
 use crate::{
@@ -27,6 +27,8 @@ struct Sender {
     row: ProducerRow,
     is_registered: bool,
     is_unsaved: bool,
+    /// Read at the first transactional batch outside shard 0.
+    guest: Option<Guest>,
 }
 
 impl ProducerRow {
@@ -95,7 +97,7 @@ impl Machine<'_> {
         let known = self.rows.get(&key::producer(id))?;
         let is_registered = known.is_some();
         let row = known.unwrap_or_else(|| ProducerRow::new(id, true));
-        Ok(last.insert(Sender { row, is_registered, is_unsaved: false }))
+        Ok(last.insert(Sender { row, is_registered, is_unsaved: false, guest: None }))
     }
 
     /// Whether a producer's first known batch in a partition may have any sequence number.
@@ -145,18 +147,29 @@ impl Machine<'_> {
             return Err(Refusal::Invalid("a producer cannot send a control batch".to_owned()).into());
         }
         if header.is_transactional() {
-            self.rows.check_unspread(&stream, "a transaction")?;
+            self.check_spread(&stream, "a transaction")?;
         }
         let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
         if producer.id < 0 && !header.is_transactional() {
             return self.append_batch(&stream.contract, &mut log, batch.into());
         }
-        let Sender { row, is_registered, is_unsaved } = self.sender_of_batch(producer.id, last)?;
-        if row.transactional_id.is_some() {
+        let Sender { row, is_registered, is_unsaved, guest } = self.sender_of_batch(producer.id, last)?;
+        let is_host = self.rows.shard() > 0;
+        if is_host && header.is_transactional() {
+            if guest.is_none() {
+                *guest = self.rows.get(&key::guest(producer.id))?;
+            }
+            require(
+                guest.as_ref().is_none_or(|guest| producer.epoch >= guest.epoch),
+                Refusal::ProducerFenced,
+            )?;
+        } else if is_host {
+            require(!log.has_open(producer.id), Refusal::TransactionState)?;
+        } else if row.transactional_id.is_some() {
             row.check(producer)?;
             require(header.is_transactional() || row.open.is_none(), Refusal::TransactionState)?;
         } else {
-            let may_exist = self.rows.shard() > 0 || self.number_of(producer.id) <= self.head.last_id;
+            let may_exist = self.number_of(producer.id) <= self.head.last_id;
             require(may_exist && !header.is_transactional(), Refusal::UnknownProducer)?;
         }
 
@@ -182,7 +195,12 @@ impl Machine<'_> {
         }
         require(first == expected, Refusal::OutOfOrder { expected })?;
 
-        if header.is_transactional() {
+        if is_host && header.is_transactional() {
+            let is_admitted = guest.as_ref().is_some_and(|guest| guest.admits(producer, log.place));
+            require(is_admitted || has_bug!(BatchWithoutJoin), Refusal::TransactionState)?;
+            log.begin_transaction(producer.id)?;
+        }
+        if !is_host && header.is_transactional() {
             *is_unsaved |= self.write_in_transaction(row, &mut log, joins)?;
         } else if !*is_registered {
             self.register(row)?;
@@ -209,7 +227,7 @@ impl Machine<'_> {
                 PRODUCER_IDLE_MS
             };
             let left_ms = (row.used_ms + USE_NOTED_MS + idle_ms).saturating_sub(self.head.clock_ms);
-            if left_ms > 0 || row.open.is_some() {
+            if left_ms > 0 || row.open.is_some() || self.rows.has_open_guest(id)? {
                 self.arm(left_ms.max(USE_NOTED_MS), Timer::Producer(id));
                 return Ok(());
             }
@@ -233,9 +251,11 @@ impl Machine<'_> {
         let (is_sharded, mut idle) = (self.rows.shard_row()?.shards > 1, Vec::new());
         for from in [0, anywhere as i64] {
             let rows = self.rows.take(key::producer(from).onwards(0), EXAMINED_MAX)?;
-            idle.extend(
-                rows.iter().filter(|(_, row)| is_idle(row)).map(|(_, row)| (row.used_ms, row.producer.id)),
-            );
+            for (_, row) in rows {
+                if is_idle(&row) && !self.rows.has_open_guest(row.producer.id)? {
+                    idle.push((row.used_ms, row.producer.id));
+                }
+            }
             if !is_sharded && !idle.is_empty() {
                 break;
             }

@@ -105,6 +105,10 @@ impl Rows<'_> {
                 Answer::Names(streams.iter().map(|name| self.name_state(name)).collect::<Step<_>>()?)
             }
             Query::Backlogs { offsets } => Answer::Backlogs(self.backlogs(offsets)?),
+            Query::Admitted { producer, partitions } => {
+                Answer::Admitted(self.is_admitted(*producer, partitions)?)
+            }
+            Query::Stranded => Answer::Stranded(self.stranded()?),
             Query::Copies { with_starts } => Answer::Copies(self.copies(*with_starts)?),
         })
     }

@@ -70,7 +70,7 @@ impl Gaps {
                 rows.put(key::log(place), &log);
             }
         }
-        Ok(Writes { rows: rows.into_staged(), segments: Vec::new() })
+        Ok(Writes { rows: rows.into_staged(), ..Writes::default() })
     }
 }
 
@@ -109,6 +109,7 @@ impl<'a> Machine<'a> {
         if self.rows.shard() > 0 {
             let shard = self.rows.shard_row()?;
             self.rows.put(key::shard(), &ShardRow { skipped: shard.skipped + gaps.by, ..shard });
+            self.strand_guests()?;
         }
         self.renumber_progress(gaps)?;
         self.empty_groups(gaps.by)?;
@@ -129,7 +130,7 @@ impl<'a> Machine<'a> {
         }
         // The markers of the aborted transactions follow the gap, where no offset was assigned before.
         for (_, mut row) in self.rows.take(key::producer(0).onwards(0), usize::MAX)? {
-            self.finish_transaction(&mut row, false)?;
+            self.finish_transaction(&mut row, false, true)?;
             self.forget_producer(row.producer.id)?;
             let shard = self.rows.shard_row()?;
             if shard.shards > 1 {

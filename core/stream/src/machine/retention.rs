@@ -8,6 +8,7 @@ use super::{
     Machine, Step,
     log::segments_from,
     require,
+    rows::Rows,
     schema::{Log, Place, Segment, Timer, key},
 };
 use crate::{Cleanup, Contract, Partition, Refusal, RuleSet};
@@ -16,6 +17,16 @@ use crate::{Cleanup, Contract, Partition, Refusal, RuleSet};
 const REMOVED_PER_REVIEW: usize = 64;
 /// Delay of a review that waits for a transaction, or collects commits.
 pub(super) const REVIEW_PAUSE_MS: u64 = 1_000;
+
+impl Rows<'_> {
+    /// The offset that all of the contract's groups have committed. It is 0 outside shard 0, which has the groups.
+    pub fn consumed(&self, contract: &Contract, place: Place) -> Step<u64> {
+        if !contract.cleanup.contains(&Cleanup::Consumed) {
+            return Ok(0);
+        }
+        contract.groups.iter().try_fold(u64::MAX, |least, name| Ok(least.min(self.committed(name, place)?)))
+    }
+}
 
 impl Machine<'_> {
     /// Schedules a review of the partition in at most `after_ms`. The caller saves the log.
@@ -64,7 +75,7 @@ impl Machine<'_> {
                 left_ms => self.review_in(&mut log, left_ms),
             }
         }
-        let mut start = log.start.max(self.consumed(contract, &log)?);
+        let mut start = log.start.max(self.rows.consumed(contract, place)?.min(log.stable()));
         let deletes = contract.cleanup.contains(&Cleanup::Delete);
         let retention_ms = contract.retention_ms();
         for (number, (_, segment)) in (1..).zip(self.rows.take(segments_from(&log, 0), REMOVED_PER_REVIEW)?) {
@@ -98,18 +109,7 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// The offset that all of the contract's groups have committed.
-    fn consumed(&self, contract: &Contract, log: &Log) -> Step<u64> {
-        if !contract.cleanup.contains(&Cleanup::Consumed) {
-            return Ok(0);
-        }
-        contract
-            .groups
-            .iter()
-            .try_fold(log.stable(), |least, name| Ok(least.min(self.rows.committed(name, log.place)?)))
-    }
-
-    fn raise_start(&mut self, log: &mut Log, start: u64) -> Step {
+    pub(super) fn raise_start(&mut self, log: &mut Log, start: u64) -> Step {
         if start <= log.start {
             return Ok(());
         }

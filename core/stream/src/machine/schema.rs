@@ -10,7 +10,7 @@ use storage::segments::Block;
 use types::{Now, rows::StreamRow};
 
 use super::rows::Value;
-use crate::{Bounds, CommittedOffset, EarlierRoute, GroupSummary, LogStart, Producer, Stream};
+use crate::{Bounds, CommittedOffset, EarlierRoute, GroupSummary, LogStart, Permit, Producer, Stream};
 
 /// Size from which a block takes no further batch.
 pub const BLOCK_BYTES: u32 = 128 * 1024;
@@ -110,6 +110,21 @@ pub mod key {
     /// The start of a partition of another shard.
     pub fn start((stream, partition): Place) -> Key<LogStart> {
         Key::new(StreamRow::Start, &[stream, partition.into()], &[])
+    }
+    /// A lower bound for the end of a partition of another shard.
+    pub fn end((stream, partition): Place) -> Key<u64> {
+        Key::new(StreamRow::End, &[stream, partition.into()], &[])
+    }
+    /// A partition of another shard whose offsets have changed since its last trim.
+    pub fn consumed((stream, partition): Place) -> Key<Place> {
+        Key::new(StreamRow::Consumed, &[stream, partition.into()], &[])
+    }
+    /// The shards that have got a permit for a producer's open transaction.
+    pub fn hosts(producer: i64) -> Key<BTreeSet<u32>> {
+        Key::new(StreamRow::Hosts, &[producer as u64], &[])
+    }
+    pub fn guest(producer: i64) -> Key<Guest> {
+        Key::new(StreamRow::Guest, &[producer as u64], &[])
     }
     /// The last restore.
     pub fn restore() -> Key<RestoreRow> {
@@ -335,6 +350,27 @@ pub struct Transaction {
     pub timeout: TimerId,
 }
 
+impl Transaction {
+    /// See [`Permit::transaction`].
+    pub fn number(&self) -> u64 {
+        self.timeout.id
+    }
+}
+
+/// A transactional producer in another shard than shard 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Guest {
+    /// Lower epochs are fenced.
+    pub epoch: i16,
+    /// The highest number of a transaction that is known to have ended.
+    pub ended: u64,
+    /// The transaction that lacks its markers here.
+    pub open: Option<Permit>,
+    /// Whether that transaction is older than a recovery, so that shard 0 may not know it.
+    pub is_stranded: bool,
+    pub used_ms: u64,
+}
+
 /// A producer's last batches in a partition, the oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequence {
@@ -424,6 +460,7 @@ pub enum Timer {
         end: Vec<u8>,
         blocks: bool,
     },
+    Guest(i64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use super::{
     within,
 };
 use crate::{
-    Backlog, Contract, EarlierRoute, NameState, Partition, Refusal, Route, SPREAD, Stream,
+    Backlog, Contract, EarlierRoute, NameState, Partition, Refusal, RuleSet, SPREAD, Stream,
     limits::UNCOPIED_MAX,
 };
 
@@ -57,9 +57,12 @@ impl Rows<'_> {
         Ok(Log { place, start, end: start, ..Log::default() })
     }
 
-    /// Refuses a spread stream for a use that needs one shard.
-    pub fn check_unspread(&self, stream: &Stream, what: &str) -> Step {
-        if self.is_spread(stream)? { Err(Refusal::spread(&stream.name, what).into()) } else { Ok(()) }
+    /// A stream, if it has the ID and the number of partitions by which the sender chose this shard. Two zeros stand for
+    /// no stream.
+    pub fn routed(&self, name: &str, expected: (u64, u32)) -> Step<Option<Stream>> {
+        let stream = self.get(&key::stream(name))?;
+        let found = stream.as_ref().map_or((0, 0), |stream| (stream.id, stream.contract.partitions));
+        require(found == expected, Refusal::OtherShard).map(|()| stream)
     }
 
     /// Gives a contract its setting `spread`, if the keyspace has several shards. `old` is the stream that is altered.
@@ -80,11 +83,7 @@ impl Rows<'_> {
 
     pub fn name_state(&self, name: &str) -> Step<NameState> {
         let shards = self.shard_row()?.shards;
-        let route = self.get(&key::stream(name))?.map(|stream| Route {
-            id: stream.id,
-            partitions: stream.contract.partitions,
-            is_spread: stream.is_spread(shards),
-        });
+        let route = self.get(&key::stream(name))?.map(|stream| stream.route(shards));
         let mut row = self.get(&key::routes(name))?.unwrap_or_default();
         // A backup has no routes, so any shard may have the key of an append from before the restore.
         if shards > 1
@@ -118,6 +117,14 @@ impl Rows<'_> {
 }
 
 impl Machine<'_> {
+    /// Refuses a use of a spread stream under the rules that had no transactions across shards.
+    pub(super) fn check_spread(&self, stream: &Stream, what: &str) -> Step {
+        if self.rules < RuleSet::Third && self.rows.is_spread(stream)? {
+            return Err(Refusal::spread(&stream.name, what).into());
+        }
+        Ok(())
+    }
+
     /// Refuses a new stream while another shard may still accept records for a deleted stream of its name.
     pub(super) fn check_name_is_free(&self, name: &str) -> Step {
         require(self.rows.get(&key::uncopied(name))?.is_none(), Refusal::OtherShard)?;
@@ -147,21 +154,28 @@ impl Machine<'_> {
         if shards == 1 || self.rows.shard() > 0 {
             return Ok(());
         }
-        let mut row = self.rows.get(&key::routes(&old.name))?.unwrap_or_default();
+        let route = match old.is_spread(shards) {
+            true => EarlierRoute::Spread(old.shard_of(0, shards), old.contract.partitions),
+            false => EarlierRoute::Shard(0),
+        };
+        self.note_route(&old.name, route)
+    }
+
+    pub(super) fn note_route(&mut self, name: &str, route: EarlierRoute) -> Step {
+        let shards = self.rows.shard_row()?.shards;
+        let mut row = self.rows.get(&key::routes(name))?.unwrap_or_default();
         if row.unconfirmed.is_none() && self.head.clock_ms - row.settled_at_ms > ROUTES_KEPT_MS {
             row.earlier.clear();
         }
-        if old.is_spread(shards) {
-            row.earlier.insert(EarlierRoute::Spread(old.shard_of(0, shards), old.contract.partitions));
+        row.earlier.insert(route);
+        if let EarlierRoute::Spread(..) = route {
             row.unconfirmed = Some(self.head.version + 1);
-        } else {
-            row.earlier.insert(EarlierRoute::Shard(0));
         }
         if row.earlier.len() > EARLIER_ROUTES_MAX {
             row.earlier = (0..shards).map(EarlierRoute::Shard).collect();
         }
         row.settled_at_ms = self.head.clock_ms;
-        self.rows.put(key::routes(&old.name), &row);
+        self.rows.put(key::routes(name), &row);
         Ok(())
     }
 

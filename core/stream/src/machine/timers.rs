@@ -66,6 +66,7 @@ impl Machine<'_> {
             match timer {
                 Timer::Review(place) => self.review(place)?,
                 Timer::Producer(id) => self.expire_producer(id)?,
+                Timer::Guest(id) => self.expire_guest(id)?,
                 Timer::Transaction(id) => self.time_out(id)?,
                 Timer::Group(name) => self.expire_group(&name)?,
                 Timer::Lease(group, place) => self.expire_lease(group, place)?,

@@ -1,5 +1,5 @@
-//! Transactions of Kafka producers. One entry writes all markers and commits all offsets, so there is no prepared
-//! state, and a transaction cannot end in only some of its partitions.
+//! Transactions of Kafka producers. One entry of shard 0 commits all offsets, writes its own markers, and decides those
+//! of [other shards](super::guests). A transaction therefore cannot end in only some of its partitions.
 //!
 //! Guarantee G-STREAM-TXN: readers of committed records get all of a transaction or nothing.
 
@@ -25,6 +25,22 @@ impl ProducerRow {
         require(!self.timed_out || self.previous != Some(producer), Refusal::TimedOut)?;
         require(producer.id == self.producer.id, Refusal::UnknownProducer)?;
         Err(Refusal::ProducerFenced.into())
+    }
+}
+
+impl Log {
+    pub fn has_open(&self, producer: i64) -> bool {
+        self.open.iter().any(|(id, _)| *id == producer)
+    }
+
+    /// Notes that a producer's transaction has the next batch. Returns whether that is its first batch in the partition.
+    pub fn begin_transaction(&mut self, producer: i64) -> Step<bool> {
+        if self.has_open(producer) {
+            return Ok(false);
+        }
+        within(self.open.len() as u64 + 1, TRANSACTION_PARTS_MAX as u64, "open transactions of a partition")?;
+        self.open.push((producer, self.end));
+        Ok(true)
     }
 }
 
@@ -56,7 +72,7 @@ impl Machine<'_> {
             Some(row) if current.is_some() && current == row.previous => row,
             Some(mut row) => {
                 require(current.is_none_or(|current| current == row.producer), Refusal::ProducerFenced)?;
-                self.finish_transaction(&mut row, false)?;
+                self.finish_transaction(&mut row, false, true)?;
                 self.bump(&mut row);
                 ProducerRow { previous: current, connection: (0, 0), group_connection: (0, 0), ..row }
             }
@@ -93,7 +109,7 @@ impl Machine<'_> {
         })
     }
 
-    fn add_partition(&mut self, row: &mut ProducerRow, place: Place) -> Step {
+    pub(super) fn add_partition(&mut self, row: &mut ProducerRow, place: Place) -> Step {
         let (parts_max, partitions) = (self.rules.transaction_parts_max(), &mut self.open(row).partitions);
         if let Err(at) = partitions.binary_search(&place) {
             within(partitions.len() as u64 + 1, parts_max, "partitions of a transaction")?;
@@ -109,7 +125,7 @@ impl Machine<'_> {
         self.open(&mut row);
         for at in partitions {
             let (stream, log) = self.rows.any_partition(at)?;
-            self.rows.check_unspread(&stream, "a transaction")?;
+            self.check_spread(&stream, "a transaction")?;
             self.add_partition(&mut row, log.place)?;
         }
         self.save_producer(&mut row);
@@ -124,10 +140,9 @@ impl Machine<'_> {
         log: &mut Log,
         joins: bool,
     ) -> Step<bool> {
-        if log.open.iter().any(|(producer, _)| *producer == row.producer.id) {
+        if !log.begin_transaction(row.producer.id)? {
             return Ok(false);
         }
-        within(log.open.len() as u64 + 1, TRANSACTION_PARTS_MAX as u64, "open transactions of a partition")?;
         let has_joined =
             row.open.as_ref().is_some_and(|open| open.partitions.binary_search(&log.place).is_ok());
         let adds = !has_joined && (joins || !has_bug!(LateBatchBegins));
@@ -135,7 +150,6 @@ impl Machine<'_> {
             require(joins, Refusal::TransactionState)?;
             self.add_partition(row, log.place)?;
         }
-        log.open.push((row.producer.id, log.end));
         Ok(adds)
     }
 
@@ -188,7 +202,7 @@ impl Machine<'_> {
         }
         // A client of version 2 aborts without knowing whether a batch has opened the transaction.
         require(row.open.is_some() || bumps && !commit, Refusal::TransactionState)?;
-        self.finish_transaction(&mut row, commit)?;
+        self.finish_transaction(&mut row, commit, bumps)?;
         if bumps {
             self.bump(&mut row);
         }
@@ -200,7 +214,7 @@ impl Machine<'_> {
     pub(super) fn time_out(&mut self, producer: i64) -> Step {
         let Some(mut row) = self.rows.get(&key::producer(producer))? else { return Ok(()) };
         types::mark!("transaction_timed_out");
-        self.finish_transaction(&mut row, false)?;
+        self.finish_transaction(&mut row, false, true)?;
         self.fence_after_timeout(&mut row);
         Ok(())
     }
@@ -231,16 +245,24 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// Ends the open transaction, if there is one. Its streams and groups may have been deleted.
-    pub(super) fn finish_transaction(&mut self, row: &mut ProducerRow, commit: bool) -> Step {
+    /// Ends a producer's open transaction in those partitions that this shard has.
+    pub(super) fn write_markers(&mut self, partitions: &[Place], producer: Producer, commit: bool) -> Step {
+        for &place in partitions {
+            let Some(stream) = self.rows.stream_by_id(place.0)? else { continue };
+            let mut log = self.rows.log(place)?;
+            self.write_marker(&stream.contract, &mut log, producer, commit)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the open transaction, if there is one. Its streams and groups may have been deleted. `fences`: the caller
+    /// also ends the producer's epoch.
+    pub(super) fn finish_transaction(&mut self, row: &mut ProducerRow, commit: bool, fences: bool) -> Step {
         let Some(open) = row.open.take() else { return Ok(()) };
         let producer = row.producer.id;
         self.cancel(Some(open.timeout));
-        for place in open.partitions {
-            let Some(stream) = self.rows.stream_by_id(place.0)? else { continue };
-            let mut log = self.rows.log(place)?;
-            self.write_marker(&stream.contract, &mut log, row.producer, commit)?;
-        }
+        self.write_markers(&open.partitions, row.producer, commit)?;
+        self.dismiss_guests(row.producer, &open, commit, fences)?;
         types::planted!(let commit = commit || has_bug!(StagedOffsetWins));
         for (group, place) in open.offsets {
             let Some(mut progress) = self.rows.get(&key::progress(group, place))? else { continue };

@@ -406,6 +406,76 @@ catalogue! {
     LongProgramSurvivesTerm,
     /// Writes of other APIs enter the log while a long program runs, and the program overwrites them.
     WritesPassLongProgram,
+    /// A Decide takes effect although its attempt belongs to an earlier term.
+    DecideInLaterTerm,
+    /// A Finish applies the attempt's part, whichever entry prepared that part.
+    FinishIgnoresIndex,
+    /// An attempt releases its parts when the outcome of its Decide is unknown.
+    ReleaseAfterUnknown,
+    /// An attempt counts as ended at its client's deadline, although its Decide may still commit.
+    RunningEndsAtDeadline,
+    /// The home reads the decisions before it notes whether the attempt runs.
+    RunningReadLast,
+    /// The home answers an inquiry about a part without confirming its leadership.
+    DeposedHomeAnswers,
+    /// The home forgets a decision before every shard has confirmed its Finish.
+    ForgottenBeforeFinished,
+    /// A Finish checks the quota again, and drops a part that exceeds it.
+    FinishChecksQuota,
+    /// The home of a request depends on the node that receives the request.
+    HomeVaries,
+    /// A Decide considers the votes before it looks up the idempotency key.
+    VotesBeforeRecord,
+    /// A vote's refusal is the response, without a Decide.
+    RefusalSkipsDecide,
+    /// A part does not hold the keys that it compares.
+    CompareNotHeld,
+    /// The hold of a range admits the insertion of a key.
+    RangeAdmitsInsert,
+    /// A strong read passes an exclusive hold.
+    ReadPassesHold,
+    /// A causal read passes an exclusive hold.
+    CausalPassesHold,
+    /// A Finish leaves the Prepares and the Decide out of the shard's frontier.
+    FinishOmitsPositions,
+    /// A write is acknowledged early although a hold may refuse its entry.
+    EarlyAckMeetsHold,
+    /// A lease ends although a part holds the lease or one of its keys.
+    LeaseEndsUnderHold,
+    /// A lease ends without its guests in other shards.
+    GuestOutlivesLease,
+    /// An append passes the hold of its partition.
+    OutboxOvertakes,
+    /// The trim of consumed records does not compare the offsets.
+    TrimOvertakesReset,
+    /// An attempt keeps its parts while it waits for an older attempt.
+    EveryoneWaits,
+    /// An attempt that restarts gets a new age.
+    RestartLosesPlace,
+    /// A shard accepts a transactional batch for a partition that its guest has not joined.
+    BatchWithoutJoin,
+    /// A shard ignores the end of a Kafka transaction that arrives before the transaction's permit.
+    EndOvertakesGuest,
+    /// A cut omits its second round.
+    CutUnconfirmed,
+    /// A cut reads and confirms keys that are held exclusively.
+    CutIgnoresHold,
+    /// A backup forks a shard that still has decisions.
+    BackupBeforeMarkers,
+    /// A copy into other shards gives each idempotency record to one shard only.
+    RecordInOneShard,
+    /// After a copy into other shards, a shard assigns the ID of an earlier lease.
+    RestoredLeaseIdReused,
+    /// A copy into other shards leaves a lock's queue under its old stored name.
+    LockNotCopied,
+    /// A partition moves to another shard without its producers' sequence numbers.
+    SequencesStayBehind,
+    /// A frozen shard serves reads.
+    FrozenShardReads,
+    /// The revisions of new shards do not begin above those of all old shards.
+    TokenFalls,
+    /// A cancellation thaws the old shards without its compare-and-set, also after the switch has begun.
+    CancelAfterSwitch,
 }
 
 thread_local! {

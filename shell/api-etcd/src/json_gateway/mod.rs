@@ -38,7 +38,7 @@ use super::{EtcdApi, Services, auth::Connection, call::Call, calls::AnyBody};
 pub(super) struct App {
     grpc: Services,
     web: Router,
-    api: EtcdApi,
+    pub api: EtcdApi,
 }
 
 impl App {

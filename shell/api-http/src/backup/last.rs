@@ -2,14 +2,23 @@
 
 use axum::{
     Json,
-    http::{HeaderMap, Method},
+    http::{HeaderMap, Method, Uri},
 };
 use quorate_api::backup::LastBackup;
 
-use crate::route::{Content, Route, parameters::DEADLINE};
+use crate::route::{
+    Content, Parameter, Route,
+    parameters::{DEADLINE, flag},
+};
 use crate::{HttpProblem, RequestState, idempotency, params};
 
 const PATH: &str = "/v1/backup/last";
+
+const CUTS: Parameter = Parameter::query(
+    "cuts",
+    flag,
+    "Whether each keyspace with transactions across shards was saved from a cut.",
+);
 
 pub(super) fn routes() -> Vec<Route> {
     let show_summary = "Show the time of the last complete backup, as this node knows it";
@@ -20,7 +29,7 @@ pub(super) fn routes() -> Vec<Route> {
             .response(200, Content::json::<LastBackup>("The last reported backup."))
             .errors(&[429, 503]),
         Route::new(Method::PUT, PATH, report, "reportBackup", report_summary)
-            .parameters(&[DEADLINE])
+            .parameters(&[CUTS, DEADLINE])
             .response(200, Content::json::<LastBackup>("The time was recorded."))
             .errors(&[400, 422, 429, 500, 503, 504, 507]),
     ]
@@ -32,8 +41,9 @@ async fn show(state: RequestState) -> Result<Json<LastBackup>, HttpProblem> {
 }
 
 /// `PUT /v1/backup/last`.
-async fn report(state: RequestState, headers: HeaderMap) -> Result<Json<LastBackup>, HttpProblem> {
+async fn report(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<LastBackup>, HttpProblem> {
     idempotency::none(&headers, "a report may be sent twice", "omit the header")?;
-    let completed_ms = state.node()?.report_backup(params::time_limit(&headers)?).await?;
+    let has_cuts = params::Query::of(&uri)?.flag("cuts")?;
+    let completed_ms = state.node()?.report_backup(has_cuts, params::time_limit(&headers)?).await?;
     Ok(Json(LastBackup { completed_ms: Some(completed_ms) }))
 }

@@ -3,6 +3,7 @@
 
 mod check;
 mod cluster;
+mod cut;
 mod last;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -47,6 +48,11 @@ const REPLACE: Parameter = Parameter::query(
     "Whether to replace existing streams, and existing users of the etcd API.",
 );
 
+const RESHARD: Parameter = Parameter::query(
+    "reshard",
+    crate::route::parameters::positive,
+    "Restore into the hidden shards of this reshard.",
+);
 const FORMAT_WANTED: Parameter = Parameter::query(
     "format",
     || json!({"type": "integer", "minimum": 1, "maximum": FORMAT, "default": 1}),
@@ -74,9 +80,10 @@ pub(crate) fn routes() -> Vec<Route> {
     let digests = "Digests of closed segments from earlier backups, 16 bytes each.";
     let reading = |route: Route| {
         route
-            .parameters(&[KEYSPACE, SHARD, FORMAT_WANTED, READ, DEADLINE])
+            .parameters(&[KEYSPACE, SHARD, FORMAT_WANTED, READ, cut::CUT, cut::INDEX, DEADLINE])
             .response(200, Content::bytes(sections))
             .errors(READ_ERRORS)
+            .errors(&[410])
             .not_in_batches()
     };
     let path = "/v1/keyspaces/{keyspace}/backup";
@@ -93,7 +100,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "restoreSection",
             restore_summary,
         )
-        .parameters(&[KEYSPACE, BACKUP, REPLACE, SHARD, DEADLINE])
+        .parameters(&[KEYSPACE, BACKUP, REPLACE, SHARD, DEADLINE, RESHARD])
         .body(Content::bytes("One section, exactly as it is stored in the backup file."))
         .response(200, Content::json::<SectionReport>("The records were restored."))
         .errors(WRITE_ERRORS)
@@ -101,6 +108,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .not_in_batches(),
         check::route(),
     ];
+    routes.extend(cut::routes());
     routes.extend(last::routes());
     routes.extend(cluster::routes());
     routes
@@ -127,7 +135,8 @@ async fn read_increment(
         _ => return Err(params::malformed("format", &format!("one whole number from 1 to {FORMAT}"))),
     };
     let is_eventual = is_eventual(&mut query)?;
-    query.end("shard, format, read")?;
+    let fork = cut::fork(&mut query)?;
+    query.end("shard, format, read, cut, index")?;
     let node = state.accepted_node()?;
     let (needs, what) =
         ([Need::Copy(keyspace.clone().into())], format!("back up shard {shard} of keyspace {keyspace}"));
@@ -156,6 +165,7 @@ async fn read_increment(
         is_eventual,
         users,
         known,
+        fork,
     };
     let stream = backups::export_shard(&node, request, deadline, place).await?;
     let body = Body::from_stream(ReceiverStream::new(stream));
@@ -197,7 +207,8 @@ async fn restore(
     let shard = query.shard()?;
     let backup = backup_id(&mut query)?;
     let replace = query.flag("replace")?;
-    query.end("backup, shard, replace")?;
+    let reshard = query.revision("reshard")?;
+    query.end("backup, shard, replace, reshard")?;
     let node = state.node()?;
     node.check(&[Need::Admin(keyspace.as_str().into())]).await?;
     let body = body::read(&state, &headers, body, deadline, CONTENT_BYTES_MAX).await?;
@@ -217,6 +228,13 @@ async fn restore(
     // The sections do not say when they were read, and another client may have fetched the shards in any order.
     let is_read_in_order = strict_release.is_some()
         || headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"quorate/"));
+    let (node, keyspace) = match reshard {
+        Some(number) => (
+            node.under(vec![Need::Admin(keyspace.clone().into())]),
+            types::shard::successor_name(&keyspace, number),
+        ),
+        None => (node, keyspace),
+    };
     let target =
         Target { node: &node, keyspace, shard, backup, replace, strict_release, is_read_in_order, deadline };
     Ok(Json(backups::restore_shard(&target, section).await?))

@@ -1,11 +1,12 @@
 //! Lists keys like a directory. The rest of a folder is skipped by a further read that starts after it, so the cost of
-//! a page does not depend on the number of keys.
+//! a page does not depend on the number of keys. The further reads are at the position of the first, if it has one.
 
 use std::time::Duration;
 
 use keyspace::KeyRange;
+use node::cuts::ListMoment;
 use tokio::time::Instant;
-use types::{Receipt, limits::RANGE_BYTES_MAX};
+use types::{ErrorCode, Receipt, limits::RANGE_BYTES_MAX};
 
 use super::{Listing, RangeReader, after};
 use crate::HttpProblem;
@@ -27,8 +28,9 @@ pub(super) async fn read(
 ) -> Result<Listing, HttpProblem> {
     let began = Instant::now();
     let mut batch = reader.read(range.clone(), KEYS_PER_READ, time_limit).await?;
-    let mut page =
-        Listing { items: Vec::new(), folders: Vec::new(), next: None, receipt: batch.receipt.clone() };
+    let (position, receipt) = (batch.position.clone(), batch.receipt.clone());
+    reader.moment = position.clone().map_or(ListMoment::Page, ListMoment::At);
+    let mut page = Listing { items: Vec::new(), folders: Vec::new(), next: None, position, receipt };
     let (mut reads, mut bytes) = (1, 0);
     loop {
         let is_full = |page: &Listing, bytes: usize| {
@@ -60,8 +62,13 @@ pub(super) async fn read(
         }
         // The last read's token then covers all reads.
         reader.options.session = page.receipt.session.clone();
-        let rest = KeyRange { start, end: range.end.clone() };
-        batch = reader.read(rest, KEYS_PER_READ, time_limit.saturating_sub(began.elapsed())).await?;
+        let rest = KeyRange { start: start.clone(), end: range.end.clone() };
+        batch = match reader.read(rest, KEYS_PER_READ, time_limit.saturating_sub(began.elapsed())).await {
+            Err(problem) if problem.code() == ErrorCode::Compacted => {
+                return Ok(Listing { next: Some(start), ..page });
+            }
+            batch => batch?,
+        };
         page.receipt = combined(page.receipt, &batch.receipt);
         reads += 1;
     }

@@ -20,6 +20,7 @@ const FORMER_NAMES: [(&str, &str); 2] = [("Prediction", "PredictionInDetail"), (
 // The crate of the bodies is published alone, so it has its own copies of the limits.
 const _: () = {
     assert!(stated::RANGE_ITEMS_MAX == limits::RANGE_ITEMS_MAX);
+    assert!(stated::TXN_LIST_MAX == limits::TXN_LIST_MAX);
     assert!(stated::TXN_OPS_MAX == limits::TXN_OPS_MAX);
     assert!(stated::SHARDS_MAX == limits::SHARDS_MAX);
     assert!(stated::LEASE_TTL_MS_MIN == limits::LEASE_TTL_MS_MIN);

@@ -1,26 +1,61 @@
 //! Result of a transaction, as JSON.
 
 use keyspace::{Item, Txn, TxnOp, TxnResult};
-use quorate_api::{
-    keys::Version,
-    streams::Position,
-    txn::{TxnAnswer, TxnResponse},
-};
+use quorate_api::{keys::Version, streams::Position, txn::TxnResponse};
+use serde::Serialize;
 use stream::{RecordPosition, TxnStep};
 use types::Receipt;
 
 use super::request::Steps;
 use crate::{list::listed, receipt};
 
-/// The response to `txn`; `None` if the results do not match the operations of its branch.
+/// The form of [`quorate_api::txn::TxnAnswer`] that the server writes.
+#[derive(Serialize)]
+pub(super) struct TxnAnswer {
+    succeeded: bool,
+    revision: u64,
+    responses: Vec<OpResponse>,
+    receipt: quorate_api::receipt::Receipt,
+}
+
+/// A [`TxnResponse`] with the revisions of writes, for which that released type has no field.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum OpResponse {
+    Put {
+        create_revision: u64,
+        version: u64,
+        mod_revision: u64,
+    },
+    Increment {
+        value: i64,
+        create_revision: u64,
+        version: u64,
+        mod_revision: u64,
+    },
+    Delete {
+        deleted: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        mod_revision: Option<u64>,
+    },
+    Txn {
+        succeeded: bool,
+        responses: Vec<OpResponse>,
+    },
+    #[serde(untagged)]
+    Other(TxnResponse),
+}
+
+/// The response to `txn`; `None` if the results do not match the operations of its branch. With keys in several shards,
+/// `mod_revisions` has the revision of each result, or 0 if it has none.
 pub(super) fn of(
     txn: &Txn,
-    revision: u64,
+    (revision, mod_revisions): (u64, &[u64]),
     succeeded: bool,
     results: Vec<TxnResult>,
     receipt: &Receipt,
 ) -> Option<TxnAnswer> {
-    let responses = responses(txn, succeeded, results)?;
+    let responses = responses(txn, succeeded, results, (revision, mod_revisions))?;
     Some(TxnAnswer { succeeded, revision, responses, receipt: receipt::in_body(receipt) })
 }
 
@@ -34,45 +69,60 @@ pub(super) fn with_streams(
         appended.into_iter().map(|RecordPosition { partition, offset }| Position { partition, offset });
     for (position, step) in steps {
         let response = match step {
-            TxnStep::Append { .. } => TxnResponse::Append(appended.next()?),
+            TxnStep::Append { .. } | TxnStep::Routed(_) => TxnResponse::Append(appended.next()?),
             TxnStep::CommitOffset { .. } | TxnStep::CommitPolled { .. } => TxnResponse::CommitOffset {},
         };
-        answer.responses.insert(position, response);
+        answer.responses.insert(position, OpResponse::Other(response));
     }
     Some(answer)
 }
 
-fn responses(txn: &Txn, succeeded: bool, results: Vec<TxnResult>) -> Option<Vec<TxnResponse>> {
+fn responses(
+    txn: &Txn,
+    succeeded: bool,
+    results: Vec<TxnResult>,
+    (revision, mod_revisions): (u64, &[u64]),
+) -> Option<Vec<OpResponse>> {
     let ops = if succeeded { &txn.then } else { &txn.otherwise };
     if ops.len() != results.len() {
         return None;
     }
-    ops.iter().zip(results).map(|(op, result)| response(op, result)).collect()
+    let revisions = mod_revisions.iter().copied().chain(std::iter::repeat(revision));
+    ops.iter()
+        .zip(results)
+        .zip(revisions)
+        .map(|((op, result), revision)| response(op, result, revision))
+        .collect()
 }
 
-fn response(op: &TxnOp, result: TxnResult) -> Option<TxnResponse> {
+fn response(op: &TxnOp, result: TxnResult, mod_revision: u64) -> Option<OpResponse> {
     Some(match (op, result) {
         (TxnOp::Put { .. }, TxnResult::Put { create_revision, version, .. }) => {
-            TxnResponse::Put { create_revision, version }
+            OpResponse::Put { create_revision, version, mod_revision }
         }
         (TxnOp::Increment { .. }, TxnResult::Increment { value, create_revision, version }) => {
-            TxnResponse::Increment { value, create_revision, version }
+            OpResponse::Increment { value, create_revision, version, mod_revision }
         }
-        (TxnOp::Get { .. }, TxnResult::Get { row }) => TxnResponse::Get {
+        (TxnOp::Get { .. }, TxnResult::Get { row }) => OpResponse::Other(TxnResponse::Get {
             item: row.map(|row| Version {
                 create_revision: row.create_revision,
                 mod_revision: row.mod_revision,
                 version: row.version,
                 value: row.value.into(),
             }),
+        }),
+        (TxnOp::Range { keys_only, .. }, TxnResult::Range { items, next, .. }) => {
+            OpResponse::Other(TxnResponse::Range {
+                items: items.into_iter().map(|item: Item| listed(item, !keys_only)).collect(),
+                next: next.map(Into::into),
+            })
+        }
+        (TxnOp::Delete { .. }, TxnResult::Deleted { keys, .. }) => OpResponse::Delete {
+            deleted: keys,
+            mod_revision: (keys > 0 && mod_revision > 0).then_some(mod_revision),
         },
-        (TxnOp::Range { keys_only, .. }, TxnResult::Range { items, next, .. }) => TxnResponse::Range {
-            items: items.into_iter().map(|item: Item| listed(item, !keys_only)).collect(),
-            next: next.map(Into::into),
-        },
-        (TxnOp::Delete { .. }, TxnResult::Deleted { keys, .. }) => TxnResponse::Delete { deleted: keys },
         (TxnOp::Txn(txn), TxnResult::Txn { succeeded, results }) => {
-            TxnResponse::Txn { succeeded, responses: responses(txn, succeeded, results)? }
+            OpResponse::Txn { succeeded, responses: responses(txn, succeeded, results, (mod_revision, &[]))? }
         }
         _ => return None,
     })

@@ -13,7 +13,7 @@ use axum::{
 use gateway::unexpected;
 use keyspace::{Command, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, Reply, ReplyBody, Request};
-use quorate_api::txn::{TxnAnswer, v2::Txn};
+use quorate_api::txn::{TxnAnswer, v3::Txn};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem};
 
@@ -80,11 +80,14 @@ async fn post(
         true => HttpProblem::from(problem).under_key(),
         false => problem.into(),
     })?;
-    let (outcome, appended) = match body {
+    let (outcome, appended, mod_revisions) = match body {
         ReplyBody::Outcome(Outcome::Txn(outcome)) | ReplyBody::Answer(QueryAnswer::Txn(outcome)) => {
-            (outcome, Vec::new())
+            (outcome, Vec::new(), Vec::new())
         }
-        ReplyBody::Outcome(Outcome::StreamTxn { txn, appended }) => (txn, appended),
+        ReplyBody::Outcome(Outcome::StreamTxn { txn, appended }) => (txn, appended, Vec::new()),
+        ReplyBody::Outcome(Outcome::Across { txn, appended, mod_revisions }) => {
+            (txn, appended, mod_revisions)
+        }
         ReplyBody::Outcome(Outcome::Stream { result: Err(refusal), .. }) => {
             return Err(streams::refused(refusal, receipt));
         }
@@ -92,7 +95,7 @@ async fn post(
     };
     match outcome {
         TxnOutcome::Done { revision, succeeded, results } => {
-            let answer = answer::of(&txn, revision, succeeded, results, &receipt)
+            let answer = answer::of(&txn, (revision, &mod_revisions), succeeded, results, &receipt)
                 .and_then(|answer| answer::with_streams(answer, on_streams.branch(succeeded), appended));
             Ok(receipt::json(StatusCode::OK, answer.ok_or_else(unexpected)?, &receipt))
         }

@@ -9,8 +9,8 @@ use keyspace::{Compare, KeyRange, Keys, PutLease, PutValue, Relation, Target, Tx
 use quorate_api::{
     strict::{Object, integer},
     txn::{
-        self as api, NumberOrText, TxnDelete, TxnGet, TxnIncrement, TxnPut, TxnRange,
-        v2::{self, CompareTarget, TxnCompare},
+        self as api, NumberOrText, TxnDelete, TxnGet, TxnIncrement, TxnRange,
+        v3::{self, CompareTarget, TxnCompare, TxnPut},
     },
 };
 use serde::de::DeserializeOwned;
@@ -44,7 +44,7 @@ pub(super) fn parse(document: &[u8]) -> Result<(Txn, StreamPart), HttpProblem> {
     txn(parse_object(document)?, "")
 }
 
-fn txn(document: v2::Txn, path: &str) -> Result<(Txn, StreamPart), HttpProblem> {
+fn txn(document: v3::Txn, path: &str) -> Result<(Txn, StreamPart), HttpProblem> {
     let (mut compares, mut streams) = (Vec::new(), StreamPart::default());
     for (number, mut condition) in document.compares.into_iter().enumerate() {
         let path = format!("{path}compares[{number}]");
@@ -53,7 +53,7 @@ fn txn(document: v2::Txn, path: &str) -> Result<(Txn, StreamPart), HttpProblem> 
             None => compares.push(compare(condition, &path)?),
         }
     }
-    let branch = |name: &str, steps: Vec<v2::TxnOp>, on_streams: &mut Steps| {
+    let branch = |name: &str, steps: Vec<v3::TxnOp>, on_streams: &mut Steps| {
         let mut on_keys = Vec::new();
         for (number, step) in steps.into_iter().enumerate() {
             match op(step, &format!("{path}{name}[{number}]"))? {
@@ -108,26 +108,30 @@ fn compare(condition: TxnCompare, path: &str) -> Result<Compare, HttpProblem> {
     Ok(Compare { keys, target, relation })
 }
 
-fn op(step: v2::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
+fn op(step: v3::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
     Ok(Operation::OnKeys(match step {
-        v2::TxnOp::Append(record) => {
+        v3::TxnOp::Append(record) => {
             let (stream, record) = streams::append(record, &format!("{path}.append"))?;
             return Ok(Operation::OnStream(TxnStep::Append { stream, record }));
         }
-        v2::TxnOp::CommitOffset(commit) => return Ok(Operation::OnStream(streams::commit(commit))),
-        v2::TxnOp::Put(TxnPut { key, key_base64, value, value_base64, lease }) => {
+        v3::TxnOp::CommitOffset(commit) => return Ok(Operation::OnStream(streams::commit(commit))),
+        v3::TxnOp::Put(TxnPut { key, key_base64, value, value_base64, lease, ttl_ms }) => {
             let path = format!("{path}.put");
             let key = bytes((key, key_base64), &path, "key")?;
             let value = PutValue::Given(bytes((value, value_base64), &path, "value")?);
-            TxnOp::Put { key, value, lease: PutLease::Given(lease.map(leases::of_body)), prev: false }
+            if lease.is_some() && ttl_ms.is_some() {
+                return Err(invalid_field(&format!("{path}.ttl_ms"), "it cannot be combined with lease"));
+            }
+            let lease = ttl_ms.map_or(PutLease::Given(lease.map(leases::of_body)), PutLease::Ttl);
+            TxnOp::Put { key, value, lease, prev: false }
         }
-        v2::TxnOp::Increment(TxnIncrement { key, key_base64, by }) => {
+        v3::TxnOp::Increment(TxnIncrement { key, key_base64, by }) => {
             TxnOp::Increment { key: bytes((key, key_base64), &format!("{path}.increment"), "key")?, by }
         }
-        v2::TxnOp::Get(TxnGet { key, key_base64 }) => {
+        v3::TxnOp::Get(TxnGet { key, key_base64 }) => {
             TxnOp::Get { key: bytes((key, key_base64), &format!("{path}.get"), "key")? }
         }
-        v2::TxnOp::Range(range) => {
+        v3::TxnOp::Range(range) => {
             let path = format!("{path}.range");
             let TxnRange { key, key_base64, range_end, range_end_base64, prefix, prefix_base64, .. } = range;
             let found =
@@ -144,7 +148,7 @@ fn op(step: v2::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             }
             TxnOp::range(found, range.limit, range.keys_only)
         }
-        v2::TxnOp::Delete(TxnDelete {
+        v3::TxnOp::Delete(TxnDelete {
             key,
             key_base64,
             range_end,
@@ -155,7 +159,7 @@ fn op(step: v2::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             let (end, prefix) = ((range_end, range_end_base64), (prefix, prefix_base64));
             TxnOp::delete(keys((key, key_base64), end, prefix, &format!("{path}.delete"))?)
         }
-        v2::TxnOp::Txn(document) => {
+        v3::TxnOp::Txn(document) => {
             let (nested, streams) = txn(document, &format!("{path}.txn."))?;
             if streams.command().is_some() {
                 return Err(invalid_field(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use gateway::unexpected;
 use kafka::{
-    Code, Failure, Role,
+    Code, Failure, Role, Topics,
     codec::Topic,
     groups::{
         Committer, Group,
@@ -49,6 +49,21 @@ async fn permitted<P: Clone>(call: &Call, topics: &[Topic<P>], verdicts: &mut Ve
     allowed
 }
 
+/// Tells the first shard the ends of other shards' partitions, which limit the offsets that a contract relies on.
+async fn note_ends(call: &Call, topics: &Topics, group: &str, offsets: &[Commit]) -> Result<(), Failure> {
+    let keyspace = call.kafka_api().keyspace();
+    let unknown_end = |Commit { at, .. }: &Commit| {
+        let stream = topics.get(&at.stream).filter(|stream| stream.contract.relies_on_offsets(group))?;
+        (stream.shard_of(at.partition, keyspace.shards()) != FIRST_SHARD)
+            .then_some(((stream.id, at.partition), 0))
+    };
+    let ends = Vec::from_iter(offsets.iter().filter_map(unknown_end));
+    if !ends.is_empty() {
+        keyspace.coordinate(Change::NoteEnds { ends }.into()).await?;
+    }
+    Ok(())
+}
+
 /// Runs `submit` under the group's lock, if the sender may commit.
 async fn admitted<T>(
     term: &TermOfCall,
@@ -86,6 +101,7 @@ async fn try_commit(term: LedTerm, call: &Call, request: &OffsetCommitRequest) -
     let needs_transaction =
         |at: &mut Partition| request.generation_id_or_member_epoch >= 0 && is_exactly_once(&at.stream);
     cleared.extract_if(.., needs_transaction).for_each(|at| verdicts.refuse(at, Code::POLICY_VIOLATION));
+    note_ends(call, &topics, group, &offsets).await?;
     let by = Committer {
         member: &request.member_id,
         instance: request.group_instance_id.as_deref(),
@@ -151,7 +167,9 @@ async fn try_stage(
     if topics.is_empty() && !request.topics.is_empty() {
         return Ok(verdicts);
     }
-    let (offsets, negative) = verdicts.sort(&topics, &*term.leader().topics().await?);
+    let known = term.leader().topics().await?;
+    let (offsets, negative) = verdicts.sort(&topics, &known);
+    note_ends(call, &known, &request.group_id, &offsets).await?;
     for at in negative {
         verdicts.refuse(at, Code::OFFSET_OUT_OF_RANGE);
     }

@@ -167,9 +167,8 @@ struct KnownFields {
     /// Kafka topic settings, as they were set. If a setting has a field, only the field has an effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     hints: Option<BTreeMap<String, String>>,
-    /// Whether the partitions are spread over the keyspace's shards; default: true. It cannot be changed. Appends in
-    /// transactions, `exactly_once`, `consumed` and dead letters need false. A keyspace with one shard ignores and omits
-    /// this field.
+    /// Whether the partitions are spread over the keyspace's shards; default: true. It cannot be changed.
+    /// A keyspace with one shard ignores and omits this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     spread: Option<bool>,
 }

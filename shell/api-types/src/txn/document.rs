@@ -1,16 +1,16 @@
-//! The types that contain a compare's target or a commit. This file is a module of both `txn` and `txn::v2`, and takes
-//! those two types from its parent.
+//! The types that contain a compare's target, a put or a commit. This file is a module of `txn`, `txn::v2` and
+//! `txn::v3`, and takes those three types from its parent.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CompareTarget, TxnCommitOffset};
+use super::{CompareTarget, TxnCommitOffset, TxnPut};
 use crate::{
     binary::base64_schema,
-    limits::TXN_OPS_MAX,
+    limits::TXN_LIST_MAX,
     streams::NewRecord,
     strict::{given, given_object, object, objects},
-    txn::{GroupPartition, NumberOrText, Relation, TxnDelete, TxnGet, TxnIncrement, TxnPut, TxnRange, forms},
+    txn::{GroupPartition, NumberOrText, Relation, TxnDelete, TxnGet, TxnIncrement, TxnRange, forms},
 };
 
 /// If all compares hold, `then` is applied, otherwise `else`. All compares, also those of nested transactions, use the
@@ -21,15 +21,15 @@ use crate::{
 pub struct Txn {
     /// Conditions that decide whether `then` or `else` is applied.
     #[serde(default, deserialize_with = "objects")]
-    #[schemars(length(max = TXN_OPS_MAX))]
+    #[schemars(length(max = TXN_LIST_MAX))]
     pub compares: Vec<TxnCompare>,
     /// Operations to apply if all conditions in `compares` are true.
     #[serde(default)]
-    #[schemars(length(max = TXN_OPS_MAX))]
+    #[schemars(length(max = TXN_LIST_MAX))]
     pub then: Vec<TxnOp>,
     /// Operations to apply if any condition in `compares` is false.
     #[serde(default, rename = "else")]
-    #[schemars(length(max = TXN_OPS_MAX))]
+    #[schemars(length(max = TXN_LIST_MAX))]
     pub otherwise: Vec<TxnOp>,
 }
 

@@ -48,11 +48,21 @@ pub(super) fn compare(schema: &mut Schema) {
     replace(schema, alternatives);
 }
 
-/// States that an enum's variants exclude each other. schemars omits this if the enum has an untagged variant.
-pub(super) fn exclusive(schema: &mut Schema) {
-    if let Some(variants) = schema.remove("anyOf") {
-        schema.insert("oneOf".to_owned(), variants);
+/// States that the kinds of results exclude each other, which schemars omits for an enum with an untagged variant. Also
+/// adds the revision of each write, for which the released variants have no field.
+pub(super) fn results(schema: &mut Schema) {
+    let Some(Value::Array(mut variants)) = schema.remove("anyOf") else { return };
+    let description = "Revision of the change in the key's shard. A deletion has none if it removed no key, or keys of \
+        several shards.";
+    for variant in &mut variants {
+        for name in ["put", "increment", "delete"] {
+            if let Some(fields) = variant.pointer_mut(&format!("/properties/{name}/properties")) {
+                fields["mod_revision"] =
+                    json!({"type": "integer", "format": "uint64", "minimum": 0, "description": description});
+            }
+        }
     }
+    schema.insert("oneOf".to_owned(), variants.into());
 }
 
 /// A record that names its stream.

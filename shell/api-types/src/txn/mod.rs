@@ -1,11 +1,12 @@
 //! Transactions: compares and operations over many keys and streams of a keyspace.
 //!
 //! A request gives bytes either as text, such as `key`, or in base64, such as `key_base64`.
-//! The requests of [`v2`] can also compare numbers, and name a stream's ID.
+//! The requests of [`v2`] can also compare numbers, and name a stream's ID. Those of [`v3`] add times to live.
 
 mod document;
 mod forms;
 pub mod v2;
+pub mod v3;
 
 pub use document::{Txn, TxnCompare, TxnOp};
 
@@ -242,7 +243,8 @@ pub struct TxnCommitOffset {
 pub struct TxnAnswer {
     /// Whether all conditions in `compares` were true.
     pub succeeded: bool,
-    /// Revision of the keyspace after the change.
+    /// Revision of the keys' shard after the change. If the keys are in several shards, the field is 9000000000000000,
+    /// which no request accepts: use each result's `mod_revision`.
     pub revision: u64,
     /// A response to each operation in the branch that was applied (`then` or `else`).
     pub responses: Vec<TxnResponse>,
@@ -253,7 +255,7 @@ pub struct TxnAnswer {
 /// Result of one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(transform = forms::exclusive)]
+#[schemars(transform = forms::results)]
 pub enum TxnResponse {
     /// Result of a put.
     Put {

@@ -1,4 +1,4 @@
-//! The request of a transaction, as the server reads it. The parent module's types of the same names are exhaustive,
+//! The request of a transaction, as of release 0.4.0. The parent module's types of the same names are exhaustive,
 //! so a further variant or field there would break the programs that use them.
 
 #[allow(clippy::duplicate_mod, reason = "the file takes other types from this parent")]
@@ -10,6 +10,7 @@ pub use document::{Txn, TxnCompare, TxnOp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::TxnPut;
 use crate::strict::{whole, whole_or_null};
 
 /// A property of a key.

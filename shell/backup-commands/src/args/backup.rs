@@ -13,7 +13,7 @@ use types::{contract::KeyHash, limits::SHARDS_MAX};
 
 use super::RepositoryAccess;
 
-const TIMEOUT_HELP: &str =
+pub(super) const TIMEOUT_HELP: &str =
     "Give up a request after this many milliseconds, but not before a minute has passed";
 
 /// The place of a backup: a file, or a repository.
@@ -100,7 +100,7 @@ pub struct Backup {
     pub connection: Connection,
 }
 
-/// A kind of data that cannot move to other shards. Its help text is the consequence of dropping it.
+/// A kind of data that a move to other shards can drop. Its help text is the consequence of dropping it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Unmovable {
     /// A retry of an earlier request takes effect again
@@ -117,7 +117,7 @@ pub enum Unmovable {
     SupersededWrites,
 }
 
-fn key_hash() -> impl TypedValueParser<Value = KeyHash> {
+pub(super) fn key_hash() -> impl TypedValueParser<Value = KeyHash> {
     PossibleValuesParser::new(KeyHash::ALL.iter().map(|hash| hash.name())).map(|name| {
         *KeyHash::ALL.iter().find(|hash| hash.name() == name).expect("the name is from this list")
     })
@@ -133,7 +133,7 @@ fn key_hash() -> impl TypedValueParser<Value = KeyHash> {
 Examples:
   quorate restore cluster.qbk                      into a new cluster, of any number of nodes
   quorate restore cluster.qbk --keyspace orders --as orders-monday
-  quorate restore orders.qbk --keyspace orders --as orders-wide --shards 12
+  quorate restore orders.qbk --keyspace orders --shards 12 --replace
   quorate restore --from /srv/backups --at '2h ago' --identity backup.key
   quorate restore cluster.qbk --replace --keep-users
   quorate restore cluster.qbk --dry-run            verify the file, and list its contents
@@ -154,7 +154,7 @@ pub struct Restore {
     /// Select the shard of each key with this hash [default: as in the backup]
     #[arg(long, value_parser = key_hash())]
     pub hash: Option<KeyHash>,
-    /// With --shards or --hash: omit these kinds of data if they cannot move, instead of failing
+    /// With --shards or --hash: omit these kinds of data. The last three cannot move
     #[arg(long, value_enum, value_name = "KINDS", value_delimiter = ',', requires = "sharding")]
     pub drop: Vec<Unmovable>,
     /// Replace keys, contracts, streams, consumer groups and users. Streams and groups that the backup lacks stay
@@ -163,6 +163,9 @@ pub struct Restore {
     /// Accept a backup that lacks shards, from `quorate backup --partial`. These shards stay empty
     #[arg(long)]
     pub partial: bool,
+    /// Accept a backup without a cut, which may have half a transaction across shards
+    #[arg(long)]
+    pub accept_partial: bool,
     /// Leave the users, roles, tokens, protections and enforcement of all APIs as they are
     #[arg(long)]
     pub keep_users: bool,

@@ -2,10 +2,12 @@
 
 mod backup;
 mod repository;
+mod reshard;
 mod rewind;
 
 pub use self::backup::{Backup, BackupLocation, BackupRead, Restore, Unmovable};
 pub use self::repository::{
     CheckRepository, PruneRepository, RepositoryAccess, RepositoryArgs, RepositoryCommand, RepositoryLocation,
 };
+pub use self::reshard::Reshard;
 pub use self::rewind::Rewind;

@@ -31,7 +31,7 @@ pub struct Rewind {
     /// The time to return to: 2026-03-01T09:30:00Z, or an age such as 10m or '10m ago'
     #[arg(long, value_name = "TIME", value_parser = units::time_ms)]
     pub to: Option<u64>,
-    /// The revision to return to; with several shards, one for each shard, separated by commas
+    /// The revision to return to; with several shards, the position of a list, such as 17,4,9
     #[arg(long, value_name = "REVISION", value_delimiter = ',')]
     pub to_revision: Vec<u64>,
     /// Leave the changes after this revision alone; one for each shard [default: the newest revision]
@@ -40,6 +40,9 @@ pub struct Rewind {
     /// Write keys whose leases or expiries have ended, so that they never expire [default: skip them]
     #[arg(long)]
     pub drop_leases: bool,
+    /// With --to: accept that the shards may return to half a transaction across them
+    #[arg(long)]
+    pub accept_partial: bool,
     /// List all differences, but change nothing
     #[arg(long)]
     pub dry_run: bool,

@@ -66,6 +66,8 @@ pub struct Caveats {
     start: Start,
     risks: Vec<ShardRisk>,
     open_transactions: u64,
+    /// The keyspaces that may have half a transaction.
+    without_cut: Vec<String>,
 }
 
 impl Caveats {
@@ -74,7 +76,12 @@ impl Caveats {
         let is_chosen = |keyspace: &str| only.is_none_or(|only| only == keyspace);
         let mut start = contents.start.clone().unwrap_or_default();
         start.omissions.retain(|omission| is_chosen(&omission.keyspace));
-        let mut caveats = Caveats { start, risks: Vec::new(), open_transactions: 0 };
+        let mut caveats = Caveats {
+            start,
+            risks: Vec::new(),
+            open_transactions: 0,
+            without_cut: super::cut::lacking(contents, only),
+        };
         for keyspace in contents.keyspaces.iter().filter(|keyspace| is_chosen(&keyspace.name)) {
             for shard in &keyspace.shards {
                 caveats.open_transactions += shard.streams.open_transactions;
@@ -93,6 +100,11 @@ impl Caveats {
         !self.risks.is_empty()
     }
 
+    /// Whether each keyspace that needs a cut has one.
+    pub fn has_cuts(&self) -> bool {
+        self.without_cut.is_empty()
+    }
+
     /// Whether the backup has all data that a backup can have.
     pub fn is_complete(&self) -> bool {
         self.start.lists_omissions && self.start.omissions.is_empty() && self.risks.is_empty()
@@ -106,6 +118,7 @@ impl Caveats {
         });
         event["omitted"] = if self.start.lists_omissions { omitted.collect() } else { Value::Null };
         event["may_lack"] = json!(self.risks);
+        event["without_cut"] = json!(self.without_cut);
         event["never_included"] =
             GAPS.iter().map(|gap| json!({"name": gap.name, "reason": gap.reason})).collect();
         event
@@ -130,6 +143,12 @@ impl Caveats {
             BTreeSet::from_iter(self.risks.iter().map(|risk| (&risk.keyspace, &risk.reason)))
         {
             note(&format!("keyspace {keyspace} may lack writes: {reason}"), None);
+        }
+        for keyspace in &self.without_cut {
+            let message = format!(
+                "keyspace {keyspace} was saved without a cut, so it may have half a transaction; its restore needs --accept-partial"
+            );
+            note(&message, None);
         }
         if self.open_transactions > 0 {
             let transactions = counted(self.open_transactions, "open transaction");

@@ -22,12 +22,16 @@ use types::contract::{OnPartition, RESERVED_NAME, Replication, Values};
 use super::{
     ExistingKeyspace, PATIENCE, PROBE_TIMEOUT,
     caveats::{self, CLUSTER_STATE, HIDDEN_KEYSPACE},
+    cut::{self, CutAttempts, HeldCut},
     keyspaces,
     output::Output,
     partial::{self, ELECTION_TIME, ShardSets, shard_list},
     parts::{ShardCopier, ShardRequest, address_of, read_all},
     selected,
 };
+
+/// Number of times that the backup of a keyspace may begin with a new cut.
+const CUTS_MAX: u32 = 8;
 
 /// The selected data of a running cluster.
 pub struct ClusterSource {
@@ -157,39 +161,135 @@ impl ClusterSource {
     /// # Errors
     /// If no node sends a shard, or the output fails.
     pub async fn copy(&mut self, output: &mut Output<'_>) -> Result<(), Failure> {
-        let none = PendingWrites::default();
-        for ExistingKeyspace { name, contract } in &self.keyspaces.clone() {
-            // Shard 0 has the committed offsets. It is first, so that no offset is ahead of its records.
-            for shard in 0..contract.shards {
-                if self.stopped.as_ref().and_then(|all| all.get(name)).is_some_and(|own| own.contains(&shard))
-                {
-                    continue;
-                }
-                let pending = self.pending.get(&(name.clone(), shard)).unwrap_or(&none);
-                let request = ShardRequest { keyspace: name, shard, pending };
-                let progress = output.progress();
-                let advice =
-                    if self.stopped.is_none() { "; --partial leaves out stopped shards" } else { "" };
-                let text = format!(
-                    "waiting for shard {shard} of keyspace {name:?}, for about {} s if it is stopped; see `quorate status`{advice}",
-                    PATIENCE.as_secs()
-                );
-                let copying = Box::pin(self.copier.copy(request, contract.replication, output));
-                let copied = progress.noting_stall(&text, copying).await;
-                if let (Err(Failure { exit: Exit::Unavailable, .. }), Some(stopped)) =
-                    (&copied, &mut self.stopped)
-                {
-                    stopped.entry(name.clone()).or_default().insert(shard);
-                    let survey = Survey::of(&self.client).await;
-                    self.find_stopped(&survey).await?;
-                    output.spoil();
-                }
-                copied?;
-                output.check_streams(name)?;
-            }
+        for keyspace in &self.keyspaces.clone() {
+            Box::pin(self.copy_keyspace(keyspace, output)).await?;
         }
         for section in &self.cluster_state {
             output.add(section.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes a keyspace, from a cut if it has had a transaction across shards.
+    async fn copy_keyspace(
+        &mut self,
+        keyspace: &ExistingKeyspace,
+        output: &mut Output<'_>,
+    ) -> Result<(), Failure> {
+        let ExistingKeyspace { name, contract } = keyspace;
+        let has_stopped = self.stopped.as_ref().is_some_and(|all| all.contains_key(name));
+        if contract.shards == 1
+            || contract.replication != Replication::Raft
+            || self.is_eventual
+            || has_stopped
+        {
+            return self.copy_shards(keyspace, output).await;
+        }
+        let (mark, mut attempts) = (output.mark(), CutAttempts::default());
+        let mut failure = Failure::error("its first transaction across shards came during the backup");
+        if !cut::is_crossed(&self.client.keyspace(name)).await.unwrap_or(false) {
+            self.copy_shards(keyspace, output).await?;
+            // A shard with any part of a transaction says so itself.
+            if cut::lacking(output.contents(), Some(name)).is_empty() {
+                return Ok(());
+            }
+            output.rewind(&mark)?;
+        }
+        for _ in 0..CUTS_MAX {
+            if output.is_spoiled() {
+                break;
+            }
+            let text = format!(
+                "waiting for a cut of keyspace {name:?}, for about {} s; see `quorate status`",
+                PATIENCE.as_secs()
+            );
+            let Some(held) =
+                output.progress().noting_stall(&text, Box::pin(self.take_cut(name, &mut attempts))).await?
+            else {
+                return self.copy_shards(keyspace, output).await;
+            };
+            let copied = self.copy_cut(keyspace, &held, output).await;
+            held.release().await;
+            let Some(cause) = copied? else { return Ok(()) };
+            failure = cause;
+            output.rewind(&mark)?;
+        }
+        let message = format!("keyspace {name} was not saved from one cut: {}", failure.message);
+        Err(Failure { message, ..failure }
+            .next("run the command again; the incomplete output cannot be restored"))
+    }
+
+    /// `None` if the cluster gives no cut in time.
+    async fn take_cut(&self, name: &str, attempts: &mut CutAttempts) -> Result<Option<HeldCut>, Failure> {
+        while !attempts.are_spent() {
+            let survey = Survey::of(&self.client).await;
+            let mut nodes = Vec::from_iter(survey.identified(&self.client).await);
+            nodes.sort_by_key(|(_, own)| survey.endpoints.iter().position(|endpoint| endpoint == own));
+            if let Some(held) = attempts.take(&self.client.keyspace(name), nodes).await? {
+                return Ok(Some(held));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Writes all shards of a cut. Returns the failure of a node that does not send its shard.
+    async fn copy_cut(
+        &self,
+        ExistingKeyspace { name, contract }: &ExistingKeyspace,
+        held: &HeldCut,
+        output: &mut Output<'_>,
+    ) -> Result<Option<Failure>, Failure> {
+        let none = PendingWrites::default();
+        for shard in 0..held.cut.shards.len() as u32 {
+            let pending = self.pending.get(&(name.to_owned(), shard)).unwrap_or(&none);
+            if let Some(failure) = self
+                .copier
+                .of_cut(
+                    ShardRequest { keyspace: name, shard, sharding: contract.sharding(), pending },
+                    held,
+                    output,
+                )
+                .await?
+            {
+                return Ok(Some(failure));
+            }
+            output.check_streams(name)?;
+        }
+        Ok(None)
+    }
+
+    /// Writes each shard of a keyspace as of a moment of its own.
+    async fn copy_shards(
+        &mut self,
+        ExistingKeyspace { name, contract }: &ExistingKeyspace,
+        output: &mut Output<'_>,
+    ) -> Result<(), Failure> {
+        let none = PendingWrites::default();
+        // Shard 0 has the committed offsets. It is first, so that no offset is ahead of its records.
+        for shard in 0..contract.shards {
+            if self.stopped.as_ref().and_then(|all| all.get(name)).is_some_and(|own| own.contains(&shard)) {
+                continue;
+            }
+            let pending = self.pending.get(&(name.clone(), shard)).unwrap_or(&none);
+            let request = ShardRequest { keyspace: name, shard, sharding: contract.sharding(), pending };
+            let progress = output.progress();
+            let advice = if self.stopped.is_none() { "; --partial leaves out stopped shards" } else { "" };
+            let text = format!(
+                "waiting for shard {shard} of keyspace {name:?}, for about {} s if it is stopped; see `quorate status`{advice}",
+                PATIENCE.as_secs()
+            );
+            let copying = Box::pin(self.copier.copy(request, contract.replication, output));
+            let copied = progress.noting_stall(&text, copying).await;
+            if let (Err(Failure { exit: Exit::Unavailable, .. }), Some(stopped)) =
+                (&copied, &mut self.stopped)
+            {
+                stopped.entry(name.clone()).or_default().insert(shard);
+                let survey = Survey::of(&self.client).await;
+                self.find_stopped(&survey).await?;
+                output.spoil();
+            }
+            copied?;
+            output.check_streams(name)?;
         }
         Ok(())
     }
@@ -198,8 +298,13 @@ impl ClusterSource {
     ///
     /// # Errors
     /// If the cluster does not record that.
-    pub async fn report(&self) -> Result<(), Failure> {
-        self.client.report_backup().deadline(2 * PROBE_TIMEOUT).send().await?;
+    pub async fn report(&self, has_cuts: bool) -> Result<(), Failure> {
+        self.client
+            .report_backup()
+            .parameter("cuts", has_cuts.to_string())
+            .deadline(2 * PROBE_TIMEOUT)
+            .send()
+            .await?;
         Ok(())
     }
 

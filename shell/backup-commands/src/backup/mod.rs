@@ -7,6 +7,7 @@ mod caveats;
 mod changes;
 mod check;
 mod cluster;
+mod cut;
 mod deletion;
 mod file;
 mod input;
@@ -35,7 +36,9 @@ use types::Contract;
 
 use crate::args::Backup;
 
+pub(crate) use cut::is_crossed;
 pub use partial::shard_list;
+pub use reshard::run as run_reshard;
 pub use restore::run as restore;
 
 /// Time for which a shard may fail at every node before the backup is given up.

@@ -20,15 +20,19 @@ use hyper::body::Incoming;
 use keyspace::holders_in;
 use quorate::{
     BackupOptions, Client,
-    api::{backup::KNOWN_SEGMENTS_MAX, nodes::Node},
+    api::{
+        backup::{BackupCut, KNOWN_SEGMENTS_MAX},
+        nodes::Node,
+    },
     wire::{AttemptError, Endpoint},
 };
 use tokio::time::{sleep, timeout};
-use types::{NodeId, contract::Replication};
+use types::{NodeId, Sharding, contract::Replication};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     PATIENCE, PROBE_TIMEOUT,
+    cut::HeldCut,
     output::{Output, SectionFailure},
     partial::is_stopped,
     voters::Voters,
@@ -57,6 +61,8 @@ pub struct ShardRequest<'a> {
     pub keyspace: &'a str,
     /// The shard's number.
     pub shard: u32,
+    /// The keyspace's shards when the backup began.
+    pub sharding: Sharding,
     /// The provisional writes that the nodes had before the copy began.
     pub pending: &'a PendingWrites,
 }
@@ -72,7 +78,7 @@ struct PaxosKeys<'a> {
 }
 
 /// Reason why a node did not send a shard completely.
-enum ShardError {
+pub enum ShardError {
     /// The node failed, so another one may succeed.
     Node(AttemptError),
     /// The output failed, so no other node can help.
@@ -100,7 +106,7 @@ impl From<SectionFailure> for ShardError {
     }
 }
 
-fn lost(reason: impl Into<String>) -> AttemptError {
+pub fn lost(reason: impl Into<String>) -> AttemptError {
     AttemptError::Lost { reason: reason.into() }
 }
 
@@ -111,17 +117,17 @@ pub fn address_of(client: &Client, node: &Node) -> Option<Endpoint> {
 }
 
 /// The sections of a response.
-struct SectionStream {
+pub struct SectionStream {
     body: Incoming,
     sections: Sections,
 }
 
 impl SectionStream {
-    fn of(body: Incoming) -> SectionStream {
+    pub fn of(body: Incoming) -> SectionStream {
         SectionStream { body, sections: Sections::of_part() }
     }
 
-    async fn take(&mut self) -> Result<Option<LocatedSection>, AttemptError> {
+    pub async fn take(&mut self) -> Result<Option<LocatedSection>, AttemptError> {
         loop {
             if let Some(found) = self.sections.take().map_err(|damage| lost(damage.to_string()))? {
                 return Ok(Some(found));
@@ -155,19 +161,19 @@ pub async fn read_all(response: Result<Incoming, AttemptError>) -> Result<Vec<Se
 }
 
 /// The attempts of one request, which go to each node in turn.
-struct Attempts {
+pub struct Attempts {
     /// Time of the first failure. The first attempt may have run for hours.
     failing_since: Option<Instant>,
     failed: usize,
 }
 
 impl Attempts {
-    fn new() -> Attempts {
+    pub fn new() -> Attempts {
         Attempts { failing_since: None, failed: 0 }
     }
 
     /// Counts a failure of the first endpoint, and moves that endpoint to the end. Fails if no further attempt follows.
-    async fn fail(&mut self, endpoints: &mut [Endpoint], error: AttemptError) -> Result<(), Failure> {
+    pub async fn fail(&mut self, endpoints: &mut [Endpoint], error: AttemptError) -> Result<(), Failure> {
         self.failed += 1;
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let is_late = self.failed >= endpoints.len() && since.elapsed() > PATIENCE;
@@ -229,6 +235,35 @@ impl ShardCopier {
         }
     }
 
+    /// Writes a shard from the node that keeps it for a cut. Returns that node's failure, if it does not send the shard.
+    ///
+    /// # Errors
+    /// If the output fails, or the caller may not read the shard.
+    pub async fn of_cut(
+        &self,
+        request: ShardRequest<'_>,
+        held: &HeldCut,
+        output: &mut Output<'_>,
+    ) -> Result<Option<Failure>, Failure> {
+        let (endpoint, began) =
+            (&held.keepers[&held.cut.shards[request.shard as usize].node], Instant::now());
+        let mut refusals = 0;
+        loop {
+            let error = match self.part(endpoint, request, Some(&held.cut), &|_| true, None, output).await {
+                Ok(_) => return Ok(None),
+                Err(ShardError::Here(failure)) => return Err(failure),
+                Err(ShardError::Node(error)) => CallError::of_read_at(endpoint, error),
+            };
+            match error.code() {
+                // A refusal has written nothing, and the node still has the cut.
+                Some("OVERLOADED") if began.elapsed() < PATIENCE => refusals += 1,
+                code if code == Some("COMPACTED") || error.is_temporary() => return Ok(Some(error.into())),
+                _ => return Err(error.into()),
+            }
+            sleep(pause(refusals)).await;
+        }
+    }
+
     /// Waits until the voters do not change, and learns their addresses.
     async fn voters(&mut self) -> Result<Voters, Failure> {
         let voters = Voters::settled(&over(&self.client, &self.endpoints)).await?;
@@ -270,7 +305,7 @@ impl ShardCopier {
         let needs_leader = voters.is_none() && !self.is_eventual;
         loop {
             let began = Instant::now();
-            let error = match self.part(&self.endpoints[0], request, &is_wanted, None, output).await {
+            let error = match self.part(&self.endpoints[0], request, None, &is_wanted, None, output).await {
                 Ok(Some(_)) => return Ok(()),
                 Ok(None) => lost("the node is not a voter"),
                 Err(ShardError::Here(failure)) => return Err(failure),
@@ -355,7 +390,7 @@ impl ShardCopier {
             let mark = output.mark();
             let is_wanted = |node: u64| voters.contains(node) && !read.contains(&node);
             let mut part = PaxosKeys { written: keys, added: BTreeSet::new(), sum: ShardEnd::default() };
-            let sent = self.part(endpoint, request, &is_wanted, Some(&mut part), output).await;
+            let sent = self.part(endpoint, request, None, &is_wanted, Some(&mut part), output).await;
             let mut added = part.added;
             match sent {
                 Ok(Some(node)) => {
@@ -401,6 +436,7 @@ impl ShardCopier {
         &self,
         endpoint: &Endpoint,
         request: ShardRequest<'_>,
+        cut: Option<&BackupCut>,
         is_wanted: &dyn Fn(u64) -> bool,
         mut paxos: Option<&mut PaxosKeys<'_>>,
         output: &mut Output<'_>,
@@ -410,7 +446,10 @@ impl ShardCopier {
             Bytes::copy_from_slice(known[..known.len().min(KNOWN_SEGMENTS_MAX)].as_flattened());
         let options = BackupOptions { format: self.format, is_eventual: self.is_eventual, known_segments };
         let keyspace = self.client.keyspace(request.keyspace);
-        let mut stream = SectionStream::of(keyspace.back_up_with(endpoint, request.shard, &options).await?);
+        let mut stream = SectionStream::of(match cut {
+            Some(cut) => keyspace.back_up_cut(endpoint, cut, request.shard, &options).await?,
+            None => keyspace.back_up_with(endpoint, request.shard, &options).await?,
+        });
         let (mut node, mut pending) = (None, request.pending.clone());
         while let Some(found) = stream.take().await? {
             // The sections that are written instead of the node's section.
@@ -419,6 +458,11 @@ impl ShardCopier {
                     let head: Shard = found.section.record()?;
                     if node.is_none() && !is_wanted(head.node) {
                         return Ok(None);
+                    }
+                    if head.sharding().is_some_and(|sharding| sharding != request.sharding) {
+                        let message =
+                            format!("keyspace {} got other shards during the backup", request.keyspace);
+                        return Err(ShardError::Here(Failure::error(message).next("take the backup again")));
                     }
                     node = Some(head.node);
                     None

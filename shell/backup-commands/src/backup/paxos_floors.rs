@@ -19,7 +19,7 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// Begins the restore of a Paxos keyspace, and waits for its floors. Returns a note if they have not risen in time.
 pub async fn raise(target: &Target, chosen: &KeyspaceRestore<'_>) -> Result<Option<String>, Failure> {
-    let KeyspaceRestore { content, details, name } = *chosen;
+    let KeyspaceRestore { content, details, name, .. } = *chosen;
     if content.contract.replication != Replication::Paxos {
         return Ok(None);
     }

@@ -23,8 +23,10 @@ use super::{
 /// A keyspace of a backup that is to be restored.
 #[derive(Clone, Copy)]
 pub struct KeyspaceRestore<'a> {
-    /// The keyspace's totals in the backup.
+    /// The keyspace's totals after the restore.
     pub content: &'a KeyspaceContent,
+    /// Its totals in the backup, which may have other shards.
+    pub saved: &'a KeyspaceContent,
     /// The keyspace's streams and groups in the backup.
     pub details: &'a KeyspaceDetails,
     /// The keyspace's name in the target cluster.
@@ -34,7 +36,7 @@ pub struct KeyspaceRestore<'a> {
 impl KeyspaceRestore<'_> {
     /// The keyspace's item in the list of contents.
     fn listed(&self) -> SavedKeyspace {
-        let KeyspaceRestore { content, details, name } = *self;
+        let KeyspaceRestore { content, details, name, .. } = *self;
         SavedKeyspace {
             name: name.to_owned(),
             contract: content.whole_contract().to_string(),
@@ -69,7 +71,15 @@ pub async fn prepare(
 ) -> Result<(Vec<String>, Interruption), Failure> {
     let keyspaces = wanted.iter().map(KeyspaceRestore::listed).collect();
     let contents = RestoreContents { keyspaces, section_kinds: cluster_kinds };
-    let accepted = Box::pin(plan::request(target, &contents, restrictions)).await?;
+    let mut accepted = Box::pin(plan::request(target, &contents, restrictions)).await;
+    for KeyspaceRestore { name, .. } in wanted {
+        if accepted.as_ref().is_err_and(|failure| failure.code.as_deref() == Some("CONFLICT"))
+            && target.cancel_killed_restore(name).await
+        {
+            accepted = Box::pin(plan::request(target, &contents, restrictions)).await;
+        }
+    }
+    let accepted = accepted?;
     let mut plans = Vec::new();
     for (&wanted, mut needs) in wanted.iter().zip(accepted.keyspaces) {
         if needs.replaces_streams {
@@ -96,6 +106,14 @@ pub async fn prepare(
     let mut prepared = Vec::new();
     let mut interruption = Interruption::listen()?;
     for plan in &plans {
+        if plan.gets_successor(target).await? {
+            changes.announce(&format!(
+                "keyspace {} is paused until its new shards have the backup",
+                plan.wanted.name
+            ));
+            changes.add(plan.needs.changes.clone());
+            continue;
+        }
         if plan.needs.exists && target.replaces() {
             changes.announce(&format!("deleting all keys of keyspace {}", plan.wanted.name));
         }
@@ -115,6 +133,25 @@ pub async fn prepare(
 }
 
 impl<'a> KeyspacePlan<'a> {
+    /// Pauses a keyspace with other shards than the backup's, and creates hidden shards for it. Unlike a deletion, this
+    /// works for a keyspace of the configuration, and the old data stays until the new data is whole. Returns false if the
+    /// cluster cannot do so, for example before its upgrade, or with a stopped shard.
+    async fn gets_successor(&self, target: &Target) -> Result<bool, Failure> {
+        let name = self.wanted.name;
+        if !matches!(self.needs.fixed_field.as_deref(), Some("shards" | "hash")) {
+            return Ok(false);
+        }
+        if !target.replaces() {
+            // The check for other data has begun a restore.
+            target.finish(name).await?;
+        }
+        match target.begin_successor(name, &self.needs.contract, true).await {
+            Ok(number) => target.freeze(name, number).await.map(|_| true),
+            Err(error) if error.maybe_applied => Err(error.into()),
+            Err(_) => Ok(false),
+        }
+    }
+
     /// Adds the deletions so far to a failure.
     fn stopped(&self, failure: Failure, prepared: &[&str], progress: &Progress) -> Failure {
         let name = self.wanted.name;

@@ -10,6 +10,7 @@ use cli_support::{
     progress::Progress,
     provisional::words::{command, counted},
 };
+use keyspace::reshard::{Census, Pass, RoutedSection, Router};
 use serde_json::json;
 use tokio::task::{JoinSet, yield_now};
 
@@ -21,7 +22,7 @@ use super::{
     input::Input,
     partial, paxos_floors,
     prepare::{KeyspaceRestore, prepare},
-    reshard::{Census, KeyspaceFilter, Moves, Pass, Resharding, RoutedSection, Router},
+    reshard::{KeyspaceFilter, NodeSurvey, Planner, Resharding, WantedShards, unsortable},
     restrictions::{RestoredAccess, Restrictions},
     target::Target,
     withheld::WithheldAmount,
@@ -41,11 +42,19 @@ struct SectionResult {
     skipped: Vec<String>,
 }
 
+/// The choices that decide which users a restore sends.
+#[derive(Clone, Copy, Default)]
+pub struct UserRules {
+    is_whole_cluster: bool,
+    is_renamed: bool,
+    keeps_users: bool,
+}
+
 /// The sections of a backup on their way into the cluster.
-struct Transfer<'a> {
+pub struct Transfer<'a> {
     target: &'a Target,
     chosen: &'a [KeyspaceRestore<'a>],
-    args: &'a Restore,
+    users: UserRules,
     under_way: JoinSet<Result<SectionResult, Failure>>,
     /// The window of the sections that are under way.
     window: Option<Window>,
@@ -61,6 +70,8 @@ struct Transfer<'a> {
     access: RestoredAccess,
     /// Whether the keyspaces have all their sections.
     is_ending: bool,
+    /// Whether the sections were sorted into other shards.
+    is_moved: bool,
 }
 
 /// Runs `quorate restore`.
@@ -75,15 +86,25 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
 
 async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(), Failure> {
     let started = Instant::now();
-    let mut census = Census::of(&args)?;
+    let wanted = WantedShards::of(&args)?;
+    let mut planner = wanted.map(Planner::new);
     let input = Input::open(&args.location, args.connection.named_keyspace(), json).await?;
     let mut verified = check::verify(&input, json, |found, contents| {
-        census.as_mut().map_or(Ok(()), |census| census.add(found, contents))
+        planner.as_mut().map_or(Ok(()), |planner| planner.add(found, contents))
     })
     .await?;
     let missing = verified.stopped_shards(args.connection.named_keyspace());
     partial::check_accepted(&input.name, &missing, args.partial)?;
-    let resharding = census.map_or(Ok(None), |census| census.finish(&mut verified))?;
+    if !args.accept_partial && !args.dry_run {
+        super::cut::check_whole(&input.name, &verified.contents, args.connection.named_keyspace())?;
+    }
+    let connect = || args.connection.client_within(args.connection.timeout().max(PATIENCE));
+    let survey = match wanted.filter(|_| !args.dry_run) {
+        Some(wanted) => NodeSurvey::of(&connect()?, wanted.name).await?,
+        None => None,
+    };
+    let moves_all = args.dry_run || survey.is_some();
+    let resharding = planner.map_or(Ok(None), |planner| planner.finish(&mut verified, moves_all))?;
     let resharding = resharding.as_ref();
     let chosen = choose(&verified, &args, resharding)?;
     if args.dry_run {
@@ -93,7 +114,16 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         }
         return Ok(());
     }
-    let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
+    if let (Some(survey), Some(_), [KeyspaceRestore { content, saved, .. }]) =
+        (&survey, resharding, &chosen[..])
+    {
+        // Only the copies of idempotency keys make the keyspace larger than an ordinary restore would.
+        if content.shards.len() > 1 && content.shards[0].once > 0 {
+            survey.check_space(content, saved)?;
+        }
+        changes.add(survey.later_writes(saved).filter(|_| args.replace && args.name.is_none()));
+    }
+    let client = connect()?;
     let only = args.connection.named_keyspace();
     let id = verified.contents.start.as_ref().map(|start| start.id.clone()).unwrap_or_default();
     let id = resharding.map(|plan| plan.restore_id(&id)).unwrap_or(id);
@@ -109,7 +139,10 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     let has_cluster_state = !verified.cluster_kinds.is_empty();
     let cluster_kinds = verified.cluster_kinds.iter().copied().filter(|_| only.is_none()).collect();
     let (mut notes, mut interruption) =
-        prepare(&target, &chosen, cluster_kinds, &restrictions, changes, json).await?;
+        match prepare(&target, &chosen, cluster_kinds, &restrictions, changes, json).await {
+            Ok(prepared) => prepared,
+            Err(failure) => return Err(target.abandon(failure).await),
+        };
     changes.add(resharding.iter().flat_map(|plan| plan.changes.clone()));
     notes.extend(input.notes.clone());
     if has_cluster_state && only.is_some() {
@@ -130,20 +163,12 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
             ));
         }
     }
-    let mut transfer = Transfer {
-        target: &target,
-        chosen: &chosen,
-        args: &args,
-        under_way: JoinSet::new(),
-        window: None,
-        keys: vec![0; chosen.len()],
-        skipped: Vec::new(),
-        withheld: Vec::new(),
-        notes,
-        changes,
-        access: RestoredAccess::Nothing,
-        is_ending: false,
+    let users = UserRules {
+        is_whole_cluster: only.is_none(),
+        is_renamed: args.name.is_some(),
+        keeps_users: args.keep_users,
     };
+    let mut transfer = Transfer { notes, ..Transfer::new(&target, &chosen, users, changes) };
     let moves = resharding.and_then(|plan| plan.moves.as_ref());
     let passes = moves.map_or(1, |moves| moves.passes().len() as u64);
     let progress =
@@ -170,7 +195,9 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
             ));
         }
     }
-    sent.map_err(|failure| transfer.stopped(failure))?;
+    if let Err(failure) = sent {
+        return Err(target.abandon(transfer.stopped(failure)).await);
+    }
     let Transfer { keys, skipped, withheld, mut notes, changes, .. } = transfer;
     let keys: u64 = keys.iter().sum();
     notes.extend(chosen.iter().flat_map(|chosen| provisional_notes(chosen, &withheld)));
@@ -214,6 +241,7 @@ fn choose<'a>(
     let wanted = all.iter().filter(|content| only.is_empty() || content.name == *only);
     let chosen = wanted.map(|content| KeyspaceRestore {
         content: resharding.map_or(content, |plan| &plan.content),
+        saved: content,
         details: &verified.details[&content.name],
         name: args.name.as_deref().unwrap_or(&content.name),
     });
@@ -251,7 +279,30 @@ fn provisional_notes(
     notes
 }
 
-impl Transfer<'_> {
+impl<'a> Transfer<'a> {
+    pub fn new(
+        target: &'a Target,
+        chosen: &'a [KeyspaceRestore<'a>],
+        users: UserRules,
+        changes: &'a mut Changes,
+    ) -> Transfer<'a> {
+        Transfer {
+            target,
+            chosen,
+            users,
+            under_way: JoinSet::new(),
+            window: None,
+            keys: vec![0; chosen.len()],
+            skipped: Vec::new(),
+            withheld: Vec::new(),
+            notes: Vec::new(),
+            changes,
+            access: RestoredAccess::Nothing,
+            is_ending: false,
+            is_moved: false,
+        }
+    }
+
     /// Restores the chosen keyspaces, and then the state of the whole cluster.
     async fn send(&mut self, input: &Input, progress: &Progress) -> Result<(), Failure> {
         let (mut reader, mut at) = (input.sections()?, None);
@@ -264,7 +315,7 @@ impl Transfer<'_> {
                 let place = self.chosen.iter().position(|chosen| chosen.content.name == head.keyspace);
                 at = place.map(|place| (place, head.shard));
             }
-            if kind.is_cluster() && self.args.connection.named_keyspace().is_none() {
+            if kind.is_cluster() && self.users.is_whole_cluster {
                 cluster_state.push((kind, found.bytes));
             } else if let Some((place, shard)) = at {
                 progress.add_bytes(found.bytes.len() as u64);
@@ -279,27 +330,35 @@ impl Transfer<'_> {
     }
 
     /// Restores the only chosen keyspace into other shards.
-    async fn send_moved(&mut self, input: &Input, moves: &Moves, progress: &Progress) -> Result<(), Failure> {
-        let KeyspaceRestore { content, details, name } = self.chosen[0];
-        self.send_routed(Moves::first_sections(content)).await?;
+    pub async fn send_moved(
+        &mut self,
+        input: &Input,
+        moves: &Census,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let KeyspaceRestore { content, details, name, .. } = self.chosen[0];
+        self.is_moved = true;
+        self.send_routed(moves.first_sections()).await?;
         for &pass in moves.passes() {
             let (mut reader, mut filter) = (input.sections()?, KeyspaceFilter::new(&content.name));
-            let mut router = Router::new(moves, pass, content.contract.sharding());
+            let mut router = Router::new(moves, pass);
             while let Some(found) = reader.take().await? {
                 // A pass can read for long without a request, and must still notice a signal.
                 yield_now().await;
-                let Some(source) = filter.source_of(&found)? else { continue };
+                if !filter.admits(&found) {
+                    continue;
+                }
                 progress.add_bytes(found.bytes.len() as u64);
-                if (pass, found.section.kind()) == (Pass::RowsAndPages, Kind::Reservations) {
+                if (pass, found.section.kind()) == (Pass::First, Kind::Reservations) {
                     let saved = found.section.records::<Reservation>().flatten();
                     let rests = saved.filter_map(|saved| details.draws.rest_of(&saved));
                     self.withheld.extend(rests.map(|rest| WithheldAmount::of(rest, name, true)));
                 }
-                self.send_routed(router.add(source, &found.section)?).await?;
+                self.send_routed(router.add(&found.section).map_err(unsortable)?).await?;
             }
             self.send_routed(router.finish()).await?;
         }
-        self.send_routed(moves.last_sections(content)).await?;
+        self.send_routed(moves.last_sections()).await?;
         self.finish_keyspaces().await
     }
 
@@ -335,10 +394,12 @@ impl Transfer<'_> {
             }));
             return Ok(());
         }
-        let same = kind.window().filter(|window| self.window == Some(*window));
+        // Moved idempotency records have one age, so their order is irrelevant.
+        let window = if self.is_moved && kind == Kind::Once { Some(Window::Rows) } else { kind.window() };
+        let same = window.filter(|window| self.window == Some(*window));
         self.settle(same.map_or(0, |window| window.sections_max() - 1)).await?;
-        self.window = kind.window();
-        if kind.window().is_some() {
+        self.window = window;
+        if window.is_some() {
             let keys = section.keys();
             let (target, name) = (self.target.clone(), name.to_owned());
             self.under_way.spawn(async move {
@@ -353,8 +414,8 @@ impl Transfer<'_> {
                 self.target.section(name, shard, section.encode().into()).await?;
             }
         } else if kind == Kind::Offsets {
-            let KeyspaceRestore { content, details, .. } = self.chosen[place];
-            let (sections, moves) = details.ends.clamp(section, content);
+            let KeyspaceRestore { saved, details, .. } = self.chosen[place];
+            let (sections, moves) = details.ends.clamp(section, saved);
             self.notes.extend(moves.iter().map(|moved| format!("keyspace {name}: {moved}")));
             for section in sections {
                 self.target.section(name, shard, section.encode().into()).await?;
@@ -362,8 +423,8 @@ impl Transfer<'_> {
         } else if kind != Kind::Users {
             let skipped = self.target.section(name, shard, bytes).await?;
             self.notes.extend(skipped.iter().map(|data| format!("keyspace {name}: not restored: {data}")));
-        } else if self.args.name.is_some() || self.args.keep_users {
-            let reason = if self.args.keep_users {
+        } else if self.users.is_renamed || self.users.keeps_users {
+            let reason = if self.users.keeps_users {
                 "--keep-users is given"
             } else {
                 "--as gives the keyspace another name"
@@ -380,7 +441,7 @@ impl Transfer<'_> {
     /// Sends the sections of the whole cluster. The users are last, since they may end the caller's credential.
     async fn send_cluster_state(&mut self, mut sections: Vec<(Kind, Bytes)>) -> Result<(), Failure> {
         sections.sort_by_key(|(kind, _)| *kind == Kind::Access);
-        sections.retain(|(kind, _)| *kind == Kind::LostWrites || !self.args.keep_users);
+        sections.retain(|(kind, _)| *kind == Kind::LostWrites || !self.users.keeps_users);
         for (kind, bytes) in sections {
             let earlier_changes = self.changes.lines().len();
             let Some(skipped) = self.target.cluster_section(kind, bytes, self.changes).await? else {
@@ -419,7 +480,9 @@ impl Transfer<'_> {
         let states = self.chosen.iter().zip(&self.keys).map(|(chosen, keys)| {
             let (name, all) =
                 (chosen.name, chosen.content.shards.iter().map(|shard| shard.keys).sum::<u64>());
-            if *keys < all {
+            if self.target.has_successor(name) {
+                format!("{name} is not restored")
+            } else if *keys < all {
                 format!("{name} has at least {keys} of {all} keys")
             } else {
                 format!("{name} has all keys")
@@ -436,8 +499,9 @@ impl Transfer<'_> {
         };
         // A stream of the backup that exists is replaced only at the end, and only with --replace.
         let replaces_streams =
-            self.args.replace && self.chosen.iter().any(|it| !it.details.streams.is_empty());
-        let step = if replaces_streams { "run the same command again" } else { step };
+            self.target.replaces() && self.chosen.iter().any(|it| !it.details.streams.is_empty());
+        let is_hidden = self.chosen.iter().any(|it| self.target.has_successor(it.name));
+        let step = if replaces_streams || is_hidden { "run the same command again" } else { step };
         Failure { message: format!("the restore stopped: {}; {done}", failure.message), ..failure }.next(step)
     }
 }

@@ -59,7 +59,9 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     let (contents, written) = written?;
     let (caveats, missing) = (Caveats::of(&contents, None), job.missing_shards());
     let (report, streams_omitted) = match &job.source {
-        Source::Cluster(source) if caveats.is_complete() => (Some(source.report().await), BTreeMap::new()),
+        Source::Cluster(source) if caveats.is_complete() => {
+            (Some(source.report(caveats.has_cuts()).await), BTreeMap::new())
+        }
         Source::Cluster(source) => (None, source.streams_omitted.clone()),
         Source::Stopped(_) => (None, BTreeMap::new()),
     };

@@ -1,5 +1,10 @@
 //! The requests of a restore.
 
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
 use backup::{End, KeyspaceContent, Kind, Section, Shard};
 use bytes::Bytes;
 use cli_support::{
@@ -9,7 +14,7 @@ use cli_support::{
 };
 use quorate::{
     Client, Condition, Response, WriteCall,
-    api::{backup::SectionRestored, keyspaces::Contract},
+    api::{backup::SectionRestored, keyspaces::Contract, reshard::FrozenShard},
 };
 use types::contract::Replication;
 
@@ -28,13 +33,15 @@ pub struct Target {
     /// The backup's id, in hexadecimal digits.
     id: String,
     replace: bool,
+    /// The number of the reshard of each keyspace whose sections go to hidden shards.
+    successors: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
 impl Target {
     /// A target for the backup with this id.
     pub fn new(client: Client, id: &[u8], replace: bool) -> Target {
         let id = id.iter().map(|byte| format!("{byte:02x}")).collect();
-        Target { writer: for_long_requests(&client), client, id, replace }
+        Target { writer: for_long_requests(&client), client, id, replace, successors: Arc::default() }
     }
 
     /// The client for other requests to the cluster.
@@ -111,6 +118,62 @@ impl Target {
             made = self.put_contract(name, contract).await;
         }
         Ok(made?)
+    }
+
+    /// Creates hidden shards, which get the keyspace's sections, and its name at the end. Returns the reshard's number.
+    pub async fn begin_successor(
+        &self,
+        name: &str,
+        contract: &Contract,
+        is_restore: bool,
+    ) -> Result<u64, CallError> {
+        let number =
+            send_for_refusal(|| self.writer.keyspace(name).begin_reshard(contract, is_restore)).await?.number;
+        self.successors().insert(name.to_owned(), number);
+        Ok(number)
+    }
+
+    /// Pauses a keyspace that has hidden shards.
+    pub async fn freeze(&self, name: &str, number: u64) -> Result<Vec<FrozenShard>, Failure> {
+        Ok(self.writer.keyspace(name).freeze_shards(number).send().await?.into_result().shards)
+    }
+
+    /// Whether a keyspace's sections go to hidden shards.
+    pub fn has_successor(&self, name: &str) -> bool {
+        self.successors().contains_key(name)
+    }
+
+    /// Deletes all hidden shards after a failure, so that no keyspace stays paused. Adds the outcome to the failure.
+    pub async fn abandon(&self, mut failure: Failure) -> Failure {
+        let successors = std::mem::take(&mut *self.successors());
+        for (name, number) in successors {
+            let state = match self.writer.keyspace(&name).cancel_reshard(Some(number)).send().await {
+                Ok(response) if response.cancelled => format!("keyspace {name} serves its old shards again"),
+                Ok(_) => format!(
+                    "this reshard has ended, and `quorate status` shows the shards of keyspace {name}"
+                ),
+                Err(_) => format!(
+                    "keyspace {name} may stay paused until you repeat the command, or run `quorate keyspace reshard {name} --cancel`"
+                ),
+            };
+            failure.message = format!("{}; {state}", failure.message);
+        }
+        failure
+    }
+
+    /// Deletes the hidden shards of a restore that was killed. Returns whether there were any.
+    pub async fn cancel_killed_restore(&self, name: &str) -> bool {
+        let keyspace = self.writer.keyspace(name);
+        let running =
+            keyspace.reshard_state().send().await.ok().and_then(|state| state.into_result().running);
+        match running.filter(|running| running.is_restore) {
+            Some(running) => keyspace.cancel_reshard(Some(running.number)).send().await.is_ok(),
+            None => false,
+        }
+    }
+
+    fn successors(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.successors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes an existing keyspace balanced, with this number of replicas.
@@ -215,9 +278,15 @@ impl Target {
                 Err(error) if error.is_temporary() && error.code().is_some() && waits < WAITS_MAX => {
                     waits += 1
                 }
-                ended => return Ok(ended.map(drop)?),
+                ended => break ended.map(drop)?,
             }
         }
+        let successor = self.successors().get(name).copied();
+        if let Some(number) = successor {
+            self.writer.keyspace(name).switch_shards(number).send().await?;
+            self.successors().remove(name);
+        }
+        Ok(())
     }
 
     async fn send(
@@ -227,7 +296,11 @@ impl Target {
         section: Bytes,
     ) -> Result<Response<SectionRestored>, CallError> {
         let call = self.writer.keyspace(name).restore(&self.id, shard, self.replace, section);
-        call.send().await
+        let successor = self.successors().get(name).copied();
+        match successor {
+            Some(number) => call.parameter("reshard", number.to_string()).send().await,
+            None => call.send().await,
+        }
     }
 }
 

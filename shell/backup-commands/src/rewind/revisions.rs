@@ -56,6 +56,18 @@ pub async fn resolve(
     let Some(at_ms) = args.to else {
         return Ok(args.to_revision.iter().enumerate().map(|(shard, to)| span(shard, *to)).collect());
     };
+    if shards > 1 && !args.accept_partial && crate::backup::is_crossed(keyspace).await.map_err(unreadable)? {
+        let risk =
+            "the keyspace has had transactions across shards, and a time can fall between the parts of one";
+        let step =
+            "use --to-revision with the position of a strong list, which is exact, or add --accept-partial";
+        if !args.dry_run {
+            return Err(Failure::usage(format!("{risk}; nothing was changed")).next(step));
+        }
+        if !json {
+            note(risk, Some(step));
+        }
+    }
     let mut found = Vec::new();
     for shard in 0..shards {
         found.push(keyspace.revision_at(at_ms, shard).send().await.map_err(unreadable)?.into_result());

@@ -24,6 +24,7 @@ use types::{
     versions,
 };
 
+pub use node::catalog::reshard::check_movable;
 pub use on_node::check_restore;
 
 /// Most names of streams or groups in a message.

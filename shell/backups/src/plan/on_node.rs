@@ -11,7 +11,7 @@ use quorate_api::{
     backup::{RestoreContents, RestorePlan},
 };
 use tokio::time::Instant;
-use types::{ErrorCode, Problem};
+use types::{ErrorCode, Problem, shard::split_successor};
 
 use super::{ClusterFacts, check_names, unchanged};
 use crate::{
@@ -43,9 +43,16 @@ pub fn check_restore<'a>(
             deadline,
         };
         let (mut facts, mut existing) = (facts_of(&cluster).await?, Vec::new());
+        let known = node.contracts();
         for saved in &contents.keyspaces {
             let target = Target { keyspace: saved.name.clone(), ..cluster.clone() };
             node.check(&[target.need()]).await.map_err(unchanged)?;
+            if known.keys().filter_map(|name| split_successor(name)).any(|(name, _)| name == saved.name) {
+                let next_step =
+                    format!("wait for its end, or run `quorate keyspace reshard {} --cancel`", saved.name);
+                let message = format!("a reshard of keyspace {} is running", saved.name);
+                return Err(unchanged(Problem::not_applied(ErrorCode::Conflict, message, next_step)));
+            }
             existing.extend(facts.contracts.get(&saved.name).map(|contract| (target, *contract)));
         }
         let lookups: Vec<_> =

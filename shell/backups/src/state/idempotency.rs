@@ -6,7 +6,7 @@ use types::Problem;
 
 use crate::{
     export::{Emit, ExportError, Records, ShardExport},
-    restore::{Target, all, invalid},
+    restore::{Target, all},
 };
 
 pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), ExportError> {
@@ -16,9 +16,7 @@ pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), Exp
         if export.format == 1 && once.is_of_streams() {
             return true;
         }
-        let restore::RestoredOnce { key, fingerprint, outcome, age_ms } = once;
-        let fingerprint = fingerprint.to_le_bytes().to_vec();
-        records.push(&IdempotencyRecord { key, fingerprint, outcome, age_ms })
+        records.push(&IdempotencyRecord::from(once))
     })?;
     records.finish()
 }
@@ -26,12 +24,7 @@ pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), Exp
 pub(crate) async fn restore(target: &Target<'_>, section: &Section) -> Result<u64, Problem> {
     let records: Vec<IdempotencyRecord> = all(section)?;
     let count = records.len();
-    let once = |IdempotencyRecord { key, fingerprint, outcome, age_ms }| {
-        let fingerprint = fingerprint.try_into().map(u128::from_le_bytes);
-        let fingerprint = fingerprint.map_err(|_| invalid("a fingerprint has another length".to_owned()))?;
-        Ok(restore::RestoredOnce { key, fingerprint, outcome, age_ms })
-    };
-    target
-        .restore_counted(count, Restore::Once(records.into_iter().map(once).collect::<Result<_, Problem>>()?))
-        .await
+    let records = records.into_iter().map(TryInto::try_into).collect::<Result<_, Problem>>()?;
+    let step = if target.has_reshards() { Restore::MergedOnce(records) } else { Restore::Once(records) };
+    target.restore_counted(count, step).await
 }

@@ -3,7 +3,7 @@
 use backup::{Kind, REVISIONS_SKIPPED, Row, Section, ShardEnd};
 use keyspace::{Restore, program, restore};
 use node::KeyspaceInfo;
-use types::{LeaseId, Problem, contract::Replication};
+use types::{Problem, contract::Replication};
 
 use super::{leaderless, paxos, redis};
 use crate::{
@@ -59,7 +59,7 @@ pub(crate) async fn restore(
     match info.contract.replication {
         Replication::Raft => {
             check_revisions(target, rows.iter().max_by_key(|row| row.mod_revision)).await?;
-            let rows = rows.into_iter().map(restored).collect();
+            let rows = rows.into_iter().map(Into::into).collect();
             target.restore(Restore::Rows(rows)).await?;
         }
         Replication::Paxos => paxos::restore(target, rows).await?,
@@ -84,14 +84,5 @@ pub(crate) async fn check_revisions(target: &Target<'_>, newest: Option<&Row>) -
 }
 
 pub(crate) fn row_of(key: Vec<u8>, row: storage::Row) -> Row {
-    let storage::Row { create_revision, mod_revision, version, lease, value } = row;
-    let lease = lease.map_or(0, |lease| lease.0);
-    Row { key, value, create_revision, mod_revision, version, lease, queued: false }
-}
-
-pub(crate) fn restored(row: Row) -> restore::RestoredRow {
-    let Row { key, value, create_revision, mod_revision, version, lease, queued } = row;
-    let lease = (lease > 0).then_some(LeaseId(lease));
-    let row = storage::Row { create_revision, mod_revision, version, lease, value };
-    restore::RestoredRow { key, row, queued }
+    restore::RestoredRow { key, row, queued: false }.into()
 }

@@ -14,7 +14,7 @@ use crate::{
 pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), ExportError> {
     let mut records = Records::new(Kind::Leases, emit);
     lease::leases(&export.view.rows, export.view.group, None, &mut |id, record| {
-        records.push(&Lease { id: id.0, ttl_ms: record.ttl_ms, until_ms: record.until_ms })
+        records.push(&Lease { id: id.0, ttl_ms: record.ttl_ms, until_ms: record.until_ms, guests: 0 })
     })?;
     redis::visit_leased(export, &mut |_, lease| records.push(&lease))?;
     records.finish()
@@ -32,6 +32,10 @@ pub(crate) fn export_times(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(
     loop {
         let (mut ids, mut times) = (Vec::<LeaseId>::new(), Vec::new());
         lease::leases(rows, group, after, &mut |id, record| {
+            // A guest has no time of its own.
+            if record.is_guest() {
+                return true;
+            }
             let left_ms =
                 record.ends_ms.zip(stamp).map(|(ends_ms, stamp)| ends_ms.saturating_sub(stamp.now_ms));
             ids.push(id);
@@ -52,15 +56,21 @@ pub(crate) fn export_times(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(
     }
 }
 
-pub(crate) async fn restore(target: &Target<'_>, section: &Section) -> Result<u64, Problem> {
+pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: &Section) -> Result<u64, Problem> {
     let leases: Vec<Lease> = all(section)?;
     leases.iter().try_for_each(Lease::check_id).map_err(inconsistent)?;
-    let lease = |lease: &Lease| restore::RestoredLease {
-        id: LeaseId(lease.id),
-        ttl_ms: lease.ttl_ms,
-        until_ms: lease.until_ms,
-    };
-    target.restore_counted(leases.len(), Restore::Leases(leases.iter().map(lease).collect())).await
+    let others = |lease: &Lease| (u64::MAX >> (u64::BITS - shards)) & !(1 << LeaseId(lease.id).shard(shards));
+    if leases.iter().any(|lease| lease.guests & !others(lease) != 0) {
+        return Err(inconsistent(
+            "a lease has a guest in its own shard, or in a shard that does not exist".to_owned(),
+        ));
+    }
+    let (step, guests) = Restore::of_leases(target.shard, &leases);
+    target.restore(step).await?;
+    if let Some(guests) = guests {
+        Target { node: &target.as_admin(), ..target.clone() }.command(guests).await?;
+    }
+    Ok(leases.len() as u64)
 }
 
 pub(crate) async fn restore_times(target: &Target<'_>, section: &Section) -> Result<u64, Problem> {

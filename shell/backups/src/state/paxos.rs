@@ -6,7 +6,7 @@ use keyspace::{Command, Expect, Restore};
 use node::KeyspaceInfo;
 use types::Problem;
 
-use super::keys::{restored, row_of};
+use super::keys::row_of;
 use crate::{
     export::{Authority, ExportError, ShardExport},
     majority::AT_ONCE,
@@ -37,7 +37,7 @@ pub(crate) fn visit(export: &ShardExport<'_>, visit: &mut dyn FnMut(Row) -> bool
 pub(crate) async fn restore(target: &Target<'_>, rows: Vec<Row>) -> Result<(), Problem> {
     let decide = |row: Row| {
         let mod_revision = row.mod_revision.saturating_add(REVISIONS_SKIPPED);
-        let row = restored(Row { create_revision: mod_revision, mod_revision, lease: 0, ..row });
+        let row = Row { create_revision: mod_revision, mod_revision, lease: 0, ..row }.into();
         target.restore(Restore::Rows(vec![row]))
     };
     stream::iter(rows).map(decide).buffer_unordered(KEYS_AT_ONCE).try_collect().await
@@ -58,6 +58,6 @@ pub(crate) async fn raise_floor(
     let mod_revision = end.revision.saturating_add(REVISIONS_SKIPPED);
     let (create_revision, version) = (mod_revision, 1);
     let row = Row { key: key.clone(), create_revision, mod_revision, version, ..Row::default() };
-    target.restore(Restore::Rows(vec![restored(row)])).await?;
+    target.restore(Restore::Rows(vec![row.into()])).await?;
     target.command(Command::Delete { key, expect: Expect::Anything }).await.map(drop)
 }

@@ -21,7 +21,7 @@ use types::{
     limits::{LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, LEASES_MAX},
 };
 
-use super::keys::{check_revisions, check_row, restored, row_of};
+use super::keys::{check_revisions, check_row, row_of};
 use crate::{
     export::{Emit, ExportError, Records, ShardExport},
     restore::{Target, all, misplaced},
@@ -80,7 +80,7 @@ pub(crate) async fn restore(
                 wall_ms: now_ms.saturating_add(remaining_ms),
             };
             let key = |key: RedisKey| restore::RestoredKey {
-                row: restored(key.row),
+                row: key.row.into(),
                 collection: key.collection,
                 expiry: key.remaining_ms.map(expiry),
             };
@@ -130,7 +130,7 @@ pub(crate) fn visit_leased(
             id += shards;
         }
         let ttl_ms = deadline.clock_ms.saturating_sub(clock_ms).clamp(LEASE_TTL_MS_MIN, i64::MAX as u64);
-        Ok(visit(Row { lease: id, ..row }, Lease { id, ttl_ms, until_ms: Some(deadline.wall_ms) }))
+        Ok(visit(Row { lease: id, ..row }, Lease { id, ttl_ms, until_ms: Some(deadline.wall_ms), guests: 0 }))
     })
 }
 

@@ -45,16 +45,18 @@ pub(crate) async fn restore(target: &Target<'_>, section: Section) -> Result<u64
     drop(section);
     let mut runs = Vec::new();
     for step in steps {
+        let keeps_id = matches!(step, RestoreStep::KeptStream(_)) && target.has_reshards();
         match step {
             RestoreStep::Blocks(run) => runs.push(run),
-            RestoreStep::Stream { mut stream, .. } => {
+            RestoreStep::Stream { mut stream, .. } | RestoreStep::KeptStream(mut stream) => {
                 // The ID decides the shards of the partitions, and shard 0 may have assigned a new ID.
                 if target.shard > 0 {
                     stream.id = restored_id(target, stream.id).await?;
                 }
                 let step = |replaces| RestoreStep::Stream { stream: stream.clone(), replaces };
+                let first = if keeps_id { RestoreStep::KeptStream(stream.clone()) } else { step(false) };
                 // Only the second command is checked against protections, and audited.
-                match apply(target, step(false)).await? {
+                match apply(target, first).await? {
                     Err(Refusal::Exists(_)) if target.replace => apply(target, step(true)).await??,
                     Err(Refusal::Exists(name)) => return Err(exists(target, &name)),
                     result => result?,

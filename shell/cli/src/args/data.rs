@@ -191,7 +191,8 @@ Examples:
   quorate list --json | jq -r '.items[].key'
 
 One key per line, in order of bytes; bytes that are not printable UTF-8 are escaped as \\xNN.
-Each page is a consistent snapshot, but a list of several pages is not.")]
+A strong list is one snapshot, also of several shards. --json prints its position, after which
+`quorate watch --after` continues.")]
 pub struct List {
     /// Only keys with this prefix
     #[arg(default_value = "", allow_negative_numbers = true)]
@@ -202,6 +203,9 @@ pub struct List {
     /// Also print the values
     #[arg(long)]
     pub values: bool,
+    /// Read at the position of an earlier list, which must not be compacted
+    #[arg(long, value_name = "POSITION", conflicts_with = "revision")]
+    pub at: Option<String>,
     /// Read at this revision, which must not be compacted [default: the newest]
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     pub revision: Option<u64>,

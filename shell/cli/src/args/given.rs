@@ -162,6 +162,7 @@ impl GivenOptions {
                     | KeyspaceCommand::Protect(args)
                     | KeyspaceCommand::Unprotect(args) => (&args.name, &args.connection),
                     KeyspaceCommand::Alter(args) => (&args.name, &args.connection),
+                    KeyspaceCommand::Reshard(args) => (&args.name, &args.connection),
                     KeyspaceCommand::Place(args) => (&args.name, &args.connection),
                     KeyspaceCommand::Delete(args) => (&args.name, &args.connection),
                 };

@@ -50,6 +50,8 @@ docs/concepts/contracts.md describes the effect of each change.")]
     Alter(Alter),
     /// Make a keyspace balanced, or change the number of its replicas.
     Place(PlaceKeyspace),
+    /// Change the number of shards, with a pause. The name and all data stay.
+    Reshard(backup_commands::args::Reshard),
     /// Delete a keyspace with all its data.
     #[command(after_help = "\
 Examples:

@@ -57,7 +57,7 @@ pub struct Grant {
     /// Id of the lease, in hexadecimal [default: chosen by the store]
     #[arg(long, value_name = "LEASE")]
     pub id: Option<LeaseId>,
-    /// In a keyspace with several shards: a key, or a tag as in {order-17}, whose shard the lease belongs to
+    /// In a keyspace with several shards: a key, or a tag as in {order-17}, in whose shard the lease is cheapest
     #[arg(long, value_name = "KEY", default_value = "")]
     pub beside: String,
     /// Connection to the cluster.

@@ -13,13 +13,13 @@ use super::{Connection, WriteOptions, idempotency_key};
 Examples:
   quorate watch greeting                       every change of one key from now on
   quorate watch --prefix users/ --prev         of all keys of a prefix, with the values before
-  quorate watch --prefix '' --from-revision 1  the whole history, then new changes
+  quorate watch --prefix users/ --after 17,4,9 all changes after a list with this position
   quorate watch --prefix '' --json | jq -c .events
 
-The command prints each change once, in the order of revisions. When a node fails, it continues on
-another node without a gap. It ends with COMPACTED (exit code 1) if the next revisions were removed:
-then read the keys again, and watch from the revision after the read's. --json prints one object per
-revision.")]
+The command prints each change once, and those of one shard in the order of their revisions. When a node
+fails, it continues on another node without a gap. It ends with COMPACTED (exit code 1) if the next
+revisions were removed: then run `quorate list --json` again, and watch after its position. --json prints
+one object per revision, with the position after it.")]
 pub struct Watch {
     /// The key to watch
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix", allow_negative_numbers = true)]
@@ -30,13 +30,16 @@ pub struct Watch {
     /// Watch all keys with this prefix; '' means all keys
     #[arg(long, value_name = "PREFIX")]
     pub prefix: Option<OsString>,
-    /// Begin at this revision, which may be far in the past [default: after everything that is applied now]
+    /// Begin after the position of a list or of a change [default: now]
+    #[arg(long, value_name = "POSITION", conflicts_with = "from_revision")]
+    pub after: Option<String>,
+    /// Begin at this revision of a single shard, which may be far in the past
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     pub from_revision: Option<u64>,
     /// Also print the version before each change
     #[arg(long)]
     pub prev: bool,
-    /// The shard to watch; required for a prefix in a keyspace with several shards
+    /// Watch only this shard
     #[arg(long, value_name = "N")]
     pub shard: Option<u32>,
     /// Stop after this many revisions with changes
@@ -67,13 +70,17 @@ impl Watch {
 #[command(after_help = "\
 Examples:
   quorate compact --revision 1000
+  quorate compact --position 17,4,9            all shards, up to the position of a list
 
 Removes the history up to the revision, which then can be neither watched nor read. The newest version
 of every key is kept. Old history is also removed automatically (history_ttl_s of the contract).")]
 pub struct Compact {
     /// The newest revision that can no longer be watched afterwards
-    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
-    pub revision: u64,
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..), required_unless_present = "position")]
+    pub revision: Option<u64>,
+    /// Compact every shard up to the position of a list
+    #[arg(long, value_name = "POSITION", conflicts_with_all = ["revision", "shard"])]
+    pub position: Option<String>,
     /// The shard of the revision, in a keyspace with several shards
     #[arg(long, value_name = "N")]
     pub shard: Option<u32>,

@@ -19,3 +19,4 @@ mod spellings;
 mod spread_backups;
 mod streams;
 mod surroundings;
+mod test_server;

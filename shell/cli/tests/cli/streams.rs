@@ -133,7 +133,7 @@ async fn backups(cluster: &Cluster) {
 async fn spread(cluster: &Cluster) {
     cluster.run(0, "keyspace create wide --shards 3").await;
     let run = async |code, line: &str| cluster.run(code, &format!("stream {line} --keyspace wide")).await;
-    assert!(run(1, "create paid --delivery exactly_once").await.contains("spread = false"));
+    run(0, "create billed --delivery exactly_once").await;
     run(0, "create paid --delivery exactly_once --spread false").await;
     run(0, "create clicks --partitions 4").await;
     assert!(run(0, "create clicks --partitions 4").await.contains("already exists"));

@@ -49,6 +49,8 @@ struct Proof {
 struct Slot<V> {
     /// Revision after which the watch delivers all changes of this key.
     since: u64,
+    /// With several shards: the time from which it does.
+    tracked_at: Duration,
     /// `None` until the value is known.
     known: Option<CachedValue<V>>,
     bytes: usize,
@@ -113,8 +115,14 @@ impl<V: Clone> Watched<V> {
 
     /// Records the start of a strong read of the key. From now on changes from the watch apply to it too.
     pub fn on_read(&mut self, key: &[u8]) {
+        self.track(Duration::ZERO, key);
+    }
+
+    /// Like [`on_read`](Self::on_read), with the time that [`store`](Self::store) compares.
+    pub(crate) fn track(&mut self, tracked_at: Duration, key: &[u8]) {
         if !self.slots.contains_key(key) {
-            let slot = Slot { since: self.delivered, known: None, bytes: key.len(), used: self.uses };
+            let slot =
+                Slot { since: self.delivered, tracked_at, known: None, bytes: key.len(), used: self.uses };
             self.bytes += slot.bytes;
             self.by_use.insert(slot.used, key.to_vec());
             self.slots.insert(key.to_vec(), slot);
@@ -125,20 +133,30 @@ impl<V: Clone> Watched<V> {
 
     /// Records the result of the read that began at `began`: the value at this revision, with its size in bytes.
     pub fn on_answer(&mut self, began: Duration, key: &[u8], revision: u64, value: V, bytes: usize) {
-        if let Some(slot) = self.slots.get_mut(key) {
-            // The result is stored only if it is at least as new as the start of tracking and as the cached value. An
-            // older result may miss a change that the watch delivered before it tracked this key.
-            let is_newest = slot.known.as_ref().is_none_or(|known| revision >= known.revision);
-            if revision >= slot.since && is_newest {
-                slot.known = Some(CachedValue { value, revision, began: Some(began) });
-                self.resize(key, bytes);
-            }
-        }
+        self.store(began, key, revision, value, bytes);
         self.proofs.push_back(Proof { began, revision });
         self.prove();
         if self.proofs.len() > PROOFS_MAX {
             self.proofs.pop_back();
         }
+    }
+
+    /// Like [`on_answer`](Self::on_answer), but the revision proves nothing about other keys, whose shards may differ.
+    pub(crate) fn store(&mut self, began: Duration, key: &[u8], revision: u64, value: V, bytes: usize) {
+        if let Some(slot) = self.slots.get_mut(key) {
+            // The result is stored only if it is at least as new as the start of tracking and as the cached value. An
+            // older result may miss a change that the watch delivered before it tracked this key.
+            let is_newest = slot.known.as_ref().is_none_or(|known| revision >= known.revision);
+            if revision >= slot.since && began >= slot.tracked_at && is_newest {
+                slot.known = Some(CachedValue { value, revision, began: Some(began) });
+                self.resize(key, bytes);
+            }
+        }
+    }
+
+    /// Records that the watch of several shards has delivered every write from before this time.
+    pub(crate) fn on_proven(&mut self, as_of: Option<Duration>) {
+        self.proven = self.proven.max(as_of);
     }
 
     /// Records a change from the watch: the key has this value from this revision on. After all changes of a

@@ -61,7 +61,7 @@ impl Group {
 
     /// Applies `effects` and commits a whole batch in one transaction, so that the records take effect exactly once.
     /// If the group's offset has moved since the poll, nothing changes, and `succeeded` is false. A transaction
-    /// has at most 128 operations, so [limit](PollRequest::max) the batch.
+    /// has at most 1,024 operations, which leaves ten for each record of a [default](PollRequest::max) batch.
     pub fn transact(
         &self,
         batch: &Batch,

@@ -77,8 +77,7 @@ impl Stream {
     }
 
     /// Appends all records or none, once and in this order. The limits are
-    /// [`APPEND_RECORDS_MAX`](super::APPEND_RECORDS_MAX) and the contract's `batch_bytes_max`. In a spread stream,
-    /// all records must be for one shard, as those with the same key or partition are.
+    /// [`APPEND_RECORDS_MAX`](super::APPEND_RECORDS_MAX) and the contract's `batch_bytes_max`.
     pub fn append_all(&self, records: impl IntoIterator<Item = NewRecord>) -> WriteCall<AppendedAll> {
         self.post_records(records, answers::json)
     }

@@ -43,6 +43,7 @@ pub struct EventParser {
     /// Position from which to search for the end of the next event.
     looked: usize,
     degraded: Option<Degraded>,
+    last_id: Option<String>,
 }
 
 impl EventParser {
@@ -55,6 +56,9 @@ impl EventParser {
     /// The next complete event.
     pub fn next_event(&mut self) -> Option<Event> {
         let block = self.next_block()?;
+        if let Some(id) = block.field("id") {
+            self.last_id = Some(id.to_owned());
+        }
         match block.field("event") {
             Some("degraded") => {
                 self.degraded = block.field("data").and_then(|data| serde_json::from_str(data).ok())
@@ -63,6 +67,11 @@ impl EventParser {
             _ => {}
         }
         Some(event(&block))
+    }
+
+    /// The last ID of an event, which is the watch's position.
+    pub fn position(&self) -> Option<&str> {
+        self.last_id.as_deref()
     }
 
     /// Set between the events `degraded` and `restored`, while the node receives no changes.

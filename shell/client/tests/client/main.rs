@@ -8,6 +8,7 @@ mod call;
 mod cluster;
 mod discovery;
 mod explicit;
+mod functions;
 #[path = "../../../server/tests/server/joining/mod.rs"]
 mod joining;
 mod nodes;

@@ -2,7 +2,10 @@
 
 use access::{Action, Need};
 use keyspace::{Command, LeaseQuery, LockWait, Query, Restore, provisional::ProvisionalCommand};
-use node::{CatalogOp, Op, PlacerOp, RedisOp, Request, ScriptOp, TopologyOp, UpgradeOp, lost_writes::LostOp};
+use node::{
+    CatalogOp, Op, PlacerOp, RedisOp, Request, ScriptOp, TopologyOp, UpgradeOp, catalog::ReshardOp,
+    lost_writes::LostOp,
+};
 use stream::Change;
 use types::{
     Contract,
@@ -46,6 +49,7 @@ pub(super) fn is_write(op: &Op) -> bool {
         | Op::Copies(_)
         | Op::Replica(_)
         | Op::Provisional(_)
+        | Op::Backup(_)
         | Op::Fetch(_) => false,
     }
 }
@@ -98,6 +102,14 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
             // Shards can leave a node whose disk is full.
             return Some((action, true));
         }
+        Op::Catalog(CatalogOp::Reshard(op)) => match op {
+            ReshardOp::Show => return None,
+            ReshardOp::Begin(_) => "begin reshard",
+            ReshardOp::Freeze { .. } => "pause keyspace",
+            // Each of these removes one set of shards.
+            ReshardOp::Switch { .. } => return Some(("switch shards", true)),
+            ReshardOp::Cancel { .. } => return Some(("cancel reshard", true)),
+        },
         Op::Lost(LostOp::Restore { .. }) => "restore lost writes",
         Op::Lost(LostOp::Acknowledge { .. }) => "acknowledge lost writes",
         Op::Script(ScriptOp::Flush) => return Some(("flush scripts", true)),
@@ -112,6 +124,7 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
         | Op::Provisional(_)
         | Op::Redis(_)
         | Op::Script(ScriptOp::Store(_) | ScriptOp::Read(_))
+        | Op::Backup(_)
         | Op::Fetch(_) => return None,
     };
     Some((action, false))
@@ -148,6 +161,7 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
         | Command::Operate { .. }
         | Command::Txn(_)
         | Command::Reclaim { .. }
+        | Command::Step { .. }
         | Command::Program(_)
         | Command::ReclaimPages { .. }
         | Command::Lease(_)
@@ -245,9 +259,12 @@ pub(super) fn strictness(request: &Request, contract: Option<Contract>) -> Stric
     let is_strict = administrative_action(&request.op).is_some()
         || match &request.op {
             Op::Catalog(_) | Op::Lost(_) | Op::Script(_) => read.is_none_or(|read| read == Read::Strong),
-            Op::Superseded { .. } | Op::Copies(_) | Op::Replica(_) | Op::Provisional(_) | Op::Fetch(_) => {
-                false
-            }
+            Op::Superseded { .. }
+            | Op::Copies(_)
+            | Op::Backup(_)
+            | Op::Replica(_)
+            | Op::Provisional(_)
+            | Op::Fetch(_) => false,
             op @ (Op::Command(_)
             | Op::Once(..)
             | Op::Query(_)

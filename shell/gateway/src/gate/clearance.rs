@@ -53,6 +53,7 @@ impl Pass {
         }
         let is_special = matches!(op, Op::Catalog(_))
             || request.keyspace == SYSTEM_KEYSPACE
+            || op.step().is_some()
             || calls::waits(op)
             || calls::administrative_action(op).is_some()
             || guards::removal(op).is_some();

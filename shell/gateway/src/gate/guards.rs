@@ -2,7 +2,7 @@
 
 use access::{Action, Need, Protected, Record};
 use keyspace::{Command, KeyRange, Keys, Query, Txn, TxnOp};
-use node::{CatalogOp, Op, Request};
+use node::{CatalogOp, Op, Request, catalog::ReshardOp};
 use stream::{Change, Cleanup, Contract};
 use types::{AUDIT_STREAM, ErrorCode, Problem, SYSTEM_KEYSPACE};
 
@@ -30,6 +30,14 @@ pub(super) fn screen(request: &Request) -> Result<Option<Need<'static>>, Problem
                     "use `quorate user` and `quorate role` for users and roles",
                 )),
             };
+        }
+        op if op.step().is_some() => {
+            let message = "only nodes send the steps of a transaction";
+            return Err(Problem::not_applied(
+                ErrorCode::PermissionDenied,
+                message,
+                "send the whole transaction",
+            ));
         }
         _ if request.keyspace != SYSTEM_KEYSPACE => return Ok(None),
         Op::Catalog(CatalogOp::Show) | Op::Query(Query::Stream(stream::Query::Version)) => true,
@@ -94,7 +102,11 @@ pub(super) enum Removal<'a> {
 
 /// The removal by an operation. A changed retention does not count, since it depends on the current contract.
 pub(super) fn removal(op: &Op) -> Option<Removal<'_>> {
-    if let Op::Catalog(CatalogOp::Delete { .. }) = op {
+    // A switch erases the old shards, and the client decides what the new shards have.
+    if let Op::Catalog(
+        CatalogOp::Delete { .. } | CatalogOp::Reshard(ReshardOp::Begin(_) | ReshardOp::Switch { .. }),
+    ) = op
+    {
         return Some(Removal::Keyspace);
     }
     match command_of(op)? {

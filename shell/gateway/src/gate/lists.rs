@@ -15,7 +15,7 @@ use node::{
 };
 use stream::Answer;
 use tokio::time::Instant;
-use types::{LeaseId, Problem, SYSTEM_KEYSPACE};
+use types::{LeaseId, Problem, SYSTEM_KEYSPACE, shard::split_successor};
 
 use super::{Pass, sees};
 
@@ -49,7 +49,9 @@ impl Pass {
         deadline: Instant,
     ) -> Result<Reply, Problem> {
         if let ReplyBody::Catalog(CatalogAnswer::Listed(keyspaces)) = &mut reply.body {
-            keyspaces.retain(|keyspace| keyspace.name != SYSTEM_KEYSPACE);
+            keyspaces.retain(|keyspace| {
+                keyspace.name != SYSTEM_KEYSPACE && split_successor(&keyspace.name).is_none()
+            });
         }
         if self.under.is_some() {
             return Ok(reply);

@@ -9,8 +9,8 @@ use keyspace::{
     provisional::ProvisionalCommand, rewind::RewindQuery,
 };
 use node::{
-    Acquire, CatalogOp, ContractChange, LockLease, Op, Options, Request, TopologyOp, degrade::Lookup,
-    lost_writes::LostOp,
+    Acquire, CatalogOp, ContractChange, LockLease, Op, Options, Request, TopologyOp, catalog::ReshardOp,
+    cuts::BackupOp, degrade::Lookup, lost_writes::LostOp,
 };
 use types::{Contract, LeaseId};
 use values::Operation;
@@ -110,6 +110,11 @@ pub(super) fn visit<'a>(request: &'a Request, contract: Option<Contract>, each: 
         reconcile: _,
         refuses_records: _,
         allows_partial: _,
+        may_cross: _,
+        key_names_lock: _,
+        gives_way: _,
+        pause: _,
+        cut: _,
         span: _,
     } = options;
     let mut walk = Walk { keyspace, contract, each };
@@ -227,7 +232,8 @@ impl<'a> Walk<'a, '_> {
                     LockLease::Ttl(_) => {}
                 }
             }
-            Op::Superseded { .. } | Op::Replica(_) => self.whole(Need::Copy),
+            Op::Backup(BackupOp::IsCrossed) => self.whole(Need::Visible),
+            Op::Superseded { .. } | Op::Replica(_) | Op::Backup(_) => self.whole(Need::Copy),
             Op::Each(ops) => {
                 ops.iter().for_each(|op| self.op(op));
                 self.whole(Need::Visible);
@@ -256,6 +262,7 @@ impl<'a> Walk<'a, '_> {
             Command::Program(_)
             | Command::ReclaimPages { .. }
             | Command::Reclaim { .. }
+            | Command::Step { .. }
             | Command::Restore { .. } => self.whole(Need::Admin),
             Command::Lease(command) => self.lease_command(command),
             // The result reveals whether a key has its earlier value.
@@ -293,7 +300,7 @@ impl<'a> Walk<'a, '_> {
                 self.change(Span::One(Cow::Borrowed(key)), *prev);
                 match lease {
                     PutLease::Given(lease) => self.lease(*lease),
-                    PutLease::Keep => {}
+                    PutLease::Keep | PutLease::Ttl(_) => {}
                 }
             }
             TxnOp::Increment { key, by: _ } => self.change(Span::One(Cow::Borrowed(key)), true),
@@ -311,7 +318,7 @@ impl<'a> Walk<'a, '_> {
                 self.whole(Need::Leases);
                 self.lease(Some(*id));
             }
-            LeaseCommand::Expire { .. } => self.whole(Need::Admin),
+            LeaseCommand::Expire { .. } | LeaseCommand::Guest(_) => self.whole(Need::Admin),
             LeaseCommand::Enter { name, lease, value: _, leaves_gap: _ } => {
                 self.lock(Action::Write, name);
                 self.lease(Some(*lease));
@@ -347,6 +354,7 @@ impl<'a> Walk<'a, '_> {
             ) => {
                 self.whole(Need::Leases);
             }
+            Query::Lease(LeaseQuery::ShowGuest { .. } | LeaseQuery::Find { .. }) => self.whole(Need::Admin),
             Query::Lease(LeaseQuery::Lock { name, wait: _ }) => self.lock(Action::Read, name),
             Query::Stream(query) => self.stream_query(query),
             Query::Rewind(RewindQuery::Time { .. }) => self.whole(Need::Visible),
@@ -374,6 +382,12 @@ impl<'a> Walk<'a, '_> {
                 self.need(Need::Cluster(Action::Operate));
             }
             CatalogOp::Alter { to, version: _ } => self.alter(to),
+            CatalogOp::Reshard(ReshardOp::Show) => self.whole(Need::Admin),
+            CatalogOp::Reshard(ReshardOp::Cancel { .. }) => self.need(Need::Cluster(Action::Operate)),
+            CatalogOp::Reshard(_) => {
+                self.need(Need::Cluster(Action::Operate));
+                self.whole(Need::Admin);
+            }
             CatalogOp::Show => self.whole(Need::Visible),
             CatalogOp::List => self.need(Need::Known),
             // The guards refuse every other fact, also to `root`.

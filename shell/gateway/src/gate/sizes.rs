@@ -5,7 +5,7 @@ use keyspace::{
     Command, Item, LeaseAnswer, LeaseCommand, Outcome, PutValue, Query, QueryAnswer, Restore, Target, Txn,
     TxnOp, TxnOutcome, TxnResult,
 };
-use node::{Op, RedisAnswer, RedisOp, ReplyBody, ScriptOp};
+use node::{Op, RedisAnswer, RedisOp, ReplyBody, ScriptOp, cuts::CutReply};
 use storage::Row;
 use values::codec::{encode_operations, encode_shown};
 
@@ -64,7 +64,8 @@ fn of_txn(txn: &Txn) -> usize {
 pub(super) fn of_reply(body: &ReplyBody) -> usize {
     match body {
         ReplyBody::Answer(QueryAnswer::Get { row, .. }) => of_row(row.as_ref()),
-        ReplyBody::Answer(QueryAnswer::Range { items, .. }) => of_items(items),
+        ReplyBody::Answer(QueryAnswer::Range { items, .. })
+        | ReplyBody::Cut(CutReply::Page { items, .. }) => of_items(items),
         ReplyBody::Answer(QueryAnswer::Value { row: Some(row), .. }) => encode_shown(&row.shown).len(),
         ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock { holder: Some(holder), .. })) => {
             holder.value.len()

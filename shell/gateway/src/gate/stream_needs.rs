@@ -51,6 +51,11 @@ impl<'a> Walk<'a, '_> {
             | Change::Copy { .. }
             | Change::Copied { .. }
             | Change::NoteStarts { .. }
+            | Change::NoteEnds { .. }
+            | Change::Recall { .. }
+            | Change::Enlist { .. }
+            | Change::Admit(_)
+            | Change::Mark(_)
             | Change::Restore { .. } => self.whole(Need::Admin),
             Change::Create { stream, contract } => self.set_contract(Action::Create, stream, contract),
             // A whole contract has both the partitions and the settings.
@@ -102,6 +107,7 @@ impl<'a> Walk<'a, '_> {
         for step in then.iter().chain(otherwise) {
             match step {
                 TxnStep::Append { stream, record: _ } => self.produce(stream),
+                TxnStep::Routed(_) => self.whole(Need::Admin),
                 TxnStep::CommitOffset { group, at, next: _ }
                 | TxnStep::CommitPolled { group, at, next: _, stream_id: _ } => {
                     self.consume(group, &at.stream)
@@ -133,6 +139,8 @@ impl<'a> Walk<'a, '_> {
             | Query::Names { .. }
             | Query::Backlogs { .. }
             | Query::OfferWithin { .. }
+            | Query::Admitted { .. }
+            | Query::Stranded
             | Query::Copies { .. } => self.whole(Need::Admin),
             // The query has the IDs of streams, not their names.
             Query::Producers { .. } => self.need(Need::all(Action::Read, self.keyspace, Kind::Streams)),

@@ -32,6 +32,15 @@ pub struct PermittedWatch {
     needs: Vec<Need<'static>>,
 }
 
+impl PermittedWatch {
+    /// One of several watches of the same keys, which share the buffer. A permission covers all shards and revisions.
+    pub fn part(&self, shard: Option<u32>, from: Option<u64>, parts: usize) -> PermittedWatch {
+        let buffer_bytes = self.request.buffer_bytes.div_ceil(parts as u64);
+        let request = WatchRequest { shard, from, buffer_bytes, ..self.request.clone() };
+        PermittedWatch { pass: self.pass.clone(), request, needs: self.needs.clone() }
+    }
+}
+
 impl Pass {
     /// Checks a watch. It reads this node's replica, so it needs no young proof.
     pub(crate) fn permit_watch(

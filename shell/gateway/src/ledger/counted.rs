@@ -1,7 +1,7 @@
 //! A read as the ledger sees it.
 
 use keyspace::{Query, QueryAnswer};
-use node::{Op, ReplyBody, Request};
+use node::{Op, ReplyBody, Request, cuts::CutReply};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use super::{Read, Row};
@@ -37,7 +37,8 @@ impl CountedRead {
                 let revision = row.as_ref().map(|row| row.mod_revision).filter(|revision| *revision > 0);
                 (revision.unwrap_or_else(|| xxh3_64(value)), Some(value))
             }
-            ReplyBody::Answer(QueryAnswer::Range { items, .. }) => {
+            ReplyBody::Answer(QueryAnswer::Range { items, .. })
+            | ReplyBody::Cut(CutReply::Page { items, .. }) => {
                 let mut answer = Xxh3::new();
                 items.iter().for_each(|item| answer.update(&item.row.mod_revision.to_le_bytes()));
                 (answer.digest(), None)

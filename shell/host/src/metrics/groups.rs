@@ -10,7 +10,7 @@ use prometheus_client::{
 };
 use types::{GroupId, Role};
 
-use super::{leaderless::LeaderlessMetrics, redis::RedisMetrics};
+use super::{leaderless::LeaderlessMetrics, redis::RedisMetrics, transactions::TransactionMetrics};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct Group {
@@ -70,6 +70,7 @@ pub(crate) struct GroupMetrics {
     lost_writes: Gauge,
     leaderless: LeaderlessMetrics,
     redis: RedisMetrics,
+    transactions: TransactionMetrics,
     peer_suspected: Family<Peer, Gauge>,
     peer_phi: Family<Peer, Gauge<f64, AtomicU64>>,
     peer_clock_ahead_ms: Family<Peer, Gauge>,
@@ -79,8 +80,12 @@ pub(crate) struct GroupMetrics {
 impl GroupMetrics {
     pub(crate) fn register(registry: &mut Registry) -> GroupMetrics {
         let leaderless = LeaderlessMetrics::register(registry);
-        let metrics =
-            GroupMetrics { leaderless, redis: RedisMetrics::register(registry), ..GroupMetrics::default() };
+        let metrics = GroupMetrics {
+            leaderless,
+            redis: RedisMetrics::register(registry),
+            transactions: TransactionMetrics::register(registry),
+            ..GroupMetrics::default()
+        };
         registry.register("raft_role", "1 for the role that this node has", metrics.role.clone());
         let per_group = [
             ("raft_has_leader", "Whether this node knows a leader", &metrics.has_leader),
@@ -180,6 +185,7 @@ impl GroupMetrics {
         }
         self.leaderless.update(status, &self.keys, &self.bytes);
         self.redis.update(status);
+        self.transactions.update(status);
         for of in &status.groups {
             let group = Group { group: of.group.0, keyspace: of.keyspace.clone() };
             for role in [Role::Leader, Role::Follower, Role::Candidate] {

@@ -14,7 +14,9 @@ use std::{
 };
 
 use node::{
-    ComparisonResult, Input, NodeStatus, Reply, Request, WatchRequest, api::Journey, backup::ViewOutcome,
+    ComparisonResult, Input, NodeStatus, Reply, Request, WatchRequest,
+    api::Journey,
+    backup::{ShardView, ViewOutcome},
     key_sizes::SizeScan,
 };
 use prost::Message;
@@ -62,6 +64,13 @@ pub(crate) enum NodeMessage {
     Shrink(oneshot::Sender<ShrinkResult>),
     /// Requests a shard in a checkpoint that includes a session's state and the entry at `index`.
     View { keyspace: String, shard: u32, session: SessionToken, index: Option<u64>, reply: ViewReply },
+    /// Requests a shard as of the fork with this cut and index.
+    Fork {
+        keyspace: String,
+        shard: u32,
+        fork: (u64, u64),
+        reply: oneshot::Sender<Result<ShardView, Problem>>,
+    },
     /// Requests one step of a scan for the largest keys.
     ScanSizes { keyspace: String, scan: Box<SizeScan>, reply: ScanReply },
     /// Requests the transfer of this node's leadership of a keyspace to a member.

@@ -9,7 +9,9 @@ use std::{
 };
 
 use node::{
-    Input, NodeStatus, ReadProof, Reply, Request, backup::ViewOutcome, key_sizes::SizeScan,
+    Input, NodeStatus, ReadProof, Reply, Request,
+    backup::{ShardView, ViewOutcome},
+    key_sizes::SizeScan,
     shared_keep_alives,
 };
 use storage::ShrinkResult;
@@ -307,6 +309,18 @@ impl NodeLink {
     ) -> Result<ViewOutcome, Problem> {
         let (reply, answer) = oneshot::channel();
         self.push(NodeMessage::View { keyspace, shard, session, index, reply })?;
+        own_answer(answer, STATUS_TIMEOUT).await?
+    }
+
+    /// A shard as of the fork with this cut and index: see [`node::Node::forked_shard`].
+    pub async fn forked_shard(
+        &self,
+        keyspace: String,
+        shard: u32,
+        fork: (u64, u64),
+    ) -> Result<ShardView, Problem> {
+        let (reply, answer) = oneshot::channel();
+        self.push(NodeMessage::Fork { keyspace, shard, fork, reply })?;
         own_answer(answer, STATUS_TIMEOUT).await?
     }
 

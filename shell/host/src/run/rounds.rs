@@ -50,6 +50,8 @@ pub(crate) struct Catalog {
     pub(crate) contracts: BTreeMap<String, Contract>,
     /// The cluster's version: formats up to it may be written.
     pub(crate) cluster_version: u32,
+    /// See [`Node::origins`].
+    pub(crate) origins: BTreeMap<types::GroupId, types::GroupId>,
 }
 
 /// Shards, by keyspace, that have had no leader for so long that clients should stop waiting for events.
@@ -284,6 +286,10 @@ impl Rounds {
                 let _ = reply.send(self.parts.node.view_shard(now, &keyspace, shard, &session, index));
                 Ok(())
             }
+            NodeMessage::Fork { keyspace, shard, fork: (cut, index), reply } => {
+                let _ = reply.send(self.parts.node.forked_shard(&keyspace, shard, cut, index));
+                Ok(())
+            }
             NodeMessage::ScanSizes { keyspace, mut scan, reply } => {
                 let begun = Instant::now();
                 let result = self.parts.node.scan_sizes(&keyspace, &mut scan);
@@ -303,9 +309,11 @@ impl Rounds {
         let revision = self.parts.node.facts_revision();
         if revision != self.facts_revision {
             self.facts_revision = revision;
-            self.parts.leadership.follow(self.parts.node.shard_holders());
+
             self.parts.facts.send_replace(Arc::new(self.parts.node.facts()?));
             self.parts.contracts.send_replace(contracts_of(&self.parts.node)?);
+            // A reader of a group's leader must find the group's origin.
+            self.parts.leadership.follow(self.parts.node.shard_holders());
         }
         let topology = self.parts.node.topology();
         if !Arc::ptr_eq(topology, &self.parts.topology.borrow()) {
@@ -392,5 +400,9 @@ impl Rounds {
 pub(crate) fn contracts_of(node: &Node) -> Result<Contracts, Fatal> {
     let known = node.known_keyspaces()?.into_iter();
     let contracts = known.map(|keyspace| (keyspace.name, keyspace.contract)).collect();
-    Ok(Arc::new(Catalog { contracts, cluster_version: node.cluster_version() }))
+    Ok(Arc::new(Catalog {
+        contracts,
+        cluster_version: node.cluster_version(),
+        origins: node.origins().collect(),
+    }))
 }

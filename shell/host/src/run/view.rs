@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use node::NodeStatus;
 use tokio::sync::watch;
-use types::{Contract, Topology};
+use types::{Contract, GroupId, Topology};
 
 use super::{
     clock::AgreedClock,
@@ -37,6 +37,11 @@ impl NodeView {
     /// The contracts of all keyspaces in this node's replica of the catalog.
     pub fn contracts(&self) -> BTreeMap<String, Contract> {
         self.contracts.borrow().contracts.clone()
+    }
+
+    /// The group that identifies a keyspace's data across reshards, given the group of its first shard.
+    pub fn origin(&self, first: GroupId) -> GroupId {
+        self.contracts.borrow().origins.get(&first).copied().unwrap_or(first)
     }
 
     /// Waits until the contracts may have changed. Returns false once the node has stopped.

@@ -34,8 +34,14 @@ impl StoppedCopy {
         })?;
         let cluster = node.identity.cluster;
         let state = StoppedState::of(node).map_err(unreadable)?;
-        let keyspaces =
-            state.keyspaces().iter().filter(|found| found.name != SYSTEM_KEYSPACE).cloned().collect();
+        let keyspaces = state
+            .keyspaces()
+            .iter()
+            .filter(|found| {
+                found.name != SYSTEM_KEYSPACE && types::shard::split_successor(&found.name).is_none()
+            })
+            .cloned()
+            .collect();
         Ok(StoppedCopy { cluster, state, keyspaces })
     }
 

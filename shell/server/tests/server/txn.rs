@@ -50,7 +50,10 @@ async fn a_transfer_happens_whole_or_not_at_all() {
     .await;
     let revision = opened["revision"].as_u64().unwrap();
     assert_eq!(opened["succeeded"], true);
-    assert_eq!(opened["responses"][1], json!({"put": {"create_revision": revision, "version": 1}}));
+    assert_eq!(
+        opened["responses"][1],
+        json!({"put": {"create_revision": revision, "version": 1, "mod_revision": revision}})
+    );
 
     let transfer = json!({
         "compares": [{"key": "ann", "target": "mod_revision", "result": "equal", "value": revision}],
@@ -100,8 +103,8 @@ async fn mistakes_are_refused_by_path() {
     assert!(refused(&node, 400, r#"{"then": [{"get": {}}]}"#).await.starts_with("then[0].get.key: "));
     let long = json!({"then": [{"get": {"key": "k".repeat(4097)}}]}).to_string();
     assert!(refused(&node, 400, long).await.starts_with("then[0].get.key: the key has 4097 bytes"));
-    let many = json!({"else": vec![json!({"get": {"key": "a"}}); 129]}).to_string();
-    assert!(refused(&node, 400, many).await.starts_with("else: there are 129 elements"));
+    let many = json!({"else": vec![json!({"get": {"key": "a"}}); 1_025]}).to_string();
+    assert!(refused(&node, 400, many).await.starts_with("else: there are 1025 elements"));
     assert!(refused(&node, 413, vec![b' '; 4 * 1024 * 1024 + 1]).await.contains("exceeds the limit"));
     txn(&node, json!({"then": [{"put": {"key": "a", "value": "no number"}}]})).await;
     let counted = json!({"then": [{"put": {"key": "b", "value": ""}}, {"increment": {"key": "a", "by": 1}}]});
@@ -147,4 +150,54 @@ async fn under_an_idempotency_key_it_happens_once() {
     let held = txn(&node, json!({"then": [{"get": {"key": "account"}}]})).await;
     assert_eq!(held["responses"][0]["get"]["item"]["value_base64"], "MzA=", "{held}");
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_span_twelve_shards() {
+    let (_directory, node) = node().await;
+    let (client, wide) = (Client::new(), node.url("/v1/keyspaces/wide"));
+    client.put(&wide).body(r#"{"shards": 12}"#).send().await.unwrap().error_for_status().unwrap();
+    let send = async |status: u16, key: &str, document: Value| {
+        let request = client.post(format!("{wide}/txn")).header("idempotency-key", key);
+        let response = request.body(document.to_string()).send().await.unwrap();
+        let (found, body) = (response.status(), response.json::<Value>().await.unwrap());
+        assert_eq!(found, status, "{body}");
+        body
+    };
+    let put = |key: &str, value: &str| json!({"put": {"key": key, "value": value}});
+    let equal = |key: &str, target: &str, value: &Value| json!({"key": key, "target": target, "result": "equal", "value": value});
+
+    let opening = json!({"then": [put("credit", "100"), put("{bob}/x", "1"), put("{bob}/y", "1")]});
+    let opened = send(200, "open", opening.clone()).await;
+    let shards = ["{bob}", "credit"].map(|key| types::Sharding::xxh3(12).shard_of(key.as_bytes()));
+    assert_eq!(opened["receipt"]["shard_numbers"], json!(shards));
+    assert_eq!(opened["receipt"]["revision"], Value::Null);
+    let again = send(200, "open", opening).await;
+    assert_eq!(
+        (&again["responses"], &again["receipt"]["deduplicated"]),
+        (&opened["responses"], &json!(true))
+    );
+
+    let guard = |revision: &Value| json!({"compares": [equal("credit", "mod_revision", revision)]});
+    assert_eq!(
+        send(200, "own", guard(&opened["responses"][0]["put"]["mod_revision"])).await["succeeded"],
+        true
+    );
+    assert!(send(400, "whole", guard(&opened["revision"])).await.to_string().contains("mod_revision"));
+
+    for number in 0..48 {
+        let bill = format!("bills/{}", number % 24);
+        let then = json!([{"increment": {"key": "credit", "by": -1}}, put(&bill, "1")]);
+        let payment = json!({"compares": [equal(&bill, "version", &json!(0))], "then": then});
+        assert_eq!(send(200, &number.to_string(), payment).await["succeeded"], number < 24);
+    }
+    assert_eq!(client.get(format!("{wide}/keys/credit")).send().await.unwrap().text().await.unwrap(), "76");
+
+    for (prefix, keys, shards) in [("{bob}/", 2, Value::Null), ("bills/", 24, json!(12))] {
+        let then = json!([{"range": {"prefix": prefix}}, {"delete": {"prefix": prefix}}]);
+        let cleared = send(200, &format!("clear-{keys}"), json!({"then": then})).await;
+        assert_eq!(cleared["responses"][0]["range"]["items"].as_array().unwrap().len(), keys);
+        assert_eq!(cleared["responses"][1]["delete"]["deleted"], keys);
+        assert_eq!(cleared["receipt"]["shards"], shards);
+    }
 }

@@ -81,26 +81,35 @@ impl Contract {
     /// # Errors
     /// If the keyspace exists with another contract, or does not serve in time.
     pub async fn create(self, node: SocketAddr) -> Result<(), ChaosError> {
-        let (name, deadline) = (self.name(), Instant::now() + CREATED_WITHIN);
-        let (door, path) = (Quorate::new(name), format!("/v1/keyspaces/{name}"));
-        loop {
-            let body = self.body().to_string();
-            let (said, is_final) = match door.ask(node, Method::PUT, &path, &[], body).await {
-                Ok(answer) if answer.status.is_success() => {
-                    let read = door.ask(node, Method::GET, &door.key_path("load"), &[], String::new()).await;
-                    if read.is_ok_and(|answer| Quorate::value_of(&answer).is_some()) {
-                        return Ok(());
-                    }
-                    ("it serves no read".to_owned(), false)
+        create_keyspace(self.name(), &self.body(), node).await
+    }
+}
+
+/// Like [`Contract::create`], for any keyspace.
+pub(crate) async fn create_keyspace(
+    name: &str,
+    contract: &Value,
+    node: SocketAddr,
+) -> Result<(), ChaosError> {
+    let deadline = Instant::now() + CREATED_WITHIN;
+    let (door, path) = (Quorate::new(name), format!("/v1/keyspaces/{name}"));
+    loop {
+        let body = contract.to_string();
+        let (said, is_final) = match door.ask(node, Method::PUT, &path, &[], body).await {
+            Ok(answer) if answer.status.is_success() => {
+                let read = door.ask(node, Method::GET, &door.key_path("load"), &[], String::new()).await;
+                if read.is_ok_and(|answer| Quorate::value_of(&answer).is_some()) {
+                    return Ok(());
                 }
-                Ok(answer) => (answer.json()["detail"].to_string(), answer.status.is_client_error()),
-                Err(lost) => (lost.code().to_owned(), false),
-            };
-            if is_final || Instant::now() > deadline {
-                return Err(ChaosError::start(format!("the keyspace {name} cannot be created: {said}")));
+                ("it serves no read".to_owned(), false)
             }
-            sleep(Duration::from_millis(100)).await;
+            Ok(answer) => (answer.json()["detail"].to_string(), answer.status.is_client_error()),
+            Err(lost) => (lost.code().to_owned(), false),
+        };
+        if is_final || Instant::now() > deadline {
+            return Err(ChaosError::start(format!("the keyspace {name} cannot be created: {said}")));
         }
+        sleep(Duration::from_millis(100)).await;
     }
 }
 

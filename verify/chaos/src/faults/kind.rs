@@ -96,7 +96,8 @@ support! {
     Release => Never("needs the binary of another release; use verify/process/upgrade.py"),
     LeaderTransfer | SnapshotCrash | CompactionUnderLoad | HotKey | HugeValue | RetryStorm | SlowConsumer
         => Never("only the simulator creates this load; here, clients follow the workload"),
-    VoterCrash | SnapshotCut => Never("needs to inspect messages while they are sent; the simulator does"),
+    VoterCrash | SnapshotCut | BetweenSteps
+        => Never("needs to inspect messages while they are sent; the simulator does"),
     Duplication | Reordering => Never("TCP repairs it before a node sees it; the simulator injects it into frames"),
     ClockDrift => Never("needs monotonic clocks of different speeds; the simulator has them"),
 }

@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use super::{LiveRun, Round, Setup};
 use crate::{
     ChaosError,
-    checkers::{CHANGES, CONVERGENCE, PROCESSES, PROGRESS},
+    checkers::{CHANGES, CONVERGENCE, PROCESSES, PROGRESS, TOTAL},
     client_pool,
     door::Http,
     faults::FaultRecord,
@@ -90,6 +90,9 @@ impl LiveRun {
         round.pause().await;
         if has_pool {
             round.pool.read_all().await?;
+        }
+        if plan.kinds.contains(&scenario::Kind::Transfers) && checkers.has(TOTAL) {
+            verdicts.push(round.pool.totals.verdict());
         }
         for load in &round.loads {
             let all = load.verdicts(Some(within)).await;

@@ -24,11 +24,12 @@ use crate::{
     ChaosError,
     clock::Clock,
     cluster::{self, Cluster, ClusterNeeds, Site},
-    contracts::Tally,
+    contracts::{Tally, create_keyspace},
     door::{Etcd, Http},
     faults::{ActiveFault, Injector, LiveFault, scenario_text},
     observer::{Observer, StatusClient, is_ready},
     plan::{self, ClientApi, Links, RunPlan, RunRequest, Target},
+    work::Transfers,
 };
 
 pub use self::check::Findings;
@@ -169,6 +170,14 @@ impl LiveRun {
         for node in &cluster.direct {
             for contract in &plan.contracts {
                 contract.create(*node).await?;
+            }
+            if plan.kinds.contains(&scenario::Kind::Transfers) {
+                let mut contract = serde_json::json!({"shards": plan.shards});
+                // A change of the nodes could leave too few of them for a balanced keyspace.
+                if plan.nodes > 3 && !plan.palette.has_changes() {
+                    contract["placement"] = "balanced".into();
+                }
+                create_keyspace(Transfers::NAME, &contract, *node).await?;
             }
         }
 

@@ -130,6 +130,8 @@ pub struct RunPlan {
     pub contracts: Vec<Contract>,
     /// Whether the nodes have several lanes, and each history has its own keyspace.
     pub threads: bool,
+    /// Number of shards of the keyspace with the transfers.
+    pub shards: u64,
     /// Number of clients with registers.
     pub clients: usize,
     /// Behaviour of the clients.
@@ -218,7 +220,9 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     asked.retain(|kind| !matches!(kind, Kind::Degrade | Kind::Leaderless));
     let contracts = contracts_of(request, has_changes, &mut skipped);
     let has = |kind: &Kind| match request.target {
-        Target::Quorate { entrance: ClientApi::Http, .. } => KINDS.contains(kind) || *kind == Kind::Redis,
+        Target::Quorate { entrance: ClientApi::Http, .. } => {
+            KINDS.contains(kind) || matches!(kind, Kind::Redis | Kind::Transfers)
+        }
         _ => matches!(kind, Kind::Registers | Kind::Transactions | Kind::Locks | Kind::Watches),
     };
     let (kinds, left): (Vec<Kind>, Vec<Kind>) = asked.iter().partition(|kind| has(kind));
@@ -227,7 +231,9 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
             true if kind == Kind::Counters => "etcd's API has no idempotency keys: nothing may be sent again",
             true if kind == Kind::Streams => "etcd's API has no streams",
             true => "etcd's API has no sessions that are carried from member to member",
-            false if kind == Kind::Redis => "the clients of this run use etcd's API",
+            false if matches!(kind, Kind::Redis | Kind::Transfers) => {
+                "the clients of this run use etcd's API"
+            }
             false => "only the simulator has clients of this kind",
         };
         let what = format!("workload: {}", format!("{kind:?}").to_lowercase());
@@ -235,8 +241,8 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     }
     // Without a kind of operation there would be nothing to check.
     let kinds = if kinds.is_empty() && contracts.is_empty() { vec![Kind::Registers] } else { kinds };
-    let has_keyspaces =
-        matches!(request.target, Target::Quorate { entrance: ClientApi::Http, .. }) && kinds.len() > 1;
+    let has_keyspaces = matches!(request.target, Target::Quorate { entrance: ClientApi::Http, .. })
+        && (kinds.len() > 1 || kinds == [Kind::Transfers]);
     if scenario.cluster.threads && !has_keyspaces {
         let why = "lanes need several keyspaces, so several kinds of clients of the HTTP API".to_owned();
         skipped.push(SkippedPart { what: "cluster: threads".to_owned(), why, instead: None });
@@ -275,6 +281,7 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
         kinds,
         contracts,
         threads: scenario.cluster.threads && has_keyspaces,
+        shards: one_of(&mut dice, &scenario.workload.shards, 6),
         clients,
         settings: ClientSettings {
             keys,

@@ -8,6 +8,7 @@ mod registers;
 mod sessions;
 mod streams;
 mod transactions;
+mod transfers;
 mod watches;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -33,6 +34,7 @@ pub use registers::{Registers, completion, read, value_of};
 pub use sessions::Sessions;
 pub use streams::Streams;
 pub use transactions::{Transactions, keys_of, list_of};
+pub use transfers::{Totals, Transfers};
 pub use watches::Watches;
 
 /// Time after which clients move to new keys. The history of each key thus stays short, which makes checks fast and

@@ -82,7 +82,10 @@ impl Effects {
         // transactions; their logs are replayed to the end.
         let is_read = |command: &Command| match command {
             Command::Txn(txn) => Tenure::left(txn).is_some() || Tenure::kept(txn).is_some(),
-            Command::StreamTxn { .. } => false,
+            Command::StreamTxn { .. }
+            | Command::Step { .. }
+            | Command::Lease(keyspace::LeaseCommand::Guest(_))
+            | Command::Restore { .. } => false,
             _ => true,
         };
         if decode_entry(data).is_ok_and(|entry| !is_read(&entry.command)) {

@@ -44,6 +44,19 @@ families! {
         /// Transactions move money between accounts. Whenever a client reads all accounts, the balances add up to 0
         /// (`transfers.rs`).
         transfers_keep_the_sum,
+        /// Each write across shards has the result that one shard gives it at its deciding entry. Each strong read, page
+        /// and snapshot has the result of one instant between its request and its response (`checks/bank`).
+        strictly_serializable,
+        /// Each shard makes exactly the changes that were decided, once, and before the decision is forgotten.
+        parts_apply_as_decided,
+        /// A retry under the idempotency key of such a write gets its results, with the same revisions.
+        retries_get_the_first_response,
+        /// The forks of a backup have every write that was decided before the backup began, and no half of a later write.
+        backups_are_whole,
+/// Keys, idempotency records, leases, locks, offsets and sequence numbers continue in other shards, and no ID,
+/// token or term repeats. A frozen shard serves nothing, and a switch and its cancellation never both succeed
+/// (`clients/reshard`).
+reshards_lose_nothing | frozen_shards_are_closed,
     }
     sessions {
         /// A causal read of a group reflects every revision of that group that the session has observed. A session has
@@ -377,8 +390,12 @@ families! {
     liveness {
         /// Every request gets its response at most 200 ms after its deadline.
         answers_by_the_deadline,
+        /// Without faults, every request across shards succeeds within 3 s. At most three later writes of each client
+        /// overtake a write to the hot key, on average.
+        nothing_starves,
         /// After recovery, all replicas converge to the same state, and every watch has received all of its changes.
-        /// Every node's history contains exactly the revisions that have not been compacted.
+        /// Every node's history contains exactly the revisions that have not been compacted. No shard has a part or a
+        /// decision of a transaction.
         healed_cluster_comes_together,
         /// If a node has had no known leader for a keyspace for 2.5 s, the node notifies the clients that are watching
         /// that keyspace (`silence.rs`).

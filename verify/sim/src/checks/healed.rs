@@ -90,7 +90,7 @@ impl World {
             || self.increment_clients.are_busy()
             || self.degraders.are_busy(self.now_us)
             || self.streams.are_busy()
-            || self.redis.are_busy()
+            || self.procedures.are_busy()
             || self.prober.is_busy
             || self.awaits_outcomes()
             || !self.copies_agree();
@@ -215,6 +215,9 @@ impl World {
                 if raft.leader.is_none() || state.applied_index != raft.last_index {
                     return Err(format!("node {} group {group}: {raft:?}", host.id));
                 }
+                if let Some(line) = self.oracle.past.of(group).filter(|line| !line.commits().is_idle()) {
+                    return Err(format!("group {group} has open transactions: {:?}", line.commits()));
+                }
                 let own = (state.applied_index, state.state_hash);
                 let first = *states.entry(group).or_insert(own);
                 if own != first {
@@ -242,7 +245,12 @@ impl World {
                 0
             };
             if known.len()
-                != usual + spread + briefs + self.degraders.groups() + self.plan.idle_shards() as usize
+                != usual
+                    + spread
+                    + self.plan.bank_shards.unwrap_or(0) as usize
+                    + briefs
+                    + self.degraders.groups()
+                    + self.plan.idle_shards() as usize
             {
                 return Err(format!("node {} knows {known:?}", host.id));
             }

@@ -125,6 +125,7 @@ impl Tenure {
                 Step::Nothing
             }
             LeaseCommand::Revoke { id } => self.end(*id),
+            LeaseCommand::Guest(_) => unreachable!("the replay ends at the first command about guests"),
             LeaseCommand::RevokeWithin { .. } => unreachable!("simulated clients have no users"),
             LeaseCommand::Expire { id, granted, term } => match self.leases.get(id) {
                 Some((index, _)) if index == granted && *term == at.term => self.end(*id),

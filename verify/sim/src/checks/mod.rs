@@ -1,5 +1,6 @@
 //! Invariants of the cluster, checked after every step, and checks of the clients' histories at the end.
 
+pub(crate) mod bank;
 mod copies;
 pub(crate) mod degrade;
 mod drained;

@@ -119,6 +119,7 @@ impl Oracle {
             clock_drift_ppm,
             briefs,
             membership,
+            past: RevisionHistory::new(plan.has_steps()),
             ..Oracle::default()
         }
     }
@@ -278,7 +279,8 @@ impl Oracle {
             for (group, lease) in std::mem::take(&mut self.effects.expired) {
                 self.lifetimes.expire(group, lease, now_us).unless_left_out()?;
             }
-            if let Some(line) = self.past.of(group) {
+            // Other shards can delay the end of a lease in a crossed shard.
+            if let Some(line) = self.past.of(group).filter(|line| !line.commits().is_crossed()) {
                 self.expiry.after_poll(now_us, group, raft, line).unless_left_out()?;
             }
             let state = process.node.group_state(group);

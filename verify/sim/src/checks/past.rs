@@ -6,7 +6,12 @@ use std::{
     ops::Bound,
 };
 
-use keyspace::{Command, KeyRange, entry::decode_entry};
+use keyspace::{
+    Command, Effect, KeyRange, LogCommand, Outcome,
+    codec::encode_command,
+    commit::{CommitState, Step},
+    entry::decode_entry,
+};
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::{Entry, GroupId, LogPosition, limits::is_reserved_key};
 
@@ -17,12 +22,35 @@ pub type Change = (Vec<u8>, Option<Row>, Option<Row>);
 #[derive(Debug, Default)]
 pub struct RevisionHistory {
     groups: BTreeMap<GroupId, Line>,
+    /// The commands that the world has not taken yet, in the order of their commits; `None` if it needs none.
+    applied: Option<Vec<AppliedCommand>>,
+}
+
+/// A committed command with its effect.
+#[derive(Debug)]
+pub(crate) struct AppliedCommand {
+    pub group: GroupId,
+    pub index: u64,
+    pub command: Command,
+    /// Whether the write may have been acknowledged before its commit.
+    pub is_early: bool,
+    pub effect: Effect,
+    /// The group's revision after the command.
+    pub revision: u64,
+    pub changes: Vec<Change>,
+}
+
+impl AppliedCommand {
+    pub fn step(&self) -> Option<&Step> {
+        if let Command::Step { step, .. } = &self.command { Some(step) } else { None }
+    }
 }
 
 /// The past of one group, up to the first entry that was not seen.
 #[derive(Debug, Default)]
 pub struct Line {
     rows: Rows,
+    commits: CommitState,
     /// The newest rows of clients' keys, with their whole values.
     newest: BTreeMap<Vec<u8>, Row>,
     /// Entries after a gap.
@@ -47,6 +75,16 @@ pub struct Compaction {
 }
 
 impl RevisionHistory {
+    /// Creates an empty history, which may keep the commands for [`RevisionHistory::take_applied`].
+    pub(crate) fn new(keeps_commands: bool) -> RevisionHistory {
+        RevisionHistory { groups: BTreeMap::new(), applied: keeps_commands.then(Vec::new) }
+    }
+
+    /// Takes the commands that were applied since the last call.
+    pub(crate) fn take_applied(&mut self) -> Vec<AppliedCommand> {
+        self.applied.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
     /// Records a group whose revisions begin above `from`. The group has a past before its first entry.
     pub fn begin(&mut self, group: GroupId, from: u64) {
         self.groups.entry(group).or_insert_with(|| Line::above(group, from));
@@ -61,7 +99,18 @@ impl RevisionHistory {
             line.held.entry(entry.index).or_insert_with(|| entry.clone());
         }
         while let Some(next) = line.held.remove(&(line.rows.state.applied_index + 1)) {
-            compactions.extend(line.apply(group, &next));
+            let (before, index) = (line.revision(), next.index);
+            let Some(effect) = line.apply(group, LogPosition { index, term: next.term }, &next.data) else {
+                continue;
+            };
+            let LogCommand { terms, command } =
+                decode_entry(&next.data).expect("only a command has an effect");
+            compactions.extend(line.follow_compaction(&command));
+            if let Some(applied) = &mut self.applied {
+                let (revision, is_early) = (line.revision(), terms.early.is_some());
+                let changes = if revision > before { line.changes_at(revision).to_vec() } else { Vec::new() };
+                applied.push(AppliedCommand { group, index, command, is_early, effect, revision, changes });
+            }
         }
         compactions
     }
@@ -82,12 +131,20 @@ impl Line {
         line
     }
 
-    fn apply(&mut self, group: GroupId, entry: &Entry) -> Option<Compaction> {
-        let position = LogPosition { index: entry.index, term: entry.term };
+    /// Applies a command that is in no log.
+    pub(crate) fn run(&mut self, group: GroupId, command: &Command) -> Outcome {
+        let position = LogPosition { index: self.rows.state.applied_index + 1, term: 1 };
+        match self.apply(group, position, &encode_command(command)) {
+            Some(Effect::Done { outcome, .. }) => outcome,
+            other => unreachable!("{command:?} has the effect {other:?}"),
+        }
+    }
+
+    fn apply(&mut self, group: GroupId, position: LogPosition, data: &[u8]) -> Option<Effect> {
         self.rows.changed.clear();
         let before = self.rows.state.revision;
         // Nodes stop at an entry that cannot be applied, and other checks report that.
-        keyspace::apply(&mut self.rows, group, position, &entry.data).ok()?;
+        let effect = keyspace::apply_with(&mut self.rows, &mut self.commits, group, position, data).ok()?;
         let revision = self.rows.state.revision;
         self.revisions.push(revision);
         let changed = std::mem::take(&mut self.rows.changed);
@@ -95,12 +152,17 @@ impl Line {
             let changes = changed.into_iter().map(|key| self.change_of(group, key)).collect();
             self.changes.insert(revision, changes);
         }
-        match decode_entry(&entry.data).map(|entry| entry.command) {
-            Ok(Command::Compact { revision: floor, shard }) if floor <= revision && floor > self.floor => {
+        effect
+    }
+
+    fn follow_compaction(&mut self, command: &Command) -> Option<Compaction> {
+        let revision = self.revision();
+        match *command {
+            Command::Compact { revision: floor, shard } if floor <= revision && floor > self.floor => {
                 self.floor = floor;
                 shard.is_none().then_some(Compaction { floor, revision })
             }
-            Ok(Command::CompactBefore { revision: kept, .. }) if kept <= revision && kept > self.floor => {
+            Command::CompactBefore { revision: kept, .. } if kept <= revision && kept > self.floor => {
                 (self.floor, self.compacted_before) = (kept - 1, kept);
                 None
             }
@@ -124,6 +186,16 @@ impl Line {
     /// Returns the newest rows.
     pub fn rows(&self) -> &dyn ReadRows {
         &self.rows
+    }
+
+    /// Returns the parts and decisions of transactions across shards.
+    pub fn commits(&self) -> &CommitState {
+        &self.commits
+    }
+
+    /// Returns the changes of one revision.
+    pub fn changes_at(&self, revision: u64) -> &[Change] {
+        self.changes.get(&revision).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the newest revision.

@@ -165,6 +165,7 @@ mod tests {
             pending: None,
             hint: None,
             phases_us: None,
+            shard_numbers: None,
         }
     }
 
@@ -188,6 +189,7 @@ mod tests {
             attempts: 1,
             deduplicated: true,
             shards: Some(2),
+            shard_numbers: Some([1, 0].into()),
             siblings: Some(3),
             read_lease: Some(ReadLease { left_ms: 700, clock_drift_percent_max: 10 }),
             pending: None,

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
+use keyspace::{Command, Expect, Outcome, Query, QueryAnswer, TxnOutcome, TxnResult};
 use node::{
     Op, ReplyBody, Request,
     recovery::{self, GroupPlan, Plan, PlanRequest, RecoveryError, StoppedNode},
@@ -21,8 +21,8 @@ use types::{
 };
 
 use crate::{
-    checks::{healed::Stage, invariants::CheckOutcome},
-    clients::{paxos, sessions::place},
+    checks::{bank, healed::Stage, invariants::CheckOutcome},
+    clients::{bank::touch_accounts, paxos, sessions::place},
     faults::{End, topology::Attempt},
     world::{
         World,
@@ -42,6 +42,8 @@ pub(super) enum Expectation {
     RevisionAbove(u64),
     /// A read of a set finds these marks, unless their loss was accepted and listed.
     Marks(Vec<String>),
+    /// A transaction writes all accounts of the bank. Their total is 0 if no committed entry was lost.
+    Accounts { is_whole: bool },
 }
 
 /// The remaining checks after a recovery.
@@ -249,7 +251,20 @@ impl World {
         if plan.keyspaces.iter().any(|keyspace| keyspace.name == paxos::NAME) {
             requests.extend(self.paxos_writes());
         }
+        requests.extend(self.bank_write(plan));
         requests
+    }
+
+    /// Returns a transaction that waits for every part on the bank's accounts that the recovery has left.
+    fn bank_write(&self, plan: &Plan) -> Option<(Request, Expectation)> {
+        let sharding = self.bank.as_ref()?.borrow().sharding;
+        plan.keyspaces.iter().find(|keyspace| keyspace.name == bank::KEYSPACE)?;
+        let is_whole = self.oracle.all_committed().into_iter().all(|(group, committed)| {
+            plan.raft_groups.get(&group).is_some_and(|planned| self.kept_index(group, planned) == committed)
+        });
+        let mut request = Request::new(bank::KEYSPACE, touch_accounts(sharding, &self.plan).into());
+        request.options.may_cross = true;
+        Some((request, Expectation::Accounts { is_whole }))
     }
 
     /// Returns a write of each Paxos key, which must get a new revision.
@@ -371,7 +386,19 @@ impl Expectation {
             (Expectation::RevisionAbove(used), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
                 revision > used
             }
-            (Expectation::RevisionAbove(_), ReplyBody::Outcome(Outcome::OverQuota { .. })) => true,
+            (
+                Expectation::Accounts { is_whole },
+                ReplyBody::Outcome(Outcome::Across { txn: TxnOutcome::Done { results, .. }, .. }),
+            ) => {
+                let balance = |result: &TxnResult| {
+                    if let TxnResult::Increment { value, .. } = result { *value } else { 0 }
+                };
+                !is_whole || results.iter().map(balance).sum::<i64>() == 0
+            }
+            (
+                Expectation::RevisionAbove(_) | Expectation::Accounts { .. },
+                ReplyBody::Outcome(Outcome::OverQuota { .. }),
+            ) => true,
             _ => false,
         }
     }

@@ -1,6 +1,6 @@
-//! Clients: each runs one operation at a time, at any node, with a deadline. Their responses are recorded as a
-//! history.
+//! Clients: each runs one operation at a time, at any node, with a deadline. Their responses form a history.
 
+pub(crate) mod bank;
 pub(crate) mod degrade;
 pub(crate) mod early_acks;
 pub(crate) mod idempotency;
@@ -11,8 +11,9 @@ pub(crate) mod locks;
 pub(crate) mod operations;
 pub(crate) mod paxos;
 pub(crate) mod probes;
-mod procedure;
+pub(crate) mod procedure;
 pub(crate) mod redis;
+mod reshard;
 pub(crate) mod sessions;
 pub(crate) mod silence;
 pub(crate) mod streams;

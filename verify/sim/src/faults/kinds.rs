@@ -162,6 +162,9 @@ effects! {
         /// The network splits, but one node can reach both sides. This node crashes as soon as its vote has given a
         /// candidate the majority. After its restart, the node cannot reach the leader that it voted for.
         VoterCrash,
+        /// Right after a Prepare, a Decide or a Finish commits, the leader of that shard or of the next step's shard
+        /// crashes or pauses. Or it loses that shard's entries, Raft messages or forwarded requests for a while.
+        BetweenSteps,
         /// All nodes are asked to compact, clients send faster, and store jobs take ten times longer.
         CompactionUnderLoad,
         /// With `hot_key`, nine out of ten operations use the same key. With `huge_value`, values are up to half as

@@ -3,7 +3,7 @@
 use scenario::Fault;
 use types::NodeId;
 
-use super::End;
+use super::{End, steps::StepFaults};
 use crate::{
     machine::network::LostDirection,
     world::{
@@ -41,6 +41,7 @@ pub(crate) struct Load {
     snapshot_cut: bool,
     /// The node that crashes once its vote has decided an election.
     voter_crash: Option<NodeId>,
+    pub(crate) steps: StepFaults,
 }
 
 impl World {
@@ -74,6 +75,7 @@ impl World {
                 self.load.compacting = true;
                 self.later(SECOND, Recovery::Calm(kind));
             }
+            Fault::BetweenSteps => return !std::mem::replace(&mut self.load.steps.is_armed, true),
             Fault::HotKey => {
                 self.clients.hot_key_per_mille = HOT_PER_MILLE;
                 self.later(2 * SECOND, Recovery::Calm(kind));
@@ -138,6 +140,7 @@ impl World {
         self.load.snapshot_crash = false;
         self.load.snapshot_cut = false;
         self.load.voter_crash = None;
+        self.load.steps = StepFaults::default();
         self.break_storm();
     }
 

@@ -15,6 +15,7 @@ mod network;
 pub(crate) mod placement;
 mod process;
 pub(crate) mod rot;
+mod steps;
 pub(crate) mod topology;
 
 use std::collections::BTreeSet;
@@ -182,6 +183,7 @@ impl World {
                     self.end_and_restart(node, End::Power);
                 }
             }
+            Recovery::HitLeader(group) => self.hit_leader(group),
             Recovery::Sever { from, to } => self.sever(from, to),
             Recovery::Expose(node) => self.expose(node),
             Recovery::Restore(node) => self.restore_image(node),
@@ -203,7 +205,8 @@ impl World {
     fn heal(&mut self) {
         self.repair_everything();
         if self.changes_nodes() {
-            let within_us = if self.plan.placement.is_some() { self.plan.progress_us } else { PROGRESS_US };
+            let takes_long = self.plan.placement.is_some() || self.operators.shortage.is_some();
+            let within_us = if takes_long { self.plan.progress_us } else { PROGRESS_US };
             self.stage = Stage::Moving { by_us: self.now_us + within_us };
         } else {
             self.begin_finale();

@@ -194,7 +194,7 @@ impl World {
         lost.extend(self.increment_clients.waiting_at(node, boot));
         lost.extend(self.degraders.waiting_at(node, boot));
         lost.extend(self.streams.waiting_at(node, boot));
-        lost.extend(self.redis.waiting_at(node, boot));
+        lost.extend(self.procedures.waiting_at(node, boot));
         for token in lost {
             self.lose(token, Applied::Unknown);
         }

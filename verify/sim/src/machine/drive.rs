@@ -14,7 +14,7 @@ use crate::{
     },
     clients::{
         degrade::DegradeClients, increments::IncrementClients, leaderless::LeaderlessClients,
-        paxos::PaxosClients, redis::RedisClients, streams::StreamClients,
+        paxos::PaxosClients, procedure::Procedures, streams::StreamClients,
     },
     machine::{
         network::{Frame, LostDirection},
@@ -110,8 +110,8 @@ impl World {
         if StreamClients::owns(token) {
             return self.on_stream_request(node, token);
         }
-        if RedisClients::owns(token) {
-            return self.on_redis_request(node, token);
+        if Procedures::owns(token) {
+            return self.on_procedure_request(node, token);
         }
         if self.delay_read(node, token) {
             return Ok(());
@@ -198,6 +198,7 @@ impl World {
         let seen =
             seen.and_then(|()| self.oracle.after_poll(self.now_us, &self.hosts, node.0 as usize, &groups));
         let seen = seen.and_then(|()| self.check_redis_replica(node));
+        let seen = seen.and_then(|()| self.follow_commits());
         troubles.look(false);
         seen.unless_left_out().map_err(StopReason::Broken)?;
         self.check_version(node).unless_left_out().map_err(StopReason::Broken)?;
@@ -226,7 +227,9 @@ impl World {
                     self.oracle.on_send(&message).map_err(StopReason::Broken)?;
                     self.oracle.sleep.on_send((node, self.hosts[node.0 as usize].boot), &message);
                     self.count_message(&message);
-                    sends.entry(to).or_default().push(message);
+                    if !self.load.steps.loses(self.now_us, [node, to], &message) {
+                        sends.entry(to).or_default().push(message);
+                    }
                 }
                 output => match self.carry_out(node, output) {
                     Err(StopReason::Broken(broken)) if is_left_out(broken.invariant) => {}

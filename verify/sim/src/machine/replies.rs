@@ -18,7 +18,7 @@ use crate::{
         keyspaces::{self, KeyspaceRequest},
         leaderless::LeaderlessClients,
         paxos::PaxosClients,
-        redis::RedisClients,
+        procedure::Procedures,
         sessions,
         streams::StreamClients,
         watches::Watchers,
@@ -72,8 +72,8 @@ impl World {
         if StreamClients::owns(token) {
             return self.on_stream_reply(node, token, result);
         }
-        if RedisClients::owns(token) {
-            return self.on_redis_reply(token, result);
+        if Procedures::owns(token) {
+            return self.on_procedure_reply(token, result);
         }
         if Watchers::owns(token) {
             return self.on_watcher_reply(token, &result);

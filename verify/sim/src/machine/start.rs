@@ -46,8 +46,8 @@ impl World {
             limits: self.plan.limits,
             lanes: if self.plan.threads { self.dice.between(2, 4) as usize } else { 1 },
             newest_version: self.hosts[number].release.newest,
-            // Changes of the nodes and Redis programs need the newest cluster version.
-            finalize_after_s: if self.changes_nodes() || self.plan.redis {
+            // Changes of the nodes, Redis programs and requests across shards need the newest cluster version.
+            finalize_after_s: if self.changes_nodes() || self.plan.redis || self.plan.has_steps() {
                 0
             } else {
                 releases::FINALIZE_AFTER_S

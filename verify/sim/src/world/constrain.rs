@@ -212,6 +212,21 @@ impl Constraints {
         plan.streams = wanted(Kind::Streams);
         plan.stream_shards =
             self.scenario.workload.stream_shards.as_ref().map_or(1, |list| dice.pick(list) as u32);
+        plan.streams_across = self.scenario.workload.streams_across == Some(true);
+        if wanted(Kind::Transfers) {
+            plan.bank_shards =
+                Some(self.scenario.workload.shards.as_ref().map_or(3, |list| dice.pick(list) as u32));
+            // A transaction has a request in each shard.
+            plan.limits.pending_requests_max *=
+                if self.scenario.faults.kinds == Some(Vec::new()) { 64 } else { 4 };
+            // The ledger must see each entry at its commit.
+            plan.limits.log_cache_bytes_max = plan.limits.log_cache_bytes_max.max(16 * KIB);
+        }
+        if let Some(first) = plan.bank_shards.take_if(|_| self.scenario.workload.reshards == Some(true)) {
+            let others = self.scenario.workload.shards.iter().flatten().map(|shards| *shards as u32);
+            plan.reshards = [1, first].into_iter().chain(others).collect();
+            plan.limits.caps_idempotency_keys = false;
+        }
         plan.redis = wanted(Kind::Redis);
         if plan.redis && dice.chance(400) {
             plan.long_program_us_max = dice.pick(&[50, 400]) * MS;
@@ -236,6 +251,8 @@ impl Cut {
         plan.chaos_us = plan.chaos_us.min(self.chaos_us_max.unwrap_or(u64::MAX));
         plan.idle.extend(&self.idle);
         plan.streams &= !plan.idle.contains(&Kind::Streams);
+        plan.bank_shards.take_if(|_| plan.idle.contains(&Kind::Transfers));
+        plan.reshards.retain(|_| !plan.idle.contains(&Kind::Transfers));
         plan.redis &= !plan.idle.contains(&Kind::Redis);
         plan.transactions &= !plan.idle.contains(&Kind::Transactions);
         if plan.idle.contains(&Kind::Locks) {
@@ -331,6 +348,12 @@ fn fits(scenario: &Scenario) -> Result<(), String> {
     let has = |kind| workload.kinds.as_ref().is_some_and(|kinds| kinds.contains(&kind));
     if workload.probe.is_some() && !(has(Kind::Registers) && has(Kind::Leaderless)) {
         return Err("workload.probe requires \"registers\" and \"leaderless\" in workload.kinds".into());
+    }
+    let is_alone = workload.kinds.as_deref() == Some(&[Kind::Transfers]);
+    if has(Kind::Transfers) && (!is_alone || workload.shards.iter().flatten().any(|shards| *shards < 2)) {
+        return Err(
+            "the workload \"transfers\" requires at least two shards, and no other kind beside it".into()
+        );
     }
     let most = keyspaces::NAMES.len();
     if workload.keyspaces.is_some_and(|keyspaces| keyspaces.to > most as u64) {

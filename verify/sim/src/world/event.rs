@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use scenario::Fault;
-use types::NodeId;
+use types::{GroupId, NodeId};
 
 use crate::{
     clients::{streams::CallResult, watches::WatchInput},
@@ -61,8 +61,8 @@ pub enum Event {
     DegraderTurn(usize),
     /// The pause of this client of streams is over, or its request has ended.
     StreamTurn(usize, Option<Box<CallResult>>),
-    /// This Redis client has a response, or a time has come for which it waited.
-    RedisTurn(usize),
+    /// This procedure has a response, or a time has come for which it waited.
+    ProcedureTurn(usize),
     /// The next turn of the probing client is due.
     ProbeTurn,
     /// The next turn of the operators who change the cluster's nodes is due.
@@ -141,6 +141,8 @@ pub enum Recovery {
     Calm(Fault),
     /// Clients that reached no node reach them again, and all send their requests at once.
     Storm(Vec<(usize, NodeId, LostDirection)>),
+    /// The leader of a shard fails between two steps of a transaction.
+    HitLeader(GroupId),
     /// A machine loses power.
     LosePower(NodeId),
     /// The connection between two nodes is cut in the middle of a transfer.

@@ -7,30 +7,28 @@ pub(crate) mod dice;
 pub(crate) mod event;
 pub mod failure;
 pub(crate) mod injection;
+mod options;
 pub mod placement_plan;
 pub mod plan;
 pub mod runner;
 pub mod shrink;
 pub(crate) mod trace;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
 use node::Request;
 use scenario::Fault;
-use types::{Applied, ClusterId, GroupId, NodeId, versions};
+use types::{Applied, ClusterId, GroupId, NodeId, Sharding, versions};
 
+pub use self::options::{Options, StopPoint};
 use crate::{
     checks::{
-        degrade,
-        healed::Stage,
-        invariants::{CheckOutcome, OmittedInvariants},
-        oracle::Oracle,
-        times::TimestampChecker,
-        verdict,
+        bank::Ledger, degrade, healed::Stage, invariants::CheckOutcome, oracle::Oracle, redis::RedisChecks,
+        times::TimestampChecker, verdict,
     },
     clients::{
         Clients, degrade::DegradeClients, early_acks::EarlyWrites, increments::IncrementClients,
-        leaderless::LeaderlessClients, paxos::PaxosClients, probes::Prober, redis::RedisClients,
+        leaderless::LeaderlessClients, paxos::PaxosClients, probes::Prober, procedure::Procedures,
         silence::Silence, streams::StreamClients, watches::Watchers,
     },
     faults::{Injector, load::Load, topology::Operators},
@@ -42,12 +40,11 @@ use crate::{
         releases::{self, Release},
     },
     world::{
-        constrain::{Constraints, Cut},
         counts::Counts,
         dice::Dice,
         event::{Event, ProcessEvent, Queue, Recovery},
         failure::{Failure, Verdict, Violation},
-        injection::{FaultNumbers, InjectedFault},
+        injection::InjectedFault,
         plan::{MS, Plan, SECOND},
         trace::Trace,
     },
@@ -55,70 +52,6 @@ use crate::{
 
 /// Time by which a response may exceed its deadline: the node's clock is coarse, and its loop works in turns.
 const ANSWER_SLACK_US: u64 = 200 * MS;
-
-/// The point at which a run stops early.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StopPoint {
-    /// Before the event with this number.
-    Step(u64),
-    /// Before the first event at or after this virtual time, in microseconds.
-    TimeUs(u64),
-    /// After the event that writes the first trace line with this text.
-    Line(String),
-}
-
-/// Options of a run.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// Keep the text of the trace.
-    pub keep_trace: bool,
-    /// Write no trace. All such runs have the same trace hash.
-    pub untraced: bool,
-    /// Stop early.
-    pub until: Option<StopPoint>,
-    /// Check only results that clients can see, not the promises between nodes.
-    pub outcomes_only: bool,
-    /// Start members at once after they lost acknowledged data, without the conditions that production requires.
-    pub forgetful_return_at_once: bool,
-    /// Scenarios of the worlds, assigned to the seeds in turn. Empty: any world.
-    pub scenarios: Vec<Arc<Constraints>>,
-    /// Invariants that are left out in addition to those of the scenario.
-    pub left_out: OmittedInvariants,
-    /// Parts that are left out of every world.
-    pub cut: Cut,
-    /// Numbers of faults that are left out.
-    pub skip_faults: FaultNumbers,
-    /// The bug that every node has.
-    #[cfg(feature = "planted")]
-    pub planted: Option<types::Planted>,
-}
-
-impl StopPoint {
-    fn line(&self) -> Option<String> {
-        match self {
-            StopPoint::Line(text) => Some(text.clone()),
-            StopPoint::Step(_) | StopPoint::TimeUs(_) => None,
-        }
-    }
-}
-
-impl Options {
-    /// Returns the scenario of a seed.
-    pub fn scenario(&self, seed: u64) -> Arc<Constraints> {
-        let number = seed.checked_rem(self.scenarios.len() as u64);
-        number.map(|number| self.scenarios[number as usize].clone()).unwrap_or_default()
-    }
-
-    #[cfg(feature = "planted")]
-    fn ignores_checksums(&self) -> bool {
-        self.planted == Some(types::Planted::ChecksumIgnored)
-    }
-
-    #[cfg(not(feature = "planted"))]
-    fn ignores_checksums(&self) -> bool {
-        false
-    }
-}
 
 /// Result of running one seed.
 #[derive(Debug)]
@@ -168,7 +101,9 @@ pub struct World {
     /// The shards of the keyspace that degrades, once a node runs them.
     pub(crate) degradable: Vec<degrade::Shard>,
     pub(crate) streams: StreamClients,
-    pub(crate) redis: RedisClients,
+    pub(crate) procedures: Procedures,
+    pub(crate) redis: Rc<RefCell<RedisChecks>>,
+    pub(crate) bank: Option<Rc<RefCell<Ledger>>>,
     pub(crate) prober: Prober,
     pub(crate) early: EarlyWrites,
     pub(crate) proofs: Proofs,
@@ -280,7 +215,11 @@ impl World {
             degraders: DegradeClients::new(Dice::new(seed ^ 0xde62ade), &plan),
             degradable: Vec::new(),
             streams: StreamClients::new(Dice::new(seed ^ 0x5742ea), &plan),
-            redis: RedisClients::new(Dice::new(seed ^ 0x3ed15), &plan, options),
+            procedures: Procedures::new(Dice::new(seed ^ 0x3ed15), &plan),
+            redis: Rc::new(RefCell::new(RedisChecks::new(&plan))),
+            bank: plan
+                .bank_shards
+                .map(|shards| Rc::new(RefCell::new(Ledger::new(Sharding { shards, ..plan.sharding() })))),
             prober: Prober::default(),
             early: EarlyWrites::default(),
             proofs: Proofs::default(),
@@ -325,7 +264,7 @@ impl World {
         self.start_increment_clients();
         self.start_degraders();
         self.start_stream_clients();
-        self.start_redis_clients();
+        self.start_procedures();
         self.start_prober();
         self.start_operators();
         self.start_placement();
@@ -414,7 +353,7 @@ impl World {
                 Ok(())
             }
             Event::StreamTurn(client, response) => self.on_stream_turn(client, response),
-            Event::RedisTurn(client) => self.on_redis_turn(client),
+            Event::ProcedureTurn(client) => self.on_procedure_turn(client),
             Event::ProbeTurn => self.on_probe_turn(),
             Event::OperatorTurn => self.on_operator_turn(),
             Event::Overdue { node, token } => self.on_overdue(node, token),
@@ -511,7 +450,7 @@ impl World {
             false if IncrementClients::owns(token) => self.increment_clients.overdue(token),
             false if DegradeClients::owns(token) => self.degraders.overdue(token),
             false if StreamClients::owns(token) => self.streams.overdue(token),
-            false if RedisClients::owns(token) => self.redis.overdue(token),
+            false if Procedures::owns(token) => self.procedures.overdue(token),
             false => {
                 self.clients.waiting(token).and_then(|waiting| Some((waiting.delivered?, waiting.timeout_ms)))
             }
@@ -575,8 +514,8 @@ impl World {
         if StreamClients::owns(token) {
             return self.end_stream_request(token, Err(applied));
         }
-        if RedisClients::owns(token) {
-            return self.end_redis_request(token, Err(applied));
+        if Procedures::owns(token) {
+            return self.lose_procedure_request(token, applied);
         }
         if let Some(ended) = self.clients.lose(self.now_us, token, applied) {
             self.note(format_args!("client {} loses request {token}: {applied:?}", ended.client));

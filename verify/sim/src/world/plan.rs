@@ -41,7 +41,7 @@ pub const PROGRESS_US: u64 = 20 * SECOND;
 /// Kinds of fault that were added after the first seeds were recorded: see [`Plan::draw`].
 const LATER: [Fault; 2] = [Fault::VoterCrash, Fault::SnapshotCut];
 /// Kinds of fault that occur only if a scenario names them.
-pub const NAMED_FAULTS: [Fault; 29] = [
+pub const NAMED_FAULTS: [Fault; 30] = [
     Fault::SegmentDamage,
     Fault::ColdRot,
     Fault::PowerLossInCheckpoint,
@@ -71,6 +71,7 @@ pub const NAMED_FAULTS: [Fault; 29] = [
     Fault::FillingDisk,
     Fault::RemoveFullNode,
     Fault::CancelRemoval,
+    Fault::BetweenSteps,
 ];
 /// Number of spare machines in a world whose nodes change, beyond the founders or three machines.
 const SPARES: u64 = 2;
@@ -174,6 +175,12 @@ pub struct Plan {
     pub streams: bool,
     /// Number of shards of their keyspace.
     pub stream_shards: u32,
+    /// Whether the streams use transactions across these shards.
+    pub streams_across: bool,
+    /// Number of shards of the bank, if the world has its clients. Only a scenario can demand them.
+    pub bank_shards: Option<u32>,
+    /// The numbers of shards between which a keyspace changes; empty without its clients. Only a scenario can demand them.
+    pub reshards: Vec<u32>,
     /// Whether further clients send Redis programs. Only a scenario can demand them.
     pub redis: bool,
     /// Longest time of a program that runs in a job. A large entry takes a tenth of it.
@@ -250,10 +257,20 @@ impl Plan {
         Sharding { shards: SHARDS, hash: self.placement.map_or(KeyHash::Xxh3, |placement| placement.hash) }
     }
 
-    /// Whether the world has the [`KEYSPACES`]. It saves their cost if its only clients use streams, Redis or the
-    /// keyspace that degrades.
+    /// Whether the world has the [`KEYSPACES`]. It saves their cost if its only clients use streams, Redis, the
+    /// bank or the keyspace that degrades.
     pub fn has_usual_keyspaces(&self) -> bool {
-        (self.degraders == 0 && !self.streams && !self.redis) || self.idle.len() + 1 < Kind::ALL.len()
+        (self.degraders == 0
+            && !self.streams
+            && !self.redis
+            && self.bank_shards.is_none()
+            && self.reshards.is_empty())
+            || self.idle.len() + 1 < Kind::ALL.len()
+    }
+
+    /// Whether a checker or a fault follows the steps of transactions across shards.
+    pub fn has_steps(&self) -> bool {
+        self.bank_shards.is_some() || !self.reshards.is_empty() || self.faults.contains(&Fault::BetweenSteps)
     }
 
     /// Returns the keyspace of the streams. Their clients create it if it has several shards.
@@ -351,6 +368,9 @@ impl Plan {
             degraders: 0,
             streams: false,
             stream_shards: 1,
+            streams_across: false,
+            bank_shards: None,
+            reshards: Vec::new(),
             redis: false,
             long_program_us_max: 2 * MS,
             keys: dice.between(1, 6),

@@ -40,6 +40,11 @@ fn stream_scenarios_run() {
 }
 
 #[test]
+fn across_scenarios_run() {
+    run_each("across", 1_000);
+}
+
+#[test]
 fn redis_scenarios_run() {
     run_each("redis", 1_000);
 }

@@ -78,6 +78,9 @@ pub fn show_outcome(outcome: &LeaseOutcome) -> String {
             format!("entered revision={revision} token={token} held={held}")
         }
         LeaseOutcome::NotFound { revision, id } => format!("no such lease: revision={revision} lease={id}"),
+        LeaseOutcome::HasGuests { .. } | LeaseOutcome::Listed { .. } | LeaseOutcome::OfExpiry { .. } => {
+            unreachable!("scripts have one shard")
+        }
         LeaseOutcome::Ambiguous { revision, id } => {
             format!("lease ambiguous: revision={revision} lease={id}")
         }
@@ -102,7 +105,7 @@ pub fn show_answer(answer: &LeaseAnswer) -> String {
                 lease.ttl_ms, lease.keys
             )
         }
-        LeaseAnswer::List { revision, leases, more } => {
+        LeaseAnswer::List { revision, leases, more, .. } => {
             let leases: Vec<String> = leases.iter().map(|(id, _)| id.to_string()).collect();
             format!("revision={revision} leases=[{}] more={more}", leases.join(" "))
         }

@@ -191,6 +191,7 @@ impl Machine {
             Ok(Some(Effect::Done { outcome, deduplicated: true })) => {
                 format!("deduplicated: {}", show_outcome(outcome))
             }
+            Ok(Some(Effect::Held)) => unreachable!("scripts have one shard"),
             Ok(Some(Effect::AwaitsRestore)) => "refused: a restore is running".to_owned(),
             Ok(Some(Effect::KeyReused)) => "refused: the idempotency key is of another command".to_owned(),
             Err(error) => format!("error: {error}"),
@@ -318,6 +319,7 @@ fn show_outcome(outcome: Outcome) -> String {
         Outcome::Compacted { revision, floor, ahead, already } => {
             format!("compacted revision={revision} floor={floor} ahead={ahead} already={already}")
         }
+        Outcome::Across { .. } | Outcome::Step { .. } => unreachable!("scripts have one shard"),
         Outcome::Reclaimed { revision, events, done } => {
             format!("reclaimed revision={revision} events={events} done={done}")
         }

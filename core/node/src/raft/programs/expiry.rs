@@ -7,6 +7,7 @@ use bytes::Bytes;
 use keyspace::{
     Command, Terms,
     codec::encode_command,
+    commit::{Access, Footprint},
     entry::encode_entry,
     program::{self, Change, DueKey, ProgramEntry, RECLAIM_PAGES_MAX, ShardNumber, Totals},
 };
@@ -39,6 +40,11 @@ pub(crate) struct Cleanup {
 impl Cleanup {
     pub fn request_check(&mut self) {
         self.is_check_due = true;
+    }
+
+    /// Looks at all due keys again, since an expiry may have met a hold.
+    pub fn rescan(&mut self) {
+        self.scanned_to = None;
     }
 
     /// Whether the shard had a deadline at the last check.
@@ -115,8 +121,17 @@ impl Group {
         }
         let (rows, after) =
             (self.programs.pending.over(context.store), self.programs.cleanup.scanned_to.as_ref());
-        let due = program::due_keys(&rows, group_id, after, clock_ms, EXPIRED_KEYS_MAX)?;
-        if !due.is_empty() && !self.propose_expiry(context, &due) {
+        let mut due = program::due_keys(&rows, group_id, after, clock_ms, EXPIRED_KEYS_MAX)?;
+        let count = due.len();
+        if self.holds.is_busy() {
+            due.retain(|due| {
+                let mut footprint = Footprint::default();
+                footprint.key(&due.key, Access::Write);
+                !self.holds.delay(&footprint)
+            });
+        }
+        // The next check must find the held keys again.
+        if !due.is_empty() && !self.propose_expiry(context, &due) || due.len() < count {
             return Ok(());
         }
         // Later entries add no deadline before the present time.

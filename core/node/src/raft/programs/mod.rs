@@ -32,7 +32,7 @@ mod wake;
 
 use std::{collections::VecDeque, sync::Arc};
 
-use keyspace::{Pending, program};
+use keyspace::{Pending, commit::CommitState, program};
 use storage::{ReadRows, Store};
 use types::LogPosition;
 
@@ -62,6 +62,8 @@ pub(crate) struct Programs {
     postponed_ms: Option<u64>,
     /// Rows of the log's unapplied entries, as far as a program has needed them.
     pending: Pending,
+    /// The parts and decisions in those rows.
+    commits: CommitState,
     /// Index of the last entry that was too large for the pending rows. Work at the log's end waits until it is applied.
     large_index: u64,
     long: Option<Box<LongProgram>>,
@@ -91,6 +93,11 @@ impl Programs {
     /// Number of programs that wait to run.
     pub(super) fn queued(&self) -> usize {
         self.queue.len()
+    }
+
+    /// Takes back a program that has waited for a hold. It runs next.
+    pub(super) fn resume(&mut self, id: u64) {
+        self.queue.push_front(id);
     }
 
     pub(super) fn has_waiters(&self) -> bool {
@@ -172,8 +179,14 @@ impl Group {
             }
             types::mark!("pending_built_from_log");
             types::planted!(let data = planted::pending_entry(context, data));
-            keyspace::apply(&mut rows, group_id, LogPosition { index, term: self.raft.term() }, data)
-                .map_err(|error| fatal(group_id, index, error))?;
+            keyspace::apply_with(
+                &mut rows,
+                &mut self.programs.commits,
+                group_id,
+                LogPosition { index, term: self.raft.term() },
+                data,
+            )
+            .map_err(|error| fatal(group_id, index, error))?;
         }
         Ok(true)
     }
@@ -199,6 +212,12 @@ impl RaftGroups {
         group: &mut Group,
     ) -> Result<(), Fatal> {
         let postponed_ms = group.programs.postponed_ms.take();
+        if group.freeze.is_closed() {
+            for id in std::mem::take(&mut group.programs.queue) {
+                self.refuse(context, id, crate::problems::keyspace_paused(group.name()));
+            }
+            return Ok(());
+        }
         let Some(clock_ms) = group.deadline_clock_ms(context) else { return Ok(()) };
         if group.differs().is_some() || group.awaits_large_entry() {
             return Ok(());

@@ -114,6 +114,9 @@ impl RaftGroups {
             }
             postponed_ms = None;
             group.programs.queue.pop_front();
+            if group.holds.is_busy() && !self.admit_program(context, group, id)? {
+                continue;
+            }
             if let Err(problem) = self.run_request(context, group, shard, id, &mut batch)? {
                 self.refuse(context, id, problem);
             }
@@ -323,7 +326,8 @@ impl Batch {
         // The log cache counts only the length of an entry, and a copy has no spare capacity.
         let entry = Bytes::copy_from_slice(&encode_entry(&terms, command));
         if !self.is_large {
-            keyspace::apply(&mut group.programs.pending.over(context.store), group_id, position, &entry)
+            let mut rows = group.programs.pending.over(context.store);
+            keyspace::apply_with(&mut rows, &mut group.programs.commits, group_id, position, &entry)
                 .map_err(|error| fatal(group_id, position.index, error))?;
         }
         self.seen.join(&terms.seen);

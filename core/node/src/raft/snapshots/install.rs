@@ -463,10 +463,12 @@ impl RaftGroups {
         group.wake_fetches();
         group.counts = keyspace::KeyCounts::default();
         group.load_clock(context)?;
+        group.load_freeze(context)?;
         group.members_installed(context)?;
         group.frontier.load(context.store, id)?;
         group.frontier.shorten(context.directory);
         group.early.load(context.store, id)?;
+        group.holds.commits.refresh(context.store, id)?;
         let ack = SnapshotAck { done: true, ..ack(installing.transfer, 0) };
         context.send(id, installing.from, PeerBody::SnapshotAck(ack));
         let event = NodeEvent::SnapshotInstalled { group: id, index: installing.position.index };

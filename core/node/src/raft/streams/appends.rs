@@ -33,7 +33,7 @@ impl Ticks {
 
 /// Whether a command may carry many bytes for segments.
 pub(in crate::raft) fn is_bulk(command: &Command) -> bool {
-    match command {
+    match command.inner() {
         Command::Stream(command) => matches!(
             command.change,
             Change::Append { .. }
@@ -49,7 +49,7 @@ pub(in crate::raft) fn is_bulk(command: &Command) -> bool {
 
 /// Whether a command must not pass waiting appends: they could land in its producer's next transaction.
 pub(in crate::raft) fn follows_appends(command: &Command) -> bool {
-    matches!(command, Command::Stream(stream::Command { change: Change::End { .. }, .. }))
+    matches!(command, Command::Stream(stream::Command { change: Change::End { .. } | Change::Admit(_), .. }))
 }
 
 /// Whether the sender of a request relies on the order of its commands, which a retry could change.
@@ -83,7 +83,11 @@ impl RaftGroups {
         group: &mut Group,
     ) -> Result<(), StoreError> {
         let group_id = group.id();
-        if group_id == GroupId::META || group.raft.role() != Role::Leader || group.awaits_clock(context) {
+        if group_id == GroupId::META
+            || group.raft.role() != Role::Leader
+            || group.awaits_clock(context)
+            || group.freeze.is_closed()
+        {
             group.streams.ticks.proposed = None;
             return Ok(());
         }

@@ -33,9 +33,10 @@ impl KeyUse {
     /// Notes a request to a keyspace.
     pub fn note(&mut self, now_ms: u64, op: &Op) {
         let uses_keys = match op {
-            Op::Command(command) | Op::Once(_, command) => {
-                !matches!(command, Command::Stream(_) | Command::StreamTxn { .. })
-            }
+            Op::Command(command) | Op::Once(_, command) => !matches!(
+                command.inner(),
+                Command::Stream(_) | Command::StreamTxn { .. } | Command::Step { .. }
+            ),
             // Followers send empty transactions to learn the leader's position.
             Op::Query(Query::Txn(txn)) => *txn != Txn::default(),
             op => !matches!(op, Op::Query(Query::Stream(_)) | Op::Fetch(_)),

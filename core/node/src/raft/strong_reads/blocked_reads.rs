@@ -77,7 +77,10 @@ impl RaftGroups {
             let Some(request) = self.requests.get(id).map(|waiting| &waiting.request) else { continue };
             let Op::Query(query) = &request.op else { unreachable!("only questions wait so") };
             let answer = keyspace::answer(context.store, group.id(), query)?;
-            if ends_wait(query, &answer) {
+            if ends_wait(query, &answer) && group.meets_hold(context.store, request)? {
+                self.requests.place(id, Stage::Reading);
+                group.reads.await_round([id]);
+            } else if ends_wait(query, &answer) {
                 let term = group.raft.term();
                 let acks = members::confirmed_by(group.committers(group.raft.applied_index(), term));
                 self.answer_confirmed(context, id, group, ReplyBody::Answer(answer), acks);

@@ -154,6 +154,9 @@ impl RaftGroups {
         let applied = context.store.state(group.id()).applied_index;
         while let Some(confirmed) = group.reads.confirmed.pop_front_if(|reads| reads.index <= applied) {
             for &id in &confirmed.ids {
+                if group.holds.is_busy() && !self.admit_read(context, group, id, &confirmed)? {
+                    continue;
+                }
                 let Some(waiting) = self.requests.get(id) else { continue };
                 let Op::Query(query) = &waiting.request.op else {
                     if let Some(body) = self.body_of_confirmed(context, group, id, &confirmed)? {
@@ -163,6 +166,11 @@ impl RaftGroups {
                 };
                 if let Some(problem) = refuse_records(context.store, group.id(), &waiting.request)? {
                     self.refuse(context, id, problem);
+                    continue;
+                }
+                if let Some(step) = waiting.request.options.cut_step() {
+                    let body = group.answer_cut(context, &mut self.forks, query, step)?;
+                    self.answer_read(context, group, id, body, &confirmed);
                     continue;
                 }
                 types::planted!(let query = &crate::raft::planted::query(context.config, query));

@@ -119,8 +119,8 @@ impl Machine<'_> {
         check(has_used, "a group has an offset in a stream that it has not used")?;
         check(metadata.len() <= METADATA_BYTES_MAX, "the metadata of an offset is too long")?;
         let is_free = !hidden.stream.contract.relies_on_offsets(&name);
-        check(is_free || next.unwrap_or(0) <= log.end, "an offset is beyond the end of its partition")?;
         let log_end = if self.rows.owns(&hidden.stream, partition)? { log.end } else { u64::MAX };
+        check(is_free || next.unwrap_or(0) <= log_end, "an offset is beyond the end of its partition")?;
         let deliveries: Vec<_> = record.deliveries.iter().map(|count| (count.end, count.attempts)).collect();
         check(
             deliveries.len() <= DELIVERY_RANGES_MAX

@@ -16,7 +16,7 @@ use super::{
     within,
 };
 use crate::{
-    ChangeResult, Refusal, RestoreStep, Stream,
+    ChangeResult, Refusal, RestoreStep, RuleSet, Stream,
     limits::{NAME_BYTES_MAX, PARTITIONS_MAX, STREAMS_MAX},
     validate_name,
 };
@@ -44,6 +44,13 @@ impl Rows<'_> {
             found = (row.backup_id == Some(id)).then(|| last_number(key));
             found.is_none()
         })?;
+        if found.is_none() && self.get(&key::spread(id))?.is_some_and(|row| row.backup_id == Some(id)) {
+            let name = self.get(&key::stream_name(id))?.unwrap_or_default();
+            // A visible stream with this ID is from an earlier restore, unless this restore has made it visible.
+            let is_kept =
+                restore.phase == RestorePhase::Finishing || self.get(&key::hidden(&name))?.is_some();
+            found = is_kept.then_some(id);
+        }
         let shards = u64::from(self.shard_row()?.shards);
         Ok(found.unwrap_or((STRAY_IDS_FROM + restore.id).next_multiple_of(shards) + id))
     }
@@ -85,7 +92,12 @@ impl Machine<'_> {
             _ if restore.phase != RestorePhase::Receiving => {}
             RestoreStep::Begin { .. } => {}
             RestoreStep::Stream { stream, replaces } => {
-                self.restore_stream(&mut restore, *stream, replaces)?
+                self.restore_stream(&mut restore, *stream, replaces, false)?
+            }
+            RestoreStep::KeptStream(stream) => {
+                // Every creation and removal of a stream counts in the version, so no row has this ID.
+                let keeps_id = self.head.version == 0 && (1..=restore.free_ids.1).contains(&stream.id);
+                self.restore_stream(&mut restore, *stream, false, keeps_id)?
             }
             RestoreStep::Partitions(records) => {
                 records.into_iter().try_for_each(|record| self.restore_partition(record))?;
@@ -129,7 +141,13 @@ impl Machine<'_> {
         self.remove_stream(stream)
     }
 
-    fn restore_stream(&mut self, restore: &mut RestoreRow, mut stream: Stream, replaces: bool) -> Step {
+    fn restore_stream(
+        &mut self,
+        restore: &mut RestoreRow,
+        mut stream: Stream,
+        replaces: bool,
+        keeps_id: bool,
+    ) -> Step {
         validate_name(&stream.name).and(stream.contract.validate()).map_err(Refusal::inconsistent)?;
         check((1..=NUMBER_MAX).contains(&stream.version), "the version of a contract is out of range")?;
         check(
@@ -137,7 +155,8 @@ impl Machine<'_> {
             "a stream takes its own dead letters",
         )?;
         let (is_spread, is_copy) = (self.rows.is_spread(&stream)?, self.rows.shard() > 0);
-        let fits = if is_spread { stream.contract.setting_of_one_shard().is_none() } else { !is_copy };
+        let may_spread = self.rules >= RuleSet::Third || stream.contract.setting_of_one_shard().is_none();
+        let fits = if is_spread { may_spread } else { !is_copy };
         check(fits, "a stream that needs one shard is in several")?;
         if self.rows.get(&key::hidden(&stream.name))?.is_some() {
             return Ok(());
@@ -155,8 +174,17 @@ impl Machine<'_> {
         self.head.partitions += partitions;
         within(self.head.partitions, PARTITIONS_MAX, "partitions of a keyspace")?;
         let (lowest, highest) = restore.free_ids;
-        if is_copy {
+        if is_copy || keeps_id {
             check(self.rows.get(&key::stream_name(stream.id))?.is_none(), "two streams have the same ID")?;
+            if !is_copy {
+                restore.free_ids.0 = lowest.max(stream.id + 1);
+            }
+            if !is_copy && is_spread {
+                self.rows.put(
+                    key::spread(stream.id),
+                    &SpreadRow { backup_id: Some(stream.id), ..SpreadRow::default() },
+                );
+            }
         } else if is_spread {
             let (shards, backup_id) = (u64::from(self.rows.shard_row()?.shards), Some(stream.id));
             stream.id = self.next_id().next_multiple_of(shards) + stream.id % shards;
@@ -193,6 +221,7 @@ impl Machine<'_> {
             self.rows.put(key::stream(&stream.name), &stream);
             self.count_change(&stream)?;
             self.open_partitions(&stream)?;
+            self.review_elsewhere(&stream)?;
         }
         // Delayed records come last, because a tick drops those whose stream is not visible.
         let (mut from, mut bytes) = (key::hidden_delayed(restore.id, 0, 0), 0);

@@ -5,7 +5,7 @@ use quorate_api::{
     strict::integer,
     txn::{
         self as api, GroupPartition, NumberOrText,
-        v2::{TxnCommitOffset, TxnCompare},
+        v3::{TxnCommitOffset, TxnCompare},
     },
 };
 use stream::{NewRecord, OffsetCompare, Partition, Relation, TxnPart, TxnStep};

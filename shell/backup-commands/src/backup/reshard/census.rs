@@ -1,174 +1,112 @@
-//! Finds the new shard of every key while the backup is verified, and makes the plan.
+//! Takes the census of a keyspace while its backup is verified, and makes the plan.
 
-use std::{collections::BTreeMap, mem};
-
-use backup::{
-    Contents, Kind, Lease, LeaseTime, LocatedSection, Row, Section, ShardContent,
-    redis_records::{Page, RedisKey},
-};
+use backup::{Contents, Kind, LocatedSection, ShardContent};
 use cli_support::{failure::Failure, provisional::words::counted};
+use keyspace::reshard::{Census, DroppedData, Pass};
+use server::config::KEYSPACE_DEFAULT;
 use types::{
-    Contract, Sharding,
-    lease::{EXPIRY_BITS, OLD_EXPIRY_PREFIX},
+    Contract,
+    contract::{KeyHash, Replication},
     limits::LEASES_MAX,
 };
 
 use super::{
-    KeyspaceFilter, Moves, Resharding,
-    index::IndexEntry,
-    router::NO_SHARD,
-    unmovable::{self, GrantedLeases},
+    KeyspaceFilter, Resharding,
+    index::{FileIndex, unusable},
+    unmovable, unsortable,
 };
 use crate::{
     args::{Restore, Unmovable},
     backup::check::VerifiedBackup,
 };
 
-/// The facts about one keyspace, for the part of the backup that was read.
-pub struct Census<'a> {
-    args: &'a Restore,
-    filter: KeyspaceFilter<'a>,
-    moves: Moves,
-    /// The totals of the new shards.
-    shards: BTreeMap<u32, ShardContent>,
-    granted: GrantedLeases,
-    /// The current shard's leases that stand for Redis' expiries, with their remaining times.
-    expiries: BTreeMap<u64, u64>,
-    /// The collection whose pages are being read, and their size.
-    collection: Option<(u64, u64)>,
+/// The operator's choices.
+#[derive(Clone, Copy)]
+pub struct WantedShards<'a> {
+    /// The keyspace's name in the backup.
+    pub saved_name: &'a str,
+    /// Its name in the cluster.
+    pub name: &'a str,
+    pub shards: Option<u32>,
+    pub hash: Option<KeyHash>,
+    /// Whether a keyspace with one shard gets the hash that Redis Cluster needs, unless `hash` is given.
+    pub keeps_slots: bool,
+    pub drop: &'a [Unmovable],
 }
 
-impl<'a> Census<'a> {
-    /// A census for this command; `None` without `--shards` and `--hash`.
-    pub fn of(args: &'a Restore) -> Result<Option<Census<'a>>, Failure> {
-        if args.shards.is_none() && args.hash.is_none() {
+impl<'a> WantedShards<'a> {
+    /// The choices of a restore; `None` without `--shards` and `--hash`.
+    pub fn of(args: &'a Restore) -> Result<Option<WantedShards<'a>>, Failure> {
+        let Restore { shards, hash, ref drop, .. } = *args;
+        if shards.is_none() && hash.is_none() {
             return Ok(None);
         }
-        let name = args.connection.named_keyspace().ok_or_else(|| {
+        let saved_name = args.connection.named_keyspace().ok_or_else(|| {
             Failure::usage("--shards and --hash apply to one keyspace").next("name it with --keyspace")
         })?;
-        Ok(Some(Census {
-            args,
-            filter: KeyspaceFilter::new(name),
-            moves: Moves::new()?,
-            shards: BTreeMap::new(),
-            granted: GrantedLeases::default(),
-            expiries: BTreeMap::new(),
-            collection: None,
-        }))
+        let name = args.name.as_deref().unwrap_or(saved_name);
+        // Scripts for release 0.4.0 expect the backup's hash under every other name.
+        Ok(Some(WantedShards { saved_name, name, shards, hash, keeps_slots: name == KEYSPACE_DEFAULT, drop }))
     }
 
-    fn contract(&self, saved: Contract) -> Contract {
-        let Restore { shards, hash, .. } = *self.args;
-        Contract { shards: shards.unwrap_or(saved.shards), hash: hash.unwrap_or(saved.hash), ..saved }
+    /// The contract after the move.
+    pub fn contract(&self, saved: Contract) -> Contract {
+        let shards = self.shards.unwrap_or(saved.shards);
+        let is_split = saved.shards == 1 && shards > 1 && saved.replication == Replication::Raft;
+        let kept = if self.keeps_slots && is_split { KeyHash::Slots } else { saved.hash };
+        Contract { shards, hash: self.hash.unwrap_or(kept), ..saved }
+    }
+}
+
+/// The facts about one keyspace, for the part of the backup that was read.
+pub struct Planner<'a> {
+    wanted: WantedShards<'a>,
+    filter: KeyspaceFilter<'a>,
+    census: Option<Census>,
+}
+
+impl<'a> Planner<'a> {
+    pub fn new(wanted: WantedShards<'a>) -> Planner<'a> {
+        Planner { wanted, filter: KeyspaceFilter::new(wanted.saved_name), census: None }
     }
 
     /// Adds a section that `contents` has accepted, so its records are valid and in order.
     pub fn add(&mut self, found: &LocatedSection, contents: &Contents) -> Result<(), Failure> {
-        let (Some(source), Some(saved)) = (self.filter.source_of(found)?, contents.keyspaces.last()) else {
+        let (true, Some(saved)) = (self.filter.admits(found), contents.keyspaces.last()) else {
             return Ok(());
         };
-        let (section, sharding) = (&found.section, self.contract(saved.contract).sharding());
-        if section.kind() != Kind::Pages {
-            self.end_collection(source)?;
-        }
-        match section.kind() {
-            Kind::StreamCounters if saved.shards.last().is_some_and(|last| last.shard == 0) => {
-                self.moves.streams_source =
-                    Some(source).filter(|_| !self.args.drop.contains(&Unmovable::Streams));
+        let census = match &mut self.census {
+            Some(census) => census,
+            none => {
+                let [idempotency_keys, leases, streams] =
+                    [Unmovable::IdempotencyKeys, Unmovable::Leases, Unmovable::Streams]
+                        .map(|it| self.wanted.drop.contains(&it));
+                let (from, to) = (saved.contract.sharding(), self.wanted.contract(saved.contract).sharding());
+                let index = Box::new(FileIndex(tempfile::tempfile().map_err(unusable)?));
+                none.insert(Census::new(from, to, DroppedData { idempotency_keys, leases, streams }, index))
             }
-            Kind::Leases => self.add_leases(section)?,
-            Kind::Rows => {
-                for row in section.records::<Row>().flatten() {
-                    self.add_key(&row, 0, sharding);
-                }
-            }
-            Kind::Pages => {
-                for page in section.records::<Page>().flatten() {
-                    if self.collection.is_some_and(|(number, _)| number != page.collection) {
-                        self.end_collection(source)?;
-                    }
-                    self.collection.get_or_insert((page.collection, 0)).1 += page.bytes.len() as u64;
-                }
-            }
-            Kind::RedisKeys => {
-                for key in section.records::<RedisKey>().flatten() {
-                    self.add_redis_key(source, &key, sharding)?;
-                }
-            }
-            Kind::ProvisionalStart => self.moves.has_provisional_state = true,
-            Kind::Times => {
-                for LeaseTime { id, remaining_ms } in section.records::<LeaseTime>().flatten() {
-                    self.expiries.entry(id).and_modify(|time| *time = remaining_ms);
-                }
-            }
-            Kind::ShardEnd => {
-                for (id, remaining_ms) in mem::take(&mut self.expiries) {
-                    self.moves.expiries.push((source, id), remaining_ms)?;
-                }
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn add_leases(&mut self, section: &Section) -> Result<(), Failure> {
-        for Lease { id, ttl_ms, until_ms } in section.records::<Lease>().flatten() {
-            if until_ms.is_some() || id >> EXPIRY_BITS == OLD_EXPIRY_PREFIX {
-                self.expiries.insert(id, ttl_ms);
-            } else {
-                self.granted.leases += 1;
-            }
-        }
-        if self.expiries.len() as u64 > LEASES_MAX {
-            let message =
-                format!("nothing was changed: a shard of the backup has more than {LEASES_MAX} leases");
-            return Err(Failure::error(message).next("the backup is inconsistent; use another backup"));
-        }
-        Ok(())
-    }
-
-    /// Enters the current collection with its size. Its key replaces the size with the new shard.
-    fn end_collection(&mut self, source: u64) -> Result<(), Failure> {
-        let Some((number, bytes)) = self.collection.take() else { return Ok(()) };
-        self.moves.collections.push((source, number), bytes)
-    }
-
-    fn add_redis_key(&mut self, source: u64, key: &RedisKey, sharding: Sharding) -> Result<(), Failure> {
-        self.moves.has_redis_keys = true;
-        let pages =
-            key.collection.map_or(Ok(None), |number| self.moves.collections.find((source, number)))?;
-        let shard = self.add_key(&key.row, pages.map_or(0, |pages| pages.value), sharding);
-        let value = shard.map_or(NO_SHARD, u64::from);
-        pages.map_or(Ok(()), |pages| self.moves.collections.write(IndexEntry { value, ..pages }))
-    }
-
-    /// Returns the key's new shard; `None` if the key is dropped with its lease.
-    fn add_key(&mut self, row: &Row, page_bytes: u64, sharding: Sharding) -> Option<u32> {
-        if row.lease != 0 && !self.expiries.contains_key(&row.lease) {
-            self.granted.add_key(&row.key);
-            return None;
-        }
-        self.moves.has_redis_keys |= row.lease != 0;
-        let shard = sharding.shard_of(&row.key);
-        let totals = self.shards.entry(shard).or_default();
-        totals.keys += 1;
-        totals.bytes += (row.key.len() + row.value.len()) as u64 + page_bytes;
-        Some(shard)
+        };
+        census.add(&found.section).map_err(unsortable)
     }
 
     /// Makes the plan, and adapts the keyspace's details to it. `None` if the backup has no such keyspace, or has it
-    /// with the requested contract.
+    /// with the requested contract. `moves_all` is false for a cluster below version 10.
     ///
     /// # Errors
     /// If data cannot move, and `--drop` does not name it.
-    pub fn finish(self, verified: &mut VerifiedBackup) -> Result<Option<Resharding>, Failure> {
-        let saved = verified.contents.keyspaces.iter().find(|saved| saved.name == self.filter.name);
-        let (Some(saved), Some(details)) = (saved, verified.details.get_mut(self.filter.name)) else {
+    pub fn finish(
+        self,
+        verified: &mut VerifiedBackup,
+        moves_all: bool,
+    ) -> Result<Option<Resharding>, Failure> {
+        let WantedShards { saved_name, name, drop, .. } = self.wanted;
+        let saved = verified.contents.keyspaces.iter().find(|saved| saved.name == saved_name);
+        let (Some(saved), Some(details), Some(mut census)) =
+            (saved, verified.details.get_mut(saved_name), self.census)
+        else {
             return Ok(None);
         };
-        let (name, contract) =
-            (self.args.name.as_deref().unwrap_or(&saved.name), self.contract(saved.contract));
+        let contract = self.wanted.contract(saved.contract);
         let mut later = saved.later_settings.iter();
         if let Some((field, value)) =
             later.find(|(field, _)| ["replication", "shards", "hash"].contains(&field.as_str()))
@@ -187,26 +125,32 @@ impl<'a> Census<'a> {
         if contract.shards == 1 && saved.contract.shards == 1 {
             return Ok(Some(Resharding { content, changes, moves: None }));
         }
-        let dropped = unmovable::check(saved, details, &self.granted, &self.args.drop)?;
+        let dropped = unmovable::check(saved, details, &census, drop, moves_all)?;
         changes.extend(dropped.iter().map(|data| format!("keyspace {name} is restored without {data}")));
-        if self.moves.streams_source.is_none() {
+        if !moves_all {
+            census.keep_streams_together();
+        }
+        if drop.contains(&Unmovable::Streams) {
             details.streams.clear();
             details.groups.clear();
             if let Some(origin) = &mut content.origin {
                 origin.protected_streams.clear();
             }
         }
-        if self.moves.has_redis_keys {
+        if census.passes().contains(&Pass::RedisKeys) {
             details.section_kinds.insert(Kind::RedisKeys as u32);
         }
-        // The numbers of restored collections must be below the shard's revision.
-        let revision =
-            saved.shards.iter().map(|it| it.revision).fold(self.moves.collections.entries(), u64::max);
-        let totals = |shard| self.shards.get(&shard).copied().unwrap_or_default();
-        content.shards =
-            (0..contract.shards).map(|shard| ShardContent { shard, revision, ..totals(shard) }).collect();
+        content.shards = census.shards();
+        if let Some(ShardContent { shard, leases, .. }) =
+            content.shards.iter().find(|it| it.leases > LEASES_MAX)
+        {
+            let message = format!(
+                "nothing was changed: shard {shard} would have {leases} leases, more than {LEASES_MAX}"
+            );
+            return Err(Failure::error(message).next("use more shards"));
+        }
         changes.extend(beyond_quota(name, contract, &content.shards));
-        Ok(Some(Resharding { content, changes, moves: Some(self.moves) }))
+        Ok(Some(Resharding { content, changes, moves: Some(census) }))
     }
 }
 

@@ -1,26 +1,28 @@
-//! A restore with another number of shards, or another hash. The command sorts the records into new sections, so the
-//! nodes see an ordinary restore.
+//! A restore with other shards, and `quorate keyspace reshard`, which restores a paused keyspace's own data. The rules
+//! for the records are in [`keyspace::reshard`].
 //!
-//! Guarantee: every record reaches the shard of its key, or the operator has dropped its kind by name. Every shard
-//! continues above the highest revision of the backup. Memory does not grow with the backup, and the same backup always
-//! gives the same sections, so an interrupted restore can continue.
+//! Guarantee: every record reaches its new shard, or the operator has dropped its kind by name.
 
 mod census;
+mod command;
+mod frozen;
 mod index;
-mod router;
+mod survey;
 mod unmovable;
 
-use backup::{KeyspaceContent, Kind, LocatedSection, Section, SectionError, Shard};
+use backup::{KeyspaceContent, Kind, LocatedSection, Shard};
 use cli_support::{
     failure::{Failure, note},
     output::{say, table},
 };
 use indicatif::HumanBytes;
+use keyspace::reshard::{Census, ReshardError};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_128;
 
-pub use census::Census;
-pub use router::{Moves, Pass, Router};
+pub use census::{Planner, WantedShards};
+pub use command::run;
+pub use survey::NodeSurvey;
 
 /// The plan for one keyspace.
 pub struct Resharding {
@@ -29,7 +31,7 @@ pub struct Resharding {
     /// A sentence about each difference from the backup.
     pub changes: Vec<String>,
     /// `None` if every key stays in its shard, so that the backup's own sections are restored.
-    pub moves: Option<Moves>,
+    pub moves: Option<Census>,
 }
 
 impl Resharding {
@@ -59,28 +61,31 @@ impl Resharding {
 /// Finds the sections of one keyspace during a pass over a backup.
 pub struct KeyspaceFilter<'a> {
     name: &'a str,
-    source: Option<u64>,
+    is_inside: bool,
 }
 
 impl<'a> KeyspaceFilter<'a> {
     pub fn new(name: &'a str) -> KeyspaceFilter<'a> {
-        KeyspaceFilter { name, source: None }
+        KeyspaceFilter { name, is_inside: false }
     }
 
-    /// The *source* of the backup's next section: the offset at which its shard begins. Sources ascend, whatever the
-    /// order of the shards is. `None` outside the keyspace.
-    pub fn source_of(&mut self, found: &LocatedSection) -> Result<Option<u64>, Failure> {
+    /// Whether the backup's next section belongs to the keyspace.
+    pub fn admits(&mut self, found: &LocatedSection) -> bool {
         if found.section.kind() == Kind::Shard {
-            let head: Shard = found.section.record().map_err(unreadable)?;
-            self.source = (head.keyspace == self.name).then_some(found.offset);
+            self.is_inside = found.section.record::<Shard>().is_ok_and(|head| head.keyspace == self.name);
         }
-        Ok(if found.section.kind() == Kind::ShardEnd { self.source.take() } else { self.source })
+        if found.section.kind() == Kind::ShardEnd {
+            std::mem::take(&mut self.is_inside)
+        } else {
+            self.is_inside
+        }
     }
 }
 
-/// A section with the new shard that it belongs to.
-pub type RoutedSection = (u32, Section);
-
-fn unreadable(error: SectionError) -> Failure {
-    Failure::error(error.to_string())
+/// The failure for records that cannot be sorted.
+pub fn unsortable(error: ReshardError) -> Failure {
+    match error {
+        ReshardError::Storage(reason) => index::unusable(std::io::Error::other(reason)),
+        error => Failure::error(error.to_string()).next("use another backup"),
+    }
 }

@@ -1,4 +1,4 @@
-//! The data that belongs to a shard instead of a key, and therefore cannot move.
+//! The data that cannot move to other shards, or that the operator drops.
 
 use backup::{KeyspaceContent, ShardContent};
 use backups::offsets::is_spread;
@@ -9,25 +9,9 @@ use cli_support::{
     provisional::words::counted,
     streams::{NAMES_MAX, name_list},
 };
+use keyspace::reshard::Census;
 
 use crate::{args::Unmovable, backup::check::KeyspaceDetails};
-
-/// The leases that clients have granted, and their keys.
-#[derive(Default)]
-pub struct GrantedLeases {
-    pub leases: u64,
-    keys: u64,
-    first_keys: Vec<String>,
-}
-
-impl GrantedLeases {
-    pub fn add_key(&mut self, key: &[u8]) {
-        self.keys += 1;
-        if self.first_keys.len() < NAMES_MAX {
-            self.first_keys.push(readable(key));
-        }
-    }
-}
 
 /// Describes each kind of data that is dropped, with the consequence.
 ///
@@ -36,16 +20,22 @@ impl GrantedLeases {
 pub fn check(
     saved: &KeyspaceContent,
     details: &KeyspaceDetails,
-    granted: &GrantedLeases,
+    census: &Census,
     allowed: &[Unmovable],
+    moves_all: bool,
 ) -> Result<Vec<String>, Failure> {
     let (mut names, mut dropped, mut refused) = (Vec::new(), Vec::new(), Vec::new());
     for kind in Unmovable::value_variants() {
-        // Without a spread stream, all streams and groups are in shard 0, and can stay there.
-        if *kind == Unmovable::Streams && !allowed.contains(kind) && spread_streams(details).is_empty() {
+        let can_move = match kind {
+            Unmovable::IdempotencyKeys | Unmovable::Leases => moves_all,
+            // Without a spread stream, all streams and groups are in shard 0, and can stay there.
+            Unmovable::Streams => moves_all || spread_streams(details).is_empty(),
+            Unmovable::ProvisionalWrites | Unmovable::Reservations | Unmovable::SupersededWrites => false,
+        };
+        if can_move && !allowed.contains(kind) {
             continue;
         }
-        let Some(data) = described(*kind, saved, details, granted) else { continue };
+        let Some(data) = described(*kind, saved, details, census) else { continue };
         let value = kind.to_possible_value().expect("every kind has a name");
         let consequence = value.get_help().expect("every kind has a help text");
         names.push(value.get_name().to_owned());
@@ -71,7 +61,7 @@ fn described(
     kind: Unmovable,
     saved: &KeyspaceContent,
     details: &KeyspaceDetails,
-    granted: &GrantedLeases,
+    census: &Census,
 ) -> Option<String> {
     let total =
         |noun: &str, count: fn(&ShardContent) -> u64| listed(noun, saved.shards.iter().map(count).sum(), []);
@@ -79,7 +69,9 @@ fn described(
     let parts = match kind {
         Unmovable::IdempotencyKeys => vec![total("idempotency key", |shard| shard.once)],
         Unmovable::Leases => {
-            vec![listed("lease", granted.leases, []), listed("leased key", granted.keys, &granted.first_keys)]
+            let (leases, keys, first) = census.granted_leases();
+            let first = Vec::from_iter(first.iter().map(|key| readable(key)));
+            vec![listed("lease", leases, []), listed("leased key", keys, &first)]
         }
         Unmovable::Streams => vec![
             listed("spread stream", spread.len() as u64, spread.iter().copied()),

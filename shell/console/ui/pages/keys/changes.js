@@ -6,7 +6,7 @@ import { h, render } from '../../lib/dom.js';
 import { problemView, receiptView } from '../../lib/explain.js';
 import { count } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
-import { badge, button, card, field, notice, select, table } from '../../lib/ui.js';
+import { badge, button, card, notice, table } from '../../lib/ui.js';
 import { fromBase64, printable } from '../../lib/value.js';
 import { collectionType } from './redis.js';
 import { plainText, toPercent } from './store.js';
@@ -27,7 +27,6 @@ export function changesPanel(store, onChange) {
   let rows = [];
   /** @type {import('../../lib/dom.js').Child} */
   let status = null;
-  let shard = '0';
 
   function stop() {
     running?.abort();
@@ -49,8 +48,7 @@ export function changesPanel(store, onChange) {
   async function watch(signal) {
     const [prefix, first, end] = ['prefix', 'start', 'end'].map((name) => store.bytes(name));
     let [seen, drawn, bytes] = [0, 0, 0];
-    /** @type {string | undefined} */
-    let from;
+    let after = 'now';
     poll(signal, REFRESH_MS, async () => {
       if (seen === drawn) return;
       drawn = seen;
@@ -59,10 +57,14 @@ export function changesPanel(store, onChange) {
     });
     while (!signal.aborted) {
       try {
-        const query = { prefix, start: first, end, shard, from_revision: from };
+        const query = { prefix, start: first, end, after };
         await events(`${store.url}/watch`, { query, signal }, ({ event, id, data }) => {
-          if (id) from = String(BigInt(id) + 1n);
-          if (event === 'started') status = receiptView(data.receipt);
+          if (id) after = id;
+          if (event === 'started') {
+            status = receiptView(data.receipt);
+            // The shown keys may be from before the watch's position.
+            onChange();
+          }
           if (event === 'degraded')
             status = notice('warn', 'The node has no majority, and sees no changes', data.reason);
           if (event === 'restored') status = null;
@@ -103,11 +105,6 @@ export function changesPanel(store, onChange) {
 
   function watchView() {
     const prefix = store.bytes('prefix');
-    const shards = Array.from({ length: store.contract.shards }, (_, number) => String(number));
-    const onShard = (/** @type {string} */ chosen) => {
-      shard = chosen;
-      restart();
-    };
     const link = (/** @type {Row} */ { key }) =>
       h('a', { href: href('keys', store.params({ key })) }, printable(key, 60));
     const listing = table(
@@ -121,9 +118,8 @@ export function changesPanel(store, onChange) {
       { label: 'Changes', key: (row) => String(row.id) },
     );
     const text = plainText(prefix);
-    const flags = { prefix: [text ?? toPercent(prefix)], shard: shards.length > 1 && shard, percent: text === null };
+    const flags = { prefix: [text ?? toPercent(prefix)], percent: text === null };
     return [
-      shards.length > 1 && field('Shard', select(shards, shard, onShard)),
       rows.length > 0 && listing,
       running && cli('watch', { ...flags, keyspace: store.name !== 'default' && store.name }),
     ];

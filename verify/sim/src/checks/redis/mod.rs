@@ -56,7 +56,7 @@ impl World {
     /// Checks waiters, expiry and pages after a node's poll.
     pub(crate) fn check_redis_replica(&self, node: NodeId) -> Result<(), Violation> {
         let Some(group) = self.redis_group() else { return Ok(()) };
-        let (host, mut checks) = (&self.hosts[node.0 as usize], self.redis.checks.borrow_mut());
+        let (host, mut checks) = (&self.hosts[node.0 as usize], self.redis.borrow_mut());
         let holds_writes =
             |host: &Host| self.plan.long_program_us_max > SECOND / 100 && runs_long_program(host);
         let loses_messages = self.may_lose_messages();
@@ -112,7 +112,7 @@ impl World {
     pub(crate) fn check_redis(&mut self) -> Result<Verdict, Violation> {
         let Some(group) = self.redis_group() else { return Ok(Verdict::Passed) };
         self.hosts.iter().filter(|host| !host.gone).try_for_each(|host| check_pages(host, group))?;
-        let (checks, mut verdict) = (self.redis.checks.borrow(), Verdict::Passed);
+        let (checks, mut verdict) = (self.redis.borrow(), Verdict::Passed);
         self.counts.add("operations_judged", checks.registers.ops().len() as u64);
         self.counts.add("queue_operations_judged", checks.queues.entries().len() as u64);
         self.counts.add("blocking_pops_judged", checks.waiters.judged);

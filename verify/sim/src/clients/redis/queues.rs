@@ -87,7 +87,7 @@ pub(super) async fn backlog(client: Client) {
 pub(super) async fn worker(client: Client, queue: Queue) {
     while client.think().await {
         let (began_us, mut blocked_us) = (client.now_us(), None);
-        let until_us = client.healed_us.min(began_us + client.below(10 * SECOND));
+        let until_us = client.healed_us().min(began_us + client.below(10 * SECOND));
         let mut next = Some((queue.pop(&client), None));
         while let Some((command, ticket)) = next.take() {
             match pop(&client, queue, command, ticket).await {

@@ -10,7 +10,7 @@ use check::{DeliveryHistory, Kind, LogForm, ledger::Form};
 use keyspace::{Outcome, QueryAnswer};
 use node::{Op, Reply, ReplyBody, Request};
 use stream::{
-    Answer, ChangeResult, Command, Fetch, FetchResults, Partition, Query, Refusal, consume::Streams,
+    Answer, Change, ChangeResult, Command, Fetch, FetchResults, Partition, Query, Refusal, consume::Streams,
 };
 use types::{Applied, NodeId, SessionToken};
 
@@ -163,6 +163,14 @@ impl Client {
         self.node.set(if dice.chance(400) { leader.1 } else { dice.pick(nodes) });
     }
 
+    /// Hands a request to the world. If the client pauses next, it gets no response.
+    pub fn send(&self, op: Op, timeout_ms: u64, late_us: u64) {
+        let mut request = Request::new(self.setup.keyspace, op);
+        request.options.shard = self.shard.get();
+        request.options.session = self.session.borrow().clone();
+        self.shared.borrow_mut().call = Some(Call { node: self.node.get(), request, timeout_ms, late_us });
+    }
+
     /// Sends a request. The client gives up on some commands, which arrive in time or after later requests.
     pub async fn call(&self, op: Op) -> Result<Response, RequestError> {
         let is_command = matches!(op, Op::Command(_) | Op::Once(..));
@@ -170,10 +178,7 @@ impl Client {
         let late_us = if gives_up && self.chance(650) { self.below(3 * self.setup.think_us) } else { 0 };
         let wait_ms = if let Op::Fetch(fetch) = &op { fetch.wait_ms } else { 0 };
         let timeout_ms = wait_ms + if self.in_chaos() { 100 + self.below(500) } else { 2_000 };
-        let mut request = Request::new(self.setup.keyspace, op);
-        request.options.shard = self.shard.get();
-        request.options.session = self.session.borrow().clone();
-        self.shared.borrow_mut().call = Some(Call { node: self.node.get(), request, timeout_ms, late_us });
+        self.send(op, timeout_ms, late_us);
         if gives_up {
             self.pause(10 * MS).await
         } else {
@@ -191,6 +196,7 @@ impl Client {
     pub async fn apply(&self, op: Op) -> Result<ChangeResult, RequestError> {
         match self.call(op).await?.reply.body {
             ReplyBody::Outcome(Outcome::Stream { result, .. }) => Ok(result?),
+            ReplyBody::Outcome(Outcome::StreamTxn { appended, .. }) => Ok(ChangeResult::Appended(appended)),
             body => unreachable!("a command about streams got {body:?}"),
         }
     }
@@ -201,6 +207,14 @@ impl Client {
             ChangeResult::Each(mut parts) => Ok(parts.remove(0).map(|()| ChangeResult::Done)?),
             changed => Ok(changed),
         }
+    }
+
+    /// Sends a command to one shard, as a node does.
+    pub async fn change_in(&self, shard: u32, change: Change) -> Result<ChangeResult, RequestError> {
+        self.shard.set(Some(shard));
+        let result = self.change(change).await;
+        self.shard.set(None);
+        result
     }
 
     /// Runs a request as operations of the history, each of its own process. `answer` adds the result to them.

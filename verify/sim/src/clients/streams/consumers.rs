@@ -13,6 +13,7 @@ use types::Applied;
 
 use super::{
     client::{Client, RequestError},
+    operator::describe,
     records::{self, Draft, acknowledge},
     setup::{INVOICES, ORDERS, READERS, WORKERS, log},
 };
@@ -40,10 +41,20 @@ pub async fn reader(client: Client) -> Result<(), Violation> {
         };
         if next > committed {
             let reset = client.setup.contract.delivery == Delivery::ExactlyOnce;
+            _ = note_end(&client, &at).await;
             let commit = Change::CommitAhead { group: READERS.into(), offsets: commit_of(&at, next), reset };
             let form = LogForm::commit(READERS.into(), log(&at), next);
             _ = client.record(vec![form], client.change(commit), |_, _| ()).await;
         }
+    }
+    Ok(())
+}
+
+/// Precedes a commit of Kafka's that the contract relies on, as in the Kafka API.
+pub async fn note_end(client: &Client, at: &Partition) -> Result<(), RequestError> {
+    if client.setup.is_across && client.setup.contract.delivery == Delivery::ExactlyOnce {
+        let id = describe(client, &at.stream).await?.0.id;
+        client.change(Change::NoteEnds { ends: vec![((id, at.partition), 0)] }).await?;
     }
     Ok(())
 }

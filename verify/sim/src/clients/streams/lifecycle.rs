@@ -1,9 +1,9 @@
 //! The client that creates, grows and deletes one spread stream again and again, and compares the shards each time.
 
-use keyspace::IdempotencyKey;
+use keyspace::{Command, IdempotencyKey, Txn, TxnOp};
 use node::Op;
 use stream::{
-    Answer, Change, ChangeResult, Contract, NewRecord, Query, Stream, StreamCopy, consume::Streams,
+    Answer, Change, ChangeResult, Contract, NewRecord, Query, Stream, StreamCopy, TxnStep, consume::Streams,
 };
 
 use super::{
@@ -37,8 +37,8 @@ pub async fn run(client: Client) -> Result<(), Violation> {
 
         // A deposed leader of shard 0 sends the stream that it still knows.
         let changed = vec![StreamCopy { stream, continues_below: 0, is_confirmed: false }];
-        client.shard.set(Some(1 + client.below(u64::from(client.setup.shards) - 1) as u32));
-        _ = client.change(Change::Copy { version, removed: Vec::new(), changed }).await;
+        let shard = 1 + client.below(u64::from(client.setup.shards) - 1) as u32;
+        _ = client.change_in(shard, Change::Copy { version, removed: Vec::new(), changed }).await;
         compare_shards(&client, None).await?;
     }
     Ok(())
@@ -51,7 +51,10 @@ async fn append_while_growing(client: &Client, stream: &Stream) -> Result<Op, Vi
         key: client.chance(700).then(|| client.unique().to_string().into()),
         ..NewRecord::default()
     };
-    let append = once(client, Change::Append { stream: NAME.into(), records: vec![record] });
+    let append = match client.setup.is_across {
+        true => counted_appends(client, NAME, vec![record]),
+        false => once(client, Change::Append { stream: NAME.into(), records: vec![record] }),
+    };
     let first = apply(client, &append).await?;
     let contract = Contract { partitions: 3 + client.below(3) as u32, ..Contract::default() }.into();
     listed(client, Change::Alter { stream: NAME.into(), id: stream.id, version: stream.version, contract })
@@ -96,19 +99,30 @@ fn disagreement(message: String) -> Violation {
     Violation::safety("shards_know_their_streams", message)
 }
 
-fn once(client: &Client, change: Change) -> Op {
-    let key = IdempotencyKey::new(format!("brief-{}", client.unique()).into()).expect("it is short");
-    Op::Once(key, keyspace::Command::Stream(change.into()))
+fn new_key(client: &Client) -> IdempotencyKey {
+    IdempotencyKey::new(format!("brief-{}", client.unique()).into()).expect("it is short")
+}
+
+pub fn once(client: &Client, change: Change) -> Op {
+    Op::Once(new_key(client), Command::Stream(change.into()))
+}
+
+/// A transaction that appends records, and adds 1 to the key with their stream's name.
+pub fn counted_appends(client: &Client, stream: &str, records: Vec<NewRecord>) -> Op {
+    let txn = Txn { then: vec![TxnOp::Increment { key: stream.into(), by: 1 }], ..Txn::default() };
+    let steps =
+        Vec::from_iter(records.into_iter().map(|record| TxnStep::Append { stream: stream.into(), record }));
+    Op::Once(new_key(client), Command::StreamTxn { txn, streams: steps.into() })
 }
 
 /// Applies a command that no shard has a reason to refuse.
-async fn apply(client: &Client, op: &Op) -> Result<ChangeResult, Violation> {
+pub async fn apply(client: &Client, op: &Op) -> Result<ChangeResult, Violation> {
     let result = persist(client, async || client.apply(op.clone()).await).await;
     result.map_err(|error| disagreement(format!("{op:?} got {error:?}")))
 }
 
 /// Repeats a request at any node until it has a result or a refusal.
-async fn persist<T>(
+pub async fn persist<T>(
     client: &Client,
     request: impl AsyncFn() -> Result<T, RequestError>,
 ) -> Result<T, RequestError> {

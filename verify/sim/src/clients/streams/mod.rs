@@ -1,6 +1,7 @@
 //! Clients of streams: producers, readers, consumer groups and a compactor. Each is an `async` function that the world
 //! polls when its pause is over or its response has come. They share the server's code for reads, polls and compaction.
 
+mod across;
 mod client;
 mod consumers;
 mod finale;
@@ -77,6 +78,10 @@ impl StreamClients {
                 Procedure::new(producers::overtaken(client())),
                 Procedure::new(lifecycle::run(client())),
             ]);
+        }
+        if setup.is_across {
+            tasks
+                .extend([Procedure::new(across::outbox(client())), Procedure::new(across::resets(client()))]);
         }
         let tasks = tasks.into_iter().filter(|_| plan.streams).enumerate().collect();
         StreamClients {

@@ -17,7 +17,7 @@ use crate::world::{failure::Violation, plan::MS};
 pub async fn run(client: Client) -> Result<(), Violation> {
     let mut plain = Contract::default();
     if client.setup.is_spread() {
-        plain.set_spread(false);
+        plain.set_spread(client.setup.is_across);
         let contract = types::Contract { shards: client.setup.shards, ..types::Contract::default() };
         while client.call(Op::Catalog(CatalogOp::Show)).await.is_err() {
             _ = client.call(Op::Catalog(CatalogOp::Create(contract))).await;

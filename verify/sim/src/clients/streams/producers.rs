@@ -20,6 +20,9 @@ const DELAY_MS_MAX: u64 = 800;
 pub async fn native(client: Client) -> Result<(), Violation> {
     while client.think().await {
         let mut drafts = Draft::orders(&client);
+        if client.setup.is_across {
+            drafts.extend(Draft::orders(&client));
+        }
         for draft in drafts.iter_mut().filter(|_| client.setup.delays && client.chance(200)) {
             let (delay_ms, mut shared) = (client.below(DELAY_MS_MAX), client.shared.borrow_mut());
             draft.record.deliver_at_ms = Some(shared.wall_ms + delay_ms);

@@ -25,8 +25,10 @@ pub const READERS: &str = "readers";
 #[derive(Debug)]
 pub struct Setup {
     pub keyspace: &'static str,
-    /// Number of its shards. With several, [`ORDERS`] is spread, and the other streams are not.
+    /// Number of its shards. With several, [`ORDERS`] is spread.
     pub shards: u32,
+    /// Whether all streams are spread, and use transactions across shards.
+    pub is_across: bool,
     /// The contract of [`ORDERS`].
     pub contract: Contract,
     /// Whether the operator trims it.
@@ -55,9 +57,12 @@ impl Setup {
             tombstone_retention_s: dice.below(2),
             ..Contract::default()
         };
-        let is_spread = plan.stream_shards > 1;
-        if is_spread {
+        let is_across = plan.stream_shards > 1 && plan.streams_across;
+        let has_all_features = plan.stream_shards == 1 || is_across;
+        if plan.stream_shards > 1 {
             contract.partitions = dice.pick(&[2, 3]);
+        }
+        if !has_all_features {
             contract.delivery =
                 dice.pick(&[Delivery::AtMostOnce, Delivery::AtLeastOnce, Delivery::AtLeastOnce]);
         }
@@ -66,13 +71,13 @@ impl Setup {
             0..4 => {}
             4..7 => (contract.cleanup, trims) = (vec![Cleanup::Compact], dice.chance(200)),
             7 => contract.retention_s = Some(dice.between(1, 2)),
-            8 if !is_spread && contract.delivery != Delivery::AtMostOnce => {
+            8 if has_all_features && contract.delivery != Delivery::AtMostOnce => {
                 (contract.cleanup, contract.groups) = (vec![Cleanup::Consumed], vec![WORKERS.into()]);
             }
             _ => trims = true,
         }
         // The history explains the removal of consumed records by the commits of clients alone.
-        if !is_spread
+        if has_all_features
             && contract.delivery != Delivery::AtMostOnce
             && contract.groups.is_empty()
             && dice.chance(500)
@@ -82,6 +87,7 @@ impl Setup {
         Setup {
             keyspace: plan.stream_keyspace(),
             shards: plan.stream_shards,
+            is_across,
             contract,
             trims,
             delays: plan.faults.iter().all(|kind| family(*kind) != Some(Family::Clock)),
@@ -101,6 +107,11 @@ impl Setup {
 
     pub fn is_spread(&self) -> bool {
         self.shards > 1
+    }
+
+    /// Whether transactions write to [`ORDERS`].
+    pub fn transacts_orders(&self) -> bool {
+        !self.is_spread() || self.is_across
     }
 
     pub fn compacts(&self) -> bool {

@@ -7,7 +7,7 @@ use types::Applied;
 
 use super::{
     client::{Client, RequestError},
-    consumers::{assign, commit_of, read},
+    consumers::{assign, commit_of, note_end, read},
     producers::Sequencer,
     records::Draft,
     setup::{COPIERS, INVOICES, ORDERS, log},
@@ -30,7 +30,7 @@ pub async fn run(client: Client, partition: u32) -> Result<(), Violation> {
         let mut session =
             Session { client: &client, id: &id, sequencer, is_version_2, connections: [None; 2] };
         while session
-            .transact(source.as_ref().filter(|_| client.setup.is_spread() || client.chance(600)))
+            .transact(source.as_ref().filter(|_| !client.setup.transacts_orders() || client.chance(600)))
             .await
             .is_ok()
             && client.think().await
@@ -67,12 +67,28 @@ impl Session<'_> {
             client.pause(client.below(longest_us)).await;
         }
         let (commit, bumps) = (written.is_ok() && client.chance(700), self.is_version_2);
+        let late = if !commit && client.setup.is_across { Some(Draft::orders(client)) } else { None };
+        let permits = match &late {
+            Some(drafts) => client.change_in(0, self.enlist(drafts)).await.ok(),
+            None => None,
+        };
         let form = match commit {
-            true => LogForm::CommitTransaction { transaction },
-            false => LogForm::AbortTransaction { transaction },
+            true => LogForm::CommitTransaction { transaction: transaction.clone() },
+            false => LogForm::AbortTransaction { transaction: transaction.clone() },
         };
         let end = self.ask(Coordinator::Transaction, |by| Change::End { by, commit, bumps });
         let changed = client.record(vec![form], end, |_, _| ()).await?;
+        // The abort has overtaken a permit and its batch.
+        if let (Some(drafts), Some(ChangeResult::Permits(mut permits)), Ok(())) = (late, permits, &written)
+            && let Some((shard, permit)) = permits.pop_first()
+        {
+            _ = client.change_in(shard, Change::Admit(permit)).await;
+            if let Err(RequestError::Lost(applied)) =
+                self.sequencer.produce(client, &drafts, Some(&transaction), false).await
+            {
+                return Err(RequestError::Lost(applied));
+            }
+        }
         if bumps {
             self.sequencer = Sequencer::of(changed);
         }
@@ -82,8 +98,7 @@ impl Session<'_> {
 
     async fn write(&mut self, transaction: &str, source: Option<&Partition>) -> Result<(), RequestError> {
         let (client, joins) = (self.client, self.is_version_2);
-        // A transaction can only commit the offsets of a spread stream.
-        let writes_orders = !client.setup.is_spread();
+        let writes_orders = client.setup.transacts_orders();
         if !joins {
             let partitions: Vec<_> = client
                 .setup
@@ -103,6 +118,7 @@ impl Session<'_> {
             return Ok(());
         }
         self.produce(transaction, &[Draft::invoice(client, COPIERS, at, &page.records)]).await?;
+        note_end(client, at).await?;
         let (group, transaction) = (COPIERS.to_owned(), Some(transaction.to_owned()));
         let form = LogForm::Commit { group, log: log(at), offset: page.next, transaction, backwards: false };
         let stage =
@@ -110,9 +126,20 @@ impl Session<'_> {
         client.record(vec![form], self.ask(Coordinator::Group, stage), |_, _| ()).await.map(drop)
     }
 
+    fn enlist(&self, drafts: &[Draft]) -> Change {
+        let (producer, joins) = (self.sequencer.producer, self.is_version_2);
+        Change::Enlist { producer, partitions: vec![drafts[0].at.clone()], joins }
+    }
+
     async fn produce(&mut self, transaction: &str, drafts: &[Draft]) -> Result<(), RequestError> {
         loop {
-            match self.sequencer.produce(self.client, drafts, Some(transaction), self.is_version_2).await {
+            let sent = async {
+                if self.client.setup.is_across {
+                    self.client.change(self.enlist(drafts)).await?;
+                }
+                self.sequencer.produce(self.client, drafts, Some(transaction), self.is_version_2).await
+            };
+            match sent.await {
                 Err(RequestError::Lost(_)) if self.client.chance(600) => {}
                 result => return result,
             }

@@ -1,11 +1,17 @@
 //! Clients that are written as `async` functions. The world polls them in their turns, so they need no waker.
 
+mod client;
+mod pool;
+
 use std::{
     fmt,
     future::poll_fn,
     pin::Pin,
     task::{Context, Poll, Waker},
 };
+
+pub(crate) use client::Client;
+pub(crate) use pool::Procedures;
 
 /// A client's function, with the result `T`.
 pub(super) struct Procedure<T>(Pin<Box<dyn Future<Output = T>>>);

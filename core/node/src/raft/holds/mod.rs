@@ -1,0 +1,365 @@
+//! Requests for keys that transactions across shards hold (`docs/internals/commit.md`).
+//!
+//! Such a transaction takes effect at its home, before a held key changes here. No read with a guarantee may therefore
+//! pass an exclusive hold. A follower leaves such a read to its leader, where reads and writes wait in one `queue`.
+
+mod queue;
+
+use keyspace::{
+    Command, KeyRange,
+    commit::{self, Access, Age, AttemptId, CommitState, Footprint, Step},
+};
+use storage::{ReadRows, Store, StoreError};
+use types::{GroupId, Phase, Problem, Role};
+
+use self::queue::{HoldQueue, Rank, ShardState, Verdict, Waiter, WaiterKind};
+use super::{NextStep, RaftGroups, group::Group, requests::Stage, strong_reads::ConfirmedReads};
+use crate::{
+    api::{Op, Request, redis::RedisOp},
+    engine::{Effect, EngineContext},
+    problems,
+    request::steps,
+};
+
+/// Longest pause, in milliseconds, whatever its sender says.
+const PAUSE_MS_MAX: u32 = 10_000;
+
+/// A replica's holds. Only a leader has a queue.
+#[derive(Debug, Default)]
+pub(super) struct Holds {
+    /// Invariant: it matches the replica's applied rows.
+    pub commits: CommitState,
+    queue: HoldQueue,
+}
+
+/// The holds of a Prepare that may enter the log.
+pub(super) struct NewHolds((Age, AttemptId), Footprint);
+
+impl Holds {
+    /// Whether any request may have to wait.
+    #[inline]
+    pub fn is_busy(&self) -> bool {
+        self.commits.has_holds() || !self.queue.is_empty()
+    }
+
+    /// Whether the shard may sleep.
+    pub fn is_idle(&self) -> bool {
+        self.commits.is_idle() && self.queue.is_empty()
+    }
+
+    /// Whether a write of the leader itself, such as an expiry, should wait.
+    pub fn delay(&self, footprint: &Footprint) -> bool {
+        !self.commits.holders(footprint).is_empty() || self.queue.delays(footprint)
+    }
+
+    pub fn propose(&mut self, index: u64, NewHolds(holder, footprint): NewHolds) {
+        self.queue.propose(index, holder, footprint);
+    }
+
+    pub fn tick(&mut self, now_ms: u64) {
+        self.queue.follow_time(now_ms);
+    }
+
+    /// Forgets the queue of a leadership that has ended. Returns its requests, none of which has had an effect.
+    pub fn take_unstarted(&mut self) -> impl Iterator<Item = u64> + use<> {
+        std::mem::take(&mut self.queue).into_requests()
+    }
+}
+
+/// The keys that a request needs.
+fn footprint_of(store: &Store, group: GroupId, request: &Request) -> Result<Footprint, StoreError> {
+    let (fence, mut found) = (request.options.fence.as_ref(), Footprint::default());
+    match &request.op {
+        Op::Command(command) => return Footprint::of_command(store, group, command, fence, None),
+        Op::Once(key, command) => return Footprint::of_command(store, group, command, fence, Some(key)),
+        Op::Query(query) => return Footprint::of_query(store, group, query),
+        Op::Redis(RedisOp::Run { program, .. }) => {
+            let access = if program.may_write() { Access::Write } else { Access::Read };
+            if program.names_all_keys() {
+                program.keys().for_each(|key| found.key(key, access));
+            } else {
+                found.range(&KeyRange::default(), access);
+            }
+        }
+        _ => {}
+    }
+    Ok(found)
+}
+
+impl Group {
+    /// The parts and decisions in this replica's applied rows.
+    pub(crate) fn commits(&self) -> &CommitState {
+        &self.holds.commits
+    }
+
+    /// Number of requests that wait for held keys.
+    pub(crate) fn hold_waiters(&self) -> usize {
+        self.holds.queue.len()
+    }
+
+    /// Whether this replica leads in a term.
+    pub(crate) fn leads_in(&self, term: u64) -> bool {
+        self.raft.role() == Role::Leader && self.raft.term() == term
+    }
+
+    /// Whether a request conflicts with a hold in the applied rows.
+    #[inline]
+    pub(super) fn meets_hold(&self, store: &Store, request: &Request) -> Result<bool, StoreError> {
+        let commits = self.commits();
+        Ok(commits.has_holds() && !commits.holders(&footprint_of(store, self.id(), request)?).is_empty())
+    }
+
+    /// Whether the next entry cannot meet a hold, so that its write may be acknowledged early.
+    pub(super) fn is_free_of_holds(&self, context: &EngineContext<'_>) -> bool {
+        // The queue knows only the Prepares of this term.
+        let knows_log = context.store.state(self.id()).applied_term == self.raft.term()
+            || context.directory.get(self.name()).is_some_and(|keyspace| keyspace.contract.shards == 1);
+        let mut unapplied = (self.raft.applied_index() + 1..=self.raft.last_index())
+            .filter_map(|index| self.raft.data_at(index));
+        !self.holds.is_busy() && (knows_log || !unapplied.any(commit::is_prepare))
+    }
+
+    /// Follows applied entries, or a proposal that has failed.
+    pub(super) fn follow_holds(&mut self) {
+        if !self.holds.queue.is_empty() {
+            self.holds.queue.follow_log(self.raft.applied_index(), self.raft.last_index());
+        }
+    }
+
+    /// Begins or ends the pause of a query that reaches this leader.
+    pub(super) fn take_pause(
+        &mut self,
+        context: &EngineContext<'_>,
+        request: &Request,
+    ) -> Result<(), StoreError> {
+        let Some(pause) = request.options.pause else { return Ok(()) };
+        let footprint = footprint_of(context.store, self.id(), request)?;
+        let until_ms = context.now.mono_ms + u64::from(pause.ms.min(PAUSE_MS_MAX));
+        self.holds.queue.pause(pause.age, footprint, until_ms, self.raft.last_index());
+        self.holds.tick(context.now.mono_ms);
+        Ok(())
+    }
+
+    /// Handles a request that only the leader of a home can carry out. `None` if it takes the usual path.
+    pub(super) fn take_at_home(
+        &self,
+        context: &mut EngineContext<'_>,
+        id: u64,
+        request: &Request,
+    ) -> Result<Option<NextStep>, StoreError> {
+        let step = request.op.step();
+        if let Some(Step::Decide(decide)) = step
+            && !self.leads_in(decide.attempt.term)
+            && !types::has_bug!(context.has_bug(types::Planted::DecideInLaterTerm))
+        {
+            context.refuse(id, commit::StepRefusal::Outdated.problem());
+            return Ok(Some(NextStep::Done));
+        }
+        let needs_task = request.options.may_cross || matches!(step, Some(Step::Ask { .. }));
+        if !needs_task || self.raft.role() != Role::Leader {
+            return Ok(None);
+        }
+        let is_contended =
+            self.holds.is_busy() && self.holds.delay(&footprint_of(context.store, self.id(), request)?);
+        context.effects.push(Effect::AtHome { id, group: self.id(), term: self.raft.term(), is_contended });
+        Ok(Some(NextStep::AtHome))
+    }
+
+    /// The error of a request that has waited in the queue until its deadline.
+    pub(super) fn why_held(&self, id: u64, op: &Op) -> Problem {
+        match self.holds.queue.holder_for(id) {
+            Some(holder) if holder.group != self.id() => steps::held(self.name(), holder.group),
+            // A home holds only the idempotency keys of its decisions.
+            Some(_) if matches!(op, Op::Once(..)) => steps::first_try_unfinished(),
+            _ => problems::deadline_not_applied(),
+        }
+    }
+}
+
+impl RaftGroups {
+    /// Whether a command may enter the log now. Otherwise it waits in the queue, or was refused. For a Prepare, `holds` gets
+    /// the holds that it will take.
+    pub(super) fn admit_command(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        id: u64,
+        holds: &mut Option<NewHolds>,
+    ) -> Result<bool, StoreError> {
+        let Some(request) = self.requests.get(id).map(|taken| taken.request.clone()) else {
+            return Ok(false);
+        };
+        types::planted!(if context.has_bug(types::Planted::EarlyAckMeetsHold)
+            && super::early_acks::early(context, &request).is_some()
+        {
+            return Ok(true);
+        });
+        let (kind, rank) = match request.op.step() {
+            Some(&Step::Prepare { attempt, age, .. }) => {
+                (WaiterKind::Prepare(attempt), Rank::of_step(age, attempt))
+            }
+            Some(Step::Decide(decide)) => {
+                let restarts = !decide.is_complete && !request.options.gives_way;
+                (
+                    if restarts { WaiterKind::Restart } else { WaiterKind::Write },
+                    Rank::of_step(decide.age, decide.attempt),
+                )
+            }
+            Some(Step::Release { attempts }) => {
+                for prepare in group.holds.queue.prepares_of(attempts) {
+                    group.holds.queue.remove(prepare);
+                    self.refuse(context, prepare, steps::restart());
+                }
+                return Ok(true);
+            }
+            Some(_) => return Ok(true),
+            None => (WaiterKind::Write, group.holds.queue.rank_of(id, None)),
+        };
+        let footprint = footprint_of(context.store, group.id(), &request)?;
+        if let Some(&Step::Prepare { attempt, age, .. }) = request.op.step() {
+            *holds = Some(NewHolds((age, attempt), footprint.clone()));
+        }
+        Ok(self.admit_waiter(
+            context,
+            group,
+            rank,
+            Waiter::new(id, kind, footprint, request.options.gives_way),
+        ))
+    }
+
+    /// Whether a program may run now. Otherwise it waits in the queue.
+    pub(super) fn admit_program(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        id: u64,
+    ) -> Result<bool, StoreError> {
+        let Some(taken) = self.requests.get(id) else { return Ok(false) };
+        let footprint = footprint_of(context.store, group.id(), &taken.request)?;
+        let rank = group.holds.queue.rank_of(id, None);
+        Ok(self.admit_waiter(context, group, rank, Waiter::new(id, WaiterKind::Program, footprint, false)))
+    }
+
+    /// Whether a confirmed read may be answered now. Otherwise it waits in the queue, or goes to the leader.
+    pub(super) fn admit_read(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        id: u64,
+        confirmed: &ConfirmedReads,
+    ) -> Result<bool, StoreError> {
+        // A program that has run was admitted then.
+        let Some(taken) = self.requests.get(id).filter(|taken| taken.held.is_none()) else { return Ok(true) };
+        let request = &taken.request;
+        types::planted!(if context.has_bug(match request.options.cut {
+            Some(_) => types::Planted::CutIgnoresHold,
+            None => types::Planted::ReadPassesHold,
+        }) {
+            return Ok(true);
+        });
+        if group.raft.role() != Role::Leader {
+            let is_held = group.meets_hold(context.store, request)?;
+            if is_held {
+                self.retry(context, id);
+            }
+            return Ok(!is_held);
+        }
+        let footprint = footprint_of(context.store, group.id(), request)?;
+        let rank = group.holds.queue.rank_of(id, request.options.pause.map(|pause| pause.age));
+        let kind = WaiterKind::Read(ConfirmedReads { ids: Vec::new(), ..*confirmed });
+        Ok(self.admit_waiter(context, group, rank, Waiter::new(id, kind, footprint, false)))
+    }
+
+    fn admit_waiter(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        rank: Rank,
+        mut waiter: Waiter,
+    ) -> bool {
+        let Holds { commits, queue } = &mut group.holds;
+        let shard =
+            ShardState { commits, applied_index: group.raft.applied_index(), now_ms: context.now.mono_ms };
+        queue.remove(waiter.id);
+        match queue.judge(shard, rank, &mut waiter) {
+            Verdict::Run => return true,
+            Verdict::Wait => self.enqueue_waiter(context, group, rank, waiter),
+            Verdict::Restart => self.refuse(context, waiter.id, steps::restart()),
+        }
+        false
+    }
+
+    fn enqueue_waiter(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        rank: Rank,
+        waiter: Waiter,
+    ) {
+        types::mark!("request_met_hold");
+        self.requests.place(waiter.id, Stage::AtHold);
+        context.enter(waiter.id, Phase::Hold);
+        if let Some(copy) = group.holds.queue.insert(rank, waiter) {
+            self.refuse(context, copy, steps::restart());
+        }
+    }
+
+    /// Continues a request whose entry has met a hold that the queue did not foresee, and so had no effect.
+    pub(super) fn on_entry_held(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        id: u64,
+        data: &[u8],
+    ) -> Result<(), StoreError> {
+        let Some(taken) = self.requests.get_mut(id).filter(|_| group.raft.role() == Role::Leader) else {
+            self.retry(context, id);
+            return Ok(());
+        };
+        let (mut kind, mut footprint) = (WaiterKind::Write, Footprint::default());
+        // A command is judged again when it wakes. A program would pass again, so it waits for the keys of its entry.
+        if taken.held.take().is_some()
+            && let Ok(entry) = keyspace::entry::decode_entry(data)
+        {
+            debug_assert!(matches!(entry.command, Command::Program(_)));
+            kind = WaiterKind::Program;
+            footprint = Footprint::of_command(
+                context.store,
+                group.id(),
+                &entry.command,
+                entry.terms.fence.as_ref(),
+                None,
+            )?;
+        }
+        let rank = group.holds.queue.rank_of(id, None);
+        self.enqueue_waiter(context, group, rank, Waiter::new(id, kind, footprint, false));
+        Ok(())
+    }
+
+    /// Returns the requests whose turn has come to the front of their queues. Returns whether there were any.
+    pub(super) fn wake_at_holds(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> bool {
+        let Holds { commits, queue } = &mut group.holds;
+        let shard =
+            ShardState { commits, applied_index: group.raft.applied_index(), now_ms: context.now.mono_ms };
+        let [mut reads, mut writes, mut programs, mut prepares, mut restarts] = [const { Vec::new() }; 5];
+        let is_open = |id| self.requests.get(id).is_some();
+        queue.wake(shard, is_open, |waiter, verdict| match &waiter.kind {
+            _ if verdict == Verdict::Restart => restarts.push(waiter.id),
+            WaiterKind::Read(confirmed) => {
+                reads.push(waiter.id);
+                group.reads.resume(ConfirmedReads { ids: vec![waiter.id], ..*confirmed });
+            }
+            WaiterKind::Program => programs.push(waiter.id),
+            WaiterKind::Prepare(_) => prepares.push(waiter.id),
+            WaiterKind::Write | WaiterKind::Restart => writes.push(waiter.id),
+        });
+        restarts.into_iter().for_each(|id| self.refuse(context, id, steps::restart()));
+        // Writes go first: they delay no Prepare, but would wait for it.
+        writes.append(&mut prepares);
+        writes.iter().rev().for_each(|id| group.proposals.resume(*id));
+        programs.iter().rev().for_each(|id| group.programs.resume(*id));
+        reads.iter().for_each(|id| self.requests.place(*id, Stage::Reading));
+        writes.iter().chain(&programs).for_each(|id| self.requests.place(*id, Stage::Queued));
+        reads.len() + writes.len() + programs.len() > 0
+    }
+}

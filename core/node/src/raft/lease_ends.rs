@@ -1,0 +1,184 @@
+//! The leader's work for leases that involves other shards, and its view of the applied entries about leases.
+//!
+//! An expiry has no effect if the lease has guests, or if a transaction holds one of its keys. The leader then ends the
+//! lease with an ordinary request, which waits for holds in its turn and can span shards. The request names the grant and
+//! the term like the expiry, and the lease gets no renewal meanwhile, so guarantee G-LEASE holds as before.
+
+use std::collections::VecDeque;
+
+use keyspace::{
+    Command, LeaseCommand, LeaseOutcome, Outcome,
+    commit::Footprint,
+    entry::decode_entry,
+    lease::{GuestCommand, listed_guests, record},
+};
+use storage::StoreError;
+use types::{Entry, ErrorCode, LeaseId, Problem};
+
+use super::{group::Group, leases::time_restored};
+use crate::{
+    api::{Op, Options, Request},
+    engine::{Effect, EngineContext},
+    request::Origin,
+};
+
+/// Most leases whose ends a leader has requested within [`REPEAT_MS`], and that still exist.
+const ASKED_MAX: usize = 64;
+/// Time after which the leader requests an end again. The earlier request keeps its place at holds until its deadline.
+const REPEAT_MS: u64 = 1_000;
+const TIMEOUT_MS: u64 = 4_000;
+
+/// An expired lease, with the index of its grant.
+type ExpiredLease = (LeaseId, u64);
+
+/// The state of one leader's term.
+#[derive(Debug, Default)]
+pub(super) struct GuestWork {
+    /// Leases whose expiry has had no effect.
+    waiting: VecDeque<ExpiredLease>,
+    /// Such leases with the time of their last request, oldest first.
+    asked: VecDeque<(u64, ExpiredLease)>,
+    /// Whether the shard may have guests that this leader has not reviewed.
+    pub needs_review: bool,
+}
+
+impl GuestWork {
+    /// A new lease comes first, since repeated requests may all wait for a shard without a majority.
+    fn request_end(&mut self, lease: ExpiredLease) {
+        self.waiting.push_front(lease);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.asked.is_empty() && !self.needs_review
+    }
+}
+
+impl Group {
+    /// Lets the timers follow an applied entry. `leads`: this node leads in the entry's term.
+    pub(super) fn follow_leases(
+        &mut self,
+        context: &EngineContext<'_>,
+        entry: &Entry,
+        effect: &keyspace::Effect,
+        leads: bool,
+    ) -> Result<(), StoreError> {
+        let outcome = match effect {
+            keyspace::Effect::Done { outcome, deduplicated: false } => Some(outcome.own()),
+            keyspace::Effect::Held => None,
+            _ => return Ok(()),
+        };
+        match outcome {
+            None | Some(Outcome::Lease(LeaseOutcome::HasGuests { .. })) if leads => {
+                if let Ok(Command::Lease(LeaseCommand::Expire { id, granted, .. })) =
+                    decode_entry(&entry.data).map(|entry| entry.command)
+                {
+                    self.leases.guests.request_end((id, granted));
+                }
+            }
+            // Only a guest is missing, or the entry meant another grant or term.
+            Some(Outcome::Lease(LeaseOutcome::NotFound { id, .. }))
+                if record(context.store, self.id(), *id)?.is_some() => {}
+            Some(Outcome::Lease(outcome)) => {
+                let now = context.now;
+                types::planted!(let now = super::planted::clock(context, now));
+                let free = self.leases.applied(now.mono_ms, outcome);
+                self.reads.await_round(free);
+                match *outcome {
+                    LeaseOutcome::Granted { id, .. }
+                        if keyspace::clock::reading_in(&entry.data).is_none() =>
+                    {
+                        self.leases.request_first_end(id)
+                    }
+                    LeaseOutcome::Ended { id, .. } => {
+                        self.leases.guests.asked.retain(|(_, (asked, _))| *asked != id)
+                    }
+                    _ => {}
+                }
+            }
+            Some(Outcome::Restored { .. }) => {
+                time_restored(context, self, keyspace::restore::times(&entry.data))?;
+                self.leases.guests.needs_review |=
+                    leads && !keyspace::restore::is_running(context.store, self.id())?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Ends those expired leases by requests whose keys are held or paused. Returns the other leases.
+    pub(super) fn divert_held(
+        &mut self,
+        context: &EngineContext<'_>,
+        due: Vec<ExpiredLease>,
+    ) -> Result<Vec<ExpiredLease>, StoreError> {
+        if !self.holds.is_busy() {
+            return Ok(due);
+        }
+        let mut free = Vec::new();
+        for (id, granted) in due {
+            let end = Command::Lease(LeaseCommand::Revoke { id });
+            if self.holds.delay(&Footprint::of_command(context.store, self.id(), &end, None, None)?) {
+                self.leases.expiring(id);
+                self.leases.guests.request_end((id, granted));
+            } else {
+                free.push((id, granted));
+            }
+        }
+        Ok(free)
+    }
+
+    /// Refuses a requested expiry whose lease has a new timer, as after a cancelled reshard.
+    pub(super) fn refuse_outdated_expiry(&self, command: &Command) -> Option<Problem> {
+        let Command::Lease(LeaseCommand::Guest(GuestCommand::End { id, expiry: Some(_), .. })) =
+            command.inner()
+        else {
+            return None;
+        };
+        (!self.leases.is_expiring(*id)).then(|| {
+            Problem::not_applied(
+                ErrorCode::Unavailable,
+                format!("lease {id} has not expired"),
+                "wait for its timer",
+            )
+        })
+    }
+
+    /// Requests the ends that are due, and the review of guests. This node must run the timers.
+    pub(super) fn serve_guests(&mut self, context: &mut EngineContext<'_>) -> Result<(), StoreError> {
+        if self.leases.guests.is_empty() {
+            return Ok(());
+        }
+        let (group, term, now_ms, keyspace) =
+            (self.id(), self.raft.term(), context.now.mono_ms, self.name().to_owned());
+        let GuestWork { waiting, asked, needs_review } = &mut self.leases.guests;
+        if std::mem::take(needs_review) {
+            context.effects.push(Effect::ReviewGuests { group, term });
+        }
+        let overdue = asked.partition_point(|(asked_ms, _)| asked_ms + REPEAT_MS <= now_ms);
+        waiting.extend(asked.drain(..overdue).map(|(_, lease)| lease));
+        while asked.len() < ASKED_MAX
+            && let Some((id, granted)) = waiting.pop_front()
+        {
+            if record(context.store, group, id)?.is_none_or(|lease| lease.granted != granted) {
+                continue;
+            }
+            let guests = listed_guests(context.store, group, id)?;
+            let op = Op::Command(
+                GuestCommand::End { id, guests, within: None, expiry: Some((granted, term)) }.into(),
+            );
+            let request = Request {
+                keyspace: keyspace.clone(),
+                op,
+                options: Options { may_cross: true, ..Options::default() },
+            };
+            context.effects.push(Effect::Ask {
+                origin: Origin::Nobody,
+                request,
+                group: Some(group),
+                deadline_ms: now_ms + TIMEOUT_MS,
+            });
+            asked.push_back((now_ms, (id, granted)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,223 @@
+//! Appends: alone, in a transaction, or as a dead letter. Each record gets its partition here, and a request for
+//! several shards continues as an ordinary transaction.
+//!
+//! The shard of the first record remembers the idempotency key, unless the request has offsets. A new route can change
+//! that shard, so a request first looks for its key in the shards of the earlier routes.
+
+use std::collections::BTreeSet;
+
+use keyspace::{Command, IdempotencyKey, Outcome, Txn};
+use stream::{
+    Answer, Change, ChangeResult, EarlierRoute, NameState, NewRecord, Partition, PartitionAction, Purpose,
+    Query, Refusal, Route, TxnStep, batch::partition_of,
+};
+use types::{Applied, ErrorCode, Problem, limits::AUTOMATIC_KEY_TTL_MS};
+
+use super::{
+    ends,
+    link::{Link, Stop, answer_of, command_op, op_of, refusal_of},
+};
+use crate::api::{Reply, ReplyBody};
+
+/// The first partition that some records select. Otherwise their idempotency key selects it, so that each repetition
+/// reaches the same shard.
+fn first_partition(records: &[NewRecord], key: Option<&IdempotencyKey>, lot: u64, partitions: u32) -> u32 {
+    let named = records.iter().find_map(|record| record.partition_among(partitions));
+    named
+        .unwrap_or_else(|| partition_of(key.map_or(&lot.to_be_bytes()[..], |key| key.as_bytes()), partitions))
+}
+
+fn transaction_of(steps: Vec<TxnStep>) -> Command {
+    Command::StreamTxn { txn: Txn::default(), streams: steps.into() }
+}
+
+/// The response to an earlier try of a request that begins with `records`, from the shard of an earlier route. `look_up`
+/// makes the change that only finds the key, given the ID and partitions by which every shard knows the stream.
+async fn earlier_response(
+    link: &mut Link,
+    key: Option<&IdempotencyKey>,
+    state: &NameState,
+    records: &[NewRecord],
+    look_up: impl Fn(u64, u32) -> Change,
+) -> Result<Option<Reply>, Stop> {
+    if key.is_none_or(|key| state.settled_ms > remembered_ms(link, key)) {
+        return Ok(None);
+    }
+    let (shards, spread) = (link.contract().shards, state.route.filter(|route| route.is_spread));
+    let shard_with =
+        |id, partitions| stream::shard_of(id, first_partition(records, key, 0, partitions), shards);
+    let mut others = BTreeSet::from_iter(state.earlier.iter().map(|route| match *route {
+        EarlierRoute::Shard(other) => other,
+        EarlierRoute::Spread(start, partitions) => shard_with(start.into(), partitions),
+    }));
+    others.remove(&spread.map_or(0, |route| shard_with(route.id, route.partitions)));
+    let (id, partitions) = spread.map_or((0, 0), |route| (route.id, route.partitions));
+    // A shard that answers `Taken` has the current route, and so refuses a delayed first try.
+    for other in others {
+        link.send(other, command_op(key, Command::Stream(look_up(id, partitions).into())), None);
+        let reply = link.receive().await.1?;
+        if refusal_of(&reply) != Some(&Refusal::Taken) {
+            types::mark!("append_found_in_earlier_shard");
+            return Ok(Some(reply));
+        }
+    }
+    Ok(None)
+}
+
+/// Appends all records or none. Returns `None` if the stream does not exist.
+pub(super) async fn append(
+    link: &mut Link,
+    key: Option<&IdempotencyKey>,
+    name: &str,
+    records: &[NewRecord],
+    lot: u64,
+) -> Result<Option<Reply>, Stop> {
+    let needs_first_shard = link.is_fenced() && !link.may_cross().await;
+    if needs_first_shard {
+        link.bypass_cache();
+    }
+    let names = BTreeSet::from([name.to_owned()]);
+    let states = if key.is_some() { link.states(names).await } else { link.states_of_any_shard(names).await };
+    let state = states?.remove(name).unwrap_or_default();
+    let spread = state.route.filter(|route| route.is_spread);
+    if needs_first_shard && spread.is_some() {
+        return Err(Problem::from(Refusal::spread(name, "an append under a fence")).into());
+    }
+    let routed = |id, partitions, any| Change::AppendRouted {
+        stream: name.to_owned(),
+        id,
+        partitions,
+        any,
+        records: records.to_vec(),
+    };
+    let earlier =
+        earlier_response(link, key, &state, records, |id, partitions| routed(id, partitions, None)).await?;
+    let (None, Some(route @ Route { id, partitions, .. })) = (&earlier, state.route) else {
+        return Ok(earlier);
+    };
+    let (mut partition, mut refusing) = (first_partition(records, key, lot, partitions), BTreeSet::new());
+    let selected = Vec::from_iter(records.iter().map(|record| record.partition_among(partitions)));
+    let shards = link.contract().shards;
+    let is_apart = |other: &u32| route.shard_of(*other, shards) != route.shard_of(partition, shards);
+    if selected.iter().flatten().any(is_apart) && link.may_cross().await {
+        let mut steps = Vec::new();
+        for (index, record) in records.iter().enumerate() {
+            let at = Partition::new(name, selected[index].unwrap_or(partition));
+            steps.push(TxnStep::routed(at, route, PartitionAction::AppendInBatch(index, record.clone())));
+        }
+        let mut reply = link.call(0, command_op(key, transaction_of(steps))).await?;
+        if let ReplyBody::Outcome(outcome) = reply.body {
+            reply.body = ReplyBody::Outcome(outcome.into_append());
+        }
+        return Ok(Some(reply));
+    }
+    let is_free = key.is_none() && selected.iter().all(Option::is_none);
+    loop {
+        let shard = link.shard_of(spread.as_ref(), partition);
+        let stop = match link
+            .call(shard, command_op(key, Command::Stream(routed(id, partitions, Some(partition)).into())))
+            .await
+        {
+            // The records were not appended, and no repetition will look for them, so any other shard may take them.
+            Err(stop) if is_free && (stop.is_outage() || is_full(&stop)) && link.left_ms() > 0 => stop,
+            result => return result.map(Some),
+        };
+        refusing.insert(shard);
+        let others = Vec::from_iter(
+            (0..partitions).filter(|other| !refusing.contains(&link.shard_of(spread.as_ref(), *other))),
+        );
+        if others.is_empty() {
+            return Err(stop);
+        }
+        // A new draw spreads the stopped shard's load evenly.
+        let lot = [&lot.to_be_bytes()[..], &shard.to_be_bytes()].concat();
+        partition = others[partition_of(&lot, others.len() as u32) as usize];
+    }
+}
+
+fn is_full(stop: &Stop) -> bool {
+    matches!(stop, Stop::Failed(problem) if (problem.code, problem.applied) == (ErrorCode::NoSpace, Applied::NotApplied))
+}
+
+/// The time for which a client can rely on an idempotency key.
+fn remembered_ms(link: &Link, key: &IdempotencyKey) -> u64 {
+    if key.is_automatic() { AUTOMATIC_KEY_TTL_MS } else { link.contract().idempotency_ttl_s * 1_000 }
+}
+
+/// Runs a [`Command::StreamTxn`]. An append to a missing stream keeps its form, and so goes to shard 0.
+pub(super) async fn transact(
+    link: &mut Link,
+    key: Option<&IdempotencyKey>,
+    mut command: Command,
+    lot: u64,
+) -> Result<Reply, Stop> {
+    if !link.may_cross().await {
+        return ends::call_within(link, key, &command).await;
+    }
+    let Command::StreamTxn { streams, .. } = &command else { unreachable!("the command is a transaction") };
+    let names: BTreeSet<String> =
+        streams.steps().filter(|step| step.record().is_some()).map(|step| step.stream().to_owned()).collect();
+    let states =
+        if key.is_some() { link.states(names).await } else { link.states_of_any_shard(names).await }?;
+    if let Some(TxnStep::Append { stream, record }) = streams.leading_append()
+        && let Some(state) = states.get(stream)
+    {
+        let recall = |id, partitions| Change::Recall {
+            streams: streams.steps().map(|step| step.stream().to_owned()).collect(),
+            id,
+            partitions,
+            fingerprint: command.fingerprint(),
+        };
+        if let Some(reply) = earlier_response(link, key, state, std::slice::from_ref(record), recall).await? {
+            return Ok(reply);
+        }
+    }
+    if let Command::StreamTxn { streams, .. } = &mut command {
+        for step in streams.then.iter_mut().chain(&mut streams.otherwise) {
+            if let TxnStep::Append { stream, record } = step
+                && let Some(route) = states.get(stream.as_str()).and_then(|state| state.route)
+            {
+                let partition = first_partition(std::slice::from_ref(record), key, lot, route.partitions);
+                let (at, record) = (Partition::new(stream.as_str(), partition), std::mem::take(record));
+                *step = TxnStep::routed(at, route, PartitionAction::Append(record));
+            }
+        }
+    }
+    ends::call_within(link, key, &command).await
+}
+
+/// Runs the claim of a dead letter as a transaction of shard 0 and the letter's shard. Returns `None` if shard 0 has to
+/// answer the claim itself: during an upgrade, or without the two streams.
+pub(super) async fn move_dead_letter(
+    link: &mut Link,
+    claim: &Change,
+    lot: u64,
+) -> Result<Option<Reply>, Stop> {
+    let &Change::Claim { ref group, ref at, token, until, purpose: Purpose::DeadLetter(ref letter) } = claim
+    else {
+        return Ok(None);
+    };
+    if !link.may_cross().await {
+        return Ok(None);
+    }
+    let mut shown = link.call(0, op_of(Query::Stream { stream: at.stream.clone() })).await?;
+    let Some(Answer::Stream { stream: origin, .. }) = answer_of(&mut shown) else { return Ok(None) };
+    let Some(target) = origin.contract.dead_letter.clone() else { return Ok(None) };
+    let state = link.states([target.clone()].into()).await?.remove(&target);
+    let Some(route) = state.and_then(|state| state.route) else { return Ok(None) };
+    let letter = NewRecord { partition: None, ..(**letter).clone() };
+    let to =
+        Partition::new(&target, first_partition(std::slice::from_ref(&letter), None, lot, route.partitions));
+    let claim = PartitionAction::ClaimDeadLetter { group: group.clone(), token, until, target };
+    let steps = vec![
+        TxnStep::routed(at.clone(), origin.route(link.contract().shards), claim),
+        TxnStep::routed(to, route, PartitionAction::AppendDeadLetter(letter)),
+    ];
+    let mut reply = link.call(0, command_op(None, transaction_of(steps))).await?;
+    if let ReplyBody::Outcome(outcome @ Outcome::StreamTxn { .. }) = &mut reply.body {
+        // The claim has committed its record, so no request needs a new token.
+        *outcome =
+            Outcome::Stream { revision: outcome.revision(), result: Ok(ChangeResult::Claimed { token }) };
+    }
+    Ok(Some(reply))
+}

@@ -1,0 +1,133 @@
+//! The ends of other shards' partitions, which limit the offsets in shard 0. An end never goes back, so a check needs
+//! no hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyspace::{Command, IdempotencyKey};
+use stream::{Bounds, Change, Delivery, NameState, Partition, Refusal, Route, TxnStep};
+use types::{Problem, contract::Read};
+
+use super::{
+    link::{Link, Stop, command_op, refusal_of},
+    queries::{Place, backlogs},
+};
+use crate::api::Reply;
+
+/// Most readings of the ends for one command. Consumers may pass a reading before a new contract arrives.
+const READINGS_MAX: usize = 8;
+
+/// An offset of a native client's command, which must not be beyond the end of its partition.
+struct BoundedOffset<'a> {
+    at: &'a Partition,
+    next: u64,
+    /// The ID of the only stream for which shard 0 accepts the offset.
+    stream_id: Option<u64>,
+}
+
+fn bounded_offsets(command: &Command) -> Vec<BoundedOffset<'_>> {
+    match command {
+        Command::Stream(stream::Command { change: Change::Reset { offsets, .. }, .. }) => {
+            offsets.iter().map(|(at, next)| BoundedOffset { at, next: *next, stream_id: None }).collect()
+        }
+        Command::StreamTxn { streams, .. } => streams
+            .steps()
+            .filter_map(|step| match step {
+                TxnStep::CommitOffset { at, next, .. } => {
+                    Some(BoundedOffset { at, next: *next, stream_id: None })
+                }
+                TxnStep::CommitPolled { at, next, stream_id, .. } => {
+                    Some(BoundedOffset { at, next: *next, stream_id: Some(*stream_id) })
+                }
+                TxnStep::Append { .. } | TxnStep::Routed(_) => None,
+            })
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Sends a command whose offsets, if any, must be within their partitions. If a contract relies on them, shard 0 checks
+/// them too, and gets the ends that it lacks.
+pub(super) async fn call_within(
+    link: &mut Link,
+    key: Option<&IdempotencyKey>,
+    command: &Command,
+) -> Result<Reply, Stop> {
+    let (checked, mut noted) = (check_ends(link, bounded_offsets(command)).await?, Vec::new());
+    let mut reply = link.call(0, command_op(key, command.clone())).await?;
+    for _ in 0..READINGS_MAX {
+        let places = match (refusal_of(&reply), command) {
+            (Some(Refusal::OutOfRange { .. }), _) => checked.clone(),
+            (
+                Some(Refusal::Invalid(_)),
+                Command::Stream(stream::Command { change: Change::Alter { stream, contract, .. }, .. }),
+            ) if contract.delivery == Delivery::ExactlyOnce || !contract.groups.is_empty() => {
+                link.bypass_cache();
+                let Some(Route { id, partitions, .. }) = link.route(stream).await? else { break };
+                (0..partitions).map(|partition| (id, partition)).collect()
+            }
+            _ => break,
+        };
+        let ends = read(link, places).await?;
+        if ends == noted || !link.may_cross().await {
+            break;
+        }
+        noted.clone_from(&ends);
+        link.change(0, Change::NoteEnds { ends }).await?;
+        reply = link.call(0, command_op(key, command.clone())).await?;
+    }
+    Ok(reply)
+}
+
+/// The current ends of those partitions that shard 0 does not have.
+pub(super) async fn read(link: &mut Link, places: Vec<Place>) -> Result<Vec<(Place, u64)>, Stop> {
+    let asked = Vec::from_iter(places.iter().map(|place| (*place, u64::MAX)));
+    let found = backlogs(link, &asked, Some(Read::Strong)).await?.complete()?;
+    Ok(places.into_iter().filter_map(|place| Some((place, found.get(place)?.bounds.end))).collect())
+}
+
+/// Refuses an offset beyond the end of another shard's partition. Returns the partitions of spread streams.
+async fn check_ends(link: &mut Link, offsets: Vec<BoundedOffset<'_>>) -> Result<Vec<Place>, Stop> {
+    let states = current_states(link, &offsets).await?;
+    let mut asked = Vec::new();
+    for BoundedOffset { at, next, stream_id } in offsets {
+        // Shard 0 itself checks an unspread stream, and refuses another ID.
+        let route = states.get(&at.stream).and_then(|state| state.route);
+        let route = route.filter(|route| route.is_spread && stream_id.is_none_or(|id| id == route.id));
+        let Some(Route { id, partitions, .. }) = route else { continue };
+        // The partition may be added before the command reaches shard 0.
+        if at.partition >= partitions {
+            return Err(Problem::from(Refusal::NoPartition { partition: at.partition, partitions }).into());
+        }
+        asked.push(((id, at.partition), next));
+    }
+    let found = backlogs(link, &asked, Some(Read::Strong)).await?.complete()?;
+    for &(place, offset) in &asked {
+        if let Some(Bounds { start, end, .. }) = found.get(place).map(|backlog| backlog.bounds)
+            && offset > end
+        {
+            return Err(Problem::from(Refusal::OutOfRange { offset, start, end }).into());
+        }
+    }
+    Ok(asked.into_iter().map(|(place, _)| place).collect())
+}
+
+/// The states of the offsets' streams. Shard 0 trusts the check, so nothing would reveal an outdated route. A cached
+/// route therefore counts only if it has the partition, and the command names its ID.
+async fn current_states(
+    link: &mut Link,
+    offsets: &[BoundedOffset<'_>],
+) -> Result<BTreeMap<String, NameState>, Stop> {
+    let names: BTreeSet<String> = offsets.iter().map(|offset| offset.at.stream.clone()).collect();
+    if offsets.iter().all(|offset| offset.stream_id.is_some()) {
+        let cached = link.states(names.clone()).await?;
+        let is_covered = |BoundedOffset { at, stream_id, .. }: &BoundedOffset<'_>| {
+            let route = cached.get(&at.stream).and_then(|state| state.route);
+            route.is_some_and(|route| Some(route.id) == *stream_id && at.partition < route.partitions)
+        };
+        if offsets.iter().all(is_covered) {
+            return Ok(cached);
+        }
+    }
+    link.bypass_cache();
+    link.states(names).await
+}

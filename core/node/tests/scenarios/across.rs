@@ -1,0 +1,152 @@
+//! Transactions across shards: the requests that meet their holds, and the work that a stopped shard leaves.
+
+use keyspace::{Command, IdempotencyKey, Txn, TxnOp};
+use node::{CatalogOp, Input, Op, OpenTransactions, Options, ReplyBody, Request};
+use types::{
+    Applied, Contract, ErrorCode, GroupId, Limits, NodeId, Sharding,
+    contract::{Ack, Read},
+};
+
+use super::keyspaces::{call, call_with};
+use crate::{
+    cluster::{
+        Cluster, get,
+        programs::{replies, run},
+        put,
+    },
+    value_of,
+};
+
+const AT: NodeId = NodeId(0);
+
+/// A cluster with a keyspace of three shards.
+fn bank(mut cluster: Cluster) -> (Cluster, Vec<GroupId>) {
+    cluster.elect();
+    call(
+        &mut cluster,
+        AT,
+        "bank",
+        Op::Catalog(CatalogOp::Create(Contract { shards: 3, ..Contract::default() })),
+    )
+    .unwrap();
+    for shard in 0..3 {
+        call(&mut cluster, AT, "bank", put(&key(shard), "0")).unwrap();
+    }
+    let groups = cluster.machines[&AT].node.keyspace_groups("bank").unwrap();
+    (cluster, groups)
+}
+
+fn key(shard: u32) -> String {
+    let mut keys = (0..100).map(|number| format!("k{number}"));
+    keys.find(|key| Sharding::xxh3(3).shard_of(key.as_bytes()) == shard).unwrap()
+}
+
+/// Adds 1 in each of these shards. The last of them decides.
+fn add(shards: &[u32]) -> Command {
+    let then = shards.iter().map(|shard| TxnOp::Increment { key: key(*shard).into(), by: 1 }).collect();
+    Command::Txn(Txn { then, ..Txn::default() })
+}
+
+fn crossing() -> Options {
+    Options { may_cross: true, ..Options::default() }
+}
+
+fn ask(cluster: &mut Cluster, op: Op, options: Options, timeout_ms: u64) -> u64 {
+    cluster.ask_request(AT, Request { options, ..Request::new("bank", op) }, timeout_ms)
+}
+
+fn values(cluster: &mut Cluster) -> [String; 3] {
+    [0, 1, 2].map(|shard| value_of(&call(cluster, AT, "bank", get(&key(shard)))).unwrap())
+}
+
+fn open(cluster: &Cluster) -> Vec<OpenTransactions> {
+    let groups = cluster.machines.values().flat_map(|machine| machine.node.status(cluster.now).groups);
+    groups.map(|group| group.open_transactions).filter(|open| *open != OpenTransactions::default()).collect()
+}
+
+#[test]
+fn contending_transactions_all_commit_without_a_timer() {
+    let (mut cluster, _) = bank(Cluster::new(3, Limits::default()).with_lanes(false));
+    let orders: [&[u32]; 5] = [&[0, 1], &[1, 0], &[0, 1, 2], &[2, 1, 0], &[2, 0, 1]];
+    let clients = (1_000..1_060).map(|token| (NodeId(token % 3), token));
+    for (node, token) in clients.clone() {
+        let request = Request {
+            options: crossing(),
+            ..Request::new("bank", Op::Command(add(orders[token as usize % 5])))
+        };
+        let input = Input::Client { token, request, deadline_ms: cluster.now.mono_ms + 5_000 };
+        cluster.machines.get_mut(&node).unwrap().node.handle(cluster.now, input).unwrap();
+    }
+    cluster.settle();
+    for (node, token) in clients {
+        assert!(matches!(cluster.answer(node, token), Some(Ok(_))), "{token}");
+    }
+    assert_eq!(values(&mut cluster), ["60", "60", "36"]);
+    cluster.run_ms(300);
+    assert_eq!(open(&cluster), []);
+}
+
+#[test]
+fn only_eventual_reads_pass_a_hold() {
+    let (mut cluster, groups) = bank(Cluster::new(3, Limits::default()));
+    let early = Options { ack: Some(Ack::Leader), ..Options::default() };
+    call_with(&mut cluster, AT, "bank", put(&key(0), "0"), early.clone()).unwrap();
+    let home = cluster.machines[&AT].node.leader_of(groups[1]).unwrap().0;
+    cluster.mute = Some(groups[1]);
+    cluster.ask_request(
+        home,
+        Request { options: crossing(), ..Request::new("bank", Op::Command(add(&[0, 1]))) },
+        5_000,
+    );
+    cluster.run_ms(120);
+
+    let mut read =
+        |level| ask(&mut cluster, get(&key(0)), Options { read: Some(level), ..Options::default() }, 5_000);
+    let (eventual, reads) =
+        (read(Read::Eventual), [Read::Strong, Read::Causal, Read::Bounded(60_000)].map(read));
+    let programs = ["get", "incr"]
+        .map(|name| ask(&mut cluster, run(&format!("{name} {}", key(0))), Options::default(), 5_000));
+    let write = ask(&mut cluster, put(&key(0), "9"), early, 5_000);
+    assert_eq!(cluster.answer(AT, eventual).unwrap().as_ref().unwrap().receipt.staleness_ms, None);
+    assert!(reads.iter().chain(&programs).chain([&write]).all(|token| cluster.answer(AT, *token).is_none()));
+
+    cluster.mute = None;
+    cluster.run_ms(400);
+    assert!(reads.iter().all(|token| value_of(cluster.answer(AT, *token).unwrap()).unwrap() == "1"));
+    assert!(replies(cluster.answer(AT, programs[1]).unwrap()).contains('2'));
+    assert_eq!(values(&mut cluster), ["9", "1", "0"]);
+}
+
+#[test]
+fn a_stopped_home_is_named_and_its_transaction_happens_once() {
+    let (mut cluster, groups) = bank(Cluster::new(3, Limits::default()));
+    let once = Op::Once(IdempotencyKey::new("a".into()).unwrap(), add(&[0, 1]));
+    let home = cluster.machines[&AT].node.leader_of(groups[1]).unwrap().0;
+    cluster.mute = Some(groups[1]);
+    let lost = call_with(&mut cluster, home, "bank", once.clone(), crossing()).unwrap_err();
+    assert_eq!((lost.code, lost.applied), (ErrorCode::NoQuorum, Applied::Unknown));
+    let held = call(&mut cluster, AT, "bank", get(&key(0))).unwrap_err();
+    assert!([lost, held].iter().all(|problem| problem.message.contains("shard 1 ")));
+    assert_eq!(open(&cluster)[0].waits_for, [1]);
+    let refused = call_with(&mut cluster, AT, "bank", Op::Command(add(&[1, 2])), crossing()).unwrap_err();
+    assert_eq!((refused.code, refused.applied), (ErrorCode::NoQuorum, Applied::NotApplied));
+
+    cluster.mute = None;
+    cluster.run_ms(3_000);
+    let first = call_with(&mut cluster, AT, "bank", once.clone(), crossing()).unwrap();
+    assert!(matches!(first.body, ReplyBody::Outcome(keyspace::Outcome::Across { .. })));
+    assert_eq!(values(&mut cluster), ["1", "1", "0"]);
+
+    // A retry needs only the home.
+    cluster.mute = Some(groups[0]);
+    assert_eq!(call_with(&mut cluster, AT, "bank", once, crossing()).unwrap().body, first.body);
+}
+
+#[test]
+fn earlier_versions_and_other_apis_keep_their_refusal() {
+    for (version, options) in [(9, crossing()), (10, Options::default())] {
+        let (mut cluster, _) = bank(Cluster::knowing(version, 1, Limits::default()));
+        let refused = call_with(&mut cluster, AT, "bank", Op::Command(add(&[0, 1])), options).unwrap_err();
+        assert_eq!((refused.code, refused.applied), (ErrorCode::InvalidArgument, Applied::NotApplied));
+    }
+}

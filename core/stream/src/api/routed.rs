@@ -1,0 +1,157 @@
+//! The steps of a transaction in a keyspace with several shards. Each step names its shard through its stream's route,
+//! so the commit divides a transaction without any state.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Change, NewRecord, Partition, Route, TxnPart, TxnStep};
+
+/// A step that its shard refuses with `OtherShard`, unless the stream still has this route.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutedStep {
+    pub at: Partition,
+    pub route: Route,
+    pub action: PartitionAction,
+}
+
+/// The effect of a [`RoutedStep`]. A record is as its client has sent it, and goes to the step's partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PartitionAction {
+    /// A [`TxnStep::Append`].
+    Append(NewRecord),
+    /// The record with this index in a [`Change::Append`].
+    AppendInBatch(usize, NewRecord),
+    /// Appends whatever the stream's limits are, since a refusal would block the letter's origin.
+    AppendDeadLetter(NewRecord),
+    /// Removes the records below an offset, up to the last stable offset.
+    Trim { before: u64 },
+    /// In shard 0: the [`Change::Claim`] of a dead letter. Refused with `Taken` unless the contract names `target`.
+    ClaimDeadLetter { group: String, token: u64, until: u64, target: String },
+    /// In shard 0: refused with `Taken` unless the contract's groups have consumed the records below an offset.
+    CheckConsumed { before: u64 },
+}
+
+impl TxnStep {
+    pub fn routed(at: Partition, route: Route, action: PartitionAction) -> TxnStep {
+        TxnStep::Routed(RoutedStep { at, route, action })
+    }
+
+    pub fn stream(&self) -> &str {
+        match self {
+            TxnStep::Append { stream, .. } => stream,
+            TxnStep::CommitOffset { at, .. }
+            | TxnStep::CommitPolled { at, .. }
+            | TxnStep::Routed(RoutedStep { at, .. }) => &at.stream,
+        }
+    }
+
+    pub fn action(&self) -> Option<&PartitionAction> {
+        if let TxnStep::Routed(step) = self { Some(&step.action) } else { None }
+    }
+
+    /// The record that the step appends for a client.
+    pub fn record(&self) -> Option<&NewRecord> {
+        match (self, self.action()) {
+            (TxnStep::Append { record, .. }, _)
+            | (_, Some(PartitionAction::Append(record) | PartitionAction::AppendInBatch(_, record))) => {
+                Some(record)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the step reads or writes the offsets of groups, which shard 0 has.
+    pub(crate) fn uses_offsets(&self) -> bool {
+        matches!(
+            (self, self.action()),
+            (TxnStep::CommitOffset { .. } | TxnStep::CommitPolled { .. }, _)
+                | (_, Some(PartitionAction::ClaimDeadLetter { .. } | PartitionAction::CheckConsumed { .. }))
+        )
+    }
+
+    fn shard(&self, shards: u32) -> u32 {
+        match self {
+            TxnStep::Routed(step) if !self.uses_offsets() => step.route.shard_of(step.at.partition, shards),
+            _ => 0,
+        }
+    }
+}
+
+impl From<Vec<TxnStep>> for TxnPart {
+    fn from(then: Vec<TxnStep>) -> TxnPart {
+        TxnPart { then, ..TxnPart::default() }
+    }
+}
+
+impl TxnPart {
+    /// The steps of both branches.
+    pub fn steps(&self) -> impl Iterator<Item = &TxnStep> {
+        self.then.iter().chain(&self.otherwise)
+    }
+
+    /// The append that selects the deciding shard; `None` if the transaction uses offsets.
+    pub fn leading_append(&self) -> Option<&TxnStep> {
+        self.steps().next().filter(|_| self.compares.is_empty() && !self.steps().any(TxnStep::uses_offsets))
+    }
+
+    /// The shard that decides the transaction; `None` if the part is empty. Offsets thus never need holds.
+    pub fn home(&self, shards: u32) -> Option<u32> {
+        (*self != TxnPart::default()).then(|| self.leading_append().map_or(0, |step| step.shard(shards)))
+    }
+
+    /// The shards with a compare or a step.
+    pub fn shards(&self, shards: u32) -> BTreeSet<u32> {
+        self.steps().map(|step| step.shard(shards)).chain(self.home(shards)).collect()
+    }
+
+    /// The compares and steps of one shard.
+    pub fn of_shard(&self, shard: u32, shards: u32) -> TxnPart {
+        let own =
+            |steps: &[TxnStep]| steps.iter().filter(|step| step.shard(shards) == shard).cloned().collect();
+        let compares = if shard == 0 { self.compares.clone() } else { Vec::new() };
+        TxnPart { compares, then: own(&self.then), otherwise: own(&self.otherwise) }
+    }
+
+    /// The shard of each position in the outcome of a branch.
+    pub fn append_shards(&self, succeeded: bool, shards: u32) -> Vec<u32> {
+        let steps = if succeeded { &self.then } else { &self.otherwise };
+        steps.iter().filter(|step| step.record().is_some()).map(|step| step.shard(shards)).collect()
+    }
+
+    /// Whether the part only removes consumed records, which a full disk allows.
+    pub fn only_trims(&self) -> bool {
+        let trims = |step: &TxnStep| {
+            matches!(
+                step.action(),
+                Some(PartitionAction::Trim { .. } | PartitionAction::CheckConsumed { .. })
+            )
+        };
+        !self.then.is_empty() && self.steps().all(trims)
+    }
+
+    pub fn is_routed(&self) -> bool {
+        self.steps().any(|step| step.action().is_some())
+    }
+
+    /// The client's request, if the steps stand for a batch of records.
+    pub fn as_batch(&self) -> Option<Change> {
+        let first = self
+            .then
+            .first()
+            .filter(|step| matches!(step.action(), Some(PartitionAction::AppendInBatch(..))))?;
+        let records = self.then.iter().filter_map(TxnStep::record).cloned().collect();
+        Some(Change::Append { stream: first.stream().to_owned(), records })
+    }
+
+    /// The part as its client has sent it.
+    pub fn without_routes(&self) -> TxnPart {
+        let mut part = self.clone();
+        for step in part.then.iter_mut().chain(&mut part.otherwise) {
+            if let Some(record) = step.record().cloned() {
+                *step = TxnStep::Append { stream: step.stream().to_owned(), record };
+            }
+        }
+        part
+    }
+}

@@ -1,0 +1,99 @@
+//! The state that a prepared part of a transaction keeps other requests away from.
+//!
+//! A part holds each stream's contract against changes, so its appends stay valid. It holds its partitions exclusively,
+//! so a request that has seen the transaction's other effects also sees its records, and appends after them. Kafka's
+//! batches and fetches promise no order with keys, and pass.
+
+use types::rows::StreamRow;
+
+use super::{
+    rows::{Key, Range},
+    schema::key,
+};
+use crate::{Change, Query, RoutedStep, TxnPart, TxnStep};
+
+/// Reserved keys that stand for contracts or partitions. Requests name a stream or its ID, so each has two keys.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Hold {
+    /// The only key, or the first key of a range.
+    pub key: Vec<u8>,
+    /// The end of a range.
+    pub end: Option<Vec<u8>>,
+    /// Whether the hold conflicts with shared holds too.
+    pub is_exclusive: bool,
+}
+
+fn shared<T>(key: Key<T>) -> Hold {
+    Hold { key: key.into_bytes(), end: None, is_exclusive: false }
+}
+
+fn exclusive<T>(key: Key<T>) -> Hold {
+    Hold { is_exclusive: true, ..shared(key) }
+}
+
+/// A partition by the name of its stream. No stream has the ID 0, and no name has a zero byte.
+fn named(stream: &str, partition: u32) -> Key<()> {
+    Key::new(StreamRow::Partition, &[0], &[stream.as_bytes(), &[0], &partition.to_be_bytes()].concat())
+}
+
+fn distinct(mut holds: Vec<Hold>) -> Vec<Hold> {
+    holds.sort_unstable();
+    holds.dedup();
+    holds
+}
+
+impl TxnPart {
+    /// The holds of both branches.
+    pub fn holds(&self) -> Vec<Hold> {
+        let mut holds = Vec::new();
+        for step in self.steps().filter(|step| !step.uses_offsets()) {
+            holds.push(shared(key::stream(step.stream())));
+            let TxnStep::Routed(RoutedStep { at, route, .. }) = step else { continue };
+            holds.push(shared(key::stream_name(route.id)));
+            if step.record().is_none() || !has_bug!(OutboxOvertakes) {
+                holds.push(exclusive(named(&at.stream, at.partition)));
+                holds.push(exclusive(key::log((route.id, at.partition))));
+            }
+        }
+        distinct(holds)
+    }
+}
+
+impl Change {
+    /// The holds that the change needs while it runs.
+    pub fn holds(&self) -> Vec<Hold> {
+        match self {
+            Change::Create { stream, .. } | Change::Alter { stream, .. } | Change::Delete { stream, .. } => {
+                vec![exclusive(key::stream(stream))]
+            }
+            Change::Copy { removed, changed, .. } => {
+                let changed = changed.iter().map(|copy| exclusive(key::stream(&copy.stream.name)));
+                removed.iter().map(|id| exclusive(key::stream_name(*id))).chain(changed).collect()
+            }
+            Change::Trim { at, .. } => vec![exclusive(named(&at.stream, at.partition))],
+            Change::AppendRouted { id, partitions: partitions @ 1.., any: Some(any), records, .. } => {
+                let written =
+                    records.iter().map(|record| record.partition_among(*partitions).unwrap_or(*any));
+                distinct(written.map(|partition| exclusive(key::log((*id, partition)))).collect())
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl Query {
+    /// The partitions whose bounds the query reports. A read of records begins with such a query.
+    pub fn holds(&self) -> Vec<Hold> {
+        match self {
+            Query::Bounds { at } | Query::Seek { at, .. } => vec![shared(named(&at.stream, at.partition))],
+            Query::Backlogs { offsets } => {
+                offsets.iter().map(|(place, _)| shared(key::log(*place))).collect()
+            }
+            Query::Stream { stream } | Query::Offer { stream, .. } | Query::OfferWithin { stream, .. } => {
+                let Range { start, end } = named(stream, 0).until(named(stream, u32::MAX));
+                vec![Hold { end: Some(end.into_bytes()), ..shared(start) }]
+            }
+            _ => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The phases of a reshard. `quorate keyspace reshard` requests them, and copies the data between two of them.
+
+use access::Need;
+use axum::{
+    Json,
+    body::Body,
+    http::{HeaderMap, Method, Uri},
+};
+use gateway::{Scope, bound_clients::BoundKind, unexpected};
+use node::{
+    CatalogAnswer, CatalogOp, KeyspaceInfo,
+    catalog::{ReshardOp, ShardSize, SuccessorContract},
+};
+use quorate_api::{
+    keyspaces as api,
+    reshard::{FrozenShard, FrozenShards, ReplicaSize, Reshard, ReshardCancelled, ReshardState},
+};
+use tokio::time::Instant;
+use types::{Contract, shard::split_successor};
+
+use super::{CONTRACT_BYTES_MAX, described, parse};
+use crate::{
+    HttpProblem, RequestState, body, idempotency, params, path,
+    route::{
+        Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
+        parameters::{DEADLINE, KEYSPACE, flag, positive},
+    },
+};
+
+const NUMBER: Parameter = Parameter::query("reshard", positive, "The number of the reshard.");
+const REQUIRED_NUMBER: Parameter = NUMBER.required();
+const RESTORE: Parameter = Parameter::query(
+    "restore",
+    flag,
+    "Whether the new shards get a backup. The body is then their whole contract, and otherwise only `shards` and `hash`.",
+);
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/reshard";
+    let changing = |route: Route| route.errors(WRITE_ERRORS).errors(&[409]).not_in_batches();
+    let showing = "Show a keyspace's running reshard, and this node's facts for planning a reshard";
+    let beginning = "Begin a reshard: create hidden, empty shards, in place of those of an unfinished reshard. The \
+                     command `quorate keyspace reshard` sends this request and the following requests";
+    let (freezing, switching) = (
+        "Pause a keyspace until its reshard ends",
+        "Give a keyspace's name to its new shards, and erase the old shards",
+    );
+    vec![
+        Route::new(Method::GET, path, show, "showReshard", showing)
+            .parameters(&[KEYSPACE, DEADLINE])
+            .response(200, Content::json::<ReshardState>("The state."))
+            .errors(READ_ERRORS)
+            .not_in_batches(),
+        changing(Route::new(Method::POST, path, begin, "beginReshard", beginning))
+            .parameters(&[KEYSPACE, RESTORE, DEADLINE])
+            .body(Content::json::<api::Contract>("The settings of the new shards."))
+            .response(200, Content::json::<Reshard>("The new shards exist.")),
+        changing(Route::new(
+            Method::POST,
+            "/v1/keyspaces/{keyspace}/reshard/freeze",
+            freeze,
+            "freezeKeyspace",
+            freezing,
+        ))
+        .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
+        .response(200, Content::json::<FrozenShards>("The data no longer changes.")),
+        changing(Route::new(
+            Method::POST,
+            "/v1/keyspaces/{keyspace}/reshard/switch",
+            switch,
+            "switchShards",
+            switching,
+        ))
+        .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
+        .response(200, Content::json::<api::Keyspace>("The keyspace with its new shards.")),
+        changing(Route::new(
+            Method::DELETE,
+            path,
+            cancel,
+            "cancelReshard",
+            "Cancel a reshard, so that the old shards serve again",
+        ))
+        .parameters(&[KEYSPACE, NUMBER, DEADLINE])
+        .response(200, Content::json::<ReshardCancelled>("No such reshard is running now.")),
+    ]
+}
+
+async fn ask(
+    state: &RequestState,
+    uri: &Uri,
+    headers: &HeaderMap,
+    op: ReshardOp,
+) -> Result<CatalogAnswer, HttpProblem> {
+    idempotency::none(headers, "each phase of a reshard may be repeated", "omit the header")?;
+    let scope = Scope::new(path::keyspace(uri)?, params::time_limit(headers)?);
+    Ok(state.node()?.catalog(scope, CatalogOp::Reshard(op)).await?.0)
+}
+
+fn number(uri: &Uri) -> Result<Option<u64>, HttpProblem> {
+    let mut query = params::Query::of(uri)?;
+    let number = query.revision("reshard")?;
+    query.end("reshard").map(|()| number)
+}
+
+fn required_number(uri: &Uri) -> Result<u64, HttpProblem> {
+    number(uri)?.ok_or_else(|| params::malformed("reshard", "the number of a reshard"))
+}
+
+fn running(successor: &KeyspaceInfo, is_restore: bool) -> Reshard {
+    let (_, number) = split_successor(&successor.name).expect("a successor's name has its number");
+    Reshard { number, shards: successor.contract.shards, is_restore }
+}
+
+async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<ReshardState>, HttpProblem> {
+    params::Query::of(&uri)?.end("none")?;
+    let CatalogAnswer::Reshard(facts) = ask(&state, &uri, &headers, ReshardOp::Show).await? else {
+        return Err(unexpected().into());
+    };
+    let name = path::keyspace(&uri)?;
+    let disk = state.node()?.under(vec![Need::Admin(name.clone().into())]).status().await?.disk;
+    let size = |(shard, ShardSize { revision, keys, bytes, idempotency_keys })| ReplicaSize {
+        shard,
+        revision,
+        keys,
+        bytes,
+        idempotency_keys,
+    };
+    Ok(Json(ReshardState {
+        running: facts.successor.map(|(successor, is_restore)| running(&successor, is_restore)),
+        node: state.node_id().0,
+        replicas: facts.shards.into_iter().map(size).collect(),
+        spare_bytes: disk.free_bytes.map(|free| free.saturating_sub(disk.required_bytes)),
+        idempotency_keys_max: facts.idempotency_keys_max,
+        etcd_connections: state.bound_clients().count(&name, BoundKind::Etcd),
+        watches_without_position: state.bound_clients().count(&name, BoundKind::Watch),
+    }))
+}
+
+async fn begin(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Reshard>, HttpProblem> {
+    let mut query = params::Query::of(&uri)?;
+    let is_restore = query.flag("restore")?;
+    query.end("restore")?;
+    let deadline = Instant::now() + params::time_limit(&headers)?;
+    let contract = parse(&body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes)?;
+    let wanted = if is_restore {
+        SuccessorContract::Restored(contract)
+    } else if contract == (Contract { shards: contract.shards, hash: contract.hash, ..Contract::default() }) {
+        SuccessorContract::Moved(contract.sharding())
+    } else {
+        return Err(HttpProblem::invalid(
+            "a reshard changes only `shards` and `hash`",
+            "alter the other fields before or after it",
+        ));
+    };
+    match ask(&state, &uri, &headers, ReshardOp::Begin(wanted)).await? {
+        CatalogAnswer::Created { keyspace, .. } => Ok(Json(running(&keyspace, is_restore))),
+        _ => Err(unexpected().into()),
+    }
+}
+
+async fn freeze(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Json<FrozenShards>, HttpProblem> {
+    let op = ReshardOp::Freeze { number: required_number(&uri)? };
+    let CatalogAnswer::Frozen(shards) = ask(&state, &uri, &headers, op).await? else {
+        return Err(unexpected().into());
+    };
+    Ok(Json(FrozenShards {
+        shards: shards.into_iter().map(|(index, revision)| FrozenShard { index, revision }).collect(),
+    }))
+}
+
+async fn switch(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Json<api::Keyspace>, HttpProblem> {
+    let op = ReshardOp::Switch { number: required_number(&uri)? };
+    match ask(&state, &uri, &headers, op).await? {
+        CatalogAnswer::Altered { keyspace, .. } => Ok(Json(described(keyspace))),
+        _ => Err(unexpected().into()),
+    }
+}
+
+async fn cancel(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Json<ReshardCancelled>, HttpProblem> {
+    let op = ReshardOp::Cancel { number: number(&uri)? };
+    match ask(&state, &uri, &headers, op).await? {
+        CatalogAnswer::Cancelled(cancelled) => Ok(Json(ReshardCancelled { cancelled })),
+        _ => Err(unexpected().into()),
+    }
+}

@@ -1,0 +1,48 @@
+//! Flags of `quorate keyspace reshard`.
+
+use clap::{ArgGroup, Args, value_parser};
+use cli_support::args::Connection;
+use types::{contract::KeyHash, limits::SHARDS_MAX};
+
+use super::backup::{TIMEOUT_HELP, Unmovable, key_hash};
+
+/// `quorate keyspace reshard`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    group(ArgGroup::new("action").args(["shards", "cancel"]).required(true)),
+    mut_arg("keyspace", |keyspace| keyspace.hide(true)),
+    mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP).hide_default_value(true)),
+    after_help = "\
+Examples:
+  quorate keyspace reshard orders --shards 12 --dry-run    the disk space, and the effects on clients
+  quorate keyspace reshard orders --shards 12
+  quorate keyspace reshard orders --cancel
+
+The keyspace pauses while the command copies it through a file in TMPDIR. Clients get UNAVAILABLE, and retry. A failure
+or Ctrl-C cancels the reshard. If the command is killed, the pause lasts until you run it again, or cancel."
+)]
+pub struct Reshard {
+    /// Name of the keyspace
+    pub name: String,
+    /// The new number of shards
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(SHARDS_MAX)))]
+    pub shards: Option<u32>,
+    /// Select the shard of each key with this hash [default: slots after one shard, otherwise unchanged]
+    #[arg(long, value_parser = key_hash())]
+    pub hash: Option<KeyHash>,
+    /// Omit these kinds of data. Provisional writes and reservations cannot move
+    #[arg(long, value_enum, value_name = "KINDS", value_delimiter = ',')]
+    pub drop: Vec<Unmovable>,
+    /// Continue although clients would break, or space seems short
+    #[arg(long)]
+    pub force: bool,
+    /// Show the disk space and the effects on clients, but change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// End an unfinished reshard, and let the old shards serve again
+    #[arg(long, conflicts_with_all = ["hash", "drop", "force", "dry_run"])]
+    pub cancel: bool,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}

@@ -1,0 +1,169 @@
+//! The nodes' facts for a move to other shards: their space, the keyspace's size, and the clients that would break.
+
+use std::collections::BTreeMap;
+
+use backup::KeyspaceContent;
+use cli_support::{client::Call, failure::Failure, provisional::words::counted};
+use indicatif::HumanBytes;
+use keyspace::remembered::KEY_DISK_BYTES;
+use quorate::{
+    Client,
+    api::reshard::{ReplicaSize, Reshard, ReshardState},
+    wire::Endpoint,
+};
+use tokio::task::JoinSet;
+use types::Contract;
+
+use crate::backup::{PROBE_TIMEOUT, parts::address_of};
+
+/// Approximate disk space of a key, besides its name and its value.
+const ROW_DISK_BYTES: u64 = 128;
+
+/// The responses of all nodes that could be reached.
+pub struct NodeSurvey {
+    pub running: Option<Reshard>,
+    /// The endpoints of all nodes, beginning with those that responded.
+    pub endpoints: Vec<Endpoint>,
+    /// The nodes that did not respond.
+    pub silent: Vec<u64>,
+    states: BTreeMap<u64, ReshardState>,
+}
+
+/// The data of a keyspace.
+#[derive(Clone, Copy)]
+pub struct CopySize {
+    pub keys: u64,
+    pub bytes: u64,
+    /// Number of different idempotency records.
+    pub records: u64,
+}
+
+impl NodeSurvey {
+    /// Asks all nodes about a keyspace, which need not exist. `None` if the cluster is below version 10.
+    pub async fn of(client: &Client, name: &str) -> Result<Option<NodeSurvey>, Failure> {
+        let first = match client.keyspace(name).reshard_state().send().await.map_err(Failure::from) {
+            Err(failure) if failure.is_unsupported() => {
+                return Ok(None);
+            }
+            first => first?.into_result(),
+        };
+        let nodes = client.nodes().send().await?.into_result().nodes;
+        let mut endpoints = client.endpoints().to_vec();
+        let announced = nodes.iter().filter_map(|node| address_of(client, node));
+        endpoints.extend(announced.filter(|endpoint| !client.endpoints().contains(endpoint)));
+        let mut calls = JoinSet::new();
+        for endpoint in endpoints.clone() {
+            let call = client.keyspace(name).reshard_state();
+            calls.spawn(async move { (call.response_of(&endpoint, PROBE_TIMEOUT).await, endpoint) });
+        }
+        let (running, mut states) = (first.running.clone(), BTreeMap::from([(first.node, first)]));
+        for (response, endpoint) in calls.join_all().await {
+            match response {
+                Ok(state) => drop(states.insert(state.node, state.into_result())),
+                Err(_) => endpoints.sort_by_key(|other| *other == endpoint),
+            }
+        }
+        let silent = nodes.iter().map(|node| node.node).filter(|node| !states.contains_key(node)).collect();
+        Ok(Some(NodeSurvey { running, endpoints, silent, states }))
+    }
+
+    /// The newest replica of each shard.
+    fn shards(&self) -> Vec<&ReplicaSize> {
+        let mut replicas = Vec::from_iter(self.states.values().flat_map(|state| &state.replicas));
+        replicas.sort_by_key(|replica| (replica.shard, std::cmp::Reverse(replica.revision)));
+        replicas.dedup_by_key(|replica| replica.shard);
+        replicas
+    }
+
+    /// A lower and an upper bound of the keyspace's size. Shards may have copies of the same idempotency records.
+    pub fn size(&self) -> (CopySize, CopySize) {
+        let shards = self.shards();
+        let (keys, bytes) = (shards.iter().map(|it| it.keys).sum(), shards.iter().map(|it| it.bytes).sum());
+        let records = || shards.iter().map(|shard| shard.idempotency_keys);
+        let least = CopySize { keys, bytes, records: records().max().unwrap_or(0) };
+        (least, CopySize { records: records().sum(), ..least })
+    }
+
+    /// The approximate disk space that the new shards take on each node.
+    pub fn disk_bytes(&self, size: CopySize, contract: Contract) -> u64 {
+        let shards = u64::from(contract.shards);
+        let whole = size.bytes + size.keys * ROW_DISK_BYTES + size.records * KEY_DISK_BYTES * shards;
+        let nodes = (self.states.len() + self.silent.len()) as u64;
+        let replicas = contract.replicas.filter(|_| contract.is_placed()).map_or(nodes, u64::from).min(nodes);
+        whole.div_ceil(shards) * (shards * replicas).div_ceil(nodes)
+    }
+
+    /// The least spare disk space of a node that may get new shards.
+    pub fn spare_bytes(&self, contract: Contract) -> Option<u64> {
+        let is_anywhere = contract.is_placed() || self.shards().is_empty();
+        let hosts = self.states.values().filter(|state| is_anywhere || !state.replicas.is_empty());
+        hosts.filter_map(|state| state.spare_bytes).min()
+    }
+
+    /// A sentence for each limit that the new shards would exceed.
+    pub fn shortages(&self, size: CopySize, contract: Contract) -> Vec<String> {
+        let (needed, mut lines) = (self.disk_bytes(size, contract), Vec::new());
+        if let Some(spare) = self.spare_bytes(contract).filter(|spare| *spare < needed) {
+            let (needed, spare) = (HumanBytes(needed), HumanBytes(spare));
+            lines.push(format!(
+                "the new shards need about {needed} on each node, and a node has only {spare} to spare"
+            ));
+        }
+        let most = self.states.values().filter_map(|state| state.idempotency_keys_max).min();
+        lines.extend(most.filter(|most| *most < size.records).map(|most| {
+            format!(
+                "each new shard gets {} idempotency keys, and limits.idempotency_keys_max is {most}",
+                size.records
+            )
+        }));
+        lines
+    }
+
+    /// Fails if the shards of a plan would exceed a limit. `saved` is the keyspace in the backup.
+    pub fn check_space(&self, planned: &KeyspaceContent, saved: &KeyspaceContent) -> Result<(), Failure> {
+        let total = |of: fn(&backup::ShardContent) -> u64| saved.shards.iter().map(of).sum();
+        let records = planned.shards.first().map_or(0, |shard| shard.once);
+        let size =
+            CopySize { keys: total(|it| it.keys), bytes: total(|it| it.bytes + it.streams.bytes), records };
+        match self.shortages(size, planned.contract).as_slice() {
+            [] => Ok(()),
+            lines => Err(Failure::error(format!("nothing was changed: {}", lines.join("; ")))
+                .next("free disk space or raise the limit, or pass --drop idempotency-keys")),
+        }
+    }
+
+    /// A sentence for each kind of client that would break with this many shards.
+    pub fn broken_clients(&self, shards: u32) -> Vec<String> {
+        let total = |of: fn(&ReshardState) -> u64| self.states.values().map(of).sum::<u64>();
+        let (etcd, watches) = (total(|it| it.etcd_connections), total(|it| it.watches_without_position));
+        let lines = [
+            (etcd > 0 && shards > 1).then(|| {
+                format!("the etcd API has {}, and its clients need one shard", counted(etcd, "connection"))
+            }),
+            (watches > 0).then(|| {
+                format!(
+                    "{} would be refused or miss changes, for lack of after=POSITION",
+                    counted(watches, "watcher")
+                )
+            }),
+        ];
+        lines.into_iter().flatten().collect()
+    }
+
+    /// A sentence about the keyspace's writes since its backup, if it has the same shards and later revisions.
+    pub fn later_writes(&self, saved: &KeyspaceContent) -> Option<String> {
+        let shards = Some(self.shards()).filter(|shards| shards.len() == saved.shards.len())?;
+        let later: u64 = shards
+            .iter()
+            .zip(&saved.shards)
+            .map(|(now, then)| now.revision.saturating_sub(then.revision))
+            .sum();
+        (later > 0).then(|| {
+            format!(
+                "keyspace {} is {} ahead of its backup, and the restore discards those writes",
+                saved.name,
+                counted(later, "revision")
+            )
+        })
+    }
+}

@@ -1,0 +1,45 @@
+//! Second forms of a request. A part that the client added itself must never be the reason why a call fails.
+
+use std::time::Duration;
+
+use crate::{Applied, Client, Code, Error, outgoing::Outgoing, policy::call::ATTEMPT_MIN};
+
+impl Error {
+    /// Whether a node of an earlier release has refused this query parameter.
+    pub(crate) fn is_unknown_parameter(&self, name: &str) -> bool {
+        self.code() == Code::InvalidArgument && self.detail() == format!("unknown parameter {name:?}")
+    }
+}
+
+impl Client {
+    /// The request to send in place of a call that began at `began`, and failed.
+    ///
+    /// # Errors
+    /// The call's error, if no other form helps.
+    pub(crate) fn fallback(
+        &self,
+        mut outgoing: Outgoing,
+        began: Duration,
+        error: Error,
+    ) -> Result<Outgoing, Error> {
+        let is_key_refused = matches!(error.code(), Code::InvalidArgument | Code::NoSpace)
+            && error.detail().contains("idempotency key");
+        if outgoing.is_key_automatic && is_key_refused && error.applied() == Applied::NotApplied {
+            // No attempt was applied. Without a key, the write is repeated only after attempts without an effect.
+            outgoing.idempotency_key = None;
+        } else if error.is_unknown_parameter("snapshot") || error.is_unknown_parameter("at") {
+            // Such a node has no transactions across shards, and its only positions are revisions.
+            outgoing.omit("snapshot");
+            outgoing
+                .query
+                .iter_mut()
+                .filter(|(name, _)| *name == "at")
+                .for_each(|(name, _)| *name = "revision");
+        } else {
+            return Err(error);
+        }
+        let deadline = outgoing.deadline.unwrap_or(self.settings().deadline);
+        outgoing.deadline = Some(deadline.saturating_sub(self.now() - began).max(ATTEMPT_MIN));
+        Ok(outgoing)
+    }
+}

@@ -1,0 +1,47 @@
+//! The phases of a change of a keyspace's shards. `quorate keyspace reshard` makes these calls, and copies the data.
+
+use http::Method;
+
+use crate::{
+    Keyspace, ReadCall, WriteCall, answers,
+    api::{
+        keyspaces::{self, Contract},
+        reshard::{FrozenShards, Reshard, ReshardCancelled, ReshardState},
+    },
+    outgoing::{Class, Outgoing},
+};
+
+impl Keyspace {
+    /// Reads the running reshard, and the responding node's facts for planning a reshard.
+    pub fn reshard_state(&self) -> ReadCall<ReshardState> {
+        let outgoing = Outgoing { alone: true, ..self.unkeyed(Class::Read, Method::GET, "reshard") };
+        ReadCall::new(self.client.clone(), outgoing, answers::json)
+    }
+
+    /// Creates hidden shards. With `is_restore`, they get the whole contract. Otherwise it has only `shards` and `hash`.
+    pub fn begin_reshard(&self, contract: &Contract, is_restore: bool) -> WriteCall<Reshard> {
+        let outgoing = self.unkeyed(Class::Write, Method::POST, "reshard").json(contract);
+        self.client.administer(outgoing).parameter("restore", is_restore.to_string()).repeatable()
+    }
+
+    /// Pauses the keyspace until the reshard with this number ends.
+    pub fn freeze_shards(&self, reshard: u64) -> WriteCall<FrozenShards> {
+        let outgoing = self.unkeyed(Class::Write, Method::POST, "reshard/freeze");
+        self.client.administer(outgoing).parameter("reshard", reshard.to_string()).repeatable()
+    }
+
+    /// Gives the keyspace's name to the hidden shards, and erases the old shards.
+    pub fn switch_shards(&self, reshard: u64) -> WriteCall<keyspaces::Keyspace> {
+        let outgoing = self.unkeyed(Class::Write, Method::POST, "reshard/switch");
+        self.client.administer(outgoing).parameter("reshard", reshard.to_string()).repeatable()
+    }
+
+    /// Cancels the reshard with this number, or any reshard.
+    pub fn cancel_reshard(&self, reshard: Option<u64>) -> WriteCall<ReshardCancelled> {
+        let call = self.client.administer(self.unkeyed(Class::Write, Method::DELETE, "reshard")).repeatable();
+        match reshard {
+            Some(reshard) => call.parameter("reshard", reshard.to_string()),
+            None => call,
+        }
+    }
+}

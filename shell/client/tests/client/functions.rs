@@ -1,0 +1,72 @@
+//! Transactions as functions, and caches of several shards. `verify/process/four_clients` has the faults.
+
+use std::time::Duration;
+
+use quorate::{Client, Code, Error, policy::WatchedSettings, txn};
+
+use crate::support::{config, start};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_function_sees_its_writes_and_only_true_errors() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(config(directory.path())).await.unwrap();
+    let keys = Client::new([node.url("")]).unwrap().keyspace("default");
+    let done =
+        keys.transact([], [txn::put("a/1", "1"), txn::put("a/2", "1"), txn::get("x")], []).await.unwrap();
+    assert_eq!(done.mod_revisions, [Some(done.revision), Some(done.revision), None]);
+
+    // The first run reads across another transaction, so its error must not reach the caller.
+    let mut runs = 0;
+    let checked = keys.transaction(|tx| {
+        runs += 1;
+        let (other, is_first) = (keys.clone(), runs == 1);
+        async move {
+            let first = tx.get("a/1").await?;
+            if is_first {
+                other.transact([], [txn::put("a/1", "2"), txn::put("a/2", "2")], []).await?;
+            }
+            tx.put("unwanted", "1")?;
+            let message = if first == tx.get("a/2").await? { "equal" } else { "torn" };
+            Err::<(), Box<dyn std::error::Error>>(message.into())
+        }
+    });
+    assert_eq!(checked.await.unwrap_err().to_string(), "equal");
+    assert_eq!(keys.get("unwanted").await.unwrap().value, None);
+
+    let spawned = tokio::spawn(async move {
+        let function = keys.transaction(|tx| async move {
+            tx.delete("a/1")?;
+            tx.put("a/3", "3")?;
+            assert_eq!(tx.list("a/").await?.into_values().collect::<Vec<_>>(), ["2", "3"]);
+            Ok::<_, Error>(tx)
+        });
+        function.await
+    });
+    let ended = spawned.await.unwrap().unwrap();
+    assert_eq!(ended.put("late", "1").unwrap_err().code(), Code::InvalidArgument);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watched_cache_follows_every_shard() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(config(directory.path())).await.unwrap();
+    let client = Client::new([node.url("")]).unwrap();
+    client.create_keyspace("wide", [("shards", 4)]).await.unwrap();
+    let (keys, mut settings) = (client.keyspace("wide"), WatchedSettings::default());
+    // Only the watch can then change a cached key.
+    settings.age_max = Duration::from_secs(3_600);
+    let cache = keys.watched("k", settings).await.unwrap();
+    for key in (0..16).map(|number| format!("k{number}")) {
+        assert_eq!(cache.get(&key).await.unwrap().text(), None);
+        keys.put(&key, "new").await.unwrap();
+        let arrival = async {
+            while cache.get(&key).await.unwrap().text() != Some("new") {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), arrival).await.unwrap();
+    }
+    assert!(client.counters().from_cache >= 16);
+    node.stop().await;
+}

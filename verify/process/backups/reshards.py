@@ -1,0 +1,189 @@
+#!/usr/bin/env python3
+"""A keyspace gets other shards under its name, and loses nothing: by `quorate keyspace reshard`, and by a restore.
+
+It needs the Python client and confluent-kafka.
+"""
+
+import argparse
+import contextlib
+import http.client
+import signal
+import time
+from random import Random
+from typing import Any
+
+from backup_cluster import BackupSite
+
+# isort: split
+from confluent_kafka import TopicCollection
+
+import harness
+import rdkafka
+from api_clients import key_path
+from cluster import wait_until
+from consumers import begin_kafka, continue_kafka, kafka_of
+from parts import WAIT_S, equal
+from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
+from reshard_examples import examples
+from resharding import NAMES, RESHARD_VERSION, is_paused, kill_in_pause, paused, revisions, shards_of
+
+PATH = "/v1/keyspaces/default"
+RESHARD = "keyspace reshard default"
+PARTITIONS = 6
+
+
+class SeededState:
+    """Every kind of state in the keyspace `default`, apart from streams."""
+
+    def __init__(self, site: BackupSite, dice: Random) -> None:
+        self.site, self.since, admin = site, time.monotonic(), site.cluster.admin
+        site.enforce_users()
+        self.reader = site.cluster.add_user("reader", [{"action": "read", "keyspace": "default"}])
+        fill(site, dice)
+        self.replies = send(site, *READS)
+        self.leases = [self.grant()]
+        for name in NAMES:
+            site.client().keyspace().put(f"leased/{name}", "x", lease=self.leases[0])
+        self.lock = admin("POST", f"{PATH}/locks/job", {"lease": self.leases[0]})
+        self.counted = self.count()
+        self.session = site.cluster.http(site.cluster.root, "PUT", key_path("seen"), b"x").headers["quorate-session"]
+        self.revisions = revisions(site, "default")
+
+    def grant(self) -> Any:
+        return self.site.cluster.admin("POST", f"{PATH}/leases", {"ttl_ms": HOUR_MS})["id"]
+
+    def count(self) -> list[object]:
+        """Increments two keys under each of a few idempotency keys, and returns the results."""
+        cluster, results = self.site.cluster, []
+        for name in NAMES[:8]:
+            body = {"then": [{"increment": {"key": key, "by": 1}} for key in (name, "total")]}
+            response = cluster.http(cluster.root, "POST", f"{PATH}/txn", body, {"Idempotency-Key": name})
+            assert response.status == 200, response.body
+            results.append(response.json()["results"])
+        return results
+
+    def check(self, shards: int) -> None:
+        site, cluster = self.site, self.site.cluster
+        equal((shards_of(site), self.count(), send(site, *READS)), (shards, self.counted, self.replies))
+        # The key of the lock has a tag in several shards.
+        kept = {key: revision for key, revision in self.revisions.items() if "job" not in key}
+        equal(kept.items() - revisions(site, "default").items(), set())
+        has_remaining_time(site, "session", self.since)
+        equal(cluster.admin("GET", f"{PATH}/locks/job")["holder"]["token"], self.lock["token"])
+        site.client().keyspace().fenced(self.lock["fence"]).put("fenced", "x")
+        self.leases += [self.grant() for _ in range(8)]
+        equal(len(set(self.leases)), len(self.leases))
+        for node in range(cluster.nodes):
+            path, headers = f"{key_path('seen')}?read=causal", {"Quorate-Session": self.session}
+            equal(cluster.http(self.reader, "GET", path, None, headers, node).body, b"x")
+        equal(cluster.http(self.reader, "PUT", key_path("seen"), b"y").status, 403)
+        with contextlib.closing(cluster.redis(cluster.root, site.node, at_cluster_port=True)) as connection:
+            wait_until("Redis Cluster has the shards", lambda: len(connection.one("CLUSTER", "SHARDS")) > 0)
+            equal(max(slots[1] for slots in connection.one("CLUSTER", "SLOTS")), 16383)
+
+    def end_lease(self) -> None:
+        self.site.cluster.admin("DELETE", f"{PATH}/leases/{self.leases[0]}")
+        equal([key for key in self.site.keys("default") if key.startswith("leased/") or "job" in key], [])
+        with self.site.client().keyspace().lock("job") as lock:
+            assert lock.token > self.lock["token"], (lock.token, self.lock)
+
+
+def restart(site: BackupSite) -> None:
+    site.cluster.stop()
+    site.cluster.start().wait_ready()
+
+
+def state(options: argparse.Namespace, folder: str, dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        seeded = SeededState(site, dice)
+        for shards in 5, 1, 3:
+            site.cli.run(f"{RESHARD} --shards {shards}")
+            seeded.check(shards)
+        restart(site)
+        seeded.check(3)
+        seeded.end_lease()
+        site.cli.fails("audit", "begin reshard", "pause keyspace", "switch shards", code=0)
+    return "retries, leases, a lock, Redis' keys, grants and a session survive three reshards and a restart"
+
+
+def restored(options: argparse.Namespace, folder: str, dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        seeded = SeededState(site, dice)
+        uncommitted = begin_kafka(kafka_of(site))
+        for shards in 5, 2:
+            site.cli.run("backup one.qbk --keyspace default")
+            site.cli.run("put later x")
+            site.cli.fails(f"restore one.qbk --keyspace default --replace --shards {shards}", "ahead of", code=0)
+            assert "later" not in site.keys("default")
+            seeded.check(shards)
+        restart(site)
+        seeded.check(2)
+        seeded.end_lease()
+        continue_kafka(kafka_of(site), uncommitted)
+    return "a restore gives `default` other shards, with all its state"
+
+
+def kafka(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        broker = kafka_of(site)
+        topic, ids = broker.create("events", PARTITIONS), set()
+        plain, till = broker.producer(), broker.transactional("till")
+        with broker.consumer("readers") as consumer:
+            consumer.subscribe([topic])
+            for shards in 1, 5, 2:
+                site.cli.run(f"{RESHARD} --shards {shards}")
+                till.begin_transaction()
+                for partition in range(PARTITIONS):
+                    for producer in plain, till:
+                        rdkafka.send(producer, topic, [b"%d" % shards], partition=partition)
+                till.commit_transaction(WAIT_S)
+                values = [rdkafka.checked(message).value() for message in consumer.consume(2 * PARTITIONS, WAIT_S)]
+                equal(values, [b"%d" % shards] * 2 * PARTITIONS)
+                consumer.commit(asynchronous=False)
+                ids.add(str(rdkafka.result(broker.admin.describe_topics(TopicCollection([topic]))).topic_id))
+        equal((len(ids), broker.values(topic, 1)), (1, [b"1", b"1", b"5", b"5", b"2", b"2"]))
+    return "the same producers and consumer continue, and the topic keeps its ID"
+
+
+def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        cli, before = site.cli, shards_of(site)
+        cli.run("put kept x")
+        kill_in_pause(site, 3)
+        restart(site)
+        wait_until("the pause continues", lambda: is_paused(site))
+        assert "is paused for a reshard" in "".join(cli.run("status"))
+        assert "~" not in cli.run("keyspace list")[0]
+        cli.fails(f"{RESHARD} --shards {before}", "is unfinished")
+        equal([cli.json(f"{RESHARD} --cancel")["cancelled"] for _ in range(2)], [True, False])
+        equal(site.keys(), {"kept": b"x"})
+        with paused(site, 3) as command:
+            command.send_signal(signal.SIGINT)
+            assert command.wait(WAIT_S) != 0
+        equal((site.keys(), shards_of(site)), ({"kept": b"x"}, before))
+        cli.using(TMPDIR=f"{folder}/absent").fails(f"{RESHARD} --shards 3", "TMPDIR")
+        equal((site.keys(), shards_of(site)), ({"kept": b"x"}, before))
+    return "a pause survives a restart, and ends by --cancel, by Ctrl-C and by a failure"
+
+
+def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        cli, cluster = site.cli, site.cluster
+        for flags in "", "--shards 0", "--shards 65", "--shards 2 --cancel":
+            cli.run(f"{RESHARD} {flags}", code=2)
+        for field, value, advice in ("replication", "paxos", "restore"), ("on_partition", "degrade", "reject"):
+            cluster.create_keyspace(value, {field: value})
+            cli.fails(f"keyspace reshard {value} --shards 2", advice)
+        equal(cli.json(f"{RESHARD} --shards 1")["event"], "unchanged")
+        with contextlib.closing(http.client.HTTPConnection(*cluster.http_address(2), WAIT_S)) as watcher:
+            watcher.request("GET", f"{PATH}/watch?prefix=")
+            equal(watcher.getresponse().status, 200)
+            equal(len(cli.json(f"{RESHARD} --shards 2 --dry-run")["obstacles"]), 1)
+            cli.fails(f"{RESHARD} --shards 2", "nothing was changed", "1 watcher", "--force")
+            equal(cli.json(f"{RESHARD} --shards 2 --force")["event"], "resharded")
+    return "a watcher without a position needs --force, and keyspaces that cannot pause are refused"
+
+
+if __name__ == "__main__":
+    PARTS = {part.__name__: part for part in (state, restored, kafka, cancelled, refusals, examples)}
+    harness.main_of_parts("reshards", __doc__, PARTS, small_only=["refusals"])

@@ -1,0 +1,31 @@
+"""Builds programs in copies of the TypeScript and Go clients, so that concurrent tests share no output."""
+
+import os
+import shutil
+from pathlib import Path
+
+import programs
+
+CLIENTS = Path(__file__).resolve().parents[2] / "clients"
+
+
+def copy(language: str, scratch: str) -> Path:
+    """Copies a client's sources to `clients/LANGUAGE` in the scratch folder."""
+    folder = Path(scratch, "clients", language)
+    shutil.copytree(CLIENTS / language, folder, ignore=shutil.ignore_patterns("node_modules", "dist", "test"))
+    return folder
+
+
+def build_typescript(folder: Path) -> None:
+    """Compiles a project with the client's tools. `.ci/run typescript` installs them."""
+    tools = CLIENTS / "typescript/node_modules"
+    programs.need("node", str(tools / ".bin/tsc"))
+    programs.prepare([str(tools / ".bin/tsc"), "--typeRoots", str(tools / "@types")], cwd=folder)
+
+
+def build_go(folder: Path) -> str:
+    """Builds the program in a folder without any download, and returns its path. It reports data races."""
+    programs.need("go")
+    environment = {**os.environ, "GOPROXY": "off", "CGO_ENABLED": "1", "CC": "gcc"}
+    programs.prepare(["go", "build", "-race", "-buildvcs=false", "-o", "program"], cwd=folder, env=environment)
+    return str(folder / "program")

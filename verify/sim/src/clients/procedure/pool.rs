@@ -1,0 +1,169 @@
+//! The procedures of a world, and the way of their requests to the nodes and back.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+};
+
+use node::{Input, Reply};
+use scenario::Kind;
+use types::{Applied, ErrorCode, NodeId, Problem};
+
+use super::{
+    Procedure,
+    client::{Call, Client, ClientContext, Inspection},
+};
+use crate::world::{
+    World,
+    dice::Dice,
+    event::Event,
+    failure::Violation,
+    plan::{Plan, SECOND},
+};
+
+pub(super) const TOKENS_FROM: u64 = 1 << 50;
+
+/// A request without a response yet.
+#[derive(Debug)]
+struct PendingCall {
+    call: Call,
+    client: usize,
+    /// The node's boot that received the request.
+    boot: Option<u64>,
+}
+
+/// The procedures and their pending requests.
+#[derive(Debug)]
+pub(crate) struct Procedures {
+    shared: Rc<RefCell<ClientContext>>,
+    /// The clients that have not finished, by number, each with its workload.
+    running: BTreeMap<usize, (Kind, Procedure<()>)>,
+    pending: BTreeMap<u64, PendingCall>,
+}
+
+impl Procedures {
+    pub fn new(dice: Dice, plan: &Plan) -> Procedures {
+        let shared = Rc::new(RefCell::new(ClientContext::new(dice, plan.healed_us())));
+        Procedures { shared, running: BTreeMap::new(), pending: BTreeMap::new() }
+    }
+
+    /// Adds a client of a workload, before the world starts.
+    pub fn spawn<F: Future<Output = ()> + 'static>(
+        &mut self,
+        kind: Kind,
+        function: impl FnOnce(Client) -> F,
+    ) {
+        let client = Client { shared: self.shared.clone(), node: Cell::new(NodeId(0)) };
+        self.running.insert(self.running.len(), (kind, Procedure::new(function(client))));
+    }
+
+    /// Whether a request belongs to one of these clients.
+    pub fn owns(token: u64) -> bool {
+        (TOKENS_FROM..2 * TOKENS_FROM).contains(&token)
+    }
+
+    /// Whether a client has not finished.
+    pub fn are_busy(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    /// Returns the requests that waited at a node in a boot that has just ended.
+    pub fn waiting_at(&self, node: NodeId, boot: u64) -> impl Iterator<Item = u64> {
+        let waits = move |pending: &PendingCall| (pending.call.node, pending.boot) == (node, Some(boot));
+        self.pending.iter().filter(move |(_, pending)| waits(pending)).map(|(token, _)| *token)
+    }
+
+    /// Returns the boot that received a waiting request, and the request's time limit.
+    pub fn overdue(&self, token: u64) -> Option<(u64, u64)> {
+        self.pending.get(&token).and_then(|pending| Some((pending.boot?, pending.call.timeout_ms)))
+    }
+}
+
+impl World {
+    /// Creates the plan's procedures, and schedules the first turn of each.
+    pub(crate) fn start_procedures(&mut self) {
+        self.spawn_redis_clients();
+        self.spawn_bank_clients();
+        self.spawn_reshard_clients();
+        for client in self.procedures.running.keys() {
+            self.queue.push(SECOND / 4, Event::ProcedureTurn(*client));
+        }
+    }
+
+    /// Runs a client until it waits for a response or a time.
+    pub(crate) fn on_procedure_turn(&mut self, client: usize) -> Result<(), Violation> {
+        let Some((kind, mut procedure)) = self.procedures.running.remove(&client) else { return Ok(()) };
+        {
+            let mut shared = self.procedures.shared.borrow_mut();
+            (shared.now_us, shared.nodes) = (self.now_us, self.remaining_nodes());
+            shared.is_alone =
+                self.procedures.running.values().all(|(other, _)| *other != kind) && !self.awaits_moves();
+        }
+        if procedure.resume().is_pending() {
+            self.procedures.running.insert(client, (kind, procedure));
+        }
+        let mut shared = self.procedures.shared.borrow_mut();
+        if let Some(Inspection(node, read)) = shared.inspection.take() {
+            let now = self.now(node);
+            if let Some(process) = &mut self.hosts[node.0 as usize].process {
+                read(&mut process.node, now);
+            }
+        }
+        if let Some(at_us) = shared.wake_us.take() {
+            self.queue.push(at_us, Event::ProcedureTurn(client));
+        }
+        for (token, call) in shared.calls.drain(..) {
+            self.counts.operations += 1;
+            let delay_us = self.dice.delay_us(self.plan.network.latency_us);
+            self.queue.push(self.now_us + delay_us, Event::Request { node: call.node, token });
+            self.procedures.pending.insert(token, PendingCall { call, client, boot: None });
+        }
+        shared.violation.take().map_or(Ok(()), Err)
+    }
+
+    /// Delivers a request to its node.
+    pub(crate) fn on_procedure_request(&mut self, node: NodeId, token: u64) -> Result<(), Violation> {
+        let (now, host) = (self.now(node), &self.hosts[node.0 as usize]);
+        let Some(pending) = self.procedures.pending.get_mut(&token).filter(|_| host.process.is_some()) else {
+            self.lose_procedure_request(token, Applied::NotApplied);
+            return Ok(());
+        };
+        pending.boot = Some(host.boot);
+        let (request, timeout_ms) =
+            (self.plan.with_placement(pending.call.request.clone()), pending.call.timeout_ms);
+        self.note(format_args!("node {node} is asked ({token}): {:?}", request.op));
+        self.queue.push(self.overdue_us(node, timeout_ms), Event::Overdue { node, token });
+        if self.read_without_poll(node, token, &request)? {
+            return Ok(());
+        }
+        self.input_or_stop(node, Input::Client { token, request, deadline_ms: now.mono_ms + timeout_ms })
+    }
+
+    /// Passes a response to its client.
+    pub(crate) fn on_procedure_reply(
+        &mut self,
+        token: u64,
+        result: Result<Reply, Problem>,
+    ) -> Result<(), Violation> {
+        if !self.procedures.pending.contains_key(&token) {
+            return Err(Violation::safety("one_reply", format!("request {token} was answered twice")));
+        }
+        self.counts.operations_ok += u64::from(result.is_ok());
+        self.end_procedure_request(token, result);
+        Ok(())
+    }
+
+    /// Ends a request without a response, with the knowledge about its effect.
+    pub(crate) fn lose_procedure_request(&mut self, token: u64, applied: Applied) {
+        let lost = Problem::unknown(ErrorCode::Unavailable, "the connection was lost", "use another node");
+        self.end_procedure_request(token, Err(Problem { applied, ..lost }));
+    }
+
+    fn end_procedure_request(&mut self, token: u64, result: Result<Reply, Problem>) {
+        if let Some(pending) = self.procedures.pending.remove(&token) {
+            self.procedures.shared.borrow_mut().responses.insert(token, result);
+            self.queue.push(self.now_us, Event::ProcedureTurn(pending.client));
+        }
+    }
+}
