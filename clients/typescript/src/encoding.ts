@@ -1,0 +1,103 @@
+// Conversions between a program's values and the HTTP API. None of them loses a byte or a digit.
+
+import { invalid } from './errors.js';
+
+/** A key, value or member. Text is sent as UTF-8. */
+export type Bytes = string | Uint8Array;
+/** An argument of 64 bits. A `number` must be a safe integer. */
+export type Integer = bigint | number;
+/** An integer from `parseJson`. */
+export type WireInteger = number | string;
+
+const encoder = new TextEncoder();
+const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+const LONE_SURROGATE = /\p{Surrogate}/u;
+const ESCAPE_BASE = 0xdc00;
+
+/** Returns the bytes of a text, or a copy of bytes. It reverses the escapes in keys that are not UTF-8. */
+export function toBytes(value: Bytes): Uint8Array {
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
+  if (typeof value !== 'string') {
+    throw invalid(`expected a string or a Uint8Array, but got ${typeof value}`, 'use String() or JSON.stringify()');
+  }
+  if (!LONE_SURROGATE.test(value)) return encoder.encode(value);
+  const bytes = [...value].flatMap((character) => {
+    if (!LONE_SURROGATE.test(character)) return [...encoder.encode(character)];
+    const byte = character.charCodeAt(0) - ESCAPE_BASE;
+    if (byte < 0x80 || byte > 0xff) throw invalid('a text has half of a surrogate pair', 'pass whole characters');
+    return [byte];
+  });
+  return Uint8Array.from(bytes);
+}
+
+/** Decodes UTF-8. In other data, each byte above 127 becomes a lone surrogate, so that the text can be sent back. */
+export function toText(bytes: Uint8Array): string {
+  try {
+    return decoder.decode(bytes);
+  } catch {
+    return Array.from(bytes, (byte) => String.fromCharCode(byte < 0x80 ? byte : ESCAPE_BASE + byte)).join('');
+  }
+}
+
+/** Returns one character for each byte. Such strings are equal and ordered as the keys of a keyspace are. */
+export function toBinary(value: Bytes): string {
+  const bytes = toBytes(value);
+  let binary = '';
+  for (let at = 0; at < bytes.length; at += 8192) binary += String.fromCharCode(...bytes.subarray(at, at + 8192));
+  return binary;
+}
+
+export function fromBinary(binary: string): Uint8Array {
+  const bytes = new Uint8Array(binary.length);
+  for (let at = 0; at < binary.length; at++) bytes[at] = binary.charCodeAt(at);
+  return bytes;
+}
+
+export function toBase64(value: Bytes): string {
+  return btoa(toBinary(value));
+}
+
+export function fromBase64(encoded: string): Uint8Array {
+  return fromBinary(atob(encoded));
+}
+
+export function percentEncode(value: Bytes): string {
+  return toBinary(value).replace(/[^\w.~-]/g, (byte) => `%${byte.charCodeAt(0).toString(16).padStart(2, '0')}`);
+}
+
+/** Encodes a name for a path. `fetch` resolves even escaped dots, so `keys/..` would address the keyspace itself. */
+export function segment(name: Bytes): string {
+  const encoded = percentEncode(name);
+  if (encoded === '') throw invalid('a key or name is empty', 'pass at least one character');
+  if (encoded === '.' || encoded === '..') {
+    throw invalid(`a URL cannot contain the name "${encoded}"`, 'choose another name, or reach the key with transact');
+  }
+  return encoded;
+}
+
+export function exact(value: Integer): bigint {
+  if (typeof value === 'bigint' || Number.isSafeInteger(value)) return BigInt(value);
+  throw invalid(`${value} is not a safe integer`, 'pass a bigint');
+}
+
+export function randomHex(bytes: number): string {
+  const random = crypto.getRandomValues(new Uint8Array(bytes));
+  return Array.from(random, (byte) => byte.toString(16).padStart(2, '0')).join('');
+}
+
+/** Parses JSON, and returns integers of 16 digits or more as strings, which a `number` could round. */
+export function parseJson<T>(text: string): T {
+  const quote = (token: string) => (/^-?\d{16,}$/.test(token) ? `"${token}"` : token);
+  return JSON.parse(/\d{16}/.test(text) ? text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, quote) : text);
+}
+
+/** Writes JSON in which a bigint is a number. */
+export function writeJson(value: unknown): string {
+  if (typeof value === 'bigint') return String(value);
+  if (typeof value === 'number' && !Number.isFinite(value))
+    throw invalid(`${value} cannot be sent`, 'pass a finite number');
+  if (Array.isArray(value)) return `[${value.map(writeJson).join(',')}]`;
+  if (typeof value !== 'object' || value === null) return JSON.stringify(value ?? null);
+  const fields = Object.entries(value).filter(([, field]) => field !== undefined);
+  return `{${fields.map(([name, field]) => `${JSON.stringify(name)}:${writeJson(field)}`).join(',')}}`;
+}

@@ -1,0 +1,23 @@
+// The client for Quorate's HTTP API. This entry point uses only web standards.
+
+export { Client, type ClientOptions, type Contract } from './client.js';
+export type { Consumer, ConsumerOptions, Delivery } from './consumer.js';
+export type { Election, Leader, Leadership } from './election.js';
+export { type Bytes, type Integer, toBytes } from './encoding.js';
+export { type Applied, type Code, hasCode, isTemporary, type Problem, QuorateError } from './errors.js';
+export type { Content, Entry, Item, KeyVersion, Lookup } from './items.js';
+export type { Keyspace, ListOptions, Page, Written } from './keyspace.js';
+export type { Lease, LeaseOptions } from './lease.js';
+export type { Lock, LockOptions } from './lock.js';
+export type { Mirror, MirrorOptions } from './mirror.js';
+export type { Guarantee, Receipt } from './receipt.js';
+export type { NewRecord, RecordPosition, StreamRecord } from './records.js';
+export type { CallOptions, ConditionalOptions, ReadOptions, WriteOptions } from './request.js';
+export type { Session } from './session.js';
+export type { Appended, RecordOptions, RecordPage, Stream, StreamInfo } from './stream.js';
+export type { BranchResult, OperationResult, Transacted } from './transact.js';
+export type { Transaction, TransactionOptions } from './transaction.js';
+export type { Fetch } from './transport.js';
+export * as txn from './txn.js';
+export type { Counter, Field, MapValue, Result, ScoreOptions, SetValue, Siblings, SortedSet } from './values.js';
+export type { Change, KeyEvent, Watch, WatchOptions } from './watch.js';

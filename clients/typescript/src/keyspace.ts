@@ -1,0 +1,228 @@
+// One keyspace: its keys, and the handles for everything else in it.
+
+import type { Channel } from './channel.js';
+import { Consumer, type ConsumerOptions } from './consumer.js';
+import { Election } from './election.js';
+import { type Bytes, exact, type Integer, segment, toBytes, toText, type WireInteger } from './encoding.js';
+import { hasCode } from './errors.js';
+import { decodeItem, type Entry, type Item, type WireItem, withContent } from './items.js';
+import { Lease, type LeaseOptions } from './lease.js';
+import { acquire, heldByAnother, Lock, type LockOptions } from './lock.js';
+import { Mirror, type MirrorOptions } from './mirror.js';
+import type { Receipt } from './receipt.js';
+import { type ConditionalOptions, condition, printable, type ReadOptions, type WriteOptions } from './request.js';
+import { Stream } from './stream.js';
+import { type Transacted, transact } from './transact.js';
+import { runTransaction, type Transaction, type TransactionOptions } from './transaction.js';
+import type { Branches, Expiry } from './txn.js';
+import { Counter, MapValue, SetValue, Siblings, SortedSet } from './values.js';
+import { Watch, type WatchOptions } from './watch.js';
+
+export interface ListOptions extends ReadOptions {
+  /** The first key, and the key after the last. Use them with an empty prefix. */
+  start?: Bytes;
+  end?: Bytes;
+  /** Keys on a page. The default is 1000. */
+  limit?: number;
+  /** Leaves the values empty. */
+  keysOnly?: boolean;
+  /** The previous page's `next`. */
+  cursor?: string;
+  /** The first page's `position`, so that all pages show one state. */
+  at?: string;
+  /** By default, a strong list's position is one instant also for later pages. That can pause writes briefly. */
+  snapshot?: boolean;
+}
+
+export interface Page {
+  items: Item[];
+  /** The cursor of the next page. A short page need not be the last. */
+  next: string | undefined;
+  /** A watch `after` this position misses and repeats nothing. Leaderless and degraded pages have none. */
+  position: string | undefined;
+  receipt: Receipt;
+}
+
+export interface Written {
+  /** 0 if the write was acknowledged before its commit. */
+  revision: bigint;
+  receipt: Receipt;
+}
+
+/** A handle for one keyspace. Writes get an idempotency key, so the client's retries apply nothing twice. */
+export class Keyspace {
+  readonly name: string;
+  readonly #channel: Channel;
+
+  /** Use `Client.keyspace`. */
+  constructor(channel: Channel) {
+    this.name = channel.keyspace;
+    this.#channel = channel;
+  }
+
+  /** Returns a handle whose writes fail with `FENCED` once the lock with this `fence` is lost. */
+  fenced(fence: string): Keyspace {
+    return new Keyspace(this.#channel.withFence(printable('the fence', fence)));
+  }
+
+  /** Reads a key, now or at a past `revision`. A missing key is no error: check `exists`. */
+  async get(key: Bytes, options: ReadOptions & { revision?: Integer } = {}): Promise<Entry> {
+    const name = toText(toBytes(key));
+    const revision = options.revision === undefined ? undefined : exact(options.revision);
+    try {
+      const { headers, body, receipt } = await this.#channel.get(`/keys/${segment(key)}`, { revision }, options);
+      const number = (field: string) => BigInt(headers.get(`quorate-${field}`) ?? 0);
+      const revisions = { createRevision: number('create-revision'), modRevision: number('mod-revision') };
+      return withContent({ exists: true, key: name, ...revisions, version: number('version'), receipt }, body);
+    } catch (error) {
+      const receipt = hasCode(error, 'KEY_NOT_FOUND') && error.problem.receipt;
+      if (!receipt) throw error;
+      return { exists: false, key: name, createRevision: 0n, modRevision: 0n, version: 0n, receipt };
+    }
+  }
+
+  /** Sets a key to exactly these bytes. */
+  async put(key: Bytes, value: Bytes, options: ConditionalOptions & Expiry = {}): Promise<Written> {
+    const [path, query] = [
+      `/keys/${segment(key)}`,
+      { ttl_ms: options.ttlMs && Math.ceil(options.ttlMs), lease: options.lease },
+    ];
+    const { json, receipt } = await this.#channel.send<{ revision: WireInteger | null }>(
+      { method: 'PUT', path, kind: 'write', query, headers: condition(options), body: toBytes(value) },
+      options,
+    );
+    return { revision: BigInt(json.revision ?? 0), receipt };
+  }
+
+  /** Removes a key. A missing key is no error. */
+  async delete(key: Bytes, options: ConditionalOptions = {}): Promise<Written & { existed: boolean | undefined }> {
+    const { json, receipt } = await this.#channel.send<{ revision: WireInteger | null; existed?: boolean }>(
+      { method: 'DELETE', path: `/keys/${segment(key)}`, kind: 'write', headers: condition(options) },
+      options,
+    );
+    return { revision: BigInt(json.revision ?? 0), existed: json.existed, receipt };
+  }
+
+  /** Returns one page of the keys with a prefix. `scan` returns all keys. */
+  async list(prefix: Bytes, options: ListOptions = {}): Promise<Page> {
+    const { start, end, limit = 1000, keysOnly, cursor, at, snapshot = true } = options;
+    const range = { prefix: toBytes(prefix).length > 0 ? prefix : undefined, start, end };
+    const query = { ...range, limit, values: !keysOnly, cursor, at, snapshot };
+    type Wire = { items: WireItem[]; next: string | null; position?: string };
+    const { json, receipt } = await this.#channel.get<Wire>('/keys', query, options);
+    return { items: json.items.map(decodeItem), next: json.next ?? undefined, position: json.position, receipt };
+  }
+
+  /** Iterates over all pages, at the first page's position. It fails with `COMPACTED` if that history is removed. */
+  async *pages(prefix: Bytes, options: ListOptions = {}): AsyncGenerator<Page, void> {
+    let { cursor, at } = options;
+    do {
+      const page = await this.list(prefix, { ...options, cursor, at });
+      [cursor, at] = [page.next, page.position];
+      yield page;
+    } while (cursor !== undefined);
+  }
+
+  /** Iterates over the keys with a prefix, in order. A strong scan shows one instant. */
+  async *scan(prefix: Bytes, options?: ListOptions): AsyncGenerator<Item, void> {
+    for await (const page of this.pages(prefix, options)) yield* page.items;
+  }
+
+  /** Applies `then` if all compares of `when` hold, and else `otherwise`. Check the result's `succeeded`. */
+  transact(branches: Branches, options?: WriteOptions): Promise<Transacted> {
+    return transact(this.#channel, branches, options);
+  }
+
+  /**
+   * Runs a function, and commits its writes if none of its reads has changed. After a conflict the function runs again,
+   * so it must have no other effects. It never runs again after an unknown outcome.
+   */
+  transaction<T>(body: (tx: Transaction) => T | Promise<T>, options: TransactionOptions = {}): Promise<T> {
+    return runTransaction(this, this.#channel, body, options);
+  }
+
+  /** Watches a key or a prefix. The watch has every change after this promise resolves, or `after` a position. */
+  watch(options: WatchOptions = {}): Promise<Watch> {
+    return Watch.start(this.#channel, options);
+  }
+
+  /** Loads the keys with a prefix into memory, and keeps them current until the mirror is closed. */
+  mirror(prefix: Bytes, options: MirrorOptions = {}): Promise<Mirror> {
+    return Mirror.start(this, this.#channel, prefix, options);
+  }
+
+  /** Grants a lease, and renews it until it is revoked or lost. */
+  lease(options: LeaseOptions = {}): Promise<Lease> {
+    return Lease.grant(this.#channel, options);
+  }
+
+  /** Waits for a lock, and holds it until `release`. It fails with `DEADLINE_EXCEEDED` after `waitMs`. */
+  async lock(name: string, options: LockOptions = {}): Promise<Lock> {
+    const lock = await this.tryLock(name, { ...options, waitMs: options.waitMs ?? 60_000 });
+    if (!lock) throw heldByAnother(name);
+    return lock;
+  }
+
+  /** Takes a free lock. Returns undefined if another client holds the lock. */
+  async tryLock(name: string, options: LockOptions = {}): Promise<Lock | undefined> {
+    const grant = await acquire(this.#channel, name, undefined, options);
+    return grant && new Lock(this, grant);
+  }
+
+  /**
+   * Holds a lock while a function runs. Afterwards, it fails with `LEASE_NOT_FOUND` if the lock was lost meanwhile.
+   * Other failures of the release are not reported, and the lock then expires.
+   */
+  async withLock<T>(name: string, work: (lock: Lock) => T | Promise<T>, options?: LockOptions): Promise<T> {
+    const lock = await this.lock(name, options);
+    let hasReturned = false;
+    try {
+      const result = await work(lock);
+      hasReturned = true;
+      return result;
+    } finally {
+      // A failed release must not hide the result or the error of the work.
+      await lock.release().catch((error) => {
+        if (hasReturned && hasCode(error, 'LEASE_NOT_FOUND')) throw error;
+      });
+    }
+  }
+
+  election(name: string): Election {
+    return new Election(this, this.#channel, name);
+  }
+
+  /** Returns a counter, in a keyspace with `values = counter`. */
+  counter(key: Bytes): Counter {
+    return new Counter(this.#channel, key, 'counter');
+  }
+
+  /** Returns a set, in a keyspace with `values = set`. To set a key, use `put`. */
+  set(key: Bytes): SetValue {
+    return new SetValue(this.#channel, key, 'set');
+  }
+
+  /** Returns a map, in a keyspace with `values = map`. */
+  map(key: Bytes): MapValue {
+    return new MapValue(this.#channel, key, 'map');
+  }
+
+  /** Returns a set with scores, in a keyspace with `values = sorted_set`. */
+  sortedSet(key: Bytes): SortedSet {
+    return new SortedSet(this.#channel, key, 'sorted_set');
+  }
+
+  /** Returns a key's concurrent values, in a keyspace with `values = siblings`. */
+  siblings(key: Bytes): Siblings {
+    return new Siblings(this.#channel, key, 'siblings');
+  }
+
+  stream(name: string): Stream {
+    return new Stream(this.#channel, name);
+  }
+
+  /** Returns a member of a consumer group. The first delivery creates the group. */
+  consumer(options: ConsumerOptions): Consumer {
+    return new Consumer(this.#channel, options);
+  }
+}

@@ -1,0 +1,106 @@
+// Leases, which the client renews in the background.
+
+import type { Channel } from './channel.js';
+import { writeJson } from './encoding.js';
+import { hasCode, isTemporary, notApplied, type QuorateError } from './errors.js';
+import { ATTEMPT_MS, ATTEMPT_MS_MIN } from './policy.js';
+import type { Receipt } from './receipt.js';
+import type { CallOptions } from './request.js';
+import { duration, Scope, sleep } from './scope.js';
+
+/** The part of a lease's time that the holder relies on, since the leader's clock may run faster. */
+const CERTAIN_SHARE = 0.98;
+
+export interface LeaseOptions extends CallOptions {
+  /** Time for which the lease outlives this process. The default is 10 s. */
+  ttlMs?: number;
+  /** A key in whose shard the lease is kept. The keys of that shard are the cheapest to bind. */
+  beside?: string;
+}
+
+export function lost(detail: string): QuorateError {
+  return notApplied('LEASE_NOT_FOUND', detail, 'stop the work that relied on it, and acquire it again');
+}
+
+/** Keys that are put with `{ lease: lease.id }` are deleted when the lease ends. */
+export class Lease {
+  readonly #scope: Scope;
+  #certainUntil = 0;
+
+  private constructor(
+    private readonly channel: Channel,
+    readonly id: string,
+    readonly ttlMs: number,
+    readonly receipt: Receipt,
+  ) {
+    this.#scope = new Scope(channel.transport.lifetime.signal);
+  }
+
+  /** Use `Keyspace.lease`. */
+  static async grant(channel: Channel, { ttlMs = 10_000, beside, signal, timeoutMs }: LeaseOptions): Promise<Lease> {
+    const [sentAt, body] = [performance.now(), writeJson({ ttl_ms: duration('ttlMs', ttlMs), beside })];
+    const request = { method: 'POST', path: '/leases', kind: 'write', body } as const;
+    const { json, receipt } = await channel.send<{ id: string }>(request, { signal, timeoutMs });
+    const lease = new Lease(channel.withFence(undefined), json.id, ttlMs, receipt);
+    try {
+      // Any attempt may have started the lease's time, so a slow grant leaves little time that is certain.
+      if (performance.now() - sentAt > ttlMs / 3) await lease.#renew({ signal, timeoutMs });
+      else lease.#extend(sentAt, ttlMs);
+    } catch (error) {
+      lease.abandon(error);
+      throw error;
+    }
+    void lease.#keepAlive();
+    return lease;
+  }
+
+  /** Aborts once the lease may have ended, even if no node responds. The client then stops renewing it. */
+  get signal(): AbortSignal {
+    return this.#scope.signal;
+  }
+
+  /** The time for which the lease certainly does not expire. */
+  get leftMs(): number {
+    return this.signal.aborted ? 0 : Math.max(0, this.#certainUntil - performance.now());
+  }
+
+  /** Stops the renewals, so that the lease expires. */
+  abandon(reason?: unknown): void {
+    this.#scope.end(reason);
+  }
+
+  /** Ends the lease, and returns the number of its keys. It fails with `LEASE_NOT_FOUND` if the lease had ended. */
+  async revoke(options?: CallOptions): Promise<number> {
+    this.abandon();
+    const request = { method: 'DELETE', path: `/leases/${this.id}`, kind: 'write', exempt: true } as const;
+    return (await this.channel.send<{ keys: number }>(request, options)).json.keys;
+  }
+
+  async #keepAlive(): Promise<void> {
+    const dueMs = () => Math.max(this.ttlMs / 20, this.leftMs - (this.ttlMs * 2) / 3);
+    for (let pauseMs = dueMs(); await sleep(pauseMs, this.signal); ) {
+      try {
+        await this.#renew({ signal: this.signal, timeoutMs: this.leftMs });
+        pauseMs = dueMs();
+      } catch (error) {
+        if (hasCode(error, 'LEASE_NOT_FOUND', 'KEYSPACE_NOT_FOUND')) this.abandon(lost(`lease ${this.id} has ended`));
+        pauseMs = this.ttlMs / (isTemporary(error) ? 20 : 3);
+      }
+    }
+  }
+
+  async #renew(options: CallOptions): Promise<void> {
+    // A silent node must leave time for another node.
+    const attemptMs = Math.min(ATTEMPT_MS, this.ttlMs / 4 + ATTEMPT_MS_MIN);
+    const { json, sentAt } = await this.channel.send<{ remaining_ms: number }>(
+      { method: 'POST', path: `/leases/${this.id}/keepalive`, kind: 'idempotent', attemptMs, exempt: true },
+      options,
+    );
+    this.#extend(sentAt, json.remaining_ms);
+  }
+
+  #extend(sentAt: number, remainingMs: number): void {
+    this.#certainUntil = sentAt + remainingMs * CERTAIN_SHARE;
+    this.#scope.limit(this.leftMs, () => lost(`lease ${this.id} was not renewed in time, and may have expired`));
+  }
+}

@@ -1,0 +1,128 @@
+// Requests and responses as values, with the options that calls share.
+
+import { type Bytes, exact, type Integer, parseJson, percentEncode, type WireInteger } from './encoding.js';
+import { invalid, QuorateError } from './errors.js';
+import { decodeReceipt, type Receipt, type WireReceipt } from './receipt.js';
+
+export interface CallOptions {
+  /** Ends the call. The error still says whether a write was applied. */
+  signal?: AbortSignal;
+  /** Time for all attempts of a request, instead of the client's. */
+  timeoutMs?: number;
+}
+
+export interface ReadOptions extends CallOptions {
+  /** The freshness, such as `bounded(5s)`. The keyspace's contract has the default. */
+  read?: 'strong' | 'causal' | 'eventual' | `bounded(${string})`;
+}
+
+export interface WriteOptions extends CallOptions {
+  /** Replaces the client's automatic key, so that another call or process can repeat the write. */
+  idempotencyKey?: string;
+  /** With `none` or `leader`, the write has no automatic key, and is not repeated after a lost response. */
+  ack?: 'none' | 'leader' | 'quorum' | 'all';
+}
+
+export interface ConditionalOptions extends WriteOptions {
+  /** Fails with `CONFLICT` unless the key has this `modRevision`. A missing key has 0. */
+  ifRevision?: Integer;
+}
+
+export type Query = Record<string, Bytes | Integer | boolean | undefined>;
+
+export interface Request {
+  method: 'GET' | 'PUT' | 'POST' | 'DELETE';
+  path: string;
+  /** A `write` is safe to repeat only under an idempotency key. An `idempotent` write needs no key. */
+  kind: 'read' | 'write' | 'idempotent';
+  query?: Query;
+  headers?: Record<string, string | undefined>;
+  body?: Uint8Array | string;
+  /** Longest first wait for one node, instead of `ATTEMPT_MS`. */
+  attemptMs?: number;
+  /** Time for which the node may wait for an event. It extends all time limits. */
+  waitMs?: number;
+  /** Whether the node reports the end of `waitMs` as `DEADLINE_EXCEEDED`, which is then no failure of the node. */
+  blocks?: boolean;
+  /** Exempts the request from the retry budget and the queue of calls, so that a busy client keeps its leases. */
+  exempt?: boolean;
+}
+
+export interface Reply<T> {
+  json: T;
+  receipt: Receipt;
+  /** Start of the successful attempt. */
+  sentAt: number;
+  headers: Headers;
+  body: Uint8Array;
+}
+
+export function queryString(query: Query = {}): string {
+  const pairs = Object.entries(query).flatMap(([name, value]) =>
+    value === undefined ? [] : `${name}=${percentEncode(typeof value === 'object' ? value : String(value))}`,
+  );
+  return pairs.length > 0 ? `?${pairs.join('&')}` : '';
+}
+
+export function condition({ ifRevision }: ConditionalOptions): Record<string, string> {
+  if (ifRevision === undefined) return {};
+  return exact(ifRevision) === 0n ? { 'if-none-match': '*' } : { 'if-match': `"${ifRevision}"` };
+}
+
+/** Checks a header's value. The error omits the value, which may be secret. */
+export function printable(name: string, value: string): string {
+  if (typeof value === 'string' && /^[ -~]+$/.test(value)) return value;
+  throw invalid(`${name} is empty, or is not printable ASCII`, 'pass one line of ASCII text');
+}
+
+interface WireProblem {
+  code: string;
+  applied: string;
+  detail: string;
+  next_step: string;
+  retry_after_ms?: number;
+  receipt?: WireReceipt;
+  current_revision?: WireInteger;
+}
+
+/** Decodes a node's problem details, or the error page of a proxy. */
+export function decodeProblem(status: number, body: string): QuorateError {
+  try {
+    const wire = parseJson<WireProblem>(body);
+    if (!wire.code || !wire.applied) throw new TypeError('the body has no code or outcome');
+    return new QuorateError({
+      code: wire.code,
+      applied: wire.applied === 'not_applied' || wire.applied === 'applied' ? wire.applied : 'unknown',
+      detail: wire.detail,
+      nextStep: wire.next_step,
+      status,
+      retryAfterMs: wire.retry_after_ms,
+      receipt: wire.receipt && decodeReceipt(wire.receipt),
+      currentRevision: wire.current_revision === undefined ? undefined : BigInt(wire.current_revision),
+    });
+  } catch {
+    return new QuorateError({
+      code: status >= 500 ? 'UNAVAILABLE' : 'INVALID_ARGUMENT',
+      applied: status >= 500 ? 'unknown' : 'not_applied',
+      detail: `HTTP status ${status}, without problem details`,
+      nextStep: 'check the endpoint, and the proxies between this client and the node',
+      status,
+    });
+  }
+}
+
+/** Errors of Node.js that precede the request: of the connection, of DNS, and of the node's certificate. */
+const UNSENT = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|UNABLE_TO_|CERT_|ERR_TLS_CERT)|SELF_SIGNED/;
+
+/** Returns the error for a missing response. The outcome is unknown unless the request was certainly not sent. */
+export function connectionError(endpoint: string, cause: unknown, attempt: AbortSignal): QuorateError {
+  const thrown = Object(attempt.aborted ? attempt.reason : cause);
+  const { code, syscall, message } = thrown.cause ?? thrown;
+  return new QuorateError({
+    code: attempt.aborted ? 'DEADLINE_EXCEEDED' : 'UNAVAILABLE',
+    applied: !attempt.aborted && (syscall === 'connect' || UNSENT.test(code)) ? 'not_applied' : 'unknown',
+    detail: `${endpoint}: ${message || code}`,
+    nextStep: 'check the endpoints and the settings of TLS, and the nodes with quorate status',
+    cause,
+  });
+}

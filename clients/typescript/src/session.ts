@@ -1,0 +1,67 @@
+// Session tokens, such as `64:7,128:3;192=0:4,1:9@1763990000123.00007`.
+
+import { invalid } from './errors.js';
+
+const TOKEN = /^(\d+:\d+(,\d+:\d+)*)?(;\d+=(\d+:\d+(,\d+:\d+)*)?)*(@\d+\.\d{1,5})?$/;
+const CLOCK = '@';
+const TICKS_PER_MS = 100_000n;
+
+/** The state that a client has seen. A causal read at any node includes this state. */
+export class Session {
+  #token = '';
+
+  /** The session as text. Send it with a message, so that the receiver can `join` it. */
+  get token(): string {
+    return this.#token;
+  }
+
+  /** Adds the state that another session has seen. */
+  join(token: string): void {
+    this.follow('', token);
+  }
+
+  /**
+   * Takes the token of the response to a request that had the token `sent`. It replaces the parts that no other
+   * response has changed meanwhile, so the session drops deleted keyspaces. A token without groups replaces nothing.
+   */
+  follow(sent: string, received: string): void {
+    if (!TOKEN.test(received)) throw invalid('the text is not a session token', "pass another session's token");
+    const replaced = received === '' || received.startsWith(CLOCK) ? '' : sent;
+    if (replaced === this.#token) {
+      this.#token = received;
+      return;
+    }
+    const [before, merged] = [parse(replaced), parse(received)];
+    for (const [part, position] of parse(this.#token)) {
+      if (position !== before.get(part) && position > (merged.get(part) ?? -1n)) merged.set(part, position);
+    }
+    this.#token = format(merged);
+  }
+}
+
+/** Returns the positions under the names `=GROUP`, `GROUP=REPLICA` for leaderless groups, and `CLOCK`. */
+function parse(token: string): Map<string, bigint> {
+  const parts = new Map<string, bigint>();
+  const [groups, clock] = token.split(CLOCK);
+  for (const section of `=${groups}`.split(';')) {
+    const [group] = section.split('=');
+    for (const [, name, position = 0] of section.matchAll(/(\d+):(\d+)/g))
+      parts.set(`${group}=${name}`, BigInt(position));
+  }
+  const [ms, counter = 0] = clock?.split('.') ?? [];
+  if (ms) parts.set(CLOCK, BigInt(ms) * TICKS_PER_MS + BigInt(counter));
+  return parts;
+}
+
+function format(parts: Map<string, bigint>): string {
+  const byNumber = (a: string, b: string) => a.length - b.length || Number(a > b) - Number(a < b);
+  const names = [...parts.keys()].filter((name) => name !== CLOCK).map((name) => name.split('=') as [string, string]);
+  let [token, section] = ['', ''];
+  for (const [group, name] of names.sort((a, b) => byNumber(a[0], b[0]) || byNumber(a[1], b[1]))) {
+    const separator = group === section ? token && ',' : `;${group}=`;
+    token += `${separator}${name}:${parts.get(`${group}=${name}`)}`;
+    section = group;
+  }
+  const clock = parts.get(CLOCK);
+  return clock ? `${token}@${clock / TICKS_PER_MS}.${String(clock % TICKS_PER_MS).padStart(5, '0')}` : token;
+}

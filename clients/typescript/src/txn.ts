@@ -1,0 +1,119 @@
+// Compares and operations for `Keyspace.transact`.
+
+import { type Bytes, exact, type Integer, toBase64 } from './encoding.js';
+import { encodeRecord, type NewRecord } from './records.js';
+import { encodeBranches } from './transact.js';
+
+export interface Compare {
+  readonly compare: object;
+}
+
+export interface Operation {
+  readonly operation: object;
+}
+
+export interface Branches {
+  when?: readonly Compare[];
+  then?: readonly Operation[];
+  otherwise?: readonly Operation[];
+}
+
+/** The end of a key's life: after a time, or with the lease of this ID. */
+export interface Expiry {
+  ttlMs?: number;
+  lease?: string;
+}
+
+/** The keys with a prefix, or the keys from `start` and below `end`. An empty `end` has no limit. */
+export type Range = { prefix: Bytes } | { start: Bytes; end: Bytes };
+export type Relation = 'equal' | 'not_equal' | 'greater' | 'less';
+/** `number` is the decimal integer in a key. Each target is 0 for a missing key. */
+export type Target = 'version' | 'create_revision' | 'mod_revision' | 'number';
+
+export interface GroupPartition {
+  group: string;
+  stream: string;
+  partition: number;
+}
+
+function encodeKeys(keys: Bytes | Range): object {
+  if (typeof keys !== 'object' || ArrayBuffer.isView(keys)) return { key_base64: toBase64(keys) };
+  if ('prefix' in keys) return { prefix_base64: toBase64(keys.prefix) };
+  return { key_base64: toBase64(keys.start), range_end_base64: toBase64(keys.end) };
+}
+
+/** Compares a key, or every key of a range. An empty range counts as one missing key. */
+export function compare(keys: Bytes | Range, target: Target, result: Relation, value: Integer): Compare {
+  return { compare: { ...encodeKeys(keys), target, result, value: exact(value) } };
+}
+
+export function absent(keys: Bytes | Range): Compare {
+  return compare(keys, 'version', 'equal', 0);
+}
+
+export function exists(key: Bytes): Compare {
+  return compare(key, 'version', 'greater', 0);
+}
+
+/** Holds if the key still has this `modRevision`. */
+export function unchanged(key: Bytes, revision: Integer): Compare {
+  return compare(key, 'mod_revision', 'equal', revision);
+}
+
+/** Holds if the decimal number in the key is `least` or more. */
+export function atLeast(key: Bytes, least: Integer): Compare {
+  return compare(key, 'number', 'greater', exact(least) - 1n);
+}
+
+/** Holds if the key has this value. Other relations compare bytes, so "9" is greater than "100". */
+export function holds(key: Bytes, value: Bytes, result: Relation = 'equal'): Compare {
+  return { compare: { ...encodeKeys(key), target: 'value', result, value_base64: toBase64(value) } };
+}
+
+/** Holds if a group has this committed offset, which is 0 before the first commit. */
+export function committedOffset({ group, stream, partition }: GroupPartition, offset: Integer): Compare {
+  return { compare: { committed_offset: { group, stream, partition }, result: 'equal', value: exact(offset) } };
+}
+
+export function put(key: Bytes, value: Bytes, { ttlMs, lease }: Expiry = {}): Operation {
+  return {
+    operation: { put: { ...encodeKeys(key), value_base64: toBase64(value), ttl_ms: ttlMs && Math.ceil(ttlMs), lease } },
+  };
+}
+
+/** Adds to the decimal number in a key. A missing key counts as 0. */
+export function increment(key: Bytes, by: Integer = 1): Operation {
+  return { operation: { increment: { ...encodeKeys(key), by: exact(by) } } };
+}
+
+export function get(key: Bytes): Operation {
+  return { operation: { get: encodeKeys(key) } };
+}
+
+export function list(range: Range, limit = 1000): Operation {
+  return { operation: { range: { ...encodeKeys(range), limit } } };
+}
+
+function remove(keys: Bytes | Range): Operation {
+  return { operation: { delete: encodeKeys(keys) } };
+}
+
+export { remove as delete };
+
+export function append(stream: string, record: NewRecord | Bytes): Operation {
+  return { operation: { append: { stream, ...encodeRecord(record) } } };
+}
+
+/** Commits the offset of a group's next record. With `streamId`, it fails if the stream was created again. */
+export function commitOffset(
+  { group, stream, partition }: GroupPartition,
+  next: Integer,
+  streamId?: bigint,
+): Operation {
+  return { operation: { commit_offset: { group, stream, partition, next: exact(next), stream_id: streamId } } };
+}
+
+/** A transaction inside a transaction. It needs one shard, and cannot use streams. */
+export function nested(branches: Branches): Operation {
+  return { operation: { txn: encodeBranches(branches) } };
+}

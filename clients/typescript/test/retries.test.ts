@@ -1,0 +1,132 @@
+// Retries, failover and outcomes, against scripted responses.
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { test } from 'node:test';
+import { Client, type Fetch, QuorateError } from 'quorate';
+
+type Step = (signal: AbortSignal) => Response | Promise<Response>;
+
+const receipt = { delivered: 'linearizable', revision: 1, degraded: null };
+const ok =
+  (body: object = { revision: 1 }, changes = {}): Step =>
+  () =>
+    Response.json(body, { headers: { 'quorate-receipt': JSON.stringify({ ...receipt, ...changes }) } });
+const refuse =
+  (code: string, fields = {}): Step =>
+  () =>
+    Response.json({ code, applied: 'not_applied', detail: '', ...fields }, { status: 503 });
+const fail =
+  (code: string): Step =>
+  () =>
+    Promise.reject(new TypeError('fetch failed', { cause: { code } }));
+const lose = fail('ECONNRESET');
+const hang: Step = (signal) => once(signal, 'abort').then(() => Promise.reject(signal.reason));
+const tooLarge = refuse('INVALID_ARGUMENT', { detail: 'too large for an idempotency key' });
+
+/** Returns a keyspace whose requests get these responses in turn. The last response repeats. */
+function scripted(...steps: Step[]) {
+  const sent: { host: string; key: string | null }[] = [];
+  const client = new Client('127.0.0.1:1,127.0.0.1:2,127.0.0.1:3', {
+    timeoutMs: 60_000,
+    fetch: async (url, { headers, signal }) => {
+      const step = steps[sent.length] ?? steps.at(-1);
+      sent.push({ host: new URL(url).host, key: new Headers(headers).get('idempotency-key') });
+      assert.ok(step && signal);
+      return step(signal);
+    },
+  });
+  return { client, keyspace: client.keyspace(), sent };
+}
+
+test('a retry keeps its key and moves to another node, where later calls stay', async () => {
+  const { keyspace, sent } = scripted(lose, ok());
+  await keyspace.put('a', '1');
+  await keyspace.put('a', '2');
+  const [first, retry, later] = sent;
+  assert.match(first?.key ?? '', /^"~auto:[0-9a-f]{31}"$/);
+  assert.ok(first?.key === retry?.key && retry?.key !== later?.key);
+  assert.ok(first?.host !== retry?.host && retry?.host === later?.host);
+});
+
+const outcomes: [string, Step[], string, string][] = [
+  ['a refusal does not settle a lost attempt', [lose, refuse('UNAUTHENTICATED')], 'UNAUTHENTICATED', 'unknown'],
+  ['a decision of the keyspace settles it', [lose, refuse('CONFLICT', { receipt })], 'CONFLICT', 'not_applied'],
+  ['a refused connection has no effect', [fail('ECONNREFUSED'), refuse('FENCED')], 'FENCED', 'not_applied'],
+  ['a write without its key is not repeated', [tooLarge, lose], 'UNAVAILABLE', 'unknown'],
+  ['a key stays while an attempt is unsettled', [lose, tooLarge], 'INVALID_ARGUMENT', 'unknown'],
+  ['a provisional write is no success', [ok({ provisional: { id: 'p' } })], 'PROVISIONAL', 'unknown'],
+  ["another server's page is no success", [() => new Response('hello')], 'UNSUPPORTED_VERSION', 'unknown'],
+];
+for (const [name, steps, code, applied] of outcomes) {
+  test(name, async () => {
+    const { keyspace, sent } = scripted(...steps);
+    await assert.rejects(keyspace.put('a', '1'), { code, applied });
+    assert.equal(sent.length, steps.length);
+  });
+}
+
+test("the caller's key is never dropped", async () => {
+  await assert.rejects(scripted(tooLarge, ok()).keyspace.put('a', '1', { idempotencyKey: 'k' }), QuorateError);
+});
+
+test('the budget bounds the retries of an overload', async () => {
+  const { keyspace, sent } = scripted(refuse('OVERLOADED'));
+  await Promise.all(Array.from({ length: 100 }, () => assert.rejects(keyspace.get('a'), { code: 'OVERLOADED' })));
+  assert.ok(sent.length > 100 && sent.length <= 140, String(sent.length));
+});
+
+test('a password is sent as UTF-8', async () => {
+  const fetch: Fetch = async (_, { headers }) => {
+    const detail = new Headers(headers).get('authorization');
+    return Response.json({ code: 'UNAUTHENTICATED', applied: 'not_applied', detail }, { status: 401 });
+  };
+  const client = new Client('127.0.0.1:1', { user: 'ann', password: 'é:', fetch });
+  await assert.rejects(client.keyspace().get('a'), /Basic YW5uOsOpOg==/);
+});
+
+test('a deadline ends a silent call', async () => {
+  const call = scripted(hang).keyspace.put('a', '1', { timeoutMs: 20 });
+  await assert.rejects(call, { code: 'DEADLINE_EXCEEDED', applied: 'unknown' });
+});
+
+test('an abort tells sent writes from queued writes', async () => {
+  const [{ keyspace }, controller] = [scripted(hang), new AbortController()];
+  const put = () =>
+    keyspace.put('a', '1', { signal: controller.signal }).catch((error) => `${error.code} ${error.applied}`);
+  const calls = Array.from({ length: 300 }, put);
+  setImmediate(() => controller.abort());
+  assert.deepEqual(await Promise.all(calls), [
+    ...Array(256).fill('CANCELLED unknown'),
+    ...Array(44).fill('CANCELLED not_applied'),
+  ]);
+});
+
+test('a function does not run again after an unknown outcome', async () => {
+  let runs = 0;
+  const call = scripted(tooLarge, lose).keyspace.transaction((tx) => tx.put('a', String(++runs)));
+  await assert.rejects(call, { applied: 'unknown' });
+  assert.equal(runs, 1);
+});
+
+test('a function cannot use a provisional read', async () => {
+  const { keyspace } = scripted(ok({}, { delivered: 'provisional' }));
+  await assert.rejects(
+    keyspace.transaction((tx) => tx.get('a').catch(() => tx.put('a', 'default'))),
+    /cannot guard a read that is provisional/,
+  );
+});
+
+test('a lease reports its end while all nodes are silent', async () => {
+  const granted = ok({ id: '1', remaining_ms: 100 });
+  const lease = await scripted(granted, granted, hang).keyspace.lease({ ttlMs: 100 });
+  await once(lease.signal, 'abort');
+  assert.equal(lease.signal.reason.code, 'LEASE_NOT_FOUND');
+});
+
+test('a slow write is not taken for a held lock', async () => {
+  const steps = [ok({ id: '1' }), refuse('DEADLINE_EXCEEDED'), ok({ holder: null }), ok({ token: 7, fence: 'a:7' })];
+  const { client, keyspace } = scripted(...steps);
+  assert.equal((await keyspace.tryLock('a', { ttlMs: 600_000 }))?.token, 7n);
+  client.close();
+});
