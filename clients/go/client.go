@@ -1,0 +1,157 @@
+// Package quorate is the client for Quorate's HTTP API.
+//
+// A call has one deadline for all its attempts: that of its context, or else [Config.Timeout]. The client moves to
+// another node after a failure, and gives writes an idempotency key, so that its retries apply nothing twice. Each
+// [Error] says whether the operation was applied. Keys are strings of any bytes.
+//
+// All types are safe for concurrent use, except [Watch] and [Consumer].
+package quorate
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Config has the settings of a client. Only Endpoints is required.
+type Config struct {
+	// Endpoints are the addresses of all nodes. An address without a scheme uses HTTPS if TLS is set.
+	Endpoints []string
+	// Timeout limits a call whose context has no deadline. The default is 10 s.
+	Timeout time.Duration
+	// A login is an API token, or a user with a password.
+	Token, User, Password string
+	// TLS has the authority of the nodes' certificates, and the client's certificate.
+	TLS *tls.Config
+	// WrapTransport can add tracing or metrics to each attempt. The result must not repeat requests.
+	WrapTransport func(http.RoundTripper) http.RoundTripper
+}
+
+// Contract has the settings of a keyspace or stream that differ from their defaults, under their names in the manual.
+type Contract map[string]any
+
+// Client is a client of one cluster. Share it in the whole process.
+type Client struct {
+	timeout       time.Duration
+	authorization string
+	connections   *http.Transport
+	transport     http.RoundTripper
+	nodes         *nodes
+	budget        retryBudget
+	slots         chan struct{}
+	session       Session
+	// leaderlessUntil maps a keyspace's name to the time until which its writes get no automatic key.
+	leaderlessUntil sync.Map
+	lifetime        context.Context
+	end             context.CancelCauseFunc
+}
+
+// New returns a client. It sends no request.
+func New(config Config) (*Client, error) {
+	endpoints, err := config.baseURLs()
+	if err != nil {
+		return nil, err
+	}
+	authorization, err := config.authorization()
+	if err != nil {
+		return nil, err
+	}
+	connections := &http.Transport{
+		DialContext:         (&net.Dialer{Timeout: firstAttempt}).DialContext,
+		TLSClientConfig:     config.TLS.Clone(),
+		TLSHandshakeTimeout: 2 * firstAttempt,
+		MaxIdleConnsPerHost: runningMax,
+		// A node closes an idle connection after 10 s.
+		IdleConnTimeout: 5 * time.Second,
+	}
+	c := &Client{
+		timeout:       cmp.Or(config.Timeout, 10*time.Second),
+		authorization: authorization,
+		connections:   connections,
+		transport:     connections,
+		nodes:         newNodes(endpoints),
+		budget:        retryBudget{tokens: retryBurst, reserve: runningMax},
+		slots:         make(chan struct{}, runningMax),
+	}
+	if config.WrapTransport != nil {
+		c.transport = config.WrapTransport(connections)
+	}
+	c.lifetime, c.end = context.WithCancelCause(context.Background())
+	return c, nil
+}
+
+// Close ends all calls, watches, mirrors and renewals. Leases and locks that were not released then expire.
+func (c *Client) Close() {
+	c.end(notApplied(ErrCancelled, "the client is closed", "create a new client"))
+	c.connections.CloseIdleConnections()
+}
+
+// Session returns the session, which every request carries and every response advances.
+func (c *Client) Session() *Session { return &c.session }
+
+// Keyspace returns a handle. It sends no request.
+func (c *Client) Keyspace(name string) *Keyspace { return &Keyspace{client: c, name: name} }
+
+// CreateKeyspace creates a keyspace unless it exists. It fails with [ErrConflict] if that has another contract.
+func (c *Client) CreateKeyspace(ctx context.Context, name string, contract Contract) (*Keyspace, error) {
+	keyspace := c.Keyspace(name)
+	if _, err := keyspace.request(idempotent, "PUT").json(contract).send(ctx, nil); err != nil {
+		return nil, err
+	}
+	return keyspace, nil
+}
+
+// DeleteKeyspace deletes a keyspace with all its data. A missing keyspace is no error.
+func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
+	_, err := c.Keyspace(name).request(idempotent, "DELETE").send(ctx, nil)
+	if errors.Is(err, ErrKeyspaceNotFound) {
+		return nil
+	}
+	return err
+}
+
+func (c Config) baseURLs() ([]string, error) {
+	const advice = "write each endpoint as http://HOST:PORT or https://HOST:PORT"
+	if len(c.Endpoints) == 0 {
+		return nil, invalid("there is no endpoint", advice)
+	}
+	scheme := "http://"
+	if c.TLS != nil {
+		scheme = "https://"
+	}
+	var bases []string
+	for index, endpoint := range c.Endpoints {
+		if endpoint = strings.TrimSpace(endpoint); !strings.Contains(endpoint, "://") {
+			endpoint = scheme + endpoint
+		}
+		u, err := url.Parse(endpoint)
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" {
+			return nil, invalid(fmt.Sprintf("endpoint %d is malformed", index), advice)
+		}
+		bases = append(bases, u.Scheme+"://"+u.Host+strings.TrimSuffix(u.EscapedPath(), "/"))
+	}
+	return bases, nil
+}
+
+func (c Config) authorization() (string, error) {
+	hasUser := c.User != "" || c.Password != ""
+	switch {
+	case !hasUser && c.Token == "":
+		return "", nil
+	case !hasUser:
+		return "Bearer " + c.Token, checkPrintable("the token", c.Token)
+	case c.Token != "" || c.User == "" || c.Password == "" || strings.Contains(c.User, ":"):
+		return "", invalid("the login is incomplete or ambiguous",
+			"give either a token, or a password and a user without a colon")
+	}
+	return "Basic " + base64.StdEncoding.EncodeToString([]byte(c.User+":"+c.Password)), nil
+}

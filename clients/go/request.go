@@ -1,0 +1,238 @@
+// A request, and one attempt of it at one node.
+
+package quorate
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+type object = map[string]any
+
+type requestKind int
+
+const (
+	read requestKind = iota
+	// A write is safe to repeat only under an idempotency key.
+	write
+	// An idempotent write needs no key.
+	idempotent
+)
+
+type request struct {
+	client                 *Client
+	kind                   requestKind
+	keyspace, method, path string
+	query                  url.Values
+	header                 http.Header
+	body                   []byte
+	key                    IdempotencyKey
+	// timeout applies if the context has no deadline.
+	timeout time.Duration
+	// attemptLimit is the longest first wait for one node.
+	attemptLimit time.Duration
+	// wait is the time for which the node may wait for an event. It extends timeout and attemptLimit.
+	wait time.Duration
+	// blocks means that the node reports the end of wait as ErrDeadlineExceeded, which is no failure of the node.
+	blocks bool
+	// isExempt frees the request from the retry budget and the queue of calls, so that a busy client keeps its leases.
+	isExempt bool
+	// err is the first mistake in the arguments.
+	err error
+}
+
+type reply struct {
+	receipt Receipt
+	header  http.Header
+	body    []byte
+	// sentAt is the start of the successful attempt.
+	sentAt time.Time
+}
+
+// request begins a request for a path below the keyspace. A write gets the handle's fence.
+func (k *Keyspace) request(kind requestKind, method string, segments ...string) *request {
+	r := &request{
+		client: k.client, kind: kind, keyspace: k.name, method: method, path: "/v1/keyspaces",
+		query: url.Values{}, header: http.Header{}, timeout: k.client.timeout, attemptLimit: firstAttempt,
+	}
+	for _, name := range append([]string{k.name}, segments...) {
+		switch name {
+		case "":
+			r.reject(invalid("a key or name is empty", "pass at least one character"))
+		case ".", "..":
+			// A proxy would resolve these segments.
+			r.path += "/" + strings.Repeat("%2E", len(name))
+		default:
+			r.path += "/" + url.PathEscape(name)
+		}
+	}
+	if k.fence != nil && kind != read {
+		r.header.Set("Quorate-Fence", *k.fence)
+		r.reject(checkPrintable("the fence", *k.fence))
+	}
+	return r
+}
+
+func (r *request) reject(err error) { r.err = cmp.Or(r.err, err) }
+
+func (r *request) param(name string, value any) *request {
+	r.query.Set(name, fmt.Sprint(value))
+	return r
+}
+
+func (r *request) optional(name, value string) *request {
+	if value != "" {
+		r.query.Set(name, value)
+	}
+	return r
+}
+
+func (r *request) json(document object) *request {
+	if document == nil {
+		document = object{}
+	}
+	var err error
+	if r.body, err = json.Marshal(document); err != nil {
+		r.reject(invalid("an argument cannot be sent: "+err.Error(), "pass a value that JSON can represent"))
+	}
+	return r
+}
+
+func (r *request) exempt() *request {
+	r.isExempt = true
+	return r
+}
+
+// waiting lets the node wait for an event. Such a request must not delay the calls in the queue.
+func (r *request) waiting(wait time.Duration) *request {
+	r.wait, r.isExempt = max(0, wait), r.isExempt || wait > 0
+	return r
+}
+
+// open sends the request with the login and the session, and returns once the response's headers have arrived.
+func (r *request) open(ctx context.Context, node int) (*http.Response, *Error) {
+	var isConnecting, wasConnected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { isConnecting.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { wasConnected.Store(true) },
+	})
+	address := strings.TrimSuffix(r.client.nodes.endpoints[node]+r.path+"?"+r.query.Encode(), "?")
+	outgoing, err := http.NewRequestWithContext(ctx, r.method, address, bytes.NewReader(r.body))
+	if err != nil {
+		return nil, invalid(err.Error(), "check the endpoints")
+	}
+	outgoing.Header = r.header.Clone()
+	if r.key != "" {
+		// Under the canonical spelling, net/http would repeat the request itself, and hide an unknown outcome.
+		outgoing.Header["idempotency-key"] = []string{strconv.Quote(string(r.key))}
+	}
+	if r.client.authorization != "" {
+		outgoing.Header.Set("Authorization", r.client.authorization)
+	}
+	sent := r.client.session.Token()
+	if sent != "" {
+		outgoing.Header.Set("Quorate-Session", sent)
+	}
+	response, err := r.client.transport.RoundTrip(outgoing)
+	if err != nil {
+		failure := r.connectionError(ctx, node, err)
+		if isConnecting.Load() && !wasConnected.Load() {
+			failure.Applied = NotApplied
+		}
+		return nil, failure
+	}
+	if r.client.session.follow(sent, response.Header.Get("Quorate-Session")) != nil {
+		response.Body.Close()
+		return nil, undecodable(errors.New("the session token is malformed"), Unknown)
+	}
+	return response, nil
+}
+
+// attempt asks one node, and decodes a successful response into result, unless that is nil.
+func (r *request) attempt(ctx context.Context, node int, limit time.Duration, result any) (reply, *Error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if r.blocks {
+		limit = min(limit, r.wait)
+	}
+	r.header.Set("Quorate-Timeout-Ms", fmt.Sprint(max(1, min(limit, time.Minute).Milliseconds())))
+	sentAt := time.Now()
+	response, failure := r.open(ctx, node)
+	if failure != nil {
+		return reply{}, failure
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return reply{}, r.connectionError(ctx, node, err)
+	}
+	if response.StatusCode >= 300 {
+		return reply{}, decodeProblem(response.StatusCode, body)
+	}
+	got := reply{header: response.Header, body: body, sentAt: sentAt}
+	var accepted struct{ Provisional struct{ ID string } }
+	err = json.Unmarshal([]byte(response.Header.Get("Quorate-Receipt")), &got.receipt)
+	if err == nil && response.StatusCode == http.StatusAccepted {
+		err = json.Unmarshal(body, &accepted)
+	}
+	if id := accepted.Provisional.ID; id != "" {
+		return reply{}, &Error{
+			Code: ErrProvisional, Applied: Unknown, Status: response.StatusCode, Receipt: &got.receipt, ProvisionalID: id,
+			Detail:   "no majority can be reached, and the write was accepted provisionally",
+			NextStep: "read its outcome at " + response.Header.Get("Location"),
+		}
+	}
+	if err == nil && result != nil {
+		err = json.Unmarshal(body, result)
+	}
+	if err != nil {
+		return reply{}, undecodable(err, Unknown)
+	}
+	return got, nil
+}
+
+func (r *request) connectionError(ctx context.Context, node int, cause error) *Error {
+	code, reason := ErrUnavailable, cause.Error()
+	if ctx.Err() != nil {
+		code, reason, cause = ErrDeadlineExceeded, "no response in time", nil
+	}
+	return &Error{
+		Code: code, Applied: Unknown, Detail: r.client.nodes.endpoints[node] + ": " + reason, cause: cause,
+		NextStep: "check the endpoints and the settings of TLS, and the nodes with quorate status",
+	}
+}
+
+// checkPrintable checks a header's value. The error omits the value, which may be secret.
+func checkPrintable(name, value string) error {
+	if value == "" || strings.ContainsFunc(value, func(c rune) bool { return c < ' ' || c > '~' }) {
+		return invalid(name+" is empty, or is not printable ASCII", "pass one line of ASCII text")
+	}
+	return nil
+}
+
+// encode returns a field of any bytes. It copies them, and makes nil an empty value.
+func encode[T string | []byte](value T) string {
+	return base64.StdEncoding.EncodeToString([]byte(value))
+}
+
+// convert applies a function to each element. The result is never nil, which JSON would write as null.
+func convert[A, B any](elements []A, f func(A) B) []B {
+	converted := make([]B, len(elements))
+	for i, element := range elements {
+		converted[i] = f(element)
+	}
+	return converted
+}

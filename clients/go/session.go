@@ -1,0 +1,114 @@
+// Session tokens, such as 64:7,128:3;192=0:4,1:9@1763990000123.00007.
+
+package quorate
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// Session is the state that a client has seen. A causal read at any node includes this state.
+type Session struct {
+	mu    sync.Mutex
+	token string
+}
+
+// Token returns the session as text. Send it with a message, so that the receiver can join it.
+func (s *Session) Token() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.token
+}
+
+// Join adds the state that another session has seen.
+func (s *Session) Join(token string) error { return s.follow("", token) }
+
+// follow takes the token of the response to a request that had the token sent. It replaces the parts that no other
+// response has changed meanwhile, so the session drops deleted keyspaces. A token without groups replaces nothing.
+func (s *Session) follow(sent, received string) error {
+	merged, ok := parseSession(received)
+	if !ok {
+		return invalid("the text is not a session token", "pass another session's token")
+	}
+	if len(merged.positions) == 0 {
+		sent = ""
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if sent == s.token {
+		s.token = received
+		return nil
+	}
+	before, _ := parseSession(sent)
+	present, _ := parseSession(s.token)
+	for part, position := range present.positions {
+		if position != before.positions[part] {
+			merged.positions[part] = max(position, merged.positions[part])
+		}
+	}
+	if present.clock != before.clock && slices.Compare(present.clock[:], merged.clock[:]) > 0 {
+		merged.clock = present.clock
+	}
+	s.token = merged.String()
+	return nil
+}
+
+// sessionPart names a group, or a replica within a leaderless group. No leaderless group has the number 0.
+type sessionPart struct{ leaderlessGroup, name uint64 }
+
+type sessionState struct {
+	positions map[sessionPart]uint64
+	// clock has the milliseconds and the counter of a hybrid timestamp.
+	clock [2]uint64
+}
+
+func parseSession(token string) (sessionState, bool) {
+	state, ok := sessionState{positions: map[sessionPart]uint64{}}, true
+	number := func(digits string) uint64 {
+		n, err := strconv.ParseUint(digits, 10, 64)
+		ok = ok && err == nil
+		return n
+	}
+	groups, clock, hasClock := strings.Cut(token, "@")
+	if ms, counter, _ := strings.Cut(clock, "."); hasClock {
+		state.clock = [2]uint64{number(ms), number(counter)}
+	}
+	for _, section := range strings.Split("0="+groups, ";") {
+		digits, pairs, _ := strings.Cut(section, "=")
+		group := number(digits)
+		if pairs == "" {
+			continue
+		}
+		for _, pair := range strings.Split(pairs, ",") {
+			name, position, _ := strings.Cut(pair, ":")
+			state.positions[sessionPart{group, number(name)}] = number(position)
+		}
+	}
+	return state, ok
+}
+
+func (s sessionState) String() string {
+	parts := slices.SortedFunc(maps.Keys(s.positions), func(a, b sessionPart) int {
+		return cmp.Or(cmp.Compare(a.leaderlessGroup, b.leaderlessGroup), cmp.Compare(a.name, b.name))
+	})
+	var token []byte
+	var group uint64
+	for _, part := range parts {
+		if part.leaderlessGroup != group {
+			group = part.leaderlessGroup
+			token = fmt.Appendf(token, ";%d=", group)
+		} else if len(token) > 0 {
+			token = append(token, ',')
+		}
+		token = fmt.Appendf(token, "%d:%d", part.name, s.positions[part])
+	}
+	if s.clock != [2]uint64{} {
+		token = fmt.Appendf(token, "@%d.%05d", s.clock[0], s.clock[1])
+	}
+	return string(token)
+}
