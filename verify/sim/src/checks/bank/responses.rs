@@ -260,6 +260,11 @@ impl Ledger {
         Err(Violation::safety("causal_reads_see_the_session", message))
     }
 
+    /// Returns a key's version in the reference.
+    pub fn version_of(&self, key: &[u8]) -> u64 {
+        self.reference.at(key, u64::MAX).map_or(0, |row| row.version)
+    }
+
     /// Returns the reference's revision.
     pub fn revision(&self) -> u64 {
         self.reference.revision()

@@ -74,7 +74,7 @@ impl World {
             pool.spawn(Kind::Transfers, |base| leases::run(teller(base)));
             pool.spawn(Kind::Transfers, |base| leases::run(teller(base)));
         }
-        if plan.faults.contains(&Fault::Duplication) {
+        if plan.faults == [Fault::BetweenSteps] {
             pool.spawn(Kind::Transfers, |base| operator::untimely_steps(teller(base)));
         }
     }

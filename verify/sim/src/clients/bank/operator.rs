@@ -25,7 +25,7 @@ pub(super) async fn run(teller: Teller) {
     setup.is_created.set(true);
     write_all_accounts(&teller).await;
     setup.is_open.set(true);
-    while teller.think(10).await {
+    while teller.think(4).await {
         match quota_bytes {
             // A part that was prepared under the higher quota must still finish.
             Some(usual) if teller.chance(700) => {
@@ -35,7 +35,7 @@ pub(super) async fn run(teller: Teller) {
                     drop(teller.call(request(Op::Catalog(CatalogOp::Alter { to, version: None }))).await);
                 }
             }
-            _ if teller.chance(400) && setup.plan.hot_key_per_mille < 1_000 => back_up(&teller).await,
+            _ if teller.chance(250) && setup.plan.hot_key_per_mille < 1_000 => back_up(&teller).await,
             _ => {}
         }
     }

@@ -56,7 +56,10 @@ impl Teller {
     /// Pauses for about `times` usual pauses, and until the keyspace exists. Returns false once the faults are over.
     pub async fn think(&self, times: u64) -> bool {
         self.pause(self.below(2 * times * self.setup.plan.think_us)).await;
-        while self.in_chaos() && !self.setup.is_created.get() {
+        // With faults, requests also meet the first elections, and an upgrade that is not finalized.
+        let is_ready =
+            if self.setup.plan.faults.is_empty() { &self.setup.is_open } else { &self.setup.is_created };
+        while self.in_chaos() && !is_ready.get() {
             self.pause(20 * MS).await;
         }
         self.in_chaos()

@@ -53,11 +53,20 @@ pub(super) fn transfer(teller: &Teller, from: Vec<u8>) -> Command {
     };
     let mut txn = Txn { then: moves(amount), ..Txn::default() };
     if teller.chance(600) {
-        txn.compares.push(is_positive(if teller.chance(500) { from.clone() } else { teller.account() }));
+        txn.compares.push(if teller.chance(400) {
+            is_positive(from.clone())
+        } else {
+            is_unchanged(teller, teller.account())
+        });
         txn.otherwise =
             if teller.chance(600) { moves(-amount) } else { vec![TxnOp::Get { key: teller.account() }] };
     }
     teller.named(txn, from)
+}
+
+fn is_unchanged(teller: &Teller, key: Vec<u8>) -> Compare {
+    let target = Target::Version(teller.ledger().version_of(&key));
+    Compare { keys: Keys::One(key), target, relation: Relation::Equal }
 }
 
 pub(super) fn is_positive(account: Vec<u8>) -> Compare {
