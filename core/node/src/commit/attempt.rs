@@ -18,6 +18,9 @@ use crate::{
     request::steps,
 };
 
+/// Most time that a request keeps for its Decide and Finish, in milliseconds.
+const RESERVED_MS_MAX: u64 = 1_000;
+
 /// A request across shards.
 pub(crate) struct Transaction {
     pub home: ShardLeader,
@@ -44,9 +47,12 @@ struct Attempt {
 impl Transaction {
     /// Carries out the request. `NOT_LEADER` means that it had no effect, and belongs to the next leader.
     pub async fn run(mut self) -> Result<Reply, Problem> {
+        // The queue serves the oldest request. If requests could wait until their deadlines, an overloaded key would go
+        // only to those without the time to use it.
+        let votes_by_ms = self.home.task.deadline_ms() - (self.home.task.left_ms() / 5).min(RESERVED_MS_MAX);
         loop {
             let mut attempt = self.begin();
-            let result = self.try_once(&mut attempt).await;
+            let result = self.try_once(&mut attempt, votes_by_ms).await;
             self.release(&mut attempt);
             self.home.ledger.with(|ledger| ledger.running.remove(&attempt.id));
             let problem = match result {
@@ -86,7 +92,8 @@ impl Transaction {
         Attempt { id, unneeded, votes, session: self.request.options.session.clone(), on_all_voters }
     }
 
-    async fn try_once(&mut self, attempt: &mut Attempt) -> Result<Reply, Problem> {
+    /// Collects all votes, after a wait for the transaction's turn in its first shard.
+    async fn collect_votes(&mut self, attempt: &mut Attempt) -> Result<(), Problem> {
         let first_shard = self.first_shard.take();
         if first_shard == Some(self.home.shard()) {
             // The queue answers a Decide without votes at the transaction's turn, and does not log it.
@@ -97,10 +104,18 @@ impl Transaction {
         }
         let (first, others): (Vec<_>, Vec<_>) =
             self.plan.prepares(attempt.id, self.age).partition(|(shard, _)| Some(*shard) == first_shard);
-        for prepares in [first, others] {
-            if let Err(problem) = self.prepare(attempt, prepares).await {
-                return self.first_response(attempt, problem).await;
-            }
+        self.prepare(attempt, first).await?;
+        self.prepare(attempt, others).await
+    }
+
+    async fn try_once(&mut self, attempt: &mut Attempt, votes_by_ms: u64) -> Result<Reply, Problem> {
+        let deadline_ms = self.home.task.deadline_ms();
+        self.home.task.set_deadline(votes_by_ms);
+        let voted = self.collect_votes(attempt).await;
+        let may_wait = self.home.task.left_ms() > 0;
+        self.home.task.set_deadline(deadline_ms);
+        if let Err(problem) = voted {
+            return self.first_response(attempt, problem, may_wait).await;
         }
         types::planted!(if let Some(reply) = self.planted_refusal(attempt).await {
             return reply;
@@ -166,7 +181,12 @@ impl Transaction {
     }
 
     /// The result of a request whose Prepare has failed. A retry needs only the home's idempotency record.
-    async fn first_response(&mut self, attempt: &mut Attempt, problem: Problem) -> Result<Reply, Problem> {
+    async fn first_response(
+        &mut self,
+        attempt: &mut Attempt,
+        problem: Problem,
+        may_wait: bool,
+    ) -> Result<Reply, Problem> {
         if steps::is_restart(&problem)
             || !matches!(self.request.op, Op::Once(..))
             || self.home.task.left_ms() == 0
@@ -180,7 +200,9 @@ impl Transaction {
         match self.decide(attempt, true).await {
             Ok(reply) if reply.receipt.deduplicated => Ok(reply),
             // A restart waits for the decision of a first try, which holds the key.
-            Err(found) if steps::is_restart(&found) || found.code == ErrorCode::IdempotencyKeyReused => {
+            Err(found)
+                if may_wait && steps::is_restart(&found) || found.code == ErrorCode::IdempotencyKeyReused =>
+            {
                 Err(found)
             }
             _ => Err(problem),

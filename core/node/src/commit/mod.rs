@@ -6,10 +6,12 @@
 //! | module | task |
 //! |---|---|
 //! | `attempt` | carries out one request at the leader of its home |
+//! | `copies` | lets the repetitions of that request wait for it |
 //! | `settler` | finishes and forgets a shard's decisions, and asks about its old parts |
 //! | `inquiry` | answers that question at the home |
 
 pub mod attempt;
+pub mod copies;
 pub mod inquiry;
 pub mod settler;
 

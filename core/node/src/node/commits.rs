@@ -1,12 +1,12 @@
 //! The node's side of the [commit across shards](crate::commit): it starts the tasks, and passes their results on.
 
 use keyspace::commit::{Plan, Step, StepRefusal};
-use types::{Applied, ErrorCode, GroupId, Problem, Role};
+use types::{Applied, ErrorCode, GroupId, Phase, Phases, Problem, Role};
 
 use super::Node;
 use crate::{
     api::{Journey, Op, Reply, Request},
-    commit::{ShardLeader, attempt::Transaction, inquiry, settler},
+    commit::{ShardLeader, attempt::Transaction, copies, inquiry, settler},
     request::{Place, TaskKind},
     request_path::RequestPath,
     tasks::Task,
@@ -30,6 +30,9 @@ impl Node {
                 Ok(plan) => plan,
                 Err(problem) => return self.answer(id, Err(problem)),
             };
+            if self.request_copies.join(id, group, term, &request) {
+                return;
+            }
             let first = GroupId::of_keyspace(group.create_revision());
             let stopped =
                 plan.parts.keys().copied().find(|shard| self.leader_of(first.shard(*shard)).is_none());
@@ -59,6 +62,24 @@ impl Node {
 
     /// Ends a request with the result of its task, or routes it to the home's next leader.
     pub(super) fn end_at_home(&mut self, id: u64, result: Result<Reply, Problem>, journey: Journey) {
+        for copy in self.request_copies.end(id) {
+            let Some(mut reply) = result.as_ref().ok().filter(|reply| copies::is_remembered(reply)).cloned()
+            else {
+                match &result {
+                    Err(problem) if problem.applied != Applied::NotApplied => {
+                        self.router.retry_repeatable(copy, 0);
+                    }
+                    _ => self.router.retry(copy, 0),
+                }
+                continue;
+            };
+            (reply.receipt.deduplicated, reply.receipt.hlc) = (true, self.answer_hlc());
+            reply.receipt.session.set_hlc(reply.receipt.hlc);
+            let mut waited = Phases::default();
+            waited.add_us(Phase::Hold, u64::MAX);
+            self.router.include(copy, waited);
+            self.answer(copy, Ok(reply));
+        }
         let Some(Place::Home(group)) = self.router.get(id).map(|waiting| waiting.place) else { return };
         self.router.include(id, journey.phases);
         let has_successor = self.leader_of(group).is_some_and(|(leader, _)| leader != self.config.node);

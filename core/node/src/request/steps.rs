@@ -41,7 +41,7 @@ pub(crate) fn held(keyspace: &str, home: GroupId) -> Problem {
     Problem::not_applied(
         ErrorCode::DeadlineExceeded,
         format!(
-            "a key was held until the deadline by a transaction that shard {shard} of keyspace {keyspace:?} decides"
+            "a key was held for too long by a transaction that shard {shard} of keyspace {keyspace:?} decides"
         ),
         "send it again; quorate status shows whether that shard has a majority",
     )

@@ -143,6 +143,24 @@ fn a_stopped_home_is_named_and_its_transaction_happens_once() {
 }
 
 #[test]
+fn copies_of_a_waiting_request_make_no_attempts() {
+    let (mut cluster, groups) = bank(Cluster::new(3, Limits::default()));
+    let once = Op::Once(IdempotencyKey::new("a".into()).unwrap(), add(&[0, 1]));
+    let entries = |cluster: &Cluster| {
+        let mut all = cluster.machines[&AT].node.status(cluster.now).groups.into_iter();
+        all.find(|group| group.group == groups[0]).unwrap().last_index
+    };
+    let before = entries(&cluster);
+    cluster.slow.extend((0..3).map(NodeId));
+    let tokens = [(); 8].map(|()| ask(&mut cluster, once.clone(), crossing(), 5_000));
+    cluster.slow.clear();
+    cluster.settle();
+    let replies = tokens.map(|token| cluster.answer(AT, token).unwrap().clone().unwrap());
+    assert!(replies[1..].iter().all(|copy| copy.body == replies[0].body && copy.receipt.deduplicated));
+    assert_eq!(entries(&cluster) - before, 2, "one Prepare and one Finish");
+}
+
+#[test]
 fn earlier_versions_and_other_apis_keep_their_refusal() {
     for (version, options) in [(9, crossing()), (10, Options::default())] {
         let (mut cluster, _) = bank(Cluster::knowing(version, 1, Limits::default()));

@@ -167,9 +167,9 @@ async fn transactions_span_twelve_shards() {
     let put = |key: &str, value: &str| json!({"put": {"key": key, "value": value}});
     let equal = |key: &str, target: &str, value: &Value| json!({"key": key, "target": target, "result": "equal", "value": value});
 
-    let opening = json!({"then": [put("credit", "100"), put("{bob}/x", "1"), put("{bob}/y", "1")]});
+    let opening = json!({"then": [put("credit", "100"), put("{eve}/x", "1"), put("{eve}/y", "1")]});
     let opened = send(200, "open", opening.clone()).await;
-    let shards = ["{bob}", "credit"].map(|key| types::Sharding::xxh3(12).shard_of(key.as_bytes()));
+    let shards = ["{eve}", "credit"].map(|key| types::Sharding::xxh3(12).shard_of(key.as_bytes()));
     assert_eq!(opened["receipt"]["shard_numbers"], json!(shards));
     assert_eq!(opened["receipt"]["revision"], Value::Null);
     let again = send(200, "open", opening).await;
@@ -193,11 +193,12 @@ async fn transactions_span_twelve_shards() {
     }
     assert_eq!(client.get(format!("{wide}/keys/credit")).send().await.unwrap().text().await.unwrap(), "76");
 
-    for (prefix, keys, shards) in [("{bob}/", 2, Value::Null), ("bills/", 24, json!(12))] {
+    for (prefix, keys, shards) in [("{eve}/", 2, Value::Null), ("bills/", 24, json!(12))] {
         let then = json!([{"range": {"prefix": prefix}}, {"delete": {"prefix": prefix}}]);
         let cleared = send(200, &format!("clear-{keys}"), json!({"then": then})).await;
         assert_eq!(cleared["responses"][0]["range"]["items"].as_array().unwrap().len(), keys);
         assert_eq!(cleared["responses"][1]["delete"]["deleted"], keys);
         assert_eq!(cleared["receipt"]["shards"], shards);
     }
+    node.stop().await;
 }
