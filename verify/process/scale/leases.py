@@ -4,6 +4,7 @@
 import argparse
 import json
 import sys
+from base64 import b64encode
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -101,7 +102,7 @@ def locks(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
         token = store.call("POST elections/chair", {"lease": lease, "value": "first"})["token"]
         store.call("PUT elections/chair", {"lease": lease, "token": token, "value": "second"})
-        assert store.call("GET elections/chair")["holder"]["value"] == "second"
+        assert store.call("GET elections/chair")["holder"]["value_base64"] == b64encode(b"second").decode()
         assert all(store.call(f"DELETE elections/chair?lease={lease}", key="resign")["released"] for _ in range(2))
         assert store.call("GET elections/chair")["holder"] is None
 

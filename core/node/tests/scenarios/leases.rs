@@ -362,7 +362,7 @@ fn an_election_is_observed() {
 }
 
 #[test]
-fn leases_locks_and_fences_are_of_one_shard() {
+fn a_lock_of_an_api_with_one_shard_needs_a_tag_but_a_lease_does_not() {
     let mut cluster = Cluster::new(3, Limits::default());
     let at = cluster.elect();
     let contract = Contract { shards: 5, ..Contract::default() };
@@ -387,8 +387,8 @@ fn leases_locks_and_fences_are_of_one_shard() {
     let elsewhere = (0..).map(|number| format!("key{number}")).find(|key| {
         types::Sharding::xxh3(5).shard_of(key.as_bytes()) != types::Sharding::xxh3(5).shard_of(b"{a}")
     });
-    let refused = call(&mut cluster, NodeId(1), "wide", put_leased(&elsewhere.expect("there is one"), id));
-    assert_eq!(refused.expect_err("it is in another shard").code, ErrorCode::InvalidArgument);
+    let reply = call(&mut cluster, NodeId(1), "wide", put_leased(&elsewhere.expect("there is one"), id));
+    assert!(matches!(reply.unwrap().body, ReplyBody::Outcome(Outcome::Put { .. })));
 }
 
 #[test]
