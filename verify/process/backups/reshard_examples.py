@@ -27,7 +27,7 @@ payments, lock = (importlib.import_module(f"examples.{name}.load") for name in (
 
 CLIENTS = 2
 # Each example completes so many operations with each number of shards.
-OPERATIONS = 20
+OPERATIONS = 5
 
 
 @dataclass

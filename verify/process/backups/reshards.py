@@ -20,9 +20,10 @@ from confluent_kafka import TopicCollection
 import harness
 import rdkafka
 from api_clients import key_path
-from cluster import wait_until
+from cluster import APIS, wait_until
 from consumers import begin_kafka, continue_kafka, kafka_of
 from parts import WAIT_S, equal
+from ports import REDIS_CLUSTER
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 from reshard_examples import examples
 from resharding import NAMES, RESHARD_VERSION, is_paused, kill_in_pause, paused, revisions, shards_of
@@ -30,6 +31,7 @@ from resharding import NAMES, RESHARD_VERSION, is_paused, kill_in_pause, paused,
 PATH = "/v1/keyspaces/default"
 RESHARD = "keyspace reshard default"
 PARTITIONS = 6
+ALL_APIS = (*APIS, REDIS_CLUSTER)
 
 
 class SeededState:
@@ -42,8 +44,9 @@ class SeededState:
         fill(site, dice)
         self.replies = send(site, *READS)
         self.leases = [self.grant()]
+        keyspace = site.client().keyspace()
         for name in NAMES:
-            site.client().keyspace().put(f"leased/{name}", "x", lease=self.leases[0])
+            keyspace.put(f"leased/{name}", "x", lease=self.leases[0])
         self.lock = admin("POST", f"{PATH}/locks/job", {"lease": self.leases[0]})
         self.counted = self.count()
         self.session = site.cluster.http(site.cluster.root, "PUT", key_path("seen"), b"x").headers["quorate-session"]
@@ -59,7 +62,7 @@ class SeededState:
             body = {"then": [{"increment": {"key": key, "by": 1}} for key in (name, "total")]}
             response = cluster.http(cluster.root, "POST", f"{PATH}/txn", body, {"Idempotency-Key": name})
             assert response.status == 200, response.body
-            results.append(response.json()["results"])
+            results.append(response.json() | {"receipt": None})
         return results
 
     def check(self, shards: int) -> None:
@@ -77,9 +80,14 @@ class SeededState:
             path, headers = f"{key_path('seen')}?read=causal", {"Quorate-Session": self.session}
             equal(cluster.http(self.reader, "GET", path, None, headers, node).body, b"x")
         equal(cluster.http(self.reader, "PUT", key_path("seen"), b"y").status, 403)
-        with contextlib.closing(cluster.redis(cluster.root, site.node, at_cluster_port=True)) as connection:
-            wait_until("Redis Cluster has the shards", lambda: len(connection.one("CLUSTER", "SHARDS")) > 0)
-            equal(max(slots[1] for slots in connection.one("CLUSTER", "SLOTS")), 16383)
+        wait_until("the Redis Cluster ports serve all keys", lambda: self.served_at_cluster_ports() == set(NAMES))
+
+    def served_at_cluster_ports(self) -> set[str]:
+        cluster, served = self.site.cluster, set()
+        for node in range(cluster.nodes):
+            with contextlib.closing(cluster.redis(cluster.root, node, at_cluster_port=True)) as connection:
+                served |= {name for name in NAMES if connection.one("GET", f"leased/{name}") == b"x"}
+        return served
 
     def end_lease(self) -> None:
         self.site.cluster.admin("DELETE", f"{PATH}/leases/{self.leases[0]}")
@@ -94,7 +102,7 @@ def restart(site: BackupSite) -> None:
 
 
 def state(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION, apis=ALL_APIS) as site:
         seeded = SeededState(site, dice)
         for shards in 5, 1, 3:
             site.cli.run(f"{RESHARD} --shards {shards}")
@@ -107,7 +115,7 @@ def state(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
 
 def restored(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION, apis=ALL_APIS) as site:
         seeded = SeededState(site, dice)
         uncommitted = begin_kafka(kafka_of(site))
         for shards in 5, 2:
@@ -128,10 +136,18 @@ def kafka(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         broker = kafka_of(site)
         topic, ids = broker.create("events", PARTITIONS), set()
         plain, till = broker.producer(), broker.transactional("till")
-        with broker.consumer("readers") as consumer:
-            consumer.subscribe([topic])
+        with broker.consumer("readers", {"heartbeat.interval.ms": 200}) as consumer:
+            joins: list[object] = []
+            consumer.subscribe([topic], on_assign=lambda _, partitions: joins.append(partitions))
+
+            def has_joined() -> bool:
+                equal(consumer.poll(0.1), None)
+                return bool(joins)
+
             for shards in 1, 5, 2:
+                joins.clear()
                 site.cli.run(f"{RESHARD} --shards {shards}")
+                wait_until("the consumer joins", has_joined, WAIT_S)
                 till.begin_transaction()
                 for partition in range(PARTITIONS):
                     for producer in plain, till:

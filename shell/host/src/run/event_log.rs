@@ -30,7 +30,7 @@ pub(super) fn log_event(event: &NodeEvent) {
         }
         NodeEvent::GroupStarted { group, keyspace } => tracing::info!(%group, keyspace, "group started"),
         NodeEvent::GroupStopped { group, keyspace } => {
-            tracing::info!(%group, keyspace, "group stopped: its keyspace was deleted");
+            tracing::info!(%group, keyspace, "group stopped: its keyspace was deleted, or has other shards");
         }
         NodeEvent::Degraded { group, keyspace, degraded: Some(degraded) } => {
             tracing::warn!(%group, keyspace, reason = degraded.reason, "the replica is degraded: reads may be old, and writes are provisional");

@@ -181,8 +181,9 @@ impl TransientKeyspaces {
 
     /// Checks a contract from a node's replica or a response against the contracts seen before.
     fn see(&mut self, keyspace: &KeyspaceInfo) -> Result<(), Violation> {
-        let name = self.names.entry(keyspace.group).or_insert_with(|| keyspace.name.clone());
-        if *name != keyspace.name {
+        let own = types::shard::client_name(&keyspace.name);
+        let name = self.names.entry(keyspace.group).or_insert_with(|| own.to_owned());
+        if name != own {
             return Err(broken("a_keyspace_is_one_group", format!("{name:?} is {keyspace:?}")));
         }
         let version = (keyspace.group, keyspace.version);
