@@ -1,0 +1,127 @@
+// Carries out the scenarios' commands with the TypeScript client. Argument: the keyspace.
+
+import { createInterface } from 'node:readline';
+import { setTimeout } from 'node:timers/promises';
+import {
+  type Item,
+  type KeyEvent,
+  type Leadership,
+  type Lock,
+  type Mirror,
+  QuorateError,
+  type ReadOptions,
+  txn,
+  type Watch,
+} from 'quorate';
+import { clientFromEnv } from 'quorate/node';
+
+type Texts = 'key' | 'value' | 'expected' | 'prefix' | 'by' | 'from' | 'to' | 'into' | 'stream' | 'group' | 'name';
+type Command = Record<Texts | 'op' | 'until', string> &
+  Record<'ttl_ms' | 'wait_ms' | 'amount' | 'count', number> &
+  Record<'fenced' | 'sync', boolean> &
+  ReadOptions;
+
+const client = clientFromEnv();
+const keyspace = client.keyspace(process.argv[2]);
+let lock: Lock;
+let mirror: Mirror;
+let events: AsyncGenerator<KeyEvent>;
+
+const byKey = (items: Item[]) => Object.fromEntries(items.map(({ key, text }) => [key, text]));
+
+async function* eventsOf(watch: Watch): AsyncGenerator<KeyEvent> {
+  for await (const change of watch) yield* change.events;
+}
+
+const operations: Record<string, (command: Command) => Promise<unknown>> = {
+  async put({ key, value, ttl_ms, fenced }) {
+    await (fenced ? lock.keyspace : keyspace).put(key, value, { ttlMs: ttl_ms });
+  },
+  get: async ({ key, read }) => (await keyspace.get(key, { read })).text,
+  async scan({ prefix }) {
+    const items = [];
+    for await (const item of keyspace.scan(prefix)) items.push(item);
+    return byKey(items);
+  },
+  async increment({ key, by }) {
+    return String((await keyspace.transact({ then: [txn.increment(key, BigInt(by))] })).results[0]?.number);
+  },
+  async swap({ key, expected, value }) {
+    const branches = { when: [txn.holds(key, expected)], then: [txn.put(key, value)], otherwise: [txn.get(key)] };
+    return (await keyspace.transact(branches)).results[0]?.item?.text;
+  },
+  transfer({ from, to, amount }) {
+    let runs = 0;
+    return keyspace.transaction(async (tx) => {
+      const [source, target] = [await tx.get(from), await tx.get(to)];
+      tx.put(from, String(BigInt(source.text ?? 0) - BigInt(amount)));
+      tx.put(to, String(BigInt(target.text ?? 0) + BigInt(amount)));
+      return ++runs;
+    });
+  },
+  total({ prefix, into }) {
+    let runs = 0;
+    return keyspace.transaction(async (tx) => {
+      tx.put(into, String((await tx.list(prefix)).reduce((sum, { text }) => sum + BigInt(text), 0n)));
+      return ++runs;
+    });
+  },
+  async append({ stream, value }) {
+    await keyspace.stream(stream).append(value);
+  },
+  async consume({ stream, group }) {
+    const consumer = keyspace.consumer({ group, stream, member: 'driver' });
+    const delivery = await consumer.poll({ waitMs: 0 });
+    if (!delivery) return 0;
+    const then = delivery.records.flatMap(({ text }) => [txn.increment(`seen/${text}`), txn.put(`last/${text}`, text)]);
+    return (await consumer.transact(delivery, { then })).succeeded ? delivery.records.length : 0;
+  },
+  async lock({ name, ttl_ms, wait_ms }) {
+    lock = await keyspace.lock(name, { ttlMs: ttl_ms, waitMs: wait_ms });
+    return String(lock.token);
+  },
+  async campaign({ name, value, ttl_ms }) {
+    lock = await keyspace.election(name).campaign(value, { ttlMs: ttl_ms });
+    return String(lock.token);
+  },
+  async proclaim({ value }) {
+    await (lock as Leadership).proclaim(value);
+  },
+  leader: async ({ name }) => (await keyspace.election(name).leader())?.text,
+  async observe({ name, until }) {
+    for await (const leader of keyspace.election(name).observe()) if (leader?.text === until) return;
+  },
+  lost: ({ wait_ms }) => setTimeout(wait_ms, false, { signal: lock.signal }).catch(() => true),
+  release: () => lock.release(),
+  async watch({ prefix }) {
+    await events?.return(undefined);
+    events = eventsOf(await keyspace.watch({ prefix, after: (await keyspace.list(prefix)).position }));
+  },
+  async changes({ count }) {
+    const seen: KeyEvent[] = [];
+    while (seen.length < count) seen.push((await events.next()).value);
+    return seen.map(({ key, text }) => [key, text]);
+  },
+  async mirror({ prefix }) {
+    mirror?.close();
+    mirror = await keyspace.mirror(prefix);
+  },
+  async mirrored({ sync }) {
+    if (sync) await mirror.sync();
+    return { staleness_ms: mirror.stalenessMs, items: byKey([...mirror]) };
+  },
+};
+
+for await (const line of createInterface(process.stdin)) {
+  const command: Command = JSON.parse(line);
+  const operation = operations[command.op];
+  if (!operation) throw new Error(`unknown operation ${command.op}`);
+  try {
+    console.log(JSON.stringify({ ok: (await operation(command)) ?? null }));
+  } catch (error) {
+    if (!(error instanceof QuorateError)) throw error;
+    console.error(error.message);
+    console.log(JSON.stringify({ error: error.code, applied: error.applied }));
+  }
+}
+client.close();
