@@ -25,6 +25,8 @@ NAMES = {
 RULES = [
     (re.compile(r"\bAsyncGenerator\[(\w+), None\]"), r"Generator[\1, None, None]"),
     (re.compile(r"\basync (def|with|for)\b"), r"\1"),
+    (re.compile(r"\bAwaitable\[(\w+)\]"), r"\1"),
+    (re.compile(r"\bAwaitable, "), ""),
     (re.compile(r"\bawait "), ""),
     *[(re.compile(rf"\b{name}\b"), plain) for name, plain in NAMES.items()],
     (re.compile(r"\bAsync([A-Z]\w+)"), r"\1"),

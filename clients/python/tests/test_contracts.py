@@ -5,11 +5,22 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from cluster import Cluster
+from cluster import Cluster, wait_until
 from conftest import create_everywhere
 from test_failures import Relay
 
-from quorate import Client, ConflictError, Keyspace, RetryPolicy, UnavailableError, Written, _leaderless
+from quorate import (
+    Client,
+    ConflictError,
+    InvalidArgumentError,
+    Keyspace,
+    RetryPolicy,
+    UnavailableError,
+    Written,
+    _leaderless,
+    txn,
+)
+from quorate._fallback import fallback
 from quorate._request import Request
 
 LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
@@ -97,8 +108,49 @@ def test_a_put_with_a_time_to_live_has_one_lease(create: Create, relay: Relay, c
 def test_the_lease_of_a_put_is_in_the_keys_shard(create: Create) -> None:
     keys = create("expiring_shards", shards=2)
     for number in range(8):
-        keys.put(f"k{number}", "v", ttl_s=3600)
+        keys.put(f"k{number}", "v", ttl_s=3600, idempotency_key=f"put-{number}")
     assert all(fetch(keys, f"/leases?shard={shard}")["leases"] for shard in (0, 1))
+
+
+def test_puts_with_a_time_to_live_need_no_lease(create: Create, relay: Relay, cluster: Cluster) -> None:
+    keys = create("deadlines")
+    relay.lose = 1
+    first = keys.put("session", "x" * 5000, ttl_s=3600, if_revision=0)
+    assert (first.version, first.receipt.deduplicated) == (1, True)
+    with pytest.raises(ConflictError) as conflict:
+        keys.put("session", "2", ttl_s=3600, if_revision=0)
+    assert conflict.value.current_revision == first.revision
+    with keys.lock("job") as lock:
+        second = lock.keyspace.put("session", "2", ttl_s=3600, if_revision=first.revision)
+    assert second.revision == keys.get("session").mod_revision
+    assert not any(fetch(keys, f"/leases?shard={shard}")["leases"] for shard in range(cluster.shape.shards))
+
+    keys.transact(then=[txn.put(key, "1", ttl_s=0.5) for key in "abcdefgh"])
+    keys.put("a", "stays")
+    keys.put("b", "longer", ttl_s=3600)
+    keys.put("last", "1", ttl_s=0.6)
+    wait_until("the other keys expire", lambda: [item.key for item in keys.scan()] == ["a", "b", "session"])
+
+
+def test_a_write_without_its_automatic_key_is_not_repeated(
+    create: Create, relay: Relay, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keys = create("large_results")
+    keys.put("large", "x" * 50_000)
+    operations = [txn.increment("count"), txn.get("large")]
+    with pytest.raises(InvalidArgumentError, match="idempotency key"):
+        keys.transact(then=operations, idempotency_key="mine")
+    relay.lose = 1
+    assert keys.transact(then=operations).answers[0].number == 1
+
+    def lose_second_form(*arguments: Any) -> object:
+        relay.lose = 1
+        return fallback(*arguments)
+
+    monkeypatch.setattr("quorate._sync.client.fallback", lose_second_form)
+    with pytest.raises(UnavailableError) as lost:
+        keys.transact(then=operations)
+    assert (lost.value.applied, lost.value.idempotency_key, keys.get("count").text) == ("unknown", None, "2")
 
 
 def test_a_leaderless_put_sets_the_keys_expiry(create: Create) -> None:
@@ -107,3 +159,5 @@ def test_a_leaderless_put_sets_the_keys_expiry(create: Create) -> None:
         written_ms = float(keys.put(key, b"\xff", ttl_s=3600).receipt.hlc)
         assert fetch(keys, f"/values/{key}?part=expiry")["expires_ms"] - written_ms == pytest.approx(3.6e6, abs=60_000)
         assert keys.get(key).value == b"\xff"
+    keys.client.call(Request("PUT", f"{keys.path}/keys/c", lambda answer: None, params={"ttl_ms": 3_600_000}))
+    assert fetch(keys, "/values/c?part=expiry")["expires_ms"] - written_ms == pytest.approx(3.6e6, abs=60_000)

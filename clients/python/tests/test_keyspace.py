@@ -69,9 +69,9 @@ def test_a_transaction_does_one_branch_at_one_revision(keyspace: Keyspace) -> No
 
     def transfer() -> Transacted:
         return keyspace.transact(
-            when=[txn.unchanged("ann", opened.revision)],
+            when=[txn.unchanged("ann", opened.answers[0].mod_revision or 0)],
             then=[txn.increment("ann", -3), txn.increment("bob", 3), txn.list_prefix("a")],
-            otherwise=[txn.get("ann"), txn.get("eve"), txn.nested(then=[txn.delete_prefix("none")])],
+            otherwise=[txn.get("ann"), txn.get("eve"), txn.nested(then=[txn.delete_prefix("{none}")])],
         )
 
     first = transfer()

@@ -24,13 +24,16 @@ from ._access import (
 from ._async.access import AsyncAccess
 from ._async.cached import AsyncCached
 from ._async.client import AsyncClient
+from ._async.election import AsyncElection, AsyncLeadership
 from ._async.groups import AsyncConsumer, AsyncGroup
 from ._async.keyspace import AsyncKeyspace
 from ._async.leases import AsyncLease, AsyncLock
+from ._async.mirror import AsyncMirror
 from ._async.nodes import AsyncClusterNodes
 from ._async.placer import AsyncPlacer
 from ._async.provisional import AsyncDifferences, AsyncProvisionalWrites, AsyncReservation
 from ._async.streams import AsyncStream
+from ._async.transaction import AsyncTransaction
 from ._async.watch import AsyncOutcomeWatch, AsyncWatch
 from ._breaker import BreakerPolicy
 from ._credentials import Credentials
@@ -82,6 +85,7 @@ from ._results import (
     Event,
     Item,
     KeyspaceInfo,
+    Leader,
     Page,
     Result,
     Transacted,
@@ -105,13 +109,16 @@ from ._streams import (
 from ._sync.access import Access
 from ._sync.cached import Cached
 from ._sync.client import Client
+from ._sync.election import Election, Leadership
 from ._sync.groups import Consumer, Group
 from ._sync.keyspace import Keyspace
 from ._sync.leases import Lease, Lock
+from ._sync.mirror import Mirror
 from ._sync.nodes import ClusterNodes
 from ._sync.placer import Placer
 from ._sync.provisional import Differences, ProvisionalWrites, Reservation
 from ._sync.streams import Stream
+from ._sync.transaction import Transaction
 from ._sync.watch import OutcomeWatch, Watch
 from ._together import Follow, Followed
 
@@ -132,15 +139,19 @@ __all__ = [
     "AsyncClusterNodes",
     "AsyncConsumer",
     "AsyncDifferences",
+    "AsyncElection",
     "AsyncGroup",
     "AsyncKeyspace",
+    "AsyncLeadership",
     "AsyncLease",
     "AsyncLock",
+    "AsyncMirror",
     "AsyncOutcomeWatch",
     "AsyncPlacer",
     "AsyncProvisionalWrites",
     "AsyncReservation",
     "AsyncStream",
+    "AsyncTransaction",
     "AsyncWatch",
     "AuditPage",
     "BreakerPolicy",
@@ -164,6 +175,7 @@ __all__ = [
     "Differences",
     "Done",
     "Drawn",
+    "Election",
     "Entry",
     "Event",
     "FencedError",
@@ -179,11 +191,14 @@ __all__ = [
     "Item",
     "Keyspace",
     "KeyspaceInfo",
+    "Leader",
+    "Leadership",
     "Lease",
     "LeaseLostError",
     "Lock",
     "LoggedWrite",
     "LostReservation",
+    "Mirror",
     "NewRecord",
     "NoQuorumError",
     "NodeChange",
@@ -223,6 +238,7 @@ __all__ = [
     "Token",
     "TooStaleError",
     "Transacted",
+    "Transaction",
     "Trimmed",
     "UnauthenticatedError",
     "UnavailableError",

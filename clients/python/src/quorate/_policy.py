@@ -249,7 +249,7 @@ class LeaseClock:
     MARGIN = 0.02
 
     def __init__(self, sent_at: float, ttl_s: float) -> None:
-        self.ttl_s = ttl_s
+        self.ttl_s, self.is_lost = ttl_s, False
         self.lives_until = sent_at + ttl_s * (1 - self.MARGIN)
 
     def on_renewed(self, sent_at: float, remaining_s: float) -> None:
@@ -257,12 +257,12 @@ class LeaseClock:
         self.lives_until = max(self.lives_until, sent_at + remaining_s * (1 - self.MARGIN))
 
     def on_lost(self) -> None:
-        """Records that the lease does not exist any more."""
-        self.lives_until = float("-inf")
+        """Records that the lease does not exist any more, or has lost its lock."""
+        self.is_lost = True
 
     def left_s(self, now: float) -> float:
         """Returns the time for which the lease certainly lives; 0 if it may have expired."""
-        return max(0.0, self.lives_until - now)
+        return 0.0 if self.is_lost else max(0.0, self.lives_until - now)
 
 
 def outcome_after(earlier: Applied, problem: Problem, idempotency_key: str | None) -> Applied:

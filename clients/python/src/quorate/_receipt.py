@@ -82,6 +82,8 @@ class Receipt:
     stream: StreamPosition | None = None
     phases_us: Mapping[str, int] | None = None
     """Microseconds that the request spent in each phase, for a client with `phases=True`."""
+    shard_numbers: tuple[int, ...] = ()
+    """The shards of a transaction across shards. The deciding shard is first."""
 
     @classmethod
     def parse(cls, said: Mapping[str, Any]) -> Receipt:
@@ -104,6 +106,7 @@ class Receipt:
             degraded=said.get("degraded"),
             read_lease=lease and ReadLease(lease["left_ms"], lease["clock_drift_percent_max"]),
             shards=said.get("shards"),
+            shard_numbers=tuple(said.get("shard_numbers") or ()),
             siblings=said.get("siblings"),
             hint=said.get("hint"),
             pending=said.get("pending"),

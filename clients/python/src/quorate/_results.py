@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Generic, Literal, TypeVar
 
 from ._bytes import to_text
@@ -52,6 +52,11 @@ class Item(Version):
     the key can be sent back.
     """
 
+    @property
+    def exists(self) -> bool:
+        """Whether the key exists."""
+        return self.value is not None or self.version > 0
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Entry(Item):
@@ -60,11 +65,6 @@ class Entry(Item):
     """
 
     receipt: Receipt
-
-    @property
-    def exists(self) -> bool:
-        """Whether the key exists."""
-        return self.value is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +142,26 @@ class Page:
     next: str | None
     """The cursor of the next page; None after the last page."""
     receipt: Receipt
+    position: str | None = None
+    """The state that the page shows, with one revision for each shard. Pass it as `at` to read further pages of that
+    state, and as `after` to watch the later changes.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class Leader:
+    """The leader of an election, with the value that it publishes."""
+
+    value: bytes
+    token: int
+    """The fencing token: greater than that of every leader before."""
+    mod_revision: int
+    receipt: Receipt
+
+    @property
+    def text(self) -> str:
+        """Returns the value as UTF-8 text."""
+        return self.value.decode()
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,15 +187,18 @@ class Done:
     partition: int | None = None
     offset: int | None = None
     """For `append`: the record's offset in `partition`; None if the record is delayed."""
+    mod_revision: int | None = field(default=None, compare=False)
+    """For an operation that changed a key: that key's new revision, also with several shards."""
 
     @classmethod
-    def parse(cls, said: Mapping[str, Any]) -> Done:
+    def parse(cls, said: Mapping[str, Any], revision: int | None = None) -> Done:
         """Parses the server's JSON: an object with a field that names the operation. An unknown operation has only
-        its name, since its fields may have other meanings.
+        its name, since its fields may have other meanings. Earlier releases send only the transaction's `revision`.
         """
         operation = max(said, key=lambda name: name in _OPERATIONS)
         done = said[operation] if operation in _OPERATIONS else {}
         found, next_key = done.get("item"), done.get("next_base64")
+        has_written = operation in ("put", "increment") or done.get("deleted")
         return cls(
             operation=operation,
             create_revision=done.get("create_revision"),
@@ -186,9 +209,10 @@ class Done:
             next_key=None if next_key is None else to_text(base64.b64decode(next_key)),
             deleted=done.get("deleted", 0),
             succeeded=done.get("succeeded"),
-            answers=tuple(map(cls.parse, done.get("responses", ()))),
+            answers=tuple(cls.parse(nested, revision) for nested in done.get("responses", ())),
             partition=done.get("partition"),
             offset=done.get("offset"),
+            mod_revision=done.get("mod_revision", revision if has_written else None),
         )
 
 
@@ -198,6 +222,7 @@ class Transacted:
 
     succeeded: bool
     revision: int
+    """With keys in several shards, this is a placeholder: use the `mod_revision` of each answer."""
     answers: tuple[Done, ...]
     """The results of that branch's operations, in order."""
     receipt: Receipt
@@ -221,11 +246,13 @@ class Change:
 
     revision: int
     events: tuple[Event, ...]
+    shard: int | None = None
+    """The shard of `revision`, in a watch that began after a position."""
 
     @classmethod
     def parse(cls, said: Mapping[str, Any]) -> Change:
         """Parses the server's JSON."""
-        return cls(said["revision"], tuple(map(_event, said["events"])))
+        return cls(said["revision"], tuple(map(_event, said["events"])), said.get("shard"))
 
 
 def _event(said: Mapping[str, Any]) -> Event:

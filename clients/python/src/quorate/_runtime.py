@@ -12,6 +12,8 @@ from ._process import PerProcess, ProcessId, this_process
 
 E = TypeVar("E")
 T = TypeVar("T")
+LOOK_EVERY_S = 0.02
+"""Interval at which a waiting call looks at state that background work changes."""
 
 
 def pause(seconds: float) -> None:

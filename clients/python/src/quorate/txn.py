@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Literal, NewType
 
 from ._bytes import Bytes, given_base64
+from ._request import milliseconds
 from ._streams import NewRecord, record_json
 
 Compare = NewType("Compare", dict[str, Any])
@@ -56,9 +57,11 @@ def committed_offset(group: str, stream: str, partition: int, value: int, result
     return Compare({"committed_offset": at, "result": result, "value": value})
 
 
-def put(key: Bytes, value: Bytes, *, lease: str | None = None) -> Operation:
-    """Sets a key."""
-    bound = {} if lease is None else {"lease": lease}
+def put(key: Bytes, value: Bytes, *, lease: str | None = None, ttl_s: float | None = None) -> Operation:
+    """Sets a key. With `ttl_s`, the key is deleted after that time."""
+    bound: dict[str, str | int] = {} if lease is None else {"lease": lease}
+    if ttl_s is not None:
+        bound["ttl_ms"] = milliseconds(ttl_s)
     return Operation({"put": {**given_base64("key", key), **given_base64("value", value), **bound}})
 
 

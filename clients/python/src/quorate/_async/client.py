@@ -15,6 +15,7 @@ import httpx
 from .._breaker import BreakerPolicy
 from .._credentials import Credentials, authorization_header, tls_context
 from .._errors import Problem, QuorateError
+from .._fallback import fallback
 from .._leaderless import LeaderlessKeyspaces
 from .._nodes import Endpoints, named_endpoints
 from .._policy import Attempt, BulkheadPolicy, Call, Nodes, RetryBudget, RetryPolicy
@@ -174,6 +175,14 @@ class AsyncClient:
     async def call(self, request: Request[T], *, deadline_s: float | None = None) -> T:
         """Sends a request until it gets a response, its deadline passes, or repeating it would not be safe."""
         deadline = self.deadline(deadline_s)
+        try:
+            return await self._admitted(request, deadline)
+        except QuorateError as failure:
+            if (second := fallback(request, failure.problem)) is None:
+                raise
+        return await self._admitted(second, deadline)
+
+    async def _admitted(self, request: Request[T], deadline: Deadline) -> T:
         if self._bulkheads is None or not request.guarded:
             return await self._attempts(request, deadline)
         bulkheads = self._bulkheads.get()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._bytes import Bytes, member, to_bytes, to_text
 from .._deprecated import is_chunks, prefix_bytes, warn
-from .._errors import Applied, QuorateError, at_least, error, wrong_type
+from .._errors import Applied, CompactedError, QuorateError, at_least, error, invalid, wrong_type
 from .._policy import outcome_after
 from .._provisional import Reconcile, final_json, provisional_error
 from .._receipt import Receipt
@@ -20,11 +20,14 @@ from .._together import Follow, Followed, entry, part
 from .._together import document as pipeline
 from ..txn import Compare, Operation, document
 from .cached import Cached
+from .election import Election
 from .expiry import put_expiring
 from .groups import Group
 from .leases import Lease, Lock
+from .mirror import Mirror
 from .provisional import Differences, ProvisionalWrites
 from .streams import Stream
+from .transaction import Transaction, run_transaction
 from .values import Counter, Map, Set, Siblings, SortedSet
 from .watch import Watch
 
@@ -231,12 +234,19 @@ class Keyspace:
         revision: int | None = None,
         cursor: str | None = None,
         deadline_s: float | None = None,
+        at: str | None = None,
+        snapshot: bool = True,
     ) -> Page:
-        """Returns one page of keys in order, all from one moment. Pass `next` as `cursor` to get the following page."""
+        """Returns one page of keys in order. For the following page, pass `next` as `cursor`, and `position` as `at`.
+
+        The position of a strong first page is one instant for the whole range. Across shards, that can briefly pause
+        writes to the range. With `snapshot=False`, the instant covers only this page.
+        """
+        wants_snapshot = snapshot and read in (None, "strong") and (cursor, at, revision) == (None, None, None)
         request = Request(
             "GET",
             f"{self.path}/keys",
-            lambda answer: Page(tuple(map(item, answer.json["items"])), answer.json["next"], answer.receipt),
+            _page,
             params={
                 "prefix": prefix_bytes(prefix),
                 "start": start,
@@ -246,22 +256,36 @@ class Keyspace:
                 "read": read,
                 "revision": revision,
                 "cursor": cursor,
+                "at": at,
+                "snapshot": "true" if wants_snapshot else None,
             },
         )
         return self.client.call(request, deadline_s=deadline_s)
 
-    def scan(self, prefix: Bytes = "", *, values: bool = True, read: str | None = None) -> Iterator[Item]:
-        """Iterates over all keys with a prefix, page by page. A key that changes meanwhile may appear in its old or
-        new state.
+    def scan(
+        self, prefix: Bytes = "", *, values: bool = True, read: str | None = None, strict: bool = False
+    ) -> Iterator[Item]:
+        """Iterates over all keys with a prefix, page by page. A strong scan shows one instant.
+
+        If that instant's history is compacted meanwhile, the scan continues at the present state. With `strict`, it
+        raises `CompactedError` instead.
         """
-        cursor: str | None = None
+        list_page = partial(self.list, prefix, values=values, read=read)
+        page = list_page()
+        at = page.position if page.receipt.delivered == "linearizable" else None
+        if strict and at is None:
+            raise invalid("the scan cannot show one instant", 'pass read="strong", in an upgraded Raft keyspace')
         while True:
-            page = self.list(prefix, values=values, read=read, cursor=cursor)
             for found in page.items:
                 yield found
             if page.next is None:
                 return
-            cursor = page.next
+            try:
+                page = list_page(cursor=page.next, at=at)
+            except CompactedError:
+                if strict:
+                    raise
+                page, at = list_page(cursor=page.next), None
 
     def transact(
         self,
@@ -272,7 +296,7 @@ class Keyspace:
         idempotency_key: str | None = None,
         deadline_s: float | None = None,
     ) -> Transacted:
-        """Applies `then` if all compares in `when` hold, otherwise `otherwise`, at one revision. See `quorate.txn`."""
+        """Applies `then` if all compares in `when` hold, otherwise `otherwise`, at one instant. See `quorate.txn`."""
         request = Request(
             "POST",
             f"{self.path}/txn",
@@ -285,6 +309,25 @@ class Keyspace:
         )
         return self.client.call(request, deadline_s=deadline_s)
 
+    def transaction(self, function: Callable[[Transaction], T], *, retry_s: float = 30.0) -> T:
+        """Runs a function as one strictly serializable transaction, and returns its result.
+
+        After a conflict, the function runs again, so it must have no other effects. Conflicts for `retry_s` raise
+        `ConflictError`. If the function raises an exception, nothing is written. If the commit's outcome is unknown,
+        the function took effect at most once, and is not repeated.
+        """
+        return run_transaction(self, function, retry_s)
+
+    def mirror(self, prefix: Bytes = "", *, refresh_s: float = 1.0) -> Mirror:
+        """Returns a local copy of the keys with a prefix, which a `with` block keeps current. One strong read in each
+        `refresh_s` bounds its staleness.
+        """
+        return Mirror(self, prefix, refresh_s)
+
+    def election(self, name: str) -> Election:
+        """Returns a handle for an election. This sends no request."""
+        return Election(self, name)
+
     def watch(
         self,
         key: Bytes | None = None,
@@ -293,19 +336,22 @@ class Keyspace:
         shard: int | None = None,
         from_revision: int | None = None,
         patience_s: float = 60.0,
+        after: str | None = None,
     ) -> Watch:
         """Watches a key, a prefix, or all keys. Every change arrives once and in order, even if the node fails.
 
-        In a keyspace with several shards, a prefix needs `shard`. Without `from_revision`, the watch begins with the
-        iteration, and not with this call.
+        `after` is the position of a page or of another watch. With `"now"`, or without a start, the watch begins with
+        the iteration, and not with this call. A prefix in several shards needs `after`, which merges them, or `shard`.
         """
-        return Watch(self, {"key": key, "prefix": prefix, "shard": shard}, from_revision, patience_s)
+        if after is not None and from_revision is not None:
+            raise invalid("a watch has both `after` and `from_revision`", "pass only one of them")
+        return Watch(self, {"key": key, "prefix": prefix, "shard": shard}, from_revision, patience_s, after)
 
     def lease(self, ttl_s: float = 10.0, *, keep_alive: bool = True, beside: str | None = None) -> Lease:
         """Returns a lease, which a `with` block keeps alive and then revokes, together with the keys bound to it.
 
         Without `keep_alive`, call `grant()` on it, for keys that must expire. In a keyspace with several shards, a
-        lease is for the keys of one shard: that of the key `beside`.
+        lease is cheapest for the keys in the shard of the key `beside`.
         """
         return Lease(self, ttl_s, beside, keep_alive=keep_alive)
 
@@ -415,6 +461,13 @@ def _entry(key: Bytes, answer: Answer) -> Entry:
     return Entry(key=to_text(to_bytes(key)), value=answer.body if exists else None, receipt=answer.receipt, **said)
 
 
+def _page(answer: Answer) -> Page:
+    said, receipt = answer.json, answer.receipt
+    # A node of an earlier release sends no position, but the revision of a single shard is one.
+    single = None if receipt.revision is None or receipt.degraded else str(receipt.revision)
+    return Page(tuple(map(item, said["items"])), said["next"], receipt, said.get("position", single))
+
+
 def _written(answer: Answer) -> Written:
     said = final_json(answer)
     return Written(said["revision"], said.get("create_revision"), said.get("version"), answer.receipt)
@@ -435,5 +488,6 @@ def _written_or_not(earlier: Applied, said: Mapping[str, Any], idempotency_key: 
 
 
 def _transacted(answer: Answer) -> Transacted:
-    said = answer.json
-    return Transacted(said["succeeded"], said["revision"], tuple(map(Done.parse, said["responses"])), answer.receipt)
+    said, receipt = answer.json, answer.receipt
+    answers = tuple(Done.parse(done, receipt.revision) for done in said["responses"])
+    return Transacted(said["succeeded"], said["revision"], answers, receipt)

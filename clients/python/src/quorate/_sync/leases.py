@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
+from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from .._errors import LeaseLostError, PermissionDeniedError, Problem, QuorateError, at_least, error
 from .._policy import ATTEMPT_S_MIN, TEMPORARY, LeaseClock
 from .._process import PerProcess, ProcessId, this_process
 from .._receipt import Receipt
 from .._request import Request, as_json, milliseconds, segment
-from .._runtime import Repeater, Slots, pause
+from .._runtime import LOOK_EVERY_S, Repeater, Slots, pause
 
 if TYPE_CHECKING:
     from .keyspace import Keyspace
@@ -21,6 +23,8 @@ WAIT_S_MAX = 5.0
 """Longest wait for a lock at one node. If the node fails, the client asks another and keeps its place in the queue."""
 FIRST_TRY_S_MAX = 1.0
 """Limit on the estimated time for taking a free lock. The request spends that time waiting if the lock is held."""
+CHECK_S_MAX = 1.0
+"""Longest time between a holder's checks that the lock is still its own."""
 log = logging.getLogger("quorate")
 
 
@@ -42,6 +46,8 @@ class Lease:
         self._beside, self._keep = beside, keep_alive
         self._given_up = False
         """Whether `revoke` was called for the present grant. A missing lease is then no loss."""
+        self._removed_keys: int | None = None
+        """Number of keys that the revocation of the present grant removed."""
         self._granted_by: ProcessId | None = None
         self._clock = LeaseClock(float("-inf"), ttl_s)
         self._keeper = Repeater(self._keep_alive)
@@ -77,11 +83,11 @@ class Lease:
         granted = self.keyspace.client.call(request, deadline_s=deadline_s)
         self.id, self.receipt = granted
         self._granted_by = this_process()
-        self._given_up = False
+        self._given_up, self._removed_keys = False, None
         self._clock = LeaseClock(sent_at, self.ttl_s)
         self._keeper = Repeater(self._keep_alive)
         if self._keep:
-            self._keeper.start(self.ttl_s / 3)
+            self._keeper.start(max(0.0, sent_at + self.ttl_s / 3 - time.monotonic()))
 
     def revoke(self, *, quietly: bool = False, deadline_s: float | None = None) -> bool:
         """Revokes the lease and removes its keys. A `with` block does this itself. Returns whether the lease has
@@ -94,7 +100,7 @@ class Lease:
         request = Request(
             "DELETE",
             f"{self.keyspace.path}/leases/{self.id}",
-            lambda answer: None,
+            lambda answer: int(answer.json["keys"]),
             changes=True,
             keyed=True,
             guarded=False,
@@ -102,7 +108,7 @@ class Lease:
         if deadline_s is None:
             deadline_s = min(self.ttl_s, self.keyspace.client.deadline_s)
         try:
-            self.keyspace.client.call(request, deadline_s=deadline_s)
+            self._removed_keys = self.keyspace.client.call(request, deadline_s=deadline_s)
             return True
         except LeaseLostError:
             if not quietly:
@@ -120,6 +126,8 @@ class Lease:
         """
         # This lease may be revoked and granted again before the response arrives. Each grant has its own clock.
         clock, sent_at = self._clock, time.monotonic()
+        if clock.is_lost:
+            return None
         patience_s = max(self.left_s, self.ttl_s / 3)
         request = Request(
             "POST",
@@ -155,7 +163,7 @@ class Lock:
 
     A client cannot know that it still holds a lock: it may be paused between a check and the write. So every write
     carries `fence`, and the keyspace compares it. A `LeaseLostError` at the end of the block says that the lock was
-    lost meanwhile.
+    lost meanwhile, whatever removed it. Long work should also look at `held`.
 
     Several threads may share this object: they hold the lock in turn.
     """
@@ -175,6 +183,26 @@ class Lock:
         self._turn = PerProcess(lambda: Slots(1))
         """Admits one `with` block at a time, since this object stores only one lease and one token."""
         self._held_by: ProcessId | None = None
+        self._path = f"{keyspace.path}/locks/{segment(name)}"
+        self._published: dict[str, str] = {}
+        """The value of an election's candidate."""
+
+    @property
+    def held(self) -> bool:
+        """False while the lease may have expired, and about a second after anything else has removed the lock.
+
+        A late renewal proves that the lease has not expired, and makes it True again.
+        """
+        return self._held_by == this_process() and self.lease.left_s > 0
+
+    def wait_lost(self, timeout_s: float = math.inf) -> bool:
+        """Waits until the lock is no longer `held`. Returns False if it still is after `timeout_s`."""
+        until = time.monotonic() + timeout_s
+        while self.held:
+            if time.monotonic() >= until:
+                return False
+            pause(LOOK_EVERY_S)
+        return True
 
     def __enter__(self) -> Lock:
         began = time.monotonic()
@@ -186,6 +214,8 @@ class Lock:
             self._turn.get().release()
             raise
         self._held_by = this_process()
+        self._checker = Repeater(partial(self._check, self.token, self.lease._clock, None))
+        self._checker.start(self._check_every_s)
         return self
 
     def __exit__(
@@ -195,9 +225,39 @@ class Lock:
             return  # A child leaves a block that its parent entered.
         self._held_by = None
         try:
-            self.lease.__exit__(kind, raised, trace)
+            self._release(quietly=raised is not None or self.lease._given_up)
         finally:
             self._turn.get().release()
+
+    def _release(self, *, quietly: bool) -> None:
+        clock = self.lease._clock
+        try:
+            self._checker.stop()
+            if not quietly:
+                self._check(self.token, clock, CHECK_S_MAX)
+            was_lost = clock.is_lost
+        finally:
+            self.lease.revoke(quietly=quietly)
+        # The count also covers a user who may not read the lock, unless the lease has further keys.
+        if not quietly and (was_lost or self.lease._removed_keys == 0):
+            detail = f"the lock {self.name!r} was lost before its release: its lease ended, or its key was deleted"
+            advice = "acquire the lock again, and check the work that was not fenced"
+            raise error(Problem("LEASE_NOT_FOUND", "not_applied", detail, advice, False))
+
+    def _check(self, token: int, clock: LeaseClock, deadline_s: float | None) -> float | None:
+        """Reads the lock. A deletion of the holder's key leaves the lease alive, so the renewals do not notice it."""
+        try:
+            holder = self._holder(deadline_s)
+            if holder is None or holder["token"] != token:
+                clock.on_lost()
+        except QuorateError as failure:
+            if failure.code in ("UNAUTHENTICATED", "PERMISSION_DENIED"):
+                return None
+        except RuntimeError:
+            if not self._plain.client.closed:
+                raise
+            return None
+        return None if clock.is_lost else self._check_every_s
 
     def _enter(self, wait_s: float) -> None:
         began = time.monotonic()
@@ -223,8 +283,8 @@ class Lock:
         return error(Problem("DEADLINE_EXCEEDED", "not_applied" if left else "unknown", detail, "ask again", True))
 
     @property
-    def _path(self) -> str:
-        return f"{self._plain.path}/locks/{segment(self.name)}"
+    def _check_every_s(self) -> float:
+        return min(CHECK_S_MAX, self.lease.ttl_s / 3)
 
     def _acquire(self, wait_s: float, try_s: float) -> tuple[int, str, Receipt]:
         """Waits for other holders for `wait_s`. Each request gets at least `try_s`.
@@ -239,7 +299,7 @@ class Lock:
             self._path,
             lambda answer: (int(answer.json["token"]), str(answer.json["fence"]), answer.receipt),
             headers=self._plain.write_headers(),
-            body=as_json({"lease": self.lease.id, "keep_place": True}),
+            body=as_json({"lease": self.lease.id, "keep_place": True, **self._published}),
             changes=True,
             repeatable=True,
             attempt_s_max=WAIT_S_MAX,
@@ -262,14 +322,14 @@ class Lock:
 
     def _is_available(self, deadline_s: float) -> bool:
         """Returns whether the lock is known to be free, or held under this object's lease."""
-        request = Request(
-            "GET",
-            self._path,
-            lambda answer: answer.json["holder"] is None or str(answer.json["holder"]["lease"]) == self.lease.id,
-            params={"read": "strong"},
-            guarded=False,
-        )
         try:
-            return self._plain.client.call(request, deadline_s=deadline_s)
+            holder = self._holder(deadline_s)
         except PermissionDeniedError:
             return False  # Taking a lock needs only the permission to write.
+        return holder is None or str(holder["lease"]) == self.lease.id
+
+    def _holder(self, deadline_s: float | None) -> Any:
+        request = Request(
+            "GET", self._path, lambda answer: answer.json["holder"], params={"read": "strong"}, guarded=False
+        )
+        return self._plain.client.call(request, deadline_s=deadline_s)

@@ -120,10 +120,7 @@ class Stream:
         idempotency_key: str | None = None,
         deadline_s: float | None = None,
     ) -> tuple[Appended, ...]:
-        """Appends up to 256 records, all or none. Each result has the place of its record.
-
-        In a spread stream, all records must be for one shard, as those with the same key or partition are.
-        """
+        """Appends up to 256 records, all or none. Each result has the place of its record."""
         request = Request(
             "POST",
             f"{self._path}/records/batch",

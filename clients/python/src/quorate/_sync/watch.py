@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from .._bytes import Bytes
 from .._errors import Problem, error
 from .._events import EventStream, ServerEvent
+from .._fallback import is_unknown_parameter
 from .._policy import REST_S, TEMPORARY
 from .._provisional import Outcome
 from .._receipt import Receipt
@@ -39,10 +40,14 @@ class Watch:
         keys: Mapping[str, Bytes | int | None],
         from_revision: int | None,
         patience_s: float,
+        after: str | None = None,
     ) -> None:
         self.keyspace = keyspace
+        self.position = None if after is None else str(after)
+        """Position after the last change received. Pass it as `after` to continue in another process."""
+        self._sends_position = after is not None
         self.next_revision = from_revision
-        """Revision after the last one received. Pass it as `from_revision` to continue in another process."""
+        """In a single shard: the revision after the last one received, for `from_revision`."""
         self.receipt: Receipt | None = None
         """Receipt that names the serving node, and gives that node's staleness when it began to serve the watch."""
         self.degraded: Mapping[str, Any] | None = None
@@ -50,11 +55,25 @@ class Watch:
         self._keys, self._patience_s = keys, patience_s
 
     def __iter__(self) -> Iterator[Change]:
-        return Reader(lambda: _events(self.keyspace.client, self._url, self._patience_s), self._accept)
+        client = self.keyspace.client
+        return Reader(
+            lambda: _events(client, self._url, self._patience_s, self._continues_at, self._adapts), self._accept
+        )
+
+    def _continues_at(self, node: int) -> bool:
+        return True
+
+    def _adapts(self, refusal: Problem) -> bool:
+        """A node of an earlier release can continue a single shard from its revision."""
+        position = self.position or ""
+        if not (is_unknown_parameter(refusal, "after") and (position == "now" or position.isdecimal())):
+            return False
+        self._sends_position, self.next_revision = False, None if position == "now" else int(position) + 1
+        return True
 
     def _accept(self, event: ServerEvent) -> Change | None:
         if event.id:
-            self.next_revision = int(event.id) + 1
+            self.position, self.next_revision = event.id, None if "," in event.id else int(event.id) + 1
         if event.kind == "started":
             self.receipt = Receipt.parse(event.data["receipt"])
             self.degraded = self.receipt.degraded
@@ -65,7 +84,8 @@ class Watch:
         return Change.parse(event.data) if event.kind == "changes" else None
 
     def _url(self) -> str:
-        return f"{self.keyspace.path}/watch{query({**self._keys, 'from_revision': self.next_revision})}"
+        name, start = ("after", self.position) if self._sends_position else ("from_revision", self.next_revision)
+        return f"{self.keyspace.path}/watch{query({**self._keys, name: start})}"
 
 
 class OutcomeWatch:
@@ -90,14 +110,21 @@ class OutcomeWatch:
         return f"{self.keyspace.path}/outcomes{query({'after': self.cursor})}"
 
 
-def _events(client: Client, url: Callable[[], str], patience_s: float) -> Generator[ServerEvent, None, None]:
+def _events(
+    client: Client,
+    url: Callable[[], str],
+    patience_s: float,
+    continues_at: Callable[[int], bool] = lambda node: True,
+    adapts: Callable[[Problem], bool] = lambda refusal: False,
+) -> Generator[ServerEvent, None, None]:
     """Yields the events of one node after another. `url` returns the address that continues the stream.
+    `continues_at` can end the stream, and `adapts` says whether a refusal has changed that address.
 
     The stream leaves each degraded node once, since another node may have a majority. It stays on the second visit.
     """
     failures, heard_at, left = 0, time.monotonic(), set[int]()
-    while True:
-        node, stream, degraded = client.pick_node(), EventStream(), False
+    while continues_at(node := client.pick_node()):
+        stream, degraded = EventStream(), False
         endpoint = client.endpoint_of(node)
         ended = Problem("UNAVAILABLE", "not_applied", f"{endpoint} ended the watch", "watch again", True)
         try:
@@ -114,12 +141,16 @@ def _events(client: Client, url: Callable[[], str], patience_s: float) -> Genera
                                 left.clear()
                             degraded = event.kind == "degraded" or (degraded and event.kind != "restored")
                             yield event
+                        if not continues_at(node):
+                            return
                         failures, heard_at = 0, time.monotonic()
                         if degraded and node not in left and len(client.current_endpoints) > 1:
                             left.add(node)
                             break
         except CONNECTION_ERRORS as failure:
             ended = lost(failure, endpoint, changes=False)
+        if adapts(ended):
+            continue
         failures, now = failures + 1, time.monotonic()
         # One silent node can use up the patience, so every other node gets an attempt too.
         is_hopeless = now - heard_at > patience_s and failures >= len(client.current_endpoints)

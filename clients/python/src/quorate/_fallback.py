@@ -1,0 +1,33 @@
+"""Second forms of a request. A part that the client added itself must never be the reason why a call fails."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TypeVar
+
+from ._errors import Problem
+from ._leaderless import REJECTION
+from ._request import Request
+
+T = TypeVar("T")
+
+
+def is_unknown_parameter(problem: Problem, name: str) -> bool:
+    """Returns whether a node of an earlier release has refused this query parameter."""
+    return problem.code == "INVALID_ARGUMENT" and problem.detail == f'unknown parameter "{name}"'
+
+
+def fallback(request: Request[T], problem: Problem) -> Request[T] | None:
+    """Returns the request to send in place of a failed call; None if no other form helps."""
+    if is_unknown_parameter(problem, "snapshot"):
+        # Such a node has no transactions across shards.
+        return replace(request, params={**request.params, "snapshot": None})
+    if is_unknown_parameter(problem, "at"):
+        return replace(request, params={**request.params, "at": None, "revision": request.params["at"]})
+    is_key_refused = problem.code in ("INVALID_ARGUMENT", "NO_SPACE") and "idempotency key" in problem.detail
+    is_key_automatic = request.keyed and request.idempotency_key is None
+    # The keyspace's handle remembers the rejection of a leaderless keyspace, and so must see it.
+    if is_key_refused and is_key_automatic and problem.applied == "not_applied" and REJECTION not in problem.detail:
+        # No attempt was applied. Without a key, the write is repeated only after attempts without an effect.
+        return replace(request, keyed=False)
+    return None

@@ -1,0 +1,94 @@
+"""Elections: locks whose holder publishes a value, such as its address."""
+
+from __future__ import annotations
+
+import base64
+import math
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from .._bytes import Bytes, given_base64
+from .._errors import LeaseLostError, QuorateError
+from .._policy import TEMPORARY
+from .._request import Answer, Request, as_json, segment
+from .._results import Leader
+from .._runtime import pause
+from .leases import WAIT_S_MAX, Lock
+
+if TYPE_CHECKING:
+    from .keyspace import Keyspace
+
+
+class Election:
+    """A handle for one election."""
+
+    def __init__(self, keyspace: Keyspace, name: str) -> None:
+        self.keyspace, self.name = keyspace, name
+        self.path = f"{keyspace.path}/elections/{segment(name)}"
+
+    def campaign(self, value: Bytes, *, ttl_s: float = 10.0, wait_s: float = math.inf) -> Leadership:
+        """Returns the office that a `with` block holds. By default, the block waits forever, also through outages."""
+        return Leadership(self, value, ttl_s, wait_s)
+
+    def leader(self, *, deadline_s: float | None = None) -> Leader | None:
+        """Returns the present leader."""
+        request = Request("GET", self.path, _leader, params={"read": "strong"})
+        return self.keyspace.client.call(request, deadline_s=deadline_s)
+
+    def observe(self) -> Iterator[Leader | None]:
+        """Yields the present leader, and then the latest leader after each change. It continues through outages."""
+        client, failures = self.keyspace.client, 0
+        known: dict[str, int] = {}
+        while True:
+            request = Request(
+                "GET", self.path, _leader, params={"read": "strong", **known}, attempt_s_max=WAIT_S_MAX, guarded=False
+            )
+            try:
+                leader = client.call(request, deadline_s=WAIT_S_MAX)
+            except QuorateError as failure:
+                if failure.code not in TEMPORARY:
+                    raise
+                failures = 1 if failure.code == "DEADLINE_EXCEEDED" else failures + 1
+                pause(client.pause_s(failures))
+                continue
+            token, revision = (leader.token, leader.mod_revision) if leader else (0, 0)
+            known = {"known_token": token, "known_mod_revision": revision}
+            yield leader
+
+
+class Leadership(Lock):
+    """The office of an election's leader. Write through the fenced `keyspace`, and work only while it is `held`."""
+
+    def __init__(self, election: Election, value: Bytes, ttl_s: float, wait_s: float) -> None:
+        super().__init__(election.keyspace, election.name, ttl_s, wait_s)
+        self._path, self._published = election.path, given_base64("value", value)
+
+    def __enter__(self) -> Leadership:
+        super().__enter__()
+        return self
+
+    def proclaim(self, value: Bytes, *, deadline_s: float | None = None) -> None:
+        """Publishes another value. Raises `FencedError` if the office was lost."""
+        body = as_json({"lease": self.lease.id, "token": self.token, **given_base64("value", value)})
+        request = Request("PUT", self._path, lambda answer: None, body=body, changes=True, keyed=True)
+        self._plain.client.call(request, deadline_s=deadline_s)
+
+    def _enter(self, wait_s: float) -> None:
+        until, failures = time.monotonic() + wait_s, 0
+        while True:
+            try:
+                return super()._enter(until - time.monotonic())
+            except QuorateError as failure:
+                failures += 1
+                pause_s = self._plain.client.pause_s(failures)
+                may_pass = failure.code in TEMPORARY or isinstance(failure, LeaseLostError)
+                if not may_pass or time.monotonic() + pause_s >= until:
+                    raise
+            pause(pause_s)
+
+
+def _leader(answer: Answer) -> Leader | None:
+    if (holder := answer.json["holder"]) is None:
+        return None
+    return Leader(base64.b64decode(holder["value_base64"]), holder["token"], holder["mod_revision"], answer.receipt)
