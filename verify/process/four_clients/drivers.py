@@ -1,0 +1,94 @@
+"""A driver is a small program that carries out commands with one language's client. python_driver.py defines them.
+
+A driver takes its endpoints and login from the environment, and its keyspace as an argument. It reads one JSON object
+on each line, and replies `{"ok": RESULT}` or `{"error": CODE, "applied": OUTCOME}`. It repeats nothing itself.
+"""
+
+import json
+import os
+import select
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from cluster import Cluster
+from proxies import Proxies
+from released.release_files import CACHE, ROOT, build_programs
+
+REPLY_S = 60
+
+
+class Driver:
+    """A running driver behind its own proxies. `name` is unique in the run, and begins all of its keys."""
+
+    def __init__(self, name: str, command: Sequence[str], cluster: Cluster) -> None:
+        self.name = name
+        self.proxies = Proxies([cluster.http_address(node) for node in range(cluster.nodes)])
+        environment = (
+            os.environ | cluster.client_environment() | {"QUORATE_ENDPOINTS": ",".join(self.proxies.endpoints)}
+        )
+        self._process: Any = subprocess.Popen(
+            [*command, "default"], env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
+
+    def key(self, rest: object) -> str:
+        return f"{self.name}/{rest}"
+
+    def send(self, op: str, **fields: object) -> None:
+        print(json.dumps({"op": op, **fields}), file=self._process.stdin, flush=True)
+
+    def reply(self) -> Any:
+        assert select.select([self._process.stdout], [], [], REPLY_S)[0], f"no reply within {REPLY_S} s"
+        line = self._process.stdout.readline()
+        assert line, "the driver has ended"
+        return json.loads(line)
+
+    def result(self) -> Any:
+        reply = self.reply()
+        assert "ok" in reply, reply
+        return reply["ok"]
+
+    def __call__(self, op: str, **fields: object) -> Any:
+        """Returns the result of a command that must succeed."""
+        self.send(op, **fields)
+        return self.result()
+
+    def error(self, op: str, **fields: object) -> tuple[str, str]:
+        """Returns the code and the outcome of a command that must fail."""
+        self.send(op, **fields)
+        reply = self.reply()
+        assert "error" in reply, f"{op} succeeds: {reply}"
+        return reply["error"], reply["applied"]
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.communicate()
+        self.proxies.close()
+
+
+def plant(file: Path, right: str, wrong: str) -> None:
+    """Puts a bug into a copy of a client."""
+    text = file.read_text(encoding="utf-8")
+    assert text.count(right) == 1, f"{file} must have {right!r} once; adapt the planted bug"
+    file.write_text(text.replace(right, wrong), encoding="utf-8")
+
+
+def python(scratch: str, planted: bool) -> list[str]:
+    source = ROOT / "clients/python/src"
+    if planted:
+        source = shutil.copytree(source, Path(scratch, "python"))
+        plant(source / "quorate/_sync/transaction.py", "self._guard_gap(gap_start, to_bytes(item.key))", "pass")
+    return ["env", f"PYTHONPATH={source}", sys.executable, str(Path(__file__).with_name("python_driver.py"))]
+
+
+def planted_rust() -> list[str]:
+    tree = CACHE / "planted-client"
+    shutil.rmtree(tree, ignore_errors=True)
+    for crate in ("shell/client", "shell/api-types"):
+        shutil.copytree(ROOT / crate, tree / crate)
+    shutil.copy(ROOT / "Cargo.toml", tree)  # The crates inherit the versions of their dependencies.
+    plant(tree / "shell/client/src/lease.rs", "holder.token != token", "holder.token < token")
+    return [str(build_programs("planted", tree, {"driver": tree / "shell/client/examples/driver.rs"})["driver"])]
