@@ -25,10 +25,19 @@ class Quote:
     version: int
     """The revision of the price."""
 
+    def key(self, kind: str) -> str:
+        """The key of the quote, or of its order."""
+        return key(self.pair, f"{kind}/{self.id}")
+
+
+def key(pair: str, name: str) -> str:
+    """A key of a currency pair. The tag keeps a pair in one shard, whose revisions order its prices and orders."""
+    return f"{{{pair}}}/{name}"
+
 
 def publish(desk: Keyspace, pair: str, price: str) -> int:
     """The market moves. Quotes of the price before can no longer be accepted."""
-    revision = desk.put(f"price/{pair}", price).revision
+    revision = desk.put(key(pair, "price"), price).revision
     assert revision is not None
     return revision
 
@@ -38,11 +47,11 @@ def quote(desk: Keyspace, pair: str) -> Quote:
 
     The store lets the quote expire, by its own clock: customers' clocks, and this machine's, have no say.
     """
-    price = desk.get(f"price/{pair}", read="strong")
+    price = desk.get(key(pair, "price"), read="strong")
     offer = Quote(str(uuid.uuid4()), pair, price.text, price.mod_revision)
     lease = desk.lease(QUOTE_S, keep_alive=False)
     lease.grant()
-    desk.put(f"quote/{offer.id}", offer.price, lease=lease)
+    desk.put(offer.key("quote"), offer.price, lease=lease)
     return offer
 
 
@@ -51,10 +60,10 @@ def accept(desk: Keyspace, offer: Quote, *, recheck: bool = True) -> bool:
 
     Between the check and the order there is no time in which either could change.
     """
-    checks = [txn.exists(f"quote/{offer.id}"), txn.unchanged(f"price/{offer.pair}", offer.version)]
+    checks = [txn.exists(offer.key("quote")), txn.unchanged(key(offer.pair, "price"), offer.version)]
     done = desk.transact(
         when=checks if recheck else [],
-        then=[txn.put(f"order/{offer.id}", offer.price), txn.delete(f"quote/{offer.id}")],
+        then=[txn.put(offer.key("order"), offer.price), txn.delete(offer.key("quote"))],
     )
     return done.succeeded
 

@@ -13,7 +13,7 @@ import time
 
 from quorate import Client, Keyspace
 
-from desk import QUOTE_S, Quote, accept, publish, quote
+from desk import QUOTE_S, Quote, accept, key, publish, quote
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1]))
 
@@ -51,12 +51,12 @@ def findings(market: Market) -> list[str]:
     """Returns the violations of the invariant."""
     wrong = list(market.stale)
     for offer in market.accepted:
-        order = market.desk.get(f"order/{offer.id}")
+        order = market.desk.get(offer.key("order"))
         before = order.create_revision - 1
-        price = market.desk.get(f"price/{offer.pair}", revision=before)
+        price = market.desk.get(key(offer.pair, "price"), revision=before)
         if price.mod_revision != offer.version or order.text != price.text:
             wrong.append(f"ordered at {order.text} when the price was {price.text}")
-        if not market.desk.get(f"quote/{offer.id}", revision=before).exists:
+        if not market.desk.get(offer.key("quote"), revision=before).exists:
             wrong.append(f"ordered at {order.text} by a quote that had expired")
     return wrong
 
