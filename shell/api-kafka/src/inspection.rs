@@ -163,14 +163,14 @@ pub(super) async fn transaction(
     }
 }
 
-/// The producer of a transactional ID that the caller may use, according to the leader's own replica.
+/// The producer of a transactional ID that the caller may use. The leader of another shard asks the coordinator.
 pub(super) async fn producer_of(call: &Call, id: &str) -> Result<i64, Failure> {
     call.transactions().precheck(id).await?;
-    call.leader().await?;
+    let read = if call.leader().await.is_ok() { Read::Eventual } else { Read::Strong };
     match call
         .kafka_api()
         .keyspace()
-        .query_prechecked(Some(FIRST_SHARD), Query::Transaction { id: id.to_owned() }, Read::Eventual)
+        .query_prechecked(Some(FIRST_SHARD), Query::Transaction { id: id.to_owned() }, read)
         .await?
     {
         Answer::Transaction(Some((info, _))) => Ok(info.producer.id),
