@@ -293,7 +293,7 @@ ROWS = [
     row("PUT /v1/placer/hold", OPERATE),
     row("DELETE /v1/placer/hold", OPERATE),
     row("GET ~/reshard", ADMIN),
-    row("POST ~/reshard", OPERATE, ADMIN, body="{shards: 65}", error="422"),
+    row("POST ~/reshard", OPERATE, ADMIN, body="{shards: 65}", error="INVALID_ARGUMENT"),
     row("POST ~/reshard/freeze?reshard=1", OPERATE, ADMIN, error="CONFLICT"),
     row("POST ~/reshard/switch?reshard=1", OPERATE, ADMIN, error="CONFLICT"),
     row("DELETE ~/reshard", OPERATE),
