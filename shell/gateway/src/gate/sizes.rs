@@ -71,12 +71,14 @@ pub(super) fn of_reply(body: &ReplyBody) -> usize {
             holder.value.len()
         }
         ReplyBody::Answer(QueryAnswer::Txn(outcome))
-        | ReplyBody::Outcome(Outcome::Txn(outcome) | Outcome::StreamTxn { txn: outcome, .. }) => {
-            match outcome {
-                TxnOutcome::Done { results, .. } => of_results(results),
-                TxnOutcome::Refused { .. } => 0,
-            }
-        }
+        | ReplyBody::Outcome(
+            Outcome::Txn(outcome)
+            | Outcome::StreamTxn { txn: outcome, .. }
+            | Outcome::Across { txn: outcome, .. },
+        ) => match outcome {
+            TxnOutcome::Done { results, .. } => of_results(results),
+            TxnOutcome::Refused { .. } => 0,
+        },
         ReplyBody::Each(bodies) => bodies.iter().flatten().map(of_reply).sum(),
         ReplyBody::Redis(RedisAnswer::Ran(result)) => {
             let messages = result.published.iter().map(|(_, message)| message);
