@@ -70,7 +70,11 @@ def main() -> int:
         _, failed = fire.at_once(given.clients, given.seconds, market.work)
         accepted = len(market.accepted)
         said = f"{accepted} quotes accepted; {market.refused} refused, too old or expired; {failed} calls failed"
-        return fire.verdict(said, findings(market))
+        wrong = findings(market)
+        if not accepted and not wrong:
+            print(f"{said}\nthe run shows nothing, since it has no order to check")
+            return 2
+        return fire.verdict(said, wrong)
 
 
 if __name__ == "__main__":
