@@ -27,7 +27,7 @@ from rdkafka import checked, numbered
 
 PARTITIONS = 6
 WORDS = numbered(30, "word")
-# Records that must be counted before the next fault.
+# Records that must be counted before the next fault, and the most that wait to be counted.
 RECORDS_PER_PHASE = 200
 
 
@@ -82,12 +82,13 @@ class WordCounts:
         total = self.sent.total() + RECORDS_PER_PHASE
 
         def send_and_read() -> bool:
-            for partition, word in enumerate(self._dice.choices(WORDS, k=PARTITIONS)):
-                self._producer.produce("words", word, partition=partition)
-                self.sent[word] += 1
+            if self.sent.total() < self.counted.total() + RECORDS_PER_PHASE:
+                for partition, word in enumerate(self._dice.choices(WORDS, k=PARTITIONS)):
+                    self._producer.produce("words", word, partition=partition)
+                    self.sent[word] += 1
             return self._has_counted(process, total)
 
-        wait_until(f"{total} words are counted", send_and_read, 2 * WAIT_S)
+        wait_until(f"{total} words are counted", send_and_read, 4 * WAIT_S)
 
     def drain(self, process: subprocess.Popen[bytes]) -> None:
         equal(self._producer.flush(WAIT_S), 0)
