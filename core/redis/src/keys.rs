@@ -100,9 +100,9 @@ fn expire_in(view: &mut View<'_>, arguments: &[Bytes], time: Time, command: &str
     }
     let left_ms = time.left_ms(view, &arguments[2], command)?;
     let Some(before) = view.expiry(key) else { return Ok(Reply::Int(0)) };
-    let before_ms = view.left_ms(before, time.is_absolute())?;
-    let refused = (immortal && before_ms.is_some())
-        || (mortal && before_ms.is_none())
+    let before_ms = if later || earlier { view.left_ms(before, time.is_absolute())? } else { None };
+    let refused = (immortal && before != Expiry::Never)
+        || (mortal && before == Expiry::Never)
         // A key without expiry counts as living longer than any other.
         || (later && before_ms.is_none_or(|before_ms| left_ms <= before_ms))
         || (earlier && before_ms.is_some_and(|before_ms| left_ms >= before_ms));

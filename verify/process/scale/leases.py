@@ -2,6 +2,7 @@
 """Leases, locks, elections and fences without tags, in the grown shape's six shards."""
 
 import argparse
+import contextlib
 import json
 import sys
 from base64 import b64encode
@@ -70,6 +71,11 @@ def keys(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert shown == sorted(f"member-{number}" for number in range(KEYS)), shown
         listed = json.loads(cluster.cli("lease", "list", "--json"))["leases"]
         assert [(each["id"], each["keys"]) for each in listed] == [(lease, KEYS)], listed
+        with contextlib.closing(cluster.redis(cluster.root, store.node)) as redis:
+            times = redis.all(*(("PTTL", key) for key in shown))
+        # Only the lease's home has its timer.
+        measured = [time for time in times if "another shard measures" not in str(time)]
+        assert 0 < len(measured) < KEYS and all(0 < time < HOUR_MS for time in measured), times
 
         store.call("PUT keys/member-0")
         assert [store.call(f"DELETE leases/{lease}", key="end")["keys"] for _ in range(2)] == [KEYS - 1] * 2

@@ -13,6 +13,8 @@ use crate::Failure;
 const AGREES_WITHIN_MS: u64 = 1_000;
 /// Added to each deadline. The clock's reading is rounded down, and a key must not expire early.
 const ROUNDING_MS: u64 = 1;
+const TIMER_ELSEWHERE: &str = "ERR quorate: another shard measures the time of this key's lease, so the command was \
+                               not applied; `quorate lease show ID` has the remaining time";
 
 /// Expiry of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,9 @@ impl View<'_> {
             (Expiry::In(left_ms) | Expiry::Bound(_, Some(left_ms)), _) => left_ms,
             (Expiry::Bound(id, None), Some(context)) => {
                 let lease = self.stored(lease::record(context.rows, context.group, id))?;
+                if lease.as_ref().is_some_and(LeaseRecord::is_guest) {
+                    return Err(Failure::known(TIMER_ELSEWHERE));
+                }
                 // A lease without a timer was granted by an entry that is not applied yet.
                 let remaining_ms = (context.lease_left_ms)(id);
                 lease
