@@ -20,7 +20,6 @@ from pathlib import Path
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import built_drivers
-
 import drivers
 import harness
 from cluster import Cluster
