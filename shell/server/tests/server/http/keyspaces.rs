@@ -129,8 +129,19 @@ async fn a_keyspace_of_several_shards_lists_as_one() {
     }
     problem(get(&node, "/v1/keyspaces/wide/hash?shard=4", &[]).await, 404, "INVALID_ARGUMENT").await;
     let document = br#"{"then":[{"put":{"key":"k10","value":"a"}},{"put":{"key":"k11","value":"b"}},{"put":{"key":"k12","value":"c"}}]}"#;
-    let refused = send(&node, Method::POST, "/v1/keyspaces/wide/txn", &[], document.to_vec()).await;
-    problem(refused, 400, "INVALID_ARGUMENT").await;
+    let values = async |query: &str| {
+        let page: Value =
+            get(&node, &format!("{keys}?end=k13&values=true&{query}"), &[]).await.json().await.unwrap();
+        let values =
+            page["items"].as_array().unwrap().iter().map(|item| item["value_base64"].as_str().unwrap());
+        (Vec::from_iter(values).join(" "), page["position"].as_str().unwrap().to_owned())
+    };
+    let before = values("read=strong&snapshot=true").await;
+    let across = send(&node, Method::POST, "/v1/keyspaces/wide/txn", &[], document.to_vec()).await;
+    assert_eq!(across.status(), 200);
+    assert_eq!(values("read=strong").await.0, "YQ== Yg== Yw==");
+    assert_eq!(values(&format!("at={}", before.1)).await, before);
+    problem(get(&node, &format!("{keys}?at=1,2"), &[]).await, 410, "COMPACTED").await;
     let document = br#"{"then":[{"put":{"key":"{k}1","value":"a"}},{"put":{"key":"{k}2","value":"b"}}]}"#;
     let done = send(&node, Method::POST, "/v1/keyspaces/wide/txn", &[], document.to_vec()).await;
     assert_eq!(done.status(), 200);
