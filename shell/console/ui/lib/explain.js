@@ -28,7 +28,8 @@ export function receiptView(receipt) {
     receipt.staleness_ms > 0 && `The data is at most ${duration(receipt.staleness_ms)} old.`,
     requested !== delivered && `The requested level was ${requested}.`,
     receipt.deduplicated && 'The request repeated an earlier request, and changed nothing.',
-    receipt.shards > 1 && `It combines ${receipt.shards} shards, each read at its own moment.`,
+    receipt.shards > 1 &&
+      `It combines ${receipt.shards} shards${receipt.shard_numbers ? '' : ', perhaps read at different moments'}.`,
     receipt.siblings > 1 && `The key has ${receipt.siblings} concurrent values.`,
     receipt.pending > 0 && `It lacks ${plural(receipt.pending, 'provisional write')} of this session.`,
     degraded && `The node has been degraded since ${time(degraded.since_ms)}: ${degraded.reason}.`,
