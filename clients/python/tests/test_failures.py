@@ -236,24 +236,30 @@ def test_where_nobody_listens_nothing_was_applied() -> None:
 
 def test_a_watch_goes_on_at_another_node(cluster: Cluster, keyspace: Keyspace) -> None:
     told: list[tuple[int, str]] = []
-    last = 60
+    written: list[tuple[int | None, str]] = []
+    last, position = 60, keyspace.list("n/").position
+    assert position is not None
+    # Several shards have no common revision, and no order among each other.
+    is_merged = "," in position
+    first = None if is_merged else 1
 
     def follow() -> None:
-        watch = keyspace.watch(prefix="n/", from_revision=1)
+        watch = keyspace.watch(prefix="n/", after=position if is_merged else None, from_revision=first)
         for change in watch:
             assert watch.receipt is not None
             told.extend((change.revision, event.key) for event in change.events)
-            if told[-1][0] == last:
+            if len(told) >= last:
                 return
 
     watcher = ThreadPoolExecutor().submit(follow)
     for number in range(1, last + 1):
-        keyspace.put(f"n/{number}", "x")
+        written.append((keyspace.put(f"n/{number}", "x").revision, f"n/{number}"))
         if number in (20, 40):
             cluster.crash(keyspace.client.pick_node())
             cluster.wait_ready()
     watcher.result(30)
-    assert told == [(number, f"n/{number}") for number in range(1, last + 1)]
+    assert sorted(told) == sorted(written)
+    assert is_merged or told == [(number, f"n/{number}") for number in range(1, last + 1)]
 
 
 def test_an_endpoint_that_is_no_node(cluster: Cluster) -> None:
