@@ -178,14 +178,14 @@ pub fn search(bug: Planted) -> Search {
         | Planted::RangeAdmitsInsert
         | Planted::ReadPassesHold
         | Planted::CausalPassesHold
+        | Planted::EarlyAckMeetsHold
         | Planted::LeaseEndsUnderHold
         | Planted::GuestOutlivesLease
         | Planted::CutIgnoresHold
         | Planted::BackupBeforeMarkers => Outcomes("across_one_node"),
-        Planted::HomeVaries
-        | Planted::FinishOmitsPositions
-        | Planted::EarlyAckMeetsHold
-        | Planted::CutUnconfirmed => Outcomes("across_late_links"),
+        Planted::HomeVaries | Planted::FinishOmitsPositions | Planted::CutUnconfirmed => {
+            Outcomes("across_late_links")
+        }
         Planted::EveryoneWaits | Planted::RestartLosesPlace => Breach(Promise::Liveness, "across_hot_key"),
         Planted::RecordInOneShard
         | Planted::RestoredLeaseIdReused
@@ -195,9 +195,8 @@ pub fn search(bug: Planted) -> Search {
         | Planted::TokenFalls
         | Planted::CancelAfterSwitch => Outcomes("across_reshard_failovers"),
         Planted::OutboxOvertakes => Outcomes("across_streams_failovers"),
-        Planted::TrimOvertakesReset | Planted::BatchWithoutJoin | Planted::EndOvertakesGuest => {
-            Outcomes("across_streams_late")
-        }
+        Planted::EndOvertakesGuest => Breach(Promise::Liveness, "across_streams_late"),
+        Planted::TrimOvertakesReset | Planted::BatchWithoutJoin => Outcomes("across_streams_late"),
         Planted::AgeByProducer => Outcomes("streams_clocks"),
         Planted::DamageEndsSegment => Outcomes("streams_damage"),
         Planted::ScrubSkipsLastBlock => Breach(Promise::Liveness, "streams_cold_rot"),

@@ -13,6 +13,7 @@ pub(super) fn are_caught(bugs: &[(Planted, &str)]) {
         let left_out = OmittedInvariants::all_but(&[by.into()]).expect("there is one");
         let found = find(bug, 0..SEEDS_MAX, left_out).expect("there is such a scenario");
         let found = found.unwrap_or_else(|| panic!("{bug:?} was not caught"));
+        println!("{bug:?} caught by {} in seed {}", found.invariant, found.seed);
         assert_eq!(found.invariant, by, "{bug:?}");
         passes_without(bug, found.seed);
     }
@@ -66,6 +67,16 @@ fn bugs_of_streams_are_caught() {
         (Planted::AgeByProducer, "stream_kept"),
         (Planted::DamageEndsSegment, "stream_kept"),
         (Planted::CommittedAtDelivery, "group_all"),
+    ]);
+}
+
+#[test]
+fn bugs_of_streams_across_shards_are_caught() {
+    are_caught(&[
+        (Planted::OutboxOvertakes, "stream_committed"),
+        (Planted::TrimOvertakesReset, "stream_kept"),
+        (Planted::BatchWithoutJoin, "stream_committed"),
+        (Planted::EndOvertakesGuest, "transactions_end"),
     ]);
 }
 

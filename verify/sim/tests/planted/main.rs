@@ -3,6 +3,7 @@
 //!
 //! `cargo test --profile sim -p sim --features planted --test planted`
 
+mod across;
 mod by_one_invariant;
 mod fencing;
 mod idempotency;

@@ -9,6 +9,7 @@ use std::{
 
 use keyspace::{Command, Compare, Fence, IdempotencyKey, Keys, Relation, Target, Txn};
 use node::{Op, Reply, Request};
+use scenario::Fault;
 use types::{Problem, contract::Ack};
 
 use super::Setup;
@@ -53,16 +54,19 @@ impl Teller {
         self.require(Err(Violation::safety("answers_fit", format!("a client of the bank got {response:?}"))));
     }
 
-    /// Pauses for about `times` usual pauses, and until the keyspace exists. Returns false once the faults are over.
+    /// Pauses for about `times` usual pauses, and until the keyspace exists. Returns false at the end of the work.
     pub async fn think(&self, times: u64) -> bool {
         self.pause(self.below(2 * times * self.setup.plan.think_us)).await;
         // With faults, requests also meet the first elections, and an upgrade that is not finalized.
         let is_ready =
             if self.setup.plan.faults.is_empty() { &self.setup.is_open } else { &self.setup.is_created };
-        while self.in_chaos() && !is_ready.get() {
+        // Most upgrades are finalized only after the faults.
+        let extra_us = if self.setup.plan.faults.contains(&Fault::Release) { 2_000 * MS } else { 0 };
+        let is_working = || self.now_us() < self.healed_us() + extra_us;
+        while is_working() && !is_ready.get() {
             self.pause(20 * MS).await;
         }
-        self.in_chaos()
+        is_working()
     }
 
     fn any(&self, keys: &[Vec<u8>]) -> Vec<u8> {
