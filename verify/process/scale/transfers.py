@@ -49,12 +49,14 @@ class Teller:
         self.moved: Counter[str] = Counter()
 
     def insist(self, path: str, body: object = None, key: str = "") -> Any:
-        headers = {"Quorate-Timeout-Ms": "1000"} | ({"Idempotency-Key": key} if key else {})
+        headers = {"Idempotency-Key": key} if key else {}
+        # A short deadline leaves a node that is cut off, and a long one lets a busy machine finish.
+        timeouts_ms = itertools.cycle(["1000", "2000", "8000"])
         method, text = ("POST", json.dumps(body)) if body else ("GET", None)
 
         def attempt() -> Any:
             with contextlib.suppress(OSError):
-                node = self.dice.randrange(self.cluster.nodes)
+                node, headers["Quorate-Timeout-Ms"] = self.dice.randrange(self.cluster.nodes), next(timeouts_ms)
                 status, _, response = self.cluster.ask(node, method, f"{BANK}/{path}", text, headers)
                 assert status in (200, 429, 503, 504), (path, body, response)
                 return status == 200 and json.loads(response)
@@ -75,8 +77,9 @@ class Teller:
     def audit(self) -> None:
         while not self.stopping.wait(PAUSE_S):
             gets = self.insist("txn", {"then": [{"get": {"key": key}} for key in ACCOUNTS]})["responses"]
+            found = (each["get"]["item"] for each in gets)
             reads = {
-                "transaction": [each["get"]["item"] for each in gets],
+                "transaction": [item and {"key": key, **item} for key, item in zip(ACCOUNTS, found, strict=True)],
                 "page": self.insist("keys?values=true")["items"],
             }
             page = self.insist("keys?values=true&limit=9&snapshot=true")
