@@ -80,6 +80,8 @@ func (r *request) repeat(ctx context.Context, result any) (reply, error) {
 	}
 	nodes, outcome, timeouts := r.client.nodes, NotApplied, 0
 	deadline, _ := ctx.Deadline()
+	// A node's refusal explains more than a later attempt that meets a dead node or the deadline.
+	var refusal *Error
 	r.client.budget.onCall()
 	for attempts := 1; ; attempts++ {
 		node, limit := nodes.pick(), time.Until(deadline)
@@ -110,9 +112,12 @@ func (r *request) repeat(ctx context.Context, result any) (reply, error) {
 		if e.Code == ErrDeadlineExceeded {
 			timeouts++
 		}
+		if e.Status != 0 && e.Code != ErrDeadlineExceeded {
+			refusal = e
+		}
 		pause, ok := r.nextPause(e, outcome, attempts, time.Until(deadline))
 		if !ok {
-			return reply{}, r.finalError(e, outcome, attempts)
+			return reply{}, r.finalError(e.explainedBy(refusal), outcome, attempts)
 		}
 		if !sleep(ctx, pause) {
 			return reply{}, r.finalError(contextError(ctx), outcome, attempts)

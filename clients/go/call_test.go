@@ -246,3 +246,42 @@ func TestPositionIsReachedOnlyInAllShards(t *testing.T) {
 		t.Fatal(got)
 	}
 }
+
+func TestLostResponseDoesNotHideRefusal(t *testing.T) {
+	k, _ := scripted(t, refuse(ErrNoQuorum, ""), lose)
+	k.client.budget = retryBudget{tokens: 1}
+	_, err := k.Put(background, "a", nil)
+	expect(t, err, ErrNoQuorum, Unknown)
+}
+
+func TestCommitIsSettledWithoutBudget(t *testing.T) {
+	commit := func(second http.HandlerFunc) error {
+		k, requests := scripted(t, lose, second)
+		k.client.budget = retryBudget{}
+		err := k.Transaction(background, func(tx *Tx) error {
+			tx.Put("a", nil)
+			return nil
+		})
+		keys := convert(requests(), func(r *http.Request) string { return r.Header.Get("Idempotency-Key") })
+		if len(keys) != 2 || keys[0] != keys[1] {
+			t.Fatal(keys)
+		}
+		return err
+	}
+	if err := commit(ok(`{"succeeded":true}`)); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, commit(refuse(ErrUnauthenticated, "")), ErrUnavailable, Unknown)
+	expect(t, commit(refuse(ErrFenced, `,"receipt":{}`)), ErrFenced, NotApplied)
+}
+
+func TestSyncNamesTheMirrorsFailure(t *testing.T) {
+	k, _ := scripted(t, hang)
+	m := &Mirror{keyspace: k, lifetime: background, err: notApplied(ErrNoQuorum, "", "")}
+	ctx, cancel := context.WithTimeout(background, 0)
+	defer cancel()
+	err := m.Sync(ctx)
+	if expect(t, err, ErrNoQuorum, NotApplied); !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatal(err)
+	}
+}

@@ -109,6 +109,18 @@ func (e *Error) Is(target error) bool {
 	return target == e.Code
 }
 
+// explainedBy returns a copy of an earlier error, or e if there is none. A timeout still matches the context's error.
+func (e *Error) explainedBy(earlier *Error) *Error {
+	if earlier == nil {
+		return e
+	}
+	explained := *earlier
+	if e.Code == ErrDeadlineExceeded {
+		explained.cause = context.DeadlineExceeded
+	}
+	return &explained
+}
+
 // IsTemporary returns whether another node, or a later attempt, may succeed.
 func IsTemporary(err error) bool {
 	return hasCode(err, ErrNoQuorum, ErrNotLeader, ErrUnavailable, ErrOverloaded, ErrDeadlineExceeded, ErrTooStale)

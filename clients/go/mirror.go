@@ -109,7 +109,8 @@ func (m *Mirror) Err() error {
 	return m.err
 }
 
-// Sync waits until the mirror has every write that was acknowledged before this call.
+// Sync waits until the mirror has every write that was acknowledged before this call. At its deadline, it returns
+// [Mirror.Err] if there is such an error.
 func (m *Mirror) Sync(ctx context.Context) error {
 	calledAt := time.Now()
 	ctx, cancel := withDefaultTimeout(ctx, m.keyspace.client.timeout)
@@ -127,7 +128,11 @@ func (m *Mirror) Sync(ctx context.Context) error {
 		select {
 		case <-confirmed:
 		case <-ctx.Done():
-			return contextError(ctx)
+			e := contextError(ctx)
+			if e.Code == ErrDeadlineExceeded {
+				return e.explainedBy(asError(m.Err()))
+			}
+			return e
 		}
 	}
 }

@@ -99,7 +99,7 @@ func (s Stream) Delete(ctx context.Context, options ...WriteOption) (Receipt, er
 	return with(s.keyspace.request(write, "DELETE", "streams", s.name), options).receipt(ctx)
 }
 
-// Append appends all records or none.
+// Append appends all records or none. It takes 1 to 256 records.
 func (s Stream) Append(ctx context.Context, records []NewRecord, options ...WriteOption) (Appended, error) {
 	r := with(s.keyspace.request(write, "POST", "streams", s.name, "records", "batch"), options)
 	var wire struct{ Records []wirePosition }

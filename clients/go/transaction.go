@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -20,13 +21,17 @@ const (
 	guardsMax = 1024
 	// retryFor limits the runs of a function whose context has no deadline.
 	retryFor = 30 * time.Second
+	// settlePause is the shortest pause before a commit is sent again, which the retry budget does not limit.
+	settlePause = 500 * time.Millisecond
+	// settleAttempt lets a repeated commit outlast a queue for held keys.
+	settleAttempt = 10 * time.Second
 )
 
 // Transaction runs a function, and commits its writes if none of its reads has changed. After a conflict the function
 // runs again, so it must have no other effects. It never runs again after an unknown outcome.
 //
 // If the function or one of its reads fails, nothing is written. Conflicts end the call with [ErrConflict] at the
-// context's deadline, or else after 30 s.
+// context's deadline, or else after 30 s. A commit with an unknown outcome is sent again for as long.
 func (k *Keyspace) Transaction(ctx context.Context, body func(*Tx) error) error {
 	until, ok := ctx.Deadline()
 	if !ok {
@@ -35,7 +40,7 @@ func (k *Keyspace) Transaction(ctx context.Context, body func(*Tx) error) error 
 	for runs := 1; ctx.Err() == nil; runs++ {
 		tx := &Tx{ctx: ctx, keyspace: k, values: map[string]txValue{}, listed: map[string]bool{}, writes: map[string]Op{}}
 		began := time.Now()
-		if isConflict, err := tx.run(body); !isConflict {
+		if isConflict, err := tx.run(body, until); !isConflict {
 			return err
 		}
 		pause := backoff(runs)
@@ -185,11 +190,11 @@ func (tx *Tx) guard(compare Compare) error {
 	return nil
 }
 
-func (tx *Tx) run(body func(*Tx) error) (isConflict bool, err error) {
+func (tx *Tx) run(body func(*Tx) error, until time.Time) (isConflict bool, err error) {
 	returned := errors.New("the function panicked")
 	defer func() {
 		// Like an error, a panic counts only if the reads were consistent.
-		if isConflict, err = tx.finish(returned); isConflict {
+		if isConflict, err = tx.finish(returned, until); isConflict {
 			_ = recover()
 		}
 	}()
@@ -198,7 +203,7 @@ func (tx *Tx) run(body func(*Tx) error) (isConflict bool, err error) {
 }
 
 // finish ends a run whose function returned this error.
-func (tx *Tx) finish(returned error) (isConflict bool, err error) {
+func (tx *Tx) finish(returned error, until time.Time) (isConflict bool, err error) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	failedRead := tx.err
@@ -211,12 +216,7 @@ func (tx *Tx) finish(returned error) (isConflict bool, err error) {
 	}
 	ops := convert(slices.Sorted(maps.Keys(tx.writes)), func(key string) Op { return tx.writes[key] })
 	if ops = append(ops, tx.appends...); returned == nil && len(ops) > 0 {
-		done, err := tx.keyspace.Transact(tx.ctx, Txn{When: tx.guards, Then: ops})
-		if e := asError(err); e != nil && e.Applied == Unknown {
-			// Another run would send another request, which the key does not cover.
-			e.IdempotencyKey, e.NextStep = "", "read the keys to learn whether the commit happened"
-		}
-		return err == nil && !done.Succeeded, err
+		return tx.commit(Txn{When: tx.guards, Then: ops}, until)
 	}
 	if len(tx.guards) <= 1 {
 		return false, returned
@@ -226,6 +226,36 @@ func (tx *Tx) finish(returned error) (isConflict bool, err error) {
 	r := tx.keyspace.request(read, "POST", "txn").param("read", Strong).json(Txn{When: tx.guards}.encode())
 	_, err = r.send(tx.ctx, &wire)
 	return err == nil && !wire.Succeeded, cmp.Or(err, returned)
+}
+
+// commit settles an unknown outcome under the commit's key. The caller cannot do that: another run would send another
+// request, which the key does not cover.
+func (tx *Tx) commit(txn Txn, until time.Time) (isConflict bool, err error) {
+	done, err := tx.keyspace.Transact(tx.ctx, txn)
+	first := asError(err)
+	if first == nil || first.Applied != Unknown {
+		return err == nil && !done.Succeeded, err
+	}
+	ctx, cancel := context.WithDeadline(tx.ctx, until)
+	defer cancel()
+	ctx, stop := during(ctx, tx.keyspace.client.lifetime)
+	defer stop()
+	for first.IdempotencyKey != "" && IsTemporary(err) && sleep(ctx, settlePause+rand.N(settlePause)) {
+		var wire wireBranch
+		r := tx.keyspace.request(write, "POST", "txn").json(txn.encode())
+		r.key, r.attemptLimit = first.IdempotencyKey, settleAttempt
+		if _, err = r.send(ctx, &wire); err == nil {
+			return !wire.Succeeded, nil
+		}
+		if outcomeAfter(Unknown, asError(err), true) != Unknown {
+			return false, err
+		}
+	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		first = contextError(ctx)
+	}
+	first.Applied, first.IdempotencyKey, first.NextStep = Unknown, "", "read the keys to learn whether the commit happened"
+	return false, first
 }
 
 func unguardable(reason string) error {

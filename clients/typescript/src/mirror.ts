@@ -2,13 +2,13 @@
 
 import type { Channel } from './channel.js';
 import { type Bytes, toBytes, toText } from './encoding.js';
-import { invalid, notApplied } from './errors.js';
+import { aborted, invalid, notApplied, QuorateError } from './errors.js';
 import { Feed } from './feed.js';
 import type { Item } from './items.js';
 import type { Keyspace, Page } from './keyspace.js';
 import { ATTEMPT_MS, PATIENCE_MS } from './policy.js';
 import type { CallOptions } from './request.js';
-import { duration, Scope, sleep, throwIfAborted } from './scope.js';
+import { duration, Scope, sleep } from './scope.js';
 import { decodeChange } from './watch.js';
 
 const PROBES_MAX = 64;
@@ -91,7 +91,7 @@ export class Mirror implements Iterable<Item> {
     return this.#error;
   }
 
-  /** Waits until the mirror has every write that was acknowledged before this call. */
+  /** Waits until the mirror has every write that was acknowledged before this call. A timeout reports `error`. */
   async sync({ signal, timeoutMs = this.channel.transport.timeoutMs }: CallOptions = {}): Promise<void> {
     const [calledAt, limitMs] = [performance.now(), duration('timeoutMs', timeoutMs)];
     const waiter = new Scope(signal, this.#scope.signal).limit(limitMs);
@@ -99,7 +99,9 @@ export class Mirror implements Iterable<Item> {
     await this.#probe(waiter.signal);
     await waiter.ended();
     this.#waiters.delete(waiter);
-    if (this.#currentAt < calledAt) throwIfAborted(waiter.signal);
+    if (this.#currentAt >= calledAt) return;
+    const ending = aborted(waiter.signal);
+    throw ending.code === 'DEADLINE_EXCEEDED' && this.#error instanceof QuorateError ? this.#error : ending;
   }
 
   close(): void {

@@ -87,7 +87,7 @@ export class Stream {
     return (await this.appendMany([record], options))[0] as Appended;
   }
 
-  /** Appends all records or none. */
+  /** Appends all records or none. It takes 1 to 256 records. */
   async appendMany(records: readonly (NewRecord | Bytes)[], options?: WriteOptions): Promise<Appended[]> {
     const body = writeJson({ records: records.map(encodeRecord) });
     const request = { method: 'POST', path: `${this.#path}/records/batch`, kind: 'write', body } as const;

@@ -2,22 +2,26 @@
 
 import type { Channel } from './channel.js';
 import { type Bytes, fromBinary, toBinary, toBytes, toText, writeJson } from './encoding.js';
-import { amended, invalid, notApplied, QuorateError } from './errors.js';
+import { aborted, amended, invalid, isTemporary, notApplied, QuorateError } from './errors.js';
 import { type Content, type Lookup, withContent } from './items.js';
 import type { Keyspace } from './keyspace.js';
-import { backoffMs } from './policy.js';
+import { backoffMs, outcomeAfter } from './policy.js';
 import type { Receipt } from './receipt.js';
 import type { NewRecord } from './records.js';
-import type { CallOptions, ReadOptions } from './request.js';
-import { duration, sleep, throwIfAborted } from './scope.js';
+import type { CallOptions, ReadOptions, WriteOptions } from './request.js';
+import { duration, Scope, sleep, throwIfAborted } from './scope.js';
 import { encodeBranches } from './transact.js';
 import * as txn from './txn.js';
 
 /** The server's limit on the compares of a transaction. */
 const GUARDS_MAX = 1024;
+/** Shortest pause before a commit is sent again, which the retry budget does not limit. */
+const SETTLE_PAUSE_MS = 500;
+/** A repeated commit must outlast a queue for held keys. */
+const SETTLE_ATTEMPT_MS = 10_000;
 
 export interface TransactionOptions extends CallOptions {
-  /** Time after which a conflict fails the call with `CONFLICT`. The default is 30 s. */
+  /** Time after which a conflict or an unknown outcome fails the call. The default is 30 s. */
   retryMs?: number;
 }
 
@@ -180,7 +184,8 @@ export async function runTransaction<T>(
     } else {
       if (run.pendingReads > 0) throw invalid("the transaction's function returned during a read", 'await every read');
       const hasWrites = run.operations.length > 0;
-      if (await (hasWrites ? commit(keyspace, run, options) : isConsistent(channel, run, options))) return ending.value;
+      if (await (hasWrites ? commit(channel, run, options, until) : isConsistent(channel, run, options)))
+        return ending.value;
     }
     const pauseMs = backoffMs(runs);
     if (performance.now() + pauseMs >= until) {
@@ -205,12 +210,37 @@ async function isConsistent(channel: Channel, { guards }: Run, options: ReadOpti
   return reply.json.succeeded;
 }
 
-async function commit(keyspace: Keyspace, run: Run, options: CallOptions): Promise<boolean> {
+/**
+ * Commits, and settles an unknown outcome under the commit's key. The caller cannot do that: another run would send
+ * another request, which the key does not cover.
+ */
+async function commit(channel: Channel, run: Run, options: CallOptions, until: number): Promise<boolean> {
+  const body = writeJson(encodeBranches({ when: run.guards, then: run.operations }));
+  const send = (options: WriteOptions, attemptMs?: number) =>
+    channel
+      .send<{ succeeded: boolean }>({ method: 'POST', path: '/txn', kind: 'write', body, attemptMs }, options)
+      .then(
+        ({ json }) => json.succeeded,
+        (error: unknown) => (error instanceof QuorateError ? error : Promise.reject(error)),
+      );
+  const first = await send(options);
+  if (typeof first === 'boolean') return first;
+  if (first.applied !== 'unknown') throw first;
+  const { idempotencyKey } = first.problem;
+  const scope = new Scope(options.signal, channel.transport.lifetime.signal).limit(until - performance.now());
+  const { signal } = scope;
   try {
-    return (await keyspace.transact({ when: run.guards, then: run.operations }, options)).succeeded;
-  } catch (error) {
-    if (!(error instanceof QuorateError) || error.applied !== 'unknown') throw error;
-    // Another run would send another request, which the key does not cover.
-    throw amended(error, { idempotencyKey: undefined, nextStep: 'read the keys to learn whether the commit happened' });
+    let mayPass = idempotencyKey !== undefined && isTemporary(first);
+    while (mayPass && (await sleep(SETTLE_PAUSE_MS * (1 + Math.random()), signal))) {
+      const result = await send({ ...options, idempotencyKey, signal }, SETTLE_ATTEMPT_MS);
+      if (typeof result === 'boolean') return result;
+      if (outcomeAfter('unknown', result.problem, true) !== 'unknown') throw result;
+      mayPass = isTemporary(result);
+    }
+    const isCancelled = signal.aborted && signal.reason?.name !== 'TimeoutError';
+    const nextStep = 'read the keys to learn whether the commit happened';
+    throw amended(isCancelled ? aborted(signal) : first, { applied: 'unknown', idempotencyKey: undefined, nextStep });
+  } finally {
+    scope.end();
   }
 }

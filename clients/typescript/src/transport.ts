@@ -112,6 +112,8 @@ export class Transport {
     const nodeCount = this.nodes.endpoints.length;
     let applied: Applied = 'not_applied';
     let timeouts = 0;
+    // A node's refusal explains more than a later attempt that meets a dead node or the deadline.
+    let refusal: QuorateError | undefined;
     throwIfAborted(signal);
     this.#budget.onCall();
     for (let attempts = 1; ; attempts++) {
@@ -136,15 +138,16 @@ export class Transport {
       if (signal.aborted && signal.reason?.name !== 'TimeoutError') throw final(aborted(signal));
       if (code !== 'OVERLOADED') this.nodes.avoid(endpoint);
       if (code === 'DEADLINE_EXCEEDED') timeouts++;
-      if (!isRepeatable && applied !== 'not_applied') throw final(result);
+      else if (status !== undefined) refusal = result;
+      if (!isRepeatable && applied !== 'not_applied') throw final(refusal ?? result);
 
       // A request that reached no node has caused no load, so the next node gets it at once.
       const isFree = status === undefined && result.applied === 'not_applied' && attempts < nodeCount;
       const pushbackMs = code === 'OVERLOADED' || attempts >= nodeCount ? retryAfterMs : 0;
       const pauseMs = isFree ? 0 : backoffMs(attempts) + pushbackMs;
-      if (performance.now() + pauseMs + ATTEMPT_MS_MIN > deadline) throw final(result);
+      if (performance.now() + pauseMs + ATTEMPT_MS_MIN > deadline) throw final(refusal ?? result);
       const isFailover = code === 'UNAVAILABLE' || code === 'NOT_LEADER';
-      if (!isFree && !request.exempt && !this.#budget.take(isFailover)) throw final(result);
+      if (!isFree && !request.exempt && !this.#budget.take(isFailover)) throw final(refusal ?? result);
       if (!(await sleep(pauseMs, signal))) throw final(aborted(signal));
     }
   }

@@ -130,3 +130,33 @@ test('a slow write is not taken for a held lock', async () => {
   assert.equal((await keyspace.tryLock('a', { ttlMs: 600_000 }))?.token, 7n);
   client.close();
 });
+
+test("a dead node does not hide another node's refusal", async () => {
+  const { keyspace } = scripted(refuse('NO_QUORUM'), lose);
+  await assert.rejects(keyspace.put('a', '1', { ack: 'leader' }), { code: 'NO_QUORUM', applied: 'unknown' });
+});
+
+test('a commit is settled under its key', async () => {
+  const commit = async (second: Step) => {
+    const { keyspace, sent } = scripted(hang, second);
+    const call = keyspace.transaction((tx) => tx.put('a', '1'), { timeoutMs: 20 });
+    const applied = await call.catch((error) => error.applied);
+    assert.ok(sent.length === 2 && sent[0]?.key === sent[1]?.key);
+    return applied;
+  };
+  const responses = [ok({ succeeded: true }), refuse('UNAUTHENTICATED'), refuse('FENCED', { receipt })];
+  assert.deepEqual(await Promise.all(responses.map(commit)), [undefined, 'unknown', 'not_applied']);
+});
+
+test('an unsettled commit ends after retryMs', async () => {
+  const call = scripted(hang).keyspace.transaction((tx) => tx.put('a', '1'), { timeoutMs: 20, retryMs: 50 });
+  await assert.rejects(call, { code: 'DEADLINE_EXCEEDED', applied: 'unknown' });
+});
+
+test("a sync names the mirror's failure", async (t) => {
+  const { client, keyspace } = scripted(ok({ items: [], position: '1' }), refuse('PERMISSION_DENIED'));
+  t.after(() => client.close());
+  const mirror = await keyspace.mirror('a');
+  while (!mirror.error) await new Promise(setImmediate);
+  await assert.rejects(mirror.sync({ timeoutMs: 20 }), { code: 'PERMISSION_DENIED' });
+});
