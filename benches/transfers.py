@@ -45,7 +45,7 @@ def request(source: str, target: str) -> bytes:
     body = json.dumps({"compares": [compare], "then": changes})
     key = f"~auto:{time.time_ns() // 10**6:011x}{DICE.getrandbits(80):020x}"
     head = f"POST {BANK}/txn HTTP/1.1\r\nHost: localhost\r\nIdempotency-Key: {key}\r\nContent-Length: {len(body)}"
-    return f"{head}\r\n\r\n{body}".encode()
+    return f"{head}\r\nQuorate-Timeout-Ms: 30000\r\n\r\n{body}".encode()
 
 
 async def client(address: tuple[str, int], load: str, until: float) -> list[float]:
