@@ -9,7 +9,7 @@ use keyspace::{Command, Expect, Keys, Target};
 use serde::{Deserialize, Serialize};
 use storage::{ReadRows, Store};
 use types::{
-    Applied, Contract, GroupId, Guarantee, Members, NodeId, Problem, Replica, SessionToken, Topology,
+    Contract, GroupId, Guarantee, Members, NodeId, Replica, SessionToken, Topology,
     contract::{Read, Replication},
     shard::{split_successor, successor_name},
     topology::{Holders, NodeState, ReplicaState, ShardPlacement},
@@ -18,7 +18,6 @@ use types::{
 use crate::{
     api::{Op, Request, locks::needs_leader},
     goal::Goal,
-    problems,
 };
 
 /// Name under which the meta group appears in status; no keyspace may have it.
@@ -263,9 +262,9 @@ impl Directory {
         self.get(name).and_then(|own| own.lineage).map_or(0, |lineage| lineage.first_term)
     }
 
-    /// The error for a request whose shards have stopped for good.
-    pub fn shards_gone(&self, name: &str, applied: Applied) -> Problem {
-        problems::shards_gone(name, self.get(name).and_then(|own| own.lineage).is_some(), applied)
+    /// Whether a keyspace has replaced its first shards.
+    pub fn is_resharded(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|own| own.lineage.is_some())
     }
 
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Keyspace> {

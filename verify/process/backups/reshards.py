@@ -168,7 +168,8 @@ def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         kill_in_pause(site, 3)
         restart(site)
         wait_until("the pause continues", lambda: is_paused(site))
-        assert "is paused for a reshard" in "".join(cli.run("status"))
+        status = "".join(cli.run("status"))
+        assert "is paused for a reshard" in status and "is served" not in status, status
         assert "~" not in cli.run("keyspace list")[0]
         cli.fails(f"{RESHARD} --shards {before}", "is unfinished")
         equal([cli.json(f"{RESHARD} --cancel")["cancelled"] for _ in range(2)], [True, False])

@@ -323,7 +323,8 @@ pub(crate) fn refuse_deleted(
         Ok(request) => {
             // A duplicate of the request may have arrived while the group still ran.
             let applied = if request.op.is_query() { Applied::NotApplied } else { Applied::Unknown };
-            let problem = directory.shards_gone(&request.keyspace, applied);
+            let is_replaced = directory.is_resharded(&request.keyspace);
+            let problem = problems::shards_gone(&request.keyspace, is_replaced, applied);
             reply(from, forward.boot, forward.id, &Err(problem), Phases::default(), out);
         }
         Err(error) => {

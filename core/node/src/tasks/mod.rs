@@ -253,7 +253,8 @@ impl RunningTask {
             for Step { number, request, group, deadline_ms } in steps {
                 let current = || local.directory.get(&request.keyspace).map(|keyspace| keyspace.group);
                 if keyspace.is_some() && keyspace != current() {
-                    let problem = local.directory.shards_gone(&request.keyspace, Applied::NotApplied);
+                    let is_replaced = local.directory.is_resharded(&request.keyspace);
+                    let problem = problems::shards_gone(&request.keyspace, is_replaced, Applied::NotApplied);
                     self.mailbox.with(|mailbox| mailbox.results.push_back((number, Err(problem))));
                     is_answered = true;
                 } else {

@@ -16,6 +16,7 @@ use super::{
     check::KeyspaceDetails,
     interruption::Interruption,
     plan,
+    reshard::NodeSurvey,
     restrictions::Restrictions,
     target::Target,
 };
@@ -69,11 +70,22 @@ pub async fn prepare(
     changes: &mut Changes,
     json: bool,
 ) -> Result<(Vec<String>, Interruption), Failure> {
+    // Older nodes would turn the guests of leases into leases that nobody renews.
+    if let Some(crossed) = wanted.iter().find(|it| it.content.shards.iter().any(|shard| shard.is_crossed))
+        && NodeSurvey::of(target.client(), crossed.name).await?.is_none()
+    {
+        let message = format!(
+            "nothing was changed: keyspace {} has had transactions across shards, which need cluster version 10",
+            crossed.name
+        );
+        return Err(Failure::error(message).next("upgrade all nodes, and see `quorate upgrade status`"));
+    }
     let keyspaces = wanted.iter().map(KeyspaceRestore::listed).collect();
     let contents = RestoreContents { keyspaces, section_kinds: cluster_kinds };
     let mut accepted = Box::pin(plan::request(target, &contents, restrictions)).await;
     for KeyspaceRestore { name, .. } in wanted {
         if accepted.as_ref().is_err_and(|failure| failure.code.as_deref() == Some("CONFLICT"))
+            && target.replaces()
             && target.cancel_killed_restore(name).await
         {
             accepted = Box::pin(plan::request(target, &contents, restrictions)).await;

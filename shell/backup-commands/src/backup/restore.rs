@@ -338,7 +338,7 @@ impl<'a> Transfer<'a> {
     ) -> Result<(), Failure> {
         let KeyspaceRestore { content, details, name, .. } = self.chosen[0];
         self.is_moved = true;
-        self.send_routed(moves.first_sections()).await?;
+        self.send_first(moves.first_sections()).await?;
         for &pass in moves.passes() {
             let (mut reader, mut filter) = (input.sections()?, KeyspaceFilter::new(&content.name));
             let mut router = Router::new(moves, pass);
@@ -360,6 +360,27 @@ impl<'a> Transfer<'a> {
         }
         self.send_routed(moves.last_sections()).await?;
         self.finish_keyspaces().await
+    }
+
+    /// Each stream costs every shard several commits, so the shards after shard 0 get their streams side by side.
+    async fn send_first(&mut self, sections: Vec<RoutedSection>) -> Result<(), Failure> {
+        let (streams, others): (Vec<_>, Vec<_>) = sections
+            .into_iter()
+            .partition(|(shard, section)| *shard > 0 && section.kind().subject() == Subject::Streams);
+        self.send_routed(others).await?;
+        self.settle(0).await?;
+        for own in streams.chunk_by(|one, next| one.0 == next.0).map(<[_]>::to_vec) {
+            self.settle(Window::Rows.sections_max() - 1).await?;
+            let (target, name) = (self.target.clone(), self.chosen[0].name.to_owned());
+            self.under_way.spawn(async move {
+                let mut skipped = Vec::new();
+                for (shard, section) in own {
+                    skipped.extend(target.section(&name, shard, section.encode().into()).await?);
+                }
+                Ok(SectionResult { place: 0, keys: 0, skipped })
+            });
+        }
+        self.settle(0).await
     }
 
     async fn send_routed(&mut self, sections: Vec<RoutedSection>) -> Result<(), Failure> {

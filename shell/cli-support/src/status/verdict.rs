@@ -20,13 +20,19 @@ pub struct HealthVerdict<'a> {
     keyspace: &'a str,
     /// The view of the best connected endpoint.
     pub health: Option<ClusterHealth>,
+    /// Whether a shown keyspace gets other shards. A warning says so.
+    is_paused: bool,
 }
 
 impl<'a> HealthVerdict<'a> {
     /// Takes the view with the fewest failing shards, since other nodes may be cut off. Among equal views, the most
     /// cautious one counts, since only a leader knows its followers' lags.
     pub fn of(keyspace: &'a str, answers: &[StatusResult]) -> HealthVerdict<'a> {
-        let views = health_views(answers).map(|health| HealthVerdict { keyspace, health: Some(health) });
+        let groups = answers.iter().flatten().flat_map(|it| &it.status.groups);
+        let mut successors = groups.filter_map(|group| types::shard::split_successor(&group.keyspace));
+        let is_paused = successors.any(|(name, _)| keyspace == KEYSPACE_DEFAULT || name == keyspace);
+        let views =
+            health_views(answers).map(|health| HealthVerdict { keyspace, health: Some(health), is_paused });
         let best = views.min_by_key(|view| {
             let problems = view.shown().flat_map(|shown| &shown.problems);
             let failing = problems.filter(|it| it.state > HealthState::AtRisk).map(|it| it.shards.len());
@@ -39,7 +45,7 @@ impl<'a> HealthVerdict<'a> {
         // During an upgrade, the only nodes with a view may be cut off from the older nodes, which serve.
         let is_partial =
             answers.iter().flatten().any(|it| it.json["health"].is_null() && it.status.leader.is_some());
-        best.filter(|_| !is_partial).unwrap_or(HealthVerdict { keyspace, health: None })
+        best.filter(|_| !is_partial).unwrap_or(HealthVerdict { keyspace, health: None, is_paused })
     }
 
     fn shown(&self) -> impl Iterator<Item = &KeyspaceHealth> {
@@ -59,6 +65,7 @@ impl<'a> HealthVerdict<'a> {
     /// The verdict, and a line for each problem. Mere risks are listed only for the named keyspace.
     pub fn lines(&self) -> Vec<String> {
         let summary = match self.keyspace {
+            _ if self.is_paused && self.is_whole() => None,
             KEYSPACE_DEFAULT => self.health.as_ref().map(|health| health.says.clone()),
             name => self.named().and_then(|it| it.failures_tolerated).map(|count| {
                 let full = self.health.as_ref().map_or(&[][..], |health| &health.full_for_appends);

@@ -79,9 +79,17 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
     // The first run has passed the checks, and its hidden shards still take space.
     let is_checked =
         !args.force && survey.running.as_ref().is_none_or(|running| running.shards != new.shards);
-    if is_checked && !obstacles.is_empty() {
+    // With a stopped shard or a full disk, the command would only wait.
+    let is_blocked =
+        survey.running.is_none() && (!survey.outages.is_empty() || survey.spare_bytes(new) == Some(0));
+    if (is_checked || is_blocked) && !obstacles.is_empty() {
         let message = format!("nothing was changed: {}", obstacles.join("; "));
-        return Err(Failure::error(message).next("remove these obstacles, or pass --force"));
+        let next = if is_blocked {
+            "repair the nodes first; see `quorate status`"
+        } else {
+            "remove these obstacles, or pass --force"
+        };
+        return Err(Failure::error(message).next(next));
     }
     let (target, mut changes) =
         (Target::new(client, &fastrand::u128(..).to_le_bytes(), false), Changes::new(json));
@@ -118,7 +126,8 @@ fn preview(args: &Reshard, survey: &NodeSurvey, (old, new): (Contract, Contract)
     if args.drop.contains(&Unmovable::IdempotencyKeys) {
         (least.records, most.records) = (0, 0);
     }
-    let obstacles = [survey.broken_clients(new.shards), survey.shortages(least, new)].concat();
+    let obstacles =
+        [survey.outages.clone(), survey.broken_clients(new.shards), survey.shortages(least, new)].concat();
     if !json && !survey.silent.is_empty() {
         note(
             &format!("the clients and the disk space of {} are unknown", words::nodes(&survey.silent)),
@@ -142,13 +151,10 @@ fn preview(args: &Reshard, survey: &NodeSurvey, (old, new): (Contract, Contract)
                 "the pause copies {keys} and {}, and up to {records} into each shard",
                 HumanBytes(most.bytes)
             ),
-            format!("each node needs about {} more until the switch{spare}", HumanBytes(disk_bytes)),
+            format!("each node needs up to {} more until the switch{spare}", HumanBytes(disk_bytes)),
             format!("\nafterwards:\n  {}", effects.join("\n  ")),
         ];
-        lines.extend(
-            (!obstacles.is_empty())
-                .then(|| format!("\nrefused without --force:\n  {}", obstacles.join("\n  "))),
-        );
+        lines.extend((!obstacles.is_empty()).then(|| format!("\nobstacles:\n  {}", obstacles.join("\n  "))));
         report(json, &event, &lines.join("\n"));
     }
     obstacles

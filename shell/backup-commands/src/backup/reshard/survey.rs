@@ -8,7 +8,10 @@ use indicatif::HumanBytes;
 use keyspace::remembered::KEY_DISK_BYTES;
 use quorate::{
     Client,
-    api::reshard::{ReplicaSize, Reshard, ReshardState},
+    api::{
+        health::{ClusterHealth, HealthState},
+        reshard::{ReplicaSize, Reshard, ReshardState},
+    },
     wire::Endpoint,
 };
 use tokio::task::JoinSet;
@@ -26,6 +29,8 @@ pub struct NodeSurvey {
     pub endpoints: Vec<Endpoint>,
     /// The nodes that did not respond.
     pub silent: Vec<u64>,
+    /// A sentence for each problem of nodes that stops shards of the keyspace.
+    pub outages: Vec<String>,
     states: BTreeMap<u64, ReshardState>,
 }
 
@@ -64,7 +69,16 @@ impl NodeSurvey {
             }
         }
         let silent = nodes.iter().map(|node| node.node).filter(|node| !states.contains_key(node)).collect();
-        Ok(Some(NodeSurvey { running, endpoints, silent, states }))
+        // The caller may lack the permission for the status.
+        let status = client.status().send().await.ok();
+        let health =
+            status.and_then(|it| serde_json::from_value::<ClusterHealth>(it.json()["health"].take()).ok());
+        let own = health.into_iter().flat_map(|health| health.keyspaces).filter(|it| it.name == name);
+        let problems = own
+            .flat_map(|it| it.problems)
+            .filter(|it| it.state == HealthState::Outage && !it.nodes.is_empty());
+        let outages = problems.map(|problem| problem.message).collect();
+        Ok(Some(NodeSurvey { running, endpoints, silent, outages, states }))
     }
 
     /// The newest replica of each shard.
@@ -104,9 +118,11 @@ impl NodeSurvey {
     pub fn shortages(&self, size: CopySize, contract: Contract) -> Vec<String> {
         let (needed, mut lines) = (self.disk_bytes(size, contract), Vec::new());
         if let Some(spare) = self.spare_bytes(contract).filter(|spare| *spare < needed) {
+            let fullest = self.states.values().find(|state| state.spare_bytes == Some(spare));
+            let node = fullest.map_or(0, |state| state.node);
             let (needed, spare) = (HumanBytes(needed), HumanBytes(spare));
             lines.push(format!(
-                "the new shards need about {needed} on each node, and a node has only {spare} to spare"
+                "the new shards need at least {needed} on each node, and node {node} has only {spare} to spare"
             ));
         }
         let most = self.states.values().filter_map(|state| state.idempotency_keys_max).min();
