@@ -14,6 +14,9 @@ use crate::{
 
 /// Most offers of one poll that end without a delivery: lost to another member, skipped, or dead letters.
 const OFFERS_MAX: usize = 64;
+/// Longest time for such offers after a poll's wait, in milliseconds. A dead letter across shards takes three log
+/// commits, and a poll that passed its deadline would be repeated without making dead letters.
+const OFFERS_MS_MAX: u64 = 1_000;
 /// Longest wait while a partition is leased or paused, in milliseconds. The end of a lease wakes no fetch.
 const BUSY_WAIT_MS: u64 = 100;
 /// Longest wait otherwise, in milliseconds. New partitions and reset offsets wake no fetch either.
@@ -46,7 +49,7 @@ pub struct PollResult {
     pub delivery: Delivery,
     /// `None` if no records were available.
     pub claim: Option<Claim>,
-    /// Whether the poll ended without records at its limit of offers, so that the next poll may find some.
+    /// Whether the poll ended without records at a limit on its offers, so that the next poll may find some.
     pub more: bool,
     /// Number of offsets that the poll passed because retention or a trim had removed them before their commit.
     pub skipped: u64,
@@ -81,7 +84,8 @@ pub async fn poll<S: Streams>(streams: &S, poll: &Poll) -> Result<PollResult, S:
         if let Some(offer) = offer {
             let claim = claim(streams, poll, &contract, offer, &mut skipped).await?;
             offers += 1;
-            if claim.is_some() || offers == OFFERS_MAX {
+            let is_late = streams.now_ms().saturating_sub(until_ms) >= OFFERS_MS_MAX;
+            if claim.is_some() || offers == OFFERS_MAX || is_late {
                 return Ok(PollResult { delivery: contract.delivery, more: claim.is_none(), claim, skipped });
             }
         } else if left_ms == 0 {

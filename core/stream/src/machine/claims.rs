@@ -11,7 +11,7 @@ use super::{
     rows::Rows,
     schema::{Lease, Place, Progress, Timer, key},
 };
-use crate::{Answer, Bounds, ChangeResult, Delivery, Offer, Partition, Purpose, Refusal, batch};
+use crate::{Answer, Bounds, ChangeResult, Delivery, Offer, Partition, Purpose, Refusal, RuleSet, batch};
 
 /// Most ranges with different numbers of deliveries in a partition. Beyond it, the furthest records count as new.
 pub(super) const DELIVERY_RANGES_MAX: usize = 64;
@@ -118,7 +118,7 @@ impl Machine<'_> {
             Purpose::Deliver { .. } | Purpose::Skip => self.set_next(&stream, &mut progress, until)?,
             Purpose::DeadLetter(record) => {
                 let target = self.rows.stream(stream.contract.dead_letter.as_ref().ok_or(Refusal::Taken)?)?;
-                require(!self.rows.is_spread(&target)?, Refusal::OtherShard)?;
+                require(self.rules < RuleSet::Third || !self.rows.is_spread(&target)?, Refusal::OtherShard)?;
                 self.append_dead_letter(&target, *record, None)?;
                 self.set_next(&stream, &mut progress, until)?;
             }

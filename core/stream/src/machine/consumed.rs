@@ -57,12 +57,17 @@ impl Rows<'_> {
 impl Machine<'_> {
     /// Lists a stream's partitions in other shards, whose offsets may allow a trim under a new or restored contract.
     pub(super) fn review_elsewhere(&mut self, stream: &Stream) -> Step {
-        if self.rows.shard() == 0 && stream.contract.cleanup.contains(&Cleanup::Consumed) {
-            for place in (0..stream.contract.partitions).map(|partition| (stream.id, partition)) {
-                if !self.rows.owns(stream, place.1)? {
-                    self.rows.put(key::consumed(place), &place);
-                }
-            }
+        (0..stream.contract.partitions).try_for_each(|partition| self.list_for_trim(stream, partition))
+    }
+
+    /// Lists one partition, if another shard has it and its records go once they are consumed.
+    pub(super) fn list_for_trim(&mut self, stream: &Stream, partition: u32) -> Step {
+        if self.rows.shard() == 0
+            && stream.contract.cleanup.contains(&Cleanup::Consumed)
+            && !self.rows.owns(stream, partition)?
+        {
+            let place = (stream.id, partition);
+            self.rows.put(key::consumed(place), &place);
         }
         Ok(())
     }

@@ -112,6 +112,12 @@ impl Machine<'_> {
             self.rows.delete(key::hosts(producer.id));
             let shards = hosts.into_iter().collect();
             self.markers.push(Markers { producer, transaction: open.number(), commit, fences, shards });
+            // The transaction may have cut earlier trims short.
+            for &(id, partition) in &open.partitions {
+                if let Some(stream) = self.rows.stream_by_id(id)? {
+                    self.list_for_trim(&stream, partition)?;
+                }
+            }
         }
         Ok(())
     }

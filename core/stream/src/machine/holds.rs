@@ -10,7 +10,7 @@ use super::{
     rows::{Key, Range},
     schema::key,
 };
-use crate::{Change, Query, RoutedStep, TxnPart, TxnStep};
+use crate::{Change, Query, RestoreStep, RoutedStep, TxnPart, TxnStep};
 
 /// Reserved keys that stand for contracts or partitions. Requests name a stream or its ID, so each has two keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +70,10 @@ impl Change {
                 let changed = changed.iter().map(|copy| exclusive(key::stream(&copy.stream.name)));
                 removed.iter().map(|id| exclusive(key::stream_name(*id))).chain(changed).collect()
             }
+            Change::Restore {
+                step: RestoreStep::Stream { stream, .. } | RestoreStep::KeptStream(stream),
+                ..
+            } => vec![exclusive(key::stream(&stream.name))],
             Change::Trim { at, .. } => vec![exclusive(named(&at.stream, at.partition))],
             Change::AppendRouted { id, partitions: partitions @ 1.., any: Some(any), records, .. } => {
                 let written =
