@@ -82,7 +82,8 @@ async fn many(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let body = call.body(body, DOCUMENT_BYTES_MAX).await?;
     let AppendRequest { records } = txn::parse_object(&body.bytes)?;
     if !(1..=APPEND_RECORDS_MAX).contains(&records.len()) {
-        return Err(txn::invalid_field("records", format!("there must be 1 to {APPEND_RECORDS_MAX}")));
+        let rule = format!("there must be 1 to {APPEND_RECORDS_MAX}; send more in several appends");
+        return Err(txn::invalid_field("records", rule));
     }
     let records = records.into_iter().enumerate();
     let records = records.map(|(number, record)| new_record(record, &format!("records[{number}]")));
