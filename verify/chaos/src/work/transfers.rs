@@ -109,7 +109,7 @@ impl Transfers {
         }
     }
 
-    /// Waits until a transfer and an audit succeed through a node, so that no account stays held.
+    /// Waits until a transfer and an audit get their results through a node, so that no account stays held.
     pub async fn progress(mut self, node: SocketAddr, within: Duration) -> Result<Duration, String> {
         let began = Instant::now();
         while let Err(code) = self.transfer(node).await.and(self.audit(node, Audit::Transaction).await) {
@@ -157,7 +157,7 @@ impl Transfers {
             TxnOutcome::Unknown(code) => (Kind::Unknown, Some(code)),
         };
         self.client.complete(began, kind, &op, trouble.as_deref());
-        Err(trouble.unwrap_or_else(|| "a compare failed".to_owned()))
+        trouble.map_or(Ok(()), Err)
     }
 
     async fn audit(&self, node: SocketAddr, audit: Audit) -> Result<(), String> {
