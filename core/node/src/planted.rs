@@ -34,23 +34,3 @@ pub(crate) fn share_numbers(config: &NodeConfig, mut router: Router, first: &Req
     }
     router
 }
-
-/// [`types::Planted::HomeVaries`]: each node prefers another of a transaction's shards.
-pub(crate) fn home(
-    config: &crate::api::NodeConfig,
-    directory: &crate::directory::Directory,
-    request: &crate::api::Request,
-    home: types::GroupId,
-) -> types::GroupId {
-    let crate::api::Op::Once(_, command @ keyspace::Command::Txn(_)) = &request.op else { return home };
-    if !config.has_bug(types::Planted::HomeVaries) {
-        return home;
-    }
-    let Ok(Some(plan)) =
-        keyspace::commit::Plan::of(command, None, directory.contract_of(request).sharding(), 0)
-    else {
-        return home;
-    };
-    let shards = Vec::from_iter(plan.parts.into_keys());
-    types::GroupId::of_keyspace(home.create_revision()).shard(shards[config.node.0 as usize % shards.len()])
-}

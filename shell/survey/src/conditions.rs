@@ -41,3 +41,9 @@ pub(crate) fn lagging(statuses: &[&Status]) -> BTreeSet<(GroupId, NodeId)> {
     let lagging = replicas.filter(|(_, replica)| !replica.learner && replica.lag_ms >= LAGGING_FROM_MS);
     lagging.map(|(group, replica)| (GroupId(group), NodeId(replica.node))).collect()
 }
+
+/// The keyspaces that a reshard has paused.
+pub(crate) fn paused(statuses: &[&Status]) -> BTreeSet<String> {
+    let groups = statuses.iter().flat_map(|status| &status.groups);
+    groups.filter_map(|group| Some(types::shard::split_successor(&group.keyspace)?.0.to_owned())).collect()
+}

@@ -46,6 +46,8 @@ pub struct Cluster {
     pub full_for_appends: BTreeSet<NodeId>,
     /// The voters that lag behind their leaders.
     pub lagging: BTreeSet<(GroupId, NodeId)>,
+    /// The keyspaces that a reshard has paused.
+    pub paused: BTreeSet<String>,
     /// Whether the cluster is known to have users.
     pub has_users: bool,
 }
@@ -119,6 +121,7 @@ impl Cluster {
             zones,
             full: conditions::full(statuses),
             lagging: conditions::lagging(statuses),
+            paused: conditions::paused(statuses),
             ..Cluster::default()
         }
     }
@@ -268,10 +271,17 @@ impl Cluster {
         faults.check(&self.members())?;
         let mut plans = Plans::default();
         for (name, contract) in &self.contracts {
-            match self.is_planned(contract) {
-                true => plans.planned.push((name.clone(), self.plan(name, contract, faults)?)),
-                false => plans.not_planned.push(name.clone()),
+            if !self.is_planned(contract) {
+                plans.not_planned.push(name.clone());
+                continue;
             }
+            let mut plan = self.plan(name, contract, faults)?;
+            if self.paused.contains(name) {
+                let pause = "A reshard has paused this keyspace, so every request gets UNAVAILABLE. The following \
+                             holds for its present shards, if the reshard is cancelled.";
+                plan.says.insert(0, pause.to_owned());
+            }
+            plans.planned.push((name.clone(), plan));
         }
         Ok(plans)
     }

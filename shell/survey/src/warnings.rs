@@ -1,6 +1,6 @@
 //! The problems that the statuses of the nodes reveal.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_api::{cluster::Warning, status::Status};
 use serde_json::Value;
@@ -29,13 +29,11 @@ pub fn of(statuses: &[&Status]) -> Vec<Warning> {
     };
     let messages = statuses.iter().max_by_key(rank).map(of_placer).unwrap_or_default();
     warnings.extend(messages.into_iter().map(|message| Warning { node: None, keyspace: None, message }));
-    let names =
-        BTreeSet::from_iter(statuses.iter().flat_map(|status| &status.groups).map(|group| &group.keyspace));
-    for (name, _) in names.into_iter().filter_map(|name| types::shard::split_successor(name)) {
+    for name in crate::conditions::paused(statuses) {
         let message = format!(
             "keyspace {name} is paused for a reshard; if its command has stopped, run it again, or run `quorate keyspace reshard {name} --cancel`"
         );
-        warnings.push(Warning { node: None, keyspace: Some(name.to_owned()), message });
+        warnings.push(Warning { node: None, keyspace: Some(name), message });
     }
     for (name, state) in provisional::of(statuses.iter().copied()) {
         warnings.extend(state.lines(&name).into_iter().map(|line| Warning {

@@ -170,6 +170,7 @@ def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         wait_until("the pause continues", lambda: is_paused(site))
         status = "".join(cli.run("status"))
         assert "is paused for a reshard" in status and "is served" not in status, status
+        assert "A reshard has paused" in str(cli.json("plan"))
         assert "~" not in cli.run("keyspace list")[0]
         cli.fails(f"{RESHARD} --shards {before}", "is unfinished")
         equal([cli.json(f"{RESHARD} --cancel")["cancelled"] for _ in range(2)], [True, False])
@@ -192,12 +193,17 @@ def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             cluster.create_keyspace(value, {field: value})
             cli.fails(f"keyspace reshard {value} --shards 2", advice)
         equal(cli.json(f"{RESHARD} --shards 1")["event"], "unchanged")
+        nested = {"then": [{"txn": {"then": [{"put": {"key": key, "value": "1"}} for key in "abcdefgh"]}}]}
+        request = cluster.root, "POST", f"{PATH}/txn", nested, {"Idempotency-Key": "nested"}
+        equal(cluster.http(*request).status, 200)
         with contextlib.closing(http.client.HTTPConnection(*cluster.http_address(2), WAIT_S)) as watcher:
             watcher.request("GET", f"{PATH}/watch?prefix=")
             equal(watcher.getresponse().status, 200)
             equal(len(cli.json(f"{RESHARD} --shards 2 --dry-run")["obstacles"]), 1)
             cli.fails(f"{RESHARD} --shards 2", "nothing was changed", "1 watcher", "--force")
             equal(cli.json(f"{RESHARD} --shards 2 --force")["event"], "resharded")
+        refusal = cluster.http(*request).json()
+        equal((refusal["code"], refusal["applied"]), ("INVALID_ARGUMENT", "unknown"))
     return "a watcher without a position needs --force, and keyspaces that cannot pause are refused"
 
 

@@ -117,11 +117,35 @@ pub(crate) fn send_home(
         // The peer has learned of the version first. A client's request gets the refusal of earlier releases.
         return if matches!(origin, Origin::Peer(_)) { Err(problem) } else { Ok(()) };
     }
-    let home = home_of(directory, request, *group)?;
-    types::planted!(let home = home.map(|home| crate::planted::home(_config, directory, request, home)));
+    let home =
+        home_of(directory, request, *group).map_err(|problem| indivisible(directory, request, problem))?;
+    types::planted!(let home = home.map(|home| planted_home(_config, directory, request, home)));
     request.options.may_cross = home.is_some();
     *group = group.or(home);
     Ok(())
+}
+
+/// The refusal of a request that no shard can run. A retry may have fitted the shards before a reshard.
+fn indivisible(directory: &Directory, request: &Request, problem: Problem) -> Problem {
+    if !matches!(request.op, Op::Once(..)) || !directory.is_resharded(&request.keyspace) {
+        return problem;
+    }
+    let next_step =
+        format!("only a try before the keyspace's reshard can have been applied; {}", problem.next_step);
+    Problem::unknown(problem.code, problem.message, next_step)
+}
+
+/// [`types::Planted::HomeVaries`]: each node prefers another of a transaction's shards.
+#[cfg(feature = "planted")]
+fn planted_home(config: &NodeConfig, directory: &Directory, request: &Request, home: GroupId) -> GroupId {
+    let Op::Once(_, command @ Command::Txn(_)) = &request.op else { return home };
+    if !config.has_bug(types::Planted::HomeVaries) {
+        return home;
+    }
+    let sharding = directory.contract_of(request).sharding();
+    let Ok(Some(plan)) = keyspace::commit::Plan::of(command, None, sharding, 0) else { return home };
+    let shards = Vec::from_iter(plan.parts.into_keys());
+    GroupId::of_keyspace(home.create_revision()).shard(shards[config.node.0 as usize % shards.len()])
 }
 
 /// Whether a request is a command that could span shards. The test is cheap, and rules out plain writes.
