@@ -62,7 +62,7 @@ class AsyncLeadership(AsyncLock):
 
     def __init__(self, election: AsyncElection, value: Bytes, ttl_s: float, wait_s: float) -> None:
         super().__init__(election.keyspace, election.name, ttl_s, wait_s)
-        self._path, self._published = election.path, given_base64("value", value)
+        self._route, self._published = "elections", given_base64("value", value)
 
     async def __aenter__(self) -> AsyncLeadership:
         await super().__aenter__()

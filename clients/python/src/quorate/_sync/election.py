@@ -62,7 +62,7 @@ class Leadership(Lock):
 
     def __init__(self, election: Election, value: Bytes, ttl_s: float, wait_s: float) -> None:
         super().__init__(election.keyspace, election.name, ttl_s, wait_s)
-        self._path, self._published = election.path, given_base64("value", value)
+        self._route, self._published = "elections", given_base64("value", value)
 
     def __enter__(self) -> Leadership:
         super().__enter__()

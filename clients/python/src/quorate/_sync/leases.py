@@ -100,7 +100,7 @@ class Lease:
         request = Request(
             "DELETE",
             f"{self.keyspace.path}/leases/{self.id}",
-            lambda answer: int(answer.json["keys"]),
+            lambda answer: answer.json.get("keys"),
             changes=True,
             keyed=True,
             guarded=False,
@@ -183,7 +183,7 @@ class Lock:
         self._turn = PerProcess(lambda: Slots(1))
         """Admits one `with` block at a time, since this object stores only one lease and one token."""
         self._held_by: ProcessId | None = None
-        self._path = f"{keyspace.path}/locks/{segment(name)}"
+        self._route = "locks"
         self._published: dict[str, str] = {}
         """The value of an election's candidate."""
 
@@ -281,6 +281,10 @@ class Lock:
         if not left:
             detail += f"; its place in the queue may be kept for {self.lease.ttl_s} s more"
         return error(Problem("DEADLINE_EXCEEDED", "not_applied" if left else "unknown", detail, "ask again", True))
+
+    @property
+    def _path(self) -> str:
+        return f"{self._plain.path}/{self._route}/{segment(self.name)}"
 
     @property
     def _check_every_s(self) -> float:
