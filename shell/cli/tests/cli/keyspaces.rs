@@ -58,8 +58,10 @@ async fn a_restore_replaces_an_unfinished_one(cluster: &Cluster) {
 }
 
 async fn a_restore_that_cannot_succeed_deletes_nothing(cluster: &Cluster) {
-    let refused = cluster.run(1, "restore all.qbk --keyspace wide --as default --replace").await;
-    assert!(refused.contains("`shards`") && refused.contains("no keys were changed"), "{refused}");
+    create(cluster, "sets", "--values set").await;
+    cluster.run(0, "backup sets.qbk --keyspace sets").await;
+    let refused = cluster.run(1, "restore sets.qbk --keyspace sets --as default --replace").await;
+    assert!(refused.contains("`values`") && refused.contains("no keys were changed"), "{refused}");
     assert_eq!(cluster.run(0, "get kept").await.trim(), "1");
 }
 
@@ -69,7 +71,7 @@ async fn an_export_warns_of_typed_values(cluster: &Cluster) {
     assert!(cluster.run(0, "export counts --keyspace counts").await.contains("typed values"));
     assert!(!cluster.run(0, "export plain").await.contains("typed values"));
     assert!(!cluster.run(1, "keyspace alter counts --values set").await.contains("quorate export"));
-    assert!(cluster.run(1, "keyspace alter counts --shards 2").await.contains("quorate restore"));
+    assert!(cluster.run(1, "keyspace alter counts --shards 2").await.contains("keyspace reshard"));
 }
 
 async fn scores_keep_their_last_digit(cluster: &Cluster) {
