@@ -59,6 +59,9 @@ async fn a_watched_cache_follows_every_shard() {
     let cache = keys.watched("k", settings).await.unwrap();
     for key in (0..16).map(|number| format!("k{number}")) {
         assert_eq!(cache.get(&key).await.unwrap().text(), None);
+        let hits = client.counters().from_cache;
+        assert_eq!(cache.get(&key).await.unwrap().text(), None);
+        assert_eq!(client.counters().from_cache, hits + 1);
         keys.put(&key, "new").await.unwrap();
         let arrival = async {
             while cache.get(&key).await.unwrap().text() != Some("new") {
@@ -67,6 +70,5 @@ async fn a_watched_cache_follows_every_shard() {
         };
         tokio::time::timeout(Duration::from_secs(30), arrival).await.unwrap();
     }
-    assert!(client.counters().from_cache >= 16);
     node.stop().await;
 }
