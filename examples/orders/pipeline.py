@@ -17,7 +17,7 @@ from quorate import Client, Delivery, Keyspace, NewRecord, QuorateError, Record,
 PARTITIONS = 4
 LEASE_S = 1.0
 BATCH = 50
-"""Most records of one delivery. Each needs up to two of a transaction's 128 operations."""
+"""Most records of one delivery. Each needs up to two of a transaction's 1,024 operations."""
 Effect = Callable[[Sequence[Record]], list[txn.Operation]]
 
 
