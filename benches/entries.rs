@@ -13,7 +13,7 @@ use keyspace::{
 use storage::{MemFiles, ReadRows, Store, StoreOptions};
 use types::{
     GroupId, LeaseId, LogPosition,
-    limits::{COUNT_KEYS_MAX, LEASE_KEYS_MAX, LEASES_MAX},
+    limits::{COUNT_KEYS_MAX, OLD_LEASES_MAX, SMALL_LEASE_KEYS_MAX},
 };
 
 const GROUP: GroupId = GroupId(7);
@@ -45,7 +45,7 @@ fn main() {
     let newest = store.state(GROUP).revision;
     let past = Query::At { revision: newest, query: Box::new(count) };
     row("the same at a revision", &mut store, |store| asked(store, &past));
-    for number in 0..LEASE_KEYS_MAX {
+    for number in 0..SMALL_LEASE_KEYS_MAX {
         let key = format!("leased/{number:06}").into_bytes();
         let (value, expect, lease) = (vec![b'x'; VALUE_BYTES], Expect::Anything, Some(LeaseId(1)));
         if number == 0 {
@@ -54,24 +54,24 @@ fn main() {
         applied(&mut store, &Command::Put { key, value, expect, lease });
     }
     let mut store = checkpointed(store);
-    row(&format!("revoke a lease of {LEASE_KEYS_MAX} keys"), &mut store, |store| {
+    row(&format!("revoke a lease of {SMALL_LEASE_KEYS_MAX} keys"), &mut store, |store| {
         applied(store, &Command::Lease(LeaseCommand::Revoke { id: LeaseId(1) }));
     });
-    for number in 0..LEASES_MAX {
+    for number in 0..OLD_LEASES_MAX {
         applied(&mut store, &grant(2 + number));
         if number % 65_536 == 0 {
             store = checkpointed(store);
         }
     }
     let mut store = checkpointed(store);
-    row(&format!("read {LEASES_MAX} leases, as a new leader does"), &mut store, |store| {
+    row(&format!("read {OLD_LEASES_MAX} leases, as a new leader does"), &mut store, |store| {
         let mut found = Vec::new();
         leases(store, GROUP, None, &mut |id, record| {
             found.push((id, record));
             true
         })
         .expect("the files are in memory");
-        assert_eq!(found.len() as u64, LEASES_MAX);
+        assert_eq!(found.len() as u64, OLD_LEASES_MAX);
     });
     let show = Query::Lease(LeaseQuery::List { shard: 0, after: None, limit: 1_000 });
     row("list 1,000 leases", &mut store, |store| asked(store, &show));

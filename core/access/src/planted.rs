@@ -1,4 +1,4 @@
-//! Deliberate bugs, which prove that the tests of permissions can fail.
+//! Deliberate bugs, which prove that the tests of permissions and of clients' caches can fail.
 //!
 //! Only a build with the feature `planted` can choose a bug. In all other builds, [`has_bug!`](crate::has_bug) is the
 //! constant `false`. The feature is tested here and not in the macro, so other crates need no feature of their own.
@@ -36,9 +36,13 @@ pub enum Bug {
     BackupHasUsers,
     /// The audit record is written after its change.
     AuditRowAfterChange,
+    /// Tracking misses a change between a read and the registration of its key.
+    TrackingMissesOvertakenRead,
+    /// A node that is cut off leaves its clients' caches as they are.
+    TrackingTrustsSilence,
 }
 
-words!(Bug, "a planted bug", 12, {
+words!(Bug, "a planted bug", 14, {
     SharedReadUnchecked = "shared-read-unchecked",
     ElseBranchUnchecked = "else-branch-unchecked",
     RangeCheckedByStart = "range-checked-by-start",
@@ -51,6 +55,8 @@ words!(Bug, "a planted bug", 12, {
     RecreatedUserKeepsToken = "recreated-user-keeps-token",
     BackupHasUsers = "backup-has-users",
     AuditRowAfterChange = "audit-row-after-change",
+    TrackingMissesOvertakenRead = "tracking-misses-overtaken-read",
+    TrackingTrustsSilence = "tracking-trusts-silence",
 });
 
 static CHOSEN: OnceLock<Bug> = OnceLock::new();

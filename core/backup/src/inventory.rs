@@ -76,6 +76,7 @@ const NAMES: &[(Place, &[&str], Treatment)] = &[
     (Place::Meta, &["scripts/"], OWN_CACHE),
     (Place::Fact, &["redis-scripts-flushed"], OWN_CACHE),
     (Place::Fact, &["access", "etcd/", "kafka/users"], BackedUp),
+    (Place::Fact, &["redis-events"], OfOldCluster("it is a setting of the servers, as in Redis")),
     (Place::Fact, &["upgrade/"], OWN_NODES),
     (Place::Fact, &["keyspaces/deleted"], Rebuilt),
     (Place::Fact, &["restore/"], OWN_LOG),
@@ -117,8 +118,8 @@ fn of_raft(row: RaftRow, rest: &[u8]) -> Option<Treatment> {
     use RaftRow::*;
     Some(match row {
         AutomaticKeyOrder | IdempotencyClock | IdempotencyKey | IdempotencyOrder | OutcomeChunk => BackedUp,
-        Lease | LeaseFloor | LeasedKey | Queue | Page | KeyRecord | Journal => BackedUp,
-        Expiry | RedisTotals | Guests => Rebuilt,
+        Lease | Guests | LeaseFloor | LeasedKey | Queue | Page | KeyRecord | Journal => BackedUp,
+        Expiry | RedisTotals => Rebuilt,
         Commit => OfOldCluster("a backup with a cut has all effects of the decided transactions"),
         Dropped => OfOldCluster("the backup lacks the pages of dropped collections"),
         Freeze | Incoming | Restore | Frontier | Term | EarlyAck => OWN_LOG,
@@ -148,14 +149,15 @@ fn of_provisional(row: ProvisionalRow) -> Treatment {
 fn of_stream(row: StreamRow) -> Treatment {
     use StreamRow::*;
     match row {
-        Head | Stream | Partition | Segment | Block | Delayed => BackedUp,
+        Head | Stream | Partition | Segment | Block | Delayed | Defaults => BackedUp,
         Producer | Sequence | Aborted | Group | Progress => BackedUp,
         Epoch | Name | Timer | Transactional | Shard | Spread | Uncopied | Start => Rebuilt,
         Consumed | End => Rebuilt,
         Guest | Hosts => OfOldCluster("open transactions are aborted"),
         Restore | Hidden | HiddenPartition | HiddenDelayed => OfOldCluster("its restore was not finished"),
         Membership => OfOldCluster("consumers join their groups again"),
-        Deleted => OfOldCluster("the backup lacks the deleted streams"),
+        Journal => OfOldCluster("only copies of the old list of streams need its changes"),
+        Deleted | LastShards => OfOldCluster("the backup lacks the deleted streams"),
     }
 }
 

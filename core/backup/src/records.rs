@@ -186,7 +186,7 @@ pub struct Lease {
     /// Expiry of a lease that ends with its last key, by a wall clock, in milliseconds since the Unix epoch.
     #[prost(uint64, optional, tag = "3")]
     pub until_ms: Option<u64>,
-    /// Only in a restore with other shards: one bit for each other shard that gets keys of the lease.
+    /// In the lease's own shard: one bit for each other shard that may have its keys.
     #[prost(uint64, tag = "4")]
     pub guests: u64,
 }

@@ -24,6 +24,9 @@ pub struct StreamCounters {
     /// The streams' clock. No age exceeds it.
     #[prost(uint64, tag = "3")]
     pub clock_ms: u64,
+    /// The defaults of Kafka's topics as a JSON object; empty if there are none.
+    #[prost(string, tag = "4")]
+    pub topic_defaults: String,
 }
 
 /// A stream. The records ascend by ID.

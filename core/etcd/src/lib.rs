@@ -6,6 +6,7 @@
 //! "the newest" in a request, "does not exist" for a key.
 
 pub mod auth;
+pub mod authority;
 pub mod election;
 pub mod error;
 pub mod item;

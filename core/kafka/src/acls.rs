@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use access::{Action, Change, Grant, Kind, Names, PERSONAL, Record, Resource};
+use access::{Action, Change, Grant, Kind, Names, Need, PERSONAL, Record, Resource};
 use types::{ClusterVersion, Feature};
 
 use crate::{
@@ -27,8 +27,10 @@ const CREATE: i8 = 5;
 const DELETE: i8 = 6;
 const ALTER: i8 = 7;
 const DESCRIBE: i8 = 8;
+const CLUSTER_ACTION: i8 = 9;
 const DESCRIBE_CONFIGS: i8 = 10;
 const ALTER_CONFIGS: i8 = 11;
+const IDEMPOTENT_WRITE: i8 = 12;
 /// The only type of permission.
 const ALLOW: i8 = 3;
 /// Every name of a resource, or every host.
@@ -65,6 +67,28 @@ fn operations(kind: Kind, granted: Action) -> impl Iterator<Item = (i8, Action)>
 
 fn has_acl(kind: Kind, action: Action) -> bool {
     operations(kind, action).next().is_some()
+}
+
+/// The operations on a name of this kind whose actions a caller has, as one bit for each operation.
+pub fn authorized_operations(kind: Kind, allows: impl Fn(Action) -> bool) -> i32 {
+    let allowed = OPERATIONS
+        .into_iter()
+        .filter(|&(operation, action)| operation != ALL && has_acl(kind, action) && allows(action));
+    allowed.map(|(operation, _)| 1_i32 << operation).sum()
+}
+
+/// Like [`authorized_operations`], for the cluster. Each operation has the need of the requests that it guards in Kafka.
+pub fn authorized_cluster_operations(keyspace: &str, meets: impl Fn(&Need<'_>) -> bool) -> i32 {
+    let needs = [
+        (CREATE, Need::all(Action::Create, keyspace, Kind::Streams)),
+        (ALTER, Need::Admin(keyspace.into())),
+        (DESCRIBE, Need::Cluster(Action::Monitor)),
+        (CLUSTER_ACTION, Need::Root),
+        (DESCRIBE_CONFIGS, Need::Known),
+        (ALTER_CONFIGS, Need::Root),
+        (IDEMPOTENT_WRITE, Need::AnyOf(Action::Write, keyspace.into(), Kind::Streams)),
+    ];
+    needs.iter().filter(|(_, need)| meets(need)).map(|(operation, _)| 1_i32 << *operation).sum()
 }
 
 /// The operations of a pattern's ACLs that a filter's operation selects. Without [`Feature::AclActions`], `ALL` is

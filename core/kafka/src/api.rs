@@ -45,7 +45,7 @@ macro_rules! apis {
 apis! {
     Produce = 0, 0..=12, flexible 9;
     Fetch = 1, 0..=17, flexible 12;
-    ListOffsets = 2, 0..=9, flexible 6;
+    ListOffsets = 2, 0..=11, flexible 6;
     Metadata = 3, 0..=12, flexible 9;
     OffsetCommit = 8, 0..=9, flexible 8;
     OffsetFetch = 9, 0..=9, flexible 6;
@@ -75,18 +75,23 @@ apis! {
     DescribeLogDirs = 35, 0..=4, flexible 2;
     SaslAuthenticate = 36, 0..=2, flexible 2;
     CreatePartitions = 37, 0..=3, flexible 2;
+    DescribeDelegationToken = 41, 0..=3, flexible 2;
     DeleteGroups = 42, 0..=2, flexible 2;
+    ElectLeaders = 43, 0..=2, flexible 2;
     IncrementalAlterConfigs = 44, 0..=1, flexible 1;
     ListPartitionReassignments = 46, 0..=0, flexible 0;
     OffsetDelete = 47, 0..=0, flexible NEVER;
+    DescribeClientQuotas = 48, 0..=1, flexible 1;
     DescribeUserScramCredentials = 50, 0..=0, flexible 0;
     AlterUserScramCredentials = 51, 0..=0, flexible 0;
-    DescribeCluster = 60, 0..=1, flexible 0;
+    DescribeQuorum = 55, 0..=2, flexible 0;
+    DescribeCluster = 60, 0..=2, flexible 0;
     DescribeProducers = 61, 0..=0, flexible 0;
     DescribeTransactions = 65, 0..=0, flexible 0;
-    ListTransactions = 66, 0..=1, flexible 0;
+    ListTransactions = 66, 0..=2, flexible 0;
     ConsumerGroupHeartbeat = 68, 0..=1, flexible 0;
     ConsumerGroupDescribe = 69, 0..=1, flexible 0;
+    ListConfigResources = 74, 0..=1, flexible 0;
 }
 
 impl Api {

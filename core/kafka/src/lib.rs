@@ -8,11 +8,15 @@ mod error;
 mod frame;
 pub mod groups;
 pub mod messages;
+mod pattern;
 pub mod sasl;
 pub mod settings;
 mod topics;
+mod warnings;
 
 pub use api::Api;
 pub use error::{Code, Failure, Role};
 pub use frame::{FrameError, REQUEST_BYTES_MAX, Request};
+pub use pattern::Pattern;
 pub use topics::Topics;
+pub use warnings::{crowd_warnings, topic_warnings};

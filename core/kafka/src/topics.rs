@@ -1,26 +1,41 @@
 //! The streams of a keyspace as topics, by name and by ID.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use stream::{Partition, Refusal, Stream, limits::STREAM_NAME_BYTES_MAX};
 
 use crate::codec::Uuid;
 
 /// All streams of a keyspace at one version.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Topics {
     namespace: u64,
     version: u64,
-    streams: BTreeMap<String, Stream>,
-    names: BTreeMap<u64, String>,
+    streams: BTreeMap<Arc<str>, Arc<Stream>>,
+    names: BTreeMap<u64, Arc<str>>,
 }
 
 impl Topics {
     /// A topic's ID consists of `namespace`, which identifies the keyspace, and the stream's ID.
     pub fn new(namespace: u64, version: u64, streams: Vec<Stream>) -> Topics {
-        let names = streams.iter().map(|stream| (stream.id, stream.name.clone())).collect();
-        let streams = streams.into_iter().map(|stream| (stream.name.clone(), stream)).collect();
-        Topics { namespace, version, streams, names }
+        let changes = streams.into_iter().map(|stream| (stream.name.clone(), Some(stream)));
+        Topics { namespace, ..Topics::default() }.changed(version, changes.collect())
+    }
+
+    /// The topics at a later version, at which these names have these streams.
+    pub fn changed(&self, version: u64, changes: Vec<(String, Option<Stream>)>) -> Topics {
+        let mut topics = Topics { version, ..self.clone() };
+        for (name, stream) in changes {
+            let name = Arc::<str>::from(name);
+            if let Some(old) = topics.streams.remove(&name) {
+                topics.names.remove(&old.id);
+            }
+            if let Some(stream) = stream {
+                topics.names.insert(stream.id, name.clone());
+                topics.streams.insert(name, Arc::new(stream));
+            }
+        }
+        topics
     }
 
     /// A number that grows when a stream is created, altered or deleted.
@@ -30,12 +45,12 @@ impl Topics {
 
     /// All streams, by name.
     pub fn iter(&self) -> impl Iterator<Item = &Stream> {
-        self.streams.values()
+        self.streams.values().map(Arc::as_ref)
     }
 
     /// The stream with this name.
     pub fn get(&self, name: &str) -> Option<&Stream> {
-        self.streams.get(name)
+        self.streams.get(name).map(Arc::as_ref)
     }
 
     /// The stream with this name, or the refusal for its absence.

@@ -21,6 +21,7 @@ use crate::codec::{COMMAND, DecodeError};
 use crate::command::{Command, Expect, Outcome};
 use crate::commit::{self, CommitState, Footprint, Reservations, Shard};
 use crate::entry::{IdempotencyTerms, LogCommand, decode_entry};
+use crate::entry_limits::EntryLimits;
 use crate::frontier;
 use crate::history::{self, Recorder};
 use crate::lease::{self, Fence, Records};
@@ -49,6 +50,8 @@ pub enum Effect {
     KeyReused,
     /// No effect: a running restore has removed the key's command, and may yet bring it back.
     AwaitsRestore,
+    /// No effect: a restore has contradicted the outcome of the key's command, and the command cannot run again.
+    PartlyUndone,
     /// No effect: a transaction across shards holds a key of the command. The idempotency key is not used.
     Held,
 }
@@ -124,6 +127,7 @@ pub fn apply_with(
         let bounds = Bounds {
             outcome_bytes_max: None,
             quota_bytes: terms.quota_bytes,
+            limits: terms.limits,
             fence: terms.fence.as_ref(),
             sharding: terms.sharding.unwrap_or(Sharding::ONE),
             values: terms.values.unwrap_or(Values::Register),
@@ -212,6 +216,8 @@ pub(crate) struct Bounds<'a> {
     pub outcome_bytes_max: Option<usize>,
     /// See [`crate::Terms::quota_bytes`].
     pub quota_bytes: Option<u64>,
+    /// See [`crate::Terms::limits`].
+    pub limits: EntryLimits,
     /// See [`crate::Terms::fence`].
     pub fence: Option<&'a Fence>,
     /// See [`crate::Terms::sharding`].

@@ -10,8 +10,11 @@ use types::limits::{AUTOMATIC_KEY_PREFIX, IDEMPOTENCY_KEY_BYTES_MAX};
 use types::{ErrorCode, GroupId, NodeId, Now, Problem, SessionToken, Sharding};
 use values::codec::{kind_number, kind_of_number};
 
-use crate::codec::{COMMAND, DecodeError, decode_command, encode, encode_command, kind, open, strict};
+use crate::codec::{
+    COMMAND, DecodeError, FORMAT_VERSION, decode_command, encode_command, kind, open, strict,
+};
 use crate::command::Command;
+use crate::entry_limits::EntryLimits;
 use crate::lease::{Fence, FenceBody};
 use crate::messages::{EarlyBody, EntryBody, NowBody, OnceBody, SeenBody};
 use crate::remembered::Retention;
@@ -114,6 +117,8 @@ pub struct Terms {
     /// A [time mark](crate::history::MARK_SPAN_MS): the leader's wall clock at the proposal, in milliseconds since the
     /// Unix epoch. Written from cluster version 7 on.
     pub mark_ms: Option<u64>,
+    /// The limits of deletions and leases. Written from cluster version 10 on.
+    pub limits: EntryLimits,
 }
 
 impl From<IdempotencyTerms> for Terms {
@@ -133,9 +138,8 @@ pub struct LogCommand {
 
 /// Encodes a command with its terms for the log.
 pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
-    let command = encode_command(command);
     if *terms == Terms::default() {
-        return command;
+        return encode_command(command);
     }
     let Terms {
         once,
@@ -151,6 +155,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
         clock_ms,
         stream_rules,
         mark_ms,
+        limits,
     } = terms;
     let now = now.map(|Now { mono_ms, wall_ms }| NowBody { mono_ms, wall_ms });
     let once = once.as_ref().map(|once| OnceBody {
@@ -170,10 +175,10 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     let fence = fence.as_ref().map(|fence| FenceBody { name: fence.name.clone(), token: fence.token });
     let quota_bytes = *quota_bytes;
     let values = values.map(|values| kind_number(values).into());
-    encode(
-        kind::ENTRY,
+    envelop(
+        command,
         &EntryBody {
-            command: command.into(),
+            command: Default::default(),
             once,
             seen,
             quota_bytes,
@@ -192,8 +197,32 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
                 RuleSet::Third => Some(3),
             },
             mark_ms: *mark_ms,
+            deleted_keys_max: limits.deleted_keys(),
         },
     )
+}
+
+/// Encodes a body whose first field is the command. Batches of records are copied only once.
+fn envelop(command: &Command, terms: &EntryBody) -> Vec<u8> {
+    let begin = |command_bytes: usize| {
+        let head = [FORMAT_VERSION, kind::ENTRY, COMMAND_KEY];
+        let field_bytes = prost::length_delimiter_len(command_bytes) + command_bytes;
+        let mut data = Vec::with_capacity(head.len() + field_bytes + terms.encoded_len());
+        data.extend(head);
+        prost::encode_length_delimiter(command_bytes, &mut data).expect("a Vec grows");
+        data
+    };
+    let mut data;
+    if let Command::Stream(command) = command {
+        let command = (FORMAT_VERSION, kind::STREAM, command);
+        data = stream::encode(&command, begin(stream::encoded_bytes(&command)));
+    } else {
+        let command = encode_command(command);
+        data = begin(command.len());
+        data.extend(command);
+    }
+    terms.encode_raw(&mut data);
+    data
 }
 
 /// Decodes an entry that [`encode_entry`] wrote. It is as strict as [`decode_command`].
@@ -238,6 +267,9 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
         clock_ms: body.clock_ms,
         stream_rules: decode_rules(body.stream_rules)?,
         mark_ms: body.mark_ms,
+        limits: body
+            .deleted_keys_max
+            .map_or(EntryLimits::First, |deleted_keys| EntryLimits::Raised { deleted_keys }),
     };
     // The terms may be empty: releases of cluster versions 1 and 2 wrote such an entry for a session that had seen
     // only leaderless groups.

@@ -1,23 +1,34 @@
 //! The number of keys and pages that an entry may change, which decides how long applying it takes.
 
 use storage::{ReadRows, StoreError};
-use types::GroupId;
+use types::{GroupId, limits::SMALL_LEASE_KEYS_MAX};
 
 use crate::{
-    Command, Keys, LogCommand, Restore, Txn, TxnOp,
+    Command, Keys, LeaseCommand, LogCommand, Restore, Txn, TxnOp,
     codec::{FORMAT_VERSION, kind},
     commit::{Step, prepared_command},
     entry::{command_in, decode_entry},
+    lease::{self, GuestCommand},
     program,
     query::visible_end,
 };
 
+/// The commands that can change many rows, besides programs.
+const COUNTED_KINDS: [u8; 7] = [
+    kind::TXN,
+    kind::RESTORE,
+    kind::STEP,
+    kind::LEASE_REVOKE,
+    kind::LEASE_REVOKE_WITHIN,
+    kind::LEASE_EXPIRE,
+    kind::LEASE_GUEST,
+];
 /// Number of changes that a row counts as if reading it may wait for the disk.
 const UNCACHED_WEIGHT: usize = 16;
 /// A shard exceeds the caches once it has this many keys for each change that the event loop may apply.
 const CACHED_KEYS_PER_CHANGE: u64 = 64;
 
-/// Whether applying a program, a transaction or a step of a restore may take longer than `most` changes in memory.
+/// Whether applying an entry may take longer than `most` changes in memory.
 ///
 /// # Errors
 /// If the store cannot be read.
@@ -28,19 +39,28 @@ pub fn changes_more_than(
     most: usize,
 ) -> Result<bool, StoreError> {
     let mut count = program::codec::changes_in(data).unwrap_or(0);
-    if let Some([FORMAT_VERSION, kind::TXN | kind::RESTORE | kind::STEP, ..]) = command_in(data)
+    if let Some([FORMAT_VERSION, kind, ..]) = command_in(data)
+        && COUNTED_KINDS.contains(kind)
         && let Ok(LogCommand { command, .. }) = decode_entry(data)
     {
-        match command {
-            Command::Txn(txn) => count_changes(rows, group, &txn, most, &mut count)?,
-            Command::Step { ref step, .. } => {
-                let prepared = match **step {
-                    Step::Finish { attempt, .. } => prepared_command(rows, group, attempt)?,
-                    _ => None,
-                };
-                if let Command::Txn(txn) = prepared.as_ref().unwrap_or(command.inner()) {
-                    count_changes(rows, group, txn, most, &mut count)?;
-                }
+        let prepared = match &command {
+            Command::Step { step, .. } => match **step {
+                Step::Finish { attempt, .. } => prepared_command(rows, group, attempt)?,
+                _ => None,
+            },
+            _ => None,
+        };
+        match prepared.as_ref().unwrap_or(command.inner()) {
+            Command::Txn(txn) => count_changes(rows, group, txn, most, &mut count)?,
+            Command::Lease(
+                LeaseCommand::Revoke { id }
+                | LeaseCommand::RevokeWithin { id, .. }
+                | LeaseCommand::Expire { id, .. }
+                | LeaseCommand::Guest(GuestCommand::End { id, .. } | GuestCommand::Leave { id, .. }),
+            ) => {
+                return Ok(
+                    lease::record(rows, group, *id)?.is_some_and(|lease| lease.keys > SMALL_LEASE_KEYS_MAX)
+                );
             }
             // These records arrive in the order of their age, so each is looked up in another page.
             Command::Restore { restore: Restore::Once(records) | Restore::MergedOnce(records), .. } => {

@@ -20,6 +20,7 @@ pub mod command;
 pub mod commit;
 mod counts;
 pub mod entry;
+mod entry_limits;
 mod entry_size;
 mod frontier;
 pub mod history;
@@ -52,6 +53,7 @@ pub use codec::DecodeError;
 pub use command::{Command, Expect, Item, KeyRange, Outcome, Query, QueryAnswer};
 pub use counts::{COUNT_UNLIMITED, KeyCounts, count_limit};
 pub use entry::{EarlyAck, IdempotencyKey, IdempotencyTerms, LogCommand, Terms};
+pub use entry_limits::EntryLimits;
 pub use entry_size::changes_more_than;
 pub use frontier::frontier;
 pub use lease::{

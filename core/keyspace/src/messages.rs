@@ -75,6 +75,8 @@ pub struct EntryBody {
     pub stream_rules: Option<u32>,
     #[prost(uint64, optional, tag = "18")]
     pub mark_ms: Option<u64>,
+    #[prost(uint64, optional, tag = "27")]
+    pub deleted_keys_max: Option<u64>,
 }
 
 /// The leader's clocks.

@@ -203,6 +203,11 @@ impl Replica {
         superseded::page(rows, &self.state.list, after, bytes_max)
     }
 
+    /// Number of listed superseded writes.
+    pub fn superseded_count(&self) -> u64 {
+        self.state.list.len
+    }
+
     /// Node whose replica has this actor id, as far as this replica, on node `own`, knows.
     pub fn node_of(&self, own: NodeId, actor: u64) -> Option<NodeId> {
         if self.state.actor == Some(actor) { Some(own) } else { self.outbox.node_of(actor) }

@@ -70,6 +70,12 @@ pub(crate) struct Lineage {
     /// After the switch: the group of the first shard.
     #[prost(uint64, optional, tag = "5")]
     pub group: Option<u64>,
+    /// One bit for each balanced shard that begins with a pin of its nodes.
+    #[prost(uint64, tag = "6")]
+    pub pinned_shards: u64,
+    /// One bit for each balanced shard that begins with a pin of its leader.
+    #[prost(uint64, tag = "7")]
+    pub pinned_leaders: u64,
 }
 
 impl Keyspace {
@@ -118,10 +124,18 @@ pub(crate) struct Placements {
 
 impl Placements {
     /// Adds the shards of a new keyspace. Each list of members begins with the preferred leader.
-    pub fn add_first(&mut self, first_group: GroupId, shards: Vec<Vec<Replica>>) {
-        for (shard, members) in (0..).zip(shards) {
+    pub fn add_first(&mut self, first_group: GroupId, shards: Vec<Vec<Replica>>, lineage: Option<Lineage>) {
+        let Lineage { pinned_shards, pinned_leaders, .. } = lineage.unwrap_or_default();
+        for (shard, members) in (0_u32..).zip(shards) {
             let Some(leader) = members.first() else { continue };
-            self.shards.insert(first_group.shard(shard), ShardPlacement::first(&members, leader.node));
+            let [is_pinned, is_leader_pinned] =
+                [pinned_shards, pinned_leaders].map(|bits| (bits >> shard) & 1 == 1);
+            let placement = ShardPlacement {
+                is_pinned,
+                is_leader_pinned,
+                ..ShardPlacement::first(&members, leader.node)
+            };
+            self.shards.insert(first_group.shard(shard), placement);
             self.first.insert(first_group.shard(shard), members);
         }
     }
@@ -147,6 +161,8 @@ pub(crate) struct Directory {
     holders: BTreeMap<GroupId, Holders>,
     /// Only `catalog::placements` changes this.
     pub placed: Placements,
+    /// The events that leaders note for the Redis API.
+    pub redis_events: redis::EventClasses,
 }
 
 impl Directory {
@@ -241,6 +257,11 @@ impl Directory {
         }
         let (first, keyspace) = self.keyspaces.range(successor_name(name, 0)..).next()?;
         split_successor(first).filter(|(of, _)| *of == name).map(|_| keyspace)
+    }
+
+    /// The hidden keyspaces of all running reshards, with their names.
+    pub fn successors(&self) -> impl Iterator<Item = (&str, &Keyspace)> {
+        self.iter().filter(|(name, _)| split_successor(name).is_some()).take(self.successors)
     }
 
     /// Whether the reshard that began at this revision of the meta group has ended, and no other has taken its place.

@@ -123,8 +123,8 @@ pub use raft::{
 };
 pub use router::acquire::{leave, proclaim};
 pub use status::{
-    GroupStatus, IdempotencyLimit, IdempotencyStatus, LeaderlessStatus, NodeStatus, OpenTransactions,
-    PaxosStatus, PeerReplica, RedisStatus, RemoteShard, ReplicaStatus,
+    DiskQuota, GroupStatus, IdempotencyLimit, IdempotencyStatus, LeaderlessStatus, NodeStatus,
+    OpenTransactions, PaxosStatus, PeerReplica, RedisStatus, RemoteShard, ReplicaStatus,
 };
 pub use types::Timing;
 pub use watch::{WatchEvent, WatchRequest};

@@ -8,7 +8,6 @@ use types::{
     topology::{Conditions, ShardReplicas},
 };
 
-pub use crate::api::redis::RedisStatus;
 use crate::{
     api::placer::PlacerStatus,
     api::provisional::ProvisionalStatus,
@@ -23,6 +22,7 @@ use crate::{
     raft::{compare::ComparisonResult, slow_log::LogStatus},
     steering::waits::ChangeWait,
 };
+pub use crate::{api::redis::RedisStatus, disk::quota::DiskQuota};
 
 /// A node's view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -58,6 +58,9 @@ pub struct NodeStatus {
     pub disk: DiskStatus,
     /// Writes on the list of lost writes, as far as this node knows.
     pub lost_writes: u64,
+    /// Items of that list, including those that name no single write.
+    #[serde(skip)]
+    pub lost_items: u64,
     /// Hybrid logical clock of the node.
     pub hlc: Hlc,
     /// Timestamps that peers and sessions brought and that were too far ahead of its wall clock to be followed.
@@ -175,6 +178,9 @@ pub struct GroupStatus {
     pub stream_bytes: Option<u64>,
     /// Most bytes that the keyspace's contract allows, according to this node's version of the contract.
     pub quota_bytes: Option<u64>,
+    /// The use of the disk quota, if the contract has one.
+    #[serde(skip)]
+    pub disk_quota: Option<DiskQuota>,
     /// Upper bound of the age of this node's replica, in milliseconds: the replica has every entry that was committed
     /// earlier. `None` while there is no proof. Proofs are requested when reads that need not be strong are answered.
     pub staleness_ms: Option<u64>,
@@ -256,6 +262,9 @@ pub struct LeaderlessStatus {
     pub keys: u64,
     /// Number of sibling values beyond the first of each key, with `values = siblings`.
     pub siblings: u64,
+    /// Number of listed superseded writes.
+    #[serde(skip)]
+    pub superseded: u64,
     /// Number of values that merging has made longer than a client may write them.
     pub long_values: u64,
     /// Key and length in bytes of the longest such value.

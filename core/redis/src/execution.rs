@@ -75,13 +75,15 @@ impl KeyspaceSetup {
     }
 }
 
-/// The reason to run refused commands in the other way. Between nodes it is an error code, as in release 0.3.0.
+/// The reason to run refused commands in another way. Between nodes it is an error code, as in release 0.3.0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
     /// The commands exceed a limit. A conditional transaction has other limits than a program.
     BeyondLimit,
     /// Only a program can read a key: it has pages, or the sender has not learned of programs yet.
     NeedsProgram,
+    /// The program would delete all keys, and must come again with [`crate::Database::may_flush`].
+    Flushes,
 }
 
 impl Fallback {
@@ -92,7 +94,7 @@ impl Fallback {
 
     /// The reason of a refusal. Commands that may have had an effect never run again.
     pub fn of(problem: &Problem) -> Option<Fallback> {
-        let mut reasons = [Fallback::BeyondLimit, Fallback::NeedsProgram].into_iter();
+        let mut reasons = [Fallback::BeyondLimit, Fallback::NeedsProgram, Fallback::Flushes].into_iter();
         reasons.find(|reason| reason.code() == problem.code && problem.retry_safe())
     }
 
@@ -100,6 +102,7 @@ impl Fallback {
         match self {
             Fallback::BeyondLimit => ErrorCode::InvalidArgument,
             Fallback::NeedsProgram => ErrorCode::UnsupportedVersion,
+            Fallback::Flushes => ErrorCode::Protected,
         }
     }
 }

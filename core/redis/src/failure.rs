@@ -31,6 +31,8 @@ impl Failure {
         Failure::known("WRONGTYPE Operation against a key holding the wrong kind of value");
     /// Options are unknown or incompatible.
     pub const SYNTAX: Failure = Failure::known("ERR syntax error");
+    /// The command needs the cluster port. Tools compare the whole text before they continue.
+    pub const NO_CLUSTER: Failure = Failure::known("ERR This instance has cluster support disabled");
     /// The key must exist.
     pub const NO_SUCH_KEY: Failure = Failure::known("ERR no such key");
 

@@ -11,10 +11,13 @@ mod collection;
 mod command;
 mod content;
 mod describe;
+mod dump;
+mod events;
 mod execution;
 mod failure;
 pub mod glob;
 mod hashes;
+mod hyperloglog;
 mod keys;
 pub mod leaderless;
 mod lists;
@@ -38,13 +41,16 @@ mod whole;
 pub use command::{COMMANDS, Command, Kind, ParsedCommand, Run, ServerCommand, find};
 pub use content::{Content, MARK};
 pub use describe::describe;
+pub use dump::payload::seal_payload;
+pub use events::{Event, EventClasses};
 pub use execution::{Execution, Fallback, Grouping, KeyspaceSetup};
 pub use failure::{Failure, refused};
 pub use needs::{all_keys, channel_need, pattern_need};
 pub use number::shortest;
 pub use program::{
-    AbsentKeys, Context, Program, ProgramLimits, ProgramOutcome, ProgramResult, Script, ScriptCall,
-    ScriptCommands, ScriptContext, ScriptRights, Scripts, Stopped, TimeSource, Wait, run,
+    AbsentKeys, Context, Database, KeyUsage, Program, ProgramLimits, ProgramOutcome, ProgramResult,
+    Publication, Script, ScriptCall, ScriptCommands, ScriptContext, ScriptRights, Scripts, Stopped,
+    TimeSource, UsageDetail, Wait, run,
 };
 pub use reading::{KEYS_MAX, KeyRead, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, reading, rows, unchanged};
 pub use refused::{unknown_command, why_refused};

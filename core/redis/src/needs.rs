@@ -46,8 +46,8 @@ impl Command {
             Server::Script => vec![Need::AnyOf(Action::Read, keyspace.into(), NameKind::Keys)],
             Server::SlowLog if is(&arguments[1], "reset") => vec![Need::Cluster(Action::Operate)],
             Server::SlowLog => vec![Need::Cluster(Action::Monitor)],
-            // A cluster client needs the slots before any other command.
-            Server::Cluster => Vec::new(),
+            // A client needs the nodes' addresses before any other command.
+            Server::Cluster | Server::Sentinel => Vec::new(),
             // Their replies are filtered.
             Server::Info | Server::PubSub | Server::Select => Vec::new(),
             // The permissions depend on the queued commands, or on the changed user.

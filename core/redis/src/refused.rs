@@ -11,13 +11,12 @@ const QUOTED_BYTES_MAX: usize = 128;
 /// for `WAITAOF`, and continue only after `ERR unknown command`.
 const REFUSED: &[(&str, &str)] = &[
     ("fcall fcall_ro", "functions are not supported; use EVAL or EVALSHA"),
-    ("pfadd pfcount pfmerge pfdebug pfselftest", "HyperLogLog is not supported"),
     (
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
          georadiusbymember_ro geosearch geosearchstore",
         "geospatial indexes are not supported",
     ),
-    ("dump restore migrate", "Redis' file format is not supported; read and write the values instead"),
+    ("migrate", "a node connects to no other server; use DUMP and RESTORE"),
     ("sort sort_ro lcs", "read the values, and sort or compare them in the client or in a script"),
     ("move swapdb", "databases are separate keyspaces, and no command moves keys between them"),
     (
@@ -29,7 +28,7 @@ const REFUSED: &[(&str, &str)] = &[
         "the cluster manages replication itself, and any node accepts any command; see `quorate status`",
     ),
     (
-        "debug latency module monitor shutdown lolwut",
+        "debug latency module monitor pfdebug pfselftest shutdown lolwut",
         "see the metrics over HTTP (GET /metrics) and `quorate status`",
     ),
 ];

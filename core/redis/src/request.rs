@@ -83,6 +83,13 @@ impl Requests {
         &mut self.buffer
     }
 
+    /// Makes room for many requests in the next read.
+    pub fn expect_pipeline(&mut self) {
+        if self.buffer.capacity() < KEPT_BYTES / 2 {
+            self.buffer.reserve(KEPT_BYTES - self.buffer.len());
+        }
+    }
+
     /// Whether a part of the next request has arrived.
     pub fn has_begun(&self) -> bool {
         self.missing > 0 || !self.buffer.is_empty()

@@ -33,7 +33,7 @@ impl CollectionKind {
         self as u8
     }
 
-    fn of_letter(letter: u8) -> Option<CollectionKind> {
+    pub(crate) fn of_letter(letter: u8) -> Option<CollectionKind> {
         let all = [Self::Hash, Self::Set, Self::SortedSet, Self::List, Self::Stream];
         all.into_iter().find(|kind| kind.letter() == letter)
     }

@@ -31,6 +31,11 @@ pub trait File: Send + Sync + fmt::Debug {
     }
     /// Fills `buffer` from `offset`; reading past the end is an error.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+    /// Like [`File::read_at`], into new memory, which an implementation need not clear first.
+    fn read_vec_at(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, DiskError> {
+        let mut buffer = vec![0; bytes];
+        self.read_at(offset, &mut buffer).map(|()| buffer)
+    }
     /// Like [`File::read_at`], but from the device: the operating system's cache neither serves nor keeps the bytes.
     fn read_uncached_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         self.read_at(offset, buffer)
@@ -43,10 +48,10 @@ pub trait File: Send + Sync + fmt::Debug {
     fn write_bulk_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
         self.write_at(offset, &pieces.concat())
     }
-    /// Like [`File::write_at`], at the end of a log that only this handle writes. The following bytes, up to a multiple
+    /// Writes consecutive pieces at the end of a log that only this handle writes. The following bytes, up to a multiple
     /// of 4096, may become zeros.
-    fn append_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        self.write_at(offset, bytes)
+    fn append_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
+        self.write_at(offset, &pieces.concat())
     }
     /// Truncates, or extends with zeros.
     fn set_len(&self, len: u64) -> Result<(), DiskError>;

@@ -268,9 +268,10 @@ impl MemFile {
 
 impl File for MemFile {
     /// Zeroes the rest of the last page, as the real disk does.
-    fn append_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+    fn append_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
+        let bytes = pieces.concat();
         let end = offset + bytes.len() as u64;
-        self.write_at(offset, &[bytes, &vec![0; (end.next_multiple_of(4096) - end) as usize]].concat())
+        self.write_at(offset, &[bytes, vec![0; (end.next_multiple_of(4096) - end) as usize]].concat())
     }
 
     fn len(&self) -> Result<u64, DiskError> {

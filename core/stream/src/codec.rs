@@ -4,10 +4,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 /// Appends the encoding of a value to `out`.
 pub fn encode(value: &impl Serialize, mut out: Vec<u8>) -> Vec<u8> {
-    let start = out.len();
-    out.resize(start + encoded_bytes(value), 0);
-    postcard::to_slice(value, &mut out[start..]).expect("the buffer has the measured size");
-    out
+    out.reserve_exact(encoded_bytes(value));
+    postcard::to_io(value, out).expect("a Vec grows")
 }
 
 /// Length of a value's encoding.

@@ -1,4 +1,5 @@
-//! Limits of streams. The limits of a keyspace decide the effect of log entries, so a change needs a new entry kind.
+//! Limits of streams. The limits of a keyspace decide the effect of log entries, so a change needs a new
+//! [set of rules](crate::RuleSet).
 
 /// Seconds of a year.
 pub const YEAR_S: u64 = 365 * 24 * 60 * 60;
@@ -7,13 +8,13 @@ pub const STREAM_NAME_BYTES_MAX: usize = 249;
 /// Longest name of a group or member, and longest transactional ID, in bytes.
 pub const NAME_BYTES_MAX: usize = 1_024;
 /// Most streams of a keyspace.
-pub const STREAMS_MAX: u64 = 4_096;
+pub const STREAMS_MAX: u64 = 16_384;
 /// Most spread streams of a keyspace whose last change a shard lacks. At the limit, no stream can be created.
 pub const UNCOPIED_MAX: u64 = 4_096;
 /// Most partitions of a stream.
 pub const STREAM_PARTITIONS_MAX: u32 = 1_024;
 /// Most partitions of a keyspace, and of one request.
-pub const PARTITIONS_MAX: u64 = 16_384;
+pub const PARTITIONS_MAX: u64 = 65_536;
 /// Longest time for which a contract can keep tombstones, in seconds.
 pub const TOMBSTONE_RETENTION_S_MAX: u64 = 1_000 * YEAR_S;
 /// Largest encoded size of a contract's hints, in bytes.
@@ -30,23 +31,18 @@ pub const APPEND_RECORDS_MAX: usize = 256;
 pub const FETCH_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Most fetches that wait for records in a keyspace on one node: half of the node's waiting requests.
 pub const FETCHES_WAITING_MAX: usize = 8_192;
-/// Most producers of a keyspace.
-pub const PRODUCERS_MAX: u64 = 100_000;
 /// Time after which an idle producer is forgotten, in milliseconds.
 pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Time after which one of several shards forgets a producer that has not written to it, in milliseconds.
 pub const SHARDED_PRODUCER_IDLE_MS: u64 = 30 * PRODUCER_IDLE_MS;
-/// Idle time after which a producer makes room for a new one at the limit, in milliseconds.
-pub const PRODUCER_EVICTED_MS: u64 = 15 * 60 * 1_000;
 /// Time after which an idle transactional ID is forgotten, in milliseconds.
 pub const TRANSACTIONAL_IDLE_MS: u64 = 7 * PRODUCER_IDLE_MS;
 /// Longest timeout of a producer's transaction, in milliseconds.
-pub const TRANSACTION_MS_MAX: u64 = 15 * 60 * 1_000;
-/// Most open transactions of a partition. Under [`RuleSet::First`](crate::RuleSet::First), also the most partitions,
-/// and the most offsets, of a producer's transaction.
-pub const TRANSACTION_PARTS_MAX: usize = 1_024;
-/// Most consumer groups of a keyspace.
-pub const GROUPS_MAX: u64 = 10_000;
+pub const TRANSACTION_MS_MAX: u64 = 24 * 24 * 60 * 60 * 1_000;
+/// Most partitions, and most offsets, of a producer's transaction. One row lists them.
+pub const TRANSACTION_PARTS_MAX: u64 = 16_384;
+/// Most open transactions of a partition.
+pub const OPEN_TRANSACTIONS_MAX: u64 = 16_384;
 /// Time after which a group without members and commits is deleted, in milliseconds, unless one of its offsets
 /// is still within its partition.
 pub const GROUP_IDLE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;

@@ -3,8 +3,8 @@
 use std::{fmt::Display, ops::RangeInclusive};
 
 use crate::{
-    Change, Cleanup, Command, Commit, Contract, Delivery, Fetch, Purpose, Query, Refusal, TxnPart, TxnStep,
-    encoded_bytes, limits::*,
+    Change, Cleanup, Command, Commit, Contract, Delivery, Fetch, Purpose, Query, Refusal, RestoreStep,
+    TxnPart, TxnStep, encoded_bytes, limits::*,
 };
 
 type Validation = Result<(), Refusal>;
@@ -123,6 +123,9 @@ impl Command {
             Change::InitTransactions { id, timeout_ms, .. } => {
                 range("the length of the transactional ID", id.len(), 1..=NAME_BYTES_MAX)?;
                 range("the transaction's timeout in milliseconds", *timeout_ms, 1..=TRANSACTION_MS_MAX)
+            }
+            Change::SetDefaults { new, .. } | Change::Restore { step: RestoreStep::Defaults(new), .. } => {
+                range("the size of the defaults", encoded_bytes(new), 0..=HINTS_BYTES_MAX)
             }
             Change::NoteEnds { ends } => parts(ends),
             Change::Admit(permit) => parts(&permit.partitions),

@@ -4,7 +4,9 @@ use types::{ClusterVersion, Feature};
 
 use crate::{
     Change, Command, Contract, MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, Query, TxnPart, TxnStep,
-    limits::{PARTITIONS_MAX, TRANSACTION_PARTS_MAX, YEAR_S},
+    limits::{
+        OPEN_TRANSACTIONS_MAX, PARTITIONS_MAX, STREAMS_MAX, TRANSACTION_MS_MAX, TRANSACTION_PARTS_MAX, YEAR_S,
+    },
 };
 
 /// The rules under which an entry is applied. The entry names them, so it has the same effect in every release.
@@ -17,7 +19,27 @@ pub enum RuleSet {
     /// retention and compaction. The refusal of a record without a key names the record.
     Second,
     /// A spread stream has every feature. With several shards, the sender chooses the partition of each record.
+    /// Limits are higher, the list of streams has a journal, and a recreated stream returns to its shards.
     Third,
+}
+
+/// The limits of a keyspace that differ between the sets of rules.
+#[derive(Clone, Copy, Debug)]
+pub struct RuleLimits {
+    /// Most streams.
+    pub streams: u64,
+    /// Most partitions.
+    pub partitions: u64,
+    /// Most producers of a shard.
+    pub producers: u64,
+    /// Most consumer groups.
+    pub groups: u64,
+    /// Longest timeout of a transaction, in milliseconds.
+    pub transaction_ms: u64,
+    /// Most partitions, and most offsets, of a transaction.
+    pub transaction_parts: u64,
+    /// Most open transactions of a partition.
+    pub open_transactions: u64,
 }
 
 impl RuleSet {
@@ -32,11 +54,30 @@ impl RuleSet {
         }
     }
 
-    /// Most partitions, and most offsets, of a producer's transaction.
-    pub(crate) fn transaction_parts_max(self) -> u64 {
+    /// The limits under these rules.
+    pub fn limits(self) -> RuleLimits {
         match self {
-            RuleSet::First => TRANSACTION_PARTS_MAX as u64,
-            RuleSet::Second | RuleSet::Third => PARTITIONS_MAX,
+            RuleSet::First => RuleLimits { transaction_parts: 1_024, ..RuleSet::Second.limits() },
+            RuleSet::Second => RuleLimits {
+                streams: 4_096,
+                partitions: 16_384,
+                producers: 100_000,
+                groups: 10_000,
+                transaction_ms: 15 * 60 * 1_000,
+                transaction_parts: TRANSACTION_PARTS_MAX,
+                open_transactions: 1_024,
+            },
+            RuleSet::Third => RuleLimits {
+                streams: STREAMS_MAX,
+                partitions: PARTITIONS_MAX,
+                // Clients leave these behind, so any limit would let one client lock out or evict the others. They are
+                // rows on disk, and expire.
+                producers: u64::MAX,
+                groups: u64::MAX,
+                transaction_ms: TRANSACTION_MS_MAX,
+                transaction_parts: TRANSACTION_PARTS_MAX,
+                open_transactions: OPEN_TRANSACTIONS_MAX,
+            },
         }
     }
 }
@@ -74,6 +115,14 @@ impl Command {
             | Change::Admit(_)
             | Change::Mark(_) => Feature::ThirdStreamRules.since(),
             Change::Restore { step: crate::RestoreStep::KeptStream(_), .. } => Feature::Reshard.since(),
+            Change::InitTransactions { timeout_ms, .. }
+                if *timeout_ms > RuleSet::Second.limits().transaction_ms =>
+            {
+                Feature::KafkaLimits.since()
+            }
+            Change::SetDefaults { .. } | Change::Restore { step: crate::RestoreStep::Defaults(_), .. } => {
+                Feature::KafkaLimits.since()
+            }
             Change::Restore { .. } => Feature::CompleteRestores.since(),
             _ => Feature::Streams.since(),
         }
@@ -106,6 +155,7 @@ impl Query {
             | Query::Copies { .. }
             | Query::RestoredId { .. } => Feature::SpreadStreams.since(),
             Query::Admitted { .. } | Query::Stranded => Feature::ThirdStreamRules.since(),
+            Query::Changes { .. } | Query::Overview => Feature::KafkaLimits.since(),
             Query::Restored { .. } => Feature::CompleteRestores.since(),
             _ => Feature::Streams.since(),
         }

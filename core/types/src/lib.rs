@@ -20,6 +20,7 @@ pub mod phases;
 pub mod placement;
 pub mod planted;
 pub mod receipt;
+pub mod rope;
 pub mod rows;
 pub mod session;
 pub mod shard;

@@ -28,16 +28,19 @@ pub const TXN_DEPTH_MAX: usize = 4;
 /// Largest size of keys, values and bounds in one transaction, in bytes. A transaction is one log entry, which must
 /// fit into a segment and a peer frame together with others.
 pub const TXN_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Most keys that one transaction compares in ranges, lists, counts or deletes. It bounds the time to apply the
-/// transaction. Deleting that many keys of 256 bytes takes a third of a second, and 81 MiB of memory until the next
-/// checkpoint (`benches/README.md`).
+/// Most keys that one transaction compares in ranges, lists or counts. It bounds the time to apply the transaction.
+/// Without [`crate::Feature::RaisedLimits`], deleted keys count too.
 pub const TXN_KEYS_MAX: u64 = 100_000;
+/// Most keys that one transaction deletes in ranges. Each takes about 850 bytes of every replica's memory until the
+/// next checkpoint (`docs/internals/figures.md`).
+pub const TXN_DELETED_KEYS_MAX: u64 = 500_000;
+/// Most bytes of these keys, without their values, if they are more than [`TXN_KEYS_MAX`].
+pub const TXN_DELETED_KEY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Most bytes of keys and values that one transaction reads, for its results or its compares. The response must fit
 /// into a peer frame.
 pub const TXN_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Most bytes of values that one transaction replaces or deletes, since they are moved to the history through
-/// memory.
-pub const TXN_SUPERSEDED_BYTES_MAX: u64 = 32 * 1024 * 1024;
+/// Most bytes of values that one transaction replaces or deletes without [`crate::Feature::RaisedLimits`].
+pub const OLD_TXN_SUPERSEDED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// Most unfinished parts of transactions across shards in one shard. Further transactions are rejected with `OVERLOADED`.
 pub const PARTS_MAX: usize = 4_096;
 /// Most bytes of such parts. Each replica keeps them in memory.
@@ -64,11 +67,16 @@ pub const WATCH_RECENT_BYTES_MAX: usize = 1024 * 1024;
 pub const LEASE_TTL_MS_MIN: u64 = 200;
 /// Longest time to live of a lease, in milliseconds: what etcd allows, some 285 years.
 pub const LEASE_TTL_MS_MAX: u64 = 9_000_000_000 * 1_000;
-/// Most leases of a group. Their leader keeps their times in memory, about 24 MiB for this many. A new leader first
+/// Most leases of a group. Their leader keeps their times in memory, about 100 bytes for each. A new leader first
 /// reads them, some in each poll ([`Limits::leases_per_poll`]).
-pub const LEASES_MAX: u64 = 262_144;
-/// Most keys of one lease in one shard. One entry removes them all, in a tenth of a second (`benches/README.md`).
-pub const LEASE_KEYS_MAX: u64 = 16_384;
+pub const LEASES_MAX: u64 = 2_000_000;
+/// The same limit without [`crate::Feature::RaisedLimits`].
+pub const OLD_LEASES_MAX: u64 = 262_144;
+/// Most keys of one lease in one shard. One entry removes them all, however full the disk is.
+pub const LEASE_KEYS_MAX: u64 = 100_000;
+/// Most leased keys that the event loop removes at once, in a tenth of a second. It limits the lease of a key's expiry,
+/// and every lease without [`crate::Feature::RaisedLimits`].
+pub const SMALL_LEASE_KEYS_MAX: u64 = 16_384;
 /// Longest key that may be bound to a lease, in bytes, since records repeat it after a prefix.
 pub const LEASED_KEY_BYTES_MAX: usize = 4_000;
 /// Most requests that wait at a group's leader for a lock or for events of an election.

@@ -148,12 +148,18 @@ letters! {
     StreamRow {
         /// A partition of another shard that may have consumed records.
         Consumed = b'C',
+        /// The defaults of Kafka's topics.
+        Defaults = b'D',
         /// A lower bound for the end of a partition of another shard.
         End = b'E',
         /// A transactional producer in another shard than shard 0.
         Guest = b'G',
         /// The shards that may have a guest of an open transaction.
         Hosts = b'H',
+        /// A recent change of the list of streams.
+        Journal = b'J',
+        /// The first shards of deleted streams.
+        LastShards = b'L',
         /// An aborted transaction.
         Aborted = b'a',
         /// A block of record batches.

@@ -134,6 +134,16 @@ features! {
         else "each needs keys of one shard, and a lock needs a tag";
     10 ThirdStreamRules: "a third set of rules for streams",
         else "spread streams reject transactions, `exactly_once`, `consumed` and dead letters";
+    10 RedisSentinel: "Redis API: `SENTINEL`", else "rejected";
+    10 RedisEvents: "Redis API: keyspace notifications, `CLIENT TRACKING`, and `SPUBLISH` in scripts", else "rejected";
+    10 ThirdRedisCommands: "Redis API: `DUMP` and `RESTORE`; HyperLogLog, flushes and `RANDOMKEY` in programs",
+        else "rejected; outside of scripts, HyperLogLog runs as conditional transactions";
+    10 KafkaLimits: "Kafka API: defaults of topics, all of RE2's patterns, and higher limits",
+        else "a transaction lasts at most 15 minutes. A keyspace has at most 4,096 streams, 16,384 partitions, 10,000 \
+              groups and 100,000 producers, and evicts a producer that was idle for 16 minutes";
+    10 RaisedLimits: "higher limits of deletions and leases",
+        else "a transaction deletes 100,000 keys or 32 MiB, a shard has 262,144 leases, and a lease 16,384 keys";
+    10 DiskQuota: "contracts with `disk_quota_bytes`", else "rejected";
     10 PutTtl: "puts with a time to live", else "rejected";
     10 Reshard: "`keyspace reshard`, and restores with other shards that lose nothing",
         else "such a restore needs `--drop` for leases, idempotency keys and spread streams";

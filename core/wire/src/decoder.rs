@@ -130,7 +130,7 @@ impl Decoder {
 
     fn advance(&mut self, input: &mut &[u8]) -> Result<Option<Vec<PeerMessage>>, FrameError> {
         let Some((header, payload)) = self.take_frame(input)? else { return Ok(None) };
-        let computed = checksum(header.length.to_le_bytes(), header.flags, &payload);
+        let computed = checksum(header.length.to_le_bytes(), header.flags, [&payload[..]]);
         if computed != header.crc && !types::has_bug!(self.careless) {
             return Err(FrameError::BadChecksum { stated: header.crc, computed });
         }

@@ -12,12 +12,18 @@
 //! The checksum covers the bytes as sent, so that the decompressor and the parser only ever see
 //! bytes that a peer really wrote.
 
+use std::mem;
+
 use prost::Message;
-use types::limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX};
+use types::{
+    limits::{FRAME_BYTES_MAX, FRAME_MESSAGES_MAX},
+    rope::{Rope, SHARED_BYTES_MIN},
+};
 
 use crate::{
     Features,
     message::{PeerBody, PeerMessage, RaftMessage},
+    scan::{ENTRY_DATA, PEER_RAFT, RAFT_ENTRIES},
 };
 
 /// Memory that a new frame reserves. Most frames need no more.
@@ -57,9 +63,9 @@ pub struct MessageTooLarge {
 
 /// An encoded frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EncodedFrame {
+pub struct EncodedFrame<Buffer = Vec<u8>> {
     /// Header and payload.
-    pub bytes: Vec<u8>,
+    pub bytes: Buffer,
     /// Size of the payload before compression, in bytes.
     pub payload_bytes: usize,
     /// Number of messages.
@@ -83,7 +89,7 @@ pub enum Push {
 pub struct FrameBuilder {
     features: Features,
     /// Space for the header, then the payload.
-    bytes: Vec<u8>,
+    bytes: Rope,
     messages: usize,
     items: usize,
 }
@@ -93,7 +99,7 @@ impl FrameBuilder {
     pub fn new(features: Features) -> FrameBuilder {
         let mut bytes = Vec::with_capacity(SMALL_FRAME_BYTES);
         bytes.resize(HEADER_BYTES, 0);
-        FrameBuilder { features, bytes, messages: 0, items: 0 }
+        FrameBuilder { features, bytes: bytes.into(), messages: 0, items: 0 }
     }
 
     /// Adds a message if it fits.
@@ -109,9 +115,21 @@ impl FrameBuilder {
         if full {
             return Ok(Push::Full);
         }
-        self.bytes.reserve(bytes);
-        self.bytes.push(MESSAGES_KEY);
-        message.encode_length_delimited(&mut self.bytes).expect("a Vec grows");
+        match &message.body {
+            // The compressor needs the payload in one piece.
+            Some(PeerBody::Raft(raft))
+                if !self.features.contains(Features::LZ4)
+                    && raft.entries.iter().any(|entry| entry.data.len() >= SHARED_BYTES_MIN) =>
+            {
+                put_sharing_entries(&mut self.bytes, message, raft)
+            }
+            _ => {
+                let out = self.bytes.own();
+                out.reserve(bytes);
+                out.push(MESSAGES_KEY);
+                message.encode_length_delimited(out).expect("a Vec grows");
+            }
+        }
         self.messages += 1;
         self.items += items;
         self.check_invariants();
@@ -120,7 +138,7 @@ impl FrameBuilder {
 
     /// Size of the payload so far, before compression.
     pub fn payload_bytes(&self) -> usize {
-        self.bytes.len() - HEADER_BYTES
+        self.bytes.total_bytes() - HEADER_BYTES
     }
 
     /// Whether no message was added yet.
@@ -130,26 +148,34 @@ impl FrameBuilder {
 
     /// The frame; `None` if it has no messages. The payload is compressed if the connection allows it, if it has at
     /// least [`COMPRESS_BYTES_MIN`] bytes, and if that makes it shorter.
-    pub fn finish(mut self) -> Option<EncodedFrame> {
+    pub fn finish(self) -> Option<EncodedFrame> {
+        let EncodedFrame { bytes, payload_bytes, messages } = self.finish_in_pieces()?;
+        Some(EncodedFrame { bytes: bytes.into_vec(), payload_bytes, messages })
+    }
+
+    /// Like [`FrameBuilder::finish`], without a copy of long log entries.
+    pub fn finish_in_pieces(mut self) -> Option<EncodedFrame<Rope>> {
         if self.is_empty() {
             return None;
         }
         let payload_bytes = self.payload_bytes();
         let compressed = if self.features.contains(Features::LZ4) { self.compress() } else { None };
         let flags = if compressed.is_some() { FLAG_LZ4 } else { 0 };
-        let mut bytes = compressed.unwrap_or_else(|| std::mem::take(&mut self.bytes));
-        let length =
-            u32::try_from(bytes.len() - HEADER_BYTES).expect("a payload is below 4 GiB").to_le_bytes();
-        let crc = checksum(length, flags, &bytes[HEADER_BYTES..]);
-        bytes[0..4].copy_from_slice(&length);
-        bytes[4..8].copy_from_slice(&crc.to_le_bytes());
-        bytes[8] = flags;
+        let mut bytes = compressed.map_or(self.bytes, Rope::from);
+        let length = u32::try_from(bytes.total_bytes() - HEADER_BYTES)
+            .expect("a payload is below 4 GiB")
+            .to_le_bytes();
+        let crc = checksum(length, flags, bytes.pieces(HEADER_BYTES));
+        let header = bytes.own();
+        header[0..4].copy_from_slice(&length);
+        header[4..8].copy_from_slice(&crc.to_le_bytes());
+        header[8] = flags;
         Some(EncodedFrame { bytes, payload_bytes, messages: self.messages })
     }
 
     /// Space for the header, then the size and the LZ4 block, if these are shorter than the payload.
-    fn compress(&self) -> Option<Vec<u8>> {
-        let payload = &self.bytes[HEADER_BYTES..];
+    fn compress(&mut self) -> Option<Vec<u8>> {
+        let payload = &self.bytes.own()[HEADER_BYTES..];
         if payload.len() < COMPRESS_BYTES_MIN {
             return None;
         }
@@ -160,13 +186,38 @@ impl FrameBuilder {
         let written = lz4_flex::block::compress_into(payload, &mut bytes[start..])
             .expect("the output has the maximum size");
         bytes.truncate(start + written);
-        (bytes.len() < self.bytes.len()).then_some(bytes)
+        (bytes.len() < self.bytes.total_bytes()).then_some(bytes)
     }
 
     fn check_invariants(&self) {
         assert!(self.payload_bytes() <= PAYLOAD_BYTES_MAX);
         assert!(self.messages <= FRAME_MESSAGES_MAX);
         assert!(self.items <= FRAME_ITEMS_MAX);
+    }
+}
+
+/// Appends a message with the body `raft`. Protobuf allows fields in any order, so on each level the field that leads to
+/// the entries' data follows all others.
+fn put_sharing_entries(out: &mut Rope, message: &PeerMessage, raft: &RaftMessage) {
+    let begin_field = |out: &mut Rope, number: usize, bytes: usize| {
+        const LENGTH_DELIMITED: u8 = 2;
+        out.own().push((number as u8) << 3 | LENGTH_DELIMITED);
+        prost::encode_length_delimiter(bytes, out.own()).expect("a Vec grows");
+    };
+    begin_field(out, usize::from(MESSAGES_KEY >> 3), message.encoded_len());
+    PeerMessage { body: None, ..*message }.encode_raw(out.own());
+    begin_field(out, PEER_RAFT, raft.encoded_len());
+    let mut raft = raft.clone();
+    let entries = mem::take(&mut raft.entries);
+    raft.encode_raw(out.own());
+    for mut entry in entries {
+        begin_field(out, RAFT_ENTRIES, entry.encoded_len());
+        let data = mem::take(&mut entry.data);
+        entry.encode_raw(out.own());
+        if !data.is_empty() {
+            begin_field(out, ENTRY_DATA, data.len());
+            out.push(&data);
+        }
     }
 }
 
@@ -232,10 +283,10 @@ fn message_items(message: &PeerMessage) -> usize {
 }
 
 /// The header's checksum.
-pub(crate) fn checksum(length: [u8; 4], flags: u8, payload: &[u8]) -> u32 {
+pub(crate) fn checksum<'a>(length: [u8; 4], flags: u8, payload: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&length);
     hasher.update(&[flags]);
-    hasher.update(payload);
+    payload.into_iter().for_each(|piece| hasher.update(piece));
     hasher.finalize()
 }

@@ -19,10 +19,11 @@ pub struct Contents {
 }
 
 // Field numbers of `message.rs`.
-const PEER_RAFT: usize = 2;
+pub const PEER_RAFT: usize = 2;
 const PEER_SNAPSHOT_CHUNK: usize = 5;
 const CHUNK_ANNOUNCE: usize = 5;
-const RAFT_ENTRIES: usize = 5;
+pub const RAFT_ENTRIES: usize = 5;
+pub const ENTRY_DATA: usize = 3;
 const RAFT_VOTERS: usize = 14;
 
 /// Finds the messages of a payload. If there are too many, it stops after `messages_max + 1` of them. Fields other

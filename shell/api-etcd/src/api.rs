@@ -31,7 +31,7 @@ struct Inner {
     cluster_id: u64,
     progress_every: Duration,
     metrics: Arc<EtcdMetrics>,
-    watch_memory: ResponseMemory,
+    buffer_memory: ResponseMemory,
 }
 
 impl EtcdApi {
@@ -46,13 +46,13 @@ impl EtcdApi {
             cluster_id,
             progress_every,
             metrics,
-            watch_memory: ResponseMemory::new(),
+            buffer_memory: ResponseMemory::new(),
         }))
     }
 
-    /// Memory for the previous versions that watches read. Ranges have their own, so slow watchers delay no range.
-    pub(super) fn watch_memory(&self) -> &ResponseMemory {
-        &self.0.watch_memory
+    /// Memory for watches' previous versions, and for long JSON. Ranges have their own, so these delay no other range.
+    pub(super) fn buffer_memory(&self) -> &ResponseMemory {
+        &self.0.buffer_memory
     }
 
     /// Metrics for etcd's dashboards.

@@ -84,6 +84,11 @@ impl Call {
         self
     }
 
+    /// Whether the call has an idempotency key, which a refused transaction uses up.
+    pub fn has_idempotency_key(&self) -> bool {
+        self.once.is_some()
+    }
+
     /// The same call, whose requests need this permission instead of their own.
     pub fn under(self, need: Need<'static>) -> Call {
         Call { needs: vec![need], ..self }

@@ -217,6 +217,7 @@ impl Observer {
             shard: None,
             from: Some(revision + 1),
             prev: false,
+            outline: false,
             session: self.call.options.session.clone(),
             buffer_bytes: WATCH_BUFFER_BYTES_MAX,
         }

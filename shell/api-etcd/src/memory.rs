@@ -2,13 +2,18 @@
 //!
 //! A response reserves memory as it grows. If too little is free, the response drops its data and its reservation,
 //! waits for a larger reservation, and is read again. A waiting response holds nothing, so two responses never wait
-//! for each other.
+//! for each other. Released memory goes to the waiting responses that it suffices for, the oldest first. A strict queue
+//! would let one large response block all small responses.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::sleep,
+    sync::oneshot,
+    time::{Instant, timeout},
 };
 use tonic::Status;
 
@@ -18,24 +23,67 @@ pub(crate) const ANSWERS_BYTES_MAX: usize = 512 * 1024 * 1024;
 const KEY_OVERHEAD_BYTES: usize = 160;
 /// Copies of a response in memory: the keys, and the message, whose buffer may be twice as long as needed.
 const COPIES: usize = 3;
-/// Interval at which a waiting response looks for free memory. It does not enter the semaphore's queue, where one
-/// large response would block all small responses.
-const PAUSE: Duration = Duration::from_millis(25);
 
 /// Memory for responses. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct ResponseMemory(Arc<Semaphore>);
+pub(crate) struct ResponseMemory(Arc<Mutex<Pool>>);
+
+#[derive(Debug)]
+struct Pool {
+    free_bytes: usize,
+    /// The waiting responses, oldest first. Each needs more bytes than are free.
+    waiting: Vec<(usize, oneshot::Sender<Share>)>,
+}
+
+/// Bytes that are taken from the pool, and return to it on drop.
+#[derive(Debug)]
+struct Share {
+    of: ResponseMemory,
+    bytes: usize,
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.of.release(self.bytes);
+    }
+}
 
 impl ResponseMemory {
     /// A limit of which nothing is used.
     pub fn new() -> ResponseMemory {
-        ResponseMemory(Arc::new(Semaphore::new(ANSWERS_BYTES_MAX)))
+        ResponseMemory(Arc::new(Mutex::new(Pool { free_bytes: ANSWERS_BYTES_MAX, waiting: Vec::new() })))
     }
 
     /// A reservation for an empty response, which may wait for `time_limit` in total.
     pub fn open(&self, time_limit: Duration) -> MemoryReservation {
-        MemoryReservation { of: self.0.clone(), held: None, wait_left: time_limit }
+        MemoryReservation { held: Share { of: self.clone(), bytes: 0 }, wait_left: time_limit }
     }
+
+    fn pool(&self) -> MutexGuard<'_, Pool> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn release(&self, bytes: usize) {
+        let mut pool = self.pool();
+        let Pool { free_bytes, waiting } = &mut *pool;
+        *free_bytes += bytes;
+        waiting.retain(|(_, waiter)| !waiter.is_closed());
+        let served: Vec<_> = waiting.extract_if(.., |(bytes, _)| take(free_bytes, *bytes)).collect();
+        // A share whose response has just given up returns to the pool, which needs the lock.
+        drop(pool);
+        for (bytes, waiter) in served {
+            drop(waiter.send(Share { of: self.clone(), bytes }));
+        }
+    }
+}
+
+/// Subtracts `bytes` if that many are free.
+fn take(free_bytes: &mut usize, bytes: usize) -> bool {
+    let fits = bytes <= *free_bytes;
+    if fits {
+        *free_bytes -= bytes;
+    }
+    fits
 }
 
 /// The end of an attempt to read a response.
@@ -55,8 +103,7 @@ impl From<Status> for ReadError {
 /// Memory that a response has reserved. It is released on drop.
 #[derive(Debug)]
 pub(crate) struct MemoryReservation {
-    of: Arc<Semaphore>,
-    held: Option<OwnedSemaphorePermit>,
+    held: Share,
     wait_left: Duration,
 }
 
@@ -64,7 +111,12 @@ impl MemoryReservation {
     /// Extends the reservation to a response of `keys` keys with `bytes` bytes, if enough memory is free.
     pub fn fit(&mut self, keys: usize, bytes: usize) -> Result<(), ReadError> {
         let bytes = keys.saturating_mul(KEY_OVERHEAD_BYTES).saturating_add(bytes.saturating_mul(COPIES));
-        self.extend_to(bytes).ok_or(ReadError::NoMemory(bytes))
+        let more = bytes.saturating_sub(self.held.bytes);
+        if !take(&mut self.held.of.pool().free_bytes, more) {
+            return Err(ReadError::NoMemory(bytes));
+        }
+        self.held.bytes += more;
+        Ok(())
     }
 
     /// Waits for the memory that an attempt has lacked. The caller has dropped the attempt's data.
@@ -76,7 +128,6 @@ impl MemoryReservation {
             ReadError::NoMemory(bytes) => bytes,
             ReadError::Failed(status) => return Err(status),
         };
-        self.held = None;
         let exhausted = |reason: &str| {
             Status::resource_exhausted(format!(
                 "quorate: the response needs at least {bytes} bytes of memory, {reason} the node's limit of \
@@ -85,25 +136,13 @@ impl MemoryReservation {
         };
         let spare = ANSWERS_BYTES_MAX.checked_sub(bytes).ok_or_else(|| exhausted("which exceeds"))?;
         // The response may grow further. Doubling keeps the cost of all attempts proportional to its size.
-        while self.extend_to(bytes + bytes.min(spare / 2)).is_none() {
-            let left = self.wait_left.checked_sub(PAUSE);
-            self.wait_left =
-                left.ok_or_else(|| exhausted("and until its deadline other responses filled"))?;
-            sleep(PAUSE).await;
-        }
+        let ((waiter, share), began) = (oneshot::channel(), Instant::now());
+        self.held.of.pool().waiting.push((bytes + bytes.min(spare / 2), waiter));
+        self.held.of.release(mem::take(&mut self.held.bytes));
+        let share = timeout(self.wait_left, share).await.ok().and_then(Result::ok);
+        self.held = share.ok_or_else(|| exhausted("and until its deadline other responses filled"))?;
+        self.wait_left = self.wait_left.saturating_sub(began.elapsed());
         Ok(())
-    }
-
-    fn extend_to(&mut self, bytes: usize) -> Option<()> {
-        let more = bytes.saturating_sub(self.held.as_ref().map_or(0, OwnedSemaphorePermit::num_permits));
-        if more > 0 {
-            let permit = self.of.clone().try_acquire_many_owned(more.try_into().ok()?).ok()?;
-            match &mut self.held {
-                Some(held) => held.merge(permit),
-                None => self.held = Some(permit),
-            }
-        }
-        Some(())
     }
 }
 
@@ -113,6 +152,7 @@ mod tests {
 
     use super::*;
 
+    const PAUSE: Duration = Duration::from_millis(1);
     const THIRD: usize = ANSWERS_BYTES_MAX / COPIES / 3;
 
     #[tokio::test]
@@ -130,6 +170,23 @@ mod tests {
         waiting.await.unwrap();
         assert!(small.fit(1, THIRD).is_err());
         second.fit(1, 2 * THIRD).unwrap();
+    }
+
+    #[tokio::test]
+    async fn released_memory_goes_to_the_oldest_response_that_still_waits() {
+        let memory = ResponseMemory::new();
+        let [mut holder, mut waiters @ ..] = [Duration::MAX; 4].map(|limit| memory.open(limit));
+        holder.fit(1, THIRD).unwrap();
+        let [gone, oldest, mut newest] = waiters.each_mut().map(|room| {
+            let mut waiting = Box::pin(room.prepare_retry(ReadError::NoMemory(ANSWERS_BYTES_MAX)));
+            assert!(waiting.as_mut().now_or_never().is_none());
+            waiting
+        });
+        drop((gone, holder));
+        assert!(newest.as_mut().now_or_never().is_none());
+        // The oldest response gives up after it was served.
+        drop(oldest);
+        newest.now_or_never().unwrap().unwrap();
     }
 
     #[tokio::test]

@@ -7,10 +7,8 @@ use std::{
     task::{Context, Poll},
 };
 
+use etcd::authority::PREFACE;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-
-/// Beginning of every HTTP/2 connection (RFC 9113, 3.4).
-pub(super) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// A stream that returns its first bytes again after they were inspected.
 #[derive(Debug)]

@@ -3,9 +3,9 @@
 
 use axum::Json;
 use axum::http::Method;
-use node::{DiskStatus, SpaceLevel};
+use node::{DiskQuota, DiskStatus, GroupStatus, SpaceLevel};
 use quorate_api::status::{self as api, Defragmented};
-use types::{ErrorCode, Problem};
+use types::{ErrorCode, Problem, Role};
 
 use super::{HttpProblem, RequestState};
 use crate::route::{Content, Route};
@@ -42,6 +42,20 @@ async fn defragment(state: RequestState) -> Result<Json<Defragmented>, HttpProbl
         return Err(problem.into());
     }
     Ok(Json(Defragmented { before_bytes: shrunk.before_bytes, after_bytes: shrunk.after_bytes }))
+}
+
+/// A leader's warning about a shard that is at or near its disk quota.
+pub(super) fn quota_warning(group: &GroupStatus) -> Option<String> {
+    let quota = group.disk_quota.filter(|quota| group.role == Role::Leader && quota.is_near())?;
+    let effect = if quota.is_reached() { ", and rejects new data" } else { "" };
+    Some(format!(
+        "keyspace {} uses {} of the {} bytes of its disk quota in shard {}{effect}; {}",
+        group.keyspace,
+        quota.used_bytes,
+        quota.limit_bytes,
+        group.shard,
+        DiskQuota::NEXT_STEP
+    ))
 }
 
 /// The disk's status as a field of a body.

@@ -276,6 +276,7 @@ mod tests {
             on_partition: OnPartition::Degrade,
             read: Read::Bounded(1_500),
             quota_bytes: Some(1),
+            disk_quota_bytes: Some(3),
             requests_per_s: Some(2),
             at_least: Some(4),
             collections: Collections::Paged,

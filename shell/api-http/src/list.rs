@@ -44,8 +44,8 @@ const DELIMITER: Parameter = Parameter::query(
 const SNAPSHOT: Parameter = Parameter::query(
     "snapshot",
     flag,
-    "Make the `position` of a strong list one instant for the whole range, so that the later pages at that position \
-     show no half transaction.",
+    "Add the `position` to the page. With `true`, a strong list's position is one instant for the whole range, so the \
+     later pages at that position show no half transaction. With `false`, the instant covers only this page.",
 );
 
 const AT: Parameter = Parameter::query(
@@ -82,6 +82,8 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let range = range_within(prefix, &mut query)?;
     let mut options = options::of_plain_read(&mut query, &headers)?;
     let revision = query.revision("revision")?;
+    // A request of an earlier release gets exactly the fields of that release.
+    let wants_position = query.has("snapshot") || query.has("at");
     let moment = match (positions::parameter(&mut query, "at")?, query.flag("snapshot")?) {
         (Some(_), _) if revision.is_some() => return Err(params::malformed("at", "given without revision")),
         (Some(position), _) => ListMoment::At(position),
@@ -105,7 +107,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
         items: items.into_iter().map(|item| listed(item, values)).collect(),
         folders: folders.into_iter().map(folder).collect(),
         next: next.map(|key| hex(&key)),
-        position: position.map(|position| position.to_string()),
+        position: position.filter(|_| wants_position).map(|position| position.to_string()),
         receipt: receipt::in_body(&receipt),
     };
     Ok(receipt::json(StatusCode::OK, page, &receipt))

@@ -66,6 +66,11 @@ impl Query {
         self.0.remove(name)
     }
 
+    /// Whether the request has a parameter that was not read yet.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     /// `true` or `false`; false if it is missing.
     pub(super) fn flag(&mut self, name: &str) -> Result<bool, HttpProblem> {
         match self.0.remove(name).as_deref() {

@@ -133,6 +133,7 @@ pub(super) fn group(status: GroupStatus) -> api::GroupStatus {
     let GroupStatus {
         open_transactions: _,
         crossed: _,
+        disk_quota: _,
         group,
         keyspace,
         shard,
@@ -231,6 +232,7 @@ pub(super) fn leaderless(status: LeaderlessStatus) -> api::LeaderlessStatus {
         keys,
         siblings,
         long_values: _,
+        superseded: _,
         longest_value: _,
         bytes,
         changes,

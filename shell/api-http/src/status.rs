@@ -72,7 +72,10 @@ async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem
     let spread = view.contracts().into_iter().filter(|(_, contract)| is_data || contract.is_placed());
     let shard_leaders = spread.map(|(name, _)| (name.clone(), leaders_of(&status, &name))).collect();
     let health = health::in_body(&status.shards, &status.conditions);
+    let superseded = status.leaderless.iter().filter(|shard| shard.superseded > 0);
     Ok(Json(StatusInDetail {
+        lost_items: Some(status.lost_items).filter(|items| *items > 0),
+        keyspaces_with_conflicts: superseded.map(|shard| shard.keyspace.clone()).collect(),
         status: in_body(&state.api, status),
         disk_usage,
         data_nodes,
@@ -93,11 +96,13 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(state.weaker_peer_warnings());
     warnings.extend(state.access_warnings());
     warnings.extend(state.shards_warning());
+    warnings.extend(state.kafka_warnings());
     warnings.extend(state.cut_warning().filter(|_| status.groups.iter().any(|group| group.crossed)));
     warnings.extend(stalled_changes(&status));
     warnings.extend(placer::warnings(state, &status));
     warnings.extend(status.idempotency.iter().filter_map(idempotency::short_window));
     warnings.extend(status.scrub.warning());
+    warnings.extend(status.groups.iter().filter_map(disk_space::quota_warning));
     let NodeStatus {
         node,
         members,
@@ -118,6 +123,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         log,
         idempotency: _,
         lost_writes: _,
+        lost_items: _,
         upgrade: _,
         decided_anew: _,
         change_waits: _,

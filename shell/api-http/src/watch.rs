@@ -126,7 +126,7 @@ async fn watch(
     let after = after.filter(|text| text != b"now").map(|text| positions::parse(&text)).transpose()?;
     let after = headers.get(LAST_EVENT_ID).map(|id| positions::parse(id.as_bytes())).transpose()?.or(after);
     let buffer_bytes = WATCH_BUFFER_BYTES_MAX;
-    let request = WatchRequest { keyspace, keys, shard, from, prev, session, buffer_bytes };
+    let request = WatchRequest { keyspace, keys, shard, from, prev, outline: false, session, buffer_bytes };
     request.validate()?;
     let (node, keyspace) = (state.node()?, &request.keyspace);
     let permitted = node.permit_watch(request.clone()).await?;

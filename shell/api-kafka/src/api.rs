@@ -14,8 +14,12 @@ use gateway::{
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
 };
 use kafka::{FrameError, messages::Broker, settings::Settings};
-use tokio::{sync::Semaphore, time::timeout};
-use types::{NodeId, topology::NodeState, versions};
+use stream::{RuleLimits, RuleSet};
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
+use types::{NodeId, contract::Read, topology::NodeState, versions};
 
 use super::{
     Close, Leader,
@@ -35,6 +39,8 @@ const REQUESTS_BYTES_MAX: usize = 256 * 1024 * 1024;
 const VERIFIERS_MAX: usize = 8;
 /// Longest time from an election to the start of the coordinator, if no client starts it.
 const COORDINATE_AFTER: Duration = Duration::from_secs(1);
+/// Interval at which the coordinator renews the warnings of its status.
+const REVIEW_EVERY: Duration = Duration::from_secs(2);
 
 /// Settings of the Kafka API.
 #[derive(Debug)]
@@ -161,6 +167,15 @@ impl KafkaApi {
         &self.shared.metrics
     }
 
+    fn limits(&self) -> RuleLimits {
+        RuleSet::of_cluster(self.cluster_version()).limits()
+    }
+
+    /// Longest timeout of a transaction, in milliseconds.
+    pub(super) fn transaction_ms_max(&self) -> u64 {
+        self.config().transaction_max_timeout_ms.min(self.limits().transaction_ms)
+    }
+
     pub(super) fn settings(&self) -> Settings {
         let cluster_version = self.keyspace.node().cluster_version();
         Settings::new(self.replicas(), self.config().default_partitions, cluster_version)
@@ -185,8 +200,31 @@ async fn coordinate(kafka_api: KafkaApi, mut stopped: Stopped) {
     while timeout(COORDINATE_AFTER, stopped.wait()).await.is_err() {
         if let Ok(leader) = Leader::of(&kafka_api.keyspace, FIRST_SHARD).await {
             kafka_api.groups().begin(&leader);
-            leader.lost().await;
+            tokio::select! {
+                () = leader.lost() => {}
+                () = review(&kafka_api) => {}
+            }
+            kafka_api.gateway().set_kafka_warnings(Vec::new());
         }
+    }
+}
+
+/// Keeps the warnings current until it is dropped. Only the coordinator has them, so a cluster's status shows each once.
+async fn review(kafka_api: &KafkaApi) {
+    let (mut reviewed, mut warnings) = (None, Vec::new());
+    loop {
+        if let Ok(topics) = kafka_api.keyspace.topics(Read::Eventual).await
+            && let Ok(overview) = kafka_api.keyspace.overview(Read::Eventual).await
+        {
+            let current = Some((topics.version(), kafka_api.cluster_version()));
+            if reviewed != current {
+                (reviewed, warnings) = (current, kafka::topic_warnings(&topics, kafka_api.limits()));
+            }
+            kafka_api
+                .gateway()
+                .set_kafka_warnings([warnings.clone(), kafka::crowd_warnings(&overview)].concat());
+        }
+        sleep(REVIEW_EVERY).await;
     }
 }
 

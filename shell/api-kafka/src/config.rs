@@ -23,6 +23,9 @@ pub struct KafkaDoor {
     /// Delay before the first rebalance when a consumer joins an empty group, in milliseconds. The delay gives more
     /// consumers time to join, and starts again whenever another consumer joins.
     pub initial_rebalance_delay_ms: u64,
+    /// Longest `transaction.timeout.ms` of a producer, up to 24 days. An abandoned transaction holds up the readers of
+    /// committed records until its timeout.
+    pub transaction_max_timeout_ms: u64,
     /// Whether clients must authenticate with PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Create users with `quorate
     /// user add --scram`.
     pub sasl: bool,
@@ -55,6 +58,7 @@ impl Default for KafkaDoor {
             auto_create_topics: false,
             default_partitions: 1,
             initial_rebalance_delay_ms: 3_000,
+            transaction_max_timeout_ms: 3_600_000,
             sasl: false,
             allow_anonymous: false,
             tls: None,

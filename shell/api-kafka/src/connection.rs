@@ -3,7 +3,7 @@
 //! Large Produce requests overlap: each enters the log without waiting for the commit of its predecessor. Every other
 //! request runs alone.
 
-use std::{convert::Infallible, iter};
+use std::{collections::BTreeSet, convert::Infallible, iter};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
@@ -11,14 +11,14 @@ use kafka::{Api, REQUEST_BYTES_MAX};
 
 use super::{
     Call, Close, Response, call::Session, configs, fetch, frames::Frames, inspection, log_dirs, login,
-    metadata, offsets, produce, security, topics, transactions,
+    metadata, offsets, produce, quorum, security, topics, transactions,
 };
 
 /// Maximum number of submissions that wait for their commit. Each submission has all Produce requests that arrived
 /// together.
 const PIPELINE_MAX: usize = 8;
 /// Smallest submission that the next one may overlap. After a smaller one, the requests that arrive until its commit
-/// share one log entry.
+/// share one log entry. Different shards share none, so a connection has a small submission for each of its shards.
 const OVERLAP_BYTES_MIN: usize = 32 * 1024;
 /// Size of the API key and the version at the start of a request.
 const KIND_BYTES: usize = 4;
@@ -28,12 +28,20 @@ struct Connection {
     session: Session,
     /// Size of the requests that were submitted since the pipeline was last empty.
     submitted_bytes: usize,
+    /// The shards to which the client has produced.
+    shards: BTreeSet<u32>,
     pipeline: FuturesOrdered<BoxFuture<'static, Result<Response, Close>>>,
 }
 
 /// Serves a client, and returns why its connection ended.
 pub(super) async fn serve(frames: Frames, session: Session) -> Close {
-    let mut connection = Connection { frames, session, submitted_bytes: 0, pipeline: FuturesOrdered::new() };
+    let mut connection = Connection {
+        frames,
+        session,
+        submitted_bytes: 0,
+        shards: BTreeSet::new(),
+        pipeline: FuturesOrdered::new(),
+    };
     let Err(close) = connection.run().await;
     // The node skips a request that nobody waits for, but a producer with acks=0 does not wait.
     while connection.pipeline.next().await.is_some() {}
@@ -60,7 +68,9 @@ impl Connection {
             self.take(Ok(frame)).await?;
         }
         loop {
-            let pipeline_max = if self.submitted_bytes < OVERLAP_BYTES_MIN { 1 } else { PIPELINE_MAX };
+            let small_max = self.shards.len().clamp(1, PIPELINE_MAX);
+            let pipeline_max =
+                if self.submitted_bytes < OVERLAP_BYTES_MIN { small_max } else { PIPELINE_MAX };
             let has_room = self.pipeline.len() < pipeline_max;
             tokio::select! {
                 biased;
@@ -89,7 +99,8 @@ impl Connection {
             let frames = frames.inspect(|frame| self.submitted_bytes += frame.len());
             let calls: Vec<_> = frames.map(|frame| self.session.call(frame)).collect::<Result<_, _>>()?;
             calls[0].admit().await?;
-            self.pipeline.push_back(produce::submit(self.session.kafka_api(), calls).await?.boxed());
+            self.pipeline
+                .push_back(produce::submit(self.session.kafka_api(), calls, &mut self.shards).await?.boxed());
             return Ok(());
         }
         while let Some(response) = self.pipeline.next().await {
@@ -113,6 +124,8 @@ async fn dispatch(call: &Call) -> Result<Response, Close> {
         Api::ApiVersions => Ok(call.negotiate()),
         Api::Metadata => metadata::describe_topics(call).await,
         Api::DescribeCluster => metadata::describe_cluster(call).await,
+        Api::DescribeQuorum => quorum::describe(call).await,
+        Api::ElectLeaders => quorum::elect(call).await,
         Api::FindCoordinator => metadata::find_coordinator(call).await,
         Api::Fetch => fetch::fetch(call).await,
         Api::ListOffsets => offsets::list(call).await,
@@ -130,12 +143,15 @@ async fn dispatch(call: &Call) -> Result<Response, Close> {
         Api::DeleteTopics => topics::delete(call).await,
         Api::CreatePartitions => topics::grow(call).await,
         Api::DeleteRecords => topics::trim(call).await,
+        Api::ListConfigResources => configs::list(call).await,
         Api::DescribeConfigs => configs::describe(call).await,
         Api::AlterConfigs => configs::replace(call).await,
         Api::IncrementalAlterConfigs => configs::change(call).await,
         Api::SaslHandshake | Api::SaslAuthenticate => Ok(login::out_of_turn(call)),
         Api::DescribeUserScramCredentials => security::describe_users(call).await,
         Api::AlterUserScramCredentials => security::alter_users(call).await,
+        Api::DescribeClientQuotas => security::describe_quotas(call).await,
+        Api::DescribeDelegationToken => security::describe_tokens(call),
         Api::DescribeAcls => security::describe_acls(call).await,
         Api::CreateAcls => security::create_acls(call).await,
         Api::DeleteAcls => security::delete_acls(call).await,

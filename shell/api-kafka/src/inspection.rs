@@ -5,9 +5,9 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use gateway::unexpected;
+use gateway::{streams::off_runtime, unexpected};
 use kafka::{
-    Code, Failure, Role, Topics,
+    Code, Failure, Pattern, Role, Topics,
     codec::Topic,
     messages::{
         ActiveProducer, DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
@@ -91,10 +91,15 @@ async fn list(
     let states: BTreeSet<&str> = request.state_filters.iter().map(String::as_str).collect();
     let producers: BTreeSet<i64> = request.producer_id_filters.iter().copied().collect();
     let older_than_ms = u64::try_from(request.duration_filter).ok();
+    let pattern = match request.transactional_id_pattern.clone() {
+        text if text.is_empty() => None,
+        text => Some(off_runtime(move || Pattern::new(&text)).await?),
+    };
     let is_wanted = |info: &TransactionInfo| {
         call.transactions().allows(&info.id)
             && (states.is_empty() || states.contains(name_of(info.state)))
             && (producers.is_empty() || producers.contains(&info.producer.id))
+            && pattern.as_ref().is_none_or(|pattern| pattern.matches(&info.id))
             && older_than_ms
                 .is_none_or(|ms| matches!(info.state, TransactionState::Open { age_ms } if age_ms >= ms))
     };

@@ -11,7 +11,7 @@ use gateway::{Caller, Gateway, Lead, LogLimit, NodeHandle, Scope, connections::S
 use kafka::{Failure, Topics};
 use keyspace::Outcome;
 use node::{Op, Options, ReplyBody, Request};
-use stream::{Answer, Change, ChangeResult, Command, Fetch, LocatedBlocks, Query, Refusal};
+use stream::{Answer, Change, ChangeResult, Command, Fetch, LocatedBlocks, Overview, Query, Refusal};
 use tokio::time::timeout;
 use types::{
     ClusterId, ClusterVersion, ErrorCode, Feature, GroupId, NodeId, Problem, SessionToken, contract::Read,
@@ -248,7 +248,31 @@ impl Keyspace {
             // Another replica may answer, and must not be behind the version.
             (options.read, options.session) = (Some(Read::Causal), session);
         }
+        let last = self.cached_in(group).filter(|last| last.version() > 0 && self.has(Feature::KafkaLimits));
+        if let Some(last) = last {
+            let changes = Query::Changes { since: last.version() };
+            if let (Answer::Changes(Some(changes)), _) =
+                self.query_through(&self.prechecked, changes, options.clone()).await?
+            {
+                return Ok(self.keep(group, last.changed(version, changes)));
+            }
+        }
         Ok(self.remember(group, version, self.list(options).await?))
+    }
+
+    /// The defaults of topics, and the numbers of clients. All are empty until the upgrade is finalized.
+    pub(super) async fn overview(&self, read: Read) -> Result<Overview, Failure> {
+        if !self.has(Feature::KafkaLimits) {
+            return Ok(Overview::default());
+        }
+        match self.query_prechecked(Some(FIRST_SHARD), Query::Overview, read).await? {
+            Answer::Overview(overview) => Ok(overview),
+            _ => Err(unexpected().into()),
+        }
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        self.node.cluster_version().has(feature)
     }
 
     /// The topics while the first shard has no leader: from one of its replicas, or else from the last listing. Another
@@ -288,12 +312,12 @@ impl Keyspace {
     }
 
     fn remember(&self, group: GroupId, version: u64, all: Vec<stream::Stream>) -> Arc<Topics> {
-        let topics = Arc::new(Topics::new(
-            xxh3_64_with_seed(&self.shared.cluster.0, self.node.origin(group).0),
-            version,
-            all,
-        ));
-        let mut known = self.known();
+        let namespace = xxh3_64_with_seed(&self.shared.cluster.0, self.node.origin(group).0);
+        self.keep(group, Topics::new(namespace, version, all))
+    }
+
+    fn keep(&self, group: GroupId, topics: Topics) -> Arc<Topics> {
+        let (topics, mut known) = (Arc::new(topics), self.known());
         (known.checked, known.topics) = (Some((group, Instant::now() + CACHE_AGE_MAX)), topics.clone());
         topics
     }
@@ -333,27 +357,34 @@ impl Keyspace {
 
     /// The topics of the last listing, however old it is.
     pub(super) fn last_topics(&self) -> Arc<Topics> {
-        let (group, known) = (self.lead(FIRST_SHARD).map(|lead| lead.group), self.known());
-        let is_same_keyspace = known.checked.map(|(listed, _)| listed) == group;
-        if is_same_keyspace { known.topics.clone() } else { Arc::default() }
+        self.lead(FIRST_SHARD).and_then(|lead| self.cached_in(lead.group)).unwrap_or_default()
+    }
+
+    fn cached_in(&self, group: GroupId) -> Option<Arc<Topics>> {
+        let known = self.known();
+        known.checked.filter(|(listed, _)| *listed == group).map(|_| known.topics.clone())
     }
 
     /// Whether a transaction can write to all shards.
     pub(super) fn has_guests(&self) -> bool {
-        self.node.cluster_version().has(Feature::ThirdStreamRules)
+        self.has(Feature::ThirdStreamRules)
     }
 
-    /// The refusal of a transaction's write to a spread stream during an upgrade. It is logged, since many clients show
-    /// only its code.
+    /// The refusal of a transaction's write to a spread stream during an upgrade.
     pub(super) fn check_transactional(&self, stream: &stream::Stream) -> Result<(), Failure> {
         if !stream.is_spread(self.shards()) || self.has_guests() {
             return Ok(());
         }
-        let refusal = Refusal::spread(&stream.name, "a transactional write");
+        let failure = Refusal::spread(&stream.name, "a transactional write").into();
+        self.log_refusal("transaction", &failure);
+        Err(failure)
+    }
+
+    /// Logs a refusal of which the client sees only a code.
+    pub(super) fn log_refusal(&self, what: &str, failure: &Failure) {
         if self.shared.failures_logged.admit(Instant::now()).is_some() {
-            tracing::warn!(keyspace = self.shared.name, "refused a Kafka transaction: {refusal}");
+            tracing::warn!(keyspace = self.shared.name, "refused a Kafka {what}: {failure}");
         }
-        Err(refusal.into())
     }
 
     fn cached(&self, group: GroupId, version: u64) -> Option<Arc<Topics>> {

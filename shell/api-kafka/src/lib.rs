@@ -23,6 +23,7 @@ mod metrics;
 mod offsets;
 mod permissions;
 mod produce;
+mod quorum;
 mod security;
 mod topics;
 mod transactions;

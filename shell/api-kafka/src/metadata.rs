@@ -4,16 +4,15 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use futures_util::future::join_all;
 use kafka::{
     Code, Role, Topics,
     messages::{
-        Broker, CurrentLeader, DescribeClusterRequest, DescribeClusterResponse, FindCoordinatorRequest,
-        FindCoordinatorResponse, FoundCoordinator, MetadataRequest, MetadataResponse, NewTopic,
+        Broker, CurrentLeader, DescribeClusterRequest, DescribeClusterResponse, DescribedBroker,
+        FindCoordinatorRequest, FindCoordinatorResponse, FoundCoordinator, MetadataRequest, MetadataResponse,
         PartitionMetadata, TopicMetadata, WantedTopic,
     },
 };
-use stream::{Answer, Change, Query, Stream, validate_name};
+use stream::{Answer, Query, Stream, validate_name};
 use types::{NodeId, contract::Read};
 
 use super::{
@@ -23,6 +22,7 @@ use super::{
     keyspace::FIRST_SHARD,
     leader::epoch_of,
     permissions::{CREATE, Permissions},
+    topics::Admin,
 };
 
 /// Maximum number of topics that one request creates. The client's next request creates more.
@@ -35,6 +35,11 @@ const BATCHED_COORDINATORS_FROM: i16 = 4;
 pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
     let (kafka_api, request) = (call.kafka_api(), call.decode::<MetadataRequest>()?);
     let (visible, mut view) = (call.topics(), View::of(kafka_api).await);
+    let describe = |view: &View, stream: &Stream| TopicMetadata {
+        topic_authorized_operations: visible
+            .operations(&stream.name, request.include_topic_authorized_operations),
+        ..view.describe(stream)
+    };
     // Version 0 has no null, and asks for all topics with an empty list.
     let topics = match request.topics.filter(|wanted| call.version() > 0 || !wanted.is_empty()) {
         // An empty list would end the subscriptions of consumers with a pattern.
@@ -47,7 +52,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
             .topics
             .iter()
             .filter(|stream| visible.allows(&stream.name))
-            .map(|stream| view.describe(stream))
+            .map(|stream| describe(&view, stream))
             .collect(),
         Some(wanted) => {
             let creates = kafka_api.config().auto_create_topics && request.allow_auto_topic_creation;
@@ -58,7 +63,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
             let mut seen = BTreeSet::new();
             let described =
                 wanted.into_iter().filter_map(|wanted| match view.find(&wanted, creates, visible) {
-                    Ok(stream) => seen.insert(stream.id).then(|| view.describe(stream)),
+                    Ok(stream) => seen.insert(stream.id).then(|| describe(&view, stream)),
                     Err(error_code) => {
                         let name = wanted.name.or_else(|| (call.version() < 12).then(String::new));
                         Some(TopicMetadata {
@@ -84,35 +89,40 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
         brokers: brokers.into_iter().map(Into::into).collect(),
         cluster_id: cluster_id(kafka_api),
         topics,
+        cluster_authorized_operations: call.cluster_operations(request.include_cluster_authorized_operations),
         ..MetadataResponse::default()
     }))
 }
 
 /// Returns whether a topic was missing. A topic that could not be created is reported as having no leader yet.
 async fn create_missing(call: &Call, topics: &Topics, wanted: &[WantedTopic]) -> bool {
-    let (kafka_api, creatable, mut creations) = (call.kafka_api(), call.topics().with(CREATE), Vec::new());
+    let creatable = call.topics().with(CREATE);
     let is_missing = |name: &&str| topics.get(name).is_none() && call.topics().allows(name);
     creatable.prepare(wanted.iter().filter_map(|wanted| wanted.name.as_deref()).filter(is_missing)).await;
-    for name in wanted.iter().filter_map(|wanted| wanted.name.as_ref()) {
-        if creations.len() < CREATED_MAX
-            && topics.get(name).is_none()
-            && creatable.allows(name)
-            && let Ok(contract) =
-                kafka_api.settings().create(&NewTopic { name: name.clone(), ..NewTopic::default() })
-        {
-            creations.push(
-                kafka_api
-                    .keyspace()
-                    .change(Change::Create { stream: name.clone(), contract: contract.into() }),
-            );
-        }
+    let is_created =
+        |name: &&String| topics.get(name).is_none() && creatable.allows(name) && validate_name(name).is_ok();
+    let names: Vec<String> = wanted
+        .iter()
+        .filter_map(|wanted| wanted.name.as_ref())
+        .filter(is_created)
+        .take(CREATED_MAX)
+        .cloned()
+        .collect();
+    if names.is_empty() {
+        return false;
     }
-    !join_all(creations).await.is_empty()
+    Admin::create_on_use(call, names).await;
+    true
 }
 
 pub(super) async fn describe_cluster(call: &Call) -> Result<Response, Close> {
     let request: DescribeClusterRequest = call.decode()?;
     let view = View::of(call.kafka_api()).await;
+    let describe = |broker: &Broker| {
+        let Broker { node_id, host, port, rack } = broker.clone();
+        DescribedBroker { node_id, host, port, rack, is_fenced: !view.brokers.contains(broker) }
+    };
+    let listed = if request.include_fenced_brokers { &view.replicas } else { &view.brokers };
     Ok(call.respond(&DescribeClusterResponse {
         error_code: if request.endpoint_type == BROKERS {
             Code::NONE
@@ -121,7 +131,8 @@ pub(super) async fn describe_cluster(call: &Call) -> Result<Response, Close> {
         },
         cluster_id: cluster_id(call.kafka_api()),
         controller_id: view.controller_id(),
-        brokers: view.brokers,
+        brokers: listed.iter().map(describe).collect(),
+        cluster_authorized_operations: call.cluster_operations(request.include_cluster_authorized_operations),
         ..DescribeClusterResponse::default()
     }))
 }

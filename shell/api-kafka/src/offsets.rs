@@ -30,6 +30,7 @@ const EARLIEST: i64 = -2;
 const HIGHEST_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 pub(super) async fn list(call: &Call) -> Result<Response, Close> {
     let request: ListOffsetsRequest = call.decode()?;
@@ -126,7 +127,7 @@ impl<'a> Log<'a> {
         match wanted.timestamp {
             LATEST | EARLIEST | EARLIEST_LOCAL => {}
             // No record is in tiered storage.
-            LATEST_TIERED => return Ok(ListedOffset::default()),
+            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(ListedOffset::default()),
             HIGHEST_TIMESTAMP => return self.search(&at, None, committed).await,
             time_ms @ 0.. => return self.search(&at, Some(time_ms), committed).await,
             _ => return Err(Code::UNSUPPORTED_VERSION),

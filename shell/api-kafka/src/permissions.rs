@@ -12,7 +12,7 @@ use futures_util::{
     future::{BoxFuture, OptionFuture},
 };
 use gateway::NodeHandle;
-use kafka::{Api, Code, Failure};
+use kafka::{Api, Code, Failure, acls};
 use stream::limits::STREAM_NAME_BYTES_MAX;
 use types::Problem;
 
@@ -22,12 +22,14 @@ use super::{Call, Close};
 type Actions = &'static [Action];
 
 const UNUSED: Actions = &[];
-pub(super) const READ: Actions = &[Action::Read];
+const READ: Actions = &[Action::Read];
 pub(super) const WRITE: Actions = &[Action::Write];
 pub(super) const MANAGE: Actions = &[Action::Manage];
 pub(super) const CREATE: Actions = &[Action::Create];
-pub(super) const DELETE: Actions = &[Action::Delete];
+const DELETE: Actions = &[Action::Delete];
 const DESCRIBE: Actions = &[Action::Describe];
+/// The authorized operations in a response to a client that has not asked for them.
+const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// The permissions of a kind of request.
 enum Requirement {
@@ -45,12 +47,20 @@ fn requirement(api: Api) -> Requirement {
         Api::DescribeAcls
         | Api::CreateAcls
         | Api::DeleteAcls
+        | Api::DescribeClientQuotas
         | Api::DescribeUserScramCredentials
         | Api::AlterUserScramCredentials => return Requirement::Admin,
-        Api::DescribeCluster | Api::ListPartitionReassignments => [UNUSED, UNUSED, UNUSED],
-        Api::Metadata | Api::ListOffsets | Api::OffsetForLeaderEpoch | Api::DescribeLogDirs => {
-            [DESCRIBE, UNUSED, UNUSED]
-        }
+        // The gate checks `monitor` when DescribeQuorum reads the status.
+        Api::DescribeQuorum
+        | Api::DescribeCluster
+        | Api::ListPartitionReassignments
+        | Api::DescribeDelegationToken => [UNUSED, UNUSED, UNUSED],
+        Api::Metadata
+        | Api::ElectLeaders
+        | Api::ListConfigResources
+        | Api::ListOffsets
+        | Api::OffsetForLeaderEpoch
+        | Api::DescribeLogDirs => [DESCRIBE, UNUSED, UNUSED],
         Api::FindCoordinator => [UNUSED, DESCRIBE, DESCRIBE],
         Api::Fetch | Api::DescribeProducers => [READ, UNUSED, UNUSED],
         Api::Produce | Api::AddPartitionsToTxn => [WRITE, UNUSED, WRITE],
@@ -61,7 +71,7 @@ fn requirement(api: Api) -> Requirement {
         Api::CreateTopics => [CREATE, UNUSED, UNUSED],
         Api::DeleteTopics | Api::DeleteRecords => [DELETE, UNUSED, UNUSED],
         Api::CreatePartitions => [&[Action::Alter], UNUSED, UNUSED],
-        Api::DescribeConfigs => [&[Action::DescribeConfigs], UNUSED, UNUSED],
+        Api::DescribeConfigs => [&[Action::DescribeConfigs], DESCRIBE, UNUSED],
         Api::AlterConfigs | Api::IncrementalAlterConfigs => [&[Action::AlterConfigs], UNUSED, UNUSED],
         Api::JoinGroup | Api::SyncGroup | Api::Heartbeat | Api::LeaveGroup => [UNUSED, READ, UNUSED],
         Api::ConsumerGroupHeartbeat | Api::OffsetCommit => [READ, READ, UNUSED],
@@ -91,6 +101,15 @@ impl Call {
             Requirement::Open | Requirement::Named(_) => Need::Root,
         };
         self.kafka_api().keyspace().node().check(&[need]).await
+    }
+
+    /// The operations on the cluster that the caller may perform.
+    pub(super) fn cluster_operations(&self, requested: bool) -> i32 {
+        if !requested {
+            return OPERATIONS_OMITTED;
+        }
+        let node = self.kafka_api().keyspace().node();
+        acls::authorized_cluster_operations(&self.kafka_api().config().keyspace, |need| node.may(need))
     }
 
     pub(super) fn topics(&self) -> Permissions<'_> {
@@ -166,6 +185,12 @@ impl<'a> Permissions<'a> {
     /// Decides silently, for filters.
     pub(super) fn allows(self, name: &str) -> bool {
         self.node.may(&self.choose(|action| Need::name(action, self.keyspace, self.kind, name)))
+    }
+
+    /// The operations on a name that the caller may perform.
+    pub(super) fn operations(self, name: &str, requested: bool) -> i32 {
+        let allows = |action| self.node.may(&Need::name(action, self.keyspace, self.kind, name));
+        if requested { acls::authorized_operations(self.kind, allows) } else { OPERATIONS_OMITTED }
     }
 
     pub(super) fn allows_all(self) -> bool {

@@ -64,6 +64,7 @@ struct UncheckedBatch {
 pub(super) async fn submit(
     kafka_api: &KafkaApi,
     calls: Vec<Call>,
+    used_shards: &mut BTreeSet<u32>,
 ) -> Result<impl Future<Output = Result<Response, Close>> + use<>, Close> {
     let joins = calls.iter().all(|call| call.version() >= JOINS_FROM);
     let requests = calls.into_iter().map(|call| call.decode().map(|request| (call, request)));
@@ -88,6 +89,7 @@ pub(super) async fn submit(
     }
     let mut entries = Vec::new();
     for ((shard, term), batches) in shards {
+        used_shards.insert(shard);
         for batches in split(batches) {
             let (count, longest) = (batches.len(), TIME_LIMIT + TIME_PER_ENTRY * entries.len() as u32);
             let time_limit = Duration::from_millis(timeout_ms.into()).clamp(TIME_LIMIT_MIN, longest);
@@ -369,7 +371,7 @@ mod tests {
 
     #[test]
     fn each_entry_of_a_large_request_is_a_valid_command() {
-        for (count, bytes, entries) in [(3, BATCH_BYTES_MAX, 3), (5, 1 << 20, 2), (20_000, 61, 2)] {
+        for (count, bytes, entries) in [(3, BATCH_BYTES_MAX, 3), (5, 1 << 20, 2), (70_000, 1, 2)] {
             let split = split(vec![(Partition::new("orders", 1_023), vec![0; bytes].into()); count]);
             assert_eq!((split.len(), split.iter().map(Vec::len).sum()), (entries, count));
             for batches in split {

@@ -1,4 +1,4 @@
-//! Requests about users and ACLs. Until access is enforced, they reach only the Kafka API's own users.
+//! Requests about users, their quotas and ACLs. Until access is enforced, they reach only the Kafka API's own users.
 
 use std::{collections::BTreeSet, sync::OnceLock};
 
@@ -10,8 +10,9 @@ use kafka::{
     messages::{
         Acl, AclFilter, AclsRequest, AclsResponse, AlterUserScramCredentialsRequest,
         AlterUserScramCredentialsResponse, CreatedAcl, CredentialInfo, DeletedAcl, DeletedAcls,
-        DescribeAclsResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
-        DescribedUser, NamedResult,
+        DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
+        DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, DescribeUserScramCredentialsRequest,
+        DescribeUserScramCredentialsResponse, DescribedUser, EntityQuotas, NamedResult,
     },
     sasl::{CredentialChange, Users, changes_by_user, changes_of_user},
 };
@@ -37,7 +38,7 @@ async fn administered(call: &Call) -> Result<Record, Failure> {
         return Err(Code::SECURITY_DISABLED.because(if gateway.has_stored_users() {
             "ACLs need enforced access; use quorate role grant, or run quorate access enable"
         } else {
-            "ACLs are not supported: each client may use every topic"
+            "ACLs need enforced access; run quorate user add, and then quorate access enable"
         }));
     }
     call.check_administrator().await.map_err(failure)?;
@@ -137,6 +138,31 @@ async fn alter_user(
     });
     let changed = changed.await;
     changed.map(drop).map_err(|problem| invalid.into_inner().unwrap_or_else(|| failure(problem)))
+}
+
+pub(super) async fn describe_quotas(call: &Call) -> Result<Response, Close> {
+    let request: DescribeClientQuotasRequest = call.decode()?;
+    if !call.kafka_api().gateway().is_enforced() {
+        return Ok(call.respond(&DescribeClientQuotasResponse::default()));
+    }
+    let record = administered(call).await;
+    let (error_code, error_message) = Role::Controller.report(&record);
+    let users = record.into_iter().flat_map(|record| record.users).filter(|(name, _)| request.selects(name));
+    let entries = users
+        .filter_map(|(name, user)| Some(EntityQuotas::of_user(name, user.limits.bytes_per_s?)))
+        .collect();
+    Ok(call.respond(&DescribeClientQuotasResponse {
+        throttle_time_ms: 0,
+        error_code,
+        error_message,
+        entries,
+    }))
+}
+
+/// No request creates a delegation token, so the list is empty.
+pub(super) fn describe_tokens(call: &Call) -> Result<Response, Close> {
+    call.decode::<DescribeDelegationTokenRequest>()?;
+    Ok(call.respond(&DescribeDelegationTokenResponse::default()))
 }
 
 fn acls_of<'a>(call: &'a Call, record: &'a Record) -> Acls<'a> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures_util::{StreamExt, stream::iter};
+use futures_util::{StreamExt, future::join_all, stream::iter};
 use gateway::unexpected;
 use kafka::{
     Code, Failure, Role, Topics,
@@ -15,26 +15,30 @@ use kafka::{
     },
     settings::Settings,
 };
-use stream::{Answer, Change, ChangeResult, Cleanup, Contract, Query, Refusal, Stream, limits::STREAMS_MAX};
+use stream::{
+    Answer, Change, ChangeResult, Cleanup, Contract, Query, Refusal, Stream, TopicDefaults,
+    limits::STREAMS_MAX,
+};
 use types::contract::Read;
 
 use super::{
     Call, Close, Response,
     api::KafkaApi,
     keyspace::FIRST_SHARD,
-    permissions::{Permissions, WRITE},
+    permissions::{CREATE, Permissions, WRITE},
 };
 
 /// Maximum number of changes of one request that run at a time.
 const CONCURRENT_MAX: usize = 16;
 /// Attempts at changing a contract that others change at the same time.
-const ATTEMPTS_MAX: usize = 16;
+pub(super) const ATTEMPTS_MAX: usize = 16;
 
 /// An administrative request, with the topics at its start. Without a majority all its parts fail at once.
 pub(super) struct Admin<'a> {
     kafka_api: &'a KafkaApi,
     permissions: Permissions<'a>,
     topics: Result<Arc<Topics>, Failure>,
+    defaults: Result<TopicDefaults, Failure>,
 }
 
 /// Answers the items of a request concurrently, and keeps their order.
@@ -65,12 +69,8 @@ pub(super) async fn delete(call: &Call) -> Result<Response, Close> {
     let topics = each(topics, |topic| async move {
         let deleted = admin.delete(&topic).await;
         let (error_code, error_message) = Role::Controller.report(&deleted);
-        DeletedTopic {
-            name: topic.name.or(deleted.ok()),
-            topic_id: topic.topic_id,
-            error_code,
-            error_message,
-        }
+        let TopicToDelete { name, topic_id } = deleted.unwrap_or(topic);
+        DeletedTopic { name, topic_id, error_code, error_message }
     });
     Ok(call.respond(&DeleteTopicsResponse { throttle_time_ms: 0, topics: topics.await? }))
 }
@@ -105,11 +105,57 @@ pub(super) async fn trim(call: &Call) -> Result<Response, Close> {
 
 impl Admin<'_> {
     pub(super) async fn begin(call: &Call) -> Admin<'_> {
+        let keyspace = call.kafka_api().keyspace();
+        let (topics, overview) = tokio::join!(keyspace.topics(Read::Strong), keyspace.overview(Read::Strong));
         Admin {
             kafka_api: call.kafka_api(),
             permissions: call.topics(),
-            topics: call.kafka_api().keyspace().topics(Read::Strong).await,
+            topics,
+            defaults: overview.map(|overview| overview.defaults),
         }
+    }
+
+    /// Creates topics at their first use. The response has no place for the reason of a refusal.
+    pub(super) async fn create_on_use(call: &Call, names: Vec<String>) {
+        let admin = &Admin { permissions: call.topics().with(CREATE), ..Admin::begin(call).await };
+        let create = |name| async move {
+            if let Err(failure @ (Failure::Coded(..) | Failure::Refused(Refusal::Limit { .. }))) =
+                admin.create(&NewTopic { name, ..NewTopic::default() }, false).await
+            {
+                admin.kafka_api.keyspace().log_refusal("topic", &failure);
+            }
+        };
+        join_all(names.into_iter().map(create)).await;
+    }
+
+    pub(super) fn defaults(&self) -> Result<&TopicDefaults, Failure> {
+        self.defaults.as_ref().map_err(Failure::clone)
+    }
+
+    /// The topics whose inherited settings differ from these defaults. Fails if a default does not suit a topic.
+    pub(super) async fn outdated(&self, defaults: &TopicDefaults) -> Result<Vec<Stream>, Failure> {
+        let (settings, mut outdated) = (self.kafka_api.settings(), Vec::new());
+        for topic in self.kafka_api.keyspace().topics(Read::Strong).await?.iter() {
+            let contract = settings.inherit(topic.contract.clone(), defaults).map_err(|failure| {
+                Code::INVALID_CONFIG.because(format!("in topic {}: {failure}", topic.name))
+            })?;
+            if contract != topic.contract {
+                outdated.push(topic.clone());
+            }
+        }
+        Ok(outdated)
+    }
+
+    /// Gives these defaults to some topics. A failure does not stop the other topics.
+    pub(super) async fn pass_on(&self, topics: Vec<Stream>, defaults: &TopicDefaults) -> Result<(), Failure> {
+        let settings = self.kafka_api.settings();
+        let inherit =
+            |topic| self.alter_from(topic, false, move |contract| settings.inherit(contract, defaults));
+        let results: Vec<_> = iter(topics).map(inherit).buffered(CONCURRENT_MAX).collect().await;
+        results
+            .into_iter()
+            .filter(|result| !matches!(result, Err(Failure::Refused(Refusal::NoStream(_)))))
+            .collect()
     }
 
     fn topics(&self) -> Result<&Topics, Failure> {
@@ -128,6 +174,7 @@ impl Admin<'_> {
         if topics.get(&topic.name).is_some() {
             return Err(Refusal::Exists(topic.name.clone()).into());
         }
+        let contract = self.kafka_api.settings().inherit(contract, self.defaults()?)?;
         let config = |DescribedConfig { name, value, config_source, .. }| CreatedConfig {
             name,
             value,
@@ -143,19 +190,18 @@ impl Admin<'_> {
         if validate_only {
             return Ok(created);
         }
-        match self
-            .kafka_api
-            .keyspace()
-            .change(Change::Create { stream: topic.name.clone(), contract: contract.into() })
-            .await?
-        {
-            ChangeResult::Stream(stream) => Ok(CreatedTopic { topic_id: topics.id(&stream), ..created }),
-            _ => Err(unexpected().into()),
-        }
+        let keyspace = self.kafka_api.keyspace();
+        let creation = Change::Create { stream: topic.name.clone(), contract: contract.into() };
+        let ChangeResult::Stream(stream) = keyspace.change(creation).await? else {
+            return Err(unexpected().into());
+        };
+        let topic_id = topics.id(&stream);
+        self.catch_up(*stream).await?;
+        Ok(CreatedTopic { topic_id, ..created })
     }
 
-    /// Returns the name of the deleted topic.
-    async fn delete(&self, topic: &TopicToDelete) -> Result<String, Failure> {
+    /// Returns the name and the ID of the deleted topic.
+    async fn delete(&self, topic: &TopicToDelete) -> Result<TopicToDelete, Failure> {
         let stream = match &topic.name {
             Some(name) => self.topics_for(name).await?.require(name)?,
             None => {
@@ -172,7 +218,7 @@ impl Admin<'_> {
             .keyspace()
             .change(Change::Delete { stream: stream.name.clone(), version: None })
             .await?;
-        Ok(stream.name.clone())
+        Ok(TopicToDelete { name: Some(stream.name.clone()), topic_id: self.topics()?.id(stream) })
     }
 
     /// Returns the new log start offset.
@@ -190,15 +236,50 @@ impl Admin<'_> {
         }
     }
 
-    /// Changes a contract by compare-and-set.
-    pub(super) async fn alter(
+    /// Changes a topic's own settings. The others get their defaults.
+    pub(super) async fn configure(
         &self,
         topic: &str,
         validate_only: bool,
         edit: impl Fn(Contract) -> Result<Contract, Failure>,
     ) -> Result<(), Failure> {
-        let (keyspace, mut current) =
-            (self.kafka_api.keyspace(), self.topics_for(topic).await?.require(topic)?.clone());
+        let settings = self.kafka_api.settings();
+        self.alter(topic, validate_only, |contract| settings.inherit(edit(contract)?, self.defaults()?))
+            .await?;
+        if validate_only {
+            return Ok(());
+        }
+        self.catch_up(self.topics()?.require(topic)?.clone()).await
+    }
+
+    /// Follows a write of the defaults from the start of this request. A change since then may have missed the topic.
+    async fn catch_up(&self, topic: Stream) -> Result<(), Failure> {
+        match self.kafka_api.keyspace().overview(Read::Strong).await {
+            Ok(current) if current.defaults != *self.defaults()? => {
+                self.pass_on(vec![topic], &current.defaults).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Changes a contract by compare-and-set.
+    async fn alter(
+        &self,
+        topic: &str,
+        validate_only: bool,
+        edit: impl Fn(Contract) -> Result<Contract, Failure>,
+    ) -> Result<(), Failure> {
+        let current = self.topics_for(topic).await?.require(topic)?.clone();
+        self.alter_from(current, validate_only, edit).await
+    }
+
+    async fn alter_from(
+        &self,
+        mut current: Stream,
+        validate_only: bool,
+        edit: impl Fn(Contract) -> Result<Contract, Failure>,
+    ) -> Result<(), Failure> {
+        let keyspace = self.kafka_api.keyspace();
         for _ in 0..ATTEMPTS_MAX {
             let Stream { name, id, version, contract } = current;
             let contract = Box::new(edit(contract)?);
@@ -206,7 +287,7 @@ impl Admin<'_> {
                 return Ok(());
             }
             // A request changes either the partitions or the settings, and the gate would require both actions.
-            let mut needs = vec![self.permissions.need(topic).into_owned()];
+            let mut needs = vec![self.permissions.need(&name).into_owned()];
             needs.extend(
                 contract.dead_letter.iter().map(|to| self.permissions.with(WRITE).need(to).into_owned()),
             );

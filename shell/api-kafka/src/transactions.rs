@@ -10,7 +10,7 @@ use kafka::{
         InitProducerIdRequest, InitProducerIdResponse, PartitionsToAdd,
     },
 };
-use stream::{Change, ChangeResult, Partition, Producer, Refusal, Transactional, limits::TRANSACTION_MS_MAX};
+use stream::{Change, ChangeResult, Partition, Producer, Refusal, Transactional};
 
 use super::{Call, Close, Response, inspection, topics::each};
 
@@ -38,8 +38,15 @@ async fn init(call: &Call, request: InitProducerIdRequest) -> Result<ChangeResul
     };
     call.transactions().check_write(&id).await?;
     let timeout_ms = u64::from(request.transaction_timeout_ms.cast_unsigned());
-    if !(1..=TRANSACTION_MS_MAX).contains(&timeout_ms) {
-        return Err(Code::INVALID_TRANSACTION_TIMEOUT.because(format!("use 1 to {TRANSACTION_MS_MAX} ms")));
+    let longest_ms = call.kafka_api().transaction_ms_max();
+    if !(1..=longest_ms).contains(&timeout_ms) {
+        let is_set = longest_ms == call.kafka_api().config().transaction_max_timeout_ms;
+        let step =
+            if is_set { "raise transaction_max_timeout_ms in [kafka]" } else { "finalize the upgrade" };
+        let failure = Code::INVALID_TRANSACTION_TIMEOUT
+            .because(format!("transaction.timeout.ms is {timeout_ms}; use 1 to {longest_ms}, or {step}"));
+        call.kafka_api().keyspace().log_refusal("transaction", &failure);
+        return Err(failure);
     }
     let current = (request.producer_id >= 0)
         .then_some(Producer { id: request.producer_id, epoch: request.producer_epoch });

@@ -3,21 +3,30 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, OnceLock, atomic::AtomicU64},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
 use access::Need;
 use bytes::Bytes;
-use gateway::{Caller, Gateway, LogLimit, NodeHandle, Scope};
+use gateway::{Caller, ClusterPort, Gateway, LogLimit, NodeHandle, RedisDiscovery, Scope};
 use node::{Op, Options, Reply, Request};
 use redis::{Failure, all_keys};
 use tokio::{sync::Semaphore, time::Instant};
 use types::{ClusterVersion, ErrorCode, Feature, Problem, SessionToken};
 
 use super::{
-    channels::Channels, clients::Clients, cluster::Masters, connection::ReadAheadMemory, cursors::Cursors,
-    key_counts::KeyCounts, optimistic::Expiries, scripts::ScriptCache, turns::Places,
+    changes::{Feeds, Tracker},
+    channels::Channels,
+    clients::Clients,
+    cluster::{Masters, Sentinel},
+    connection::ReadAheadMemory,
+    cursors::Cursors,
+    key_counts::KeyCounts,
+    optimistic::Expiries,
+    scripts::ScriptCache,
+    stats::Stats,
+    turns::Places,
 };
 
 /// Time limit of a command. Commands that cannot run are rejected earlier.
@@ -40,6 +49,10 @@ pub struct RedisOptions {
     pub expires_by_leases: bool,
     /// Whether errors in an outage begin with `LOADING`.
     pub has_outage_prefix: bool,
+    /// The version of Redis in `HELLO` and `INFO`, instead of the version whose commands are served.
+    pub reported_version: Option<String>,
+    /// The master's name, if the plain port answers as a sentinel.
+    pub sentinel: Option<String>,
 }
 
 /// A keyspace, with the session of the client that uses it.
@@ -58,6 +71,8 @@ pub(crate) struct RedisApi {
     caller: Caller,
     /// Kept from the first request on, since each new handle changes counters that all threads share.
     node: OnceLock<NodeHandle>,
+    /// Set for a connection with `CLIENT TRACKING ON`.
+    pub(super) tracker: Option<Arc<Tracker>>,
 }
 
 /// State that all connections of one Redis API share.
@@ -79,14 +94,16 @@ pub(crate) struct SharedState {
     scripts: Mutex<ScriptCache>,
     compilations: Semaphore,
     clients: Arc<Clients>,
-    /// Valid commands since the start.
-    commands: AtomicU64,
+    reported_version: Option<String>,
+    stats: Stats,
+    pub(super) feeds: Feeds,
     http_logged: LogLimit,
     places: Places,
     read_ahead: ReadAheadMemory,
     cursors: Cursors,
     key_counts: KeyCounts,
     expiries: Expiries,
+    sentinel: Option<Sentinel>,
     channels: Arc<Channels>,
 }
 
@@ -104,9 +121,14 @@ impl SharedState {
             allows_scripts,
             expires_by_leases,
             has_outage_prefix,
+            sentinel,
+            reported_version,
         } = options;
+        let sentinel =
+            sentinel.map(|name| Sentinel::new(name, gateway.clone(), channels.clone(), may_degrade));
         let cursors = Cursors::new(gateway.node_id());
         SharedState {
+            feeds: Feeds::new(gateway.node_id(), &databases, creates_databases, channels.clone()),
             gateway,
             key_counts: KeyCounts::new(&databases),
             databases,
@@ -121,25 +143,38 @@ impl SharedState {
             scripts: Mutex::default(),
             compilations: Semaphore::new(COMPILATIONS_MAX),
             clients: Arc::default(),
-            commands: AtomicU64::new(0),
+            reported_version,
+            stats: Stats::new(),
             http_logged: LogLimit::default(),
             places: Places::default(),
             read_ahead: ReadAheadMemory::new(),
             cursors,
             expiries: Expiries::new(),
+            sentinel,
             channels,
+        }
+    }
+
+    /// Follows the master for Sentinel's clients, until the future is dropped.
+    pub(super) async fn follow_master(&self, announced: ClusterPort) {
+        if let Some(sentinel) = &self.sentinel {
+            let nodes = Masters::new(self.gateway.clone(), RedisDiscovery::Sentinel, self.address, announced);
+            sentinel.follow(nodes).await;
         }
     }
 }
 
 impl RedisApi {
     pub(super) fn new(shared: Arc<SharedState>, masters: Option<Arc<Masters>>, caller: Caller) -> RedisApi {
-        RedisApi { shared, masters, caller, node: OnceLock::new() }
+        RedisApi { shared, masters, caller, node: OnceLock::new(), tracker: None }
     }
 
     /// The same API for another login.
     pub(super) fn on_behalf_of(&self, caller: Caller) -> RedisApi {
-        RedisApi::new(self.shared.clone(), self.masters.clone(), caller)
+        RedisApi {
+            tracker: self.tracker.clone(),
+            ..RedisApi::new(self.shared.clone(), self.masters.clone(), caller)
+        }
     }
 
     pub(super) fn caller(&self) -> &Caller {
@@ -221,6 +256,11 @@ impl RedisApi {
         self.masters.as_deref()
     }
 
+    /// This node as a sentinel, for a client of the plain port.
+    pub(super) fn sentinel(&self) -> Option<&Sentinel> {
+        self.shared.sentinel.as_ref().filter(|_| self.masters.is_none())
+    }
+
     /// Redis' word for the protocol of the client's port.
     pub(super) fn mode(&self) -> &'static str {
         if self.masters.is_some() { "cluster" } else { "standalone" }
@@ -270,9 +310,16 @@ impl RedisApi {
         &self.shared.clients
     }
 
-    /// The counter of valid commands.
-    pub(super) fn commands(&self) -> &AtomicU64 {
-        &self.shared.commands
+    pub(super) fn stats(&self) -> &Stats {
+        &self.shared.stats
+    }
+
+    pub(super) fn feeds(&self) -> &Feeds {
+        &self.shared.feeds
+    }
+
+    pub(super) fn reported_version(&self) -> &str {
+        self.shared.reported_version.as_deref().unwrap_or(redis::VERSION)
     }
 
     /// Logs that a client was disconnected because it sent HTTP.

@@ -6,6 +6,9 @@ use bytes::Bytes;
 use redis::{Failure, ParsedCommand, Reply};
 use types::{ErrorCode, Problem, Receipt, SessionToken};
 
+/// Limits of the commands that run together. They are within those of a transaction at every cluster version.
+pub(super) const TOGETHER: BatchLimits = BatchLimits { commands: 64, keys: 96, bytes: 512 * 1024 };
+
 /// Collected commands.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
@@ -89,6 +92,7 @@ pub(super) fn concerns_one(problem: &Problem) -> bool {
         ErrorCode::QuotaExceeded,
         ErrorCode::Overloaded,
         ErrorCode::PermissionDenied,
+        ErrorCode::Protected,
     ];
     problem.retry_safe() && problem.retry_after_ms.is_none() && of_one.contains(&problem.code)
 }

@@ -17,12 +17,30 @@ use bytes::Bytes;
 use redis::{Answer, Failure, Protocol, Reply};
 use tokio::sync::oneshot;
 
-use super::RedisApi;
+use super::{
+    RedisApi,
+    changes::Tracker,
+    channels::{Mailbox, Subject},
+};
 
 /// Longest name of a client or its library, in bytes.
 const NAME_BYTES_MAX: usize = 256;
-const SUBCOMMANDS: [&str; 11] = [
-    "CAPA", "GETNAME", "HELP", "ID", "INFO", "LIST", "NO-EVICT", "NO-TOUCH", "SETINFO", "SETNAME", "UNBLOCK",
+const SUBCOMMANDS: [&str; 15] = [
+    "CACHING",
+    "CAPA",
+    "GETNAME",
+    "GETREDIR",
+    "HELP",
+    "ID",
+    "INFO",
+    "LIST",
+    "NO-EVICT",
+    "NO-TOUCH",
+    "SETINFO",
+    "SETNAME",
+    "TRACKING",
+    "TRACKINGINFO",
+    "UNBLOCK",
 ];
 
 /// The open connections.
@@ -54,6 +72,9 @@ pub(super) struct ClientDetails {
     pub(super) subscriptions: [usize; 3],
     /// Name and arrival of the last command.
     pub(super) last_command: Option<(&'static str, Instant)>,
+    pub(super) tracker: Option<Arc<Tracker>>,
+    /// Takes the invalidations that other connections redirect here.
+    pub(super) mailbox: Option<Arc<Mailbox>>,
     /// Ends the wait of a blocking command.
     unblock: Option<oneshot::Sender<Unblock>>,
 }
@@ -77,6 +98,8 @@ pub(super) struct ClientEntry {
 pub(super) struct ClientCounts {
     pub(super) connected: usize,
     pub(super) blocked: usize,
+    pub(super) tracking: usize,
+    pub(super) subscribed: usize,
     pub(super) since_start: u64,
 }
 
@@ -92,17 +115,34 @@ impl Clients {
         ClientEntry { all: self.clone(), client }
     }
 
+    /// Tells all tracking clients to drop their caches, as Redis does after `FLUSHDB`.
+    pub(super) fn invalidate_caches(&self) {
+        for client in lock(&self.by_id).values() {
+            lock(&client.details).tracker.iter().for_each(|tracker| tracker.invalidate_all());
+        }
+    }
+
     pub(super) fn counts(&self) -> ClientCounts {
         let by_id = lock(&self.by_id);
+        let count = |is: fn(&ClientDetails) -> bool| {
+            by_id.values().filter(|client| is(&lock(&client.details))).count()
+        };
         ClientCounts {
             connected: by_id.len(),
-            blocked: by_id.values().filter(|client| lock(&client.details).is_blocked()).count(),
+            blocked: count(ClientDetails::is_blocked),
+            tracking: count(|details| details.tracker.is_some()),
+            subscribed: count(ClientDetails::is_subscriber),
             since_start: self.last_id.load(Ordering::Relaxed),
         }
     }
 }
 
 impl ClientDetails {
+    /// The connection that gets the invalidations: 0 for this connection, and -1 without tracking.
+    pub(super) fn redirect(&self) -> i64 {
+        self.tracker.as_ref().map_or(-1, |tracker| tracker.redirect().unwrap_or(0) as i64)
+    }
+
     fn is_blocked(&self) -> bool {
         self.unblock.as_ref().is_some_and(|unblock| !unblock.is_closed())
     }
@@ -117,16 +157,15 @@ impl Client {
     fn line(&self, api: &RedisApi) -> String {
         let details = lock(&self.details);
         let (command, active) = details.last_command.unwrap_or(("NULL", self.began));
-        let flags = match (details.is_subscriber(), details.is_blocked()) {
-            (true, true) => "Pb",
-            (true, false) => "P",
-            (false, true) => "b",
-            (false, false) => "N",
-        };
+        let flags =
+            [('P', details.is_subscriber()), ('b', details.is_blocked()), ('t', details.tracker.is_some())];
+        let flags: String =
+            flags.into_iter().filter_map(|(letter, is_set)| is_set.then_some(letter)).collect();
+        let (flags, redirect) = (if flags.is_empty() { "N" } else { &flags }, details.redirect());
         format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} \
              multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
-             cmd={command} redir=-1 resp={} \
+             cmd={command} redir={redirect} resp={} \
              lib-name={} lib-ver={} user={}\n",
             self.id,
             self.address,
@@ -215,6 +254,26 @@ impl ClientEntry {
             || !api.is_anonymous() && lock(&other.details).user == api.user_name()
     }
 
+    /// Passes invalidations to another connection, and returns whether that connection exists for this user.
+    pub(super) fn forward_invalidations(&self, api: &RedisApi, id: u64, contents: Vec<Reply>) -> bool {
+        let target = lock(&self.all.by_id).get(&id).cloned();
+        let Some(target) = target.filter(|target| self.reaches(api, target)) else { return false };
+        let details = lock(&target.details);
+        let Some(mailbox) = &details.mailbox else { return false };
+        for content in contents {
+            let bytes = content.bytes();
+            let message = match details.protocol {
+                Protocol::Three => invalidation(content),
+                Protocol::Two if details.is_subscriber() => {
+                    Reply::Push(vec![Reply::text("message"), Reply::text("__redis__:invalidate"), content])
+                }
+                Protocol::Two => break,
+            };
+            mailbox.push(message, &Subject::Cache, bytes);
+        }
+        true
+    }
+
     /// `CLIENT LIST [TYPE type | ID id ...]`
     fn list(&self, api: &RedisApi, filter: &[Bytes]) -> Answer {
         let mut clients: Vec<_> = lock(&self.all.by_id).values().cloned().collect();
@@ -256,8 +315,13 @@ impl ClientEntry {
     }
 }
 
+/// The RESP3 message that invalidates a list of keys, or all keys for null.
+pub(super) fn invalidation(content: Reply) -> Reply {
+    Reply::Push(vec![Reply::text("invalidate"), content])
+}
+
 /// A negative number is valid, and becomes 0, which no connection has.
-fn parse_id(text: &[u8]) -> Option<u64> {
+pub(super) fn parse_id(text: &[u8]) -> Option<u64> {
     let id: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     Some(u64::try_from(id).unwrap_or(0))
 }

@@ -4,9 +4,9 @@
 //! database counts as empty only after a strong read of the catalog, since another node may just have created it.
 
 use access::{Action, Kind as NameKind, Need};
-use gateway::{KEYSPACE_DEFAULT, Scope};
+use gateway::{Gateway, KEYSPACE_DEFAULT, Scope};
 use node::CatalogOp;
-use redis::{Command, Failure, KeySnapshot, Kind, ParsedCommand, Reply, ServerCommand};
+use redis::{Command, Database, Failure, KeySnapshot, Kind, ParsedCommand, Reply, ServerCommand};
 use types::{Applied, Contract, ErrorCode, Feature, Problem, contract::Read, versions};
 
 use super::{
@@ -42,6 +42,27 @@ fn needs_keyspace(ParsedCommand { command, arguments, .. }: &ParsedCommand) -> b
         Kind::Data(_) => command.writes || command.is_script() || command.may_block(arguments),
         Kind::Server(command) => matches!(command, ServerCommand::Wait | ServerCommand::Watch),
     }
+}
+
+/// Checks that this node can serve a database, for health checks. It sends no request.
+pub(super) fn check_serving(gateway: &Gateway, keyspace: &str, may_degrade: bool) -> Result<(), Problem> {
+    let view = gateway.view()?;
+    let is_cut_off = match view.contract(keyspace) {
+        Some(contract) => {
+            // A placed shard can stop alone, which must not fail the health checks of all nodes.
+            let is_led = |shard| view.leadership().leader(keyspace, shard).is_some();
+            view.is_leaderless(keyspace)
+                && !(contract.is_placed() && (0..contract.shards).any(is_led))
+                && contract.read != Read::Eventual
+                && !(may_degrade && view.degradation().of(keyspace).is_some())
+        }
+        None => view.contracts().keys().all(|other| view.is_leaderless(other)),
+    };
+    if !is_cut_off {
+        return Ok(());
+    }
+    let next_step = "use another node, or wait until a majority of the nodes is connected";
+    Err(Problem::not_applied(ErrorCode::NoQuorum, "this node knows no leader", next_step))
 }
 
 impl RedisApi {
@@ -95,6 +116,23 @@ impl RedisApi {
         Ok(existing)
     }
 
+    /// The other keyspaces of a `FLUSHALL` in this keyspace.
+    pub(super) async fn other_keyspaces(&self, keyspace: &str) -> Result<Vec<&str>, Problem> {
+        if self.masters().is_some() {
+            return Ok(Vec::new());
+        }
+        let mut others = self.existing_keyspaces(|need| self.may(need)).await?;
+        others.retain(|other| *other != keyspace);
+        Ok(others)
+    }
+
+    /// The database of a keyspace, for a program.
+    pub(super) fn database_of(&self, keyspace: &str) -> Database {
+        let number =
+            self.databases().iter().find(|(_, name)| *name == keyspace).map_or(0, |(number, _)| *number);
+        Database { number, is_of_cluster: self.masters().is_some(), ..Database::default() }
+    }
+
     /// The contract of a database, if this node knows its keyspace.
     pub(super) fn database_contract(&self, keyspace: &str) -> Option<Contract> {
         self.gateway()
@@ -104,25 +142,9 @@ impl RedisApi {
             .filter(|_| self.known_presence(keyspace) == Presence::Usable)
     }
 
-    /// Checks that this node can serve a database, for health checks. It sends no request.
+    /// See [`check_serving`].
     pub(super) fn check_serving(&self, keyspace: &str) -> Result<(), Problem> {
-        let view = self.gateway().view()?;
-        let is_cut_off = match view.contract(keyspace) {
-            Some(contract) => {
-                // A placed shard can stop alone, which must not fail the health checks of all nodes.
-                let is_led = |shard| view.leadership().leader(keyspace, shard).is_some();
-                view.is_leaderless(keyspace)
-                    && !(contract.is_placed() && (0..contract.shards).any(is_led))
-                    && contract.read != Read::Eventual
-                    && !self.is_degraded(keyspace, None)
-            }
-            None => view.contracts().keys().all(|other| view.is_leaderless(other)),
-        };
-        if !is_cut_off {
-            return Ok(());
-        }
-        let next_step = "use another node, or wait until a majority of the nodes is connected";
-        Err(Problem::not_applied(ErrorCode::NoQuorum, "this node knows no leader", next_step))
+        check_serving(self.gateway(), keyspace, self.may_degrade())
     }
 
     /// The state in this node's replica of the catalog.
@@ -183,13 +205,19 @@ impl RedisApi {
             Kind::Server(ServerCommand::DbSize) => Ok(Reply::Int(0)),
             Kind::Server(ServerCommand::FlushDb) => Ok(Reply::OK),
             Kind::Server(ServerCommand::Keys) => Ok(Reply::Array(Vec::new())),
-            Kind::Server(ServerCommand::Publish) => self.channels().publish(&arguments[1], &arguments[2]),
+            Kind::Server(ServerCommand::Publish | ServerCommand::SPublish) => {
+                self.channels().publish(arguments)
+            }
             Kind::Server(ServerCommand::RandomKey) => Ok(Reply::Null),
             Kind::Server(ServerCommand::Scan) => {
                 Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(Vec::new())]))
             }
             _ => match command.in_program() {
-                Some(run) => KeySnapshot::new(self.now_ms(), 0).run(run, arguments),
+                Some(run) => {
+                    let mut empty = KeySnapshot::new(self.now_ms(), 0);
+                    self.note_reads(&empty, command, arguments);
+                    empty.run(run, arguments)
+                }
                 None => Err(Failure::from(&gateway::unexpected())),
             },
         };

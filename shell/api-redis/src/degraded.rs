@@ -125,7 +125,7 @@ impl RedisApi {
             weakest = weakest.filter(|earlier| earlier.delivered > receipt.delivered).or(Some(receipt));
         }
         Ok(Some(CommandResults {
-            replies: run_on(&mut view, slice::from_ref(parsed))?,
+            replies: run_on(self, &mut view, slice::from_ref(parsed))?,
             receipt: weakest.map(|receipt| Receipt { session, ..receipt }),
         }))
     }

@@ -1,14 +1,12 @@
 //! Commands with information about the server, such as `INFO`.
 
-use std::{
-    sync::atomic::Ordering,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use access::{Action, Kind, Need};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use redis::{ARGUMENT_BYTES_MAX, Answer, Failure, Reply, VERSION, glob};
+use node::NodeStatus;
+use redis::{ARGUMENT_BYTES_MAX, Answer, EventClasses, Failure, Reply, glob};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 use types::contract::Replication;
 
@@ -54,9 +52,11 @@ const LAYOUTS: [(&str, &str); 14] = [
     ("zset-max-ziplist-value", "64"),
 ];
 
+const EVENTS: &str = "notify-keyspace-events";
+
 /// `CONFIG GET pattern ...` and `CONFIG SET name value ...`, for the settings that clients use. The server's
-/// configuration is fixed, so a setting can only be set to its current value.
-pub(super) fn config(api: &RedisApi, arguments: &[Bytes]) -> Answer {
+/// configuration is fixed, so any setting except [`EVENTS`] can only be set to its current value.
+pub(super) async fn config(api: &RedisApi, keyspace: &str, arguments: &[Bytes]) -> Answer {
     let databases = api.databases().keys().last().map_or(1, |last| last + 1).to_string();
     let known = [
         ("appendfsync", "always"),
@@ -65,7 +65,7 @@ pub(super) fn config(api: &RedisApi, arguments: &[Bytes]) -> Answer {
         ("databases", &databases),
         ("maxmemory", "0"),
         ("maxmemory-policy", "noeviction"),
-        ("notify-keyspace-events", ""),
+        (EVENTS, &api.event_classes().to_string()),
         ("proto-max-bulk-len", &ARGUMENT_BYTES_MAX.to_string()),
         ("save", ""),
         ("slowlog-log-slower-than", &api.gateway().slow_request_ms().saturating_mul(1_000).to_string()),
@@ -76,16 +76,22 @@ pub(super) fn config(api: &RedisApi, arguments: &[Bytes]) -> Answer {
     if what.eq_ignore_ascii_case(b"set") && !given.is_empty() && given.len().is_multiple_of(2) {
         let is_so = |pair: &[Bytes]| {
             let is = |name: &str| pair[0].eq_ignore_ascii_case(name.as_bytes());
-            LAYOUTS.iter().any(|(name, _)| is(name))
+            is(EVENTS)
+                || LAYOUTS.iter().any(|(name, _)| is(name))
                 || known.iter().any(|(name, value)| is(name) && pair[1] == value)
         };
         if given.chunks_exact(2).all(is_so) {
+            let events = given.chunks_exact(2).rfind(|pair| pair[0].eq_ignore_ascii_case(EVENTS.as_bytes()));
+            if let Some(pair) = events {
+                api.set_event_classes(keyspace, EventClasses::parse(&pair[1])?).await?;
+            }
             return Ok(Reply::OK);
         }
     }
     if !what.eq_ignore_ascii_case(b"get") {
         return Err(Failure::known(
-            "ERR quorate: CONFIG supports only GET: the configuration is a file that is read when the server starts",
+            "ERR quorate: CONFIG supports only GET, and SET of notify-keyspace-events: the configuration is a file that \
+             is read when the server starts",
         ));
     }
     if given.is_empty() {
@@ -108,7 +114,8 @@ pub(super) fn function(arguments: &[Bytes]) -> Answer {
 }
 
 /// The fields of `INFO memory`. The data is on disk, so the sizes are those of the whole process.
-fn memory() -> Vec<(&'static str, String)> {
+fn memory(api: &RedisApi) -> Vec<(&'static str, String)> {
+    let (scripts, script_bytes) = api.cached_script_counts();
     let bytes = resident_bytes().unwrap_or(0);
     let peak_bytes = peak_bytes().unwrap_or(0).max(bytes);
     let human = |bytes: u64| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
@@ -119,10 +126,23 @@ fn memory() -> Vec<(&'static str, String)> {
         ("used_memory_rss_human", human(bytes)),
         ("used_memory_peak", peak_bytes.to_string()),
         ("used_memory_peak_human", human(peak_bytes)),
+        ("used_memory_scripts", script_bytes.to_string()),
+        ("number_of_cached_scripts", scripts.to_string()),
+        ("number_of_functions", "0".to_owned()),
+        ("number_of_libraries", "0".to_owned()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory_human", "0B".to_owned()),
         ("maxmemory_policy", "noeviction".to_owned()),
     ]
+}
+
+/// The fields of `INFO cpu`, in seconds. Only Linux reports them, in hundredths of a second.
+fn cpu() -> Option<Vec<(&'static str, String)>> {
+    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
+    let names = ["used_cpu_user", "used_cpu_sys", "used_cpu_user_children", "used_cpu_sys_children"];
+    let seconds = |ticks: &str| Some(format!("{:.6}", ticks.parse::<f64>().ok()? / 100.0));
+    names.into_iter().zip(ticks).map(|(name, ticks)| Some((name, seconds(ticks)?))).collect()
 }
 
 /// The most memory that the process has had. Only Linux reports it.
@@ -148,14 +168,17 @@ impl RedisApi {
         let (state, clients) = (self.gateway(), self.clients().counts());
         let is_wanted =
             |name: &str| by_default || everything || named.contains(&name.to_ascii_lowercase().into_bytes());
+        let status =
+            if is_wanted("Stats") || is_wanted("Keyspace") { state.probe_status().await.ok() } else { None };
         let sections = [
             (
                 "Server",
                 vec![
-                    ("redis_version", VERSION.to_owned()),
+                    ("redis_version", self.reported_version().to_owned()),
                     ("redis_mode", self.mode().to_owned()),
                     ("server_mode", self.mode().to_owned()),
                     ("quorate_version", env!("CARGO_PKG_VERSION").to_owned()),
+                    ("quorate_cluster", state.cluster().to_string()),
                     ("quorate_node", state.node_id().to_string()),
                     ("os", std::env::consts::OS.to_owned()),
                     ("arch_bits", usize::BITS.to_string()),
@@ -172,17 +195,13 @@ impl RedisApi {
                 vec![
                     ("connected_clients", clients.connected.to_string()),
                     ("blocked_clients", clients.blocked.to_string()),
+                    ("tracking_clients", clients.tracking.to_string()),
+                    ("pubsub_clients", clients.subscribed.to_string()),
                 ],
             ),
-            ("Memory", if is_wanted("Memory") { memory() } else { Vec::new() }),
-            (
-                "Stats",
-                vec![
-                    ("total_connections_received", clients.since_start.to_string()),
-                    ("total_commands_processed", self.commands().load(Ordering::Relaxed).to_string()),
-                    ("evicted_keys", "0".to_owned()),
-                ],
-            ),
+            ("Memory", if is_wanted("Memory") { memory(self) } else { Vec::new() }),
+            ("Stats", self.stats_fields(clients.since_start, status.as_ref())),
+            ("CPU", is_wanted("CPU").then(cpu).flatten().unwrap_or_default()),
             (
                 "Persistence",
                 vec![
@@ -209,18 +228,50 @@ impl RedisApi {
                 text += "\r\n";
             }
         }
+        if everything || named.iter().any(|section| section == b"commandstats") {
+            text += &self.stats().commands_section();
+        }
+        if is_wanted("Errorstats") {
+            text += &self.stats().errors_section();
+        }
         if is_wanted("Keyspace") {
-            // Exact numbers need a scan, and monitoring sends `INFO ALL` every few seconds.
+            // Exact numbers need a majority and the list of leases, and monitoring sends `INFO ALL` every few seconds.
             let is_exact = named.iter().any(|section| section == b"keyspace");
-            text += &Box::pin(self.keyspace_section(session, is_exact)).await?;
+            text += &Box::pin(self.keyspace_section(session, status.as_ref(), is_exact)).await?;
         }
         Ok(Reply::text(text))
+    }
+
+    fn stats_fields(&self, connections: u64, status: Option<&NodeStatus>) -> Vec<(&'static str, String)> {
+        let (stats, tracking) = (self.stats(), self.feeds().tracking_counts());
+        let mut fields = vec![
+            ("total_connections_received", connections),
+            ("total_commands_processed", stats.calls()),
+            ("total_net_input_bytes", stats.input_bytes.get()),
+            ("total_net_output_bytes", stats.output_bytes.get()),
+            ("total_error_replies", stats.errors.get()),
+            ("keyspace_hits", stats.hits.get()),
+            ("keyspace_misses", stats.misses.get()),
+            ("evicted_keys", 0),
+            ("tracking_total_items", tracking.items as u64),
+            ("tracking_total_prefixes", tracking.prefixes.len() as u64),
+        ];
+        if let Some(status) = status {
+            let by_leaders: u64 = status.groups.iter().map(|group| group.redis.expired_keys).sum();
+            fields.push(("expired_keys", by_leaders + stats.expired.get()));
+        }
+        if self.may(&redis::pattern_need(b"*")) {
+            let names = ["pubsub_channels", "pubsub_patterns", "pubsubshard_channels"];
+            fields.extend(names.into_iter().zip(self.channels().own_counts().map(|count| count as u64)));
+        }
+        fields.into_iter().map(|(name, number)| (name, number.to_string())).collect()
     }
 
     /// Unless the numbers must be exact, a database with an unknown shard is omitted, so that clients can connect.
     async fn keyspace_section(
         &self,
         session: KeyspaceSession<'_>,
+        status: Option<&NodeStatus>,
         is_exact: bool,
     ) -> Result<String, Failure> {
         let (mut text, mut listed) = ("# Keyspace\r\n".to_owned(), Vec::new());
@@ -245,11 +296,11 @@ impl RedisApi {
                 counts.push(Some(self.tally(KeyspaceSession { keyspace, ..session }).await?));
             }
         } else if !listed.is_empty()
-            && let Ok(status) = self.gateway().probe_status().await
+            && let Some(status) = status
         {
             let mut pending = Vec::new();
             for &(_, keyspace) in &listed {
-                pending.push(self.key_counts().of(self.gateway(), &status, keyspace));
+                pending.push(self.key_counts().of(self.gateway(), status, keyspace));
             }
             counts = join_all(pending).await;
         }

@@ -74,7 +74,7 @@ impl RedisApi {
             if parts.is_empty() {
                 // The command names no key, such as `PING`.
                 self.flush_leaderless(keyspace, contract, &mut together, session, &mut done).await;
-                done.replies.push(read(contract, one, Vec::new(), moment.now_ms).unwrap_or_else(Reply::from));
+                done.replies.push(read(self, contract, one, Vec::new()).unwrap_or_else(Reply::from));
                 continue;
             }
             if answers.is_some() {
@@ -120,7 +120,7 @@ impl RedisApi {
                     }
                     let reply = match how {
                         Some(how) => changed(how, own),
-                        None => read(contract, parsed, own, self.now_ms()),
+                        None => read(self, contract, parsed, own),
                     };
                     done.replies.push(reply.unwrap_or_else(Reply::from));
                 }
@@ -212,12 +212,12 @@ fn changed(how: Answers, answers: Vec<Result<ReplyBody, Problem>>) -> Answer {
 
 /// Runs a read-only command on its keys.
 fn read(
+    api: &RedisApi,
     contract: &Contract,
     parsed: &ParsedCommand,
     answers: Vec<Result<ReplyBody, Problem>>,
-    now_ms: u64,
 ) -> Answer {
-    let mut view = KeySnapshot::new(now_ms, getrandom::u64().unwrap_or_default());
+    let mut view = KeySnapshot::new(api.now_ms(), getrandom::u64().unwrap_or_default());
     for (key, answer) in parsed.command.keys_of(&parsed.arguments).zip(answers) {
         match answer.map_err(|problem| Failure::from(&problem))? {
             ReplyBody::Answer(QueryAnswer::Get { row, .. }) => {
@@ -239,6 +239,6 @@ fn read(
         }
     }
     let mut replies =
-        run_on(&mut view, slice::from_ref(parsed)).map_err(|problem| Failure::from(&problem))?;
+        run_on(api, &mut view, slice::from_ref(parsed)).map_err(|problem| Failure::from(&problem))?;
     Ok(replies.remove(0))
 }

@@ -6,6 +6,7 @@
 mod acl;
 mod api;
 mod batch;
+mod changes;
 mod channels;
 mod clients;
 mod cluster;
@@ -25,6 +26,7 @@ mod scripts;
 mod server;
 mod session;
 mod slow_log;
+mod stats;
 mod subscriptions;
 mod transaction;
 mod turns;

@@ -34,6 +34,22 @@ pub(super) struct Read {
 }
 
 impl RedisApi {
+    /// Counts the reads of a command outside a program. They have no revision, so no client may cache them.
+    pub(super) fn note_reads(
+        &self,
+        keys: &KeySnapshot,
+        command: &redis::Command,
+        arguments: &[bytes::Bytes],
+    ) {
+        for key in command.keys_of(arguments).filter(|_| !command.writes) {
+            let counter = if keys.has(key) { &self.stats().hits } else { &self.stats().misses };
+            counter.add(1);
+            if let Some(tracker) = &self.tracker {
+                tracker.refuse(key);
+            }
+        }
+    }
+
     pub(super) fn check_count(&self, keys: usize, writes: bool) -> Result<(), Problem> {
         let is_new = self.is_new();
         let (most, next_step) = match (is_new, writes) {
@@ -84,17 +100,22 @@ impl RedisApi {
     /// Runs commands that [use no data](ParsedCommand::is_local).
     pub(super) fn run_locally(&self, commands: &[ParsedCommand]) -> Result<CommandResults, Problem> {
         Ok(CommandResults {
-            replies: run_on(&mut KeySnapshot::new(self.now_ms(), 0), commands)?,
+            replies: run_on(self, &mut KeySnapshot::new(self.now_ms(), 0), commands)?,
             receipt: None,
         })
     }
 }
 
 /// Runs commands on the keys that were read, and returns their replies. Nothing is committed yet.
-pub(super) fn run_on(view: &mut KeySnapshot, commands: &[ParsedCommand]) -> Result<Vec<Reply>, Problem> {
+pub(super) fn run_on(
+    api: &RedisApi,
+    view: &mut KeySnapshot,
+    commands: &[ParsedCommand],
+) -> Result<Vec<Reply>, Problem> {
     let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
     for parsed in commands {
         let run = parsed.on_preloaded().ok_or_else(unexpected)?;
+        api.note_reads(view, parsed.command, &parsed.arguments);
         let reply = view.run(run, &parsed.arguments).unwrap_or_else(Reply::from);
         bytes += reply.bytes();
         if bytes > REPLIES_BYTES_MAX {

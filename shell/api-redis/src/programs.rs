@@ -7,7 +7,10 @@ use bytes::Bytes;
 use gateway::unexpected;
 use keyspace::{Command, Expect, Outcome};
 use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket};
-use redis::{Content, ParsedCommand, Program, ProgramResult, Protocol, Reply, refused};
+use redis::{
+    Content, KeyUsage, ParsedCommand, Program, ProgramResult, Protocol, Publication, Reply, UsageDetail,
+    refused,
+};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt, Sharding};
 
@@ -45,9 +48,15 @@ impl RedisApi {
                     one_by_one_until = done.replies.len() + part.len();
                 }
                 Err(problem) => {
-                    let retried =
-                        Box::pin(self.run_refused(session, part, &WatchedKeys::default(), turns, problem))
-                            .await;
+                    let retried = Box::pin(self.run_refused(
+                        session,
+                        protocol,
+                        part,
+                        &WatchedKeys::default(),
+                        turns,
+                        problem,
+                    ))
+                    .await;
                     let retried = retried.and_then(|results| results.ok_or_else(unexpected));
                     done.append(retried.unwrap_or_else(|problem| failed(part, &problem)));
                 }
@@ -69,7 +78,7 @@ impl RedisApi {
         if let [one] = commands
             && let Some(put) = plain_put(one)
         {
-            return self.put(session, put, one.bytes()).await;
+            return self.put(session, put, one).await;
         }
         match self.send_program(session, program(commands, protocol), None).await? {
             (RedisAnswer::Ran(result), receipt) if (1..=commands.len()).contains(&result.replies.len()) => {
@@ -102,15 +111,29 @@ impl RedisApi {
     pub(super) async fn send_program(
         &self,
         session: KeyspaceSession<'_>,
-        program: Program,
+        mut program: Program,
         ticket: Option<Ticket>,
     ) -> Result<(RedisAnswer, Receipt), Problem> {
+        let mut tracked = None;
+        if let Some(tracker) = self.tracker.as_ref().filter(|_| program.usage != UsageDetail::Nothing) {
+            let key = program.keys().next().cloned();
+            tracked = Some(Box::pin(tracker.begin(self.feeds(), session.keyspace, key.as_deref())).await);
+            if tracker.tracks_reads() {
+                program.usage = UsageDetail::Keys;
+            }
+        }
         let bytes = if program.may_write() || !program.scripts.is_empty() { program.bytes() } else { 0 };
         let time_limit =
             if !program.may_take_long() && bytes <= SHORT_BYTES_MAX { TIME_LIMIT } else { LONG_TIME_LIMIT };
         let (op, deadline) = (Op::Redis(RedisOp::Run { program, ticket }), Instant::now() + time_limit);
         let reply = self.ask_with_room(session.keyspace, op, session.token, deadline, bytes).await?;
         let ReplyBody::Redis(answer) = reply.body else { return Err(unexpected()) };
+        if let RedisAnswer::Ran(ProgramResult { usage: Some(usage), .. }) = &answer {
+            self.stats().count_usage(usage);
+            if let Some(tracked) = tracked {
+                Box::pin(tracked.end(reply.receipt.revision, usage)).await;
+            }
+        }
         Ok((answer, reply.receipt))
     }
 
@@ -118,11 +141,21 @@ impl RedisApi {
         &self,
         session: KeyspaceSession<'_>,
         put: Command,
-        bytes: usize,
+        set: &ParsedCommand,
     ) -> Result<CommandResults, Problem> {
-        let deadline = Instant::now() + TIME_LIMIT;
+        let mut tracked = None;
+        if let Some(tracker) = &self.tracker {
+            tracked = Some(
+                Box::pin(tracker.begin(self.feeds(), session.keyspace, Some(&set.arguments[1][..]))).await,
+            );
+        }
+        let (deadline, bytes) = (Instant::now() + TIME_LIMIT, set.bytes());
         let reply =
             self.ask_with_room(session.keyspace, Op::Command(put), session.token, deadline, bytes).await?;
+        if let (Some(tracked), ReplyBody::Outcome(Outcome::Put { revision, .. })) = (tracked, &reply.body) {
+            Box::pin(tracked.end(Some(*revision), &KeyUsage { has_written: true, ..KeyUsage::default() }))
+                .await;
+        }
         match reply.body {
             ReplyBody::Accepted | ReplyBody::Outcome(Outcome::Put { .. }) => {
                 Ok(CommandResults { replies: vec![Reply::OK], receipt: Some(reply.receipt) })
@@ -135,14 +168,11 @@ impl RedisApi {
     /// Sends the messages of a committed program. The reply to a `PUBLISH` gets its count here.
     fn deliver(&self, commands: &[ParsedCommand], result: ProgramResult, receipt: Receipt) -> CommandResults {
         let mut recipients = BTreeMap::new();
-        for published @ (channel, message) in &result.published {
-            recipients
-                .insert(published, self.channels().publish(channel, message).unwrap_or_else(Reply::from));
+        for published in &result.published {
+            recipients.insert(published, self.channels().send(published).unwrap_or_else(Reply::from));
         }
         let reply = |(parsed, encoded): (&ParsedCommand, Bytes)| {
-            let published =
-                parsed.is_publish().then(|| (parsed.arguments[1].clone(), parsed.arguments[2].clone()));
-            published
+            Publication::of(&parsed.arguments)
                 .and_then(|published| recipients.get(&published).cloned())
                 .unwrap_or(Reply::Encoded(encoded))
         };
@@ -180,8 +210,9 @@ fn program(commands: &[ParsedCommand], protocol: Protocol) -> Program {
     let mut scripts: Vec<_> = commands.iter().filter_map(|one| one.script.clone()).collect();
     scripts.sort_unstable_by(|one, other| one.sha.cmp(&other.sha));
     scripts.dedup_by(|one, other| one.sha == other.sha);
+    let database = commands.iter().find_map(|one| one.database);
     let commands = commands.iter().map(|one| one.arguments.clone()).collect();
-    Program { commands, protocol, scripts, ..Program::default() }
+    Program { commands, protocol, scripts, database, usage: UsageDetail::Counts, ..Program::default() }
 }
 
 /// The leading commands whose first keys are in the same shard. A command without a key belongs to the first shard.

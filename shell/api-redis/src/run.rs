@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redis::{Execution, Failure, Fallback, Grouping, KeyspaceSetup, ParsedCommand, Protocol};
+use redis::{Database, Execution, Failure, Fallback, Grouping, KeyspaceSetup, ParsedCommand, Protocol};
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, Feature, Problem, versions};
 
@@ -34,7 +34,10 @@ impl RedisApi {
         if commands.iter().all(ParsedCommand::is_local) {
             return self.run_locally(commands).unwrap_or_else(|problem| failed(commands, &problem));
         }
-        match key_of_turn(commands).filter(|_| self.leaderless_contract(session.keyspace).is_none()) {
+        // A turn shares its program with other connections, and tracking needs a program of its own.
+        match key_of_turn(commands)
+            .filter(|_| self.tracker.is_none() && self.leaderless_contract(session.keyspace).is_none())
+        {
             Some(key) => self.run_in_turn(session, protocol, key, commands).await,
             None => self.run_now(session, protocol, commands, Turns::Wanted).await,
         }
@@ -117,7 +120,7 @@ impl RedisApi {
         }
         match resend_while_queued(|| self.run_transaction(session, protocol, commands, watched)).await {
             Err(problem) => {
-                Box::pin(self.run_refused(session, commands, watched, Turns::Wanted, problem)).await
+                Box::pin(self.run_refused(session, protocol, commands, watched, Turns::Wanted, problem)).await
             }
             done => done,
         }
@@ -128,11 +131,21 @@ impl RedisApi {
     pub(super) async fn run_refused(
         &self,
         KeyspaceSession { keyspace, token: session }: KeyspaceSession<'_>,
+        protocol: Protocol,
         commands: &[ParsedCommand],
         watched: &WatchedKeys,
         turns: Turns,
         refusal: Problem,
     ) -> Result<Option<CommandResults>, Problem> {
+        if Fallback::of(&refusal) == Some(Fallback::Flushes) {
+            return Box::pin(self.run_flushing(
+                KeyspaceSession { keyspace, token: session },
+                protocol,
+                commands,
+                watched,
+            ))
+            .await;
+        }
         if Fallback::of(&refusal) != Some(Fallback::BeyondLimit)
             || commands.iter().any(ParsedCommand::needs_program)
         {
@@ -144,14 +157,31 @@ impl RedisApi {
         }
     }
 
+    /// Repeats a script or transaction as a deletion of all keys, which the gateway checks and audits.
+    async fn run_flushing(
+        &self,
+        session: KeyspaceSession<'_>,
+        protocol: Protocol,
+        commands: &[ParsedCommand],
+        watched: &WatchedKeys,
+    ) -> Result<Option<CommandResults>, Problem> {
+        let mut database =
+            Database { may_flush: true, has_all_keys: true, ..self.database_of(session.keyspace) };
+        for keyspace in self.other_keyspaces(session.keyspace).await? {
+            database.has_all_keys = database.has_all_keys
+                && self.may_use_all_keys(keyspace)
+                && self.count(KeyspaceSession { keyspace, ..session }).await == Ok(0);
+        }
+        let announce = |one: &ParsedCommand| ParsedCommand { database: Some(database), ..one.clone() };
+        let commands: Vec<ParsedCommand> = commands.iter().map(announce).collect();
+        resend_while_queued(|| self.run_transaction(session, protocol, &commands, watched)).await
+    }
+
     fn publish_queued(&self, commands: &[ParsedCommand], mut done: CommandResults) -> CommandResults {
         for (parsed, reply) in
             commands.iter().zip(&mut done.replies).filter(|(parsed, _)| parsed.is_publish())
         {
-            *reply = self
-                .channels()
-                .publish(&parsed.arguments[1], &parsed.arguments[2])
-                .unwrap_or_else(Into::into);
+            *reply = self.channels().publish(&parsed.arguments).unwrap_or_else(Into::into);
         }
         done
     }

@@ -97,6 +97,7 @@ impl RedisApi {
         if parsed.arguments[2..] == SHARDING_PROBE && self.setup(keyspace).contract.shards > 1 {
             return Err(SHARDED);
         }
+        parsed.database = Some(self.database_of(keyspace));
         let by_hash = match parsed.command.name {
             "eval" => "evalsha",
             "eval_ro" => "evalsha_ro",
@@ -110,6 +111,13 @@ impl RedisApi {
         (parsed.arguments[0], parsed.arguments[1]) = (by_hash.into(), script.sha.clone());
         parsed.script = Some(script);
         Ok(())
+    }
+
+    /// Caches the script of a queued `SCRIPT LOAD`, so that the same transaction can run it. `EXEC` reports its errors.
+    pub(super) async fn expect_script(&self, text: &Bytes) {
+        if self.allows_scripts() {
+            let _ = self.cache_if_valid(&Script { sha: lua::sha1(text), text: text.clone() }).await;
+        }
     }
 
     /// `SCRIPT subcommand ...`
@@ -189,6 +197,13 @@ impl RedisApi {
             Failure::known("LOADING UNAVAILABLE not carried out: the node is stopping; use another node");
         self.cached_scripts().insert(checked.unwrap_or(Err(stopping))?);
         Ok(())
+    }
+
+    /// Number and size of the scripts in this node's memory.
+    pub(super) fn cached_script_counts(&self) -> (usize, usize) {
+        let cache = self.cached_scripts();
+        let older_bytes: usize = cache.older.values().map(|script| script.text.len()).sum();
+        (cache.recent.len() + cache.older.len(), cache.recent_bytes + older_bytes)
     }
 
     /// The cache, without the scripts from before the last flush at any node.

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use access::Api;
+use futures_util::future::BoxFuture;
 use gateway::{
-    Caller, ClusterPort, Gateway,
+    Caller, ClusterPort, Gateway, NodeHandle, RedisDiscovery,
     access::SentCredential,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
 };
@@ -38,9 +39,22 @@ impl RedisService {
         (RedisService { gateway, shared }, server)
     }
 
+    /// The task that Sentinel's replies need, given the plain port as clients reach it. The node must run.
+    pub fn follow_master(&self, announced: ClusterPort) -> BoxFuture<'static, ()> {
+        let shared = self.shared.clone();
+        Box::pin(async move { shared.follow_master(announced).await })
+    }
+
+    /// The task that keyspace notifications and `CLIENT TRACKING` need, given the server's own handle.
+    pub fn follow_changes(&self, node: NodeHandle) -> BoxFuture<'static, ()> {
+        let (gateway, shared) = (self.gateway.clone(), self.shared.clone());
+        Box::pin(async move { shared.feeds.run(&gateway, node).await })
+    }
+
     /// Serves the clients of Redis Cluster on a further port. The node must run.
     pub fn serve_cluster(&self, port: Port, announced: ClusterPort) -> Server {
-        let masters = Arc::new(Masters::new(self.gateway.clone(), port.address(), announced));
+        let masters =
+            Arc::new(Masters::new(self.gateway.clone(), RedisDiscovery::Cluster, port.address(), announced));
         let mut server = Server::start(port, |_| Redis(self.shared.clone(), Some(masters.clone())));
         server.run_while(Box::pin(async move { masters.follow_peers().await }));
         server

@@ -1,5 +1,7 @@
 //! State of a connection, such as its name, protocol and database, and the commands that change or show it.
 
+mod exec;
+
 use std::{
     net::SocketAddr,
     sync::{Arc, LazyLock},
@@ -8,7 +10,7 @@ use std::{
 
 use access::Need;
 use bytes::Bytes;
-use redis::{Answer, Command, Failure, ParsedCommand, Protocol, Reply, ServerCommand, VERSION, describe};
+use redis::{Answer, Command, Failure, ParsedCommand, Protocol, Reply, ServerCommand, describe};
 use tokio::task::coop::consume_budget;
 use types::{Feature, Problem, Receipt, SessionToken};
 
@@ -59,6 +61,8 @@ impl Session {
     }
 
     fn with_entry(api: RedisApi, entry: Arc<ClientEntry>) -> Session {
+        let listener = Listener::new(api.channels().clone(), entry.id(), api.masters().is_some());
+        entry.details().mailbox = Some(listener.mailbox.clone());
         Session {
             login: Login::new(api.caller().clone()),
             protocol: Protocol::Two,
@@ -67,7 +71,7 @@ impl Session {
             has_flushed: false,
             receipt: None,
             transaction: Transaction::default(),
-            listener: Listener::new(api.channels().clone(), entry.id()),
+            listener,
             entry,
             guard: SubscriptionGuard::default(),
             ends: false,
@@ -105,9 +109,10 @@ impl Session {
         KeyspaceSession { keyspace: self.keyspace(), token: token_of(&self.receipt) }
     }
 
-    /// Notes the arrival of a `SELECT`, before anything can refuse it.
+    /// Notes the arrival of a `SELECT`, before anything can refuse it. A queued `SELECT` has no effect yet.
     pub(super) fn leave_database(&mut self, number: Option<&Bytes>) {
-        self.has_left_database |= number.is_none_or(|number| *number != self.database.to_string());
+        self.has_left_database |=
+            !self.transaction.is_open() && number.is_none_or(|number| *number != self.database.to_string());
     }
 
     /// Refuses a command that would reach the wrong database, and a `PING` at a node that cannot serve.
@@ -167,7 +172,7 @@ impl Session {
             biased;
             problem = login.revoked() => Some(problem),
             problem = guard.lost(api, listener) => Some(problem),
-            () = listener.overflowed() => None,
+            () = listener.mailbox.closed() => None,
         }
     }
 
@@ -226,6 +231,15 @@ impl Session {
             self.api = *usual;
             call.end(answer.is_err());
         }
+        match server_command {
+            ServerCommand::FlushAll | ServerCommand::FlushDb if answer.is_ok() => {
+                self.api.clients().invalidate_caches()
+            }
+            ServerCommand::PSubscribe | ServerCommand::Subscribe => {
+                Box::pin(self.api.feeds().serve_subscribers()).await
+            }
+            _ => {}
+        }
         answer
     }
 
@@ -245,20 +259,14 @@ impl Session {
                 [user, password] => self.auth(Some(&user[..]), password).await,
                 _ => Err(Failure::SYNTAX),
             },
-            ServerCommand::Client => self.entry.command(&self.api, arguments),
+            ServerCommand::Client => self.client(arguments).await,
             ServerCommand::Cluster => Box::pin(self.api.cluster(session.keyspace, arguments)).await,
             ServerCommand::ClusterMode => Ok(Reply::OK),
             ServerCommand::Command => describe(arguments),
-            ServerCommand::Config => info::config(&self.api, arguments),
+            ServerCommand::Config => Box::pin(info::config(&self.api, session.keyspace, arguments)).await,
             ServerCommand::DbSize => Ok(Reply::Int(self.api.count(session).await? as i64)),
             ServerCommand::Discard => self.transaction.discard(),
-            ServerCommand::Exec => {
-                let keyspace = &self.api.databases()[&self.database];
-                let session = KeyspaceSession { keyspace, token: token_of(&self.receipt) };
-                let (answer, receipt) = self.transaction.exec(&self.api, session, self.protocol).await;
-                self.keep(receipt);
-                answer
-            }
+            ServerCommand::Exec => self.exec().await,
             ServerCommand::FlushAll if self.api.masters().is_none() => {
                 let api = &self.api;
                 let keyspaces = Box::pin(api.existing_keyspaces(|need| api.may(need))).await;
@@ -283,19 +291,16 @@ impl Session {
                 // Yields after many commands, so that other tasks get their turns, such as the connections to other
                 // nodes.
                 consume_budget().await;
-                self.api.channels().send(
-                    &arguments[1],
-                    &arguments[2],
-                    server_command == ServerCommand::SPublish,
-                )
+                self.api.channels().publish(arguments)
             }
             ServerCommand::Quit => {
                 self.ends = true;
                 Ok(Reply::OK)
             }
-            ServerCommand::Quorate => self.quorate(arguments),
+            ServerCommand::Quorate => Box::pin(self.quorate(arguments)).await,
             ServerCommand::RandomKey => self.api.random_key(session).await,
             ServerCommand::Reset => {
+                self.set_tracker(None);
                 let api = self.api.on_behalf_of(self.login.connected().clone());
                 *self.entry.details() = ClientDetails::default();
                 *self = Session::with_entry(api, self.entry.clone());
@@ -309,6 +314,7 @@ impl Session {
             ServerCommand::Scan => self.api.scan(session, self.entry.id(), arguments).await,
             ServerCommand::Script => Box::pin(self.api.script(session.keyspace, arguments)).await,
             ServerCommand::Select => self.select(&arguments[1]),
+            ServerCommand::Sentinel => Box::pin(self.api.sentinel_command(arguments)).await,
             ServerCommand::SlowLog => Box::pin(self.api.slow_log(arguments)).await,
             ServerCommand::Subscribe => self.subscribe(SubscriptionKind::Name, command, arguments),
             ServerCommand::Time => Ok(info::time(&self.api)),
@@ -381,7 +387,7 @@ impl Session {
         }
         let fields = [
             ("server", Reply::text("redis")),
-            ("version", Reply::text(VERSION)),
+            ("version", Reply::text(self.api.reported_version())),
             ("proto", Reply::Int(if protocol == Protocol::Three { 3 } else { 2 })),
             ("id", Reply::Int(self.entry.id() as i64)),
             ("mode", Reply::text(self.api.mode())),
@@ -392,6 +398,11 @@ impl Session {
     }
 
     fn select(&mut self, number: &[u8]) -> Answer {
+        (self.database, self.has_left_database) = (self.database_number(number)?, false);
+        Ok(Reply::OK)
+    }
+
+    fn database_number(&self, number: &[u8]) -> Result<u32, Failure> {
         let databases = self.api.databases();
         let text = std::str::from_utf8(number).ok();
         let number: Option<i64> = text.and_then(|text| text.parse().ok());
@@ -400,10 +411,7 @@ impl Session {
             return Err(Failure::known("ERR SELECT is not allowed in cluster mode"));
         }
         match u32::try_from(number).ok().filter(|number| databases.contains_key(number)) {
-            Some(number) => {
-                (self.database, self.has_left_database) = (number, false);
-                Ok(Reply::OK)
-            }
+            Some(number) => Ok(number),
             None if self.api.creates_databases() => Err(Failure::known("ERR DB index is out of range")),
             None => {
                 let describe = |(number, keyspace): (&u32, &String)| {
@@ -421,16 +429,26 @@ impl Session {
     }
 
     /// `QUORATE RECEIPT`: the receipt of the last command on keys, as JSON. `QUORATE PHASES ON` adds the phases to
-    /// later receipts.
-    fn quorate(&mut self, arguments: &[Bytes]) -> Answer {
+    /// later receipts. `QUORATE UNPROTECTED` fails if a protection forbids emptying the database.
+    async fn quorate(&mut self, arguments: &[Bytes]) -> Answer {
         let is = |argument: &Bytes, word: &str| argument.eq_ignore_ascii_case(word.as_bytes());
         match &arguments[1..] {
             [what] if is(what, "receipt") => {}
+            [what] if is(what, "unprotected") => {
+                let (api, keyspace) = (&self.api, self.keyspace());
+                let check = async {
+                    api.permit(&[Need::Visible(keyspace.into())]).await?;
+                    api.node()?.check_unprotected(keyspace, None).await
+                };
+                return check.await.map(|()| Reply::OK).map_err(|problem| Failure::from(&problem));
+            }
             [what, state] if is(what, "phases") && (is(state, "on") || is(state, "off")) => {
                 self.set_phases(is(state, "on"));
                 return Ok(Reply::OK);
             }
-            _ => return Err(Failure::known("ERR quorate: use QUORATE RECEIPT or QUORATE PHASES ON|OFF")),
+            _ => {
+                return Err(Failure::known("ERR quorate: use QUORATE RECEIPT, PHASES ON|OFF or UNPROTECTED"));
+            }
         }
         let json = |receipt| serde_json::to_string(receipt).expect("a receipt is plain data");
         Ok(self.receipt.as_ref().map_or(Reply::Null, |receipt| Reply::text(json(receipt))))

@@ -2,12 +2,15 @@
 
 use std::{fmt, future::pending};
 
-use access::Need;
+use access::{Action, Need};
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use redis::{Reply, channel_need, pattern_need};
 use types::{ErrorCode, Problem};
 
-use super::{RedisApi, channels::Listener};
+use super::{
+    RedisApi,
+    channels::{Listener, Subject},
+};
 
 /// Number of ended subscriptions that are always tolerated among the watched permissions.
 const ENDED_MAX: usize = 64;
@@ -68,16 +71,23 @@ impl SubscriptionGuard {
 }
 
 impl RedisApi {
-    /// Removes the messages that the user may no longer read. They can arrive before the guard is polled again.
-    pub(super) fn keep_readable(&self, messages: &mut Vec<Reply>) {
-        if messages.is_empty() || self.may(&pattern_need(b"*")) {
-            return;
-        }
-        messages.retain(|message| match message {
+    /// Removes the messages that the user may not read: events of other keys, and messages that have arrived before the
+    /// guard is polled again.
+    pub(super) fn keep_readable(&self, messages: &mut Vec<(Reply, Subject)>) {
+        let has_all_channels = messages.is_empty() || self.may(&pattern_need(b"*"));
+        let has_channel = |message: &Reply| match message {
+            _ if has_all_channels => true,
             Reply::Push(fields) => {
                 matches!(&fields[..], [.., Reply::Bulk(channel), _] if self.may(&channel_need(channel)))
             }
             _ => false,
+        };
+        messages.retain(|(message, subject)| match subject {
+            Subject::Channel => has_channel(message),
+            Subject::Key { keyspace, key } => {
+                has_channel(message) && self.may(&Need::key(Action::Read, keyspace, key))
+            }
+            Subject::Cache => true,
         });
     }
 }

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use node::Options;
 use redis::{AbsentKeys, Answer, Failure, KEYS_MAX, KeyRead, ParsedCommand, Protocol, Reply};
 use tokio::time::Instant;
-use types::{Problem, Receipt, SessionToken, limits::PROGRAM_BYTES_MAX};
+use types::{Feature, Problem, SessionToken, limits::PROGRAM_BYTES_MAX};
 
 use super::{
     RedisApi,
     api::{KeyspaceSession, TIME_LIMIT},
-    batch::{Batch, BatchLimits},
+    batch::{Batch, BatchLimits, CommandResults},
 };
 
 /// Maximum number and size of queued commands.
@@ -46,6 +46,18 @@ pub(super) struct Transaction {
     /// The keyspace of the watched keys.
     watched_in: String,
     watched: WatchedKeys,
+    pub(super) plan: Plan,
+}
+
+/// The settings that the queued commands will have.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// The database of the last `SELECT`.
+    pub(super) selected: Option<u32>,
+    /// The database of the commands on keys.
+    pub(super) database: Option<u32>,
+    /// Whether `AUTH` or `HELLO` changes the connection.
+    pub(super) logs_in: bool,
 }
 
 #[derive(Debug, Default)]
@@ -63,6 +75,7 @@ impl Transaction {
     /// One of the watched or queued keys.
     pub(super) fn any_key(&self) -> Option<&Bytes> {
         let queued = self.queue.iter().flat_map(|queue| queue.batch.commands().iter().rev());
+        let queued = queued.filter(|parsed| parsed.command.in_program().is_some());
         self.watched.revisions.keys().chain(queued.flat_map(ParsedCommand::keys)).find(|key| !key.is_empty())
     }
 
@@ -159,47 +172,48 @@ let fits = queue.batch.has_room(&parsed, &limits);
         Ok(Reply::OK)
     }
 
-    /// `EXEC`: runs all queued commands, or none.
-    pub(super) async fn exec(
-        &mut self,
+    pub(super) fn has_watches(&self) -> bool {
+        !self.watched.is_empty()
+    }
+
+    /// Ends the transaction for `EXEC`, and returns it with its commands.
+    pub(super) fn close(&mut self) -> Result<(Transaction, Batch), Failure> {
+        let mut closed = mem::take(self);
+        let queue = closed.queue.take().ok_or(Failure::known("ERR EXEC without MULTI"))?;
+        if queue.broken {
+            return Err(Failure::known("EXECABORT Transaction discarded because of previous errors."));
+        }
+        Ok((closed, queue.batch))
+    }
+
+    /// Runs all of these commands, or none. `None`: a watched key has changed.
+    pub(super) async fn commit(
+        &self,
         api: &RedisApi,
         session: KeyspaceSession<'_>,
         protocol: Protocol,
-    ) -> (Answer, Option<Receipt>) {
+        commands: &[ParsedCommand],
+    ) -> Result<Option<CommandResults>, Failure> {
         let keyspace = session.keyspace;
-        let Transaction { queue, watched_in, watched } = mem::take(self);
-        let Some(queue) = queue else { return (Err(Failure::known("ERR EXEC without MULTI")), None) };
-        if queue.broken {
-            let why = "EXECABORT Transaction discarded because of previous errors.";
-            return (Err(Failure::known(why)), None);
-        }
-        if !watched.is_empty() && watched_in != keyspace {
+        if self.has_watches() && self.watched_in != keyspace {
             let why = "EXECABORT quorate: the watched keys are in another database, and a transaction can use only one database";
-            return (Err(Failure::known(why)), None);
+            return Err(Failure::known(why));
         }
         if api.leaderless_contract(keyspace).is_some() {
-            return (Err(Failure::known(WITHOUT_LEADER)), None);
+            return Err(Failure::known(WITHOUT_LEADER));
         }
-        if let Err(problem) = check_queued(api, keyspace, queue.batch.commands()).await {
-            return (Err(Failure::from(&problem)), None);
+        check_queued(api, keyspace, commands).await.map_err(|problem| Failure::from(&problem))?;
+        if commands.iter().any(|parsed| parsed.command.name == "spublish") {
+            api.require(keyspace, "SPUBLISH in a transaction", Feature::RedisEvents).await?;
         }
-        if queue.batch.commands().iter().any(ParsedCommand::is_publish)
-            && let Err(problem) = api.gateway().check_memory()
-        {
-            return (Err(Failure::from(&problem)), None);
+        if commands.iter().any(ParsedCommand::is_publish) {
+            api.gateway().check_memory().map_err(|problem| Failure::from(&problem))?;
         }
-        let commands = queue.batch.commands();
         let done = match api.open_database(keyspace, commands).await {
-            Ok(None) => api.run_atomically(session, protocol, commands, &watched).await,
+            Ok(None) => api.run_atomically(session, protocol, commands, &self.watched).await,
             answered => answered,
         };
-        match done {
-            Ok(Some(done)) => (Ok(Reply::Array(done.replies)), done.receipt),
-            Ok(None) => (Ok(Reply::NullArray), None),
-            Err(problem) => {
-                (Err(Failure::of(&problem, commands.iter().all(ParsedCommand::is_repeatable))), None)
-            }
-        }
+        done.map_err(|problem| Failure::of(&problem, commands.iter().all(ParsedCommand::is_repeatable)))
     }
 }
 

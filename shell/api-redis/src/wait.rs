@@ -12,7 +12,10 @@ use redis::{Answer, Failure, Reply};
 use tokio::time::Instant;
 use types::{Problem, Receipt, SessionToken, Sharding, contract::Ack};
 
-use super::{RedisApi, api::TIME_LIMIT};
+use super::{
+    RedisApi,
+    api::{TIME_LIMIT, request},
+};
 
 /// Time before the deadline at which a replica without a leader reports its progress.
 const EARLY: Duration = Duration::from_millis(100);
@@ -102,13 +105,22 @@ impl RedisApi {
         longest: Duration,
     ) -> Answer {
         let copies = u32::try_from(wanted.max(0)).unwrap_or(u32::MAX).saturating_add(1);
-        // The replica responds slightly before the deadline.
-        let deadline = Instant::now() + longest + EARLY;
-        let reply = self.ask(keyspace, Op::Copies(copies), session, deadline).await;
-        match reply.map_err(|problem| Failure::from(&problem))?.body {
-            ReplyBody::Copies(copies) => Ok(Reply::Int(i64::from(copies.saturating_sub(1)))),
-            _ => Err(Failure::from(&unexpected())),
+        let node = self.node().map_err(|problem| Failure::from(&problem))?;
+        let mut replies = Vec::new();
+        for shard in 0..self.setup(keyspace).contract.shards {
+            let mut request = request(keyspace, Op::Copies(copies), session);
+            request.options.shard = Some(shard);
+            // The replica responds slightly before the deadline.
+            replies.push(node.request(request, longest + EARLY));
         }
+        let mut fewest = u32::MAX;
+        for reply in join_all(replies).await {
+            match reply.map_err(|problem| Failure::from(&problem))?.body {
+                ReplyBody::Copies(copies) => fewest = fewest.min(copies),
+                _ => return Err(Failure::from(&unexpected())),
+            }
+        }
+        Ok(Reply::Int(i64::from(fewest.saturating_sub(1))))
     }
 
     async fn barrier(

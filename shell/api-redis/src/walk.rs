@@ -6,7 +6,7 @@ use access::{Action, Kind, Need};
 use bytes::Bytes;
 use gateway::{Scope, unexpected};
 use keyspace::{
-    Item, KeyRange, Keys, Query, QueryAnswer, Txn, TxnOp, count_limit, prefix_range, program::may_be_deadline,
+    Item, KeyRange, Keys, LeaseAnswer, LeaseQuery, Query, QueryAnswer, Txn, TxnOp, count_limit, prefix_range,
 };
 use node::{Op, Options, ReplyBody};
 use redis::{
@@ -232,31 +232,34 @@ impl RedisApi {
         }
     }
 
-    /// Number of keys, and of those with a time to live.
+    /// Number of keys, and of those with a time to live. It reads the shards' counters and leases, and one key of each.
     pub(super) async fn tally(&self, session: KeyspaceSession<'_>) -> Result<(usize, usize), Failure> {
-        let (mut range, mut keys, mut expires) = (KeyRange::default(), 0, 0);
-        loop {
-            let page = self.page(session, None, &range, RANGE_ITEMS_MAX, true, None).await?;
-            keys += page.items.len();
-            expires += page
-                .items
-                .iter()
-                .filter_map(|item| item.row.lease)
-                .filter(|id| !may_be_deadline(*id))
-                .count();
-            let Some(next) = page.next else { break };
-            range.start = next;
-        }
-        let deadlines = self.deadlines(session.keyspace).await.map_err(|problem| Failure::from(&problem))?;
-        Ok((keys, keys.min(expires + deadlines as usize)))
+        // After a read, the replicas have the client's writes.
+        self.page(session, None, &KeyRange::default(), 1, true, None).await?;
+        self.sum_counters(session).await.map_err(|problem| Failure::from(&problem))
     }
 
-    /// Number of keys with a deadline, in one replica of each shard.
-    async fn deadlines(&self, keyspace: &str) -> Result<u64, Problem> {
+    async fn sum_counters(&self, session: KeyspaceSession<'_>) -> Result<(usize, usize), Problem> {
+        let KeyspaceSession { keyspace, token } = session;
         let node = self.node()?.under(vec![Need::all(Action::Read, keyspace, Kind::Keys).into_owned()]);
-        let status = node.status().await?;
-        let replicas = node.replicas(&status, keyspace).await;
-        replicas.into_iter().map(|replica| replica.map(|replica| replica.deadlines)).sum()
+        let (status, mut keys, mut expires) = (node.status().await?, 0, 0);
+        for (shard, replica) in (0..).zip(node.replicas(&status, keyspace).await) {
+            let replica = replica?;
+            (keys, expires) = (keys + replica.keys, expires + replica.deadlines);
+            // A degraded node cannot list leases, and none of them ends there.
+            let (mut after, mut has_more) = (None, !self.is_degraded(keyspace, None));
+            while has_more {
+                let list = Query::Lease(LeaseQuery::List { shard, after, limit: RANGE_ITEMS_MAX });
+                let (answer, _) =
+                    node.query(scope(keyspace, token, Instant::now() + TIME_LIMIT), list).await?;
+                let QueryAnswer::Lease(LeaseAnswer::List { leases, more, .. }) = answer else {
+                    return Err(unexpected());
+                };
+                expires += leases.iter().map(|(_, lease)| lease.keys).sum::<u64>();
+                (after, has_more) = (leases.last().map(|(id, _)| *id), more);
+            }
+        }
+        Ok((keys as usize, keys.min(expires) as usize))
     }
 
     /// `RANDOMKEY`: every key has the same probability.
@@ -312,6 +315,15 @@ impl RedisApi {
             node.delete_all_keys(keyspace, steps).await.map_err(|problem| Failure::from(&problem))?;
         }
         Ok(Reply::OK)
+    }
+
+    /// The other keyspaces of a `FLUSHALL` in a transaction, if the client may empty them all.
+    pub(super) async fn flushed_beside(&self, keyspace: &str) -> Result<Vec<&str>, Problem> {
+        let others = self.other_keyspaces(keyspace).await?;
+        for other in &others {
+            self.check_flush(other).await?;
+        }
+        Ok(others)
     }
 
     async fn check_flush(&self, keyspace: &str) -> Result<(), Problem> {

@@ -89,6 +89,12 @@ pub struct Contract {
 
 /// Describes the settings in [`Contract::unknown`]. Programs may construct a `Contract`, so it cannot get a field.
 fn later_settings(schema: &mut Schema) {
+    let description = "Size of all stored data, including streams and the history, at which new data is rejected, in \
+        bytes. Null means no limit, and a response omits it.";
+    schema.ensure_object()["properties"]["disk_quota_bytes"] = json!({
+        "description": description, "type": "integer", "format": "uint64", "minimum": 0, "maximum": u64::MAX,
+        "nullable": true,
+    });
     let description = "The hash that maps keys to shards. A response omits `xxh3`.";
     schema.ensure_object()["properties"]["hash"] = json!({"description": description, "type": "string"});
     let description = "The nodes that keep each Raft shard: all voters, or as many nodes as `replicas` says, balanced \

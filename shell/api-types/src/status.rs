@@ -1,6 +1,9 @@
 //! Status of a node, and of the cluster as the node sees it.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -96,6 +99,12 @@ pub struct StatusInDetail {
     /// The health of all shards; absent while the node joins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<ClusterHealth>,
+    /// Number of items in the list of lost writes; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_items: Option<u64>,
+    /// The leaderless keyspaces in which this node lists superseded writes; absent if there are none.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub keyspaces_with_conflicts: BTreeSet<String>,
 }
 
 /// Free space of a node's disk, and the writes that it suffices for.

@@ -176,12 +176,14 @@ impl ReadCall<Page> {
     /// Continues the listing at a previous page's `next`.
     pub fn after(mut self, next: &str) -> ReadCall<Page> {
         self.outgoing.ask("cursor", next);
-        self.without_snapshot()
+        self.outgoing.omit("snapshot");
+        self
     }
 
     /// Reads the keys at the `position` of an earlier page, so that all pages show the same state.
-    pub fn at(self, position: &str) -> ReadCall<Page> {
-        self.parameter("at", position).without_snapshot()
+    pub fn at(mut self, position: &str) -> ReadCall<Page> {
+        self.outgoing.omit("snapshot");
+        self.parameter("at", position)
     }
 
     /// Makes a strong list's `position` one instant for the whole prefix, and not only for this page. That is the
@@ -190,10 +192,10 @@ impl ReadCall<Page> {
         self.parameter("snapshot", "true")
     }
 
-    /// Omits the [snapshot](ReadCall::snapshot), which can briefly pause writes to the prefix in several shards.
-    pub fn without_snapshot(mut self) -> ReadCall<Page> {
-        self.outgoing.omit("snapshot");
-        self
+    /// Requests a `position` without the [snapshot](ReadCall::snapshot), which can briefly pause writes to the prefix
+    /// in several shards.
+    pub fn without_snapshot(self) -> ReadCall<Page> {
+        self.parameter("snapshot", "false")
     }
 }
 

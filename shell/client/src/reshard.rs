@@ -24,6 +24,12 @@ impl Keyspace {
         self.client.administer(outgoing).parameter("restore", is_restore.to_string()).repeatable()
     }
 
+    /// Keeps a reshard running. The nodes cancel it after a minute without this call.
+    pub fn renew_reshard(&self, reshard: u64) -> WriteCall<keyspaces::Keyspace> {
+        let outgoing = self.unkeyed(Class::Write, Method::PUT, "reshard");
+        self.client.administer(outgoing).parameter("reshard", reshard.to_string()).repeatable()
+    }
+
     /// Pauses the keyspace until the reshard with this number ends.
     pub fn freeze_shards(&self, reshard: u64) -> WriteCall<FrozenShards> {
         let outgoing = self.unkeyed(Class::Write, Method::POST, "reshard/freeze");

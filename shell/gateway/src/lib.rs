@@ -74,7 +74,7 @@ pub use join_token::{JoinToken, JoinTokenError};
 pub use key_records::KeyRecord;
 pub use mismatch::unexpected;
 pub use observe::{RequestSpan, TimedCall, Tracer};
-pub use peers::{ClusterPort, PeerInbox, StatusSource, SubscribersSink};
+pub use peers::{ClusterPort, PeerInbox, RedisDiscovery, StatusSource, SubscribersSink};
 pub use slow_reports::SlowReports;
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
 pub use timeline::Timelines;

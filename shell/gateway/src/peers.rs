@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -53,10 +53,14 @@ pub(crate) enum Question {
     /// A node answers from a checkpoint that it keeps for the peer. The question is never repeated. Release 0.4.0
     /// ignores it.
     Loan(LoanQuestion),
+    /// A node answers once it follows this revision of `notify-keyspace-events`.
+    RedisEvents { revision: u64 },
     /// A node answers with its slow requests. The question is never repeated.
     Slow,
     /// A node answers with its [`ClusterPort`], or with null.
     ClusterPort,
+    /// The same for the plain port of a node that answers as a sentinel.
+    SentinelPort,
     /// A node answers with the result of its [`StatusSource`]. The answer is large, so the question is never repeated.
     Status,
     /// A node answers with the result of its [`SubscribersSink`] for this update. The question is never repeated.
@@ -83,7 +87,16 @@ pub type StatusSource = Box<dyn Fn() -> BoxFuture<'static, Option<Value>> + Send
 /// result is `None` if it cannot read the update.
 pub type SubscribersSink = Box<dyn Fn(Value) -> Option<bool> + Send + Sync>;
 
-/// A node's port for the clients of Redis Cluster.
+/// The protocols by which Redis' clients learn the nodes' ports.
+#[derive(Clone, Copy, Debug)]
+pub enum RedisDiscovery {
+    /// Redis Cluster, which names the cluster ports.
+    Cluster,
+    /// Sentinel, which names the plain ports.
+    Sentinel,
+}
+
+/// A node's port for the clients of Redis Cluster or Sentinel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterPort {
     /// The host at which clients reach the port; empty if the node does not know it.
@@ -112,9 +125,12 @@ pub(crate) struct Peers {
     pub(crate) slow: OnceLock<Arc<SlowList>>,
     pub(crate) status_source: OnceLock<StatusSource>,
     pub(crate) subscribers_sink: OnceLock<SubscribersSink>,
+    /// The revision of `notify-keyspace-events` that the Redis API follows; the highest number without that API.
+    pub(crate) events_followed: AtomicU64,
     pub(crate) loans: Loans,
     pub(crate) inbox: PeerInbox,
     pub(crate) cluster_port: watch::Sender<Option<ClusterPort>>,
+    pub(crate) sentinel_port: watch::Sender<Option<ClusterPort>>,
     arrivals: tokio::sync::Mutex<mpsc::Receiver<(NodeId, Bytes)>>,
     open: Mutex<HashMap<u64, watch::Sender<Answers>>>,
 }
@@ -134,9 +150,11 @@ impl Peers {
             slow: OnceLock::new(),
             status_source: OnceLock::new(),
             subscribers_sink: OnceLock::new(),
+            events_followed: AtomicU64::new(u64::MAX),
             loans: Loans::default(),
             inbox: PeerInbox(sender),
             cluster_port: watch::Sender::default(),
+            sentinel_port: watch::Sender::default(),
             arrivals: arrivals.into(),
             open: Mutex::default(),
         }
@@ -169,7 +187,8 @@ impl Peers {
             open.retain(|_, asker| !asker.is_closed());
             open.insert(number, sender);
         }
-        let is_repeated = matches!(question, Question::Has { .. } | Question::Report);
+        let is_repeated =
+            matches!(question, Question::Has { .. } | Question::RedisEvents { .. } | Question::Report);
         let (message, [mut pause, pause_max]) = (Message::Ask { number, question }, REPEAT_AFTER);
         let is_complete = |answers: &Answers| nodes.iter().all(|node| answers.contains_key(node));
         loop {

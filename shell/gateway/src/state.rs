@@ -12,7 +12,7 @@ use host::{
     peer::PeerTransport,
     run::{Host, Members, NodeView, Observer},
 };
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use types::{ClusterId, NodeId, Problem, Timing};
 
 use crate::{
@@ -84,6 +84,7 @@ struct Inner {
     stream_metrics: StreamMetrics,
     body_room: Arc<Semaphore>,
     fetch_budget: FetchBudget,
+    kafka_warnings: watch::Sender<Vec<String>>,
     bound_clients: BoundClients,
 }
 
@@ -108,6 +109,7 @@ impl Gateway {
             node: OnceLock::new(),
             credentials,
             started: Instant::now(),
+            kafka_warnings: watch::Sender::default(),
             stream_metrics: metrics.register(StreamMetrics::register),
             metrics,
             body_room: Arc::new(Semaphore::new(BODIES_BYTES_MAX as usize)),
@@ -161,6 +163,16 @@ impl Gateway {
                 peers.join(", ")
             )
         })
+    }
+
+    /// The Kafka API's warnings for this node's status.
+    pub fn kafka_warnings(&self) -> Vec<String> {
+        self.0.kafka_warnings.borrow().clone()
+    }
+
+    /// Replaces the Kafka API's warnings.
+    pub fn set_kafka_warnings(&self, warnings: Vec<String>) {
+        self.0.kafka_warnings.send_replace(warnings);
     }
 
     /// Compacts the streams of the keyspaces that this node leads, until the future is dropped.

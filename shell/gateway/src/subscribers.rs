@@ -1,15 +1,37 @@
-//! Carries the Redis API's counts of subscribers between nodes.
+//! Carries the Redis API's counts of subscribers between nodes, and confirms its setting of notifications.
 
+use std::sync::atomic::Ordering;
+
+use host::run::NodeView;
+use node::api::redis::EVENTS_FACT;
 use serde_json::Value;
 use tokio::time::Instant;
 use types::{ClusterVersion, Feature, NodeId};
 
 use crate::{
-    peers::{Question, SubscribersSink},
+    peers::{Peers, Question, SubscribersSink},
     state::Gateway,
 };
 
+impl Peers {
+    /// Whether this node's leaders and subscribers follow this revision of `notify-keyspace-events`.
+    pub(crate) fn follows_events(&self, view: &NodeView, revision: u64) -> bool {
+        view.facts().borrow().get(EVENTS_FACT).is_some_and(|fact| fact.revision >= revision)
+            && self.events_followed.load(Ordering::Acquire) >= revision
+    }
+}
+
 impl Gateway {
+    /// Records that the Redis API delivers events under this revision of `notify-keyspace-events`.
+    pub fn note_events_followed(&self, revision: u64) {
+        self.access().peers.events_followed.store(revision, Ordering::Release);
+    }
+
+    /// Waits until the peers that answer by the deadline follow this revision.
+    pub async fn await_events_followed(&self, revision: u64, deadline: Instant) {
+        self.access().ask_peers(Question::RedisEvents { revision }, deadline).await;
+    }
+
     /// Sets the function that takes the updates of other nodes.
     ///
     /// # Panics

@@ -29,6 +29,8 @@ pub struct ReplicaView {
     pub bytes: u64,
     /// Limit of `bytes`, if the contract has one.
     pub quota_bytes: Option<u64>,
+    /// The unused part of the disk quota, if the contract has one.
+    pub disk_quota_left_bytes: Option<u64>,
     /// Hash that is equal on replicas with equal data: with Raft at the same index, otherwise at any time.
     pub state_hash: String,
     /// Whether this node knows of no reason why requests that the contract guarantees could fail.
@@ -57,6 +59,12 @@ impl ReplicaView {
         raft.or_else(|| leaderless.map(ReplicaView::leaderless)).or_else(|| paxos.map(ReplicaView::paxos))
     }
 
+    /// The bytes by which the shard can grow until it reaches a quota; `None` without quotas.
+    pub fn quota_left_bytes(&self) -> Option<u64> {
+        let of_keys = self.quota_bytes.map(|quota| quota.saturating_sub(self.bytes));
+        of_keys.into_iter().chain(self.disk_quota_left_bytes).min()
+    }
+
     fn raft(own: &GroupStatus) -> ReplicaView {
         ReplicaView {
             replication: Replication::Raft,
@@ -69,6 +77,9 @@ impl ReplicaView {
             keys: own.keys,
             bytes: own.bytes,
             quota_bytes: own.quota_bytes,
+            disk_quota_left_bytes: own
+                .disk_quota
+                .map(|quota| quota.limit_bytes.saturating_sub(quota.used_bytes)),
             state_hash: own.state_hash.clone(),
             serves: own.leader.is_some() && own.differs_at_index.is_none(),
             differs: own.differs_at_index.is_some(),
@@ -90,6 +101,7 @@ impl ReplicaView {
             keys: 0,
             bytes: 0,
             quota_bytes: None,
+            disk_quota_left_bytes: None,
             state_hash: state_hash.to_owned(),
             serves: true,
             differs: false,

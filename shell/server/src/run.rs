@@ -159,6 +159,8 @@ async fn serve(
             allows_scripts: redis.scripts,
             expires_by_leases: redis.expiry_leases,
             has_outage_prefix: redis.loading_prefix,
+            reported_version: redis.reported_version.clone(),
+            sentinel: redis.sentinel.clone(),
         };
         let (service, server) = RedisService::serve(port, gateway.clone(), options, channels.clone());
         redis_service = Some((service, redis));
@@ -172,6 +174,10 @@ async fn serve(
     let recovered = recovered.await.expect("recovery does not panic, it ends the process")?;
     let peer_address =
         config.peer_address().map(str::to_owned).or_else(|| recorded_peer_address(&config, &recovered));
+    let sentinel_port = match redis.zip(config.redis.as_ref()) {
+        Some((address, redis)) => redis.sentinel_port(address.port(), peer_address.as_deref())?,
+        None => None,
+    };
     let peers = match (tls, peer_listener) {
         (Some(tls), Some(listener)) => Some((tls, listener)),
         (Some(tls), None) => {
@@ -187,6 +193,9 @@ async fn serve(
     }
     let node = gateway.open(&host);
     background.spawn(channels.share_counts(gateway.clone()));
+    if let Some((service, _)) = &redis_service {
+        background.spawn(service.follow_changes(node.clone()));
+    }
     background.spawn(gateway.clone().keep_users());
     background.spawn(gateway.clone().keep_top());
     gateway.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -194,6 +203,9 @@ async fn serve(
     background.spawn(gateway.clone().compact_streams(node.clone()));
     let own = config.own_addresses([Some(http), etcd, kafka], peer_address.as_deref());
     background.spawn(gateway.clone().record_addresses(node.clone(), own));
+    if let Some((announced, (service, _))) = sentinel_port.zip(redis_service.as_ref()) {
+        background.spawn(service.follow_master(announced));
+    }
     // The clients of Redis Cluster and of Kafka wait at their ports until the node runs.
     if let Some((port, (service, redis))) = ports.redis_cluster.zip(redis_service) {
         let address = port.address();

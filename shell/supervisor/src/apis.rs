@@ -11,6 +11,7 @@ use super::Ports;
 pub struct Apis {
     allowed_hosts: Vec<String>,
     redis_databases: Vec<(u32, String)>,
+    redis_sentinel: Option<String>,
     kafka: KafkaDoor,
 }
 
@@ -22,13 +23,14 @@ impl Apis {
     pub fn new(
         allowed_hosts: Vec<String>,
         redis_databases: Vec<(u32, String)>,
+        redis_sentinel: Option<String>,
         kafka_settings: &[String],
     ) -> Result<Apis, Failure> {
         let kafka = kafka(kafka_settings).map_err(|reason| {
             Failure::usage(format!("--kafka: {reason}"))
                 .next("docs/reference/configuration.md lists the keys of [kafka]")
         })?;
-        Ok(Apis { allowed_hosts, redis_databases, kafka })
+        Ok(Apis { allowed_hosts, redis_databases, redis_sentinel, kafka })
     }
 
     /// Enables all APIs of a node.
@@ -46,6 +48,7 @@ impl Apis {
         }
         redis.cluster_listen = ports.redis_cluster(node).map(|address| address.to_string());
         redis.cluster_optional = true;
+        redis.sentinel.clone_from(&self.redis_sentinel);
         config.redis = Some(redis);
         config.kafka =
             ports.kafka(node).map(|listen| KafkaDoor { listen: listen.to_string(), ..self.kafka.clone() });

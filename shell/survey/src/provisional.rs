@@ -56,8 +56,17 @@ impl KeyspaceState {
         });
         let differences = (self.differences > 0).then(|| {
             let list = words::command(keyspace, "differences");
-            format!("{}, {} held; see {list}", words::counted(self.differences, "difference"), self.held)
+            format!(
+                "{}, {} held; see {list} to undo or acknowledge each",
+                words::counted(self.differences, "difference"),
+                self.held
+            )
         });
-        degraded.chain(pending).chain(differences).collect()
+        let held = (self.held > 0).then(|| {
+            let [apply, refuse] =
+                ["provisional apply ID", "provisional refuse ID"].map(|verb| words::command(keyspace, verb));
+            format!("{} to decide with {apply} or {refuse}", words::counted(self.held, "held write"))
+        });
+        degraded.chain(pending).chain(differences).chain(held).collect()
     }
 }

@@ -31,7 +31,7 @@ pub fn of(statuses: &[&Status]) -> Vec<Warning> {
     warnings.extend(messages.into_iter().map(|message| Warning { node: None, keyspace: None, message }));
     for name in crate::conditions::paused(statuses) {
         let message = format!(
-            "keyspace {name} is paused for a reshard; if its command has stopped, run it again, or run `quorate keyspace reshard {name} --cancel`"
+            "keyspace {name} is paused for a reshard; if its command has stopped, wait a minute, or run `quorate keyspace reshard {name} --cancel`"
         );
         warnings.push(Warning { node: None, keyspace: Some(name), message });
     }

@@ -98,10 +98,12 @@ pub struct Migrate {
     /// Only keys with this prefix
     #[arg(long, value_name = "PREFIX", default_value = "")]
     pub prefix: OsString,
-    /// Write even if there are keys already: keys that the source does not have are deleted, and different ones are
-    /// replaced
+    /// Write even if there are keys already: different keys are replaced, and copies whose original is gone are deleted
     #[arg(long)]
     pub resume: bool,
+    /// Delete all keys that the source lacks, even if no run on this machine has copied them
+    #[arg(long, requires = "resume")]
+    pub delete_surplus: bool,
     /// Cut over as soon as everything is copied, without following changes
     #[arg(long, conflicts_with = "until_idle_s")]
     pub cut_over: bool,

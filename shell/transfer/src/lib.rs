@@ -3,6 +3,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod args;
+mod copies;
 mod etcd_client;
 mod from_redis;
 mod identity;

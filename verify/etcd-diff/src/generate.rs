@@ -6,7 +6,10 @@ use etcd::pb::etcdserverpb as pb;
 use fastrand::Rng;
 use pb::{compare::TargetUnion, request_op::Request};
 
-use crate::operation::{COMPACTED, LAST_COMPACTION, Operation};
+use crate::{
+    allowed::KnownDifference,
+    operation::{COMPACTED, LAST_COMPACTION, Operation},
+};
 
 const KEYS: &[&[u8]] =
     &[b"a", b"a\0", b"a/1", b"a/2", b"a/2/x", b"b", b"b1", b"\xc3\x28", b"k", b"z", b"\xff"];
@@ -54,7 +57,8 @@ impl Generator {
             78..82 => Operation::Grant(self.grant()),
             82..83 => {
                 let ttl = self.pick(&[-1, 0, 1, 9_000_000_000, 9_000_000_001, i64::MAX]);
-                Operation::GrantBriefly(pb::LeaseGrantRequest { id: 77, ttl })
+                let id = if KnownDifference::NegativeLeaseId.is_allowed() { 77 } else { -77 };
+                Operation::GrantBriefly(pb::LeaseGrantRequest { id, ttl })
             }
             83..86 => Operation::Revoke(pb::LeaseRevokeRequest { id: self.lease() }),
             86..88 => Operation::KeepAlive(pb::LeaseKeepAliveRequest { id: self.lease() }),
@@ -135,8 +139,11 @@ impl Generator {
     /// natural order.
     fn range_in_txn(&mut self) -> pb::RangeRequest {
         let range = self.range();
-        // A revision below 0 means the newest revision, except in etcd's transactions after a compaction.
-        let revision = if range.revision == -1 { 0 } else { range.revision };
+        let revision = if range.revision == -1 && KnownDifference::NegativeRevision.is_allowed() {
+            0
+        } else {
+            range.revision
+        };
         pb::RangeRequest { sort_target: 0, revision, ..range }
     }
 
@@ -150,8 +157,11 @@ impl Generator {
         pb::RangeRequest {
             key,
             range_end,
-            // Among keys with equal sort fields, etcd returns any.
-            limit: if sort_target != 0 || self.one_in(2) { 0 } else { self.pick(&[1, 2, 3, 5, 100, -1]) },
+            limit: if sort_target != 0 && KnownDifference::SortTies.is_allowed() || self.one_in(2) {
+                0
+            } else {
+                self.pick(&[1, 2, 3, 5, 100, -1])
+            },
             revision: if self.one_in(3) { self.revision() } else { 0 },
             // There are no unknown sort targets, since etcd 3.4 crashes with them.
             sort_order: self.rng.i32(0..3),
@@ -172,11 +182,10 @@ impl Generator {
         pb::DeleteRangeRequest { key, range_end, prev_kv: self.one_in(2) }
     }
 
-    /// Returns a delete for a transaction. It never deletes all keys from one on, since etcd does not notice that
-    /// such a range overlaps with the transaction's puts (docs/reference/etcd.md).
+    /// Returns a delete for a transaction.
     fn delete_in_txn(&mut self) -> pb::DeleteRangeRequest {
         let mut delete = self.delete();
-        if delete.range_end.as_ref() == b"\0" {
+        if delete.range_end.as_ref() == b"\0" && KnownDifference::DeleteAndPut.is_allowed() {
             delete.range_end = Bytes::new();
         }
         delete

@@ -5,6 +5,7 @@
 //! it could not compare them. It exits with 1 at the first difference, which it reduces to as few operations as
 //! still show it.
 
+mod allowed;
 mod caller;
 mod compare;
 mod generate;
@@ -17,6 +18,7 @@ mod watching;
 
 use std::{path::PathBuf, process::ExitCode};
 
+use allowed::KnownDifference;
 use clap::{Parser, ValueEnum};
 use compare::{Difference, narrow, run};
 use generate::Generator;
@@ -65,6 +67,9 @@ struct Args {
     /// only with `--about users`
     #[arg(long)]
     other_root_token_file: Option<PathBuf>,
+    /// Report an allowed difference too. Can be repeated
+    #[arg(long, value_enum)]
+    forbid: Vec<KnownDifference>,
     /// The first seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -85,6 +90,7 @@ struct Args {
 #[tokio::main]
 async fn main() -> ExitCode {
     let args = Args::parse();
+    allowed::forbid(&args.forbid);
     match compare_seeds(&args).await {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::from(1),
@@ -106,7 +112,9 @@ async fn compare_seeds(args: &Args) -> Result<u64, Status> {
     }
     let mut differing = 0;
     for seed in args.seed..args.seed.saturating_add(args.seeds) {
-        let operations = args.about.operations(seed, args.operations, args.other_root_token_file.is_some());
+        let is_enforced =
+            args.other_root_token_file.is_some() && KnownDifference::EnforcedAccess.is_allowed();
+        let operations = args.about.operations(seed, args.operations, is_enforced);
         let Some(difference) = run(&mut first, &mut second, &operations).await? else {
             println!("seed {seed}: {} operations about {:?}, no difference", operations.len(), args.about);
             continue;

@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use etcd::pb::{etcdserverpb as pb, mvccpb};
 
 use crate::{
+    allowed::KnownDifference,
     members, queues,
     users::{self, Identity},
 };
@@ -131,26 +132,37 @@ pub fn key_values<'a>(kvs: impl IntoIterator<Item = &'a mut mvccpb::KeyValue>, b
     }
 }
 
-/// Converts the revisions in a transaction's response, including nested ones.
-pub fn txn_answer(answer: &mut pb::TxnResponse, base: i64) {
-    use pb::response_op::Response;
+/// Converts the revisions in a range's response.
+pub fn range_answer(request: &pb::RangeRequest, answer: &mut pb::RangeResponse, base: i64) {
     header(&mut answer.header, base);
+    key_values(&mut answer.kvs, base);
+    if request.keys_only && KnownDifference::KeysOnlyLease.is_allowed() {
+        answer.kvs.iter_mut().for_each(|kv| kv.lease = 0);
+    }
+}
+
+/// Converts the revisions in a transaction's response, including nested ones.
+pub fn txn_answer(request: &pb::TxnRequest, answer: &mut pb::TxnResponse, base: i64) {
+    use pb::{request_op::Request, response_op::Response};
+    header(&mut answer.header, base);
+    let mut requests = if answer.succeeded { &request.success } else { &request.failure }.iter();
     for op in &mut answer.responses {
-        match &mut op.response {
-            Some(Response::ResponseRange(range)) => {
-                header(&mut range.header, base);
-                key_values(&mut range.kvs, base);
+        match (requests.next().and_then(|op| op.request.as_ref()), &mut op.response) {
+            (Some(Request::RequestRange(request)), Some(Response::ResponseRange(range))) => {
+                range_answer(request, range, base)
             }
-            Some(Response::ResponsePut(put)) => {
+            (_, Some(Response::ResponsePut(put))) => {
                 header(&mut put.header, base);
                 key_values(&mut put.prev_kv, base);
             }
-            Some(Response::ResponseDeleteRange(delete)) => {
+            (_, Some(Response::ResponseDeleteRange(delete))) => {
                 header(&mut delete.header, base);
                 key_values(&mut delete.prev_kvs, base);
             }
-            Some(Response::ResponseTxn(inner)) => txn_answer(inner, base),
-            None => {}
+            (Some(Request::RequestTxn(request)), Some(Response::ResponseTxn(inner))) => {
+                txn_answer(request, inner, base)
+            }
+            _ => {}
         }
     }
 }

@@ -13,6 +13,7 @@ use etcd_rpc::etcdserverpb::{
 };
 use pb::{
     range_request::{SortOrder, SortTarget},
+    request_op::Request,
     watch_request::RequestUnion,
 };
 use tokio::time::{sleep, timeout};
@@ -25,9 +26,12 @@ use tonic::{
 };
 
 use crate::{
+    allowed::KnownDifference,
     caller::{Caller, Transport},
     members,
-    operation::{self, LAST_COMPACTION, Operation, absolute, header, key_values, txn_answer, words},
+    operation::{
+        self, LAST_COMPACTION, Operation, absolute, header, key_values, range_answer, txn_answer, words,
+    },
     queues::Queues,
     users::{self, Users},
     watching::WatchStream,
@@ -148,17 +152,15 @@ impl Side {
             }
             Operation::Range(mut range) => {
                 operation::range(&mut range, shift);
-                if range.serializable {
+                if range.serializable && KnownDifference::SerializableLag.is_allowed() {
                     self.wait_for_all(self.at).await?;
                 }
                 let (order, target) = (range.sort_order(), range.sort_target());
-                let mut answer = self.kv().range(range).await?.into_inner();
-                header(&mut answer.header, base);
-                key_values(&mut answer.kvs, base);
-                if target == SortTarget::Key {
+                let mut answer = self.kv().range(range.clone()).await?.into_inner();
+                range_answer(&range, &mut answer, base);
+                if target == SortTarget::Key || !KnownDifference::SortTies.is_allowed() {
                     return Ok(words(&answer));
                 }
-                // etcd returns keys with equal sort fields in any order.
                 let in_order = answer.kvs.is_sorted_by(|one, next| match order {
                     SortOrder::Descend => sorted_by(target, one) >= sorted_by(target, next),
                     _ => sorted_by(target, one) <= sorted_by(target, next),
@@ -174,11 +176,12 @@ impl Side {
             }
             Operation::Txn(mut txn) => {
                 operation::txn(&mut txn, &shift);
-                if is_serializable(&txn) {
+                if is_serializable(&txn) && KnownDifference::SerializableLag.is_allowed() {
                     self.wait_for_all(self.at).await?;
                 }
-                let mut answer = self.kv().txn(txn).await?.into_inner();
-                txn_answer(&mut answer, base);
+                let answer = self.kv().txn(txn.clone()).await;
+                let mut answer = answer.map_err(|status| any_failed_need(&txn, status))?.into_inner();
+                txn_answer(&txn, &mut answer, base);
                 // One line for each operation, since indenting a deep response takes seconds.
                 Ok(format!("{answer:?}").replace("ResponseOp {", "\nResponseOp {"))
             }
@@ -202,7 +205,7 @@ impl Side {
                     _ => shift(watch.start_revision),
                 };
                 let id = watch.watch_id;
-                if self.watching().is_spent(id) {
+                if self.watching().is_spent(id) && KnownDifference::CompactedWatchId.is_allowed() {
                     return Ok("its id was another watch's, which a compaction ended".to_owned());
                 }
                 self.wait_for_all(0).await?;
@@ -408,11 +411,33 @@ fn sorted_by(target: SortTarget, kv: &mvccpb::KeyValue) -> (i64, Bytes) {
     }
 }
 
-/// Unifies the errors for a put that lacks both its lease and its previous value. The two systems disagree on which
-/// error to report (docs/reference/etcd.md).
+/// Number of leases, previous values and revisions that one run of a transaction can need.
+fn needs(txn: &pb::TxnRequest) -> usize {
+    let of_op = |op: &pb::RequestOp| match &op.request {
+        Some(Request::RequestPut(put)) => {
+            usize::from(put.ignore_value || put.ignore_lease) + usize::from(put.lease != 0)
+        }
+        Some(Request::RequestRange(range)) => usize::from(range.revision != 0),
+        Some(Request::RequestTxn(nested)) => needs(nested),
+        _ => 0,
+    };
+    usize::max(txn.success.iter().map(of_op).sum(), txn.failure.iter().map(of_op).sum())
+}
+
+/// Unifies the errors of a transaction that can lack several things.
+fn any_failed_need(txn: &pb::TxnRequest, status: Status) -> Status {
+    let is_lack = ["not found", "required revision"].iter().any(|words| status.message().contains(words));
+    if is_lack && needs(txn) > 1 && KnownDifference::OrderOfErrors.is_allowed() {
+        Status::not_found("a lease, a key or a revision")
+    } else {
+        status
+    }
+}
+
+/// Unifies the errors for a put that lacks both its lease and its previous value.
 fn either(lacks_both: bool, status: Status) -> Status {
     let lacking = ["etcdserver: requested lease not found", "etcdserver: key not found"];
-    if lacks_both && lacking.contains(&status.message()) {
+    if lacks_both && lacking.contains(&status.message()) && KnownDifference::MissingLeaseAndKey.is_allowed() {
         Status::not_found("the lease or the key")
     } else {
         status

@@ -21,6 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::{
+    allowed::KnownDifference,
     caller::Transport,
     operation::{key_values, relative},
 };
@@ -55,8 +56,7 @@ struct ReceivedEvents {
     lines: BTreeMap<i64, Vec<String>>,
     /// The newest event of each watch: key, revision, and whether it is a deletion.
     newest: BTreeMap<i64, (Bytes, i64, bool)>,
-    /// The revision of the last compaction before each watch began. etcd sends no previous versions with the events of
-    /// that revision (docs/reference/etcd.md), so they are not compared.
+    /// The revision of the last compaction before each watch began.
     compacted: BTreeMap<i64, i64>,
     /// IDs of watches that have ended.
     ended: Vec<i64>,
@@ -220,15 +220,19 @@ impl ReceivedEvents {
             self.created += 1;
             lines.push(format!("created at {}", relative(revision(&answer.header), base)));
         }
-        // Events of the same revision come in the order of the transaction's operations from etcd, and in the order
-        // of keys from Quorate.
+        if !answer.events.is_empty() && !KnownDifference::WatchHeader.is_allowed() {
+            lines.push(format!("sent at {}", relative(revision(&answer.header), base)));
+        }
         let place = |event: &mvccpb::Event| event.kv.as_ref().map(|kv| (kv.mod_revision, kv.key.clone()));
-        answer.events.sort_by_key(place);
+        if KnownDifference::EventOrder.is_allowed() {
+            answer.events.sort_by_key(place);
+        }
         for mut event in answer.events {
             let deleted = event.r#type == mvccpb::event::EventType::Delete as i32;
             if let Some(kv) = &event.kv {
                 self.newest.insert(id, (kv.key.clone(), kv.mod_revision, deleted));
-                event.prev_kv.take_if(|_| self.compacted.get(&id) == Some(&kv.mod_revision));
+                let is_compacted = self.compacted.get(&id) == Some(&kv.mod_revision);
+                event.prev_kv.take_if(|_| is_compacted && KnownDifference::CompactedPrevious.is_allowed());
             }
             key_values(event.kv.iter_mut().chain(&mut event.prev_kv), base);
             lines.push(format!("{event:?}"));

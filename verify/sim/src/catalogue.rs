@@ -153,9 +153,9 @@ pub fn search(bug: Planted) -> Search {
         Planted::SegmentsUnsynced | Planted::OffsetOutlivesData | Planted::OffsetUnloaded => {
             Outcomes("streams_power_cuts")
         }
-        Planted::LateCopyRevivesStream | Planted::NewProducerStartsAnywhere => {
-            Outcomes("spread_late_requests")
-        }
+        Planted::LateCopyRevivesStream
+        | Planted::JournalOmitsDeletion
+        | Planted::NewProducerStartsAnywhere => Outcomes("spread_late_requests"),
         Planted::DuplicateIsAGap
         | Planted::LastStableOffsetIncluded
         | Planted::LateEndEndsNext

@@ -5,6 +5,7 @@ pub mod change;
 pub mod check;
 pub mod compare;
 pub mod outcome;
+pub mod outline;
 pub mod range;
 pub mod touched;
 pub mod txn;

@@ -15,10 +15,10 @@ use super::{
 use crate::{
     error::{COMPACTED, KEY_NOT_FOUND, Refused},
     item::{key_value, of_item},
-    keys::{self, keys},
+    keys::keys,
     pb::etcdserverpb::{
-        DeleteRangeResponse, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp,
-        TxnRequest, TxnResponse, request_op::Request, response_op::Response,
+        DeleteRangeResponse, PutResponse, RangeRequest, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
+        TxnResponse, request_op::Request, response_op::Response,
     },
     revision::shown,
 };
@@ -78,43 +78,6 @@ fn range_step(range: &Range) -> TxnOp {
             }
         }
     }
-}
-
-/// Reduces each read to its first key, without the value. The transaction still takes the same branches in the same
-/// shard, and needs the same permissions.
-pub fn outline(txn: &mut Txn) {
-    for op in txn.then.iter_mut().chain(&mut txn.otherwise) {
-        match op {
-            TxnOp::Get { key } => {
-                let range = keys::range(key, &[]);
-                *op = TxnOp::Range { range, limit: 1, keys_only: true, count: false, at: None };
-            }
-            TxnOp::Range { limit, keys_only, count, .. } => (*limit, *keys_only, *count) = (1, true, false),
-            TxnOp::Txn(nested) => outline(nested),
-            TxnOp::Put { .. } | TxnOp::Increment { .. } | TxnOp::Delete { .. } => {}
-        }
-    }
-}
-
-/// The ranges that a transaction has run, each with its part of the response.
-pub fn ranges<'a>(
-    request: &'a TxnRequest,
-    response: &'a mut TxnResponse,
-) -> Vec<(&'a RangeRequest, &'a mut RangeResponse)> {
-    let ops = if response.succeeded { &request.success } else { &request.failure };
-    let mut found = Vec::new();
-    for (op, result) in ops.iter().zip(&mut response.responses) {
-        match (&op.request, &mut result.response) {
-            (Some(Request::RequestRange(range)), Some(Response::ResponseRange(result))) => {
-                found.push((range, result))
-            }
-            (Some(Request::RequestTxn(nested)), Some(Response::ResponseTxn(result))) => {
-                found.extend(ranges(nested, result))
-            }
-            _ => {}
-        }
-    }
-    found
 }
 
 /// The response to a transaction with these results at this revision of the keyspace; `None` if the results do not

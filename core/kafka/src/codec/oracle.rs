@@ -15,8 +15,9 @@ where
     Ours: Wire + Sample + Debug + PartialEq,
     Theirs: Encodable + Decodable + Message + Debug,
 {
-    // The oracle lacks the versions that Kafka 4 has dropped. The end-to-end tests cover them.
-    for version in api.versions().filter(|version| *version >= Theirs::VERSIONS.min) {
+    // The oracle lacks the versions that Kafka 4 has dropped, and those after 4.1. The end-to-end tests cover them.
+    let known = Theirs::VERSIONS.min..=Theirs::VERSIONS.max;
+    for version in api.versions().filter(|version| known.contains(version)) {
         let (flexible, case) = (api.is_flexible(version), format!("{api:?} {version}"));
         let mut sampler = Sampler { version, drawn: 0, fields: Vec::new() };
         let ours = Ours::sample(&mut sampler, "");
@@ -80,6 +81,7 @@ samples! {
     bool: |sampler, field| sampler.draw(field, |number| number % 2 == 1),
     i8: |sampler, field| sampler.draw(field, |number| number as i8),
     i16: |sampler, field| sampler.draw(field, |number| number as i16),
+    u16: |sampler, field| sampler.draw(field, |number| number as u16),
     i32: |sampler, field| sampler.draw(field, |number| number as i32),
     i64: |sampler, field| sampler.draw(field, i64::from),
     String: |sampler, field| sampler.draw(field, |number| format!("é{number}")),

@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes};
 use super::Wire;
 
 /// Most items in all arrays of one message. An item of one byte can take a hundred in memory.
-pub const ITEMS_MAX: usize = 65_536;
+pub const ITEMS_MAX: usize = 131_072;
 
 /// The reason why bytes are not a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

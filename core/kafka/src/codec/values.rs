@@ -21,7 +21,7 @@ macro_rules! integers {
         }
     )*};
 }
-integers!(i8, i16, i32, i64, u128);
+integers!(i8, i16, u16, i32, i64, u128);
 
 impl Wire for bool {
     fn read(reader: &mut Reader) -> Result<Self, DecodeError> {

@@ -16,7 +16,7 @@ use super::{
     messages::*,
     stored::Membership,
 };
-use crate::{Code, Failure, Topics};
+use crate::{Code, Failure, Pattern, Topics};
 
 /// A member's request.
 #[derive(Clone, Debug)]
@@ -216,6 +216,16 @@ impl Group {
     fn dispatch(&mut self, arrival: &Arrival, request: Request) -> Result<(), Failure> {
         const MIXED: &str = "the heartbeat was not applied: the group's members use the classic protocol; stop them \
                              all, or finalize the upgrade to cluster version 7: quorate upgrade finalize";
+        // A leader of an earlier release would assign nothing for an expression that it cannot compile.
+        if let Request::Consumer(ConsumerGroupHeartbeatRequest { subscribed_topic_regex: Some(text), .. }) =
+            &request
+            && let Err(problem) =
+                versions::require("this expression", Feature::KafkaLimits.since(), self.cluster_version)
+            && !Pattern::suits_earlier_releases(text)
+        {
+            Pattern::new(text)?;
+            return Err(Code::INVALID_REGULAR_EXPRESSION.because(Failure::from(problem).to_string()));
+        }
         let (out, topics) = (&mut self.unstored, &*self.topics);
         let may_mix = self.cluster_version.has(Feature::MixedGroups);
         let result = match (&mut self.membership, request) {

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use stream::limits::MEMBERSHIP_BYTES_MAX;
 
 /// Most members of a group, including those that have an ID and have not joined with it yet.
-pub const MEMBERS_MAX: usize = 1_000;
+pub const MEMBERS_MAX: usize = 4_096;
 /// Session timeouts that a classic member can choose, in milliseconds.
 pub const CLASSIC_SESSION_MS: RangeInclusive<i32> = 6_000..=1_800_000;
 /// Most protocols of a classic member.
@@ -24,9 +24,5 @@ pub const HEARTBEAT_MS: i32 = 3_000;
 pub const WAITING_HEARTBEAT_MS: i32 = 500;
 /// Most different regular expressions of a group.
 pub const PATTERNS_MAX: usize = 16;
-/// Longest regular expression, in bytes.
-pub const PATTERN_BYTES_MAX: usize = 4_096;
-/// Most memory for each stage of compiling a regular expression, in bytes.
-pub const AUTOMATON_BYTES_MAX: usize = 512 * 1024;
 /// Length at which a client ID, or a client's reason for leaving, is cut, in bytes.
 pub const LABEL_BYTES_MAX: usize = 255;

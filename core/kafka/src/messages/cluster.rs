@@ -5,6 +5,9 @@ use crate::{
     codec::{Uuid, messages},
 };
 
+/// Kafka's features with their levels: the transactions of KIP-890, and the groups of KIP-848.
+const FEATURES: [(&str, i16); 2] = [("transaction.version", 2), ("group.version", 1)];
+
 messages! {
     struct ApiVersionsRequest {
         client_software_name: String [3..],
@@ -120,6 +123,7 @@ messages! {
     struct DescribeClusterRequest {
         include_cluster_authorized_operations: bool,
         endpoint_type: i8 [1..] = 1,
+        include_fenced_brokers: bool [2..],
     }
 
     struct DescribeClusterResponse {
@@ -129,8 +133,16 @@ messages! {
         endpoint_type: i8 [1..] = 1,
         cluster_id: String,
         controller_id: i32,
-        brokers: Vec<Broker>,
+        brokers: Vec<DescribedBroker>,
         cluster_authorized_operations: i32 = i32::MIN,
+    }
+
+    struct DescribedBroker {
+        node_id: i32,
+        host: String,
+        port: i32,
+        rack: Option<String>,
+        is_fenced: bool [2..],
     }
 }
 
@@ -156,14 +168,20 @@ impl ApiVersionsResponse {
             ApiVersion { api_key: *api as i16, min_version, max_version }
         };
         let is_served = Api::ApiVersions.versions().contains(&version);
-        let name = "transaction.version".to_owned();
+        let supported =
+            FEATURES.map(|(name, level)| Feature { name: name.into(), min_version: 1, max_version: level });
+        let finalized = FEATURES.map(|(name, level)| FinalizedFeature {
+            name: name.into(),
+            max_version_level: level,
+            min_version_level: level,
+        });
         ApiVersionsResponse {
             error_code: if is_served { Code::NONE } else { Code::UNSUPPORTED_VERSION },
             api_keys: Api::ALL.iter().map(offer).collect(),
             throttle_time_ms: 0,
-            supported_features: vec![Feature { name: name.clone(), min_version: 1, max_version: 2 }],
+            supported_features: supported.into(),
             finalized_features_epoch: 1,
-            finalized_features: vec![FinalizedFeature { name, max_version_level: 2, min_version_level: 2 }],
+            finalized_features: finalized.into(),
         }
     }
 }

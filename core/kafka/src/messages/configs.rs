@@ -10,6 +10,21 @@ messages! {
         configs: Vec<C>,
     }
 
+    struct ListConfigResourcesRequest {
+        resource_types: Vec<i8> [1..],
+    }
+
+    struct ListConfigResourcesResponse {
+        throttle_time_ms: i32,
+        error_code: Code,
+        config_resources: Vec<ListedResource>,
+    }
+
+    struct ListedResource {
+        resource_name: String,
+        resource_type: i8 [1..],
+    }
+
     struct DescribeConfigsRequest {
         resources: Vec<Resource<String>>,
         include_synonyms: bool [1..],

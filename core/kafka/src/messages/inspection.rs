@@ -1,4 +1,4 @@
-//! Messages by which operators inspect disks, reassignments, producers and transactions.
+//! Messages by which operators inspect disks, reassignments, tokens, producers and transactions.
 
 use crate::{
     Code,
@@ -41,6 +41,21 @@ messages! {
         error_code: Code,
         error_message: Option<String>,
         topics: EmptyArray,
+    }
+
+    struct DescribeDelegationTokenRequest {
+        owners: Vec<Principal>,
+    }
+
+    struct Principal {
+        principal_type: String,
+        principal_name: String,
+    }
+
+    struct DescribeDelegationTokenResponse {
+        error_code: Code,
+        tokens: EmptyArray,
+        throttle_time_ms: i32,
     }
 
     struct DescribeProducersRequest {
@@ -92,6 +107,7 @@ messages! {
         state_filters: Vec<String>,
         producer_id_filters: Vec<i64>,
         duration_filter: i64 [1..] = -1,
+        transactional_id_pattern: String [2..],
     }
 
     struct ListTransactionsResponse {

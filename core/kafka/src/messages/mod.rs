@@ -3,6 +3,8 @@
 mod cluster;
 mod configs;
 mod inspection;
+mod quorum;
+mod quotas;
 mod records;
 mod security;
 #[cfg(test)]
@@ -13,6 +15,8 @@ mod transactions;
 pub use cluster::*;
 pub use configs::*;
 pub use inspection::*;
+pub use quorum::*;
+pub use quotas::*;
 pub use records::*;
 pub use security::*;
 pub use topics::*;

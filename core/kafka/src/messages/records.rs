@@ -105,6 +105,7 @@ messages! {
         replica_id: i32,
         isolation_level: i8 [2..],
         topics: Vec<Topic<WantedOffset>>,
+        timeout_ms: i32 [10..],
     }
 
     struct WantedOffset {

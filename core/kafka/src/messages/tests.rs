@@ -39,6 +39,11 @@ fn messages_agree_with_the_oracle() {
         DescribeUserScramCredentials: DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse;
         AlterUserScramCredentials: AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse;
         ApiVersions: ApiVersionsRequest ApiVersionsResponse;
+        DescribeDelegationToken: DescribeDelegationTokenRequest DescribeDelegationTokenResponse;
+        ElectLeaders: ElectLeadersRequest ElectLeadersResponse;
+        DescribeClientQuotas: DescribeClientQuotasRequest DescribeClientQuotasResponse;
+        DescribeQuorum: DescribeQuorumRequest DescribeQuorumResponse;
+        ListConfigResources: ListConfigResourcesRequest ListConfigResourcesResponse;
         AlterConfigs: AlterConfigsResponse;
         DescribeAcls: DescribeAclsResponse;
         DescribeLogDirs: DescribeLogDirsRequest DescribeLogDirsResponse;
@@ -98,9 +103,9 @@ fn java_4_1_selects_the_expected_versions() {
     };
     assert_eq!(
         ApiVersionsResponse::to(4).api_keys.iter().map(select).collect::<Vec<_>>().join(" "),
-        "0:12 1:17 2:9 3:12 8:9 9:9 10:6 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 24:5 \
-         25:4 26:5 28:5 29:3 30:3 31:3 32:4 33:2 35:4 36:2 37:3 42:2 44:1 46:0 47:0 50:0 51:0 60:1 61:0 \
-         65:0 66:1 68:1 69:1"
+        "0:12 1:17 2:10 3:12 8:9 9:9 10:6 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 24:5 \
+         25:4 26:5 28:5 29:3 30:3 31:3 32:4 33:2 35:4 36:2 37:3 41:3 42:2 43:2 44:1 46:0 47:0 48:1 50:0 \
+         51:0 55:2 60:2 61:0 65:0 66:2 68:1 69:1 74:1"
     );
 }
 
@@ -123,8 +128,8 @@ fn only_api_versions_is_answered_in_an_unknown_version() {
 fn all_versions_of_kafka_3_are_served() {
     // API keys with their newest versions in Kafka 3.9, which still has all earlier versions.
     let newest = "0:11 1:17 2:9 3:12 8:9 9:9 10:6 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 \
-                  24:5 25:4 26:4 28:4 29:3 30:3 31:3 32:4 33:2 35:4 36:2 37:3 42:2 44:1 46:0 47:0 50:0 51:0 60:1 \
-                  61:0 65:0 66:1 68:0 69:0";
+                  24:5 25:4 26:4 28:4 29:3 30:3 31:3 32:4 33:2 35:4 36:2 37:3 41:3 42:2 43:2 44:1 46:0 47:0 48:1 \
+                  50:0 51:0 55:2 60:1 61:0 65:0 66:1 68:0 69:0 74:0";
     assert_eq!(newest.split(' ').count(), Api::ALL.len());
     for (pair, api) in newest.split(' ').zip(Api::ALL) {
         let (key, version) = pair.split_once(':').unwrap();

@@ -1,6 +1,6 @@
 //! Settings as DescribeConfigs shows them.
 
-use stream::{Contract, SPREAD, limits::TRANSACTION_MS_MAX};
+use stream::{Contract, SPREAD, TopicDefaults};
 
 use super::{
     Settings, is_spread,
@@ -9,11 +9,13 @@ use super::{
 };
 use crate::{
     REQUEST_BYTES_MAX,
+    groups::limits::{CONSUMER_SESSION_MS, HEARTBEAT_MS},
     messages::{DescribedConfig, Synonym},
 };
 
 // Kafka's numbers for the origin of a value.
 pub(super) const FROM_TOPIC: i8 = 1;
+pub(super) const FROM_CLUSTER: i8 = 3;
 const FROM_BROKER: i8 = 4;
 const FROM_DEFAULT: i8 = 5;
 
@@ -32,6 +34,10 @@ impl Settings {
                 Effect::Enforced(_) | Effect::Refused(_) => None,
             };
             let mut config = match &own {
+                Some(value) if self.inherits(contract, setting) => DescribedConfig {
+                    name: setting.name.to_owned(),
+                    ..described(setting.broker_name, setting.kind, value.clone(), FROM_CLUSTER)
+                },
                 Some(value) => described(setting.name, setting.kind, value.clone(), FROM_TOPIC),
                 None => described(setting.name, setting.kind, default.clone(), FROM_DEFAULT),
             };
@@ -49,7 +55,13 @@ impl Settings {
     }
 
     /// The settings of a broker that tools look for, and the defaults of topics.
-    pub fn describe_broker(self, auto_create_topics: bool, rebalance_delay_ms: u64) -> Vec<DescribedConfig> {
+    pub fn describe_broker(
+        self,
+        auto_create_topics: bool,
+        rebalance_delay_ms: u64,
+        transaction_ms_max: u64,
+        defaults: &TopicDefaults,
+    ) -> Vec<DescribedConfig> {
         let own = [
             ("auto.create.topics.enable", Kind::Boolean, auto_create_topics.to_string()),
             ("default.replication.factor", Kind::Int, self.replicas.to_string()),
@@ -57,13 +69,35 @@ impl Settings {
             ("group.initial.rebalance.delay.ms", Kind::Int, rebalance_delay_ms.to_string()),
             ("num.partitions", Kind::Int, self.default_partitions.to_string()),
             ("socket.request.max.bytes", Kind::Int, REQUEST_BYTES_MAX.to_string()),
-            ("transaction.max.timeout.ms", Kind::Int, TRANSACTION_MS_MAX.to_string()),
+            ("transaction.max.timeout.ms", Kind::Int, transaction_ms_max.to_string()),
         ];
         let of_topics = SETTINGS.iter().filter(|setting| !setting.broker_name.is_empty());
+        let of_topics = of_topics.map(|setting| {
+            let (value, source) = defaults.get(setting.name).map_or_else(
+                || (self.default_value(setting), FROM_BROKER),
+                |value| (value.clone(), FROM_CLUSTER),
+            );
+            DescribedConfig {
+                read_only: false,
+                ..described(setting.broker_name, setting.kind, value, source)
+            }
+        });
         own.into_iter()
-            .chain(of_topics.map(|setting| (setting.broker_name, setting.kind, self.default_value(setting))))
             .map(|(name, kind, value)| described(name, kind, value, FROM_BROKER))
+            .chain(of_topics)
             .collect()
+    }
+
+    /// The settings that all groups share.
+    pub fn describe_group() -> Vec<DescribedConfig> {
+        let fixed = |name: &str, value: String| DescribedConfig {
+            read_only: true,
+            ..described(name, Kind::Int, value, FROM_DEFAULT)
+        };
+        vec![
+            fixed("consumer.heartbeat.interval.ms", HEARTBEAT_MS.to_string()),
+            fixed("consumer.session.timeout.ms", CONSUMER_SESSION_MS.to_string()),
+        ]
     }
 
     /// The value that the topic has set. For a field of the contract, the hint counts only while it agrees with the

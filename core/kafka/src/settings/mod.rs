@@ -2,6 +2,7 @@
 //!
 //! The contract's hints store each setting as it was set, so that it reads back unchanged where its field is coarser.
 
+mod defaults;
 mod describe;
 mod kind;
 mod table;
@@ -22,6 +23,7 @@ use crate::{
     messages::{Config, ConfigChange, NewPartitions, NewTopic},
 };
 use kind::{Kind, items};
+pub(crate) use table::MESSAGE_BYTES;
 use table::{Effect, SETTINGS, Setting, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE};
 
 // Kafka's numbers for the operations on a value.
@@ -174,6 +176,7 @@ impl Settings {
     /// Sets a value; `None` restores the default.
     fn set(self, contract: &mut Contract, setting: &Setting, value: Option<&str>) -> Result<(), Failure> {
         let Setting { name, kind, effect, .. } = setting;
+        defaults::mark_inherited(contract, setting, false);
         let Some(given) = value else {
             self.unset(contract, setting);
             return Ok(());
@@ -221,6 +224,14 @@ impl Settings {
         }
         Ok(contract)
     }
+}
+
+/// The settings of a topic that differ from their defaults, but have no effect.
+pub(crate) fn without_effect(contract: &Contract) -> impl Iterator<Item = &'static str> {
+    contract.hints.iter().filter_map(|(name, value)| {
+        let setting = SETTINGS.iter().find(|setting| setting.name == name)?;
+        matches!(setting.effect, Effect::Hint(default) if default != value).then_some(setting.name)
+    })
 }
 
 fn is_spread(contract: &Contract) -> bool {

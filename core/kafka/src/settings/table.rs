@@ -8,6 +8,7 @@ use stream::{
 use super::kind::{Kind, items};
 use Effect::{Enforced, Hint};
 
+pub(crate) const MESSAGE_BYTES: &str = "max.message.bytes";
 pub(super) const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 pub(super) const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
 pub(super) const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
@@ -33,7 +34,7 @@ pub(super) enum Effect {
         get: fn(&Contract, u64) -> String,
         set: fn(&mut Contract, &str, u64) -> Option<()>,
     },
-    /// Read from the contract's hints by the code that it controls. The value is its default.
+    /// Read from the contract's hints by the code that it controls, or kept whatever its value. The value is its default.
     Enforced(&'static str),
     /// Stored and shown, without effect. The value is its default.
     Hint(&'static str),
@@ -57,15 +58,15 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("compression.zstd.level", "compression.zstd.level", Kind::Int, Hint("3")),
     setting("delete.retention.ms", "log.cleaner.delete.retention.ms", Kind::Long, TOMBSTONE_RETENTION),
     setting("file.delete.delay.ms", "log.segment.delete.delay.ms", Kind::Long, Hint("60000")),
-    setting("flush.messages", "log.flush.interval.messages", Kind::Long, Hint("1")),
-    setting("flush.ms", "log.flush.interval.ms", Kind::Long, Hint("0")),
+    setting("flush.messages", "log.flush.interval.messages", Kind::Long, Enforced("1")),
+    setting("flush.ms", "log.flush.interval.ms", Kind::Long, Enforced("0")),
     setting("follower.replication.throttled.replicas", "", Kind::List, Hint("")),
     setting("index.interval.bytes", "log.index.interval.bytes", Kind::Int, Hint("4096")),
     setting("leader.replication.throttled.replicas", "", Kind::List, Hint("")),
     setting("local.retention.bytes", "log.local.retention.bytes", Kind::Long, Hint("-2")),
     setting("local.retention.ms", "log.local.retention.ms", Kind::Long, Hint("-2")),
     setting(MAX_COMPACTION_LAG, "log.cleaner.max.compaction.lag.ms", Kind::AtLeast(1), Enforced(UNLIMITED)),
-    setting("max.message.bytes", "message.max.bytes", Kind::Int, BATCH_BYTES),
+    setting(MESSAGE_BYTES, "message.max.bytes", Kind::Int, BATCH_BYTES),
     setting("message.downconversion.enable", "log.message.downconversion.enable", Kind::Boolean, Hint("true")),
     setting("message.format.version", "log.message.format.version", Kind::Text, Hint("3.0-IV1")),
     setting(TIMESTAMP_AFTER, "log.message.timestamp.after.max.ms", Kind::AtLeast(0), Enforced(UNLIMITED)),

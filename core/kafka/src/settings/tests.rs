@@ -2,7 +2,10 @@
 
 use stream::Delivery;
 
-use super::{describe::FROM_TOPIC, *};
+use super::{
+    describe::{FROM_CLUSTER, FROM_TOPIC},
+    *,
+};
 use crate::{Api, Role};
 
 fn settings() -> Settings {
@@ -60,6 +63,27 @@ fn a_field_that_another_api_has_changed_overrides_the_value_that_was_set() {
     let contract = changed(Contract::default(), "retention.ms", SET, "1001").unwrap();
     assert_eq!(own(&Contract { retention_s: Some(9), ..contract.clone() }), ["retention.ms=9000"]);
     assert_eq!(own(&Contract { hints: contract.hints, ..Contract::default() }), [""; 0]);
+}
+
+fn with_default(contract: &Contract, name: &str, value: &str) -> Contract {
+    settings().inherit(contract.clone(), &[(name.to_owned(), value.to_owned())].into()).unwrap()
+}
+
+#[test]
+fn a_topic_follows_a_default_until_it_has_its_own_value() {
+    let heir = with_default(&Contract::default(), "retention.ms", "5000");
+    assert_eq!((heir.retention_s, own(&heir).len()), (Some(5), 0));
+    let shown =
+        settings().describe(&heir).into_iter().find(|config| config.config_source == FROM_CLUSTER).unwrap();
+    assert_eq!((&*shown.name, &*shown.synonyms[0].name), ("retention.ms", "log.retention.ms"));
+    assert_eq!(with_default(&heir, "retention.ms", "-1").retention_s, None);
+    assert_eq!(settings().inherit(heir.clone(), &[].into()), Ok(Contract::default()));
+
+    let by_http = [Some(9), Contract::default().retention_s]
+        .map(|retention_s| Contract { retention_s, ..heir.clone() });
+    for contract in by_http.into_iter().chain(changed(heir, "retention.ms", SET, "5000")) {
+        assert_eq!(with_default(&contract, "retention.ms", "1000"), contract);
+    }
 }
 
 #[test]
@@ -139,6 +163,9 @@ fn defaults_never_make_a_stream_delete_unconsumed_records() {
     let kept =
         Contract { cleanup: vec![Cleanup::Consumed], groups: vec!["billing".into()], ..Contract::default() };
     assert_eq!(settings().replace(kept.clone(), &[]), Ok(kept.clone()));
+    let both = Contract { cleanup: vec![Cleanup::Consumed, Cleanup::Delete], ..kept.clone() };
+    assert_eq!(with_default(&both, "cleanup.policy", "compact"), both);
+    assert_eq!(with_default(&kept, "cleanup.policy", "delete"), kept);
     let reset = ConfigChange { name: "cleanup.policy".into(), config_operation: DELETE, value: None };
     assert_eq!(settings().change(kept.clone(), std::slice::from_ref(&reset)), Ok(kept.clone()));
     let explicit = ConfigChange { config_operation: SET, value: Some("delete".into()), ..reset };

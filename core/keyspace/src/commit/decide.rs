@@ -6,6 +6,7 @@ use std::{
 };
 
 use storage::StoreError;
+use stream::Change;
 use types::limits::{OUTCOME_BYTES_MAX, TXN_READ_BYTES_MAX};
 
 use super::{
@@ -29,7 +30,10 @@ impl Shard<'_> {
         let once = self.bounds.once.filter(|_| !(has_bug!(VotesBeforeRecord) && decide.has_objection()));
         let mut unused = None;
         if let Some((once, command)) = once.zip(decide.part.command.as_ref()) {
-            match self.idempotency().look_up(once, command, decide.fingerprint)? {
+            let (streams, fingerprint) = (Vec::from_iter(decide.streams.clone()), decide.fingerprint);
+            let whole = Command::Stream(Change::Recall { streams, id: 0, partitions: 0, fingerprint }.into());
+            let command = if decide.streams.is_empty() { command } else { &whole };
+            match self.idempotency().look_up(once, command, fingerprint)? {
                 ControlFlow::Break(effect) => return Ok(effect),
                 ControlFlow::Continue(key) => unused = Some(key),
             }

@@ -67,6 +67,7 @@ pub struct Plan {
     pub parts: BTreeMap<u32, Part>,
     layout: Layout,
     fingerprint: [u8; 16],
+    streams: BTreeSet<String>,
 }
 
 impl Plan {
@@ -81,7 +82,7 @@ impl Plan {
         addressed: u32,
     ) -> Result<Option<Plan>, Problem> {
         let Some(home) = home(command, fence, sharding, addressed)? else { return Ok(None) };
-        let (mut commands, mut layout) = (BTreeMap::new(), Layout::Home);
+        let (mut commands, mut layout, mut names) = (BTreeMap::new(), Layout::Home, BTreeSet::new());
         match command {
             Command::Txn(txn) => {
                 let (txns, of_txn) = split(txn, home, sharding)?;
@@ -89,6 +90,7 @@ impl Plan {
                 layout = Layout::Txn(of_txn);
             }
             Command::StreamTxn { txn, streams } => {
+                names.extend(streams.steps().map(|step| step.stream().to_owned()));
                 let (mut txns, of_txn) = split(txn, home, sharding)?;
                 for shard in streams.shards(sharding.shards) {
                     let (txn, streams) =
@@ -116,7 +118,13 @@ impl Plan {
         if let Some(fence) = fence {
             parts.entry(lock_shard(&fence.name, sharding)?).or_default().fence = Some(fence.clone());
         }
-        Ok(Some(Plan { home, parts, layout, fingerprint: client_fingerprint(command, sharding) }))
+        Ok(Some(Plan {
+            home,
+            parts,
+            layout,
+            fingerprint: client_fingerprint(command, sharding),
+            streams: names,
+        }))
     }
 
     /// The Prepare for each shard except the home.
@@ -145,6 +153,7 @@ impl Plan {
             read_bytes: Branches::default(),
             has_results: Branches::default(),
             fingerprint: self.fingerprint,
+            streams: if has_key { self.streams.clone() } else { BTreeSet::new() },
         };
         for succeeded in [true, false] {
             let outcomes = take_outcomes(&mut decide.votes, succeeded);

@@ -12,7 +12,7 @@ use super::{
     vote,
 };
 use crate::{
-    Command, Effect, Outcome,
+    Command, Effect, EntryLimits, Outcome,
     apply::{Bounds, run},
     lease::Records,
     remembered::IdempotencyTable,
@@ -137,7 +137,12 @@ impl<'a> Shard<'a> {
 
     /// The bounds of a part that has its reservations. The quota may have been lowered since.
     fn without_limits(&self) -> Bounds<'a> {
-        Bounds { quota_bytes: None, reserved: Reservations::none(), ..self.bounds }
+        Bounds {
+            quota_bytes: None,
+            limits: EntryLimits::HIGHEST,
+            reserved: Reservations::none(),
+            ..self.bounds
+        }
     }
 }
 

@@ -127,6 +127,8 @@ pub struct Decide {
     pub(super) has_results: Branches<bool>,
     /// The fingerprint of the whole request.
     pub fingerprint: [u8; 16],
+    /// The streams of the whole request. They tell how much of a first try has outlasted a restore.
+    pub(super) streams: BTreeSet<String>,
 }
 
 /// A committed transaction whose writes other shards may still lack.

@@ -78,6 +78,11 @@ impl KeyCounts {
         let range = match inner {
             // The cluster's own group has no history.
             Query::Count { range, limit: COUNT_UNLIMITED } if group != GroupId::META => range,
+            Query::Count { range, limit: limit @ 1..=COUNT_KEYS_MAX } if at.is_none() => {
+                let (spans, _) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let CountPage { count, next } = spans.count_up_to(rows, group, range, u64::from(*limit))?;
+                return Ok(QueryAnswer::Count { revision: rows.state(group).revision, count, next });
+            }
             _ => return answer(rows, group, query),
         };
         let revision = at.unwrap_or(rows.state(group).revision);

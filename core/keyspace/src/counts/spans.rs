@@ -80,6 +80,35 @@ impl Spans {
         }
     }
 
+    /// Counts up to `limit` of the newest keys, and finds the key after them. It skips spans, and adds none.
+    pub(super) fn count_up_to(
+        &mut self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+        range: &KeyRange,
+        limit: u64,
+    ) -> Result<CountPage, StoreError> {
+        self.catch_up(rows, group)?;
+        let (mut position, end) = (range.start.as_slice(), visible_end(range));
+        let (mut count, mut next) = (0_u64, None::<Vec<u8>>);
+        while position < end && next.is_none() {
+            let fits = |span: &&Span| span.end.as_slice() <= end && count + span.keys <= limit;
+            if let Some(span) = self.by_start.get(position).filter(fits) {
+                (count, position) = (count + span.keys, span.end.as_slice());
+                continue;
+            }
+            let mut later = self.by_start.range::<[u8], _>((Bound::Excluded(position), Bound::Unbounded));
+            let bound = later.next().map_or(end, |(first, _)| end.min(first.as_slice()));
+            rows.scan_meta(group, position, Some(bound), &mut |key, _| {
+                next = (count == limit).then(|| key.to_vec());
+                count += u64::from(next.is_none());
+                next.is_none()
+            })?;
+            position = bound;
+        }
+        Ok(CountPage { count, next })
+    }
+
     /// The keys of the adjacent spans that begin at `start` and do not pass `end`, and the end of these spans.
     fn sum<'a>(&'a self, start: &'a [u8], end: &[u8]) -> (u64, &'a [u8]) {
         let (mut keys, mut reached) = (0, start);

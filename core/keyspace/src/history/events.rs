@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use storage::{ReadRows, Row, StoreError};
-use types::{GroupId, LeaseId, limits::WATCH_PREV_BYTES_MAX};
+use types::{
+    GroupId, LeaseId,
+    limits::{WATCH_PREV_BYTES_MAX, is_reserved_key},
+};
 
 use super::{
     EVENT_HEAD_BYTES, Floor, RecordTrace, corrupt, event_key, events_after, floor, split_event, version_key,
@@ -109,10 +112,11 @@ pub fn events(
     from: u64,
     wanted: PageRequest<'_>,
 ) -> Result<Events, StoreError> {
-    read_page(rows, group, from, wanted, true)
+    read_page(rows, group, from, wanted, Detail::Values)
 }
 
 /// Like [`events`], but a value with a [journal](crate::program::Journal) stays a head, which is cheap to read.
+/// A range without an end includes the [notes](Revision::note).
 ///
 /// # Errors
 /// As for [`events`].
@@ -122,7 +126,28 @@ pub fn events_with_heads(
     from: u64,
     wanted: PageRequest<'_>,
 ) -> Result<Events, StoreError> {
-    read_page(rows, group, from, wanted, false)
+    read_page(rows, group, from, wanted, Detail::Heads)
+}
+
+/// Like [`events_with_heads`], but new versions have neither values nor leases, so only the events are read.
+///
+/// # Errors
+/// As for [`events`].
+pub fn outline(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    from: u64,
+    wanted: PageRequest<'_>,
+) -> Result<Events, StoreError> {
+    read_page(rows, group, from, wanted, Detail::Outline)
+}
+
+/// The form of a page's versions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Values,
+    Heads,
+    Outline,
 }
 
 fn read_page(
@@ -130,7 +155,7 @@ fn read_page(
     group: GroupId,
     from: u64,
     wanted: PageRequest<'_>,
-    assembles: bool,
+    detail: Detail,
 ) -> Result<Events, StoreError> {
     let newest = rows.state(group).revision;
     let floor = floor(rows, group)?;
@@ -141,16 +166,8 @@ fn read_page(
     if from > newest {
         return Ok(Events::Page { revisions, next });
     }
-    let mut reader = Reader {
-        rows,
-        group,
-        wanted,
-        assembles,
-        open: None,
-        revisions: &mut revisions,
-        bytes: 0,
-        failed: None,
-    };
+    let mut reader =
+        Reader { rows, group, wanted, detail, open: None, revisions: &mut revisions, bytes: 0, failed: None };
     let (mut looked_at, mut last) = (0, from - 1);
     let mut stopped = false;
     rows.scan(group, &event_key(from, 0), Some(&events_after(newest)), &mut |key, row| {
@@ -190,6 +207,7 @@ pub(crate) fn key_changes(
     let (mut looked_at, mut is_damaged) = (0, false);
     rows.scan(group, &events_after(after), Some(&events_after(newest)), &mut |_, row| {
         match split_event(&row.value) {
+            Some((_, key)) if is_reserved_key(key) => {}
             Some((0, key)) => visit(key, 1),
             Some((_, key)) if row.version == 0 => visit(key, -1),
             Some(_) => {}
@@ -205,7 +223,7 @@ struct Reader<'a> {
     rows: &'a dyn ReadRows,
     group: GroupId,
     wanted: PageRequest<'a>,
-    assembles: bool,
+    detail: Detail,
     open: Option<OpenRevision>,
     revisions: &'a mut Vec<Revision>,
     bytes: usize,
@@ -239,12 +257,20 @@ impl Reader<'_> {
             return Err(bad("an event's key has another length"));
         }
         let range = self.wanted.range;
-        if key < range.start.as_slice() || key >= visible_end(range) {
+        let has_notes = self.detail != Detail::Values && range.end.is_none();
+        if key < range.start.as_slice() || key >= visible_end(range) && !has_notes {
             return Ok(());
         }
         let revision = row.mod_revision;
         let put = match row.version {
             0 => None,
+            version if self.detail == Detail::Outline => Some(Version {
+                create_revision: row.create_revision,
+                mod_revision: revision,
+                version,
+                lease: None,
+                value: Bytes::new(),
+            }),
             _ => Some(self.version(key, revision)?.ok_or_else(|| bad("a version that was put is missing"))?),
         };
         let mut prev = None;
@@ -252,7 +278,7 @@ impl Reader<'_> {
             let version = version_key(key, before);
             let meta = self.rows.meta_written(self.group, &version, revision)?;
             let mut meta = meta.ok_or_else(|| bad("a version that was replaced is missing"))?;
-            if self.assembles {
+            if self.detail == Detail::Values {
                 meta = shown::with_length(self.rows, self.group, meta, (&version, revision))?;
             }
             let open = self.open.as_ref().map_or(0, |open| open.prev_bytes);
@@ -289,7 +315,7 @@ impl Reader<'_> {
     /// The version that `mod_revision` wrote, from the row of its record.
     fn show(&self, record: &[u8], mod_revision: u64, row: Row) -> Result<Version, StoreError> {
         let Row { create_revision, version, lease, mut value, mod_revision: written } = row;
-        if self.assembles {
+        if self.detail == Detail::Values {
             value = shown::value(self.rows, self.group, value, (record, written))?;
         }
         Ok(Version { create_revision, mod_revision, version, lease, value: value.into() })

@@ -6,12 +6,12 @@
 //! are reclaimed in steps of a few rows.
 //!
 //! The records are rows with reserved keys, so checkpoints, snapshots, the state hash and scrubs include them like
-//! all rows. Quotas do not count them. After the prefix comes one byte:
+//! all rows. Only a disk quota counts them. After the prefix comes one byte:
 //!
 //! - `h`, a revision (8 bytes, big-endian) and a number (4 bytes, big-endian): one key that the revision
 //!   changed, in key order. The value is the modification revision of the version before (8 bytes, little-endian; 0
 //!   when there was none) and the key; the row's `create_revision` and `version` are those of the new version,
-//!   both 0 when the key was deleted. Its `mod_revision` is the revision.
+//!   both 0 when the key was deleted. Its `mod_revision` is the revision. A note follows as further events.
 //! - `v`, the escaped key and the modification revision (8 bytes, big-endian): a version that was superseded or
 //!   deleted, with its value. The row's `create_revision` and `version` are the version's own; its `mod_revision`
 //!   is the revision that superseded it. The newest version of a key is never here.
@@ -25,13 +25,14 @@ mod compact;
 mod events;
 mod marks;
 mod messages;
+mod notes;
 mod record;
 mod traces;
 mod unchanged;
 
 pub use at::{NotReadable, at, has_no_version_after};
 pub use compact::{Floor, begin_above, count_records, floor};
-pub use events::{Events, KeyEvent, PageRequest, Revision, Version, events, events_with_heads};
+pub use events::{Events, KeyEvent, PageRequest, Revision, Version, events, events_with_heads, outline};
 pub use marks::{MARK_SPAN_MS, MARKS_UNJOINED, RevisionAtTime, count_marks};
 pub use messages::RECLAIM_EVENTS_MAX;
 pub use unchanged::ReadSet;
@@ -43,6 +44,7 @@ pub(crate) use compact::{compact, compact_before, is_empty, reclaim};
 pub(crate) use events::key_changes;
 pub(crate) use marks::{record_mark, revision_at};
 pub(crate) use messages::{AtBody, CompactBody, CompactedBody, NotReadableBody, ReclaimBody, ReclaimedBody};
+pub(crate) use notes::record_note;
 pub(crate) use record::Recorder;
 pub(crate) use traces::RecordTrace;
 

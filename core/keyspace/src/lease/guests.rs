@@ -190,7 +190,7 @@ impl Records<'_> {
                 leases.into_iter().try_for_each(|(id, guests)| self.add_guests(id, guests).map(drop))?;
             }
             GuestCommand::Arrive { id, ttl_ms } if record(rows, group, id)?.is_none() => {
-                self.grant(id, LeaseRecord::guest(ttl_ms))?;
+                self.grant(id, LeaseRecord::guest(ttl_ms), u64::MAX)?;
             }
             GuestCommand::Evict { id, .. } if record(rows, group, id)?.is_some() => {
                 return Ok(LeaseOutcome::Exists { revision, id });

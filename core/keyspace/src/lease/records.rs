@@ -12,11 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use storage::{GroupState, ReadRows, RowMeta, StoreError, WriteRows};
-use types::{
-    GroupId, LeaseId,
-    limits::{LEASE_KEYS_MAX, LEASES_MAX},
-    rows::RaftRow,
-};
+use types::{GroupId, LeaseId, rows::RaftRow};
 
 use super::{LeaseOutcome, listed_guests, queue};
 use crate::{
@@ -100,11 +96,11 @@ impl Records<'_> {
         records::delete(self.rows, self.group, self.state, key)
     }
 
-    /// Adds a new lease. Returns false if there are too many.
-    pub fn grant(&mut self, id: LeaseId, record: LeaseRecord) -> Result<bool, StoreError> {
+    /// Adds a new lease. Returns false if the shard has `leases_max` leases. A guest does not count.
+    pub fn grant(&mut self, id: LeaseId, record: LeaseRecord, leases_max: u64) -> Result<bool, StoreError> {
         if !record.is_guest() {
             let count = count(self.rows, self.group)?;
-            if count >= LEASES_MAX {
+            if count >= leases_max {
                 return Ok(false);
             }
             self.put(&count_key(), (count + 1).to_le_bytes().to_vec())?;
@@ -261,7 +257,7 @@ pub(crate) fn refuse<'a>(
             },
         };
         let more = u64::from(rows.meta(group, key)?.and_then(|row| row.lease) != Some(id));
-        if keys + more > LEASE_KEYS_MAX {
+        if keys + more > bounds.limits.lease_keys() {
             return Ok(Some(LeaseOutcome::Full { revision, id: Some(id) }));
         }
         bound.insert(id, keys + more);

@@ -37,11 +37,11 @@ pub(crate) fn run(
                 .saturating_add(bounds.position.index);
             match id.or_else(|| LeaseId::granted(number, shard, bounds.sharding.shards)) {
                 None => LeaseOutcome::Full { revision: state.revision, id: None },
-                Some(id) => grant(rows, group, state, id, begun(ttl_ms, None))?,
+                Some(id) => grant(rows, group, state, id, begun(ttl_ms, None), bounds)?,
             }
         }
         LeaseCommand::GrantToKeys { id, ttl_ms, until_ms } => {
-            grant(rows, group, state, id, begun(ttl_ms, Some(until_ms)))?
+            grant(rows, group, state, id, begun(ttl_ms, Some(until_ms)), bounds)?
         }
         LeaseCommand::RevokeWithin { id, ranges } if !are_within(&bound_keys(rows, group, id)?, &ranges) => {
             LeaseOutcome::Forbidden { revision: state.revision, id }
@@ -133,6 +133,7 @@ fn grant(
     state: &mut GroupState,
     id: LeaseId,
     begun: LeaseRecord,
+    bounds: Bounds<'_>,
 ) -> Result<LeaseOutcome, StoreError> {
     let revision = state.revision;
     if record(rows, group, id)?.is_some()
@@ -141,7 +142,7 @@ fn grant(
         return Ok(LeaseOutcome::Exists { revision, id });
     }
     let LeaseRecord { ttl_ms, granted, .. } = begun;
-    Ok(match (Records { rows, group, state }).grant(id, begun)? {
+    Ok(match (Records { rows, group, state }).grant(id, begun, bounds.limits.leases())? {
         true => LeaseOutcome::Granted { revision, id, ttl_ms, granted },
         false => LeaseOutcome::Full { revision, id: None },
     })

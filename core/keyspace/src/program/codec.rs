@@ -16,6 +16,7 @@ const SPLICE_PAGE: u8 = 3;
 const DELETE_PAGE: u8 = 4;
 const JOURNAL: u8 = 5;
 const SHOW_RECORDS: u8 = 6;
+const NOTE: u8 = 7;
 
 #[derive(Clone, PartialEq, Message)]
 struct Head {
@@ -102,6 +103,10 @@ pub(crate) fn encode(entry: &ProgramEntry, data: &mut Vec<u8>) {
                 data.push(JOURNAL);
                 append(data, &change);
             }
+            Change::Note(note) => {
+                data.push(NOTE);
+                append(data, &note);
+            }
             Change::ShowRecords(shard) => {
                 data.push(SHOW_RECORDS);
                 append(data, &shard);
@@ -141,6 +146,7 @@ fn decode_change(body: &mut &[u8]) -> Result<Change, DecodeError> {
         }
         Some(DELETE) => Ok(Change::Delete { key: next(COMMAND, body)? }),
         Some(JOURNAL) => Ok(Change::Journal(next(COMMAND, body)?)),
+        Some(NOTE) => Ok(Change::Note(next(COMMAND, body)?)),
         Some(SHOW_RECORDS) => Ok(Change::ShowRecords(next(COMMAND, body)?)),
         Some(form @ (SPLICE_PAGE | DELETE_PAGE)) => {
             let PageBody { collection, number, splices } = next(COMMAND, body)?;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
 use types::{
     GroupId, LeaseId,
-    limits::{LEASE_KEYS_MAX, RESERVED_KEY_PREFIX},
+    limits::{RESERVED_KEY_PREFIX, SMALL_LEASE_KEYS_MAX},
     rows::RaftRow,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -297,8 +297,10 @@ impl DeadlinePuts {
         if let Some(id) = self.ambiguous {
             return Some(LeaseOutcome::Ambiguous { revision, id });
         }
-        let full =
-            self.leases.iter().find(|(_, (lease, added))| lease.keys.len() as u64 + added > LEASE_KEYS_MAX);
+        let full = self
+            .leases
+            .iter()
+            .find(|(_, (lease, added))| lease.keys.len() as u64 + added > SMALL_LEASE_KEYS_MAX);
         full.map(|(id, _)| LeaseOutcome::Full { revision, id: Some(*id) })
     }
 

@@ -12,7 +12,7 @@ use types::{
 use super::{Change, KeyRecord, PageId, ProgramEntry, Splice, record, rows::page_key, writer::Writer};
 use super::{ShardNumber, journal::JournalWrite};
 use crate::apply::{Bounds, add, conflict, subtract};
-use crate::{command::Outcome, lease, txn::TxnOutcome, validate::validate_key};
+use crate::{command::Outcome, history, lease, txn::TxnOutcome, validate::validate_key};
 
 /// The rows that an entry replaces and writes.
 #[derive(Default)]
@@ -21,6 +21,7 @@ struct Plan {
     pages: BTreeMap<PageId, PageChange>,
     journals: BTreeMap<u64, JournalWrite>,
     shown: Option<ShardNumber>,
+    note: Option<Bytes>,
 }
 
 struct KeyChange {
@@ -82,9 +83,10 @@ impl Plan {
             Change::Put { key, value, lease, record } => (key, Some((value, lease)), record),
             Change::Delete { key } => (key, None, KeyRecord::default()),
             Change::SplicePage { page, splices } => {
-                let row = rows.get(group, &page_key(page))?;
+                let key = page_key(page);
+                // The second lookup is cheaper than a hash of the page.
+                let (row, old) = (rows.get(group, &key)?, rows.meta(group, &key)?);
                 let new = spliced(row.as_ref().map_or(&[], |row| &row.value), &splices);
-                let old = row.as_ref().map(RowMeta::of);
                 return Ok(new.is_some() && self.pages.insert(page, PageChange { old, new }).is_none());
             }
             Change::Journal(append) => {
@@ -93,6 +95,7 @@ impl Plan {
                     write.is_some_and(|write| self.journals.insert(append.collection, write).is_none())
                 );
             }
+            Change::Note(note) => return Ok(self.note.replace(note).is_none()),
             Change::ShowRecords(number) => {
                 self.shown = Some(number);
                 return Ok(number.shard < number.shards && u16::try_from(number.shards).is_ok());
@@ -156,7 +159,10 @@ impl Plan {
         let group = writer.group;
         let end = self.collections().max().map_or(0, |last| last.saturating_add(1));
         writer.totals.collections_end = writer.totals.collections_end.max(end);
-        writer.state.revision += u64::from(!self.keys.is_empty());
+        writer.state.revision += u64::from(!self.keys.is_empty() || self.note.is_some());
+        if let Some(note) = &self.note {
+            history::record_note(writer.rows, group, writer.state, note);
+        }
         let mut leases = BTreeSet::new();
         for (key, KeyChange { old, old_record, new, new_record }) in self.keys {
             let meta = new.as_ref().map(RowMeta::of);

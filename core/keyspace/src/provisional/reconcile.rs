@@ -138,7 +138,7 @@ impl Shard<'_> {
             Some(Effect::Done { outcome, .. }) => return Ok(Some(Plan::Repeat(outcome))),
             // A spend is never refused here, since its client already got a final response.
             _ if write.draw.is_some() => return Ok(None),
-            Some(Effect::KeyReused) => Reason::KeyReused,
+            Some(Effect::KeyReused | Effect::PartlyUndone) => Reason::KeyReused,
             Some(Effect::AwaitsRestore | Effect::Held) => Reason::KeyForgotten,
             None if is_unchanged => return Ok(None),
             None if self.records().may_have_forgotten(key, write.base.index)? => Reason::KeyForgotten,

@@ -120,8 +120,9 @@ impl<'a> IdempotencyTable<'a> {
                     self.save(&summary)?;
                 }
                 let same = (record.fingerprint == fingerprint).then_some(command);
-                let is_undone = record.is_undone(self.rows, self.group, same)?;
-                return Ok(ControlFlow::Break(if is_undone { Effect::AwaitsRestore } else { effect }));
+                return Ok(ControlFlow::Break(
+                    record.refusal_after_restore(self.rows, self.group, same)?.unwrap_or(effect),
+                ));
             }
             self.remove_outcome(key, u64::MAX)?;
         }

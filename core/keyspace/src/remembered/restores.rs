@@ -6,6 +6,9 @@
 //! place in the queue stays, and is recognized by a revision below that of the record.
 //!
 //! A backup's records arrive after its data. So no command runs under an older record's key until the restore has ended.
+//!
+//! Leases and some streams outlast a restore, so it can undo a part of a command. A retry then neither runs again nor
+//! gets the first response. Like a repetition, that refusal changes no row, so stored entries keep their effects.
 
 use storage::{ReadRows, StoreError};
 use stream::{Change, TxnStep};
@@ -16,7 +19,10 @@ use super::{
     outcomes::{self, KeyRecord},
     summary::{KeyKind, QueuedKey, Summary},
 };
-use crate::{Command, Outcome, records, restore::RestoredOnce};
+use crate::{
+    Command, Effect, LeaseOutcome, Outcome, TxnOutcome, TxnResult, lease, records,
+    restore::{self, RestoredOnce},
+};
 
 fn replacement_key() -> Vec<u8> {
     RaftRow::IdempotencyClock.key(&[b"r"])
@@ -64,6 +70,51 @@ impl IdempotencyTable<'_> {
 }
 
 impl KeyRecord {
+    /// The effect of a command that does not run, unless the record's outcome still holds. `command` is `None` for
+    /// another command than the record's.
+    pub(super) fn refusal_after_restore(
+        &self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+        command: Option<&Command>,
+    ) -> Result<Option<Effect>, StoreError> {
+        let is_outdated = self.is_undone(rows, group, command)?
+            || command.is_some() && self.is_contradicted(rows, group, command)?;
+        if !is_outdated {
+            return Ok(None);
+        }
+        Ok(Some(if restore::is_running(rows, group)? { Effect::AwaitsRestore } else { Effect::PartlyUndone }))
+    }
+
+    /// Whether a restore may have removed any effect of the record's command. Unknown streams count as replaced.
+    fn is_contradicted(
+        &self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+        command: Option<&Command>,
+    ) -> Result<bool, StoreError> {
+        let replaced_at = replaced_at(rows, group)?;
+        if self.revision >= replaced_at {
+            return Ok(false);
+        }
+        let outcome = self.decode(group)?;
+        match (&outcome, outcome.txn()) {
+            (_, Some(TxnOutcome::Done { results, .. })) if results.iter().any(is_write) => return Ok(true),
+            (Outcome::Lease(LeaseOutcome::Ended { id, .. }), _) => {
+                return Ok(lease::record(rows, group, *id)?.is_some());
+            }
+            (Outcome::Stream { .. }, _) | (_, Some(_)) => {}
+            _ => return Ok(false),
+        }
+        let Some(streams) = command.and_then(streams_changed) else { return Ok(true) };
+        for name in streams {
+            if stream::create_revision(rows, group, name)?.is_some_and(|created| created >= replaced_at) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Whether a restore has removed all effects of the record's command. Leases, reservations and the streams that the
     /// backup lacks outlast a restore. Only the command names its streams, so they count as kept if it is unknown.
     pub(super) fn is_undone(
@@ -112,6 +163,27 @@ fn streams_written(command: &Command) -> Option<Vec<&str>> {
     }
 }
 
+/// Like [`streams_written`], with the commands that a restore never lets run again.
+fn streams_changed(command: &Command) -> Option<Vec<&str>> {
+    let Command::Stream(stream::Command { change, .. }) = command else { return streams_written(command) };
+    match change {
+        Change::Create { stream, .. } | Change::Alter { stream, .. } | Change::Delete { stream, .. } => {
+            Some(vec![stream])
+        }
+        Change::Trim { at, .. } | Change::Settle { at, .. } => Some(vec![&at.stream]),
+        Change::Reset { offsets, .. } => Some(offsets.iter().map(|(at, _)| at.stream.as_str()).collect()),
+        _ => streams_written(command),
+    }
+}
+
+fn is_write(result: &TxnResult) -> bool {
+    match result {
+        TxnResult::Put { .. } | TxnResult::Increment { .. } | TxnResult::Deleted { .. } => true,
+        TxnResult::Get { .. } | TxnResult::Range { .. } => false,
+        TxnResult::Txn { results, .. } => results.iter().any(is_write),
+    }
+}
+
 /// Visits a group's remembered keys from a position on, until `visit` returns false. Returns the position to continue
 /// at. The automatic keys come first, so that a limit on the restored keys drops them first.
 pub(crate) fn read(
@@ -130,7 +202,10 @@ pub(crate) fn read(
         if is_replaced && (record.revision > row.create_revision || record.is_undone(rows, group, None)?) {
             return Ok(true);
         }
-        let (fingerprint, age_ms) = (u128::from_le_bytes(record.fingerprint), now_ms.saturating_sub(used_ms));
+        // The next restore would make the record valid again, so it must match no command.
+        let is_withheld = is_replaced && record.is_contradicted(rows, group, None)?;
+        let fingerprint = if is_withheld { 0 } else { u128::from_le_bytes(record.fingerprint) };
+        let age_ms = now_ms.saturating_sub(used_ms);
         Ok(visit(RestoredOnce { key: key.to_vec(), fingerprint, outcome: record.outcome, age_ms }))
     };
     let mut next = Ok(None);

@@ -335,7 +335,7 @@ pub(crate) fn run(
                     false => LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms, ends_ms: None },
                 };
                 if lease::record(rows, group, id)?.is_none()
-                    && !(Records { rows, group, state }).grant(id, record)?
+                    && !(Records { rows, group, state }).grant(id, record, bounds.limits.leases())?
                 {
                     return Ok(Outcome::Lease(LeaseOutcome::Full { revision: state.revision, id: None }));
                 }

@@ -70,6 +70,7 @@ pub(crate) fn encode_outcome(outcome: &TxnOutcome, data: &mut Vec<u8>) {
                     return;
                 }
                 TxnRefusal::KeyNotFound { key } => (RefusalKind::KeyNotFound, key.clone()),
+                TxnRefusal::DeletesTooMany => (RefusalKind::DeletesTooMany, Vec::new()),
                 TxnRefusal::TooManyKeys => (RefusalKind::TooManyKeys, Vec::new()),
                 TxnRefusal::TooManyBytes => (RefusalKind::TooManyBytes, Vec::new()),
                 TxnRefusal::SupersedesTooMuch => (RefusalKind::SupersedesTooMuch, Vec::new()),
@@ -93,6 +94,7 @@ pub(crate) fn decode_outcome(what: &'static str, body: &[u8]) -> Result<TxnOutco
             parts.end()?;
             return Ok(TxnOutcome::Done { revision: head.revision, succeeded: head.succeeded, results });
         }
+        Ok(RefusalKind::DeletesTooMany) => TxnRefusal::DeletesTooMany,
         Ok(RefusalKind::TooManyKeys) => TxnRefusal::TooManyKeys,
         Ok(RefusalKind::TooManyBytes) => TxnRefusal::TooManyBytes,
         Ok(RefusalKind::SupersedesTooMuch) => TxnRefusal::SupersedesTooMuch,

@@ -111,6 +111,7 @@ pub enum RefusalKind {
     SupersedesTooMuch = 20,
     KeyNotFound = 21,
     NotReadable = 22,
+    DeletesTooMany = 23,
 }
 
 /// Header of an outcome, with the number of results that follow.

@@ -19,7 +19,8 @@ pub(crate) use staged::ROW_BYTES;
 use storage::Row;
 use types::LeaseId;
 use types::limits::{
-    OUTCOME_BYTES_MAX, TXN_KEYS_MAX, TXN_OPS_MAX, TXN_READ_BYTES_MAX, TXN_SUPERSEDED_BYTES_MAX,
+    OLD_TXN_SUPERSEDED_BYTES_MAX, OUTCOME_BYTES_MAX, TXN_DELETED_KEY_BYTES_MAX, TXN_DELETED_KEYS_MAX,
+    TXN_KEYS_MAX, TXN_OPS_MAX, TXN_READ_BYTES_MAX,
 };
 
 use crate::command::{Item, KeyRange};
@@ -282,9 +283,15 @@ pub enum TxnRefusal {
     /// The transaction reads more than [`TXN_READ_BYTES_MAX`] bytes.
     #[error("the transaction reads more than {TXN_READ_BYTES_MAX} bytes")]
     TooManyBytes,
-    /// The transaction supersedes more than [`TXN_SUPERSEDED_BYTES_MAX`] bytes.
-    #[error("the transaction replaces or deletes more than {TXN_SUPERSEDED_BYTES_MAX} bytes of values")]
+    /// The transaction supersedes more than [`OLD_TXN_SUPERSEDED_BYTES_MAX`] bytes.
+    #[error("the transaction replaces or deletes more than {OLD_TXN_SUPERSEDED_BYTES_MAX} bytes of values")]
     SupersedesTooMuch,
+    /// The transaction deletes more keys than its [`crate::EntryLimits`] allow.
+    #[error(
+        "the transaction deletes too many keys: the limit is {TXN_DELETED_KEYS_MAX} keys with names of \
+         {TXN_DELETED_KEY_BYTES_MAX} bytes, and falls to {TXN_KEYS_MAX} keys as the disks fill"
+    )]
+    DeletesTooMany,
     /// The outcome exceeds [`OUTCOME_BYTES_MAX`], the limit under an idempotency key.
     #[error(
         "the transaction's response is longer than the {OUTCOME_BYTES_MAX} bytes that are stored with an idempotency key"
@@ -320,11 +327,15 @@ impl TxnRefusal {
     /// The next step, as a sentence.
     pub fn next_step(&self) -> &'static str {
         match self {
-            TxnRefusal::TooManyKeys => "use smaller ranges, in several transactions",
+            TxnRefusal::TooManyKeys | TxnRefusal::DeletesTooMany => {
+                "use smaller ranges, in several transactions"
+            }
             TxnRefusal::TooManyBytes => {
                 "read less at once, or keys only; compare revisions instead of values"
             }
-            TxnRefusal::SupersedesTooMuch => "delete less at once, in several transactions",
+            TxnRefusal::SupersedesTooMuch => {
+                "delete less at once, or finalize the upgrade, which lifts this limit"
+            }
             TxnRefusal::OutcomeTooLarge => {
                 "read less in the transaction, or send it without an idempotency key"
             }

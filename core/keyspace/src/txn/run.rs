@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::GroupId;
 use types::LeaseId;
-use types::limits::TXN_SUPERSEDED_BYTES_MAX;
 
 use super::staged::{Change, StagedRows, TxnAbort};
 use super::{
@@ -28,7 +27,7 @@ pub(crate) fn apply(
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
     let revision = state.revision + 1;
-    let mut staged = StagedRows::new(rows, group);
+    let mut staged = StagedRows::new(rows, group).with_limits(bounds.limits);
     let (succeeded, results) = match run(&mut staged, revision, txn) {
         Ok(done) => done,
         Err(TxnAbort::Refused(refusal)) => {
@@ -57,7 +56,7 @@ pub(crate) fn apply(
         return Ok(Outcome::Txn(TxnOutcome::Refused { revision: state.revision, refusal }));
     }
     let superseded = changes.values().filter_map(|change| Some(change.old?.value_bytes));
-    if superseded.sum::<u64>() > TXN_SUPERSEDED_BYTES_MAX {
+    if superseded.sum::<u64>() > bounds.limits.superseded_bytes() {
         let refusal = TxnRefusal::SupersedesTooMuch;
         return Ok(Outcome::Txn(TxnOutcome::Refused { revision: state.revision, refusal }));
     }
@@ -409,14 +408,10 @@ impl Run<'_, '_> {
     }
 
     fn delete(&mut self, keys: &Keys, prev: bool) -> Result<TxnResult, TxnAbort> {
-        let mut found = Vec::new();
-        match keys {
-            Keys::One(key) => found.extend(self.staged.meta(key)?.map(|meta| (key.clone(), meta))),
-            Keys::Range(range) => self.staged.scan(range, &mut |key, meta| {
-                found.push((key.to_vec(), meta));
-                true
-            })?,
-        }
+        let found = match keys {
+            Keys::One(key) => Vec::from_iter(self.staged.meta(key)?.map(|meta| (key.clone(), meta))),
+            Keys::Range(range) => self.staged.keys_to_delete(range)?,
+        };
         let (keys, mut removed) = (found.len() as u64, Vec::new());
         for (key, meta) in found {
             if prev {

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use storage::{ReadRows, Row, RowMeta, StoreError};
 use types::{
     GroupId, LeaseId,
-    limits::{TXN_KEYS_MAX, TXN_READ_BYTES_MAX},
+    limits::{TXN_DELETED_KEY_BYTES_MAX, TXN_KEYS_MAX, TXN_READ_BYTES_MAX},
 };
 
 use super::TxnRefusal;
 use crate::command::KeyRange;
+use crate::entry_limits::EntryLimits;
 use crate::history;
 use crate::lease;
 use crate::program::{self, DeadlinePuts, KeptParts, KeyRecord};
@@ -58,6 +59,9 @@ pub(super) struct StagedRows<'a> {
     deadlines: DeadlinePuts,
     keys_left: u64,
     bytes_left: u64,
+    limits: EntryLimits,
+    /// Number and bytes of the keys in deleted ranges.
+    deleted: (u64, u64),
 }
 
 impl<'a> StagedRows<'a> {
@@ -70,7 +74,13 @@ impl<'a> StagedRows<'a> {
             deadlines: DeadlinePuts::default(),
             keys_left,
             bytes_left,
+            limits: EntryLimits::First,
+            deleted: (0, 0),
         }
+    }
+
+    pub fn with_limits(self, limits: EntryLimits) -> StagedRows<'a> {
+        StagedRows { limits, ..self }
     }
 
     /// Whether a lease exists for a put of this key.
@@ -156,6 +166,23 @@ impl<'a> StagedRows<'a> {
             }
         }
         if over.get() { Err(TxnAbort::Refused(TxnRefusal::TooManyKeys)) } else { Ok(()) }
+    }
+
+    /// The rows of a range that is deleted. They count against the entry's limit of deletions, if it has one.
+    pub fn keys_to_delete(&mut self, range: &KeyRange) -> Result<Vec<(Vec<u8>, RowMeta)>, TxnAbort> {
+        let (keys_max, reads_left) = (self.limits.deleted_keys(), self.keys_left);
+        let ((mut keys, mut bytes), mut found, mut fits) = (self.deleted, Vec::new(), true);
+        if keys_max.is_some() {
+            self.keys_left = u64::MAX;
+        }
+        self.scan(range, &mut |key, meta| {
+            (keys, bytes) = (keys + 1, bytes + key.len() as u64);
+            fits = keys <= TXN_KEYS_MAX || Some(keys) <= keys_max && bytes <= TXN_DELETED_KEY_BYTES_MAX;
+            found.push((key.to_vec(), meta));
+            fits
+        })?;
+        (self.deleted, self.keys_left) = ((keys, bytes), self.keys_left.min(reads_left));
+        if fits { Ok(found) } else { Err(TxnAbort::Refused(TxnRefusal::DeletesTooMany)) }
     }
 
     /// Visits the rows of a range at an earlier revision, without the transaction's changes: their metadata, and

@@ -150,6 +150,12 @@ proptest! {
                     let revision = rows.state(GROUP).revision.saturating_sub(back);
                     let is_readable = revision >= floor(&rows, GROUP).unwrap().readable;
                     for start in starts {
+                        let range = KeyRange { start: key(start), end: end.map(key) };
+                        let limited = Query::Count { range, limit: back as u32 + 1 };
+                        prop_assert_eq!(
+                            counts.answer(&rows, GROUP, &limited).unwrap(),
+                            keyspace::answer(&rows, GROUP, &limited).unwrap()
+                        );
                         let within = |number: &&u32| (start..end.unwrap_or(u32::MAX)).contains(number);
                         let expected = states[revision as usize].iter().filter(within).count() as u64;
                         let found = rows.count(&counts, revision, KeyRange { start: key(start), end: end.map(key) });
@@ -174,6 +180,8 @@ fn a_count_reads_few_rows_once_the_range_is_known() {
     rows.visited.set(0);
     assert_eq!(rows.count(&counts, revision, from(key(501))), Some(22_000 - 502));
     assert!(rows.visited.get() < 20, "{} rows", rows.visited.get());
+    counts.answer(&rows, GROUP, &Query::Count { range: from(key(501)), limit: 16_000 }).unwrap();
+    assert!(rows.visited.get() < 1_000, "{} rows", rows.visited.get());
 }
 
 #[test]

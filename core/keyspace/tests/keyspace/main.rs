@@ -3,6 +3,7 @@
 mod across;
 mod clock;
 mod counts;
+mod entry_limits;
 mod history;
 mod lease_properties;
 mod members;

@@ -115,6 +115,10 @@ impl Shard {
             }
             "checkpoint" => self.checkpoint(),
             "repeat" => (0..number(0)).fold(String::new(), |_, _| self.step(rest.split_once(' ').unwrap().1)),
+            "trims" => format!(
+                "{:?}",
+                stream::due_trims(&self.store, self.group, (0, 0)).unwrap().transactions.keys()
+            ),
             "recover" => self.recover(),
             "crash" => self.crash(),
             "digest" => {
@@ -273,7 +277,7 @@ impl Shard {
 
 /// The shards of a keyspace. A line goes to shard 0, or with a prefix such as `1:` to another shard. `copy` lets shard 0
 /// bring that shard up to date, and `late` repeats the first copy that any shard has got. `finalize` begins the rules
-/// of cluster version 10.
+/// of cluster version 10. `changes VERSION` sends the journal after that version.
 struct Keyspace {
     shards: Vec<Shard>,
     first_copy: Option<Change>,
@@ -289,6 +293,14 @@ impl Keyspace {
             "finalize" => {
                 self.shards.iter_mut().for_each(|shard| shard.stream_rules = RuleSet::Third);
                 String::new()
+            }
+            _ if let Some(known) = line.strip_prefix("changes ") => {
+                match stream::copy_of_changes(&self.shards[0].store, GROUP, known.parse().unwrap()).unwrap() {
+                    Some((copy, version)) => {
+                        format!("{} up to version {version}", self.shards[number].change(copy))
+                    }
+                    None => "needs a comparison".to_owned(),
+                }
             }
             "late" => self.shards[number].change(self.first_copy.clone().unwrap()),
             _ => self.shards[number].step(line),

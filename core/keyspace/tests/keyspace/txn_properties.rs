@@ -116,6 +116,7 @@ fn results() -> impl Strategy<Value = TxnResult> {
 fn outcomes() -> impl Strategy<Value = TxnOutcome> {
     let refusals = prop_oneof![
         Just(TxnRefusal::TooManyKeys),
+        Just(TxnRefusal::DeletesTooMany),
         Just(TxnRefusal::TooManyBytes),
         Just(TxnRefusal::SupersedesTooMuch),
         keys().prop_map(|key| TxnRefusal::NotANumber { key }),

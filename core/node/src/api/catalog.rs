@@ -48,8 +48,13 @@ pub enum CatalogOp {
 pub enum ReshardOp {
     /// Read the successor, and the sizes of this node's replicas.
     Show,
-    /// Create an empty successor in place of any other. The answer is [`CatalogAnswer::Created`].
+    /// Create an empty successor in place of another of its kind. The answer is [`CatalogAnswer::Created`].
     Begin(SuccessorContract),
+    /// Keep the reshard from being cancelled for another minute. The answer is [`CatalogAnswer::Shown`].
+    Renew {
+        /// The number in the successor's name.
+        number: u64,
+    },
     /// Close the old shards to clients.
     Freeze {
         /// The number in the successor's name.

@@ -31,6 +31,8 @@ pub const PLACE_KEPT_MS: u64 = 250;
 pub(crate) const FORWARDED_RESULT_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// Name of the [fact](crate::Fact) whose revision changes with each [`ScriptOp::Flush`].
 pub const SCRIPTS_FLUSHED_FACT: &str = "redis-scripts-flushed";
+/// Name of the fact with the value of `notify-keyspace-events`.
+pub const EVENTS_FACT: &str = "redis-events";
 
 /// Creates script engines.
 #[derive(Clone)]
@@ -155,6 +157,11 @@ impl RedisOp {
     /// Whether carrying out the operation twice can differ from carrying it out once.
     pub fn may_write(&self) -> bool {
         matches!(self, RedisOp::Run { program, .. } if program.may_write())
+    }
+
+    /// Whether the operation may delete all keys of its keyspace.
+    pub fn may_flush(&self) -> bool {
+        matches!(self, RedisOp::Run { program, .. } if program.may_flush())
     }
 
     /// The program, if any replica may run it.

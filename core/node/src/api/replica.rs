@@ -23,6 +23,7 @@ pub struct ChangeRead {
     /// The first revision; `None`: the replica's next revision.
     pub(crate) from: Option<u64>,
     pub(crate) prev: bool,
+    pub(crate) outline: bool,
     /// The page ends with the revision that reaches this size.
     pub(crate) bytes_max: u64,
     /// Longest wait for a change.

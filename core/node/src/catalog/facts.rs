@@ -12,7 +12,7 @@ use types::{ErrorCode, GroupId, Problem};
 
 use super::meta_link::MetaLink;
 use crate::{
-    api::{Op, ReplyBody},
+    api::{Op, ReplyBody, redis::EVENTS_FACT},
     problems::meta_mismatch,
 };
 
@@ -33,6 +33,12 @@ pub fn all(store: &dyn ReadRows) -> Result<BTreeMap<String, Fact>, StoreError> {
         true
     })?;
     Ok(facts)
+}
+
+/// The value of `notify-keyspace-events` in a replica of the meta group.
+pub(crate) fn redis_events(store: &dyn ReadRows) -> Result<redis::EventClasses, StoreError> {
+    let row = store.get(GroupId::META, &key(EVENTS_FACT))?;
+    Ok(row.and_then(|row| redis::EventClasses::parse(&row.value).ok()).unwrap_or_default())
 }
 
 /// The row of a fact.

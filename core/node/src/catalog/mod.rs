@@ -11,10 +11,12 @@ pub mod facts;
 pub mod first_revisions;
 mod fixed_replicas;
 mod meta_link;
+mod pins;
 pub(crate) mod placements;
 mod placing;
 pub mod records;
 mod refusals;
+mod renewals;
 pub(crate) mod requests;
 pub mod reshard;
 pub(crate) mod scripts;
@@ -45,6 +47,7 @@ pub(crate) struct Catalog {
     /// Keyspaces of the configuration that this node proposed to create, with the meta term.
     proposed: BTreeSet<(u64, String)>,
     pending: fixed_replicas::PendingBounds,
+    renewals: renewals::RenewalDeadlines,
 }
 
 impl Catalog {

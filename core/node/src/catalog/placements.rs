@@ -82,7 +82,11 @@ pub(crate) fn follow(
         if !known.shards.contains_key(&keyspace.group)
             && let Some(record) = rows.get(GroupId::META, &records::keyspace_key(&keyspace.name))?
         {
-            known.add_first(keyspace.group, records::first_members(&record.value));
+            known.add_first(
+                keyspace.group,
+                records::first_members(&record.value),
+                records::creation(&record.value).lineage,
+            );
         }
     }
     let (range, mut changed) = (all(), Vec::new());

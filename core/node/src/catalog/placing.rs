@@ -20,7 +20,7 @@ use crate::{
     },
     directory::PlacerSettings,
     placer::{self, PlacerFacts},
-    problems::meta_mismatch,
+    problems::{keyspace_paused, meta_mismatch},
 };
 
 /// This node's knowledge at the arrival of a request that places shards.
@@ -85,7 +85,7 @@ impl Draft {
         }
     }
 
-    fn set_settings(&mut self, mut next: PlacerSettings) {
+    pub fn set_settings(&mut self, mut next: PlacerSettings) {
         if next == self.view.placed.settings {
             return;
         }
@@ -103,6 +103,8 @@ impl Draft {
         let (KeyspaceInfo { group, contract, .. }, record) = self.view.keyspace(name)?;
         self.unchanged.push((records::keyspace_key(name), record.mod_revision));
         match shard {
+            // The new shards have inherited their pins already.
+            _ if self.view.successor_of(name).is_some() => Err(keyspace_paused(name)),
             _ if contract.replication != Replication::Raft => Err(invalid(
                 format!("keyspace {name:?} has replication = {}", contract.replication),
                 "name a Raft keyspace",

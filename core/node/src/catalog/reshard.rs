@@ -2,12 +2,12 @@
 //!
 //! Guarantee G-RESHARD: a write is either refused, or is in the shards that serve the keyspace afterwards.
 //!
-//! The new shards are a hidden keyspace, the *successor*, whose record is the only state of a reshard in the meta group.
+//! The new shards are a hidden keyspace, the *successor*, whose record in the meta group decides the reshard.
 //! The switch and the cancellation both remove that record by a compare-and-set, so only one of them succeeds. A client
 //! copies the data between the freeze and the switch.
 
 use keyspace::{
-    Keys, Outcome, Query, QueryAnswer, Txn, TxnOp,
+    Outcome, Query, QueryAnswer, Txn, TxnOp,
     remembered::Summary,
     restore::{FreezeStep, REVISIONS_SKIPPED},
 };
@@ -15,15 +15,16 @@ use storage::{GroupState, ReadRows, Row};
 use types::{
     Contract, ErrorCode, Feature, GroupId, Problem, SessionToken,
     contract::{Ack, OnPartition, Read, Replication, check_name},
-    shard::{split_successor, successor_name},
+    shard::successor_name,
     versions,
 };
 
 use super::{
     meta_link::MetaLink,
-    placements,
+    pins,
     placing::{Draft, PlacingFacts},
     records::{self, Creation},
+    renewals,
     view::MetaView,
 };
 use crate::{
@@ -57,7 +58,7 @@ pub(super) async fn run(
         let mut draft = Draft::read(meta).await?;
         let answer = match op {
             ReshardOp::Show => {
-                let (name, successor) = (name.to_owned(), successor_of(&draft.view, name));
+                let (name, successor) = (name.to_owned(), draft.view.successor_of(name));
                 CatalogAnswer::Reshard(Box::new(
                     meta.task.read(move |local| facts_of(local, &name, successor)).await,
                 ))
@@ -65,6 +66,12 @@ pub(super) async fn run(
             ReshardOp::Begin(wanted) => {
                 let keyspace = begin(&mut meta.task, &mut draft, name, wanted, &facts).await?;
                 CatalogAnswer::Created { keyspace, created: true }
+            }
+            ReshardOp::Renew { number } => {
+                let Reshard { old, successor, record, .. } = Reshard::find(&draft.view, name, number)?;
+                draft.unchanged.push((records::keyspace_key(&successor.name), record.mod_revision));
+                draft.writes.push(TxnOp::put(renewals::key(&successor.name), Vec::new()));
+                CatalogAnswer::Shown(old)
             }
             ReshardOp::Freeze { number } => {
                 let reshard = Reshard::find(&draft.view, name, number)?;
@@ -77,7 +84,7 @@ pub(super) async fn run(
             }
             ReshardOp::Switch { number } => switch(&mut meta.task, &mut draft, name, number).await?,
             ReshardOp::Cancel { number } => {
-                let found = successor_of(&draft.view, name);
+                let found = draft.view.successor_of(name);
                 let is_meant = |(info, _): &(KeyspaceInfo, Row)| {
                     number.is_none_or(|it| info.name == successor_name(name, it))
                 };
@@ -115,9 +122,9 @@ pub(super) async fn run(
     }
 }
 
-fn successor_of(view: &MetaView, name: &str) -> Option<(KeyspaceInfo, Row)> {
-    let is_successor = |info: &&KeyspaceInfo| split_successor(&info.name).is_some_and(|(of, _)| of == name);
-    view.keyspace(&view.keyspaces.iter().find(is_successor)?.name).ok()
+/// Whether a successor's record is that of a restore.
+fn gets_backup(record: &Row) -> bool {
+    records::creation(&record.value).lineage.is_some_and(|it| it.origin.is_none())
 }
 
 fn facts_of(local: &LocalState<'_>, name: &str, successor: Option<(KeyspaceInfo, Row)>) -> ReshardFacts {
@@ -137,8 +144,6 @@ fn facts_of(local: &LocalState<'_>, name: &str, successor: Option<(KeyspaceInfo,
             },
         )
     });
-    let gets_backup =
-        |record: &Row| records::creation(&record.value).lineage.is_some_and(|it| it.origin.is_none());
     ReshardFacts {
         successor: successor.map(|(info, record)| (info, gets_backup(&record))),
         shards: shards.collect(),
@@ -148,9 +153,8 @@ fn facts_of(local: &LocalState<'_>, name: &str, successor: Option<(KeyspaceInfo,
 
 /// Drafts the removal of a successor's record, and of the placements of the shards that begin with the group `ended`.
 fn remove(draft: &mut Draft, successor: &KeyspaceInfo, record: &Row, ended: GroupId) {
-    let key = records::keyspace_key(&successor.name);
-    draft.unchanged.push((key.clone(), record.mod_revision));
-    draft.writes.extend([Keys::One(key), Keys::Range(placements::of_keyspace(ended))].map(TxnOp::delete));
+    draft.unchanged.push((records::keyspace_key(&successor.name), record.mod_revision));
+    draft.writes.extend(renewals::removal(&successor.name, ended));
 }
 
 /// Drafts an empty successor. It replaces an earlier successor in one step, so frozen shards stay frozen, and the
@@ -163,8 +167,12 @@ async fn begin(
     facts: &PlacingFacts,
 ) -> Result<KeyspaceInfo, Problem> {
     let (old, record) = draft.view.keyspace(name)?;
+    let is_restore = matches!(wanted, SuccessorContract::Restored(_));
+    if draft.view.successor_of(name).is_some_and(|(_, earlier)| gets_backup(&earlier) != is_restore) {
+        return Err(already_running(name));
+    }
     let contract = contract_after(&old, wanted)?.resolved(draft.view.topology.size());
-    let members = if contract.is_placed() {
+    let mut members = if contract.is_placed() {
         facts.admit(&contract, &draft.view)?;
         placer::first_members(&draft.view.placer_input(&facts.placer), &contract)
     } else {
@@ -185,20 +193,22 @@ async fn begin(
         // The backup's revisions may be far below those that clients have seen.
         SuccessorContract::Restored(_) => (None, highest(revision_of) + REVISIONS_SKIPPED),
     };
-    let lineage = Lineage {
+    let mut lineage = Lineage {
         number: draft.view.revision,
         replaced_revision: record.mod_revision,
         first_term: highest(|reply| reply.receipt.term) + TERMS_SKIPPED,
         origin,
-        group: None,
+        ..Lineage::default()
     };
+    let pins = pins::inherit(&draft.view, &old, &mut members, &mut lineage);
     let version = task.read(|local| local.config.newest_version).await;
     let creation = Creation { revisions_from, version, lineage: Some(lineage) };
     let hidden = successor_name(name, lineage.number);
     draft.put_record(&hidden, 0, records::encode_record(&contract, false, creation, &members));
     // Every beginning rewrites the topology, which the draft compares. So no keyspace gets two successors.
     draft.unchanged.push((records::keyspace_key(name), record.mod_revision));
-    if let Some((earlier, record)) = successor_of(&draft.view, name) {
+    draft.unchanged.extend(pins);
+    if let Some((earlier, record)) = draft.view.successor_of(name) {
         remove(draft, &earlier, &record, earlier.group);
     }
     let fixed_replicas = contract.replicas.filter(|_| contract.is_placed());
@@ -279,6 +289,7 @@ async fn switch(
     }
     draft.put(records::keyspace_key(name), record.mod_revision, records::switched(&successor, &hidden));
     remove(draft, &successor, &hidden, keyspace.group);
+    pins::move_leaders(draft, &keyspace, &successor);
     let changes = keyspace.contract.differences(&successor.contract);
     let keyspace = KeyspaceInfo { name: keyspace.name, version: keyspace.version + 1, ..successor };
     Ok(CatalogAnswer::Altered { keyspace, changes })
@@ -391,6 +402,17 @@ fn revision_of(reply: &Reply) -> u64 {
 
 fn is_complete(reply: &Reply) -> bool {
     matches!(reply.body, ReplyBody::Outcome(Outcome::Restored { .. }))
+}
+
+/// The refusal of a command that would end another command's reshard or restore.
+pub fn already_running(name: &str) -> Problem {
+    Problem::not_applied(
+        ErrorCode::Conflict,
+        format!("a reshard or restore of keyspace {name} is running"),
+        format!(
+            "wait for its end; if its command has stopped, wait a minute or run `quorate keyspace reshard {name} --cancel`"
+        ),
+    )
 }
 
 fn is_over(name: &str) -> Problem {

@@ -2,7 +2,7 @@
 
 use keyspace::{Item, Query, Txn, TxnOp, TxnOutcome, TxnResult};
 use storage::Row;
-use types::{NodeId, Problem, Topology};
+use types::{NodeId, Problem, Topology, shard::split_successor};
 
 use super::{placements, records, topology};
 use crate::{
@@ -55,7 +55,11 @@ impl MetaView {
         let settings = placements::decode_settings(settings.as_ref())?;
         let mut placed = Placements { settings, ..Placements::default() };
         for Item { row, .. } in &records {
-            placed.add_first(records::group_of(row), records::first_members(&row.value));
+            placed.add_first(
+                records::group_of(row),
+                records::first_members(&row.value),
+                records::creation(&row.value).lineage,
+            );
         }
         for item in shards {
             let group = placements::group_of(&item.key).ok_or("the key of a placement names no group")?;
@@ -70,6 +74,13 @@ impl MetaView {
         let record = self.records.iter().find(|item| item.key == key).map(|item| item.row.clone());
         let info = self.keyspaces.iter().find(|keyspace| keyspace.name == name).cloned();
         info.zip(record).ok_or_else(|| problems::keyspace_not_found(name))
+    }
+
+    /// The hidden keyspace of a keyspace's running reshard, and its record.
+    pub fn successor_of(&self, name: &str) -> Option<(KeyspaceInfo, Row)> {
+        let is_successor =
+            |info: &&KeyspaceInfo| split_successor(&info.name).is_some_and(|(of, _)| of == name);
+        self.keyspace(&self.keyspaces.iter().find(is_successor)?.name).ok()
     }
 
     pub fn placer_input<'a>(&'a self, facts: &'a PlacerFacts) -> PlacerInput<'a> {

@@ -1,9 +1,9 @@
 //! Checkpoints of the state store: when a checkpoint begins, and how it ends.
 
 use storage::{CheckpointDone, CheckpointJob};
-use types::{GroupId, Limits, Now};
+use types::{Contract, GroupId, Limits, Now};
 
-use super::{Disk, pacing::MemtableAllowance};
+use super::{Disk, pacing::MemtableAllowance, quota::DiskQuota};
 use crate::{api::Output, outbox::Outbox};
 
 /// Pause after a checkpoint that found no space.
@@ -32,28 +32,43 @@ impl Disk {
         }
     }
 
-    /// Checks at intervals whether a checkpoint would remove segment files or deletions.
-    pub fn sweep_wants_checkpoint(&mut self, now: Now) -> bool {
+    /// Checks at intervals whether a checkpoint would remove segment files or deletions, or free a disk quota.
+    pub fn sweep_wants_checkpoint<'a>(
+        &mut self,
+        now: Now,
+        mut shards: impl Iterator<Item = (&'a Contract, GroupId)>,
+    ) -> bool {
         if now.mono_ms < self.sweep_at_ms {
             return false;
         }
         self.sweep_at_ms = now.mono_ms + SWEEP_EVERY_MS;
         self.store.wants_checkpoint()
+            || shards.any(|(contract, group)| DiskQuota::wants_checkpoint(&self.store, contract, group))
     }
 
-    /// Whether a checkpoint is needed and can begin. `logged_bytes` counts the entries since the last checkpoint began.
-    pub fn is_checkpoint_due(
-        &self,
+    /// Notes how urgent checkpoints are, and returns whether one is to begin. `logged_bytes` counts the entries since the
+    /// last checkpoint began.
+    pub fn plan_checkpoint(
+        &mut self,
         now: Now,
         limits: &Limits,
         logged_bytes: u64,
         is_requested: bool,
     ) -> bool {
-        let wanted = self.store.memtable_bytes() + self.store.tail_bytes() >= limits.overlay_bytes
-            || logged_bytes >= limits.log_bytes_per_checkpoint
-            || is_requested
-            || self.checkpoint_grows_too_long();
-        wanted && now.mono_ms >= self.checkpoint_not_before_ms && !self.store.checkpoint_running()
+        let bytes = self.store.memtable_bytes() + self.store.tail_bytes();
+        let is_urgent = is_requested || self.checkpoint_grows_too_long();
+        let is_full = bytes >= limits.overlay_bytes || logged_bytes >= limits.log_bytes_per_checkpoint;
+        if self.store.checkpoint_running() {
+            self.awaits_checkpoint |=
+                is_urgent || is_full || self.allowance(now, limits).is_half_used_by(bytes);
+            return false;
+        }
+        self.awaits_checkpoint = is_urgent;
+        (is_urgent || is_full) && now.mono_ms >= self.checkpoint_not_before_ms
+    }
+
+    pub fn awaits_checkpoint(&self) -> bool {
+        self.awaits_checkpoint
     }
 
     /// Begins a checkpoint. `None`: the last checkpoint holds everything already.

@@ -12,6 +12,7 @@ pub mod log_speed;
 pub mod log_writes;
 pub mod own_log;
 pub mod pacing;
+pub mod quota;
 mod shrink;
 pub mod space;
 
@@ -37,6 +38,8 @@ pub(crate) struct Disk {
     /// Earliest start of the next checkpoint, after one that found no space.
     checkpoint_not_before_ms: u64,
     small_checkpoint: checkpoints::SmallCheckpoint,
+    /// Whether anything waits for the end of the running checkpoint, or soon will.
+    awaits_checkpoint: bool,
     /// Time of the next check for files or deletions that a checkpoint would remove.
     sweep_at_ms: u64,
     /// Logs of groups that do not run: the meta group does not list them yet, or they were erased.
@@ -60,6 +63,7 @@ impl Disk {
             checkpoint_times: pacing::CheckpointTimes::default(),
             checkpoint_not_before_ms: 0,
             small_checkpoint: checkpoints::SmallCheckpoint::Needless,
+            awaits_checkpoint: false,
             sweep_at_ms: 0,
             unclaimed: logs,
             deleted: deleted::DeletedGroups::default(),

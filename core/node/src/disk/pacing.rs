@@ -69,6 +69,10 @@ impl MemtableAllowance {
         store.memtable_bytes() >= self.bytes_max
     }
 
+    pub fn is_half_used_by(self, bytes: u64) -> bool {
+        bytes >= self.bytes / 2
+    }
+
     /// The allowance for a leader's entries. It is larger, so that a follower as fast as its leader refuses none.
     pub fn of_follower(self) -> Self {
         Self { bytes: self.bytes.saturating_add(self.bytes_max / 8).min(self.bytes_max), ..self }

@@ -2,19 +2,22 @@
 //! of this node and its peers.
 
 use keyspace::{
-    Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, lease::GuestCommand, program,
+    Command, EntryLimits, LeaseCommand, Txn, TxnOp, entry::decode_entry, lease::GuestCommand, program,
     provisional::ProvisionalCommand,
 };
 use raft_group::RaftGroup;
 use stream::{Change, TxnStep};
-use types::{GroupId, Members, NodeId, Problem, members::is_members_entry};
+use types::{ClusterVersion, Feature, GroupId, Members, NodeId, Problem, members::is_members_entry};
 use wire::message::{RaftKind, RaftMessage};
 
 use super::EngineContext;
 use crate::{
     api::{Op, space_level::SpaceLevel},
     directory::creates_keyspace,
-    disk::space::{APPEND_MARGIN, append_required_bytes},
+    disk::{
+        quota::DiskQuota,
+        space::{APPEND_MARGIN, append_required_bytes},
+    },
     problems,
     request::streams::streams_of,
 };
@@ -72,6 +75,19 @@ fn frees(group: GroupId, command: &Command) -> bool {
     }
 }
 
+/// Whether a command stores a client's values or records. The disk quota stops only these commands, so that consumers,
+/// compactions, reconciliations and restores continue.
+fn adds_data(command: &Command) -> bool {
+    match command.inner() {
+        Command::Put { .. }
+        | Command::Operate { .. }
+        | Command::Rewind(_)
+        | Command::Lease(LeaseCommand::Enter { .. }) => true,
+        Command::Program(entry) => !only_removes(&entry.changes),
+        own => own.txn().is_some_and(|txn| !only_deletes(txn)) || !streams_of(own).is_empty(),
+    }
+}
+
 /// Whether a program only deletes keys, or removes members from paged collections.
 fn only_removes(changes: &[program::Change]) -> bool {
     let (mut inserted, mut removed, mut puts_heads) = (0, 0, false);
@@ -81,6 +97,7 @@ fn only_removes(changes: &[program::Change]) -> bool {
             program::Change::Put { .. } => puts_heads = true,
             program::Change::Delete { .. }
             | program::Change::Journal(_)
+            | program::Change::Note(_)
             | program::Change::ShowRecords(_) => {}
             program::Change::DeletePage { .. } => removed += DELETED_PAGE_BYTES,
             program::Change::SplicePage { splices, .. } => {
@@ -147,6 +164,25 @@ impl EngineContext<'_> {
             return Some(problems::no_space(&[self.config.node]));
         }
         self.refuse_append(command.inner()).or_else(|| self.refuse_for_majority(members))
+    }
+
+    /// Returns the error for new data in a shard that has reached its disk quota.
+    pub(crate) fn refuse_for_quota(
+        &self,
+        keyspace: &str,
+        group: GroupId,
+        command: &Command,
+    ) -> Option<Problem> {
+        let quota = DiskQuota::of(self.store, &self.directory.get(keyspace)?.contract, group)?;
+        (quota.is_reached() && adds_data(command)).then(|| quota.refusal())
+    }
+
+    /// The limits for a command's entry. Its checkpoint may also rewrite every page of the state file.
+    pub(crate) fn entry_limits(&self, group: GroupId, command: &Command) -> EntryLimits {
+        if group == GroupId::META || !self.cluster_version.has(Feature::RaisedLimits) {
+            return EntryLimits::First;
+        }
+        EntryLimits::of(command, || self.least_spare_bytes(group).saturating_sub(self.store.file_bytes()))
     }
 
     fn refuse_append(&self, command: &Command) -> Option<Problem> {

@@ -8,7 +8,7 @@ use crate::{
     api::NodeConfig,
     directory::Directory,
     members::Peers,
-    status::{GroupStatus, LeaderlessStatus, PaxosStatus, PeerReplica, ReplicaStatus},
+    status::{DiskQuota, GroupStatus, LeaderlessStatus, PaxosStatus, PeerReplica, ReplicaStatus},
 };
 
 impl Engines {
@@ -55,6 +55,7 @@ impl Engines {
             bytes: state.bytes,
             stream_bytes: store.segment_bytes(id),
             quota_bytes: keyspace.and_then(|keyspace| keyspace.contract.quota_bytes),
+            disk_quota: keyspace.and_then(|keyspace| DiskQuota::of(store, &keyspace.contract, id)),
             staleness_ms: group.staleness_ms(state.applied_index, now),
             compared: self.raft.compared(now, id),
             differs_at_index: group.differs(),
@@ -106,6 +107,7 @@ impl Engines {
                 state_hash: format!("{:032x}", own.hash),
                 keys: own.keys,
                 siblings: own.siblings,
+                superseded: replica.superseded_count(),
                 long_values: long_values.unwrap_or(0),
                 longest_value: longest.map(|value| (value.key, value.bytes)),
                 bytes: store.state(group).bytes,

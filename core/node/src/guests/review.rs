@@ -1,6 +1,6 @@
 //! A leader's check that the home of each of its guests lists that guest.
 //!
-//! A restore has no lists, and a recovery can lose a list or a lease. An unlisted guest would never end. Each leader
+//! A recovery or a backup without a cut can lose a list or a lease. An unlisted guest would never end. Each leader
 //! therefore checks its guests once, and again after a restore. The repairs are transactions that check the lease
 //! themselves, so a late or needless repair is harmless.
 

@@ -123,6 +123,7 @@ impl Node {
         let upgrade =
             self.catalog.tick_upgrade(now, &self.config, self.directory.topology(), &self.engines.raft);
         self.submit_all(upgrade);
+        self.catalog.cancel_abandoned(now, &self.directory, self.disk.store(), &mut self.engines.raft)?;
         self.tick_replicas(now)?;
         self.tick_topology(now)?;
         self.router.repeat_unanswered(now);

@@ -62,6 +62,7 @@ impl Node {
             disk_has_space: self.disk.room() == SpaceLevel::Everything,
             disk: self.disk.status(config),
             lost_writes: self.engines.raft.lost_writes(),
+            lost_items: self.engines.raft.lost_items(),
             hlc: self.clock.last(),
             hlc_refused: self.clock.refused(),
             clock: self.wall_clocks.status(now, config, directory.topology()),

@@ -148,12 +148,16 @@ impl Node {
     fn poll_disk(&mut self, now: Now) -> Result<(), Fatal> {
         // No removal begins during a checkpoint, and a busy node may begin each checkpoint as the last one ends.
         self.disk.reclaim(now, &mut self.outbox);
-        if self.disk.sweep_wants_checkpoint(now) {
+        let shards = self
+            .directory
+            .values()
+            .flat_map(|keyspace| keyspace.groups().map(move |group| (&keyspace.contract, group)));
+        if self.disk.sweep_wants_checkpoint(now, shards) {
             self.engines.raft.request_checkpoint();
         }
         let (logged_bytes, is_requested) =
             (self.engines.logged_bytes(), self.engines.raft.wants_checkpoint());
-        if self.disk.is_checkpoint_due(now, &self.config.limits, logged_bytes, is_requested) {
+        if self.disk.plan_checkpoint(now, &self.config.limits, logged_bytes, is_requested) {
             self.engines.checkpoint_begins();
             match self.disk.begin_checkpoint(now) {
                 Some(job) => self.outbox.push(Output::Checkpoint(job)),
@@ -167,6 +171,12 @@ impl Node {
             self.engines.raft.request_checkpoint();
         }
         Ok(())
+    }
+
+    /// Whether the running checkpoint must end as soon as possible. Otherwise the driver may slow it down, in favour of
+    /// requests.
+    pub fn awaits_checkpoint(&self) -> bool {
+        self.disk.awaits_checkpoint()
     }
 
     /// Releases the log entries that the last checkpoint covers.

@@ -14,7 +14,10 @@ use crate::{
     cuts, guests,
     raft::lost_writes,
     request::{TaskId, TaskKind},
-    router::{acquire, routing::refuse_by_contract},
+    router::{
+        acquire, recall,
+        routing::{indivisible, refuse_by_contract},
+    },
     spread,
     tasks::{LocalState, Turn},
 };
@@ -29,6 +32,7 @@ impl Node {
             Op::Acquire(_) | Op::Script(_) | Op::Lost(_) | Op::Catalog(_) | Op::Backup(_) => true,
             _ => {
                 spread::needs_task(&self.directory, request).is_some()
+                    || indivisible(&self.directory, request, self.cluster_version()).is_some()
                     || guests::needs_task(&self.directory, request, self.cluster_version()).is_some()
             }
         }
@@ -79,6 +83,10 @@ impl Node {
                     }
                     requests::run(task, request, arrival)
                 })
+            }
+            _ if let Some(refusal) = indivisible(directory, &request, version) => {
+                self.router.check(config, directory, version, &request)?;
+                self.tasks.begin(config, TaskKind::Stream, client, |task| recall::run(task, request, refusal))
             }
             _ if let Some(sharding) = guests::needs_task(directory, &request, version) => {
                 self.tasks.begin(config, TaskKind::Lock, client, |mut task| async move {

@@ -112,6 +112,10 @@ impl RaftGroups {
                 self.refuse(context, id, problems::key_awaits_restore());
                 continue;
             }
+            if matches!(effect, Effect::PartlyUndone) {
+                self.refuse(context, id, problems::key_partly_undone());
+                continue;
+            }
             let Effect::Done { outcome, deduplicated } = effect else {
                 types::mark!("key_reused");
                 self.refuse(context, id, problems::idempotency_key_reused());

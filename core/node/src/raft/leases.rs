@@ -35,7 +35,7 @@ use keyspace::{
     restore::LeaseTime,
 };
 use storage::{ReadRows, StoreError};
-use types::{LeaseId, Now, Role, limits::LEASE_KEYS_MAX};
+use types::{LeaseId, Now, Role, limits::SMALL_LEASE_KEYS_MAX};
 
 use crate::{
     api::space_level::SpaceLevel,
@@ -49,7 +49,7 @@ use crate::{
     },
 };
 
-/// Most leases that one proposal ends. If they have more than [`LEASE_KEYS_MAX`] keys in total, it ends only one.
+/// Most leases that one proposal ends. If they have more than [`SMALL_LEASE_KEYS_MAX`] keys in total, it ends only one.
 const EXPIRE_BATCH_MAX: usize = 32;
 
 /// Most ends of leases that one entry records.
@@ -482,7 +482,7 @@ fn end_leases(context: &EngineContext<'_>, now: Now, group: &mut Group, term: u6
     let (mut keys, mut ended) = (0, 0);
     for (id, _) in &due {
         keys += record(context.store, group.id(), *id)?.map_or(0, |record| record.keys);
-        if ended > 0 && keys > LEASE_KEYS_MAX {
+        if ended > 0 && keys > SMALL_LEASE_KEYS_MAX {
             break;
         }
         ended += 1;

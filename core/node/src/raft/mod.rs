@@ -283,7 +283,10 @@ impl RaftGroups {
         let stage = match (group.raft.role(), group.raft.leader()) {
             (Role::Leader, _) => match &asked.request.op {
                 Op::Command(command) | Op::Once(_, command) => {
-                    if let Some(problem) = context.refuse_for_space(group_id, group.raft.members(), command) {
+                    let no_space = context.refuse_for_space(group_id, group.raft.members(), command);
+                    if let Some(problem) =
+                        no_space.or_else(|| context.refuse_for_quota(group.name(), group_id, command))
+                    {
                         context.refuse(id, problem);
                         return Ok(NextStep::Done);
                     }

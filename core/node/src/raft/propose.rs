@@ -202,6 +202,7 @@ impl RaftGroups {
                 once: key.map(|key| group.idempotency_terms(context, key, !stamped)),
                 seen: group.positions_to_log(context, request, &seen),
                 quota_bytes: quota_of(context, group),
+                limits: context.entry_limits(group.id(), command),
                 early: early_acks::early(context, request).filter(|_| {
                     group.is_free_of_holds(context)
                         || types::has_bug!(context.has_bug(types::Planted::EarlyAckMeetsHold))

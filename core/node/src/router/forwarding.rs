@@ -348,6 +348,7 @@ pub(crate) fn reply(
         Ok(Reply {
             body: ReplyBody::Redis(_)
                 | ReplyBody::Replica(_)
+                | ReplyBody::Answer(keyspace::QueryAnswer::Lease(_))
                 | ReplyBody::Lookup(_)
                 | ReplyBody::Superseded(_),
             ..

@@ -15,6 +15,7 @@ mod deadlines;
 pub mod forwarding;
 pub mod positions;
 mod programs;
+pub mod recall;
 mod receipts;
 mod redis_codec;
 mod replica_codec;

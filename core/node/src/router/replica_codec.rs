@@ -40,6 +40,13 @@ enum WireOp {
     Differences(u32, u64),
     Reservations(Vec<u8>),
     ReservationsOf(u32, NodeId, Vec<u8>),
+    Outline {
+        start: Vec<u8>,
+        end: Option<Vec<u8>>,
+        from: Option<u64>,
+        bytes_max: u64,
+        wait_ms: u64,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -93,7 +100,15 @@ type WireReservation = (NodeId, u64, u64);
 pub(super) fn encode_op(op: &Op) -> Vec<u8> {
     let wire = match op.clone() {
         Op::Fetch(fetch) => WireOp::Fetch(fetch),
-        Op::Replica(ReplicaOp::Changes(ChangeRead { range, from, prev, bytes_max, wait_ms })) => {
+        Op::Replica(ReplicaOp::Changes(ChangeRead {
+            range,
+            from,
+            outline: true,
+            bytes_max,
+            wait_ms,
+            ..
+        })) => WireOp::Outline { start: range.start, end: range.end, from, bytes_max, wait_ms },
+        Op::Replica(ReplicaOp::Changes(ChangeRead { range, from, prev, bytes_max, wait_ms, .. })) => {
             WireOp::Changes { start: range.start, end: range.end, from, prev, bytes_max, wait_ms }
         }
         Op::Replica(ReplicaOp::Search(search)) => WireOp::Search(search),
@@ -115,10 +130,28 @@ pub(super) fn encode_op(op: &Op) -> Vec<u8> {
 pub(super) fn decode_op(bytes: &[u8]) -> Option<Op> {
     Some(match stream::decode::<WireOp>(bytes).ok()? {
         WireOp::Fetch(fetch) => Op::Fetch(fetch),
-        WireOp::Changes { from: Some(0), .. } => return None,
+        WireOp::Changes { from: Some(0), .. } | WireOp::Outline { from: Some(0), .. } => return None,
+        WireOp::Outline { start, end, from, bytes_max, wait_ms } => {
+            let (range, prev) = (KeyRange { start, end }, false);
+            Op::Replica(ReplicaOp::Changes(ChangeRead {
+                range,
+                from,
+                prev,
+                outline: true,
+                bytes_max,
+                wait_ms,
+            }))
+        }
         WireOp::Changes { start, end, from, prev, bytes_max, wait_ms } => {
             let range = KeyRange { start, end };
-            Op::Replica(ReplicaOp::Changes(ChangeRead { range, from, prev, bytes_max, wait_ms }))
+            Op::Replica(ReplicaOp::Changes(ChangeRead {
+                range,
+                from,
+                prev,
+                outline: false,
+                bytes_max,
+                wait_ms,
+            }))
         }
         WireOp::Search(search) => Op::Replica(ReplicaOp::Search(search)),
         WireOp::Superseded(after) => Op::Superseded { after },

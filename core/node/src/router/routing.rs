@@ -1,7 +1,7 @@
 //! The group of a request, and the terms on which an engine gets the request.
 
 use keyspace::{Command, Placement, Query};
-use types::{Feature, GroupId, Problem, Sharding, contract::Replication};
+use types::{ClusterVersion, Feature, GroupId, Problem, Sharding, contract::Replication};
 
 use super::{programs, waiting::PendingRequest};
 use crate::{
@@ -117,22 +117,18 @@ pub(crate) fn send_home(
         // The peer has learned of the version first. A client's request gets the refusal of earlier releases.
         return if matches!(origin, Origin::Peer(_)) { Err(problem) } else { Ok(()) };
     }
-    let home =
-        home_of(directory, request, *group).map_err(|problem| indivisible(directory, request, problem))?;
+    let home = home_of(directory, request, *group)?;
     types::planted!(let home = home.map(|home| planted_home(_config, directory, request, home)));
     request.options.may_cross = home.is_some();
     *group = group.or(home);
     Ok(())
 }
 
-/// The refusal of a request that no shard can run. A retry may have fitted the shards before a reshard.
-fn indivisible(directory: &Directory, request: &Request, problem: Problem) -> Problem {
-    if !matches!(request.op, Op::Once(..)) || !directory.is_resharded(&request.keyspace) {
-        return problem;
-    }
-    let next_step =
-        format!("only a try before the keyspace's reshard can have been applied; {}", problem.next_step);
-    Problem::unknown(problem.code, problem.message, next_step)
+/// The refusal of a request with an idempotency key that no shard can run. It may be a [retry](super::recall).
+pub(crate) fn indivisible(directory: &Directory, request: &Request, cluster_version: u32) -> Option<Problem> {
+    let may_be_retry =
+        matches!(request.op, Op::Once(..)) && may_cross(request) && cluster_version.has(Feature::Reshard);
+    may_be_retry.then(|| home_of(directory, request, None))?.err()
 }
 
 /// [`types::Planted::HomeVaries`]: each node prefers another of a transaction's shards.
@@ -192,7 +188,9 @@ pub(crate) fn group_of(
     }
     let sharding @ Sharding { shards, .. } = keyspace.contract.sharding();
     let shard = match &request.op {
-        Op::Query(Query::Range { .. } | Query::Count { .. }) if request.options.shard.is_some() => {
+        Op::Query(Query::Range { .. } | Query::Count { .. }) | Op::Copies(_)
+            if request.options.shard.is_some() =>
+        {
             keyspace::checked_shard(request.options.shard, shards)
         }
         op if request.options.shard.is_some() && spread::is_addressable(op) => {
@@ -208,10 +206,7 @@ pub(crate) fn group_of(
         Op::Provisional(lookup) => lookup.shard(sharding),
         Op::Fetch(_) | Op::Superseded { .. } => Ok(0),
         Op::Replica(_) => unreachable!("the node names the shard of its own reads"),
-        Op::Copies(_) if shards > 1 => Err(cannot(
-            "count copies in several shards",
-            "use a keyspace with one shard; receipts state how many copies each write has",
-        )),
+        Op::Copies(_) if shards > 1 => Err(cannot("count copies in several shards", "name a shard")),
         // Each part of a batch is routed to its own shard later.
         Op::Copies(_) | Op::Each(_) => Ok(0),
         Op::Catalog(_) | Op::Lost(_) | Op::Script(_) | Op::Acquire(_) | Op::Backup(_) => {

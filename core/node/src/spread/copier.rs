@@ -1,5 +1,6 @@
 //! The leader of shard 0 compares each other shard's copies with its list of streams, and sends the difference. It does
-//! so after each change, in each new term, and once a minute, when it also collects the partitions' starts.
+//! so in each new term, after a failure, and once a minute, when it also collects the partitions' starts. In between, it
+//! sends the changes from the list's journal.
 //!
 //! In each new term, it also aborts the Kafka transactions that a recovery has left open without a decision.
 
@@ -62,6 +63,8 @@ struct Copier {
 struct Target {
     /// The version of the list that the shard is known to have.
     version: u64,
+    /// The version that the shard has if the request under way succeeds.
+    next_version: Option<u64>,
     compare_at_ms: u64,
     /// Whether the shard may have stranded transactions.
     needs_sweep: bool,
@@ -126,6 +129,12 @@ impl Copiers {
                 for (to, op) in others {
                     send(Origin::Nobody, to, op, SessionToken::default());
                 }
+                let copy = match copy {
+                    None if shard > 0 => {
+                        copier.targets[shard as usize].next_changes(now, list, store, first)?
+                    }
+                    copy => copy,
+                };
                 if let Some(op) = copy.map(command).or_else(|| copier.next_request(now, shard, list)) {
                     copier.targets[shard as usize].not_before_ms = u64::MAX;
                     let session = if shard == 0 { copier.session.clone() } else { SessionToken::default() };
@@ -134,6 +143,27 @@ impl Copiers {
             }
         }
         Ok(submissions)
+    }
+}
+
+impl Target {
+    /// The copy of the changes that the shard lacks, unless it needs a comparison. Only a comparison in this term raises
+    /// the version above 0, and no shard goes back to an older list.
+    fn next_changes(
+        &mut self,
+        now: Now,
+        list: ListState,
+        store: &Store,
+        first: GroupId,
+    ) -> Result<Option<Change>, StoreError> {
+        if !(self.not_before_ms..self.compare_at_ms).contains(&now.mono_ms)
+            || !(1..list.version).contains(&self.version)
+        {
+            return Ok(None);
+        }
+        let (copy, version) = stream::copy_of_changes(store, first, self.version)?.unzip();
+        self.next_version = version;
+        Ok(copy)
     }
 }
 
@@ -160,6 +190,7 @@ impl Copier {
         let target = &mut self.targets[shard as usize];
         let Some(result) = target.result.take() else { return Ok((None, Vec::new())) };
         target.not_before_ms = 0;
+        let next_version = target.next_version.take();
         if let Ok(mut reply) = result {
             self.session.join(&reply.receipt.session);
             if let Some(Answer::Copies(copies)) = answer_of(&mut reply) {
@@ -181,6 +212,7 @@ impl Copier {
                 return Ok((None, undecided(store, first, shard, std::mem::take(aborts))?));
             }
             if matches!(reply.body, ReplyBody::Outcome(Outcome::Stream { result: Ok(_), .. })) {
+                target.version = next_version.unwrap_or(target.version);
                 return Ok((None, Vec::new()));
             }
         }

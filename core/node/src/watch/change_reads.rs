@@ -59,6 +59,7 @@ impl ChangeReads {
             shard: None,
             from: Some(from),
             prev: read.prev,
+            outline: read.outline,
             session: SessionToken::default(),
             buffer_bytes: read.bytes_max.clamp(1, types::limits::WATCH_BUFFER_BYTES_MAX),
         });

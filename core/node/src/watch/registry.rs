@@ -318,7 +318,8 @@ impl Watcher {
                 events_max: PAGE_EVENTS_MAX,
                 bytes_max: self.credit as usize,
             };
-            let (revisions, next) = match history::events(rows, group, position, wanted)? {
+            let read = if self.request.outline { history::outline } else { history::events };
+            let (revisions, next) = match read(rows, group, position, wanted)? {
                 Events::Page { revisions, next } => (revisions, next),
                 Events::Compacted(_) => unreachable!("its position is above the floor"),
             };
@@ -346,7 +347,11 @@ impl Watcher {
                         Events::Compacted(_) => None,
                     })
                 };
-                match selections.within(revision, range, prev, assemble)? {
+                let selected = match self.request.outline {
+                    true => SelectedChanges::outline(revision, range),
+                    false => selections.within(revision, range, prev, assemble)?,
+                };
+                match selected {
                     SelectedChanges::None => {}
                     SelectedChanges::Some(revision) => notify(self.change(revision)),
                     SelectedChanges::Postponed => {

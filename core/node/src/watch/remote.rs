@@ -146,7 +146,8 @@ impl RemoteWatch {
             _ => 0,
         };
         let (range, from, bytes_max) = (watched.range(), position.or(watched.from), credit.unsigned_abs());
-        let read = ChangeRead { range, from, prev: watched.prev, bytes_max, wait_ms };
+        let read =
+            ChangeRead { range, from, prev: watched.prev, outline: watched.outline, bytes_max, wait_ms };
         let mut request = Request::new(watched.keyspace.clone(), Op::Replica(ReplicaOp::Changes(read)));
         if position.is_none() {
             request.options.session = watched.session.clone();

@@ -3,9 +3,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use keyspace::{
     KeyRange,
-    history::{KeyEvent, Revision},
+    history::{KeyEvent, Revision, Version},
     program::Journal,
 };
 use storage::StoreError;
@@ -31,6 +32,27 @@ pub(super) enum SelectedChanges {
     Postponed,
 }
 
+impl SelectedChanges {
+    /// The [outline](keyspace::history::outline) of the changes in a range.
+    pub(super) fn outline(all: &Revision, range: &KeyRange) -> SelectedChanges {
+        let events = if range.end.is_none() { &all.events[..] } else { all.key_events() };
+        let is_within = |event: &&KeyEvent| {
+            event.key >= range.start && range.end.as_ref().is_none_or(|end| event.key < *end)
+        };
+        let outline = |event: &KeyEvent| KeyEvent {
+            key: event.key.clone(),
+            put: event.put.as_ref().map(|put| Version { lease: None, value: Bytes::new(), ..*put }),
+            prev_revision: event.prev_revision,
+            prev: None,
+        };
+        let events: Vec<KeyEvent> = events.iter().filter(is_within).map(outline).collect();
+        if events.is_empty() {
+            return SelectedChanges::None;
+        }
+        SelectedChanges::Some(Arc::new(Revision::of(all.revision, events)))
+    }
+}
+
 impl Selections {
     /// Selects the changes in a range. If any value may be a head, `assemble` reads the same changes from the store.
     pub(super) fn within(
@@ -40,8 +62,9 @@ impl Selections {
         prev: bool,
         assemble: impl FnOnce() -> Result<Option<Revision>, StoreError>,
     ) -> Result<SelectedChanges, StoreError> {
-        let before = |key: &Vec<u8>| all.events.partition_point(|event| event.key < *key);
-        let (start, end) = (before(&range.start), range.end.as_ref().map_or(all.events.len(), before));
+        let of_keys = all.key_events();
+        let before = |key: &Vec<u8>| of_keys.partition_point(|event| event.key < *key);
+        let (start, end) = (before(&range.start), range.end.as_ref().map_or(of_keys.len(), before));
         if start >= end {
             return Ok(SelectedChanges::None);
         }

@@ -26,8 +26,8 @@ impl Scripts for SlowScripts {
 }
 
 /// A script of [`SlowScripts`].
-pub fn script(work_ms: u64, commands: &'static str) -> Op {
-    let scripts = vec![Script { sha: "0".into(), text: commands.into() }];
+pub fn script(work_ms: u64, commands: &str) -> Op {
+    let scripts = vec![Script { sha: "0".into(), text: commands.to_owned().into() }];
     Op::Redis(RedisOp::Run {
         program: Program { scripts, ..program(&format!("EVALSHA 0 0 {work_ms}")) },
         ticket: None,

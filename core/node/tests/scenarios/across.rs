@@ -11,7 +11,7 @@ use super::keyspaces::{call, call_with};
 use crate::{
     cluster::{
         Cluster, get,
-        programs::{replies, run},
+        programs::{replies, run, script},
         put,
     },
     value_of,
@@ -115,6 +115,32 @@ fn only_eventual_reads_pass_a_hold() {
     assert!(reads.iter().all(|token| value_of(cluster.answer(AT, *token).unwrap()).unwrap() == "1"));
     assert!(replies(cluster.answer(AT, programs[1]).unwrap()).contains('2'));
     assert_eq!(values(&mut cluster), ["9", "1", "0"]);
+}
+
+#[test]
+fn a_script_waits_only_for_the_keys_that_it_uses() {
+    let (mut cluster, groups) = bank(Cluster::new(3, Limits::default()));
+    let home = cluster.machines[&AT].node.leader_of(groups[1]).unwrap().0;
+    cluster.mute = Some(groups[1]);
+    let transfer = Request { options: crossing(), ..Request::new("bank", Op::Command(add(&[0, 1]))) };
+    cluster.ask_request(home, transfer, 5_000);
+    cluster.run_ms(120);
+
+    let (held, free) = (key(0), format!("{{{}}}free", key(0)));
+    let [reading, long, other] = [
+        script(0, &format!("incr {free}; get {held}")),
+        script(100, &format!("exists {free}")),
+        script(0, &format!("incr {free}")),
+    ]
+    .map(|op| ask(&mut cluster, op, Options::default(), 5_000));
+    cluster.run_ms(100);
+    assert_eq!(replies(cluster.answer(AT, other).unwrap()), ":1");
+    assert!(cluster.answer(AT, reading).is_none() && cluster.answer(AT, long).is_none());
+
+    cluster.mute = None;
+    cluster.run_ms(600);
+    assert_eq!([reading, long].map(|token| replies(cluster.answer(AT, token).unwrap())), ["$1 1", ":1"]);
+    assert_eq!(value_of(&call(&mut cluster, AT, "bank", get(&free))).unwrap(), "2");
 }
 
 #[test]

@@ -181,6 +181,7 @@ fn watch_all() -> WatchRequest {
         shard: None,
         from: None,
         prev: false,
+        outline: false,
         session: SessionToken::default(),
         buffer_bytes: 10_000,
     }

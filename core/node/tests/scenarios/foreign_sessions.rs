@@ -92,6 +92,7 @@ fn reads_and_watches_are_served_and_lose_the_position() {
             shard: None,
             from: None,
             prev: false,
+            outline: false,
             session: foreign.clone(),
             buffer_bytes: WATCH_BUFFER_BYTES_MAX,
         };

@@ -245,6 +245,7 @@ fn a_watch_is_refused() {
         from: None,
         session: types::SessionToken::default(),
         prev: false,
+        outline: false,
         buffer_bytes: 1_024,
     };
     let node = &mut cluster.machines.get_mut(&NodeId(0)).expect("it runs").node;

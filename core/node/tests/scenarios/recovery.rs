@@ -156,6 +156,7 @@ fn one_survivor_continues_above_the_lost_numbers() {
         shard: None,
         from: Some(lost_revision + 1),
         prev: false,
+        outline: false,
         session: Default::default(),
         buffer_bytes: WATCH_BUFFER_BYTES_MAX,
     };

@@ -18,6 +18,7 @@ pub fn of_prefix(prefix: &str, from: Option<u64>) -> WatchRequest {
         shard: None,
         from,
         prev: true,
+        outline: false,
         session: Default::default(),
         buffer_bytes: WATCH_BUFFER_BYTES_MAX,
     }

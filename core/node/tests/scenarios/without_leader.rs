@@ -18,6 +18,7 @@ fn watch(cluster: &mut Cluster, at: NodeId, token: u64, keyspace: &str) {
         shard: None,
         from: None,
         prev: false,
+        outline: false,
         session: Default::default(),
         buffer_bytes: WATCH_BUFFER_BYTES_MAX,
     };

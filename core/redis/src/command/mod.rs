@@ -51,6 +51,7 @@ pub enum ServerCommand {
     Scan,
     Script,
     Select,
+    Sentinel,
     SlowLog,
     Subscribe,
     Time,
@@ -121,6 +122,10 @@ impl Command {
 
     const fn bitmap(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
         Command::data(name, arity, keys, run).of("bitmap").since(Feature::SecondRedisCommands)
+    }
+
+    const fn hyperloglog(name: &'static str, keys: (i32, i32, i32), run: Run) -> Command {
+        Command::data(name, -2, keys, run).of("hyperloglog").since(Feature::ThirdRedisCommands)
     }
 
     const fn script(name: &'static str) -> Command {
@@ -225,7 +230,7 @@ impl Command {
     pub fn keys_of<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
         let (first, last, step) = self.keys;
         let end = if last < 0 { arguments.len() as i32 + last } else { last };
-        let count = if first == 0 { 0 } else { (end - first + 1).max(0) as usize };
+        let count = if first == 0 || self.is_publish() { 0 } else { (end - first + 1).max(0) as usize };
         let named = arguments.iter().skip(first as usize).take(count).step_by(step.max(1) as usize);
         named.chain(self.movable_keys(arguments))
     }
@@ -245,6 +250,11 @@ impl Command {
     /// Whether the positions of some keys depend on other arguments.
     pub(crate) fn has_movable_keys(&self) -> bool {
         self.counted_at > 0 || (self.blocks && self.group == "stream")
+    }
+
+    /// Whether it is `PUBLISH` or `SPUBLISH`. Clients route the latter by its channel, which is no key.
+    pub fn is_publish(&self) -> bool {
+        matches!(self.kind, Kind::Server(ServerCommand::Publish | ServerCommand::SPublish))
     }
 
     /// Whether it is `EVAL` or one of its variants.

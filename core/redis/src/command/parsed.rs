@@ -3,7 +3,7 @@
 use access::Need;
 use bytes::Bytes;
 
-use crate::{Command, Kind, Reply, Run, Script, ServerCommand};
+use crate::{Command, Database, Kind, Reply, Run, Script, ServerCommand};
 
 /// A command of a pipeline or a transaction, with its arguments.
 #[derive(Clone, Debug)]
@@ -14,12 +14,14 @@ pub struct ParsedCommand {
     pub arguments: Vec<Bytes>,
     /// The script that the command names, if this node has found its text.
     pub script: Option<Script>,
+    /// The database, for a script or a flush.
+    pub database: Option<Database>,
 }
 
 impl ParsedCommand {
     /// A command without the text of a script.
     pub fn new(command: &'static Command, arguments: Vec<Bytes>) -> ParsedCommand {
-        ParsedCommand { command, arguments, script: None }
+        ParsedCommand { command, arguments, script: None, database: None }
     }
 
     /// Size of the arguments in bytes.
@@ -56,9 +58,9 @@ impl ParsedCommand {
         }
     }
 
-    /// Whether the command is `PUBLISH`.
+    /// Whether the command is `PUBLISH` or `SPUBLISH`.
     pub fn is_publish(&self) -> bool {
-        matches!(self.command.kind, Kind::Server(ServerCommand::Publish))
+        self.command.is_publish()
     }
 
     /// The command's function on keys that were read in advance; `None` if it runs only in a program.
@@ -66,7 +68,9 @@ impl ParsedCommand {
         match self.command.kind {
             Kind::Data(run) => Some(run).filter(|_| !self.command.needs_program),
             // `EXEC` publishes the message after the commit, and ends all watches.
-            Kind::Server(ServerCommand::Publish | ServerCommand::Unwatch) => Some(|_, _| Ok(Reply::OK)),
+            Kind::Server(ServerCommand::Publish | ServerCommand::SPublish | ServerCommand::Unwatch) => {
+                Some(|_, _| Ok(Reply::OK))
+            }
             Kind::Server(_) => None,
         }
     }

@@ -3,7 +3,7 @@
 use types::Feature;
 
 use super::{Command, NONE, ServerCommand, echo, ping};
-use crate::{bits, hashes, keys, lists, sets, sorted_sets, streams, strings};
+use crate::{bits, dump, hashes, hyperloglog, keys, lists, sets, sorted_sets, streams, strings};
 
 /// One key, the first argument.
 const ONE: (i32, i32, i32) = (1, 1, 1);
@@ -49,6 +49,10 @@ pub const COMMANDS: &[Command] = &[
     Command::data("decrby", 3, ONE, strings::decrby).writes(),
     Command::data("del", -2, ALL, keys::del).of("generic").writes().no_values(),
     Command::server_command("discard", 1, "transactions", ServerCommand::Discard),
+    Command::data("dump", 2, ONE, dump::dump)
+        .of("generic")
+        .only_in_programs()
+        .since(Feature::ThirdRedisCommands),
     Command::data("echo", 2, NONE, echo).of("connection"),
     Command::script("eval").writes(),
     Command::script("eval_ro"),
@@ -59,8 +63,12 @@ pub const COMMANDS: &[Command] = &[
     Command::data("expire", -3, ONE, keys::expire).of("generic").sets_expiry().asks_times().no_values(),
     Command::data("expireat", -3, ONE, keys::expireat).of("generic").sets_expiry().asks_times().no_values(),
     Command::data("expiretime", 2, ONE, keys::expiretime).of("generic").asks_times().no_values(),
-    Command::server_command("flushall", -1, "server", ServerCommand::FlushAll).writes(),
-    Command::server_command("flushdb", -1, "server", ServerCommand::FlushDb).writes(),
+    Command::server_command("flushall", -1, "server", ServerCommand::FlushAll)
+        .writes()
+        .since(Feature::ThirdRedisCommands),
+    Command::server_command("flushdb", -1, "server", ServerCommand::FlushDb)
+        .writes()
+        .since(Feature::ThirdRedisCommands),
     Command::server_command("function", -2, "scripting", ServerCommand::Function),
     Command::data("get", 2, ONE, strings::get),
     Command::bitmap("getbit", 3, ONE, bits::getbit),
@@ -113,6 +121,9 @@ pub const COMMANDS: &[Command] = &[
     Command::data("pexpire", -3, ONE, keys::pexpire).of("generic").sets_expiry().asks_times().no_values(),
     Command::data("pexpireat", -3, ONE, keys::pexpireat).of("generic").sets_expiry().asks_times().no_values(),
     Command::data("pexpiretime", 2, ONE, keys::pexpiretime).of("generic").asks_times().no_values(),
+    Command::hyperloglog("pfadd", ONE, hyperloglog::pfadd).writes(),
+    Command::hyperloglog("pfcount", ALL, hyperloglog::pfcount),
+    Command::hyperloglog("pfmerge", ALL, hyperloglog::pfmerge).stores(0),
     Command::data("ping", -1, NONE, ping).of("connection"),
     Command::data("psetex", 4, ONE, strings::psetex).sets_expiry(),
     Command::server_command("psubscribe", -2, "pubsub", ServerCommand::PSubscribe),
@@ -122,7 +133,8 @@ pub const COMMANDS: &[Command] = &[
     Command::server_command("punsubscribe", -1, "pubsub", ServerCommand::PUnsubscribe),
     Command::server_command("quit", -1, "connection", ServerCommand::Quit),
     Command::server_command("quorate", -2, "connection", ServerCommand::Quorate),
-    Command::server_command("randomkey", 1, "generic", ServerCommand::RandomKey),
+    Command::server_command("randomkey", 1, "generic", ServerCommand::RandomKey)
+        .since(Feature::ThirdRedisCommands),
     Command::server_command("readonly", 1, "cluster", ServerCommand::ClusterMode)
         .since(Feature::RedisCluster),
     Command::server_command("readwrite", 1, "cluster", ServerCommand::ClusterMode)
@@ -130,6 +142,11 @@ pub const COMMANDS: &[Command] = &[
     Command::data("rename", 3, TWO, keys::rename).of("generic").writes(),
     Command::data("renamenx", 3, TWO, keys::renamenx).of("generic").writes(),
     Command::server_command("reset", 1, "connection", ServerCommand::Reset),
+    Command::data("restore", -4, ONE, dump::restore)
+        .of("generic")
+        .writes()
+        .only_in_programs()
+        .since(Feature::ThirdRedisCommands),
     Command::server_command("role", 1, "server", ServerCommand::Role).since(Feature::SecondRedisCommands),
     Command::list("rpop", -2, ONE, lists::rpop).writes(),
     Command::list("rpoplpush", 3, TWO, lists::rpoplpush).writes(),
@@ -142,6 +159,8 @@ pub const COMMANDS: &[Command] = &[
     Command::data("sdiff", -2, ALL, sets::sdiff).of("set"),
     Command::data("sdiffstore", -3, ALL, sets::sdiffstore).of("set").stores(0),
     Command::server_command("select", 2, "connection", ServerCommand::Select),
+    Command::server_command("sentinel", -2, "sentinel", ServerCommand::Sentinel)
+        .since(Feature::RedisSentinel),
     Command::data("set", -3, ONE, strings::set).sets_expiry().blind_up_to(3),
     Command::bitmap("setbit", 4, ONE, bits::setbit).writes(),
     Command::data("setex", 4, ONE, strings::setex).sets_expiry(),
@@ -159,7 +178,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("spop", -2, ONE, sets::spop).of("set").writes(),
     Command::server_command("spublish", 3, "pubsub", ServerCommand::SPublish)
         .names(ONE)
-        .since(Feature::RedisCluster),
+        .since(Feature::RedisEvents),
     Command::data("srandmember", -2, ONE, sets::srandmember).of("set"),
     Command::data("srem", -3, ONE, sets::srem).of("set").writes(),
     Command::data("sscan", -3, ONE, sets::sscan).of("set"),

@@ -14,8 +14,9 @@ pub(crate) use positions::*;
 
 use crate::{
     Failure, View,
-    collection::Collection,
-    tree::{Item, Tree},
+    collection::{Collection, Step},
+    dump::payload::{PayloadReader, PayloadWriter},
+    tree::{DAMAGED, Item, Tree},
     value::CollectionKind,
 };
 
@@ -68,6 +69,28 @@ impl List {
     fn save(self, view: &mut View<'_>, key: &Bytes) -> Result<(), Failure> {
         self.0.save(view, key)
     }
+}
+
+/// Adds the elements of an existing list to a payload.
+pub(crate) fn dump(view: &mut View<'_>, key: &Bytes, out: &mut PayloadWriter) -> Result<(), Failure> {
+    let items = List::open(view, key)?.ok_or(DAMAGED)?.tree().range(view, 0..u64::MAX, false)?;
+    out.number(items.len() as u64);
+    items.iter().for_each(|item| out.text(&item.value));
+    Ok(())
+}
+
+/// Gives a missing key the elements of a payload.
+pub(crate) fn restore(view: &mut View<'_>, key: &Bytes, fields: &mut PayloadReader) -> Result<(), Failure> {
+    /// Elements that are inserted together. An empty element needs a hundred times its size until then.
+    const BATCH: u64 = 4_096;
+    let (mut list, count) = (List::open_or_create(view, key)?, fields.number()?);
+    while list.len() < count {
+        let elements = (list.len()..count.min(list.len() + BATCH)).map(|_| fields.text());
+        let elements = elements.collect::<Result<Vec<_>, _>>()?;
+        Step::TakeMember.charge(view, elements.len() as u64)?;
+        list.insert(view, list.len(), &elements)?;
+    }
+    list.save(view, key)
 }
 
 /// An end of a list. Position 0 is at the left.

@@ -4,7 +4,10 @@ use access::Range;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
-use super::{AbsentKeys, Program, ProgramResult, Script, ScriptRights, Wait};
+use super::{
+    AbsentKeys, Database, KeyUsage, Program, ProgramResult, Publication, Script, ScriptRights, UsageDetail,
+    Wait,
+};
 use crate::Protocol;
 
 #[derive(Message)]
@@ -23,6 +26,11 @@ struct ProgramBody {
     rights: Option<RightsBody>,
     #[prost(message, repeated, tag = "7")]
     absent: Vec<AbsentKeys>,
+    #[prost(message, optional, tag = "14")]
+    database: Option<Database>,
+    /// Absent without a usage, and true for a usage with keys.
+    #[prost(bool, optional, tag = "8")]
+    usage: Option<bool>,
 }
 
 #[derive(Message)]
@@ -62,21 +70,15 @@ struct ResultBody {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     replies: Vec<Bytes>,
     #[prost(message, repeated, tag = "2")]
-    published: Vec<PublishedBody>,
+    published: Vec<Publication>,
     #[prost(bool, tag = "3")]
     watch_failed: bool,
     #[prost(message, optional, tag = "4")]
     wait: Option<Wait>,
+    #[prost(message, optional, tag = "5")]
+    usage: Option<KeyUsage>,
     #[prost(string, repeated, tag = "15")]
     denied: Vec<String>,
-}
-
-#[derive(Message)]
-struct PublishedBody {
-    #[prost(bytes = "bytes", tag = "1")]
-    channel: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    message: Bytes,
 }
 
 fn convert<A, B>(items: Vec<A>, one: impl Fn(A) -> B) -> Vec<B> {
@@ -86,15 +88,18 @@ fn convert<A, B>(items: Vec<A>, one: impl Fn(A) -> B) -> Vec<B> {
 impl Program {
     /// The bytes that a node forwards.
     pub fn encode(&self) -> Vec<u8> {
-        let Program { commands, is_atomic, watched, absent, protocol, scripts, rights } = self.clone();
+        let Program { commands, database, is_atomic, watched, absent, protocol, scripts, rights, usage } =
+            self.clone();
         let commands = convert(commands, |arguments| CommandBody { arguments });
         let watched = convert(watched, |(key, revision)| WatchBody { key, revision });
         let rights = rights.map(|ScriptRights { read, write, publish }| {
             let ranges = |ranges| convert(ranges, |Range { start, end }| RangeBody { start, end });
             RightsBody { read: ranges(read), write: ranges(write), publish: ranges(publish) }
         });
+        let usage = (usage != UsageDetail::Nothing).then_some(usage == UsageDetail::Keys);
         let is_resp3 = protocol == Protocol::Three;
-        ProgramBody { commands, is_atomic, watched, absent, is_resp3, scripts, rights }.encode_to_vec()
+        ProgramBody { commands, database, is_atomic, watched, absent, is_resp3, scripts, rights, usage }
+            .encode_to_vec()
     }
 
     /// Reads the bytes of [`Program::encode`].
@@ -102,7 +107,7 @@ impl Program {
     /// # Errors
     /// If the bytes are not a program.
     pub fn decode(bytes: Bytes) -> Result<Program, DecodeError> {
-        let ProgramBody { commands, is_atomic, watched, absent, is_resp3, scripts, rights } =
+        let ProgramBody { commands, database, is_atomic, watched, absent, is_resp3, scripts, rights, usage } =
             Message::decode(bytes)?;
         let commands = convert(commands, |command| command.arguments);
         let watched = convert(watched, |watch| (watch.key, watch.revision));
@@ -110,17 +115,21 @@ impl Program {
             let ranges = |ranges| convert(ranges, |RangeBody { start, end }| Range { start, end });
             ScriptRights { read: ranges(read), write: ranges(write), publish: ranges(publish) }
         });
+        let usage = match usage {
+            None => UsageDetail::Nothing,
+            Some(false) => UsageDetail::Counts,
+            Some(true) => UsageDetail::Keys,
+        };
         let protocol = if is_resp3 { Protocol::Three } else { Protocol::Two };
-        Ok(Program { commands, is_atomic, watched, absent, protocol, scripts, rights })
+        Ok(Program { commands, database, is_atomic, watched, absent, protocol, scripts, rights, usage })
     }
 }
 
 impl ProgramResult {
     /// The bytes that a leader sends or logs.
     pub fn encode(&self) -> Vec<u8> {
-        let ProgramResult { replies, published, watch_failed, wait, denied } = self.clone();
-        let published = convert(published, |(channel, message)| PublishedBody { channel, message });
-        ResultBody { replies, published, watch_failed, wait, denied }.encode_to_vec()
+        let ProgramResult { replies, published, watch_failed, wait, denied, usage } = self.clone();
+        ResultBody { replies, published, watch_failed, wait, denied, usage }.encode_to_vec()
     }
 
     /// Reads the bytes of [`ProgramResult::encode`].
@@ -128,8 +137,7 @@ impl ProgramResult {
     /// # Errors
     /// If the bytes are not a result.
     pub fn decode(bytes: Bytes) -> Result<ProgramResult, DecodeError> {
-        let ResultBody { replies, published, watch_failed, wait, denied } = Message::decode(bytes)?;
-        let published = convert(published, |one| (one.channel, one.message));
-        Ok(ProgramResult { replies, published, watch_failed, wait, denied })
+        let ResultBody { replies, published, watch_failed, wait, denied, usage } = Message::decode(bytes)?;
+        Ok(ProgramResult { replies, published, watch_failed, wait, denied, usage })
     }
 }

@@ -13,8 +13,8 @@ use super::{
     watch,
 };
 use crate::{
-    Answer, Failure, KEYS_MAX, Reply, View,
-    view::{Caller, Fault, Savepoint, too_large},
+    Answer, Command, Failure, Fallback, KEYS_MAX, Reply, View,
+    view::{Caller, Fault, Observations, Savepoint, too_large},
 };
 
 /// Work in microseconds after which a pipeline stops, so that other clients are served.
@@ -34,6 +34,7 @@ pub fn run(
     scripts: Option<ScriptContext<'_>>,
 ) -> Result<ProgramOutcome, StoreError> {
     let mut view = View::of(context);
+    view.observed = Observations::new(context.events, program.usage);
     let ran = run_all(&mut view, context, program, scripts);
     let needs_more_time = matches!(ran, Err(Fault::TrialEnded));
     let transient_keys = if ran.is_ok() { view.transient_keys() } else { Vec::new() };
@@ -48,8 +49,9 @@ pub fn run(
             (Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)), Vec::new())
         }
     };
+    let work = view.work_before(&changes);
     let whole_bytes = if changes.is_empty() { 0 } else { view.whole_bytes() };
-    Ok(ProgramOutcome { result, changes, transient_keys, needs_more_time, work: view.work(), whole_bytes })
+    Ok(ProgramOutcome { result, changes, transient_keys, needs_more_time, work, whole_bytes })
 }
 
 fn run_all(
@@ -86,8 +88,12 @@ fn run_all(
             Err(fault) if program.is_atomic || matches!(fault, Fault::Store(_)) => return Err(fault),
             Err(Fault::TrialEnded) if position == 0 => return Err(Fault::TrialEnded),
             // The sender may have another way to run the command.
-            Err(fault @ Fault::Refused(_)) if position == 0 && program.scripts.is_empty() => {
-                return Err(fault);
+            Err(Fault::Refused(problem))
+                if position == 0
+                    && (!command_of(arguments).is_some_and(Command::is_script)
+                        || Fallback::of(&problem) == Some(Fallback::Flushes)) =>
+            {
+                return Err(Fault::Refused(problem));
             }
             Err(fault) => {
                 view.roll_back(start);
@@ -104,7 +110,8 @@ fn run_all(
     let changes = changes.map_or_else(|| view.changes(context.limits), Ok).map_err(Fault::Refused)?;
     let published = std::mem::take(&mut view.published);
     let denied = std::mem::take(&mut view.denied);
-    Ok((ProgramResult { replies, published, watch_failed, wait: view.wait.take(), denied }, changes))
+    let usage = view.observed.take_usage(&changes);
+    Ok((ProgramResult { replies, published, watch_failed, wait: view.wait.take(), denied, usage }, changes))
 }
 
 fn run_one(
@@ -122,6 +129,7 @@ fn run_one(
     if command.is_script() {
         return script::eval(view, program, scripts, start, command, arguments);
     }
+    program.check_flush(view, command)?;
     let keys = command.keys_of(arguments).count();
     let limit = if command.may_block(arguments) { WAIT_KEYS_MAX } else { KEYS_MAX };
     if keys > limit {
@@ -133,5 +141,5 @@ fn run_one(
     if let Some(empty) = command.keys_of(arguments).find(|key| key.is_empty()) {
         view.check_key(empty).map_err(|problem| view.refuse(problem))?;
     }
-    view.attempt(start, command.in_program().ok_or(UNKNOWN)?, arguments)
+    view.run_command(start, command, command.in_program().ok_or(UNKNOWN)?, arguments)
 }

@@ -4,10 +4,12 @@
 //! the changes, so no other replica runs a command. `docs/internals/redis-programs.md` has the protocol.
 
 mod codec;
+mod database;
 mod execute;
 mod rights;
 pub(crate) mod script;
 pub(crate) mod server;
+mod usage;
 mod wait;
 mod watch;
 
@@ -19,13 +21,15 @@ use types::{
     limits::{PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX},
 };
 
+pub use database::Database;
 pub use execute::run;
 pub use rights::ScriptRights;
 pub use script::{Script, ScriptCall, ScriptCommands, ScriptContext, Scripts, Stopped};
+pub use usage::{KeyUsage, UsageDetail};
 pub use wait::Wait;
 pub use watch::AbsentKeys;
 
-use crate::{Command, Protocol, find, view::too_large};
+use crate::{Command, EventClasses, Protocol, find, view::too_large};
 
 /// Most keys that commands find within a trial. The estimate of their work leaves out the time of the store.
 const TRIAL_KEYS_MAX: usize = 10_000;
@@ -49,6 +53,37 @@ pub struct Program {
     pub scripts: Vec<Script>,
     /// The permissions of the scripts; `None` allows everything. The gateway sets them.
     pub rights: Option<ScriptRights>,
+    /// The database, for scripts and flushes.
+    pub database: Option<Database>,
+    /// The requested parts of [`ProgramResult::usage`].
+    pub usage: UsageDetail,
+}
+
+/// A message for a channel.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Publication {
+    /// The channel's name.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub channel: Bytes,
+    /// The message.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub message: Bytes,
+    /// Whether the command was `SPUBLISH`.
+    #[prost(bool, tag = "3")]
+    pub is_sharded: bool,
+}
+
+impl Publication {
+    /// The message of `PUBLISH` or `SPUBLISH`; `None` for any other command.
+    pub fn of(arguments: &[Bytes]) -> Option<Publication> {
+        let [name, channel, message] = arguments else { return None };
+        let is_sharded = name.eq_ignore_ascii_case(b"spublish");
+        (is_sharded || name.eq_ignore_ascii_case(b"publish")).then(|| Publication {
+            channel: channel.clone(),
+            message: message.clone(),
+            is_sharded,
+        })
+    }
 }
 
 /// The answer to a program.
@@ -57,13 +92,15 @@ pub struct ProgramResult {
     /// The encoded reply of each command that ran. The sender of a pipeline sends the remaining commands again.
     pub replies: Vec<Bytes>,
     /// Channels and messages that the receiving node publishes.
-    pub published: Vec<(Bytes, Bytes)>,
+    pub published: Vec<Publication>,
     /// Whether no command ran, because a watched key has changed.
     pub watch_failed: bool,
     /// The wait of a lone blocking command that found nothing.
     pub wait: Option<Wait>,
     /// The first permissions that scripts lacked, for the audit log. A script can hide such an error from its reply.
     pub denied: Vec<String>,
+    /// The use of keys, if it was requested. A leader of release 0.4.0 reports none.
+    pub usage: Option<KeyUsage>,
 }
 
 /// The state and time in which a program runs.
@@ -87,6 +124,8 @@ pub struct Context<'a> {
     pub pages_all: bool,
     /// Whether the contract has a quota.
     pub has_quota: bool,
+    /// The events that the program's entry notes.
+    pub events: EventClasses,
     /// The remaining time of a lease. It is called only if a command's result depends on it.
     pub lease_left_ms: &'a dyn Fn(LeaseId) -> Option<u64>,
     /// The limits of this run.
@@ -186,7 +225,7 @@ impl Program {
 
     /// Whether the sender must expect the program to run for seconds.
     pub fn may_take_long(&self) -> bool {
-        !self.scripts.is_empty() || self.has_many_keys()
+        !self.scripts.is_empty() || self.has_many_keys() || self.may_flush()
     }
 
     /// The approximate size of the encoded program.

@@ -124,15 +124,19 @@ fn call_command(
     if !command.takes(arguments.len()) {
         return Err(Failure::known("ERR Wrong number of args calling Redis command from script"));
     }
+    if let Some(answer) = program.database.and_then(|database| database.answer(command, arguments)) {
+        return answer;
+    }
     let run = command.in_program().filter(|_| command.group != "transactions").ok_or(NOT_IN_SCRIPT)?;
-    if !may_write && (command.writes || command.name == "publish") {
+    if !may_write && (command.writes || command.is_publish()) {
         return Err(Failure::known("ERR Write commands are not allowed from read-only scripts."));
     }
     if let Some(rights) = &program.rights {
         rights.check(command, arguments, &mut view.denied)?;
     }
+    program.check_flush(view, command)?;
     for key in command.keys_of(arguments).filter(|key| !key.is_empty()) {
         view.check_key(key).map_err(|problem| Failure::from(&problem))?;
     }
-    view.attempt(start, run, arguments)
+    view.run_command(start, command, run, arguments)
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::{
-    Answer, Command, Failure, Kind, Reply, Run, ServerCommand, View, arguments::is,
+    Answer, Command, Failure, Kind, Publication, Reply, Run, ServerCommand, View, arguments::is,
     collection::SCANNED_DEFAULT, number::whole,
 };
 
@@ -13,8 +13,10 @@ impl Command {
         match self.kind {
             Kind::Data(run) => Some(run),
             Kind::Server(ServerCommand::DbSize) => Some(dbsize),
+            Kind::Server(ServerCommand::FlushAll | ServerCommand::FlushDb) => Some(flush),
             Kind::Server(ServerCommand::Keys) => Some(keys),
-            Kind::Server(ServerCommand::Publish) => Some(publish),
+            Kind::Server(ServerCommand::Publish | ServerCommand::SPublish) => Some(publish),
+            Kind::Server(ServerCommand::RandomKey) => Some(|view, _| view.random_key().map(Reply::maybe)),
             Kind::Server(ServerCommand::Scan) => Some(scan),
             Kind::Server(ServerCommand::Time) => Some(time),
             Kind::Server(ServerCommand::Unwatch) => Some(|_, _| Ok(Reply::OK)),
@@ -30,15 +32,23 @@ fn time(view: &mut View<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).into()))
 }
 
-/// `PUBLISH channel message`: the message is sent after the commit. The server replaces the count of recipients.
+/// `PUBLISH` and `SPUBLISH`: the message is sent after the commit. The server replaces the count of recipients.
 fn publish(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
-    view.publish(&arguments[1], &arguments[2])?;
+    view.publish(Publication::of(arguments).ok_or(Failure::SYNTAX)?)?;
     Ok(Reply::Int(0))
 }
 
 /// `DBSIZE`
 fn dbsize(view: &mut View<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Int(view.key_count()? as i64))
+}
+
+/// `FLUSHDB [ASYNC | SYNC]`, `FLUSHALL [ASYNC | SYNC]`
+fn flush(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    if arguments.len() > 2 || !arguments[1..].iter().all(|mode| is(mode, "async") || is(mode, "sync")) {
+        return Err(Failure::SYNTAX);
+    }
+    view.remove_all().map(|()| Reply::OK)
 }
 
 /// `KEYS pattern`

@@ -71,7 +71,9 @@ pub(crate) fn xadd(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     };
     let id = requested.resolve(stream.last_id, view.now_ms())?;
     stream.append(view, id, fields)?;
-    trim.apply(view, &mut stream)?;
+    if trim.apply(view, &mut stream)? > 0 {
+        view.observed.side_event = Some("xtrim");
+    }
     stream.save(view, &arguments[1])?;
     Ok(id.into())
 }

@@ -153,12 +153,18 @@ impl Group {
     pub fn touch_consumer(&self, view: &mut View<'_>, name: &Bytes) -> Result<Consumer, Failure> {
         let pending_ids = match self.consumer(view, name)? {
             Some(consumer) => consumer.pending_ids,
-            None => self.collection.new_tree(view)?,
+            None => {
+                view.observed.side_event = Some("xgroup-createconsumer");
+                self.collection.new_tree(view)?
+            }
         };
-        let seen_ms = view.now_ms();
-        let value = encode(&[seen_ms, pending_ids.id()], &[]);
-        self.consumers.put(view, &Item { number: 0, name: name.clone(), value })?;
-        Ok(Consumer { name: name.clone(), seen_ms, pending_ids })
+        let consumer = Consumer { name: name.clone(), seen_ms: view.now_ms(), pending_ids };
+        self.save_consumer(view, &consumer).map(|()| consumer)
+    }
+
+    pub fn save_consumer(&self, view: &mut View<'_>, consumer: &Consumer) -> Result<(), Failure> {
+        let value = encode(&[consumer.seen_ms, consumer.pending_ids.id()], &[]);
+        self.consumers.put(view, &Item { number: 0, name: consumer.name.clone(), value }).map(drop)
     }
 
     /// Removes a consumer with its pending entries, and returns their number.

@@ -15,6 +15,7 @@
 //! the leader's wall clock.
 
 mod claims;
+mod dump;
 mod entries;
 mod group;
 mod id;
@@ -29,6 +30,7 @@ mod xinfo;
 
 use bytes::Bytes;
 pub(crate) use claims::{xautoclaim, xclaim};
+pub(crate) use dump::{dump, restore};
 pub(crate) use entries::{xadd, xdel, xlen, xrange, xrevrange, xsetid, xtrim};
 pub(crate) use pending::{xack, xpending};
 pub(crate) use reads::{read_keys, servable, xread, xreadgroup};

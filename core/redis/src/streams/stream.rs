@@ -81,16 +81,19 @@ impl Stream {
     }
 }
 
+/// The fields and values in an entry's item; `None` if their lengths are wrong.
+pub(super) fn entry_fields(mut rest: Bytes) -> Option<Vec<Reply>> {
+    let mut fields = Vec::new();
+    while !rest.is_empty() {
+        let length = rest.try_get_u32_le().ok()? as usize;
+        fields.push((length <= rest.len()).then(|| Reply::Bulk(rest.split_to(length)))?);
+    }
+    Some(fields)
+}
+
 /// An entry's ID, with its fields and values.
 pub(super) fn entry_reply(view: &mut View<'_>, entry: Item) -> Answer {
-    let (id, mut rest, mut fields) = (EntryId::of(&entry)?, entry.value, Vec::new());
-    while !rest.is_empty() {
-        let length = rest.try_get_u32_le().map_err(|_| DAMAGED)? as usize;
-        if length > rest.len() {
-            return Err(DAMAGED);
-        }
-        fields.push(Reply::Bulk(rest.split_to(length)));
-    }
+    let (id, fields) = (EntryId::of(&entry)?, entry_fields(entry.value).ok_or(DAMAGED)?);
     // A short field needs far more memory in a reply than in its page, and a command may repeat an entry.
     view.charge_items(fields.len() as u64)?;
     Ok(Reply::Array(vec![id.into(), Reply::Array(fields)]))

@@ -3,11 +3,12 @@
 //! Work is estimated from rows, items and bytes, so that the same program always meets the same limit.
 
 use bytes::Bytes;
+use keyspace::program::Change;
 use storage::StoreError;
 use types::Problem;
 
 use super::View;
-use crate::{Failure, Fallback, glob};
+use crate::{Failure, Fallback, Publication, glob};
 
 /// Most work of one command other than a script, in estimated microseconds. It bounds the command's memory.
 const COMMAND_WORK_MAX: u64 = 1_000_000;
@@ -80,6 +81,12 @@ impl View<'_> {
         self.budget.work_ns / 1_000
     }
 
+    /// The work without that of applying these pages, which the node counts for every change of an entry.
+    pub(crate) fn work_before(&self, changes: &[Change]) -> u64 {
+        let pages = changes.iter().filter(|change| matches!(change, Change::SplicePage { .. })).count();
+        self.budget.work_ns.saturating_sub(pages as u64 * APPLY_NS) / 1_000
+    }
+
     /// An upper bound of the size of the changes so far.
     pub(crate) fn written_bytes(&self) -> usize {
         self.budget.written_bytes
@@ -112,14 +119,15 @@ impl View<'_> {
     }
 
     /// Adds a message to publish after the commit.
-    pub(crate) fn publish(&mut self, channel: &Bytes, message: &Bytes) -> Result<(), Failure> {
+    pub(crate) fn publish(&mut self, published: Publication) -> Result<(), Failure> {
+        let Publication { channel, message, .. } = &published;
         self.budget.published_bytes += (channel.len() + message.len()).max(MESSAGE_BYTES_MIN);
         if self.budget.published_bytes > PUBLISHED_BYTES_MAX {
             self.refuse(too_large(format!(
                 "the messages have more than {PUBLISHED_BYTES_MAX} bytes together"
             )));
         }
-        self.published.push((channel.clone(), message.clone()));
+        self.published.push(published);
         self.charge(1)
     }
 

@@ -4,13 +4,16 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use keyspace::program::{Change, KeyRecord, Splice};
-use types::{Problem, limits::TXN_SUPERSEDED_BYTES_MAX};
+use types::Problem;
 
 use super::{Expiry, View, keys::KeySlot, pages::WHOLE_BYTES_MAX, too_large};
 use crate::{ProgramLimits, Value};
 
 /// Most bytes that the encoding adds to a key with its value, or to the inserted bytes of a splice.
 const FRAMING_BYTES: usize = 16;
+/// Most bytes of values whose keys only get another expiry. Each replica copies them in memory, whereas a deleted or
+/// replaced value moves to the history without being read.
+const KEPT_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Most bytes of an encoded number.
 const NUMBER_BYTES: usize = 12;
 /// Most bytes that the encoding adds to a key with its value, or to a page.
@@ -25,6 +28,7 @@ impl View<'_> {
         let mut changes: Vec<Change> =
             changed().filter_map(|(key, slot)| self.key_change(key, slot)).collect();
         self.add_journals(&mut changes)?;
+        changes.extend(self.observed.note(&changes));
         // The leader removes the pages of the other collections later.
         let owned: BTreeSet<u64> =
             self.keys.values().filter_map(|slot| slot.now.as_ref()?.collection).collect();
@@ -41,11 +45,12 @@ impl View<'_> {
                 }
             });
         }
-        let replaced_bytes: u64 = changed().filter_map(|(_, slot)| Some(slot.stored?.value_bytes)).sum();
+        let kept = changed().filter(|(_, slot)| slot.now.is_some() && !slot.value_changed);
+        let kept_bytes: u64 = kept.filter_map(|(_, slot)| Some(slot.stored?.value_bytes)).sum();
         for (amount, limit, unit) in [
             (changes.len(), limits.changes, "keys and pages"),
             (changes.iter().map(encoded_bytes).sum(), limits.entry_bytes, "new bytes"),
-            (replaced_bytes as usize, TXN_SUPERSEDED_BYTES_MAX as usize, "bytes of previous values"),
+            (kept_bytes as usize, KEPT_BYTES_MAX, "bytes of values with a new expiry"),
         ] {
             if amount > limit {
                 return Err(too_large(format!("the change has {amount} {unit}, and the limit is {limit}")));
@@ -96,9 +101,15 @@ pub fn encoded_bytes(change: &Change) -> usize {
             (2, splices.iter().map(|splice| FRAMING_BYTES + splice.inserted.len()).sum())
         }
         Change::DeletePage { .. } | Change::ShowRecords(_) => (2, 0),
+        Change::Note(note) => (0, note.len()),
         Change::Journal(append) => (3, append.bytes.len()),
     };
     FRAMING_BYTES + numbers * NUMBER_BYTES + bytes
+}
+
+/// Compares whole blocks without a call of `memcmp`.
+fn is_same_block(old: &[u8], new: &[u8]) -> bool {
+    old.first_chunk::<BLOCK_BYTES>().map_or_else(|| old == new, |old| Some(old) == new.first_chunk())
 }
 
 /// The splices that turn `old` into `new`: one if the length changes, else one for each run of changed blocks.
@@ -108,7 +119,7 @@ fn splices(old: &[u8], new: &Bytes) -> Vec<Splice> {
         removed: (old_end - at) as u32,
         inserted: new.slice(at..new_end),
     };
-    let equal_bytes = |(old, new): (&[u8], &[u8])| (old == new).then_some(old.len());
+    let equal_bytes = |(old, new): (&[u8], &[u8])| is_same_block(old, new).then_some(old.len());
     let blocks = old.chunks(BLOCK_BYTES).zip(new.chunks(BLOCK_BYTES));
     if old.len() != new.len() {
         let head: usize = blocks.map_while(equal_bytes).sum();
@@ -117,7 +128,7 @@ fn splices(old: &[u8], new: &Bytes) -> Vec<Splice> {
         return vec![splice(head, old.len() - tail, new.len() - tail)];
     }
     let changed: Vec<usize> =
-        blocks.enumerate().filter(|(_, (old, new))| old != new).map(|(at, _)| at).collect();
+        blocks.enumerate().filter(|(_, (old, new))| !is_same_block(old, new)).map(|(at, _)| at).collect();
     let of_run = |run: &[usize]| {
         let end = old.len().min((run[0] + run.len()) * BLOCK_BYTES);
         splice(run[0] * BLOCK_BYTES, end, end)

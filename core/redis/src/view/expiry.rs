@@ -7,14 +7,12 @@ use keyspace::{
 use types::LeaseId;
 
 use super::View;
-use crate::Failure;
+use crate::{Failure, Fallback};
 
 /// Largest difference between a key's wall-clock expiry and its real end at which clients get the former.
 const AGREES_WITHIN_MS: u64 = 1_000;
 /// Added to each deadline. The clock's reading is rounded down, and a key must not expire early.
 const ROUNDING_MS: u64 = 1;
-const TIMER_ELSEWHERE: &str = "ERR quorate: another shard measures the time of this key's lease, so the command was \
-                               not applied; `quorate lease show ID` has the remaining time";
 
 /// Expiry of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +37,11 @@ impl View<'_> {
             (Expiry::Bound(id, None), Some(context)) => {
                 let lease = self.stored(lease::record(context.rows, context.group, id))?;
                 if lease.as_ref().is_some_and(LeaseRecord::is_guest) {
-                    return Err(Failure::known(TIMER_ELSEWHERE));
+                    // The sender asks the lease's home, and then runs the command on a snapshot.
+                    return Err(self.refuse(Fallback::BeyondLimit.refusal(
+                        "another shard measures the time of this key's lease",
+                        "send the command alone, outside a script",
+                    )));
                 }
                 // A lease without a timer was granted by an entry that is not applied yet.
                 let remaining_ms = (context.lease_left_ms)(id);

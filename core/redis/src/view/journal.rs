@@ -36,6 +36,7 @@ pub(crate) struct Savepoint {
     epoch: u64,
     saved: usize,
     published: usize,
+    events: usize,
 }
 
 impl View<'_> {
@@ -80,12 +81,18 @@ impl View<'_> {
             }
         }
         self.published.truncate(savepoint.published);
+        self.observed.roll_back(savepoint.events);
         self.wait = None;
     }
 
     fn savepoint(&mut self) -> Savepoint {
         self.journal.epoch += 1;
         let Journal { epoch, saved, .. } = &self.journal;
-        Savepoint { epoch: *epoch, saved: saved.len(), published: self.published.len() }
+        Savepoint {
+            epoch: *epoch,
+            saved: saved.len(),
+            published: self.published.len(),
+            events: self.observed.events.len(),
+        }
     }
 }

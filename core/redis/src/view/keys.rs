@@ -187,6 +187,7 @@ impl View<'_> {
         }
         self.edits.is_of_script |= self.is_in_script();
         let slot = self.keys.entry(key.clone()).or_default();
+        self.observed.on_write(key, slot.now.is_some());
         if !slot.changed {
             // Watches receive the whole values of a revision in one message, so a pipeline changes only a few.
             let journal = slot.head().and_then(|head| head.journal);
@@ -230,6 +231,9 @@ impl View<'_> {
         let bound = lease.map(|lease| Expiry::Bound(lease, None));
         let expiry = deadline.map(Expiry::At).or(bound).unwrap_or(Expiry::Never);
         let is_due = deadline.is_some_and(|deadline| deadline.clock_ms <= clock_ms);
+        if is_due {
+            self.observed.on_expiry(key);
+        }
         Ok(KeySlot {
             stored: Some(StoredKey { revision, lease, value_bytes, deadline: None }),
             now: (!is_due).then_some(KeyState { value, collection, expiry }),

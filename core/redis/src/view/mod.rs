@@ -13,6 +13,7 @@ mod expiry;
 mod journal;
 mod keys;
 mod listing;
+mod observations;
 mod pages;
 mod patches;
 mod snapshot;
@@ -26,10 +27,11 @@ pub(crate) use budget::{Fault, too_large};
 pub use changes::encoded_bytes;
 pub use expiry::{Expiry, reported_ms};
 pub(crate) use journal::Savepoint;
+pub(crate) use observations::Observations;
 pub(crate) use pages::Storage;
 pub use snapshot::{Changes, KeySnapshot};
 
-use crate::{Context, Protocol, Wait};
+use crate::{Context, Protocol, Publication, Wait};
 
 /// The sender of the running command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,7 +64,8 @@ pub struct View<'a> {
     pub(crate) caller: Caller,
     pub(crate) protocol: Protocol,
     /// Channels and messages to publish after the commit.
-    pub(crate) published: Vec<(Bytes, Bytes)>,
+    pub(crate) published: Vec<Publication>,
+    pub(crate) observed: Observations,
     pub(crate) wait: Option<Wait>,
     /// The permissions that scripts lacked. A rollback keeps them.
     pub(crate) denied: Vec<String>,

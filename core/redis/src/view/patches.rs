@@ -56,6 +56,7 @@ impl View<'_> {
                     .push(SavedSlot::Part(key.clone(), ReplacedPart { at, bytes, length: old_length }));
             }
             overwrite(string, length, at, part);
+            self.observed.on_write(key, true);
             self.budget.written_bytes += length - old_length;
             self.spend(KEY_NS + (end - at.min(old_length)) as u64);
         } else {

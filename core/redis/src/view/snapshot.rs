@@ -85,6 +85,11 @@ impl KeySnapshot {
         self.slots.get(key).and_then(|slot| slot.stored).map_or(0, |stored| stored.revision)
     }
 
+    /// Whether a key exists now.
+    pub fn has(&self, key: &Bytes) -> bool {
+        self.slots.get(key).is_some_and(|slot| slot.now.is_some())
+    }
+
     /// Runs a command on the keys.
     ///
     /// # Errors

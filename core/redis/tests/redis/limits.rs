@@ -37,6 +37,18 @@ fn a_command_beyond_a_limit_has_no_effect() {
 }
 
 #[test]
+fn a_deletion_costs_its_keys_whatever_their_values() {
+    let mut shard = Shard::new();
+    for key in 0..50 {
+        shard.send(format!("setrange {key} 1500000 v"));
+    }
+    let expiries = transaction(repeated("", 50, |key| format!("expire {key} 9;")) + "ping");
+    assert!(shard.replies(&expiries).contains("bytes of values with a new expiry"));
+    shard.limits.work_us = 1_000;
+    assert_eq!(shard.send(repeated("del", 50, |key| key.to_string())), ":50");
+}
+
+#[test]
 fn a_pipeline_is_split_into_entries() {
     let mut shard = Shard::new();
     shard.send("setrange a 1500000 v");

@@ -2,6 +2,8 @@
 
 mod collections;
 mod deadline_leases;
+mod dumps;
+mod events;
 mod execution;
 mod expiry;
 mod journals;
@@ -12,3 +14,4 @@ mod scripts;
 mod shard;
 mod snapshots;
 mod versions;
+mod whole_database;

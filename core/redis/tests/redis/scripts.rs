@@ -27,7 +27,10 @@ fn an_error_keeps_the_earlier_writes() {
     let mut shard = Shard::new();
     let result = shard.run(&script("set a 1; publish c m; blpop q 0; exists ; lpop a; set a 2")).unwrap();
     assert!(result.replies[0].starts_with(b"-WRONGTYPE") && result.wait.is_none());
-    assert_eq!(result.published, [("c".into(), "m".into())]);
+    assert_eq!(
+        result.published,
+        [redis::Publication { channel: "c".into(), message: "m".into(), is_sharded: false }]
+    );
     assert_eq!(shard.send("get a"), "1");
 }
 
@@ -38,7 +41,7 @@ fn each_call_needs_its_permissions() {
     let rights = Some(ScriptRights { read, write: vec![range("a", "b")], publish: vec![range("p", "q")] });
     let allowed = "set a1 v; get b; get x; copy b a; keys b*; scan 0 match a*; publish p1 m; time";
     let denied = "set b v; get c; get 0; get x1; rename b a; lmove a b left left; zunionstore a 1 c; keys x*; \
-                  xread streams a c 0 0; xinfo stream c; scan 0 match a* match *; dbsize; publish a m";
+                  xread streams a c 0 0; xinfo stream c; scan 0 match a* match *; dbsize; publish a m; flushdb; randomkey";
     for (calls, is_denied) in [(allowed, false), (denied, true)] {
         for call in calls.split(';') {
             let reply = Shard::new().replies(&Program { rights: rights.clone(), ..script(call) });
@@ -62,8 +65,8 @@ fn invalid_calls_are_refused() {
         (script(b"get \xff\xff\xff\xff\xff\xff\xff\xffj"), "reserved"),
         (script("set  v"), "the key has 0 bytes"),
         (script("evalsha s 0"), "not allowed from script"),
-        (script("flushall"), "not allowed from script"),
-        (script("pfadd a b"), "HyperLogLog"),
+        (script("info"), "not allowed from script"),
+        (script("geoadd a b"), "geospatial"),
         (script("get"), "Wrong number of args"),
         (Program { commands: pipeline("evalsha_ro S 0").commands, ..script("del a") }, "read-only scripts"),
         (pipeline("evalsha s 0"), "NOSCRIPT"),

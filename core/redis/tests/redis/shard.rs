@@ -93,6 +93,7 @@ pub struct Shard {
     pub clock_ms: u64,
     pub pages_all: bool,
     pub has_quota: bool,
+    pub events: redis::EventClasses,
     /// The changes of the last program.
     pub changes: Vec<Change>,
     /// The size of the last entry.
@@ -111,6 +112,7 @@ impl Shard {
             clock_ms: 0,
             pages_all: false,
             has_quota: false,
+            events: redis::EventClasses::default(),
             changes,
             entry_bytes: 0,
         }
@@ -131,6 +133,7 @@ impl Shard {
             seed: 7,
             pages_all,
             has_quota,
+            events: self.events,
             lease_left_ms,
             limits: self.limits,
             time: None,

@@ -100,10 +100,7 @@ impl SegmentFiles {
 
     /// Reads the first `bytes` of a block, without verifying them.
     pub(super) fn read(&self, group: GroupId, block: Block, bytes: usize) -> Result<Vec<u8>, DiskError> {
-        let file = self.files.open(&file_name(group, block.file))?;
-        let mut buffer = vec![0; bytes];
-        file.read_at(block.position, &mut buffer)?;
-        Ok(buffer)
+        self.files.open(&file_name(group, block.file))?.read_vec_at(block.position, bytes)
     }
 
     /// Whether the file already has a block that was to be copied from a peer. The next job then syncs the file.

@@ -113,7 +113,7 @@ impl ReadRows for Store {
         match self.change(group, key) {
             Some(Change::Put(row)) => Ok(Some(row.meta)),
             Some(Change::Delete) => Ok(None),
-            None => self.view().meta(&self.last_found, group, key, mod_revision),
+            None => self.view().meta(group, key, mod_revision),
         }
     }
 
@@ -205,7 +205,7 @@ impl WriteRows for Store {
         let row = match self.change(group, from) {
             Some(Change::Put(row)) => Some(row.clone()),
             Some(Change::Delete) => None,
-            None => self.view().stored(&self.last_found, group, from)?,
+            None => self.view().stored(group, from)?,
         };
         if let Some(mut row) = row {
             row.meta.mod_revision = mod_revision;

@@ -4,10 +4,7 @@ use std::sync::Arc;
 
 use types::GroupId;
 
-use super::{
-    read_ahead::ReadAhead,
-    view::{LookupCache, View},
-};
+use super::{read_ahead::ReadAhead, view::View};
 use crate::{GroupState, ReadRows, Row, RowMeta, StoreError};
 
 /// A readable checkpoint. All groups are from the same moment, and do not change with the store. While a clone
@@ -22,7 +19,7 @@ impl ReadRows for Checkpoint {
     }
 
     fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError> {
-        self.0.meta(&LookupCache::default(), group, key, 0)
+        self.0.meta(group, key, 0)
     }
 
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {

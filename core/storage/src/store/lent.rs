@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use types::GroupId;
 
-use super::{Store, memtable::Memtable, view::LookupCache};
+use super::{Store, memtable::Memtable};
 
 /// The memtables of some groups, with shared access to the two layers below them.
 #[derive(Debug)]
@@ -48,7 +48,6 @@ impl Store {
                 segments: self.segments.clone(),
                 touched: BTreeSet::new(),
                 view: self.view.clone(),
-                last_found: LookupCache::default(),
                 elsewhere: ExternalUsage {
                     groups: all_groups - active.groups.len(),
                     changes: changes - active.changes(),

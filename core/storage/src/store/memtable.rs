@@ -90,6 +90,12 @@ impl Memtable {
         self.groups.get(&group).map_or(0, |own| own.bytes)
     }
 
+    /// The keys, values and batches that a group has here, in bytes.
+    pub fn payload_bytes(&self, group: GroupId) -> u64 {
+        let Some(own) = self.groups.get(&group) else { return 0 };
+        own.bytes - CHANGE_BYTES * own.changes.len() as u64 + own.tails.batch_bytes()
+    }
+
     /// Approximate memory of the batches, which [`Memtable::bytes`] leaves out.
     pub fn tail_bytes(&self) -> u64 {
         self.tail_bytes

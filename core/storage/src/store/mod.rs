@@ -25,6 +25,7 @@ mod install;
 mod key;
 mod lent;
 mod levels;
+mod lookups;
 mod memtable;
 pub(crate) mod range;
 pub(crate) mod read_ahead;
@@ -63,7 +64,7 @@ use engine::{Engine, ROW_REWRITE_BYTES, required_bytes};
 use lent::ExternalUsage;
 use memtable::Memtable;
 use shrink::Slot;
-use view::{LookupCache, View};
+use view::View;
 
 /// Typical memory of a changed key in a memtable, with its history, in bytes.
 const CHANGED_KEY_BYTES: u64 = 512;
@@ -84,8 +85,6 @@ pub struct Store {
     touched: BTreeSet<(u64, u32)>,
     /// Rows of the last checkpoint. `None` only within [`Store::compact`], and after it failed.
     view: Option<Arc<View>>,
-    /// Replaced together with `view`.
-    last_found: LookupCache,
     active: Memtable,
     /// The only groups of a [lent](Store::lend) store.
     lent: Option<Vec<GroupId>>,
@@ -133,7 +132,6 @@ impl Store {
             touched: BTreeSet::new(),
             slot: Arc::new(Slot::new(engine.clone(), options)),
             view: Some(Arc::new(View::open(engine)?)),
-            last_found: LookupCache::default(),
             active: Memtable::default(),
             lent: None,
             elsewhere: ExternalUsage::default(),
@@ -505,7 +503,7 @@ impl Store {
             return Ok(None);
         }
         let before_bytes = self.file_bytes();
-        (self.view, self.last_found) = (None, LookupCache::default());
+        self.view = None;
         let compacted = self.slot.compact()?;
         self.view = Some(Arc::new(View::open(self.slot.engine())?));
         Ok(compacted.then(|| (before_bytes, self.file_bytes())))
@@ -523,7 +521,7 @@ impl Store {
     fn replace_view(&mut self, job: u64, view: View) {
         assert!(job > self.job_finished, "jobs are finished in the order in which they were begun");
         self.job_finished = job;
-        (self.view, self.last_found) = (Some(Arc::new(view)), LookupCache::default());
+        self.view = Some(Arc::new(view));
         self.check_invariants();
     }
 

@@ -29,6 +29,8 @@ const BATCH_MAX: usize = 256;
 pub(super) struct Table<V> {
     chunks: Vec<Vec<(Key, V)>>,
     len: usize,
+    /// The [`section_bit`]s of all keys. Each write looks for a record of its key, and most tables have no such records.
+    sections: u128,
     /// Empty, or a power of two of buckets. The low bits of a key's hash select its bucket.
     buckets: Vec<Bucket>,
     /// Entries whose bucket is full.
@@ -57,6 +59,10 @@ fn section(key: &[u8]) -> u16 {
     key.strip_prefix(&RESERVED_KEY_PREFIX).and_then(<[u8]>::first).map_or(0, |kind| 1 + u16::from(*kind))
 }
 
+fn section_bit(key: &[u8]) -> u128 {
+    1 << (u32::from(section(key)) % u128::BITS)
+}
+
 /// The first 16 bytes as numbers, padded with zeros. Abbreviations that differ are in the order of their keys.
 fn abbreviation(key: &[u8]) -> [u64; 2] {
     let mut bytes = [[0; 8]; 2];
@@ -74,6 +80,7 @@ impl<V> Default for Table<V> {
         Table {
             chunks: Vec::new(),
             len: 0,
+            sections: 0,
             buckets: Vec::new(),
             spilled: BTreeMap::new(),
             order: Mutex::default(),
@@ -84,7 +91,14 @@ impl<V> Default for Table<V> {
 impl<V: Clone> Clone for Table<V> {
     fn clone(&self) -> Table<V> {
         let (chunks, buckets, spilled) = (self.chunks.clone(), self.buckets.clone(), self.spilled.clone());
-        Table { chunks, len: self.len, buckets, spilled, order: Mutex::new(self.order().clone()) }
+        Table {
+            chunks,
+            len: self.len,
+            sections: self.sections,
+            buckets,
+            spilled,
+            order: Mutex::new(self.order().clone()),
+        }
     }
 }
 
@@ -94,6 +108,9 @@ impl<V> Table<V> {
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&V> {
+        if self.sections & section_bit(key) == 0 {
+            return None;
+        }
         self.find(hash(key), key).map(|number| &self.entry(number).1)
     }
 
@@ -115,6 +132,7 @@ impl<V> Table<V> {
         self.chunks.resize_with(self.len / CHUNK_ENTRIES + 1, || Vec::with_capacity(capacity));
         self.chunks[self.len / CHUNK_ENTRIES].push((key.into(), value));
         self.len += 1;
+        self.sections |= section_bit(key);
         self.index(hash, number);
         let order = self.order.get_mut().unwrap_or_else(PoisonError::into_inner);
         order.waiting.entry(section(key)).or_default().push(number);

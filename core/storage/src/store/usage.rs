@@ -6,6 +6,7 @@ use redb::TableDefinition;
 use types::{GroupId, limits::is_history_key, rows::RaftRow};
 
 use super::{
+    Store,
     engine::corrupt,
     format::{HEAD_BYTES, Head, checksum, u64_at},
 };
@@ -95,6 +96,17 @@ impl DiskUsage {
         let [data_bytes, history_bytes, idempotency_bytes, stream_row_bytes, segment_bytes] =
             std::array::from_fn(field);
         DiskUsage { data_bytes, history_bytes, idempotency_bytes, stream_row_bytes, segment_bytes }
+    }
+}
+
+impl Store {
+    /// The size of a group's rows and batches at the last checkpoint, plus the bytes that it has written since. Removed
+    /// data therefore counts until the next checkpoint.
+    pub fn stored_bytes(&self, group: GroupId) -> u64 {
+        let usage = self.usage().and_then(|usage| usage.get(&group)).copied().unwrap_or_default();
+        let memtables = self.frozen(group).into_iter().chain([&self.active]);
+        let written_bytes: u64 = memtables.map(|memtable| memtable.payload_bytes(group)).sum();
+        usage.state_file_bytes() + usage.segment_bytes + written_bytes
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     ops::Bound,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use crate::{
         format::{Format, Head, Place, ValueKey, corrupt_row, decode_row, decode_stored_state, row_key},
         history::Packed,
         levels::{DELETION, LEVELS, Levels},
+        lookups::{FoundRow, LookupCache},
         memtable::{StoredRow, Value},
         range::{DeletedFrom, LevelScan, ViewRange, ViewRow},
         usage::{DiskUsage, USAGE},
@@ -51,23 +52,13 @@ pub(crate) struct View {
     /// Whether each group has records of keys, once a read has asked. Every write of an existing key looks for its
     /// record, and most groups have none.
     has_key_records: BTreeMap<GroupId, OnceLock<bool>>,
+    lookups: LookupCache,
     /// Length of the file when the view was opened.
     file_bytes: u64,
     /// The part of that length that takes no space on the disk.
     pub(super) hole_bytes: u64,
     /// Keeps the file open.
     pub(super) engine: Arc<Engine>,
-}
-
-/// The last lookup in one view. A write looks its key up three times in a row.
-#[derive(Debug, Default)]
-pub(super) struct LookupCache(Mutex<CachedLookup>);
-
-/// Result of a lookup: the head of the row and its inline value.
-#[derive(Debug, Default)]
-struct CachedLookup {
-    row_key: Vec<u8>,
-    row: Option<(Head, Vec<u8>)>,
 }
 
 impl View {
@@ -108,6 +99,7 @@ impl View {
             states,
             usage,
             has_key_records,
+            lookups: LookupCache::new(),
             file_bytes,
             hole_bytes: engine.file.hole_bytes()?,
             engine,
@@ -155,12 +147,11 @@ impl View {
     /// Returns a key's row without its value. A search in the history starts at `revision`.
     pub(super) fn meta(
         &self,
-        last: &LookupCache,
         group: GroupId,
         key: &[u8],
         revision: u64,
     ) -> Result<Option<RowMeta>, StoreError> {
-        self.find(last, group, key, revision, |head, _| head.meta)
+        self.find(group, key, revision, |head, _| head.meta)
     }
 
     /// Returns a key's row. A search in the history starts at `revision`.
@@ -169,7 +160,7 @@ impl View {
             if RaftRow::KeyRecord.suffix(key).is_some() && !self.has_key_records(group)? {
                 return Ok(None);
             }
-            let row = self.look_up(group, key, &row_key(group, key), revision)?;
+            let row = self.find(group, key, revision, |head, inline| (head, inline.to_vec()))?;
             row.map(|(head, inline)| self.load(group, key, &head, inline)).transpose()
         })
     }
@@ -191,7 +182,7 @@ impl View {
         key: &[u8],
         row_key: &[u8],
         revision: u64,
-    ) -> Result<Option<(Head, Vec<u8>)>, StoreError> {
+    ) -> Result<FoundRow, StoreError> {
         if let Some((levels, blocks)) = &self.levels
             && let Some(row) = levels.get(blocks, row_key)?
         {
@@ -207,13 +198,8 @@ impl View {
     }
 
     /// Returns a key's row for the memtable. A value that is not inline stays in the file.
-    pub(super) fn stored(
-        &self,
-        last: &LookupCache,
-        group: GroupId,
-        key: &[u8],
-    ) -> Result<Option<StoredRow>, StoreError> {
-        self.find(last, group, key, 0, |Head { meta, place }, inline| {
+    pub(super) fn stored(&self, group: GroupId, key: &[u8]) -> Result<Option<StoredRow>, StoreError> {
+        self.find(group, key, 0, |Head { meta, place }, inline| {
             let value = place.map_or_else(|| Value::Held(Bytes::copy_from_slice(inline)), Value::Placed);
             StoredRow { meta, value }
         })
@@ -222,19 +208,13 @@ impl View {
     /// Passes the head of a key's row and its inline value to `take`.
     fn find<T>(
         &self,
-        last: &LookupCache,
         group: GroupId,
         key: &[u8],
         revision: u64,
         take: impl FnOnce(Head, &[u8]) -> T,
     ) -> Result<Option<T>, StoreError> {
-        let mut last = last.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.row_key.strip_prefix(&group.0.to_be_bytes()) != Some(key) {
-            let row_key = row_key(group, key);
-            let row = guarded(|| self.look_up(group, key, &row_key, revision))?;
-            *last = CachedLookup { row_key, row };
-        }
-        Ok(last.row.as_ref().map(|(head, inline)| take(*head, inline)))
+        let search = || guarded(|| self.look_up(group, key, &row_key(group, key), revision));
+        self.lookups.find(group, key, search, take)
     }
 
     /// Returns the row of a key in the memtable, with its value.

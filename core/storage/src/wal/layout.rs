@@ -1,7 +1,7 @@
 //! The layout of a segment: its name, its header block and the headers of its frames, as described in
 //! `docs/internals/log-format.md`. All numbers are little-endian.
 
-use types::{ClusterId, NodeId};
+use types::{ClusterId, NodeId, rope::Rope};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Identity;
@@ -99,9 +99,9 @@ fn header_crc(epoch: u64, offset: u64, payload_bytes: u32) -> u32 {
     crc.finalize()
 }
 
-fn payload_crc(epoch: u64, offset: u64, payload: &[u8]) -> u32 {
-    let mut crc = crc32fast::Hasher::new_with_initial(header_crc(epoch, offset, payload.len() as u32));
-    crc.update(payload);
+fn payload_crc<'a>(header_crc: u32, payload: impl IntoIterator<Item = &'a [u8]>) -> u32 {
+    let mut crc = crc32fast::Hasher::new_with_initial(header_crc);
+    payload.into_iter().for_each(|piece| crc.update(piece));
     crc.finalize()
 }
 
@@ -117,20 +117,24 @@ pub(super) fn begin_frame(out: &mut Vec<u8>) -> usize {
     at
 }
 
-/// Completes the frame that begins at `at` in `out` and at `offset` in the segment. It fills in the header, adds
+/// Completes the frame that begins at `at` in `frame` and at `offset` in the segment. It fills in the header, adds
 /// padding and, if `segment_bytes` allows it, a zero header, which says that no frame follows.
-pub(super) fn end_frame(out: &mut Vec<u8>, at: usize, epoch: u64, offset: u64, segment_bytes: u64) {
+pub(super) fn end_frame(frame: &mut Rope, at: usize, epoch: u64, offset: u64, segment_bytes: u64) {
     let payload_at = at + FRAME_HEADER_BYTES as usize;
-    let payload_bytes = u32::try_from(out.len() - payload_at).expect("a payload is smaller than a segment");
-    let payload_crc = payload_crc(epoch, offset, &out[payload_at..]);
+    let payload_bytes =
+        u32::try_from(frame.total_bytes() - payload_at).expect("a payload is smaller than a segment");
+    let header_crc = header_crc(epoch, offset, payload_bytes);
+    let payload_crc = payload_crc(header_crc, frame.pieces(payload_at));
+    let out = frame.own();
     out[at..at + 4].copy_from_slice(&FRAME_MAGIC.to_le_bytes());
     out[at + 4..at + 8].copy_from_slice(&payload_bytes.to_le_bytes());
-    out[at + 8..at + 12].copy_from_slice(&header_crc(epoch, offset, payload_bytes).to_le_bytes());
+    out[at + 8..at + 12].copy_from_slice(&header_crc.to_le_bytes());
     out[at + 12..at + 16].copy_from_slice(&payload_crc.to_le_bytes());
     let end = offset + frame_bytes(u64::from(payload_bytes));
     assert!(end <= segment_bytes, "a frame is written only where it fits");
     let terminator_bytes = FRAME_HEADER_BYTES.min(segment_bytes - end);
-    out.resize(at + (end - offset + terminator_bytes) as usize, 0);
+    let padding_bytes = end - offset - FRAME_HEADER_BYTES - u64::from(payload_bytes);
+    out.resize(out.len() + (padding_bytes + terminator_bytes) as usize, 0);
 }
 
 /// Content at a position where a frame may begin.
@@ -168,7 +172,7 @@ pub(super) fn look_at_rest(rest: &[u8], epoch: u64, offset: u64) -> FrameSlot<'_
     let fitting = declared_frame_bytes(rest, epoch, offset).filter(|bytes| *bytes <= rest.len() as u64);
     let Some(frame_bytes) = fitting else { return FrameSlot::Bad { frame_bytes: None } };
     let payload = &body[..u32_at(header, 4) as usize];
-    if u32_at(header, 12) != payload_crc(epoch, offset, payload) {
+    if u32_at(header, 12) != payload_crc(u32_at(header, 8), [payload]) {
         return FrameSlot::Bad { frame_bytes: Some(frame_bytes) };
     }
     FrameSlot::Frame { payload, end: offset + frame_bytes }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use types::{GroupId, WriteBatch};
+use types::{GroupId, WriteBatch, rope::Rope};
 
 use super::{
     durable::DurableFrames,
@@ -77,7 +77,8 @@ pub struct Wal {
     epoch: u64,
     /// Invariant: between the end of the first frame and the length of the active segment.
     offset: u64,
-    buffer: Vec<u8>,
+    /// Empty between appends.
+    buffer: Rope,
     failure: Option<DiskError>,
 }
 
@@ -125,7 +126,7 @@ impl Wal {
         };
         spares.ensure_one(&*files)?;
         let identity = *identity;
-        let buffer = Vec::new();
+        let buffer = Rope::default();
         let wal = Wal {
             files,
             identity,
@@ -161,8 +162,7 @@ impl Wal {
         }
         self.make_room(batches)?;
         let mut buffer = std::mem::take(&mut self.buffer);
-        buffer.clear();
-        let at = layout::begin_frame(&mut buffer);
+        let at = layout::begin_frame(buffer.own());
         for write in record::writes(batches) {
             record::put_write(&mut buffer, write, self.groups.previous_term(write));
             if let Err(reason) = self.groups.apply(write) {
@@ -170,7 +170,11 @@ impl Wal {
             }
         }
         layout::end_frame(&mut buffer, at, self.epoch, self.offset, self.active_bytes());
-        let written = self.active.append_at(self.offset, &buffer).and_then(|()| self.active.sync());
+        let written = self
+            .active
+            .append_at(self.offset, &Vec::from_iter(buffer.pieces(0)))
+            .and_then(|()| self.active.sync());
+        buffer.clear();
         self.buffer = buffer;
         self.keep_failure(written).map_err(AppendError::Disk)?;
         self.offset += layout::frame_bytes(payload_bytes);
@@ -340,12 +344,12 @@ fn begin_segment(
     groups: &Groups,
 ) -> Result<(Arc<dyn File>, u64), DiskError> {
     let spare = spares.take().expect("the caller saw to a spare");
-    let mut bytes = header.encode();
-    let at = layout::begin_frame(&mut bytes);
-    record::put_head(&mut bytes, previous_end, groups.heads());
+    let mut bytes = Rope::from(header.encode());
+    let at = layout::begin_frame(bytes.own());
+    record::put_head(bytes.own(), previous_end, groups.heads());
     layout::end_frame(&mut bytes, at, header.epoch, SEGMENT_HEADER_BYTES, header.segment_bytes);
     let file = files.open(&spare)?;
-    file.append_at(0, &bytes)?;
+    file.append_at(0, &[&bytes.into_vec()])?;
     file.sync()?;
     files.rename(&spare, &layout::segment_name(header.sequence))?;
     let head_bytes = layout::frame_bytes(record::head_bytes(groups.logs.len()));

@@ -3,7 +3,7 @@
 //! and the entry, every byte has one meaning, and the length is known before encoding.
 
 use bytes::Bytes;
-use types::{Entry, GroupId, GroupWrite, HardState, LogPosition, WriteBatch};
+use types::{Entry, GroupId, GroupWrite, HardState, LogPosition, WriteBatch, rope::Rope};
 
 const KIND_WRITE: u8 = 1;
 const KIND_STATE: u8 = 2;
@@ -60,7 +60,8 @@ fn write_bytes(write: &GroupWrite) -> u64 {
 }
 
 /// Appends one write to a payload.
-pub(super) fn put_write(out: &mut Vec<u8>, write: &GroupWrite, previous_term: u64) {
+pub(super) fn put_write(payload: &mut Rope, write: &GroupWrite, previous_term: u64) {
+    let out = payload.own();
     let count = u32::try_from(write.entries.len()).expect("a frame is smaller than 4 GiB");
     out.extend([KIND_WRITE, flags(write), 0, 0]);
     out.extend(count.to_le_bytes());
@@ -74,12 +75,12 @@ pub(super) fn put_write(out: &mut Vec<u8>, write: &GroupWrite, previous_term: u6
     }
     for entry in &write.entries {
         let data_bytes = u32::try_from(entry.data.len()).expect("a frame is smaller than 4 GiB");
-        out.extend(entry.term.to_le_bytes());
-        out.extend(data_bytes.to_le_bytes());
-        out.extend_from_slice(&entry.data);
+        payload.own().extend(entry.term.to_le_bytes());
+        payload.own().extend(data_bytes.to_le_bytes());
+        payload.push(&entry.data);
     }
     if let Some(hard_state) = write.hard_state {
-        put_hard_state(out, hard_state);
+        put_hard_state(payload.own(), hard_state);
     }
 }
 

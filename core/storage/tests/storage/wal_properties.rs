@@ -476,3 +476,19 @@ fn a_spare_that_is_filled_ahead_leaves_little_work_to_any_append() {
     assert_eq!(recovered.groups[&GroupId(1)].entries.len(), 20);
     assert_eq!((wal.stats().segments, files.used_bytes()), (2, 48 * MIB), "the unfinished spare is removed");
 }
+
+#[test]
+fn long_entries_between_short_ones_are_recovered() {
+    let files = Arc::new(MemFiles::new());
+    let open = || Wal::open(files.clone(), &IDENTITY, WalOptions::new(1 << 20, 0, 1)).unwrap();
+    let long = types::rope::SHARED_BYTES_MIN;
+    let entry = |(index, bytes)| Entry { index, term: 1, data: vec![index as u8; bytes].into() };
+    let entries: Vec<Entry> = (1_u64..).zip([long + 1, long, 3, 0, long - 1, long + 5]).map(entry).collect();
+    let (mut wal, _) = open();
+    for part in entries.chunks(3) {
+        let write = GroupWrite { group: GroupId(1), reset: None, entries: part.to_vec(), hard_state: None };
+        wal.append(&[WriteBatch { seq: WriteSeq(1), groups: vec![write] }]).unwrap();
+    }
+    drop(wal);
+    assert!(open().1.groups[&GroupId(1)].entries == entries);
+}

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Contract, LogStart, Markers, Permit, Refusal, RestoreStep, RoutedStep, Stream, StreamCopy};
+use super::{
+    Contract, LogStart, Markers, Permit, Refusal, RestoreStep, RoutedStep, Stream, StreamCopy, TopicDefaults,
+};
 
 /// A change of a keyspace's streams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,6 +224,11 @@ pub enum Change {
     Admit(Permit),
     /// Ends a transaction in this shard. A repetition has no effect.
     Mark(Markers),
+    /// Replaces the defaults of topics, and changes no stream. Refused with `Taken` unless they are `old`.
+    SetDefaults {
+        old: TopicDefaults,
+        new: TopicDefaults,
+    },
 }
 
 /// The result of a change.

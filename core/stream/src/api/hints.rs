@@ -1,6 +1,6 @@
 //! The topic settings that control compaction. They have no field in the contract, so they are read from its `hints`.
 
-use std::str::FromStr;
+use std::{collections::BTreeMap, str::FromStr};
 
 use super::{Cleanup, Contract, Refusal};
 
@@ -10,6 +10,9 @@ pub const MIN_COMPACTION_LAG: &str = "min.compaction.lag.ms";
 pub const MAX_COMPACTION_LAG: &str = "max.compaction.lag.ms";
 /// Share of a partition's bytes that were never compacted, at which a compaction begins.
 pub const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
+
+/// The values of topic settings for the topics that do not set them. Only the Kafka API interprets them.
+pub type TopicDefaults = BTreeMap<String, String>;
 
 /// Kafka's value for a time without a limit.
 const UNLIMITED_MS: u64 = i64::MAX as u64;

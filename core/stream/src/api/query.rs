@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Backlog, CommittedOffset, Contract, Copies, GroupSummary, Markers, NameState, Partition, Producer,
+    TopicDefaults,
 };
 
 /// The queries. Each is answered by the variant of [`Answer`] with its name.
@@ -118,6 +119,11 @@ pub enum Query {
     },
     /// The markers that would abort some transactions which a recovery has left open in a shard.
     Stranded,
+    /// The streams that were created, altered or deleted after this `Version`.
+    Changes {
+        since: u64,
+    },
+    Overview,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,6 +185,9 @@ pub enum Answer {
     RestoredId(u64),
     Admitted(bool),
     Stranded(Vec<Markers>),
+    /// Each name with its current stream; `None` if the changes are unknown, or too many.
+    Changes(Option<Vec<(String, Option<Stream>)>>),
+    Overview(Overview),
     /// An answer to `Stream`, `Offsets`, `Committed` or `Offer` whose bounds and lags are unknown in some partitions.
     /// The client's node makes it on request, so no node sends it to another.
     #[serde(skip_deserializing)]
@@ -196,6 +205,14 @@ impl Answer {
             whole => (whole, Vec::new()),
         }
     }
+}
+
+/// The state of a keyspace that belongs to no stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overview {
+    pub defaults: TopicDefaults,
+    pub producers: u64,
+    pub groups: u64,
 }
 
 /// A partition whose shard did not answer.

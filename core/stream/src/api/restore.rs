@@ -11,7 +11,7 @@ use bytes::Bytes;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::{Partition, Refusal, Stream};
+use super::{Partition, Refusal, Stream, TopicDefaults};
 use crate::limits::RESTORE_BYTES_MAX;
 
 /// Most bytes of batches in one step, unless a single block is larger. A leader has two such steps in flight.
@@ -49,6 +49,8 @@ pub enum RestoreStep {
     Finish,
     /// Like `Stream` without `replaces`. The stream keeps its ID if the shard has never had a visible stream.
     KeptStream(Box<Stream>),
+    /// Sets the defaults of topics, unless the keyspace has its own.
+    Defaults(TopicDefaults),
 }
 
 /// Consecutive blocks of a segment.
@@ -96,9 +98,14 @@ impl RestoreStep {
         }
         match section.kind() {
             Kind::StreamCounters => {
-                let StreamCounters { last_id, producer_base, clock_ms } =
+                let StreamCounters { last_id, producer_base, clock_ms, topic_defaults } =
                     section.record().map_err(Refusal::inconsistent)?;
-                Ok((vec![RestoreStep::Begin { run, last_id, producer_base, clock_ms }], 1))
+                let mut steps = vec![RestoreStep::Begin { run, last_id, producer_base, clock_ms }];
+                if !topic_defaults.is_empty() {
+                    let defaults = serde_json::from_str(&topic_defaults).map_err(Refusal::inconsistent)?;
+                    steps.push(RestoreStep::Defaults(defaults));
+                }
+                Ok((steps, 1))
             }
             Kind::Streams => {
                 let steps: Vec<_> = all(section)?.into_iter().map(stream_step).collect::<Result<_, _>>()?;

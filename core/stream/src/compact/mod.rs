@@ -11,9 +11,9 @@ mod sieve;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::consume::scan::{Scan, unreadable};
+use crate::consume::scan::{Scan, fetch_one, unreadable};
 use crate::consume::{Streams, mismatch};
-use crate::{Answer, Cleanup, Partition, Query, SegmentInfo, Stream};
+use crate::{Answer, Cleanup, FetchPart, Partition, Query, SegmentInfo, Stream};
 use keys::Keys;
 
 /// Most keys in the map of a pass, which then has about 64 MiB.
@@ -33,8 +33,13 @@ pub async fn compact<S: Streams>(
     if !stream.contract.cleanup.contains(&Cleanup::Compact) {
         return Ok(false);
     }
-    let pass = Pass { streams, stream, at: Partition::new(&stream.name, partition) };
+    let mut pass = Pass { streams, stream, at: Partition::new(&stream.name, partition), tail: None };
     let segments = pass.segments(u64::MAX).await?;
+    if let Some(last) = segments.last().filter(|last| !last.purged && pass.has_expired(last)) {
+        let after = FetchPart { at: pass.at.clone(), offset: last.end, max_bytes: 1 };
+        let fetched = fetch_one(streams, after, 0, true).await?;
+        pass.tail = fetched.is_ok_and(|fetched| fetched.batches.is_empty()).then_some(last.end);
+    }
     let (clean, dirty) =
         segments.split_at(segments.iter().take_while(|one| one.compacted_for_ms.is_some()).count());
     let bytes = |segments: &[SegmentInfo]| segments.iter().map(|segment| segment.bytes).sum::<u64>() as f64;
@@ -56,6 +61,9 @@ struct Pass<'a, S> {
     streams: &'a S,
     stream: &'a Stream,
     at: Partition,
+    /// The end of the segment that no batch follows. Like Kafka's active segment, it keeps its tombstones and markers:
+    /// kafka-go reads a partition again and again if it ends with a batch without records.
+    tail: Option<u64>,
 }
 
 impl<S: Streams> Pass<'_, S> {
@@ -110,7 +118,10 @@ impl<S: Streams> Pass<'_, S> {
     }
 
     fn has_expired(&self, segment: &SegmentInfo) -> bool {
-        segment.compacted_for_ms.is_some_and(|ms| ms / 1_000 >= self.stream.contract.tombstone_retention_s)
+        self.tail != Some(segment.end)
+            && segment
+                .compacted_for_ms
+                .is_some_and(|ms| ms / 1_000 >= self.stream.contract.tombstone_retention_s)
     }
 
     fn scan(&self, offsets: Range<u64>) -> Scan<'_, S> {

@@ -94,7 +94,7 @@ impl<'a, S: Streams> Scan<'a, S> {
     }
 }
 
-pub(super) async fn fetch_one<S: Streams>(
+pub(crate) async fn fetch_one<S: Streams>(
     streams: &S,
     part: FetchPart,
     wait_ms: u64,

@@ -6,10 +6,7 @@ use super::{
     schema::{Log, Place, Timer, key},
     within,
 };
-use crate::{
-    ChangeResult, Contract, Partition, Refusal, RuleSet, Stream,
-    limits::{PARTITIONS_MAX, STREAMS_MAX},
-};
+use crate::{ChangeResult, Contract, Partition, Refusal, RuleSet, Stream, TopicDefaults};
 
 /// Partitions, and segments, of a deleted stream that one timer removes.
 const DISMANTLED_PER_STEP: usize = 256;
@@ -59,8 +56,8 @@ impl Machine<'_> {
         self.check_name_is_free(&name)?;
         self.rows.settle_spread(&mut contract, None)?;
         self.head.streams += 1;
-        within(self.head.streams, STREAMS_MAX, "streams of a keyspace")?;
-        let id = self.next_id();
+        within(self.head.streams, self.rules.limits().streams, "streams of a keyspace")?;
+        let id = self.next_stream_id(&name)?;
         self.rows.put(key::stream_name(id), &name);
         self.record(Stream { name, id, version: 1, contract }, 0)
     }
@@ -114,8 +111,9 @@ impl Machine<'_> {
             self.check_spread(&target, "dead_letter")?;
         }
         self.head.partitions += u64::from(stream.contract.partitions - partitions_before);
-        within(self.head.partitions, PARTITIONS_MAX, "partitions of a keyspace")?;
+        within(self.head.partitions, self.rules.limits().partitions, "partitions of a keyspace")?;
         self.count_change(&stream)?;
+        self.journal(&stream);
         self.rows.put(key::stream(&stream.name), &stream);
         Ok(ChangeResult::Stream(Box::new(stream)))
     }
@@ -130,12 +128,27 @@ impl Machine<'_> {
             Refusal::OtherVersion(stream.version),
         )?;
         let needs_it = |other: &Stream| other.contract.dead_letter.as_deref() == Some(name);
-        if let Some(Stream { name: other, .. }) = self.rows.find(key::stream("").onwards(0), needs_it)? {
+        // Only shard 0 decides. A copy may bring the deletion before the change that allowed it.
+        if self.rows.shard() == 0
+            && let Some(Stream { name: other, .. }) = self.rows.find(key::stream("").onwards(0), needs_it)?
+        {
             let message =
                 format!("the stream takes the dead letters of {other:?}; alter or delete that stream first");
             return Err(Refusal::Invalid(message).into());
         }
-        self.remove_stream(&stream)
+        self.remove_stream(&stream)?;
+        self.journal(&stream);
+        self.note_last_shard(&stream)
+    }
+
+    pub(super) fn set_defaults(&mut self, old: &TopicDefaults, new: &TopicDefaults) -> Step {
+        require(self.rows.get(&key::defaults())?.unwrap_or_default() == *old, Refusal::Taken)?;
+        if new.is_empty() {
+            self.rows.delete(key::defaults());
+        } else {
+            self.rows.put(key::defaults(), new);
+        }
+        Ok(())
     }
 
     pub(super) fn remove_stream(&mut self, stream: &Stream) -> Step {

@@ -1,10 +1,11 @@
 //! The copies of spread streams. The leader of shard 0 asks a shard for its copies, and sends the difference to its
-//! own list, until there is none. The same comparison mends the lists after a restore or a recovery.
+//! own list, until there is none. The same comparison mends the lists after a restore or a recovery. A shard that
+//! has passed a comparison gets later changes from the [journal](super::journal).
 //!
 //! Guarantee G-STREAM-SPREAD: once a creation, change or deletion is acknowledged, every shard has it, and no late copy
 //! undoes it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use storage::{ReadRows, StoreError};
 use types::GroupId;
@@ -12,9 +13,9 @@ use types::GroupId;
 use super::{
     Machine, Step, require,
     rows::Rows,
-    schema::{Place, STRAY_IDS_FROM, ShardRow, SpreadRow, key},
+    schema::{Head, ListChange, Place, STRAY_IDS_FROM, ShardRow, SpreadRow, key},
 };
-use crate::{Change, Copies, LogStart, Refusal, StreamCopy};
+use crate::{Change, Copies, LogStart, Refusal, Stream, StreamCopy};
 
 /// Most streams that one `Copy` removes, and most that it changes. Each can change a row for each partition.
 const STREAMS_PER_COPY: usize = 16;
@@ -59,16 +60,38 @@ pub fn next_copy(rows: &dyn ReadRows, group: GroupId, copies: &Copies) -> Result
         }
         streams.len() < STREAMS_PER_COPY
     })?;
-    let mut changed = Vec::new();
-    for stream in streams {
-        let deleted = rows.get(&key::deleted(&stream.name))?;
-        let continues_below = deleted.map_or(0, |number| (head.producer_base + number.min(stream.id)) as i64);
-        let is_confirmed = rows.get(&key::uncopied(&stream.name))?.is_none();
-        changed.push(StreamCopy { stream, continues_below, is_confirmed });
-    }
+    let changed: Vec<_> =
+        streams.into_iter().map(|stream| rows.copy_of(stream, &head)).collect::<Result<_, _>>()?;
     // Even a shard with the right streams needs the version, by which it refuses late copies.
     let is_current = removed.is_empty() && changed.is_empty() && copies.version >= shard.version;
     Ok((!is_current).then_some(Change::Copy { version: head.version, removed, changed }))
+}
+
+/// The [`Change::Copy`] for a shard that has the list of version `known`, and the version that the shard has afterwards.
+/// `None` if the journal lacks a change.
+pub fn copy_of_changes(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    mut known: u64,
+) -> Result<Option<(Change, u64)>, StoreError> {
+    let rows = Rows::new(rows, group);
+    let (Some(head), Some(shard)) = (rows.get(&key::head())?, rows.get(&key::shard())?) else {
+        return Ok(None);
+    };
+    let (mut seen, mut removed, mut changed) = (BTreeSet::new(), Vec::new(), Vec::new());
+    while known < shard.version && removed.len().max(changed.len()) < STREAMS_PER_COPY {
+        known += 1;
+        let Some(ListChange { id, name, .. }) = rows.list_change(known)? else { return Ok(None) };
+        if !seen.insert(id) {
+            continue;
+        }
+        match rows.get(&key::stream(&name))?.filter(|stream| stream.id == id) {
+            Some(stream) if stream.is_spread(shard.shards) => changed.push(rows.copy_of(stream, &head)?),
+            None if !has_bug!(JournalOmitsDeletion) => removed.push(id),
+            _ => {}
+        }
+    }
+    Ok(Some((Change::Copy { version: head.version, removed, changed }, known)))
 }
 
 /// The [`Change::NoteStarts`] with the starts that shard 0 does not know; `None` if it knows all.
@@ -87,6 +110,13 @@ pub fn new_starts(
 }
 
 impl Rows<'_> {
+    fn copy_of(&self, stream: Stream, head: &Head) -> Result<StreamCopy, StoreError> {
+        let deleted = self.get(&key::deleted(&stream.name))?;
+        let continues_below = deleted.map_or(0, |number| (head.producer_base + number.min(stream.id)) as i64);
+        let is_confirmed = self.get(&key::uncopied(&stream.name))?.is_none();
+        Ok(StreamCopy { stream, continues_below, is_confirmed })
+    }
+
     pub fn copies(&self, with_starts: bool) -> Step<Copies> {
         let mut copies =
             Copies { version: self.shard_row()?.version, streams: Vec::new(), starts: Vec::new() };

@@ -48,8 +48,16 @@ pub fn export<E: From<StoreError>>(
 ) -> Result<(), E> {
     let rows = Rows::new(rows, group);
     let Some(head) = rows.get(&key::head())? else { return Ok(()) };
-    let counters =
-        StreamCounters { last_id: head.last_id, producer_base: head.producer_base, clock_ms: head.clock_ms };
+    let topic_defaults = rows
+        .get(&key::defaults())?
+        .map(|defaults| serde_json::to_string(&defaults).expect("texts have a JSON form"))
+        .unwrap_or_default();
+    let counters = StreamCounters {
+        last_id: head.last_id,
+        producer_base: head.producer_base,
+        clock_ms: head.clock_ms,
+        topic_defaults,
+    };
     emit(Section::of(Kind::StreamCounters, &counters))?;
     let mut source = Source { rows, clock_ms: head.clock_ms, streams: BTreeMap::new() };
     Output::fill(Kind::Streams, emit, |out| source.streams(out))?;

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     ChangeResult, Cleanup, Commit, CommittedOffset, Delivery, GroupSummary, OffsetCompare, Partition,
     Refusal, Relation, Stream,
-    limits::{GROUP_EMPTY_MS, GROUP_IDLE_MS, GROUPS_MAX},
+    limits::{GROUP_EMPTY_MS, GROUP_IDLE_MS},
 };
 
 impl Rows<'_> {
@@ -62,7 +62,7 @@ impl Machine<'_> {
         if let Some(group) = self.rows.get(&key::group(name))? {
             return Ok(group);
         }
-        within(self.head.groups + 1, GROUPS_MAX, "consumer groups of a keyspace")?;
+        within(self.head.groups + 1, self.rules.limits().groups, "consumer groups of a keyspace")?;
         self.head.groups += 1;
         let (name, expiry) = (name.to_owned(), self.arm(GROUP_IDLE_MS, Timer::Group(name.to_owned())));
         Ok(Group {
@@ -82,19 +82,32 @@ impl Machine<'_> {
 
     /// Notes that a group uses a stream, and returns its progress in a partition.
     pub(super) fn use_group(&mut self, name: &str, stream: &Stream, place: Place) -> Step<Progress> {
-        let last = self.last_group.take().filter(|last| last.name == name);
-        let mut group = last.map_or_else(|| self.group_or_new(name), Ok)?;
+        if self.last_group.as_ref().is_some_and(|last| last.name != name) {
+            self.release_group();
+        }
+        let mut group = self.last_group.take().map_or_else(|| self.group_or_new(name), Ok)?;
         if let Err(at) = group.streams.binary_search_by_key(&stream.id, |(id, _)| *id) {
             group.streams.insert(at, (stream.id, stream.contract.partitions));
-            // Deleted streams are pruned only when the list has doubled, so that the cost per stream stays constant.
-            if group.streams.len().is_power_of_two() {
+            // The list is pruned and saved only when it has doubled, so that the cost per stream stays constant. A new
+            // group is thus saved at once.
+            self.is_group_unsaved = !group.streams.len().is_power_of_two();
+            if !self.is_group_unsaved {
                 self.forget_deleted_streams(&mut group)?;
+                self.save_group(&mut group);
             }
-            self.save_group(&mut group);
         } else if self.head.clock_ms >= group.used_ms + USE_NOTED_MS {
             self.save_group(&mut group);
         }
         self.rows.progress(self.last_group.insert(group).id, place)
+    }
+
+    /// Ends the use of the cached group.
+    pub(super) fn release_group(&mut self) {
+        if let Some(mut group) = self.last_group.take()
+            && std::mem::take(&mut self.is_group_unsaved)
+        {
+            self.save_group(&mut group);
+        }
     }
 
     fn forget_deleted_streams(&mut self, group: &mut Group) -> Step {

@@ -11,7 +11,7 @@ use super::{
     log::blocks_from,
     require,
     rows::Rows,
-    schema::{BlockRow, Log, key},
+    schema::{BLOCK_BYTES, BlockRow, Log, key},
     split,
 };
 use crate::{
@@ -90,10 +90,17 @@ impl Search<'_> {
         let mut part =
             Part { fetched, partition: at.partition, from: offset, until, max_bytes, sources: Vec::new() };
         let useful_max = self.located.useful_bytes.saturating_add(max_bytes).min(self.located.max_bytes);
-        let mut next = offset;
+        let (mut next, useful_before) = (offset, self.located.useful_bytes);
         while next < until && self.has_room(useful_max) {
             let Some(segment) = rows.segment_at(&log, next)? else { break };
             rows.scan(blocks_from(&segment, next), |_, row| {
+                // A block is read and verified as a whole, and the next fetch would read this block again.
+                let useful = self.located.useful_bytes;
+                if useful - useful_before >= u64::from(BLOCK_BYTES)
+                    && useful + u64::from(row.block.bytes) > useful_max
+                {
+                    return false;
+                }
                 self.add(&mut part, &row);
                 next = row.span.end;
                 next < until && self.has_room(useful_max)
@@ -286,7 +293,10 @@ impl Part {
                     {
                         return Ok(fetched);
                     }
-                    *taken += batch.len() as u64;
+                    // A batch that a compaction has emptied must not keep out the next: kafka-go needs a record.
+                    if header.records > 0 {
+                        *taken += batch.len() as u64;
+                    }
                     types::planted!(let batch = crate::planted::shifted(batch, &header, fetched.bounds.start));
                     fetched.batches.push(batch);
                 }

@@ -16,6 +16,7 @@ mod groups;
 mod guests;
 mod holds;
 mod inspection;
+mod journal;
 mod locate;
 mod log;
 mod producers;
@@ -37,7 +38,7 @@ use storage::{ReadRows, StoreError, segments::SegmentChange};
 use types::{GroupId, Now};
 
 pub use consumed::{TrimPage, due_trims};
-pub use copies::{ListState, list_state, new_starts, next_copy};
+pub use copies::{ListState, copy_of_changes, list_state, new_starts, next_copy};
 pub use export::export;
 pub use holds::Hold;
 pub use locate::{LocatedBlocks, locate};
@@ -109,6 +110,8 @@ pub struct Machine<'a> {
     rules: RuleSet,
     /// Cached row of the group whose offset this entry used last. A group with many streams is costly to decode.
     last_group: Option<schema::Group>,
+    /// Whether that row has streams that the stored row lacks.
+    is_group_unsaved: bool,
     segments: Vec<SegmentChange>,
     touched: BTreeSet<(u64, u32)>,
     markers: Vec<Markers>,
@@ -134,6 +137,7 @@ impl<'a> Machine<'a> {
             ids_from: 0,
             rules: RuleSet::default(),
             last_group: None,
+            is_group_unsaved: false,
             segments: Vec::new(),
             touched: BTreeSet::new(),
             markers: Vec::new(),
@@ -241,6 +245,7 @@ impl<'a> Machine<'a> {
             Change::Enlist { producer, partitions, joins } => {
                 self.enlist(producer, &partitions, joins).map(ChangeResult::Permits)
             }
+            Change::SetDefaults { old, new } => self.set_defaults(&old, &new).map(done),
             Change::Admit(permit) => self.admit(permit).map(done),
             Change::Mark(markers) => self.mark(markers).map(done),
         }
@@ -262,6 +267,7 @@ impl<'a> Machine<'a> {
     }
 
     fn finish(mut self) -> Writes {
+        self.release_group();
         self.rows.put(key::head(), &self.head);
         self.segments.extend(
             self.touched.into_iter().map(|(stream, partition)| SegmentChange::Touch(stream, partition)),

@@ -13,11 +13,11 @@ use super::{
 };
 use crate::{
     BatchPosition, Partition, Producer, Refusal, Stream,
-    limits::{
-        PRODUCER_EVICTED_MS, PRODUCER_IDLE_MS, PRODUCERS_MAX, SHARDED_PRODUCER_IDLE_MS, TRANSACTIONAL_IDLE_MS,
-    },
+    limits::{PRODUCER_IDLE_MS, SHARDED_PRODUCER_IDLE_MS, TRANSACTIONAL_IDLE_MS},
 };
 
+/// Idle time after which a producer makes room for a new one at the limit, in milliseconds.
+const PRODUCER_EVICTED_MS: u64 = 15 * 60 * 1_000;
 /// Producers that one search for an idle producer examines.
 const EXAMINED_MAX: usize = 256;
 
@@ -61,10 +61,11 @@ impl Machine<'_> {
     }
 
     pub(super) fn register(&mut self, row: &mut ProducerRow) -> Step {
-        if self.head.producers >= PRODUCERS_MAX {
+        let limit = self.rules.limits().producers;
+        if self.head.producers >= limit {
             self.evict_producer(row.producer.id)?;
         }
-        within(self.head.producers + 1, PRODUCERS_MAX, "producers of a keyspace")?;
+        within(self.head.producers + 1, limit, "producers of a keyspace")?;
         self.head.producers += 1;
         self.arm(PRODUCER_IDLE_MS, Timer::Producer(row.producer.id));
         self.save_producer(row);
@@ -198,7 +199,7 @@ impl Machine<'_> {
         if is_host && header.is_transactional() {
             let is_admitted = guest.as_ref().is_some_and(|guest| guest.admits(producer, log.place));
             require(is_admitted || has_bug!(BatchWithoutJoin), Refusal::TransactionState)?;
-            log.begin_transaction(producer.id)?;
+            log.begin_transaction(producer.id, self.rules)?;
         }
         if !is_host && header.is_transactional() {
             *is_unsaved |= self.write_in_transaction(row, &mut log, joins)?;
@@ -235,7 +236,7 @@ impl Machine<'_> {
         self.forget_producer(id)
     }
 
-    /// Makes room for a new producer, so that short-lived clients do not lock out all others for a day.
+    /// Makes room for a new producer, under the rules that limit their number.
     fn evict_producer(&mut self, new_id: i64) -> Step {
         let is_idle = |row: &ProducerRow| {
             row.open.is_none() && self.head.clock_ms >= row.used_ms + USE_NOTED_MS + PRODUCER_EVICTED_MS

@@ -12,7 +12,7 @@ use super::{
     split,
 };
 use crate::{
-    Answer, Backlog, CommittedOffset, GroupOffset, Partition, Query, Refusal, SegmentInfo, Stream,
+    Answer, Backlog, CommittedOffset, GroupOffset, Overview, Partition, Query, Refusal, SegmentInfo, Stream,
     limits::PAGE_BYTES_MAX,
 };
 
@@ -107,6 +107,14 @@ impl Rows<'_> {
             Query::Backlogs { offsets } => Answer::Backlogs(self.backlogs(offsets)?),
             Query::Admitted { producer, partitions } => {
                 Answer::Admitted(self.is_admitted(*producer, partitions)?)
+            }
+            Query::Changes { since } => self.changes_since(*since)?,
+            Query::Overview => {
+                let (head, defaults) = (
+                    self.get(&key::head())?.unwrap_or_default(),
+                    self.get(&key::defaults())?.unwrap_or_default(),
+                );
+                Answer::Overview(Overview { defaults, producers: head.producers, groups: head.groups })
             }
             Query::Stranded => Answer::Stranded(self.stranded()?),
             Query::Copies { with_starts } => Answer::Copies(self.copies(*with_starts)?),

@@ -10,7 +10,9 @@ use storage::segments::Block;
 use types::{Now, rows::StreamRow};
 
 use super::rows::Value;
-use crate::{Bounds, CommittedOffset, EarlierRoute, GroupSummary, LogStart, Permit, Producer, Stream};
+use crate::{
+    Bounds, CommittedOffset, EarlierRoute, GroupSummary, LogStart, Permit, Producer, Stream, TopicDefaults,
+};
 
 /// Size from which a block takes no further batch.
 pub const BLOCK_BYTES: u32 = 128 * 1024;
@@ -22,6 +24,8 @@ pub const SEGMENT_BLOCKS_MAX: u32 = 8_192;
 pub const LAST_BLOCK: u64 = u64::MAX;
 /// Batches that are remembered per producer and partition. Kafka's clients have no more in flight.
 pub const RECENT_BATCHES: usize = 5;
+/// Changes of the list of streams that the journal keeps.
+const JOURNAL_ROWS: u64 = 1_024;
 /// Interval at which the last use of a producer or group is written.
 pub const USE_NOTED_MS: u64 = 60_000;
 
@@ -50,6 +54,16 @@ pub mod key {
     }
     pub fn routes(name: &str) -> Key<RoutesRow> {
         Key::new(StreamRow::Spread, &[0, hash_of(name)], &[])
+    }
+    /// The last deleted spread streams whose names have the same hash, each with the shard of its first partition.
+    pub fn last_shards(name: &str) -> Key<Vec<(String, u32)>> {
+        Key::new(StreamRow::LastShards, &[hash_of(name)], &[])
+    }
+    pub fn journal(version: u64) -> Key<ListChange> {
+        Key::new(StreamRow::Journal, &[version % JOURNAL_ROWS], &[])
+    }
+    pub fn defaults() -> Key<TopicDefaults> {
+        Key::new(StreamRow::Defaults, &[], &[])
     }
     /// Bounds the number of rows that outlast their streams.
     fn hash_of(name: &str) -> u64 {
@@ -207,6 +221,14 @@ impl ShardRow {
     pub fn new(shards: u32) -> ShardRow {
         ShardRow { shards, version: 0, uncopied: 0, forgotten: -1, skipped: 0 }
     }
+}
+
+/// The creation, change or deletion of a stream that led to a version of the list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListChange {
+    pub version: u64,
+    pub id: u64,
+    pub name: String,
 }
 
 /// The earlier routes of the names with one hash.

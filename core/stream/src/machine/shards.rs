@@ -17,6 +17,8 @@ use crate::{
 const ROUTES_KEPT_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// Most earlier routes of a name. Beyond it, every shard counts as a route.
 const EARLIER_ROUTES_MAX: usize = 64;
+/// Most deleted streams with the same hash of their names whose shards are remembered.
+const LAST_SHARDS_MAX: usize = 8;
 
 impl Rows<'_> {
     pub fn shard_row(&self) -> Step<ShardRow> {
@@ -133,6 +135,29 @@ impl Machine<'_> {
             UNCOPIED_MAX,
             "changed streams that a shard has not received",
         )
+    }
+
+    /// The ID of a new stream. It selects the shards of the last stream of that name: a leader epoch is a shard's term,
+    /// and Kafka's clients ignore a leader whose epoch is below one that they have seen for the name and the partition.
+    pub(super) fn next_stream_id(&mut self, name: &str) -> Step<u64> {
+        let (id, shards) = (self.next_id(), self.rows.shard_row()?.shards);
+        let deleted = self.rows.get(&key::last_shards(name))?.unwrap_or_default();
+        if let Some((_, shard)) = deleted.iter().find(|(other, _)| other == name) {
+            self.head.last_id = id.next_multiple_of(shards.into()) + u64::from(*shard);
+        }
+        Ok(self.head.last_id)
+    }
+
+    pub(super) fn note_last_shard(&mut self, stream: &Stream) -> Step {
+        if self.rules >= RuleSet::Third && self.rows.shard() == 0 && self.rows.is_spread(stream)? {
+            let key = key::last_shards(&stream.name);
+            let mut deleted = self.rows.get(&key)?.unwrap_or_default();
+            deleted.retain(|(other, _)| *other != stream.name);
+            deleted.insert(0, (stream.name.clone(), stream.shard_of(0, self.rows.shard_row()?.shards)));
+            deleted.truncate(LAST_SHARDS_MAX);
+            self.rows.put(key, &deleted);
+        }
+        Ok(())
     }
 
     /// Counts a change of the list of streams. If the stream is spread, the other shards lack the change.

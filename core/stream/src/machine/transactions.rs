@@ -9,8 +9,8 @@ use super::{
     within,
 };
 use crate::{
-    ChangeResult, Commit, Contract, Partition, Producer, Refusal, Transactional, batch,
-    limits::{PRODUCER_IDLE_MS, TRANSACTION_PARTS_MAX},
+    ChangeResult, Commit, Contract, Partition, Producer, Refusal, RuleSet, Transactional, batch,
+    limits::PRODUCER_IDLE_MS,
 };
 
 /// Most open transactions with an offset of the same group and partition.
@@ -34,11 +34,15 @@ impl Log {
     }
 
     /// Notes that a producer's transaction has the next batch. Returns whether that is its first batch in the partition.
-    pub fn begin_transaction(&mut self, producer: i64) -> Step<bool> {
+    pub fn begin_transaction(&mut self, producer: i64, rules: RuleSet) -> Step<bool> {
         if self.has_open(producer) {
             return Ok(false);
         }
-        within(self.open.len() as u64 + 1, TRANSACTION_PARTS_MAX as u64, "open transactions of a partition")?;
+        within(
+            self.open.len() as u64 + 1,
+            rules.limits().open_transactions,
+            "open transactions of a partition",
+        )?;
         self.open.push((producer, self.end));
         Ok(true)
     }
@@ -110,7 +114,7 @@ impl Machine<'_> {
     }
 
     pub(super) fn add_partition(&mut self, row: &mut ProducerRow, place: Place) -> Step {
-        let (parts_max, partitions) = (self.rules.transaction_parts_max(), &mut self.open(row).partitions);
+        let (parts_max, partitions) = (self.rules.limits().transaction_parts, &mut self.open(row).partitions);
         if let Err(at) = partitions.binary_search(&place) {
             within(partitions.len() as u64 + 1, parts_max, "partitions of a transaction")?;
             partitions.insert(at, place);
@@ -140,7 +144,7 @@ impl Machine<'_> {
         log: &mut Log,
         joins: bool,
     ) -> Step<bool> {
-        if !log.begin_transaction(row.producer.id)? {
+        if !log.begin_transaction(row.producer.id, self.rules)? {
             return Ok(false);
         }
         let has_joined =
@@ -176,7 +180,7 @@ impl Machine<'_> {
             if let Err(at) = open.offsets.binary_search(&(progress.group, log.place)) {
                 within(
                     open.offsets.len() as u64 + 1,
-                    machine.rules.transaction_parts_max(),
+                    machine.rules.limits().transaction_parts,
                     "offsets of a transaction",
                 )?;
                 open.offsets.insert(at, (progress.group, log.place));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use stream::batch::{self, Codec, HEADER_BYTES, Record};
 use stream::compact::{KEYS_MAX, compact};
 use stream::consume::Streams;
-use stream::{Answer, Cleanup, Contract, NewRecord, Query, Refusal, SegmentInfo, Stream};
+use stream::{Answer, Cleanup, Contract, Fetch, FetchPart, NewRecord, Query, Refusal, SegmentInfo, Stream};
 
 use crate::replica::{Replica, at, done, record};
 
@@ -84,12 +84,28 @@ fn tombstones_and_markers_stay_for_their_retention_and_leave_an_empty_batch() {
     replica.end(replica.begin("t", &[record("k", Some("old"))]), true);
     replica.append(&[record("k", None)], Codec::Gzip);
     replica.end(replica.begin("t", &[record("k", Some("aborted"))]), false);
-    assert_eq!(
-        [0, 1_000, 9_999, 1, 60_000].map(compact_after),
-        [(false, 2), (true, 1), (false, 1), (true, 0), (false, 0)]
-    );
+    assert_eq!([0, 1_000, 9_999].map(compact_after), [(false, 2), (true, 1), (false, 1)]);
+    replica.append(&[record("next", Some("v"))], Codec::None);
+    assert_eq!([0, 1, 1].map(compact_after), [(false, 2), (true, 1), (false, 1)]);
     let [only] = segments(&replica)[..] else { panic!("not one segment") };
     assert_eq!((only.end, only.bytes, only.purged), (5, HEADER_BYTES as u64, true));
+
+    // The next batch follows the empty batch, although the two exceed the limit.
+    let parts = vec![FetchPart { at: at(), offset: 0, max_bytes: 100 }];
+    let fetched =
+        done(replica.fetch(Fetch { parts, min_bytes: 0, wait_ms: 0, max_bytes: 100, committed: true }));
+    assert_eq!(fetched.unwrap().remove(0).unwrap().batches.len(), 2);
+}
+
+#[test]
+fn an_idle_partition_keeps_its_last_tombstone() {
+    let (replica, stream) = compacted();
+    replica.append(&[record("k", Some("v")), record("k", None)], Codec::None);
+    for is_due in [true, false, false] {
+        replica.pass(60_000);
+        assert_eq!(done(compact(&replica, &stream, 0, KEYS_MAX)), Ok(is_due));
+        assert_eq!(Vec::from_iter(replica.records().iter().map(|record| record.offset)), [1]);
+    }
 }
 
 #[test]

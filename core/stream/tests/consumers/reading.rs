@@ -161,3 +161,36 @@ fn a_poll_that_skips_many_partitions_says_that_more_may_follow() {
     let polls = [poll_at_once(&replica), poll_at_once(&replica)];
     assert_eq!(polls.map(|polled| (polled.claim, polled.more)), [(None, true), (None, false)]);
 }
+
+#[test]
+fn a_poll_with_slow_dead_letters_ends_a_second_after_its_wait() {
+    let replica = Replica::empty(0);
+    let contract = Contract { partitions: 10, ..one_attempt(&replica) }.into();
+    replica.change(Change::Create { stream: at().stream, contract });
+    for partition in 0..10 {
+        let records = vec![NewRecord { partition: Some(partition), ..record("k", None) }];
+        replica.change(Change::Append { stream: at().stream, records });
+        let polled = done(consume::poll(&replica, &Poll { member: partition.to_string(), ..request() }));
+        assert!(polled.unwrap().claim.is_some());
+    }
+    replica.pass(60_000);
+    replica.command_ms.set(400);
+    assert_eq!((poll_at_once(&replica).more, dead_letters(&replica).len()), (true, 3));
+}
+
+#[test]
+fn a_fetch_of_large_batches_reads_only_those_that_it_returns() {
+    let (replica, _) = Replica::with(Contract::default());
+    for _ in 0..3 {
+        replica.append(&[record("k", Some(&"v".repeat(200_000)))], Codec::None);
+    }
+    for (max_bytes, count) in [(1, 1), (300_000, 1), (500_000, 2), (700_000, 3)] {
+        let parts = vec![stream::FetchPart { at: at(), offset: 0, max_bytes }];
+        let located =
+            replica.locate(&stream::Fetch { parts, min_bytes: 1, wait_ms: 0, max_bytes, committed: true });
+        assert_eq!(located.ends_wait(max_bytes), count < 3);
+        let read_bytes = located.bytes() as usize;
+        let batches = located.load().remove(0).unwrap().batches;
+        assert_eq!((batches.len(), batches.concat().len()), (count, read_bytes));
+    }
+}

@@ -21,6 +21,8 @@ pub struct Replica {
     /// Commands that succeed before the leadership is lost.
     commands_left: Cell<usize>,
     pub rules: Cell<RuleSet>,
+    /// Time that each command takes.
+    pub command_ms: Cell<u64>,
 }
 
 pub fn done<T>(future: impl Future<Output = T>) -> T {
@@ -44,7 +46,7 @@ impl Replica {
     pub fn empty(now_ms: u64) -> Replica {
         let store = Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 }).unwrap();
         let (commands_left, rules) = (usize::MAX.into(), RuleSet::Second.into());
-        Replica { store: store.into(), now_ms: now_ms.into(), commands_left, rules }
+        Replica { store: store.into(), now_ms: now_ms.into(), commands_left, rules, command_ms: 0.into() }
     }
 
     /// A replica with the stream of [`at`].
@@ -73,6 +75,10 @@ impl Replica {
         sections
     }
 
+    pub fn locate(&self, fetch: &Fetch) -> LocatedBlocks {
+        locate(&self.store.borrow(), GROUP, fetch).unwrap()
+    }
+
     pub fn pass(&self, ms: u64) {
         self.now_ms.update(|now_ms| now_ms + ms);
         self.change(Change::Tick);
@@ -93,8 +99,11 @@ impl Replica {
     }
 
     pub fn begin_at(&self, at: Partition, id: &str, records: &[NewRecord]) -> Transactional {
-        let init =
-            Change::InitTransactions { id: id.into(), timeout_ms: limits::TRANSACTION_MS_MAX, current: None };
+        let init = Change::InitTransactions {
+            id: id.into(),
+            timeout_ms: self.rules.get().limits().transaction_ms,
+            current: None,
+        };
         let ChangeResult::Producer(producer) = self.change(init) else { panic!("not a producer") };
         self.produce(at, batch::encode_from(producer, 0, true, &Vec::from_iter(records), 0));
         Transactional { id: id.into(), producer, connection: 1 }
@@ -130,6 +139,7 @@ impl Streams for Replica {
     async fn command(&self, command: Command) -> Result<Result<ChangeResult, Refusal>, Refusal> {
         self.commands_left.set(self.commands_left.get().checked_sub(1).ok_or(Refusal::OtherTerm)?);
         command.validate()?;
+        self.now_ms.update(|now_ms| now_ms + self.command_ms.get());
         let mut store = self.store.borrow_mut();
         let now = Now { mono_ms: self.now_ms(), wall_ms: self.now_ms() };
         let result = Machine::begin(&*store, GROUP, 1, now)
@@ -158,7 +168,7 @@ impl Streams for Replica {
     }
 
     async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, Refusal> {
-        let located = locate(&self.store.borrow(), GROUP, &fetch).unwrap();
+        let located = self.locate(&fetch);
         if fetch.wait_ms > 0 && !located.ends_wait(fetch.min_bytes) {
             self.pass(fetch.wait_ms);
         }

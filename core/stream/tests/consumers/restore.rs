@@ -94,7 +94,7 @@ impl Clients {
         number: usize,
         current: Option<Producer>,
     ) -> Result<ChangeResult, Refusal> {
-        let timeout_ms = limits::TRANSACTION_MS_MAX;
+        let timeout_ms = RuleSet::Second.limits().transaction_ms;
         self.adopt(
             number,
             run(replica, Change::InitTransactions { id: IDS[number].into(), timeout_ms, current }),
@@ -429,4 +429,29 @@ fn known_closed_segments_come_without_their_batches() {
         second.iter().try_for_each(|section| check.add(section)).and_then(|()| check.finish())
     };
     assert!(check(true).is_ok() && check(false).is_err());
+}
+
+#[test]
+fn the_defaults_of_topics_are_restored_unless_the_keyspace_has_its_own() {
+    let defaults = |value: &str| TopicDefaults::from([("retention.ms".to_owned(), value.to_owned())]);
+    let [original, empty, other] = [0; 3].map(Replica::empty);
+    original.change(Change::SetDefaults { old: [].into(), new: defaults("1") });
+    other.change(Change::SetDefaults { old: [].into(), new: defaults("2") });
+    for (target, expected) in [(empty, "1"), (other, "2")] {
+        original.export(&BTreeSet::new()).iter().for_each(|section| send(&target, section).unwrap());
+        let overview = Overview { defaults: defaults(expected), ..Overview::default() };
+        assert_eq!(done(target.query(Query::Overview)), Ok(Answer::Overview(overview)));
+    }
+}
+
+#[test]
+fn a_restore_waits_for_a_prepared_append_to_the_stream_that_it_replaces() {
+    let stream = Box::new(Replica::with(Contract::default()).1);
+    let append =
+        TxnStep::routed(Partition::new("s", 0), stream.route(2), PartitionAction::Append(record("k", None)));
+    let held = TxnPart::from(vec![append]).holds();
+    for step in [RestoreStep::KeptStream(stream.clone()), RestoreStep::Stream { stream, replaces: true }] {
+        let needed = Change::Restore { backup: "b".into(), step }.holds();
+        assert!(needed.iter().any(|need| need.is_exclusive && held.iter().any(|hold| hold.key == need.key)));
+    }
 }

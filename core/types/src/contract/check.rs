@@ -109,6 +109,9 @@ impl Contract {
                 Some(format!("shards = {shards} is not within 1 to {SHARDS_MAX}"))
             }
             Contract { quota_bytes: Some(0), .. } => Some("quota_bytes = 0 rejects every write".into()),
+            Contract { disk_quota_bytes: Some(0), .. } => {
+                Some("disk_quota_bytes = 0 rejects every write".into())
+            }
             Contract { requests_per_s: Some(0), .. } => {
                 Some("requests_per_s = 0 rejects every request".into())
             }
@@ -255,6 +258,7 @@ impl Contract {
             replicas: self.replicas.map(|replicas| replicas.clamp(fewest, most)),
             shards: self.shards.clamp(1, SHARDS_MAX),
             quota_bytes: self.quota_bytes.filter(|bytes| *bytes > 0),
+            disk_quota_bytes: self.disk_quota_bytes.filter(|bytes| *bytes > 0),
             requests_per_s: self.requests_per_s.filter(|requests| *requests > 0),
             idempotency_ttl_s: self.idempotency_ttl_s.clamp(1, IDEMPOTENCY_TTL_S_MAX),
             history_ttl_s: self.history_ttl_s.clamp(1, HISTORY_TTL_S_MAX),

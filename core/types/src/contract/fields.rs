@@ -138,6 +138,8 @@ contract! {
     at_least: Option<u64> = None, "Minimum of counters", unset: "none", needs: Feature::Degrade, since: [0, 2, 0];
     /// Storage of Redis' large hashes, sets and sorted sets: one value each, or pages, which make changes cheap.
     collections: Collections = Collections::Whole, "Redis collections", needs: Feature::Pages, since: [0, 3, 0];
+    /// Size of all stored data, including streams and the history, at which new data is rejected, in bytes.
+    disk_quota_bytes: Option<u64> = None, "Disk quota", unset: "none", needs: Feature::DiskQuota, since: [0, 5, 0];
     /// Hash that maps keys to shards. With slots, clients send requests to each shard's leader, as in Redis Cluster.
     hash: KeyHash = KeyHash::Xxh3, "Hash of keys", needs: Feature::Slots, since: [0, 4, 0],
         fixed: "keys would have to move between shards";

@@ -49,6 +49,12 @@ impl Contract {
                 format!("none with replication = {}", self.replication),
             ),
             (
+                "disk_quota_bytes",
+                self.replication == Replication::Raft || self.disk_quota_bytes.is_none(),
+                self.disk_quota_bytes.unwrap_or_default().to_string(),
+                format!("none with replication = {}", self.replication),
+            ),
+            (
                 "replicas",
                 replicas == nodes || merged || self.is_placed(),
                 replicas.to_string(),

@@ -278,6 +278,8 @@ catalogue! {
     DuplicateIsAGap,
     /// A shard accepts a copy from an older list of streams, so a deleted stream returns there.
     LateCopyRevivesStream,
+    /// A copy from the journal of changes omits deletions, so a shard keeps a deleted stream.
+    JournalOmitsDeletion,
     /// A shard takes a new producer for a forgotten one, and accepts a batch that has overtaken the first.
     NewProducerStartsAnywhere,
     /// Readers of committed records also get the batch at the last stable offset.

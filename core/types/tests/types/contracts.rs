@@ -111,6 +111,7 @@ fn all_contracts() -> Vec<Contract> {
                                         shards,
                                         quota_bytes,
                                         requests_per_s: (shards == 0).then_some(0),
+                                        disk_quota_bytes: (shards == 0).then_some(0),
                                         idempotency_ttl_s,
                                         lease_reads: reconcile.is_none() == (shards == 1),
                                         history_ttl_s: idempotency_ttl_s,

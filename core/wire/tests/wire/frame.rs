@@ -343,3 +343,26 @@ fn an_entry_keeps_the_memory_of_its_frame_only_if_its_group_fills_the_frame() {
     let is_copy = |message: &PeerMessage| matches!(&message.body, Some(PeerBody::Raft(raft)) if raft.entries[0].data.is_unique());
     assert_eq!(received.iter().map(is_copy).collect::<Vec<_>>(), [false, true]);
 }
+
+#[test]
+fn long_entries_are_sent_without_a_copy() {
+    let long = Bytes::from_iter((0..types::rope::SHARED_BYTES_MIN).map(|at| (at % 251) as u8));
+    let data = [Bytes::new(), long.clone(), long.clone(), long.slice(1..), Bytes::new()];
+    let entries = (0..).zip(data).map(|(index, data)| WireEntry { index, term: index, data }).collect();
+    let sent =
+        vec![forward(vec![1]), PeerMessage { hlc: 5, from_replica: 6, ..raft(entries) }, forward(vec![2])];
+    for (features, shared) in [(Features::NONE, 2), (Features::LZ4, 0)] {
+        let mut builder = FrameBuilder::new(features);
+        sent.iter().for_each(|message| assert_eq!(builder.push(message), Ok(Push::Added)));
+        let rope = builder.finish_in_pieces().unwrap().bytes;
+        assert_eq!(rope.pieces(0).filter(|piece| piece.as_ptr() == long.as_ptr()).count(), shared);
+        let whole = rope.clone().into_vec();
+        for skipped in (0..100).chain([whole.len() / 2, whole.len()]) {
+            assert!(
+                Vec::from_iter(rope.pieces(skipped)).concat() == whole[skipped..],
+                "after {skipped} bytes"
+            );
+        }
+        assert!(decode_all(&whole, &[4_096], features).unwrap().concat() == sent);
+    }
+}

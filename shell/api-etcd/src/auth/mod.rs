@@ -143,7 +143,10 @@ impl Auth {
         request: Request<pb::AuthStatusRequest>,
     ) -> Answer<pb::AuthStatusResponse> {
         let (call, _) = plain(request);
-        self.check_admin(&call).await?;
+        // As in etcd 3.7, a client may ask whether it has to log in.
+        if self.api.gateway().is_enforced() {
+            self.check_admin(&call).await?;
+        }
         let store = users::read(&self.api, &call).await?;
         let auth_revision = match self.api.gateway().is_enforced() {
             true => self.api.node(&call.caller)?.access_revision(),

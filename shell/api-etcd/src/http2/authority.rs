@@ -1,8 +1,4 @@
-//! Replaces an `:authority` that is not a host and a port, before h2 reads it.
-//!
-//! gRPC's clients send lists of addresses, or whole URLs. etcd ignores the header, but h2 resets such a call and has
-//! no option against that. The replacement is a name of dashes, which no list of allowed hosts contains. A client
-//! keeps its authority, so a connection is no longer examined once it has sent a valid one.
+//! Passes a client's bytes through the [`AuthorityFilter`].
 
 use std::{
     io,
@@ -11,94 +7,34 @@ use std::{
 };
 
 use axum::http::uri::Authority;
-use bytes::BytesMut;
+use etcd::authority::AuthorityFilter;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::hpack;
-use crate::opening::PREFACE;
-
-/// Length of a frame's header (RFC 9113, 4.1).
-const FRAME_HEAD_BYTES: usize = 9;
-/// Longest payload that h2 accepts.
-const PAYLOAD_BYTES: usize = 16 * 1024;
-/// Type of a frame with headers, and its flags for fields before the headers.
-const HEADERS: u8 = 1;
-const PADDED: u8 = 0x08;
-const PRIORITY: u8 = 0x20;
-
 /// The bytes from a client, with valid authorities.
-pub(super) struct AuthorityFilter<S> {
+pub(super) struct FilteredStream<S> {
     stream: S,
-    /// Bytes that h2 has not read yet: at most one frame of headers and one read.
-    received: BytesMut,
-    /// Number of the next bytes that need no further examination. They may not have arrived yet.
-    cleared: usize,
-    has_valid_authority: bool,
+    filter: AuthorityFilter,
 }
 
-impl<S> AuthorityFilter<S> {
-    pub fn new(stream: S) -> AuthorityFilter<S> {
-        AuthorityFilter {
-            stream,
-            received: BytesMut::new(),
-            cleared: PREFACE.len(),
-            has_valid_authority: false,
-        }
-    }
-
-    /// Examines the next frame, and returns its length; `None` if too little of it has arrived.
-    fn clear_frame(&mut self) -> Option<usize> {
-        let (head, rest) =
-            self.received.get_mut(self.cleared..)?.split_first_chunk_mut::<FRAME_HEAD_BYTES>()?;
-        let [high, middle, low, kind, flags, ..] = *head;
-        let length = u32::from_be_bytes([0, high, middle, low]) as usize;
-        if kind == HEADERS && length <= PAYLOAD_BYTES {
-            let start = usize::from(flags & PADDED != 0) + 5 * usize::from(flags & PRIORITY != 0);
-            self.has_valid_authority |=
-                rest.get_mut(..length)?.get_mut(start..).is_some_and(check_or_replace);
-        }
-        Some(FRAME_HEAD_BYTES + length)
+impl<S> FilteredStream<S> {
+    pub fn new(stream: S) -> FilteredStream<S> {
+        FilteredStream { stream, filter: AuthorityFilter::new(|text| Authority::try_from(text).is_ok()) }
     }
 }
 
-/// Returns whether a block of headers has a valid authority, and overwrites an invalid authority.
-fn check_or_replace(block: &mut [u8]) -> bool {
-    let Some(literal) = hpack::authority(block) else { return false };
-    let Some(text) = literal.text(block) else { return false };
-    let is_valid = Authority::try_from(text.as_slice()).is_ok();
-    // The replacement is not longer than the text, so h2's dynamic table evicts no entry before the client's table
-    // does. Indexes count from the newest entry, and therefore keep their meaning.
-    if !is_valid && literal.content.len() <= text.len() {
-        block[literal.first] &= !hpack::HUFFMAN;
-        block[literal.content].fill(b'-');
-    }
-    is_valid
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFilter<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for FilteredStream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if this.filter.is_done() {
+            return Pin::new(&mut this.stream).poll_read(context, buffer);
+        }
         loop {
-            if this.has_valid_authority {
-                if this.received.is_empty() {
-                    return Pin::new(&mut this.stream).poll_read(context, buffer);
-                }
-                this.cleared = this.received.len();
-            }
-            while let Some(length) = this.clear_frame() {
-                this.cleared += length;
-            }
-            if let available @ 1.. = this.cleared.min(this.received.len()) {
-                let passed = this.received.split_to(available.min(buffer.remaining()));
+            if let Some(passed) = this.filter.pass(buffer.remaining()) {
                 buffer.put_slice(&passed);
-                this.cleared -= passed.len();
-                if this.received.is_empty() {
-                    this.received = BytesMut::new();
-                }
                 return Poll::Ready(Ok(()));
             }
             let before = buffer.filled().len();
@@ -106,7 +42,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFilter<S> {
             if buffer.filled().len() == before {
                 return Poll::Ready(Ok(()));
             }
-            this.received.extend_from_slice(&buffer.filled()[before..]);
+            this.filter.receive(&buffer.filled()[before..]);
             buffer.set_filled(before);
         }
     }
@@ -114,11 +50,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFilter<S> {
 
 #[cfg(test)]
 mod tests {
+    use etcd::authority::PREFACE;
     use futures_util::FutureExt;
     use proptest::{collection::vec, prelude::*};
     use tokio::io::AsyncReadExt;
 
     use super::*;
+
+    const HEADERS: u8 = 1;
+    const PADDED: u8 = 0x08;
+    const PRIORITY: u8 = 0x20;
 
     fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
         [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, 1], payload].concat()
@@ -128,7 +69,7 @@ mod tests {
     fn filtered(frames: &[u8], read_bytes: usize) -> Vec<u8> {
         let sent = [&PREFACE[..], frames].concat();
         let (mut filter, mut piece, mut all) =
-            (AuthorityFilter::new(&sent[..]), vec![0; read_bytes], Vec::new());
+            (FilteredStream::new(&sent[..]), vec![0; read_bytes], Vec::new());
         while let length @ 1.. = filter.read(&mut piece).now_or_never().unwrap().unwrap() {
             all.extend_from_slice(&piece[..length]);
         }

@@ -7,7 +7,6 @@
 mod authority;
 mod cork;
 mod exchange;
-mod hpack;
 #[cfg(test)]
 mod tests;
 
@@ -36,7 +35,7 @@ use h2::{
 use tokio::time::sleep;
 
 use self::{
-    authority::AuthorityFilter,
+    authority::FilteredStream,
     cork::{Cork, Corked, corked},
 };
 pub(super) use exchange::Responder;
@@ -96,7 +95,7 @@ async fn serve_corked<S: Socket + 'static, F: Future<Output = ()>>(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
         .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
-        .handshake(tokio::io::join(AuthorityFilter::new(stream.clone()), stream))
+        .handshake(tokio::io::join(FilteredStream::new(stream.clone()), stream))
         .await?;
     let pings = connection.ping_pong().expect("the pings are taken only once");
     let silent = stream::once(silence(pings, cork, silence_check)).map(|()| Signal::Silent);

@@ -7,6 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
+use etcd::pb::etcdserverpb::RangeRequest;
 use futures_util::{StreamExt, stream};
 use prost::Message;
 use serde::{Serialize, de::DeserializeOwned};
@@ -24,8 +25,9 @@ use super::{
     failure,
 };
 use crate::{
-    call::OWN_PREFIX,
+    call::{Call, OWN_PREFIX},
     codec::{AnyCodec, AnyMessage, decode},
+    memory::MemoryReservation,
 };
 
 /// Headers with this prefix become metadata, under the rest of their name (grpc-gateway's `MetadataHeaderPrefix`).
@@ -33,6 +35,9 @@ const METADATA_PREFIX: &str = "grpc-metadata-";
 /// Longest response that becomes one JSON object. The object is completely in memory while it is sent, and several
 /// times as long. gRPC responses have no such limit.
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The same limit for a range, which is repeated under a reservation of memory.
+const RANGE_ANSWER_BYTES_MAX: usize = 128 * 1024 * 1024;
+const RANGE_PATH: &str = "/etcdserverpb.KV/Range";
 /// Capacity that most responses do not outgrow.
 const JSON_BYTES: usize = 512;
 /// Messages of a request stream that the service has not taken yet.
@@ -83,16 +88,22 @@ impl JsonMethod {
 
     async fn try_call(self, gateway: JsonGateway, request: Request) -> Result<Response, Status> {
         let mut head = tonic::Request::from_parts(metadata(request.headers()), Default::default(), ());
-        head.extensions_mut().insert(gateway.connection);
+        head.extensions_mut().insert(gateway.connection.clone());
         let mut messages = Messages::new(request.into_body(), gateway.api.gateway().body_room().clone());
+        if self.path == RANGE_PATH {
+            let range = messages.only(etcd::json::decode::<RangeRequest>).await?.unwrap_or_default();
+            return Box::pin(self.range(gateway, head.map(|()| range))).await;
+        }
         let mut grpc = Grpc::new(gateway.grpc).max_decoding_message_size(ANSWER_BYTES_MAX);
         let Ok(()) = grpc.ready().await;
         let path = PathAndQuery::from_static(self.path);
         let answers = match self.kind {
             Kind::Unary => {
                 let message = self.only(messages).await?;
-                let answer =
-                    grpc.unary(head.map(|()| message), path, AnyCodec).await.map_err(say_how_long)?;
+                let answer = grpc
+                    .unary(head.map(|()| message), path, AnyCodec)
+                    .await
+                    .map_err(|status| say_how_long(status, ANSWER_BYTES_MAX))?;
                 let (metadata, message, _) = answer.into_parts();
                 let mut json = Vec::with_capacity(JSON_BYTES);
                 (self.print)(message, &mut json)?;
@@ -112,6 +123,42 @@ impl JsonMethod {
             }
         };
         Ok(lines(self, answers).await)
+    }
+
+    /// Responds to a range. If the response turns out to be long, the range waits for memory and is read again.
+    async fn range(
+        self,
+        gateway: JsonGateway,
+        request: tonic::Request<RangeRequest>,
+    ) -> Result<Response, Status> {
+        let (metadata, extensions, range) = request.into_parts();
+        let (mut bytes_max, mut memory) = (ANSWER_BYTES_MAX, None);
+        let answer = loop {
+            let mut grpc = Grpc::new(gateway.grpc.clone()).max_decoding_message_size(bytes_max);
+            let Ok(()) = grpc.ready().await;
+            let request = tonic::Request::from_parts(
+                metadata.clone(),
+                extensions.clone(),
+                AnyMessage::new(range.clone()),
+            );
+            match grpc.unary(request, PathAndQuery::from_static(self.path), AnyCodec).await {
+                Err(status) if is_too_long(&status) && memory.is_none() => bytes_max = RANGE_ANSWER_BYTES_MAX,
+                answer => break answer.map_err(|status| say_how_long(status, bytes_max))?,
+            }
+            let time_limit = Call::new(gateway.connection.client().clone(), metadata.as_ref())?.time_limit;
+            let room = memory.insert(gateway.api.buffer_memory().open(time_limit));
+            if let Err(lack) = room.fit(0, bytes_max) {
+                room.prepare_retry(lack).await?;
+            }
+        };
+        let (metadata, message, _) = answer.into_parts();
+        let mut json = Vec::with_capacity(JSON_BYTES);
+        (self.print)(message, &mut json)?;
+        Ok(respond(
+            StatusCode::OK,
+            &metadata,
+            Bytes::from_owner(ReservedJson { json, _memory: memory }).into(),
+        ))
     }
 
     /// The single message of a call; an empty body is an empty message.
@@ -160,15 +207,31 @@ async fn pass_on(
     }
 }
 
+/// A response that keeps its reservation until it is sent.
+struct ReservedJson {
+    json: Vec<u8>,
+    _memory: Option<MemoryReservation>,
+}
+
+impl AsRef<[u8]> for ReservedJson {
+    fn as_ref(&self) -> &[u8] {
+        &self.json
+    }
+}
+
+fn is_too_long(status: &Status) -> bool {
+    status.code() == Code::OutOfRange && status.message().contains("decoded message length too large")
+}
+
 /// Explains the size limit to a client that requested a longer response.
-fn say_how_long(status: Status) -> Status {
-    if status.code() != Code::OutOfRange || !status.message().contains("decoded message length too large") {
+fn say_how_long(status: Status, bytes_max: usize) -> Status {
+    if !is_too_long(&status) {
         return status;
     }
     Status::resource_exhausted(format!(
         "quorate: the response exceeds the gateway's limit of {} MiB for a JSON object; set a limit and read the \
          range in parts, or use a gRPC client",
-        ANSWER_BYTES_MAX / (1024 * 1024)
+        bytes_max / (1024 * 1024)
     ))
 }
 

@@ -166,7 +166,11 @@ impl Kv {
             Ok(command) => command,
             Err(error) => return Err(self.invalid(&call, &delete, error).await),
         };
-        let (done, receipt) = self.change(&call, call.command(command), delete.encoded_len()).await?;
+        let reply = self.api.ask(&call, call.command(command), delete.encoded_len()).await?;
+        if delete.prev_kv && large_txn::is_needed(&call, &reply) {
+            return Box::pin(self.large_deletion(&call, delete)).await;
+        }
+        let (done, receipt) = outcome_of(reply)?;
         let header = Some(self.api.header(&receipt));
         let response = match done {
             None => Some(pb::DeleteRangeResponse { header, ..pb::DeleteRangeResponse::default() }),
@@ -182,7 +186,7 @@ impl Kv {
         };
         let call = if txn::is_serializable(&message) { call.serializable() } else { call };
         let reply = self.api.ask(&call, call.txn(txn), message.encoded_len()).await?;
-        if large_txn::is_needed(&reply) {
+        if large_txn::is_needed(&call, &reply) {
             return Box::pin(self.large_txn(&call, &message)).await;
         }
         let (done, receipt) = outcome_of(reply)?;

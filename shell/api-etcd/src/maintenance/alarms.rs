@@ -13,7 +13,7 @@ use crate::member_id::member_id;
 /// Current alarms: this member's replica differs from the majority's, its disk is full, or the keyspace has reached
 /// its quota, which is the same on every member.
 pub fn raised(status: &NodeStatus, replica: &ReplicaView) -> Vec<AlarmMember> {
-    let full = replica.quota_bytes.is_some_and(|quota_bytes| replica.bytes >= quota_bytes);
+    let full = replica.quota_left_bytes() == Some(0);
     let concerned =
         status.members.iter().filter(|node| full || **node == status.node && !status.disk_has_space);
     let alarm =

@@ -151,8 +151,7 @@ impl StatusMetrics for EtcdMetrics {
             set(&self.leader_changes, groups.map(|group| all.leaders.changes(group.group)).sum());
             self.used_bytes.set(used_bytes(status) as i64);
             for shard in &shards {
-                let quota_left = shard.quota_bytes.map(|quota| quota.saturating_sub(shard.bytes));
-                growth_bytes = growth_bytes.min(quota_left.unwrap_or(u64::MAX));
+                growth_bytes = growth_bytes.min(shard.quota_left_bytes().unwrap_or(u64::MAX));
             }
         }
         self.size_bytes.set(size_bytes as i64);

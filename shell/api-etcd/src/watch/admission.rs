@@ -34,6 +34,12 @@ pub(super) struct AdmittedWatch {
 }
 
 impl StreamLogin {
+    /// Whether the stream is that of etcd's Go client, which closes a cancelled watch without an error. Only that client
+    /// sends this metadata.
+    pub fn hides_cancellations(&self) -> bool {
+        self.headers.contains_key("client-api-version")
+    }
+
     /// The call with the stream's user.
     pub async fn log_in(&self, api: &EtcdApi, mut call: Call) -> Result<Call, Status> {
         call.caller = self.connection.log_in(api, &self.headers).await?;
@@ -65,6 +71,7 @@ pub(super) async fn admit(
         shard: None,
         from: asked.from,
         prev: asked.telling.prev,
+        outline: false,
         session: call.options.session.clone(),
         buffer_bytes,
     };

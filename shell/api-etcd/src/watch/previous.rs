@@ -49,7 +49,7 @@ pub(super) async fn complete(
     revisions: Vec<Arc<Revision>>,
     options: EventOptions,
 ) -> Result<Completion, Status> {
-    let mut room = api.watch_memory().open(call.time_limit);
+    let mut room = api.buffer_memory().open(call.time_limit);
     loop {
         match try_complete(&api, &call, &revisions, options, &mut room).await {
             Ok(complete) => return Ok(Completion::Complete(complete, room)),

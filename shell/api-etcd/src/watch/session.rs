@@ -434,6 +434,13 @@ impl Session {
                 let ended = error::Refused::new(error::Code::Unavailable, error::INVALID_AUTH_TOKEN.message);
                 return Err(status_as(ended, problem));
             }
+            // After `UNAVAILABLE`, the client requests all its watches again, and reports those that are denied. Another
+            // cause could end the new watch too, so the client gets an error that it reports at once.
+            (None, false) if self.login.hides_cancellations() => {
+                let status = self.call.status(problem);
+                let resumes = is_denial(&status);
+                return Err(if resumes { Status::unavailable(cancel_reason(&status)) } else { status });
+            }
             (None, false) => {
                 let status = self.call.status(problem);
                 self.send(&WatchResponse {

@@ -56,6 +56,15 @@ pub(super) fn routes() -> Vec<Route> {
             .body(Content::json::<api::Contract>("The settings of the new shards."))
             .response(200, Content::json::<Reshard>("The new shards exist.")),
         changing(Route::new(
+            Method::PUT,
+            path,
+            renew,
+            "renewReshard",
+            "Keep a reshard running. The nodes cancel it after a minute without this request",
+        ))
+        .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
+        .response(200, Content::json::<api::Keyspace>("The keyspace with its old shards.")),
+        changing(Route::new(
             Method::POST,
             "/v1/keyspaces/{keyspace}/reshard/freeze",
             freeze,
@@ -159,6 +168,18 @@ async fn begin(
     };
     match ask(&state, &uri, &headers, ReshardOp::Begin(wanted)).await? {
         CatalogAnswer::Created { keyspace, .. } => Ok(Json(running(&keyspace, is_restore))),
+        _ => Err(unexpected().into()),
+    }
+}
+
+async fn renew(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Json<api::Keyspace>, HttpProblem> {
+    let op = ReshardOp::Renew { number: required_number(&uri)? };
+    match ask(&state, &uri, &headers, op).await? {
+        CatalogAnswer::Shown(keyspace) => Ok(Json(described(keyspace))),
         _ => Err(unexpected().into()),
     }
 }

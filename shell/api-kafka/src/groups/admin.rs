@@ -9,24 +9,11 @@ use kafka::{
 use stream::{Change, ChangeResult, Refusal};
 
 use super::{Call, LedTerm, term::summaries};
-use crate::permissions::{DELETE, READ};
-
-// Kafka's bits for the operations on a group.
-const MAY_READ: i32 = 1 << 3;
-const MAY_DELETE: i32 = 1 << 6;
-const MAY_DESCRIBE: i32 = 1 << 8;
 
 fn distinct(mut names: Vec<String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     names.retain(|name| seen.insert(name.clone()));
     names
-}
-
-fn operations(call: &Call, group: &str, requested: bool) -> i32 {
-    let groups = call.groups();
-    let all = [(groups.with(READ), MAY_READ), (groups.with(DELETE), MAY_DELETE), (groups, MAY_DESCRIBE)];
-    let allowed = all.into_iter().filter(|(permissions, _)| permissions.allows(group)).map(|(_, bit)| bit);
-    if requested { allowed.sum() } else { i32::MIN }
 }
 
 pub(super) async fn list(term: LedTerm, call: &Call, request: ListGroupsRequest) -> ListGroupsResponse {
@@ -88,7 +75,8 @@ pub(super) async fn describe_classic(
     let mut response = DescribeGroupsResponse::default();
     for group_id in distinct(request.groups) {
         let result = view(term.clone(), call, &group_id, Group::describe_classic).await;
-        let authorized_operations = operations(call, &group_id, request.include_authorized_operations);
+        let authorized_operations =
+            call.groups().operations(&group_id, request.include_authorized_operations);
         let (error_code, _) = Role::Coordinator.report(&result);
         let dead = || ClassicDescription { group_state: State::Dead.name(), ..Default::default() };
         let found = result.map(|found| found.unwrap_or_else(dead)).unwrap_or_default();
@@ -105,7 +93,8 @@ pub(super) async fn describe_consumers(
     let mut response = ConsumerGroupDescribeResponse::default();
     for group_id in distinct(request.group_ids) {
         let result = describe_consumer(term.clone(), call, &group_id).await;
-        let authorized_operations = operations(call, &group_id, request.include_authorized_operations);
+        let authorized_operations =
+            call.groups().operations(&group_id, request.include_authorized_operations);
         let (error_code, error_message) = Role::Coordinator.report(&result);
         let found = ConsumerDescription { group_id, authorized_operations, ..result.unwrap_or_default() };
         response.groups.push(ConsumerDescription { error_code, error_message, ..found });

@@ -10,15 +10,12 @@ use std::{
 use futures_util::{FutureExt, future::maybe_done};
 use gateway::{LogLimit, unexpected};
 use kafka::{Code, Failure, groups::Group};
-use stream::{
-    Answer, Change, ChangeResult, GroupSummary, Query, Refusal,
-    limits::{GROUPS_MAX, NAME_BYTES_MAX},
-};
+use stream::{Answer, Change, ChangeResult, GroupSummary, Query, Refusal, limits::NAME_BYTES_MAX};
 
 use super::{Call, Leader, slot::Slot};
 
 /// Maximum number of groups in memory. Requests can also name groups that do not exist.
-const LOADED_MAX: usize = 2 * GROUPS_MAX as usize;
+const LOADED_MAX: usize = 100_000;
 /// Pause after a failed load or store.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
 

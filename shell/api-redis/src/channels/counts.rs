@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use gateway::Gateway;
-use redis::{Reply, ScriptCall, ScriptCommands, Scripts, Stopped, glob};
+use redis::{Publication, Reply, ScriptCall, ScriptCommands, Scripts, Stopped, glob};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout};
 use types::NodeId;
@@ -70,8 +70,17 @@ impl Listeners {
         self.own_subscribers(kind, name) + elsewhere.map(|count| *count as usize).sum::<usize>()
     }
 
+    /// Whether another node has a subscriber of a name.
+    pub(super) fn peer_has(&self, node: NodeId, kind: SubscriptionKind, name: &Bytes) -> bool {
+        let peer = self.peers.get(&node.0);
+        peer.is_some_and(|peer| peer.by_kind[kind as usize].contains_key(name) && peer.ends > Instant::now())
+    }
+
     /// The number of deliveries of a message in the cluster.
-    pub(super) fn recipients(&self, channel: &Bytes) -> usize {
+    pub(super) fn recipients(&self, Publication { channel, is_sharded, .. }: &Publication) -> usize {
+        if *is_sharded {
+            return self.subscribers(SubscriptionKind::Sharded, channel);
+        }
         let here =
             self.of(SubscriptionKind::Pattern).iter().map(|(pattern, clients)| (pattern, clients.len()));
         let elsewhere =
@@ -220,13 +229,10 @@ struct CountingEngine {
 impl Scripts for CountingEngine {
     fn run(&mut self, call: ScriptCall<'_>, commands: &mut ScriptCommands<'_>) -> Result<Reply, Stopped> {
         self.engine.run(call, &mut |arguments, protocol| {
-            let channel = match &arguments[..] {
-                [name, channel, _] if name.eq_ignore_ascii_case(b"publish") => Some(channel.clone()),
-                _ => None,
-            };
-            Ok(match (commands(arguments, protocol)?, channel) {
-                (Reply::Int(_), Some(channel)) => {
-                    Reply::count(self.channels.listeners().recipients(&channel))
+            let published = Publication::of(&arguments);
+            Ok(match (commands(arguments, protocol)?, published) {
+                (Reply::Int(_), Some(published)) => {
+                    Reply::count(self.channels.listeners().recipients(&published))
                 }
                 (reply, _) => reply,
             })

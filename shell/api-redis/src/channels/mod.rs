@@ -6,23 +6,23 @@
 //! order.
 
 mod counts;
+mod events;
+mod mailbox;
+mod reserved;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     fmt,
     future::pending,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicUsize},
 };
 
 use access::Need;
 use bytes::Bytes;
 use gateway::PeerHandle;
-use redis::{Answer, Failure, Reply, channel_need, glob, pattern_need};
+use redis::{Answer, Failure, Protocol, Publication, Reply, channel_need, glob, pattern_need};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use types::{
     GroupId, NodeId,
     limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
@@ -30,6 +30,8 @@ use types::{
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use counts::{PeerCounts, Subscription};
+use events::is_for_events;
+pub(super) use mailbox::{Mailbox, Subject};
 
 /// Limit of a client's messages that it has not received yet, in bytes. At the limit it is disconnected.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -81,6 +83,9 @@ pub struct Channels {
     /// Size of the messages in all mailboxes.
     waiting_bytes: Arc<AtomicUsize>,
     peers: OnceLock<PeerHandle>,
+    reserved: OnceLock<&'static [&'static str]>,
+    /// Number of this node's subscriptions that keyspace notifications can match.
+    pub(super) event_subscriptions: watch::Sender<usize>,
     /// Number of changes of this node's subscriptions.
     changes: watch::Sender<u64>,
     /// Number of these changes that each peer has confirmed.
@@ -101,7 +106,9 @@ impl Arrivals {
         let (sender, mut arrived) = mpsc::unbounded_channel::<(ChannelMessage, OwnedSemaphorePermit)>();
         tokio::spawn(async move {
             while let Some((published, _room)) = arrived.recv().await {
-                channels.deliver(&published);
+                if channels.check_unreserved(&published.channel).is_ok() {
+                    channels.deliver(&published);
+                }
             }
         });
         Arrivals { room: Arc::new(Semaphore::new(ARRIVED_BYTES_MAX)), sender }
@@ -148,23 +155,22 @@ impl Channels {
         assert!(self.peers.set(peers).is_ok(), "a server has one transport");
     }
 
-    /// Publishes to all nodes. Returns the number of the cluster's subscribers of the message.
-    pub(super) fn publish(&self, channel: &Bytes, message: &Bytes) -> Answer {
-        self.send(channel, message, false)
+    /// Runs `PUBLISH` or `SPUBLISH`.
+    pub(super) fn publish(&self, arguments: &[Bytes]) -> Answer {
+        self.send(&Publication::of(arguments).ok_or(Failure::SYNTAX)?)
     }
 
-    /// Like [`Channels::publish`], for both kinds of channels.
-    pub(super) fn send(&self, channel: &Bytes, message: &Bytes, is_sharded: bool) -> Answer {
+    /// Publishes to all nodes. Returns the number of the cluster's subscribers of the message.
+    pub(super) fn send(&self, publication: &Publication) -> Answer {
+        let Publication { ref channel, ref message, is_sharded } = *publication;
         if channel.len() > KEY_BYTES_MAX || message.len() > VALUE_BYTES_MAX {
             return Err(Failure::new(format!(
                 "ERR quorate: a channel's name has at most {KEY_BYTES_MAX} bytes, and a message {VALUE_BYTES_MAX}"
             )));
         }
+        self.check_unreserved(channel)?;
         // Counted first, since a subscriber may leave as soon as it has the message.
-        let recipients = match is_sharded {
-            true => self.listeners().subscribers(SubscriptionKind::Sharded, channel),
-            false => self.listeners().recipients(channel),
-        };
+        let recipients = self.listeners().recipients(publication);
         let published = ChannelMessage { channel: channel.clone(), message: message.clone(), is_sharded };
         if let Some(peers) = self.peers.get() {
             let body = Some(PeerBody::Published(published.clone()));
@@ -175,7 +181,13 @@ impl Channels {
     }
 
     /// Delivers a message to this node's clients.
-    fn deliver(&self, ChannelMessage { channel, message, is_sharded }: &ChannelMessage) {
+    fn deliver(&self, published: &ChannelMessage) {
+        self.deliver_about(published, &Subject::Channel, None);
+    }
+
+    /// The same, except for the clients of the cluster port whose subscription `leader` has too.
+    fn deliver_about(&self, published: &ChannelMessage, subject: &Subject, leader: Option<NodeId>) {
+        let ChannelMessage { channel, message, is_sharded } = published;
         let word = |kind: SubscriptionKind| Reply::Bulk(Bytes::from_static(kind.words()[2].as_bytes()));
         let kind = SubscriptionKind::of_channel(*is_sharded);
         let listeners = self.listeners();
@@ -188,16 +200,21 @@ impl Channels {
         // Copies, since the originals would keep the whole received buffer in memory.
         let own = |bytes: &Bytes| Reply::Bulk(Bytes::copy_from_slice(bytes));
         let (name, said) = (own(channel), own(message));
-        for mailbox in by_name.into_iter().flat_map(BTreeMap::values) {
+        let wants = |mailbox: &Mailbox, kind: SubscriptionKind, name: &Bytes| {
+            !(mailbox.is_at_cluster_port
+                && leader.is_some_and(|leader| listeners.peer_has(leader, kind, name)))
+        };
+        for mailbox in by_name.into_iter().flat_map(BTreeMap::values).filter(|one| wants(one, kind, channel))
+        {
             let reply = Reply::Push(vec![word(kind), name.clone(), said.clone()]);
-            mailbox.push(reply, channel.len() + message.len());
+            mailbox.push(reply, subject, channel.len() + message.len());
         }
         for (pattern, clients) in by_pattern {
-            for mailbox in clients.values() {
+            for mailbox in clients.values().filter(|one| wants(one, SubscriptionKind::Pattern, pattern)) {
                 let by = Reply::Bulk(pattern.clone());
                 let reply =
                     Reply::Push(vec![word(SubscriptionKind::Pattern), by, name.clone(), said.clone()]);
-                mailbox.push(reply, pattern.len() + channel.len() + message.len());
+                mailbox.push(reply, subject, pattern.len() + channel.len() + message.len());
             }
         }
     }
@@ -245,6 +262,11 @@ impl Channels {
         }
     }
 
+    /// Numbers of this node's subscribed names of each kind.
+    pub(super) fn own_counts(&self) -> [usize; 3] {
+        self.listeners().by_kind.each_ref().map(BTreeMap::len)
+    }
+
     fn listeners(&self) -> MutexGuard<'_, Listeners> {
         self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -256,62 +278,12 @@ impl fmt::Debug for Channels {
     }
 }
 
-/// Messages that one client has not received yet.
-#[derive(Debug)]
-struct Mailbox {
-    waiting: Mutex<PendingMessages>,
-    arrived: Notify,
-    overflowed: Notify,
-    /// Shared with [`Channels`].
-    all_bytes: Arc<AtomicUsize>,
-}
-
-#[derive(Debug, Default)]
-struct PendingMessages {
-    /// Messages, each with its counted size.
-    messages: VecDeque<(Reply, usize)>,
-    bytes: usize,
-    /// Whether messages were dropped because the limit was reached.
-    overflowed: bool,
-}
-
-impl Mailbox {
-    fn push(&self, message: Reply, bytes: usize) {
-        let mut waiting = self.waiting();
-        if waiting.overflowed {
-            return;
-        }
-        let bytes = bytes + MESSAGE_BYTES;
-        let all_bytes = self.all_bytes.load(Ordering::Relaxed) + bytes;
-        if waiting.bytes + bytes > WAITING_BYTES_MAX || all_bytes > ALL_WAITING_BYTES_MAX {
-            self.empty(&mut waiting);
-            waiting.overflowed = true;
-            self.overflowed.notify_one();
-        } else {
-            self.all_bytes.fetch_add(bytes, Ordering::Relaxed);
-            waiting.bytes += bytes;
-            waiting.messages.push_back((message, bytes));
-        }
-        drop(waiting);
-        self.arrived.notify_one();
-    }
-
-    fn empty(&self, waiting: &mut PendingMessages) {
-        self.all_bytes.fetch_sub(waiting.bytes, Ordering::Relaxed);
-        *waiting = PendingMessages::default();
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, PendingMessages> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// One client's subscriptions. Dropping it ends them.
 #[derive(Debug)]
 pub(super) struct Listener {
     channels: Arc<Channels>,
     client: u64,
-    mailbox: Arc<Mailbox>,
+    pub(super) mailbox: Arc<Mailbox>,
     by_kind: [BTreeSet<Bytes>; 3],
     /// Whether the other nodes may lack a change of these subscriptions.
     has_changed: bool,
@@ -319,11 +291,9 @@ pub(super) struct Listener {
 
 impl Listener {
     /// A client without subscriptions.
-    pub(super) fn new(channels: Arc<Channels>, client: u64) -> Listener {
-        let (waiting, arrived, overflowed, by_kind) = Default::default();
-        let mailbox =
-            Arc::new(Mailbox { waiting, arrived, overflowed, all_bytes: channels.waiting_bytes.clone() });
-        Listener { channels, client, mailbox, by_kind, has_changed: false }
+    pub(super) fn new(channels: Arc<Channels>, client: u64, is_at_cluster_port: bool) -> Listener {
+        let mailbox = Arc::new(Mailbox::new(channels.waiting_bytes.clone(), is_at_cluster_port));
+        Listener { channels, client, mailbox, by_kind: Default::default(), has_changed: false }
     }
 
     /// Number of subscribed names and patterns.
@@ -364,6 +334,9 @@ impl Listener {
                 listeners.bytes += bytes;
                 listeners.by(by).entry(name.clone()).or_default().insert(self.client, self.mailbox.clone());
                 self.own(by).insert(name.clone());
+                if is_for_events(by, name) {
+                    channels.event_subscriptions.send_modify(|count| *count += 1);
+                }
                 channels.note_change(&mut listeners, by, name);
                 self.has_changed = true;
             }
@@ -397,40 +370,13 @@ impl Listener {
         }
     }
 
-    /// Completes when there is a message.
-    pub(super) fn arrived(&self) -> impl Future<Output = ()> + use<> {
-        let mailbox = (self.count() > 0).then(|| self.mailbox.clone());
+    /// Completes when there is a message. With RESP3, redirected invalidations need no subscription.
+    pub(super) fn arrived(&self, protocol: Protocol) -> impl Future<Output = ()> + use<> {
+        let mailbox = (self.count() > 0 || protocol == Protocol::Three).then(|| self.mailbox.clone());
         async move {
             let Some(mailbox) = mailbox else { return pending().await };
-            while mailbox.waiting().messages.is_empty() {
-                mailbox.arrived.notified().await;
-            }
+            mailbox.arrived().await;
         }
-    }
-
-    /// Completes when messages were dropped because the limit was reached.
-    pub(super) async fn overflowed(&self) {
-        while !self.mailbox.waiting().overflowed {
-            self.mailbox.overflowed.notified().await;
-        }
-    }
-
-    /// Takes the oldest messages, up to about this size; `None` if messages were dropped.
-    pub(super) fn take(&self, bytes_max: usize) -> Option<Vec<Reply>> {
-        let mut waiting = self.mailbox.waiting();
-        if waiting.overflowed {
-            return None;
-        }
-        let (mut taken, mut bytes) = (Vec::new(), 0);
-        while bytes < bytes_max
-            && let Some((message, more)) = waiting.messages.pop_front()
-        {
-            taken.push(message);
-            bytes += more;
-        }
-        waiting.bytes -= bytes;
-        self.mailbox.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        Some(taken)
     }
 
     fn own(&mut self, by: SubscriptionKind) -> &mut BTreeSet<Bytes> {
@@ -453,6 +399,9 @@ impl Listener {
             all.remove(name);
         }
         self.channels.note_change(&mut listeners, by, name);
+        if is_for_events(by, name) {
+            self.channels.event_subscriptions.send_modify(|count| *count -= 1);
+        }
     }
 }
 
@@ -461,7 +410,7 @@ impl Drop for Listener {
         for kind in SubscriptionKind::ALL {
             self.by_kind[kind as usize].iter().for_each(|name| self.forget(kind, name));
         }
-        self.mailbox.empty(&mut self.mailbox.waiting());
+        self.mailbox.close();
     }
 }
 
@@ -470,7 +419,7 @@ mod tests {
     use super::*;
 
     fn listener(channels: &Arc<Channels>, client: u64, names: &[&'static str]) -> Listener {
-        let mut listener = Listener::new(channels.clone(), client);
+        let mut listener = Listener::new(channels.clone(), client, false);
         listener
             .add(SubscriptionKind::Name, &names.iter().copied().map(Bytes::from).collect::<Vec<_>>())
             .unwrap();
@@ -482,7 +431,7 @@ mod tests {
         let channels = Arc::new(Channels::default());
         let (one, other) = (listener(&channels, 1, &["a", "b"]), listener(&channels, 2, &["a", "a"]));
         let publish_number = |channel: &'static str, number: u8| {
-            channels.publish(&channel.into(), &Bytes::from(vec![number])).unwrap()
+            channels.publish(&["publish".into(), channel.into(), Bytes::from(vec![number])]).unwrap()
         };
         assert_eq!(
             [publish_number("a", 1), publish_number("b", 2), publish_number("c", 3)],
@@ -490,11 +439,11 @@ mod tests {
         );
         drop(other);
         assert_eq!(publish_number("a", 4), Reply::Int(1));
-        let last = |reply: Reply| match reply {
+        let last = |(reply, _): (Reply, Subject)| match reply {
             Reply::Push(mut fields) => fields.pop().unwrap(),
             other => panic!("{other:?}"),
         };
-        let numbers: Vec<Reply> = one.take(usize::MAX).unwrap().into_iter().map(last).collect();
+        let numbers: Vec<Reply> = one.mailbox.take(usize::MAX).unwrap().into_iter().map(last).collect();
         assert_eq!(numbers, [1_u8, 2, 4].map(|number| Reply::Bulk(Bytes::from(vec![number]))));
         drop(one);
         let listeners = channels.listeners();
@@ -507,11 +456,11 @@ mod tests {
         let (slow, quick) = (listener(&channels, 1, &["a"]), listener(&channels, 2, &["a"]));
         let message = Bytes::from(vec![0; VALUE_BYTES_MAX]);
         for _ in 0..=WAITING_BYTES_MAX / VALUE_BYTES_MAX {
-            channels.publish(&"a".into(), &message).unwrap();
-            assert_eq!(quick.take(usize::MAX).unwrap().len(), 1);
+            channels.publish(&["publish".into(), "a".into(), message.clone()]).unwrap();
+            assert_eq!(quick.mailbox.take(usize::MAX).unwrap().len(), 1);
         }
-        assert!(slow.take(usize::MAX).is_none());
+        assert!(slow.mailbox.take(usize::MAX).is_none());
         drop((slow, quick));
-        assert_eq!(channels.waiting_bytes.load(Ordering::Relaxed), 0);
+        assert_eq!(channels.waiting_bytes.load(std::sync::atomic::Ordering::Relaxed), 0);
     }
 }

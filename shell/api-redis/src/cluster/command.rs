@@ -9,7 +9,6 @@ use types::{
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::{
-    NO_CLUSTER,
     masters::Master,
     slot_map::{SlotMap, SlotRange},
 };
@@ -18,7 +17,7 @@ use crate::RedisApi;
 impl RedisApi {
     /// `CLUSTER subcommand ...`
     pub(crate) async fn cluster(&self, keyspace: &str, arguments: &[Bytes]) -> Answer {
-        let masters = self.masters().ok_or(NO_CLUSTER)?;
+        let masters = self.masters().ok_or(Failure::NO_CLUSTER)?;
         let subcommand = arguments[1].to_ascii_lowercase();
         let show: fn(&RedisApi, &SlotMap) -> Reply = match (&subcommand[..], &arguments[2..]) {
             (b"keyslot", [key]) => return Ok(Reply::Int(slot_of(key).into())),
@@ -66,7 +65,7 @@ impl RedisApi {
     }
 
     /// A node's name of 40 hexadecimal digits, which ends with its number.
-    fn master_id(&self, node: NodeId) -> String {
+    pub(super) fn master_id(&self, node: NodeId) -> String {
         format!("{:032x}{:08x}", xxh3_128_with_seed(&self.gateway().cluster().0, node.0), node.0 as u32)
     }
 

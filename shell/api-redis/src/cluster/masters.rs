@@ -1,4 +1,4 @@
-//! The nodes that a cluster port names to its clients: those that have such a port. Only nodes that respond get slots.
+//! The nodes that a cluster port or a sentinel names to its clients: those that have a port of the same kind.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use gateway::{ClusterPort, Gateway};
+use gateway::{ClusterPort, Gateway, RedisDiscovery};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout_at},
@@ -20,7 +20,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Time after its last answer for which a peer counts as alive.
 const ALIVE_FOR: Duration = Duration::from_secs(3);
 
-/// A node as a master of Redis Cluster.
+/// A node as a master of Redis Cluster or Sentinel.
 #[derive(Clone, Debug)]
 pub(super) struct Master {
     pub(super) node: NodeId,
@@ -48,10 +48,11 @@ struct Ownership {
     epoch: u64,
 }
 
-/// This node's cluster port, and its knowledge of the other nodes' ports.
+/// This node's port, and its knowledge of the other nodes' ports.
 #[derive(Debug)]
 pub(crate) struct Masters {
     gateway: Gateway,
+    discovery: RedisDiscovery,
     listen_address: SocketAddr,
     own: ClusterPort,
     began: Instant,
@@ -61,10 +62,16 @@ pub(crate) struct Masters {
 
 impl Masters {
     /// Announces the port until the value is dropped.
-    pub(crate) fn new(gateway: Gateway, listen_address: SocketAddr, own: ClusterPort) -> Masters {
-        gateway.announce_cluster_port(Some(own.clone()));
+    pub(crate) fn new(
+        gateway: Gateway,
+        discovery: RedisDiscovery,
+        listen_address: SocketAddr,
+        own: ClusterPort,
+    ) -> Masters {
+        gateway.announce_cluster_port(discovery, Some(own.clone()));
         Masters {
             gateway,
+            discovery,
             listen_address,
             own,
             began: Instant::now(),
@@ -77,13 +84,17 @@ impl Masters {
         self.listen_address
     }
 
+    pub(super) fn keyspace(&self) -> &str {
+        &self.own.keyspace
+    }
+
     /// Asks the peers for their ports, until the future is dropped.
     pub(crate) async fn follow_peers(&self) {
         loop {
             let (peers, deadline) = (self.peers(), Instant::now() + ASK_EVERY);
             self.answers.send_modify(|answers| answers.retain(|node, _| peers.contains(node)));
             let ask = |peer| async move {
-                if let Some(port) = self.gateway.ask_cluster_port(peer, deadline).await {
+                if let Some(port) = self.gateway.ask_cluster_port(self.discovery, peer, deadline).await {
                     self.answers.send_modify(|answers| {
                         let is_open = port.is_some();
                         let port = port.or_else(|| answers.remove(&peer)?.port);
@@ -145,6 +156,13 @@ impl Masters {
         nodes.into_iter().zip((0..SLOTS).rev()).filter_map(master).collect()
     }
 
+    /// The silent peer that answered last. After a partition, it is the likeliest to be with the majority.
+    pub(super) fn last_silenced(&self) -> Option<Master> {
+        let answered = |master: &Master| self.answers.borrow().get(&master.node).map(|answer| answer.arrived);
+        let is_silent = |master: &Master| answered(master).is_some_and(|at| at.elapsed() >= ALIVE_FOR);
+        self.known().into_iter().filter(is_silent).max_by_key(answered)
+    }
+
     fn peers(&self) -> Vec<NodeId> {
         let Ok(view) = self.gateway.view() else { return Vec::new() };
         view.topology().borrow().peers_of(self.gateway.node_id()).collect()
@@ -153,6 +171,6 @@ impl Masters {
 
 impl Drop for Masters {
     fn drop(&mut self) {
-        self.gateway.announce_cluster_port(None);
+        self.gateway.announce_cluster_port(self.discovery, None);
     }
 }

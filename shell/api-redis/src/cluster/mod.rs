@@ -5,6 +5,8 @@
 
 mod command;
 mod masters;
+mod pipeline;
+mod sentinel;
 mod slot_map;
 
 use std::time::Duration;
@@ -14,12 +16,10 @@ use redis::{Command, Failure};
 use types::{NodeId, Sharding, shard::slot_of};
 
 pub(super) use masters::Masters;
+pub(super) use sentinel::Sentinel;
 
 use crate::{RedisApi, databases::uses_database};
 use slot_map::SlotMap;
-
-/// Redis' error for the commands of Redis Cluster. Tools compare the whole text before they continue.
-pub(super) const NO_CLUSTER: Failure = Failure::known("ERR This instance has cluster support disabled");
 
 impl RedisApi {
     /// Refuses or redirects a command at the cluster port. `earlier_key` finds a key of the command's transaction: a

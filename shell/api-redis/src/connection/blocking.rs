@@ -9,14 +9,14 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use gateway::{seldom::Seldom, unexpected};
 use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket, api::redis::WAIT_MS};
-use redis::{Failure, ParsedCommand, Program, Reply, Wait};
+use redis::{Failure, ParsedCommand, Program, Reply, UsageDetail, Wait};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Instant, sleep, sleep_until},
 };
 use types::{Applied, ErrorCode, Problem, SessionToken};
 
-use super::{Connection, read_ahead::ReadAhead, replies::PIECE_BYTES};
+use super::{Connection, invalidations::without_delay, read_ahead::ReadAhead, replies::PIECE_BYTES};
 use crate::{RedisApi, clients::Unblock};
 
 /// Pause before a wait is sent again after a temporary error.
@@ -120,8 +120,12 @@ impl Connection {
 
     /// Runs the command, and adds its reply unless the command must wait.
     async fn attempt(&mut self, arguments: Vec<Bytes>, ticket: Option<Ticket>) -> Option<(Wait, Ticket)> {
-        let program =
-            Program { commands: vec![arguments], protocol: self.session.protocol, ..Program::default() };
+        let program = Program {
+            commands: vec![arguments],
+            protocol: self.session.protocol,
+            usage: UsageDetail::Counts,
+            ..Program::default()
+        };
         let answer = self.session.api.send_program(self.session.in_keyspace(), program, ticket).await;
         let answer = answer.map(|(answer, receipt)| {
             self.session.keep(Some(receipt));
@@ -172,7 +176,7 @@ impl Connection {
             if self.session.ends {
                 return Ok(Ending::Close(None));
             }
-            let arrived = self.session.listener.arrived();
+            let arrived = self.arrived();
             let wake = tokio::select! {
                 // Each reason not to pop comes before the wake.
                 biased;
@@ -190,7 +194,9 @@ impl Connection {
             if stream.is_paused() {
                 return Ok(Ending::Reply(Failure::from(&too_much_input()).into()));
             }
-            if self.attempt(waiter.wait.arguments.clone(), Some(waiter.ticket)).await.is_none() {
+            let outlet = self.outlet();
+            let attempt = pin!(self.attempt(waiter.wait.arguments.clone(), Some(waiter.ticket)));
+            if without_delay(outlet, stream, attempt).await?.is_none() {
                 return Ok(Ending::Ran);
             }
             woken.set(waiter.woken());

@@ -4,14 +4,15 @@
 //! memory that a client may use here at a time is limited, and so is the time for sending a request.
 
 mod blocking;
+mod invalidations;
 mod read_ahead;
 mod replies;
 
-use std::{future::pending, io, net::SocketAddr, sync::atomic::Ordering, time::Duration};
+use std::{future::pending, io, net::SocketAddr, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use gateway::connections::Stopped;
+use gateway::{connections::Stopped, seldom::Seldom};
 use redis::{
     Command, Failure, Kind, ParsedCommand, ProtocolError, REQUEST_BYTES_MAX, Reply, Requests, ServerCommand,
     find, unknown_command,
@@ -27,16 +28,14 @@ pub(super) use read_ahead::ReadAheadMemory;
 
 use super::{
     RedisApi,
-    batch::{Batch, BatchLimits, failed},
-    cluster::NO_CLUSTER,
+    batch::{Batch, TOGETHER, failed},
     session::Session,
 };
 use blocking::Waiter;
+use invalidations::without_delay;
 use read_ahead::ReadAhead;
 use replies::{PIECE_BYTES, Replies};
 
-/// Limits of the commands that run together. They are within those of a transaction at every cluster version.
-const TOGETHER: BatchLimits = BatchLimits { commands: 64, keys: 96, bytes: 512 * 1024 };
 /// Size of an incomplete request that needs no reservation in the shared memory limit.
 const FREE_BYTES: usize = 64 * 1024;
 /// Time limit for a request, from its first byte.
@@ -62,13 +61,14 @@ pub(super) async fn serve(
         requests: Requests::default(),
         together: Batch::default(),
         waiter: None,
+        has_queued_tracking: false,
         may_use_all_keys: None,
         room: None,
         begun: None,
     };
-    let mut stop = stopped.into_signal();
+    let mut stop = closing_signal(connection.session.api.clone(), stopped);
     loop {
-        while connection.answer().await {
+        while without_delay(connection.outlet(), &mut stream, pin!(connection.answer())).await? {
             match connection.waiter.take() {
                 Some(waiter) => {
                     if !Box::pin(connection.finish_blocking(*waiter, &mut stream, &mut stop)).await? {
@@ -88,7 +88,7 @@ pub(super) async fn serve(
             }
             return Ok(());
         }
-        let arrived = connection.session.listener.arrived();
+        let arrived = connection.arrived();
         let interruption = tokio::select! {
             // Bytes that have arrived come before the time limit, which may have passed while replies were sent.
             // Published messages come last, since they may arrive without a pause.
@@ -97,13 +97,27 @@ pub(super) async fn serve(
             interruption = connection.session.interrupted() => interruption,
             read = stream.read_buf(connection.requests.buffer()) => match read? {
                 0 => return Ok(()),
-                _ => continue,
+                bytes => {
+                    connection.session.api.stats().input_bytes.add(bytes as u64);
+                    continue;
+                }
             },
             late = overdue(connection.begun) => return Err(late),
             () = arrived => continue,
         };
         return connection.close(&mut stream, interruption).await;
     }
+}
+
+/// Signals that the server stops, or that Sentinel's clients must leave this node.
+fn closing_signal(api: RedisApi, mut stopped: Stopped) -> Seldom<()> {
+    Seldom::new(futures_util::stream::once(async move {
+        let Some(sentinel) = api.sentinel() else { return stopped.wait().await };
+        tokio::select! {
+            () = stopped.wait() => {}
+            () = sentinel.until_cut_off() => {}
+        }
+    }))
 }
 
 /// Completes when an incomplete request has exceeded its time limit. Between requests, no timer is needed.
@@ -124,6 +138,8 @@ struct Connection {
     /// A blocking command that has found nothing. Later requests wait for its reply.
     waiter: Option<Box<Waiter>>,
     replies: Replies,
+    /// Whether the open transaction has `CLIENT TRACKING` or `CLIENT CACHING`.
+    has_queued_tracking: bool,
     /// Memory reservation of an incomplete request. All connections and the HTTP API share the limit.
     room: Option<OwnedSemaphorePermit>,
     /// Arrival time of the first byte of an incomplete request.
@@ -137,7 +153,11 @@ impl Connection {
             match self.requests.take() {
                 Ok(Some(arguments)) => {
                     self.begun = None;
+                    let is_client = self.begin_command(&arguments);
                     self.take(arguments).await;
+                    if !is_client && self.session.api.tracker.is_some() {
+                        self.end_tracked_command().await;
+                    }
                     if self.replies.is_due() || self.waiter.is_some() {
                         return true;
                     }
@@ -171,7 +191,18 @@ impl Connection {
     /// [interrupted](Session::interrupted).
     async fn send(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         self.session.listener.await_counted().await;
+        if let Some(tracker) = &self.session.api.tracker {
+            if tracker.redirect().is_some() {
+                self.write_replies(stream).await?;
+            }
+            self.add_invalidations();
+        }
+        self.write_replies(stream).await
+    }
+
+    async fn write_replies(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         while let Some(piece) = self.replies.take_piece() {
+            self.session.api.stats().output_bytes.add(piece.len() as u64);
             let write = async {
                 stream.write_all(&piece).await?;
                 // TLS buffers a part of the data until the flush.
@@ -210,10 +241,10 @@ impl Connection {
 
     /// Adds published messages, up to about this size.
     fn tell(&mut self, bytes_max: usize) {
-        match self.session.listener.take(bytes_max) {
+        match self.session.listener.mailbox.take(bytes_max) {
             Some(mut messages) => {
                 self.session.api.keep_readable(&mut messages);
-                messages.into_iter().for_each(|message| self.reply(message));
+                messages.into_iter().for_each(|(message, _)| self.reply(message));
             }
             None => self.session.ends = true,
         }
@@ -266,14 +297,13 @@ impl Connection {
         }
         let found = match known(&arguments) {
             Ok(command) if self.session.api.masters().is_none() && command.group == "cluster" => {
-                Err(NO_CLUSTER)
+                Err(Failure::NO_CLUSTER)
             }
             Ok(command) if self.session.needs_login(command) => self.session.admit().await.map(|()| command),
             found => found,
         };
         if let Ok(command) = found {
             self.session.note(command);
-            self.session.api.commands().fetch_add(1, Ordering::Relaxed);
         }
         if self.session.only_listens()
             && let Ok(command) = &found
@@ -282,6 +312,7 @@ impl Connection {
                 "psubscribe" | "punsubscribe" | "quit" | "reset" | "subscribe" | "unsubscribe" => {}
                 "ssubscribe" | "sunsubscribe" => {}
                 "ping" => {
+                    self.session.api.stats().count_call(command, Duration::ZERO, &Reply::OK);
                     let said = arguments.get(1).cloned().unwrap_or_default();
                     return self.reply(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(said)]));
                 }
@@ -292,6 +323,11 @@ impl Connection {
         }
         let found = found.and_then(|command| self.session.check_database(command).map(|()| command));
         let found = found.and_then(|command| self.session.route(command, &arguments).map(|()| command));
+        if found.is_err()
+            && let Some(command) = find(&arguments[0])
+        {
+            self.session.api.stats().count_rejection(command);
+        }
         if self.session.transaction.is_open() {
             return self.queue(found, arguments).await;
         }
@@ -314,27 +350,29 @@ impl Connection {
             Ok((command, Kind::Server(server_command @ (Discard | Exec | Multi | Quit | Reset | Watch)))) => {
                 return self.does(command, server_command, &arguments).await;
             }
-            Ok((command, _)) if command.in_program().is_some() => {
+            Ok((command, _)) => {
+                let (api, keyspace) = (&self.session.api, self.session.keyspace_of_queue());
                 let mut parsed = ParsedCommand::new(command, arguments);
-                let is_permitted =
-                    !parsed.is_publish() && self.session.api.may_use_all_keys(self.session.keyspace());
-                prepare(&self.session.api, self.session.keyspace(), &mut parsed, is_permitted)
-                    .await
-                    .map(|()| parsed)
+                let is_permitted = matches!(command.kind, Kind::Data(_)) && api.may_use_all_keys(keyspace);
+                match prepare(api, keyspace, &mut parsed, is_permitted).await {
+                    Ok(()) => self.session.plan(&parsed).await.map(|()| parsed),
+                    Err(failure) => Err(failure),
+                }
             }
-            Ok((command, _)) => Err(Failure::new(format!(
-                "ERR quorate: {} cannot be in a transaction: it does not operate on named keys",
-                command.name.to_uppercase()
-            ))),
             Err(failure) => Err(failure),
         };
+        if let Ok(parsed) = &parsed {
+            self.session.api.stats().count_call(parsed.command, Duration::ZERO, &Reply::OK);
+        }
         let reply = self.session.transaction.push(parsed);
         self.reply(reply);
     }
 
     async fn does(&mut self, command: &'static Command, server_command: ServerCommand, arguments: &[Bytes]) {
         self.run_together().await;
-        let answer = self.session.does(command, server_command, arguments).await;
+        let began = Instant::now();
+        let reply = self.session.does(command, server_command, arguments).await.unwrap_or_else(Reply::from);
+        self.session.api.stats().count_call(command, began.elapsed(), &reply);
         self.session.update_entry();
         if let ServerCommand::Unsubscribe | ServerCommand::PUnsubscribe | ServerCommand::SUnsubscribe =
             server_command
@@ -343,7 +381,7 @@ impl Connection {
             // subscription.
             self.tell(usize::MAX);
         }
-        self.reply(answer.unwrap_or_else(Reply::from));
+        self.reply(reply);
     }
 
     /// Collects a command until no other follows, or until no more can run together.
@@ -352,12 +390,21 @@ impl Connection {
         let is_permitted = *self.may_use_all_keys.get_or_insert_with(|| api.may_use_all_keys(keyspace));
         let prepared = prepare(api, keyspace, &mut parsed, is_permitted).await;
         let may_block = parsed.command.may_block(&parsed.arguments);
-        if prepared.is_err() || may_block || !self.together.has_room(&parsed, &TOGETHER) {
+        let has_room = self.together.has_room(&parsed, &TOGETHER)
+            || api.has_room_in_shards(keyspace, &self.together, &parsed);
+        if prepared.is_err() || may_block || !has_room {
             self.run_together().await;
         }
         match prepared {
-            Err(failure) => self.reply(failure.into()),
-            Ok(()) if may_block => self.waiter = Box::pin(self.begin_blocking(parsed)).await,
+            Err(failure) => {
+                self.session.api.stats().count_rejection(parsed.command);
+                self.reply(failure.into());
+            }
+            Ok(()) if may_block => {
+                let (command, began) = (parsed.command, Instant::now());
+                self.waiter = Box::pin(self.begin_blocking(parsed)).await;
+                self.session.api.stats().count_call(command, began.elapsed(), &Reply::OK);
+            }
             Ok(()) => self.together.push(parsed),
         }
     }
@@ -366,14 +413,24 @@ impl Connection {
         self.may_use_all_keys = None;
         let commands @ [_, ..] = self.together.commands() else { return };
         let (api, session, protocol) = (&self.session.api, self.session.in_keyspace(), self.session.protocol);
+        let began = Instant::now();
         let done = match api.open_database(session.keyspace, commands).await {
             Ok(Some(done)) => done,
             Ok(None) if api.is_degraded(session.keyspace, self.session.last_receipt()) => {
                 Box::pin(api.run_degraded(session, protocol, commands)).await
             }
+            Ok(None) if commands.len() > 1 && api.masters().is_some() => {
+                // Each shard gets only a part of a read, so the next read must be longer.
+                self.requests.expect_pipeline();
+                Box::pin(api.run_by_shard(session, protocol, commands)).await
+            }
             Ok(None) => api.run(session, protocol, commands).await,
             Err(problem) => failed(commands, &problem),
         };
+        let each = began.elapsed() / commands.len() as u32;
+        for (parsed, reply) in commands.iter().zip(&done.replies) {
+            api.stats().count_call(parsed.command, each, reply);
+        }
         self.together.clear();
         self.session.keep(done.receipt);
         for reply in done.replies {
@@ -382,6 +439,7 @@ impl Connection {
     }
 
     fn reply(&mut self, reply: Reply) {
+        self.session.api.stats().count_reply(&reply);
         self.replies.push(reply, self.session.protocol);
     }
 }

@@ -134,7 +134,7 @@ impl RedisApi {
                     return Ok(None);
                 }
             }
-            let replies = run_on(&mut view, commands)?;
+            let replies = run_on(self, &mut view, commands)?;
             let changes = view.into_changes();
             if changes.is_empty() {
                 match read {

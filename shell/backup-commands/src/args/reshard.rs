@@ -19,7 +19,7 @@ Examples:
   quorate keyspace reshard orders --cancel
 
 The keyspace pauses while the command copies it through a file in TMPDIR. Clients get UNAVAILABLE, and retry. A failure
-or Ctrl-C cancels the reshard. If the command is killed, the pause lasts until you run it again, or cancel."
+or Ctrl-C cancels the reshard. If the command is killed, the nodes cancel the reshard after a minute."
 )]
 pub struct Reshard {
     /// Name of the keyspace

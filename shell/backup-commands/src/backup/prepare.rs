@@ -82,16 +82,7 @@ pub async fn prepare(
     }
     let keyspaces = wanted.iter().map(KeyspaceRestore::listed).collect();
     let contents = RestoreContents { keyspaces, section_kinds: cluster_kinds };
-    let mut accepted = Box::pin(plan::request(target, &contents, restrictions)).await;
-    for KeyspaceRestore { name, .. } in wanted {
-        if accepted.as_ref().is_err_and(|failure| failure.code.as_deref() == Some("CONFLICT"))
-            && target.replaces()
-            && target.cancel_killed_restore(name).await
-        {
-            accepted = Box::pin(plan::request(target, &contents, restrictions)).await;
-        }
-    }
-    let accepted = accepted?;
+    let accepted = Box::pin(plan::request(target, &contents, restrictions)).await?;
     let mut plans = Vec::new();
     for (&wanted, mut needs) in wanted.iter().zip(accepted.keyspaces) {
         if needs.replaces_streams {
@@ -117,15 +108,17 @@ pub async fn prepare(
     plans.sort_by_key(|plan| (plan.needs.fixed_field.is_none(), plan.wanted.name != KEYSPACE_DEFAULT));
     let mut prepared = Vec::new();
     let mut interruption = Interruption::listen()?;
+    // Nothing is deleted before all requests for hidden shards have their answers.
     for plan in &plans {
-        if plan.gets_successor(target).await? {
+        if plan.gets_successor(target, changes).await? {
             changes.announce(&format!(
                 "keyspace {} is paused until its new shards have the backup",
                 plan.wanted.name
             ));
             changes.add(plan.needs.changes.clone());
-            continue;
         }
+    }
+    for plan in plans.iter().filter(|plan| !target.has_successor(plan.wanted.name)) {
         if plan.needs.exists && target.replaces() {
             changes.announce(&format!("deleting all keys of keyspace {}", plan.wanted.name));
         }
@@ -147,8 +140,8 @@ pub async fn prepare(
 impl<'a> KeyspacePlan<'a> {
     /// Pauses a keyspace with other shards than the backup's, and creates hidden shards for it. Unlike a deletion, this
     /// works for a keyspace of the configuration, and the old data stays until the new data is whole. Returns false if the
-    /// cluster cannot do so, for example before its upgrade, or with a stopped shard.
-    async fn gets_successor(&self, target: &Target) -> Result<bool, Failure> {
+    /// keyspace cannot pause at all: without Raft, before the upgrade, at the limit of shards, or with a stopped shard.
+    async fn gets_successor(&self, target: &Target, changes: &Changes) -> Result<bool, Failure> {
         let name = self.wanted.name;
         if !matches!(self.needs.fixed_field.as_deref(), Some("shards" | "hash")) {
             return Ok(false);
@@ -157,11 +150,22 @@ impl<'a> KeyspacePlan<'a> {
             // The check for other data has begun a restore.
             target.finish(name).await?;
         }
-        match target.begin_successor(name, &self.needs.contract, true).await {
-            Ok(number) => target.freeze(name, number).await.map(|_| true),
-            Err(error) if error.maybe_applied => Err(error.into()),
-            Err(_) => Ok(false),
+        let refusal = match target.begin_successor(name, &self.needs.contract, true).await {
+            Ok(number) => return target.freeze(name, number).await.map(|_| true),
+            Err(error) if error.maybe_applied => return Err(error.into()),
+            Err(error) => Failure::from(error),
+        };
+        if refusal.is_unsupported() {
+            return Ok(false);
         }
+        let survey = NodeSurvey::of(target.client(), name).await?;
+        if survey.is_some_and(|survey| survey.running.is_none() && !survey.outages.is_empty()) {
+            changes.announce(&format!("keyspace {name} cannot pause: {}", refusal.message));
+            return Ok(false);
+        }
+        let message =
+            format!("no keys were changed: keyspace {name} cannot get new shards now: {}", refusal.message);
+        Err(Failure { message, ..refusal })
     }
 
     /// Adds the deletions so far to a failure.

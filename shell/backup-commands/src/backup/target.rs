@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use backup::{End, KeyspaceContent, Kind, Section, Shard};
@@ -22,6 +23,8 @@ use super::{changes::Changes, deletion::delete_keys};
 
 /// Attempts to wait for the leaders of a new keyspace, or for the end of a restore. Each is one request.
 const WAITS_MAX: u32 = 5;
+/// Pause between the renewals of a reshard, which the nodes expect once a minute.
+const RENEW_EVERY: Duration = Duration::from_secs(5);
 
 /// The cluster that a backup is restored into. Clones share connections.
 #[derive(Clone)]
@@ -130,6 +133,7 @@ impl Target {
         let number =
             send_for_refusal(|| self.writer.keyspace(name).begin_reshard(contract, is_restore)).await?.number;
         self.successors().insert(name.to_owned(), number);
+        tokio::spawn(self.clone().keep_renewing(name.to_owned(), number));
         Ok(number)
     }
 
@@ -153,7 +157,7 @@ impl Target {
                     "this reshard has ended, and `quorate status` shows the shards of keyspace {name}"
                 ),
                 Err(_) => format!(
-                    "keyspace {name} may stay paused until you repeat the command, or run `quorate keyspace reshard {name} --cancel`"
+                    "keyspace {name} may stay paused for a minute, unless you run `quorate keyspace reshard {name} --cancel`"
                 ),
             };
             failure.message = format!("{}; {state}", failure.message);
@@ -161,14 +165,15 @@ impl Target {
         failure
     }
 
-    /// Deletes the hidden shards of a restore that was killed. Returns whether there were any.
-    pub async fn cancel_killed_restore(&self, name: &str) -> bool {
-        let keyspace = self.writer.keyspace(name);
-        let running =
-            keyspace.reshard_state().send().await.ok().and_then(|state| state.into_result().running);
-        match running.filter(|running| running.is_restore) {
-            Some(running) => keyspace.cancel_reshard(Some(running.number)).send().await.is_ok(),
-            None => false,
+    /// Shows the nodes that this command is alive, until it has switched to the hidden shards or abandoned them.
+    async fn keep_renewing(self, name: String, number: u64) {
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            if !self.has_successor(&name) {
+                return;
+            }
+            // After a cancellation, the copy fails by itself.
+            drop(self.client.keyspace(&name).renew_reshard(number).await);
         }
     }
 

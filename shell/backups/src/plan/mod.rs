@@ -16,7 +16,7 @@ use quorate_api::{
     backup::{KeyspacePreparation, RestoreContents, RestorePlan, SavedKeyspace},
 };
 use serde_json::json;
-use stream::limits::{NAME_BYTES_MAX, PARTITIONS_MAX, STREAMS_MAX};
+use stream::{RuleSet, limits::NAME_BYTES_MAX};
 use types::{
     Contract, ErrorCode, Feature, Problem, SYSTEM_KEYSPACE,
     contract::check_name,
@@ -170,8 +170,9 @@ impl ClusterFacts {
             )));
         }
         let partitions = after.values().copied().map(u64::from).sum::<u64>();
+        let limits = RuleSet::of_cluster(self.version).limits();
         for (noun, count, limit) in
-            [("streams", after.len() as u64, STREAMS_MAX), ("partitions", partitions, PARTITIONS_MAX)]
+            [("streams", after.len() as u64, limits.streams), ("partitions", partitions, limits.partitions)]
         {
             if count > limit {
                 let message = format!("keyspace {name} would have {count} {noun}, more than {limit}");

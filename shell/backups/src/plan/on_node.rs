@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use access::{Action, Need, Protected};
 use futures_util::future::BoxFuture;
 use gateway::{NodeHandle, unexpected};
-use node::{CatalogAnswer, CatalogOp};
+use node::{CatalogAnswer, CatalogOp, catalog::reshard::already_running};
 use quorate_api::{
     access::Protection,
     backup::{RestoreContents, RestorePlan},
@@ -48,10 +48,7 @@ pub fn check_restore<'a>(
             let target = Target { keyspace: saved.name.clone(), ..cluster.clone() };
             node.check(&[target.need()]).await.map_err(unchanged)?;
             if known.keys().filter_map(|name| split_successor(name)).any(|(name, _)| name == saved.name) {
-                let next_step =
-                    format!("wait for its end, or run `quorate keyspace reshard {} --cancel`", saved.name);
-                let message = format!("a reshard of keyspace {} is running", saved.name);
-                return Err(unchanged(Problem::not_applied(ErrorCode::Conflict, message, next_step)));
+                return Err(unchanged(already_running(&saved.name)));
             }
             existing.extend(facts.contracts.get(&saved.name).map(|contract| (target, *contract)));
         }

@@ -13,9 +13,15 @@ use crate::{
 
 pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), ExportError> {
     let mut records = Records::new(Kind::Leases, emit);
-    lease::leases(&export.view.rows, export.view.group, None, &mut |id, record| {
-        records.push(&Lease { id: id.0, ttl_ms: record.ttl_ms, until_ms: record.until_ms, guests: 0 })
+    let (rows, group, mut result) = (&export.view.rows, export.view.group, Ok(true));
+    lease::leases(rows, group, None, &mut |id, record| {
+        // With its list, a restored lease cannot end without its guests.
+        result = lease::listed_guests(rows, group, id).map(|guests| {
+            records.push(&Lease { id: id.0, ttl_ms: record.ttl_ms, until_ms: record.until_ms, guests })
+        });
+        result == Ok(true)
     })?;
+    result?;
     redis::visit_leased(export, &mut |_, lease| records.push(&lease))?;
     records.finish()
 }

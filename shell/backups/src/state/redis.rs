@@ -18,7 +18,7 @@ use node::{KeyspaceInfo, backup::ShardView};
 use storage::{ReadRows, StoreError};
 use types::{
     ErrorCode, LeaseId, Problem,
-    limits::{LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, LEASES_MAX},
+    limits::{LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, OLD_LEASES_MAX},
 };
 
 use super::keys::{check_revisions, check_row, row_of};
@@ -102,8 +102,8 @@ pub(crate) fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
     if !is_whole? {
         return Err(beyond_first_format("Redis lists, streams or paged collections"));
     }
-    if totals.deadlines + lease::count(&view.rows, view.group)? > LEASES_MAX {
-        return Err(beyond_first_format(&format!("more than {LEASES_MAX} expiries and leases")));
+    if totals.deadlines + lease::count(&view.rows, view.group)? > OLD_LEASES_MAX {
+        return Err(beyond_first_format(&format!("more than {OLD_LEASES_MAX} expiries and leases")));
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ pub use copies::Copies;
 pub use overview::Overview;
 pub use verdict::{HealthVerdict, health_views};
 
-use std::{iter, time::Duration};
+use std::{collections::BTreeSet, iter, time::Duration};
 
 use quorate::{
     Client,
@@ -170,7 +170,15 @@ fn endpoint_at(address: &str, endpoints: &[Endpoint]) -> Option<Endpoint> {
 /// The lines below the table of `quorate status`.
 pub fn notes(endpoints: &[Endpoint], answers: &[StatusResult]) -> Vec<String> {
     let omitted = omitted_members(endpoints, answers);
-    [omitted, free_space(answers), disk_usage(answers), membership(answers), warnings(answers)].concat()
+    [
+        omitted,
+        free_space(answers),
+        disk_usage(answers),
+        membership(answers),
+        warnings(answers),
+        reviews(answers),
+    ]
+    .concat()
 }
 
 /// Names the members without a row in one line, according to the node with the newest topology.
@@ -218,6 +226,28 @@ fn membership(answers: &[StatusResult]) -> Vec<String> {
 fn warnings(answers: &[StatusResult]) -> Vec<String> {
     let statuses: Vec<&Status> = statuses(answers).collect();
     survey::warnings::lines(&survey::warnings::of(&statuses))
+}
+
+/// Names the lists of lost and of superseded writes that have items, each with its command.
+fn reviews(answers: &[StatusResult]) -> Vec<String> {
+    let reports = || answers.iter().flatten();
+    let newest =
+        reports().max_by_key(|report| newest_meta(iter::once(&report.status)).map(|meta| meta.applied_index));
+    let lost = newest.and_then(|report| report.json["lost_items"].as_u64()).map(|items| {
+        format!(
+            "the list of lost writes has {}; see `quorate lost-writes` to repeat or acknowledge each",
+            words::counted(items, "item")
+        )
+    });
+    let names = reports().filter_map(|report| report.json["keyspaces_with_conflicts"].as_array());
+    let names: BTreeSet<&str> = names.flatten().filter_map(Value::as_str).collect();
+    let conflicts = names.into_iter().map(|name| {
+        let list = words::command(name, "conflicts");
+        format!(
+            "keyspace {name}: concurrent writes have superseded values; see {list} to write any of them again"
+        )
+    });
+    lost.into_iter().chain(conflicts).collect()
 }
 
 /// Describes the free disk space of all nodes in one line.

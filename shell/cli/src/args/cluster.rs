@@ -48,6 +48,9 @@ pub struct Dev {
     /// Keyspace of a Redis database; repeat for each [default: 0=default, and N=redis-N up to 15]
     #[arg(long = "redis-database", value_name = "N=KEYSPACE", action = ArgAction::Append, value_parser = parse_database)]
     pub redis_databases: Vec<(u32, String)>,
+    /// Let the Redis ports also answer as sentinels, for a master of this name
+    #[arg(long, value_name = "NAME")]
+    pub redis_sentinel: Option<String>,
     /// Setting of the table `[kafka]`, such as sasl=true; repeat for each [default: auto_create_topics=true,
     /// initial_rebalance_delay_ms=0]
     #[arg(long, value_name = "KEY=VALUE", action = ArgAction::Append)]

@@ -168,7 +168,7 @@ Every node does this automatically when two thirds of its state file are unused.
 space until their history is compacted: see `quorate compact`.")]
     #[command(display_order = Purpose::Cluster)]
     Defragment(StatusArgs),
-    /// List writes that were acknowledged early and did not survive a failover.
+    /// List acknowledged writes that a failover or a recovery has lost.
     #[command(display_order = Purpose::Conflicts)]
     LostWrites(LostWrites),
     /// List, add, remove and replace the cluster's nodes.
@@ -203,13 +203,13 @@ The placer repairs a pinned shard, but does not balance it."
     /// Continue with the surviving nodes after a majority of the disks is lost.
     #[command(display_order = Purpose::Cluster)]
     Recover(RecoverArgs),
-    /// List superseded writes of a leaderless keyspace, which reads do not return.
+    /// List values of a leaderless keyspace that lost to a concurrent write.
     #[command(display_order = Purpose::Conflicts)]
     Conflicts(Conflicts),
-    /// Show, list, watch and decide writes that were accepted without a majority.
+    /// Follow and decide writes that a degraded node accepted without a majority.
     #[command(display_order = Purpose::Conflicts)]
     Provisional(provisional::ProvisionalArgs),
-    /// List, undo and acknowledge provisional writes that were not simply applied.
+    /// Undo or acknowledge provisional writes that met a change of the majority.
     #[command(display_order = Purpose::Conflicts)]
     Differences(provisional::DifferencesArgs),
     /// Grant, keep alive, show, list and revoke leases.

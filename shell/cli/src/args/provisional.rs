@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 
-use super::{Connection, data::KeyArg, idempotency_key, units};
+use super::{Connection, data::KeyArg, help::with_review_commands, idempotency_key, units};
 
 /// `quorate provisional`.
 #[derive(Clone, Debug, Args)]
-#[command(mut_args(|option| option.global(true)), after_help = "\
+#[command(mut_args(|option| option.global(true)), after_help = with_review_commands("\
 Examples:
   quorate keyspace create orders --on-partition degrade --reconcile hold
   quorate provisional list --keyspace orders
@@ -16,7 +16,7 @@ Examples:
 In a keyspace with on_partition = degrade, a node without a majority accepts writes provisionally.
 Once a majority is back, each write gets one outcome. If the majority changed the same key, the
 contract's `reconcile` decides, and `quorate differences` shows both values.
-See docs/concepts/degrade.md.")]
+See docs/concepts/degrade.md."))]
 pub struct ProvisionalArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -72,7 +72,7 @@ Outcomes and exit codes:
 
 /// `quorate differences`.
 #[derive(Clone, Debug, Args)]
-#[command(mut_args(|option| option.global(true)), after_help = "\
+#[command(mut_args(|option| option.global(true)), after_help = with_review_commands("\
 Examples:
   quorate differences --keyspace orders
   quorate differences undo p-2-0-9f3a2c10b7e4-17 --keyspace orders
@@ -81,7 +81,7 @@ Examples:
 A difference is a provisional write that was refused, held, merged, or applied over a value that its
 writer had not seen. Each is listed with the provisional value and the value that it found, until it
 is undone or acknowledged. Long values are shortened; --json prints them whole.
-See docs/concepts/degrade.md.")]
+See docs/concepts/degrade.md."))]
 pub struct DifferencesArgs {
     /// The subcommand. Without one, the differences are listed.
     #[command(subcommand)]

@@ -132,6 +132,9 @@ async fn settle_differences(cluster: &Cluster, refused: &str, held: &str) {
     let shown = orders(4, &format!("provisional show {refused} --wait")).await;
     assert!(shown.contains(r#""ours\x1b[2J" by node 2"#) && shown.contains(r#""theirs" of revision"#));
     cluster.until("differences --keyspace orders", "2 differences in keyspace orders, 1 held").await;
+    cluster
+        .until("status", "1 held write to decide with `quorate provisional apply ID --keyspace orders`")
+        .await;
     orders(0, &format!("differences undo {refused}")).await;
     assert_eq!(orders(0, "get price --read strong").await, "ours\x1b[2J");
     orders(4, &format!("differences acknowledge {held}")).await;

@@ -18,6 +18,7 @@ export const CONTRACT_FIELDS = {
   reconcile: { label: "Reconcile", unset: "default" },
   at_least: { label: "Minimum of counters", unset: "none" },
   collections: { label: "Redis collections", omitted: "whole" },
+  disk_quota_bytes: { label: "Disk quota", unit: "bytes", unset: "none" },
   hash: { label: "Hash of keys", omitted: "xxh3" },
   placement: { label: "Placement", omitted: "voters" },
   redis_database: { label: "Redis database", omitted: "false" },

@@ -41,8 +41,12 @@ impl AccessState {
             Question::Loan(question) => {
                 serde_json::to_value(self.peers.loans.answer(self.link.get()?, question).await).ok()
             }
+            Question::RedisEvents { revision } => {
+                self.peers.follows_events(self.link.get()?.view(), revision).then_some(Value::Bool(true))
+            }
             Question::Slow => serde_json::to_value(self.peers.slow.get()?.report()).ok(),
             Question::ClusterPort => serde_json::to_value(&*self.peers.cluster_port.borrow()).ok(),
+            Question::SentinelPort => serde_json::to_value(&*self.peers.sentinel_port.borrow()).ok(),
             Question::Report => serde_json::to_value(self.report()).ok(),
             Question::Subscribers(update) => self.peers.subscribers_sink.get()?(update).map(Value::Bool),
             Question::Status => {

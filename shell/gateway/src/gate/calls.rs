@@ -103,7 +103,7 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
             return Some((action, true));
         }
         Op::Catalog(CatalogOp::Reshard(op)) => match op {
-            ReshardOp::Show => return None,
+            ReshardOp::Show | ReshardOp::Renew { .. } => return None,
             ReshardOp::Begin(_) => "begin reshard",
             ReshardOp::Freeze { .. } => "pause keyspace",
             // Each of these removes one set of shards.
@@ -112,6 +112,7 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
         },
         Op::Lost(LostOp::Restore { .. }) => "restore lost writes",
         Op::Lost(LostOp::Acknowledge { .. }) => "acknowledge lost writes",
+        Op::Redis(op) if op.may_flush() => return Some((DELETE_ALL_KEYS, true)),
         Op::Script(ScriptOp::Flush) => return Some(("flush scripts", true)),
         Op::Catalog(CatalogOp::Show | CatalogOp::List | CatalogOp::Fact(_))
         | Op::Lost(LostOp::List { .. })
@@ -147,6 +148,7 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
             Change::Create { .. } => ("create stream", false),
             Change::Alter { .. } => ("alter stream", true),
             Change::Delete { .. } => ("delete stream", true),
+            Change::SetDefaults { .. } => ("alter topic defaults", false),
             Change::Trim { .. } => ("trim stream", true),
             Change::Restore { step: stream::RestoreStep::Stream { replaces: true, .. }, .. } => {
                 ("replace stream", false)

@@ -109,6 +109,9 @@ pub(super) fn removal(op: &Op) -> Option<Removal<'_>> {
     {
         return Some(Removal::Keyspace);
     }
+    if matches!(op, Op::Redis(op) if op.may_flush()) {
+        return Some(Removal::Keys);
+    }
     match command_of(op)? {
         Command::Txn(txn) | Command::StreamTxn { txn, .. } => deletes_all_keys(txn).then_some(Removal::Keys),
         Command::Stream(command) => match &command.change {

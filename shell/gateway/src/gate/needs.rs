@@ -413,8 +413,12 @@ impl<'a> Walk<'a, '_> {
             ContractChange::Whole(contract) => contract.with_placement_of(&before, replicas),
         };
         let (before, after) = (before.resolved(replicas), after.resolved(replicas));
-        let but_limits =
-            Contract { quota_bytes: before.quota_bytes, requests_per_s: before.requests_per_s, ..after };
+        let but_limits = Contract {
+            quota_bytes: before.quota_bytes,
+            disk_quota_bytes: before.disk_quota_bytes,
+            requests_per_s: before.requests_per_s,
+            ..after
+        };
         if but_limits != after {
             self.need(Need::Cluster(Action::Operate));
         }

@@ -81,7 +81,7 @@ pub(super) fn of_reply(body: &ReplyBody) -> usize {
         },
         ReplyBody::Each(bodies) => bodies.iter().flatten().map(of_reply).sum(),
         ReplyBody::Redis(RedisAnswer::Ran(result)) => {
-            let messages = result.published.iter().map(|(_, message)| message);
+            let messages = result.published.iter().map(|published| &published.message);
             result.replies.iter().chain(messages).map(Bytes::len).sum()
         }
         ReplyBody::Records(located) => located.bytes() as usize,

@@ -71,6 +71,9 @@ impl<'a> Walk<'a, '_> {
                 batches.iter().for_each(|(at, _)| self.produce(&at.stream));
                 self.whole(Need::Visible);
             }
+            Change::SetDefaults { .. } => {
+                self.need(Need::all(Action::AlterConfigs, self.keyspace, Kind::Streams))
+            }
             Change::NewProducer => self.need(Need::AnyOf(Action::Write, self.keyspace.into(), Kind::Streams)),
             Change::InitTransactions { id, .. } => self.name(Action::Write, Kind::Transactions, id),
             Change::Join { by, partitions } => {
@@ -141,6 +144,8 @@ impl<'a> Walk<'a, '_> {
             | Query::OfferWithin { .. }
             | Query::Admitted { .. }
             | Query::Stranded
+            | Query::Changes { .. }
+            | Query::Overview
             | Query::Copies { .. } => self.whole(Need::Admin),
             // The query has the IDs of streams, not their names.
             Query::Producers { .. } => self.need(Need::all(Action::Read, self.keyspace, Kind::Streams)),

@@ -5,6 +5,8 @@
 
 use std::{fs::File, io, ops::Range, os::unix::fs::FileExt};
 
+use super::writeback;
+
 /// Alignment of the position, the length and the memory of a direct write.
 const PAGE_BYTES: usize = 4096;
 /// Largest single write. A sync of the log may have to wait for it.
@@ -32,11 +34,12 @@ impl Direct {
         let (start, filled) = self.gather(cached, offset, 0, pieces)?;
         let whole = filled - filled % PAGE_BYTES;
         self.flush(cached, start, whole)?;
-        cached.write_all_at(&aligned(&mut self.memory)[whole..filled], start + whole as u64)
+        cached.write_all_at(&aligned(&mut self.memory)[whole..filled], start + whole as u64)?;
+        writeback::after_write(cached, filled).map_err(io::Error::other)
     }
 
-    /// Writes whole pages: the earlier bytes of the first page, `bytes`, and zeros up to the end of the last page.
-    pub fn append(&mut self, cached: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    /// Writes whole pages: the earlier bytes of the first page, `pieces`, and zeros up to the end of the last page.
+    pub fn append(&mut self, cached: &File, offset: u64, pieces: &[&[u8]]) -> io::Result<()> {
         let kept = (offset % PAGE_BYTES as u64) as usize;
         let (page, buffer) = (offset - kept as u64, aligned(&mut self.memory));
         let held = std::mem::take(&mut self.held);
@@ -46,7 +49,7 @@ impl Direct {
         } else {
             cached.read_exact_at(&mut buffer[..kept], page)?;
         }
-        let (start, filled) = self.gather(cached, page, kept, &[bytes])?;
+        let (start, filled) = self.gather(cached, page, kept, pieces)?;
         let padded = filled.next_multiple_of(PAGE_BYTES);
         aligned(&mut self.memory)[filled..padded].fill(0);
         self.flush(cached, start, padded)?;
@@ -70,6 +73,7 @@ impl Direct {
                 let room = if within == 0 { BUFFER_BYTES } else { PAGE_BYTES - within } - filled;
                 if room == 0 {
                     self.flush(cached, start, filled)?;
+                    writeback::after_write(cached, filled).map_err(io::Error::other)?;
                     (start, filled) = (start + filled as u64, 0);
                     continue;
                 }

@@ -11,7 +11,7 @@ mod real_files;
 mod shortage;
 #[cfg(test)]
 mod tests;
-mod writeback;
+pub(crate) mod writeback;
 
 pub use lock::{DataDir, DataDirError};
 pub use read_only::ReadOnlyDir;

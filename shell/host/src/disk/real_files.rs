@@ -11,6 +11,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use rustix::{
+    buffer::spare_capacity,
+    io::{pread, retry_on_intr},
+};
 use storage::{DiskError, File, Files, STATE_FILE, reserve::RESERVE_FILE};
 
 use super::{
@@ -19,7 +23,7 @@ use super::{
     patience::{is_full, patiently},
     private::FILE_MODE,
     shortage::with_descriptor,
-    writeback::WrittenBytes,
+    writeback,
 };
 use crate::liveness;
 
@@ -91,12 +95,7 @@ pub(super) fn list(path: &Path) -> Result<Vec<String>, DiskError> {
 /// An open file, as the core uses it.
 pub(super) fn open_file(file: fs::File, path: PathBuf) -> Arc<dyn File> {
     let is_state = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(STATE_FILE));
-    Arc::new(RealFile {
-        file,
-        path,
-        appender: Mutex::default(),
-        written: is_state.then(WrittenBytes::default),
-    })
+    Arc::new(RealFile { file, path, appender: Mutex::default(), is_state })
 }
 
 impl Files for RealFiles {
@@ -166,8 +165,8 @@ struct RealFile {
     path: PathBuf,
     /// Writer that remembers the last page of the last append. Every other change of the file discards it.
     appender: Mutex<Option<Direct>>,
-    /// Present for the state file and its copy. Other files have writers that must not wait for a sync.
-    written: Option<WrittenBytes>,
+    /// Whether this is the state file or its copy.
+    is_state: bool,
 }
 
 impl RealFile {
@@ -195,6 +194,14 @@ impl File for RealFile {
         self.done(self.file.read_exact_at(buffer, offset))
     }
 
+    fn read_vec_at(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, DiskError> {
+        let mut buffer = Vec::with_capacity(bytes);
+        let read = retry_on_intr(|| pread(&self.file, spare_capacity(&mut buffer), offset));
+        let filled = self.done(read.map_err(io::Error::from))?.min(bytes);
+        buffer.resize(bytes, 0);
+        self.read_at(offset + filled as u64, &mut buffer[filled..]).map(|()| buffer)
+    }
+
     fn read_uncached_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         self.done(super::direct::read(&self.file, offset, buffer))
     }
@@ -208,12 +215,14 @@ impl File for RealFile {
         *self.appender() = None;
         let write = || self.file.write_all_at(bytes, offset);
         // After a loan to a transaction, the reserve takes back only the space that is left.
-        self.done(if self.path.ends_with(RESERVE_FILE) { write() } else { patiently(write) })?;
-        if self.written.as_ref().is_some_and(|written| written.add(bytes.len() as u64)) {
-            // The database accepts nothing after a failed write, so this failure is as final as that of any sync.
-            self.done(self.file.sync_data())?;
+        if self.path.ends_with(RESERVE_FILE) {
+            return self.done(write());
         }
-        Ok(())
+        self.done(patiently(write))?;
+        // The database accepts nothing after a failed write. Other writers would retry on a full disk.
+        let as_final = |error| if self.is_state { error } else { io::Error::other(error) };
+        writeback::after_write(&self.file, bytes.len())
+            .map_err(|error| disk_error(&self.path, &as_final(error)))
     }
 
     fn write_bulk_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
@@ -224,9 +233,9 @@ impl File for RealFile {
         self.done(direct.write(&self.file, offset, pieces))
     }
 
-    fn append_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+    fn append_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
         let mut appender = self.appender();
-        self.done(appender.get_or_insert_with(|| Direct::new(&self.file)).append(&self.file, offset, bytes))
+        self.done(appender.get_or_insert_with(|| Direct::new(&self.file)).append(&self.file, offset, pieces))
     }
 
     fn set_len(&self, len: u64) -> Result<(), DiskError> {
@@ -235,9 +244,6 @@ impl File for RealFile {
     }
 
     fn sync(&self) -> Result<(), DiskError> {
-        if let Some(written) = &self.written {
-            written.reset();
-        }
         self.done(self.file.sync_data())
     }
 }

@@ -171,7 +171,7 @@ fn all_kinds_of_writes_mix_at_any_position_and_length() {
                 file.write_bulk_at(at as u64, &pieces).unwrap();
             }
             _ => {
-                file.append_at(at as u64, bytes).unwrap();
+                file.append_at(at as u64, &[&bytes[..7], &bytes[7..]]).unwrap();
                 expected[end..end.next_multiple_of(4096)].fill(0);
             }
         }
@@ -180,4 +180,6 @@ fn all_kinds_of_writes_mix_at_any_position_and_length() {
     }
     file.write_bulk_at(FILE_BYTES as u64 - 5, &[&source[..300_000]]).unwrap();
     assert_eq!(file.len().unwrap(), FILE_BYTES as u64 + 299_995);
+    assert!(file.read_vec_at(FILE_BYTES as u64 - 5, 300_000).unwrap() == source[..300_000]);
+    assert!(file.read_vec_at(FILE_BYTES as u64 - 5, 300_001).is_err());
 }

@@ -9,7 +9,7 @@ use rustls::{AlertDescription, CertificateError};
 use rustls_pki_types::CertificateDer;
 use storage::DiskError;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
     net::TcpStream,
 };
 use types::NodeId;
@@ -258,7 +258,10 @@ pub async fn identify(shared: &Shared, stream: TcpStream) -> Result<NodeId, Refu
 pub async fn accept(
     shared: &Shared,
     stream: TcpStream,
-) -> Result<Connection<tokio_rustls::server::TlsStream<TcpStream>>, Refusal> {
+) -> Result<Connection<tokio_rustls::server::TlsStream<BufReader<TcpStream>>>, Refusal> {
+    /// Without a buffer, rustls reads as little as 4 KiB with each system call.
+    const SOCKET_READ_BYTES: usize = 64 * 1024;
+    let stream = BufReader::with_capacity(SOCKET_READ_BYTES, stream);
     let mut stream = shared.options.tls.acceptor().accept(stream).await?;
     let peer = node_of(shared, stream.get_ref().1.peer_certificates())?;
     if peer == shared.options.node {

@@ -17,6 +17,7 @@ use tokio::{
     io::{AsyncWrite, AsyncWriteExt},
     time::timeout,
 };
+use types::rope::Rope;
 use wire::{EncodedFrame, Features, FrameBuilder, PeerBody, PeerMessage, Push};
 
 use super::LinkMetrics;
@@ -32,7 +33,7 @@ pub struct Sender {
     stream: Pin<Box<dyn AsyncWrite + Send>>,
     features: Features,
     link: Arc<LinkMetrics>,
-    unsent: VecDeque<EncodedFrame>,
+    unsent: VecDeque<EncodedFrame<Rope>>,
     /// Bytes of the first unsent frame that the stream has accepted.
     written: usize,
 }
@@ -86,20 +87,24 @@ impl Sender {
                 self.link.round_trip.on_send(heartbeat);
             }
             if frame.push(&message).expect(CHECKED) == Push::Full {
-                self.unsent.extend(mem::replace(&mut frame, FrameBuilder::new(self.features)).finish());
+                self.unsent
+                    .extend(mem::replace(&mut frame, FrameBuilder::new(self.features)).finish_in_pieces());
                 assert_eq!(frame.push(&message).expect(CHECKED), Push::Added, "an empty frame has room");
             }
         }
-        self.unsent.extend(frame.finish());
+        self.unsent.extend(frame.finish_in_pieces());
     }
 
     /// Writes the next part of the first unsent frame. After the last part, it flushes the stream instead.
     fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let frame = &self.unsent[0];
-        if self.written < frame.bytes.len() {
-            let end = frame.bytes.len().min((self.written + 1).next_multiple_of(WRITE_BYTES));
-            while self.written < end {
-                match ready!(self.stream.as_mut().poll_write(context, &frame.bytes[self.written..end]))? {
+        if self.written < frame.bytes.total_bytes() {
+            let end = (self.written + 1).next_multiple_of(WRITE_BYTES);
+            while self.written < end
+                && let Some(piece) = frame.bytes.pieces(self.written).next()
+            {
+                let part = &piece[..piece.len().min(end - self.written)];
+                match ready!(self.stream.as_mut().poll_write(context, part))? {
                     0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                     bytes => self.written += bytes,
                 }
@@ -110,7 +115,7 @@ impl Sender {
         self.link.frames_sent.add(1);
         self.link.messages_sent.add(frame.messages as u64);
         self.link.payload_bytes_sent.add(frame.payload_bytes as u64);
-        self.link.bytes_sent.add(frame.bytes.len() as u64);
+        self.link.bytes_sent.add(frame.bytes.total_bytes() as u64);
         self.unsent.pop_front();
         self.written = 0;
         Poll::Ready(Ok(()))

@@ -27,7 +27,7 @@ use super::{
     log_thread::LogJob,
     observer::Observer,
     sharing::Sharers,
-    store_thread::StoreJob,
+    store_thread::{StoreJob, StoreQueue},
     verifying::Verifications,
     watch_queue,
 };
@@ -67,7 +67,7 @@ pub(crate) struct Parts {
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) log: mpsc::Sender<LogJob>,
-    pub(crate) store: mpsc::Sender<StoreJob>,
+    pub(crate) store: StoreQueue,
     pub(crate) jobs: JobQueues,
     /// `None` in a single-node cluster.
     pub(crate) peers: Option<PeerHandle>,
@@ -161,6 +161,9 @@ impl Rounds {
         self.parts.recorder.sample(now, &self.parts.node, &self.parts.metrics);
         self.verifying.answer(now, &self.parts.node);
         self.carry_out();
+        if self.parts.node.awaits_checkpoint() {
+            self.parts.store.hurry();
+        }
         for (reply, status) in self.statuses.drain(..) {
             // The caller may have stopped waiting.
             let _ = reply.send(status);
@@ -345,10 +348,10 @@ impl Rounds {
                 // Sending fails only when the receiving thread has ended, which ends the process.
                 Output::Write(batch) => drop(self.parts.log.send(LogJob::Write(batch))),
                 Output::Retain(first_needed) => drop(self.parts.log.send(LogJob::Retain(first_needed))),
-                Output::Checkpoint(job) => drop(self.parts.store.send(StoreJob::Checkpoint(job))),
-                Output::Install(job) => drop(self.parts.store.send(StoreJob::Install(job))),
-                Output::Reclaim(job) => drop(self.parts.store.send(StoreJob::Reclaim(job))),
-                Output::Shrink(job) => drop(self.parts.store.send(StoreJob::Shrink(job))),
+                Output::Checkpoint(job) => self.parts.store.push(StoreJob::Checkpoint(job)),
+                Output::Install(job) => self.parts.store.push(StoreJob::Install(job)),
+                Output::Reclaim(job) => self.parts.store.push(StoreJob::Reclaim(job)),
+                Output::Shrink(job) => self.parts.store.push(StoreJob::Shrink(job)),
                 Output::LongJob(job) => self.parts.jobs.push(job),
                 Output::Span(span) => self.parts.observer.on_forwarded(*span),
                 Output::Reply { token, result, journey } => {

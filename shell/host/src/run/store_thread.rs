@@ -4,6 +4,7 @@ use std::{
     rc::Rc,
     sync::{
         Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
         mpsc::{self, RecvTimeoutError},
     },
     thread,
@@ -18,7 +19,10 @@ use super::{
     stop::{guard, stop_process, store_exit_code},
 };
 use crate::{
-    disk::patience::{KeepsWaiting, waiting_for_space},
+    disk::{
+        patience::{KeepsWaiting, waiting_for_space},
+        writeback::Steps,
+    },
     liveness::Progress,
     metrics::Metrics,
 };
@@ -28,6 +32,8 @@ const NO_SPACE_PAUSE: Duration = Duration::from_millis(200);
 /// Interval at which the idle thread records progress, and checks whether the node's thread has released the data of
 /// the last checkpoint.
 const LET_GO_EVERY: Duration = Duration::from_millis(100);
+/// Most time for which one checkpoint pauses.
+const PAUSES_MAX: Duration = Duration::from_secs(10);
 /// Niceness of the thread, from 0 to 19. With a much lower priority, checkpoints would fall behind on a busy machine,
 /// and writes would wait for them.
 #[cfg(target_os = "linux")]
@@ -42,16 +48,45 @@ pub(crate) enum StoreJob {
     Shrink(ShrinkJob),
 }
 
-/// Starts the thread. It ends when the sender is dropped and all jobs are done.
+/// The way to the thread.
+#[derive(Debug)]
+pub(crate) struct StoreQueue {
+    jobs: mpsc::Sender<StoreJob>,
+    must_hurry: Arc<AtomicBool>,
+}
+
+impl StoreQueue {
+    /// Only checkpoints may pause, and only while no other job waits behind them.
+    pub fn push(&self, job: StoreJob) {
+        self.must_hurry.store(!matches!(job, StoreJob::Checkpoint(_)), Relaxed);
+        // Sending fails only when the thread has ended, which ends the process.
+        drop(self.jobs.send(job));
+    }
+
+    /// Ends the pauses of the current checkpoint.
+    pub fn hurry(&self) {
+        self.must_hurry.store(true, Relaxed);
+    }
+}
+
+impl Drop for StoreQueue {
+    fn drop(&mut self) {
+        self.hurry();
+    }
+}
+
+/// Starts the thread. It ends when the queue is dropped and all jobs are done.
 pub(crate) fn start(
     inbox: Arc<Inbox>,
     metrics: Arc<Metrics>,
     progress: Progress,
-) -> (mpsc::Sender<StoreJob>, thread::JoinHandle<()>) {
+) -> (StoreQueue, thread::JoinHandle<()>) {
     let (sender, jobs) = mpsc::channel();
-    let body = move || guard("store", || work(&jobs, &inbox, &metrics, &progress));
+    let must_hurry = Arc::new(AtomicBool::new(false));
+    let queue = StoreQueue { jobs: sender, must_hurry: must_hurry.clone() };
+    let body = move || guard("store", || work(&jobs, &must_hurry, &inbox, &metrics, &progress));
     let thread = thread::Builder::new().name("quorate-store".to_owned()).spawn(body);
-    (sender, thread.expect("the operating system gives the node its threads"))
+    (queue, thread.expect("the operating system gives the node its threads"))
 }
 
 /// Lowers the thread's priority, so that requests run before work that no client waits for. The limit of the
@@ -64,7 +99,13 @@ fn yield_to_requests() {
     }
 }
 
-fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Arc<Inbox>, metrics: &Metrics, progress: &Progress) {
+fn work(
+    jobs: &mpsc::Receiver<StoreJob>,
+    must_hurry: &Arc<AtomicBool>,
+    inbox: &Arc<Inbox>,
+    metrics: &Metrics,
+    progress: &Progress,
+) {
     yield_to_requests();
     progress.follow_disk_accesses();
     // A copy of the state file does not wait for space: it is given up instead.
@@ -75,6 +116,7 @@ fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Arc<Inbox>, metrics: &Metrics, 
     let mut written: Option<CheckpointJob> = None;
     // Replaced files are closed on this thread for the same reason: closing such a file frees its disk space.
     let mut replaced: Vec<ShrinkJob> = Vec::new();
+    let (mut idle_since, mut paused) = (Instant::now(), Duration::ZERO);
     loop {
         let received = jobs.recv_timeout(LET_GO_EVERY);
         // A busy node releases one checkpoint in the round in which it begins the next.
@@ -87,12 +129,19 @@ fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Arc<Inbox>, metrics: &Metrics, 
             Err(RecvTimeoutError::Disconnected) => return,
         };
         let begun = Instant::now();
-        match job {
+        // Under a steady load, the thread has as much time to spare as it had since the last job began.
+        let spare = match job {
+            StoreJob::Checkpoint(_) => ((paused + (begun - idle_since)) / 2).min(PAUSES_MAX),
+            _ => Duration::ZERO,
+        };
+        paused = Steps::new(spare, must_hurry.clone()).run(|| match job {
             StoreJob::Checkpoint(job) => {
                 let done = waiting_for_space(&is_running, || checkpoint(&job));
                 if done.is_some() {
                     metrics.checkpoints.inc();
-                    metrics.checkpoint_seconds.observe(begun.elapsed().as_secs_f64());
+                    metrics
+                        .checkpoint_seconds
+                        .observe(begun.elapsed().saturating_sub(Steps::paused()).as_secs_f64());
                 } else {
                     metrics.checkpoints_without_space.inc();
                     thread::sleep(NO_SPACE_PAUSE);
@@ -116,7 +165,8 @@ fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Arc<Inbox>, metrics: &Metrics, 
                 replaced.push(job);
                 inbox.push_input(Input::ShrinkDone(done));
             }
-        }
+        });
+        idle_since = Instant::now();
     }
 }
 

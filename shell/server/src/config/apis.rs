@@ -84,6 +84,8 @@ impl ServerConfig {
                 name.filter(|name| *name != KEYSPACE_DEFAULT).map(|name| format!("{key} = {name:?}")),
             );
         }
+        let sentinel = redis.and_then(|redis| redis.sentinel.as_ref());
+        settings.extend(sentinel.map(|name| format!("redis.sentinel = {name:?}")));
         let databases = redis.into_iter().flat_map(|redis| &redis.databases).flatten();
         settings.extend(databases.map(|(number, name)| format!("redis.databases.{number} = {name:?}")));
         settings

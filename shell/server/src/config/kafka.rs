@@ -1,7 +1,7 @@
 //! Checks the table `[kafka]`, and that Kafka's clients can find the members.
 
 use kafka::messages::Broker;
-use stream::limits::STREAM_PARTITIONS_MAX;
+use stream::limits::{STREAM_PARTITIONS_MAX, TRANSACTION_MS_MAX};
 
 use super::{ConfigError, KafkaDoor, ServerConfig, check_keyspace, value};
 
@@ -18,6 +18,12 @@ impl ServerConfig {
             return Err(value(
                 "kafka.initial_rebalance_delay_ms",
                 format!("must be at most {REBALANCE_DELAY_MS_MAX}"),
+            ));
+        }
+        if !(1..=TRANSACTION_MS_MAX).contains(&door.transaction_max_timeout_ms) {
+            return Err(value(
+                "kafka.transaction_max_timeout_ms",
+                format!("must be 1 to {TRANSACTION_MS_MAX}"),
             ));
         }
         if door.sasl && door.allow_anonymous {

@@ -28,6 +28,10 @@ pub struct RedisDoor {
     /// needs the port for another API. `quorate dev` sets it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cluster_optional: bool,
+    /// The master's name for clients of Sentinel, such as `mymaster`. With it, `listen` also answers as a sentinel.
+    pub sentinel: Option<String>,
+    /// `host:port` at which clients of Sentinel reach `listen`. Its default is like that of `cluster_announce`.
+    pub sentinel_announce: Option<String>,
     /// Maps each Redis database number to a keyspace. Without it, database 0 is the keyspace `default`, and the first
     /// write to a database from 1 to 15 creates the keyspace `redis-N`.
     pub databases: Option<BTreeMap<String, String>>,
@@ -55,6 +59,9 @@ pub struct RedisDoor {
     /// `false`, they begin with Quorate's code, such as `NO_QUORUM`, as in release 0.3.0.
     #[serde(default = "enabled", skip_serializing_if = "Clone::clone")]
     pub loading_prefix: bool,
+    /// The version of Redis that `HELLO` and `INFO` report instead of 7.0.15. It adds no commands. The client-side caches
+    /// of redis-py and Jedis demand `"7.4.0"`.
+    pub reported_version: Option<String>,
     /// TLS of the Redis API. Without it, connections are not encrypted.
     pub tls: Option<DoorCertificates>,
 }
@@ -64,6 +71,23 @@ fn host_and_port(address: &str) -> Option<(String, u16)> {
     let is_valid = names_host(address) && address.bytes().all(|byte| byte.is_ascii_graphic());
     let (host, port) = address.rsplit_once(':').filter(|_| is_valid)?;
     Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+}
+
+/// The address that clients get: the setting `key`, or else the listener's host with the bound port's number. The host
+/// is empty if it is unknown.
+fn announced(
+    (key, setting): (&'static str, Option<&str>),
+    listen: Option<&str>,
+    bound: u16,
+    peer: Option<&str>,
+) -> Result<(String, u16), ConfigError> {
+    let Some(address) = setting else {
+        let known = listen.and_then(|listen| host_and_port(&reachable(listen, peer)?));
+        return Ok((known.unwrap_or_default().0, bound));
+    };
+    host_and_port(address)
+        .filter(|(_, port)| *port != 0)
+        .ok_or_else(|| value(key, format!("clients cannot reach {address:?}; write HOST:PORT")))
 }
 
 fn enabled() -> bool {
@@ -78,6 +102,8 @@ impl RedisDoor {
             cluster_listen: None,
             cluster_announce: None,
             cluster_optional: false,
+            sentinel: None,
+            sentinel_announce: None,
             databases: None,
             password_file: None,
             login_required: false,
@@ -85,11 +111,22 @@ impl RedisDoor {
             scripts: enabled(),
             expiry_leases: false,
             loading_prefix: enabled(),
+            reported_version: None,
             tls: None,
         }
     }
 
     pub(super) fn check(&self) -> Result<(), ConfigError> {
+        if let Some(version) = &self.reported_version
+            && !version.split('.').map(|part| part.parse::<u8>().is_ok()).eq([true; 3])
+        {
+            return Err(value(
+                "redis.reported_version",
+                format!("{version:?} is not three numbers, such as \"7.4.0\""),
+            ));
+        }
+        // A node may learn its peer address only from its data directory.
+        self.sentinel_port(0, Some("peer:0"))?;
         match self.cluster_listen {
             Some(_) => self.cluster_port(0, None).map(drop),
             None => self.keyspaces().map(drop),
@@ -101,17 +138,31 @@ impl RedisDoor {
         let keyspace = self.keyspaces()?.remove(&0).ok_or_else(|| {
             value("redis.cluster_listen", "the port serves database 0; add it to `databases`".to_owned())
         })?;
-        let (host, port) = match &self.cluster_announce {
-            Some(address) => host_and_port(address).filter(|(_, port)| *port != 0).ok_or_else(|| {
-                value("redis.cluster_announce", format!("clients cannot reach {address:?}; write HOST:PORT"))
-            })?,
-            None => {
-                let known =
-                    self.cluster_listen.as_ref().and_then(|listen| host_and_port(&reachable(listen, peer)?));
-                (known.unwrap_or_default().0, bound)
-            }
-        };
+        let setting = ("redis.cluster_announce", self.cluster_announce.as_deref());
+        let (host, port) = announced(setting, self.cluster_listen.as_deref(), bound, peer)?;
         Ok(ClusterPort { host, port, keyspace })
+    }
+
+    /// The same for the plain port; `None` unless it answers as a sentinel.
+    pub(crate) fn sentinel_port(
+        &self,
+        bound: u16,
+        peer: Option<&str>,
+    ) -> Result<Option<ClusterPort>, ConfigError> {
+        const KEY: &str = "redis.sentinel_announce";
+        let Some(name) = &self.sentinel else { return Ok(None) };
+        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(value(
+                "redis.sentinel",
+                format!("{name:?} is not one ASCII word, such as \"mymaster\""),
+            ));
+        }
+        let (host, port) =
+            announced((KEY, self.sentinel_announce.as_deref()), Some(&self.listen), bound, peer)?;
+        if host.is_empty() {
+            return Err(value(KEY, "the node does not know its own host; write HOST:PORT".to_owned()));
+        }
+        Ok(self.keyspaces()?.into_values().next().map(|keyspace| ClusterPort { host, port, keyspace }))
     }
 
     /// Keyspaces by the numbers of their databases.

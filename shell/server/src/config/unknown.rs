@@ -45,6 +45,8 @@ const REDIS: &[&str] = &[
     "cluster_listen",
     "cluster_announce",
     "cluster_optional",
+    "sentinel",
+    "sentinel_announce",
     "databases",
     "password_file",
     "login_required",
@@ -52,6 +54,7 @@ const REDIS: &[&str] = &[
     "scripts",
     "expiry_leases",
     "loading_prefix",
+    "reported_version",
     "tls",
 ];
 const KAFKA: &[&str] = &[
@@ -60,6 +63,7 @@ const KAFKA: &[&str] = &[
     "auto_create_topics",
     "default_partitions",
     "initial_rebalance_delay_ms",
+    "transaction_max_timeout_ms",
     "sasl",
     "allow_anonymous",
     "tls",

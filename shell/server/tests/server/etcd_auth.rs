@@ -277,7 +277,6 @@ async fn every_part_of_a_request_needs_its_permission() {
         ("auth/user/list", "{}"),
         ("auth/user/add", r#"{"name":"eve","password":"x"}"#),
         ("auth/disable", "{}"),
-        ("auth/status", "{}"),
         ("maintenance/defragment", "{}"),
         ("maintenance/hash", "{}"),
         ("maintenance/alarm", r#"{"action":"DEACTIVATE"}"#),
@@ -287,6 +286,7 @@ async fn every_part_of_a_request_needs_its_permission() {
         assert_eq!(bob.ask(path, body).await, denied(), "{path} {body}");
         assert_eq!(anybody.ask(path, body).await, nobody(), "{path} {body}");
     }
+    assert_eq!(anybody.ask("auth/status", "{}").await.unwrap()["enabled"], true);
 
     // A key may not be bound to a lease if the user could not have revoked the lease's other keys.
     let client = Client::new();

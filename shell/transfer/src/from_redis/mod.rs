@@ -2,7 +2,7 @@
 //!
 //! Guarantee: exit code 0 means that nothing was left out, and that a second pass has read each key at both sides and
 //! found it equal. Redis has no snapshot for its clients, so the copy is exact only if the writers had stopped. The
-//! command keeps no state, and writes only the keys that differ.
+//! command writes only the keys that differ, and deletes only its own [copies](crate::copies).
 
 pub mod args;
 mod guards;
@@ -23,7 +23,11 @@ use self::{
     server::{Server, error, words},
     source::Source,
 };
-use crate::{args::Migrate, migrate::report::Report};
+use crate::{
+    args::Migrate,
+    copies::{Copies, NAMED_KEPT_MAX, kept_keys},
+    migrate::report::Report,
+};
 
 /// Largest difference between the wall clocks of the two sides, and between two expiries that count as equal.
 const CLOCKS_DIFFER_MS_MAX: i64 = 1_000;
@@ -48,6 +52,9 @@ struct Migration {
     /// Keys that were written or deleted.
     written: u64,
     differences: u64,
+    copies: Copies,
+    /// Keys that only the target has, and that are no copies.
+    kept: u64,
     report: Report,
 }
 
@@ -65,6 +72,10 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
         check_clocks(server, &mut target).await?;
     }
     let major = about.get("redis_version").and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+    // Nodes of release 0.4.0 do not name their cluster.
+    let cluster =
+        target.info("server").await?.remove("quorate_cluster").unwrap_or_else(|| target.address.clone());
+    let copies = Copies::open(&format!("redis {} {cluster}", source.identity(&about)), args.delete_surplus);
     let mut migration = Migration {
         source,
         target,
@@ -75,11 +86,13 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
         left_out: BTreeSet::new(),
         written: 0,
         differences: 0,
+        copies,
+        kept: 0,
         report: Report::new(json),
     };
     migration.check_selection().await?;
     if args.resume {
-        migration.prepare_resume().await?;
+        migration.check_deletions(args.delete_surplus).await?;
     } else {
         migration.refuse_occupied().await?;
     }
@@ -184,6 +197,15 @@ impl Migration {
         self.only_database.and(self.target.named_database).unwrap_or(database)
     }
 
+    /// The selected databases of both sides, as a scope of the list of copies.
+    fn scope(&self) -> u64 {
+        (u64::from(self.database) << u32::BITS) | u64::from(self.target_database(self.database))
+    }
+
+    fn may_delete(&self, key: &[u8]) -> bool {
+        self.copies.may_delete(self.scope(), key)
+    }
+
     /// Selects a database of the source and its copy, and returns whether both exist.
     async fn select(&mut self, database: u32) -> Result<bool, Failure> {
         self.database = database;
@@ -237,6 +259,13 @@ impl Migration {
         }
     }
 
+    fn note_kept(&mut self, key: &Bytes) {
+        self.kept += 1;
+        if self.kept <= NAMED_KEPT_MAX {
+            self.name("kept", Some(key), "Redis lacks it, and this migration has not copied it");
+        }
+    }
+
     fn name(&self, event: &str, key: Option<&Bytes>, reason: &str) {
         let (database, key) = (self.database, key.map(|key| key.escape_ascii().to_string()));
         let named = key.as_ref().map(|key| format!(", key \"{key:.200}\"")).unwrap_or_default();
@@ -246,7 +275,7 @@ impl Migration {
     }
 
     fn finish(self, keys: u64, has_writers: bool) -> Result<(), Failure> {
-        let Migration { written, differences, left_out, report, .. } = self;
+        let Migration { written, differences, kept, left_out, report, .. } = self;
         let (left_out, seconds) = (left_out.len(), report.seconds());
         let event = if differences == 0 { "migrated" } else { "copied" };
         let mut words = format!(
@@ -269,6 +298,6 @@ impl Migration {
             return Err(Failure::error("some data was left out, and all other keys are equal")
                 .next("check that the applications work without the data that is named above"));
         }
-        Ok(())
+        if kept > 0 { Err(kept_keys(kept)) } else { Ok(()) }
     }
 }

@@ -66,8 +66,12 @@ impl Migration {
         let (mut scan, mut common) = (Scan::new(&self.prefix), 0);
         while let Some(keys) = scan.next(&mut self.target).await? {
             common += keys.len() as u64;
-            for (server, surplus) in self.surplus(&keys).await?.into_iter().enumerate() {
+            for (server, mut surplus) in self.surplus(&keys).await?.into_iter().enumerate() {
                 common -= surplus.len() as u64;
+                let others: Vec<Bytes> = surplus.extract_if(.., |key| !self.may_delete(key)).collect();
+                if pass == Pass::Compare {
+                    others.iter().for_each(|key| self.note_kept(key));
+                }
                 if !surplus.is_empty() {
                     self.examine(pass, server, &surplus).await?;
                 }
@@ -96,7 +100,7 @@ impl Migration {
             values::start(&mut self.source.servers[server], keys, self.is_recent),
             values::start(&mut self.target, keys, true)
         )?;
-        let (mut writes, mut bytes) = (Vec::new(), 0);
+        let (mut writes, mut bytes, mut deleted) = (Vec::new(), 0, Vec::new());
         for ((key, original), copy) in keys.iter().zip(originals).zip(copies) {
             let sides = [&original, &copy].into_iter().filter(|side| side.exists());
             let last_end_ms = sides.map(|side| side.ends_ms.unwrap_or(i64::MAX)).max().unwrap_or(0);
@@ -106,6 +110,7 @@ impl Migration {
             }
             if pass == Pass::Copy {
                 self.written += 1;
+                deleted.extend(matches!(&commands[..], [only] if only[0] == "DEL").then_some(key));
                 bytes += size(&commands);
                 writes.extend(commands.into_iter().map(|command| (key, command)));
                 if bytes >= WRITES_BYTES {
@@ -119,7 +124,12 @@ impl Migration {
                 self.note_difference(key, "the value or the expiry differs");
             }
         }
-        self.write(writes).await
+        self.write(writes).await?;
+        for key in deleted {
+            self.copies.remove(self.scope(), key);
+        }
+        self.copies.save();
+        Ok(())
     }
 
     /// The commands that make a copy equal to its original.
@@ -134,11 +144,12 @@ impl Migration {
         let (ends_ms, mut copy_ends_ms) = (original.ends_ms, copy.ends_ms);
         let delete = Vec::from_iter(copy.exists().then(|| words!["DEL", key]));
         let wanted = match original.finish(&mut self.source.servers[server], self.is_recent).await {
+            Ok(commands) if commands.is_empty() && !self.may_delete(key) => return Ok(commands),
             Ok(commands) => commands,
             Err(ReadError::Failed(failure)) => return Err(failure),
             Err(ReadError::Unsupported(reason)) => {
                 self.leave_out(Some(key), &reason);
-                return Ok(delete);
+                return Ok(if self.may_delete(key) { delete } else { Vec::new() });
             }
             Err(ReadError::Refused(reason)) => {
                 if pass == Pass::Compare {
@@ -148,6 +159,9 @@ impl Migration {
             }
         };
         self.report.key(size(&wanted));
+        if pass == Pass::Copy && !wanted.is_empty() {
+            self.copies.add(self.scope(), key);
+        }
         let mut commands = match copy.finish(&mut self.target, self.is_recent).await {
             Ok(found) if are_equal(&wanted, &found) => Vec::new(),
             Err(ReadError::Failed(failure)) => return Err(failure),
@@ -168,6 +182,7 @@ impl Migration {
 
     /// Runs commands, each with its key. A key with a refused part is left out as a whole.
     async fn write(&mut self, writes: Vec<(&Bytes, Words)>) -> Result<(), Failure> {
+        self.copies.save();
         let (keys, commands): (Vec<&Bytes>, _) = writes.into_iter().unzip();
         for (key, reply) in keys.into_iter().zip(self.target.pipeline(commands).await?) {
             if let Some(reason) = error(&reply)

@@ -168,9 +168,6 @@ impl KeyStart {
 
 fn string(key: &Bytes, value: Bytes) -> Result<Vec<Words>, ReadError> {
     match &value[..] {
-        [b'H', b'Y', b'L', b'L', 0 | 1, 0, 0, 0, ..] => {
-            Err(ReadError::Unsupported("HyperLogLog is not supported".to_owned()))
-        }
         long if long.len() > VALUE_BYTES_MAX => {
             Err(ReadError::Unsupported(format!("the string has more than {VALUE_BYTES_MAX} bytes")))
         }

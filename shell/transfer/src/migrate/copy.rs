@@ -1,5 +1,6 @@
 //! Makes the keyspace equal to the source at one revision: reads both in key order, and writes the differences.
 
+use bytes::Bytes;
 use cli_support::failure::Failure;
 use etcd::pb::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 use tonic::Status;
@@ -10,7 +11,10 @@ use super::{
     report::Report,
     target::{SOURCE, TARGET, Target},
 };
-use crate::etcd_client::{Etcd, failed};
+use crate::{
+    copies::NAMED_KEPT_MAX,
+    etcd_client::{Etcd, failed},
+};
 
 /// Reason why a pass ended early.
 pub enum PassError {
@@ -36,12 +40,15 @@ pub struct SideTotals {
 }
 
 /// Result of a pass over both sides.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub struct Pass {
     pub source: SideTotals,
     /// The target before the pass changed it.
     pub target: SideTotals,
     pub differences: u64,
+    /// Number of keys that only the target has, and that are no copies. The totals omit them.
+    pub kept: u64,
+    pub first_kept: Vec<Bytes>,
 }
 
 /// Returns the source's newest revision and its number of keys.
@@ -75,6 +82,7 @@ pub async fn pass(
     let mut ours = Pages::of(to, keys, 0);
     let mut theirs = Pages::of(source, keys, revision);
     let (mut source_sum, mut target_sum, mut differences) = (Sum::default(), Sum::default(), 0);
+    let (mut kept, mut first_kept) = (0, Vec::new());
     loop {
         let has = ours.peek().await.map_err(|refused| failed(TARGET, &refused))?;
         let wanted = theirs.peek().await.map_err(|refused| refused_by_source(&refused))?;
@@ -86,13 +94,20 @@ pub async fn pass(
         };
         let has = if order.is_le() { ours.take() } else { None };
         let wanted = if order.is_ge() { theirs.take() } else { None };
+        if let Some(other) = has.as_ref().filter(|has| wanted.is_none() && !target.may_delete(&has.key)) {
+            kept += 1;
+            first_kept.extend((kept <= NAMED_KEPT_MAX).then(|| other.key.clone()));
+            continue;
+        }
         has.iter().for_each(|kv| target_sum.add(kv));
         if let Some(kv) = &wanted {
             source_sum.add(kv);
             report.key(kv.key.len() + kv.value.len());
         }
         match (has, wanted) {
-            (Some(has), Some(wanted)) if has.value == wanted.value && has.lease == wanted.lease => {}
+            (Some(has), Some(wanted)) if has.value == wanted.value && has.lease == wanted.lease => {
+                target.note_copy(&has.key)
+            }
             (_, Some(wanted)) => {
                 differences += 1;
                 target.put(wanted).await?;
@@ -105,7 +120,7 @@ pub async fn pass(
         }
     }
     target.flush().await?;
-    Ok(Pass { source: source_sum.side(), target: target_sum.side(), differences })
+    Ok(Pass { source: source_sum.side(), target: target_sum.side(), differences, kept, first_kept })
 }
 
 fn refused_by_source(refused: &Status) -> PassError {

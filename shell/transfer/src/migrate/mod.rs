@@ -6,7 +6,7 @@
 //!
 //! The command copies etcd at one revision, and follows the later changes until the cutover. Then it makes both
 //! sides equal at etcd's newest revision: it reads both sides and writes the differences, until a pass finds none.
-//! After an interruption such a pass also resumes the migration, which has no state but the keyspace itself.
+//! After an interruption such a pass also resumes the migration, and deletes only its [copies](crate::copies).
 
 mod copy;
 mod follow;
@@ -20,7 +20,7 @@ use cli_support::{
     args::{Connection, bytes_of},
     failure::Failure,
 };
-use etcd::pb::etcdserverpb::RangeRequest;
+use etcd::pb::etcdserverpb::{RangeRequest, RangeResponse};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -33,6 +33,7 @@ use self::{
 };
 use crate::{
     args::Migrate,
+    copies::{Copies, emptied_source, kept_keys},
     etcd_client::{Etcd, failed},
     identity::{self, ExpectedData},
 };
@@ -54,12 +55,12 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
     let mut until = CutoverTrigger::new(args.until_idle_s.map(Duration::from_secs))?;
     let prefix = bytes_of(&args.prefix);
     let keys = Keys::of_prefix(&prefix);
-    let (source, to) = tokio::select! {
+    let (source, to, copies) = tokio::select! {
         sides = connect(&args, &keys) => sides?,
         () = until.signalled() => return Err(Failure::error("interrupted before anything was changed")),
     };
     let migration = Migration {
-        target: Target::new(source.clone(), to.clone()),
+        target: Target::new(source.clone(), to.clone(), copies),
         report: Report::new(json),
         source: source.clone(),
         to: to.clone(),
@@ -75,17 +76,24 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
 }
 
 /// Connects to etcd and to the keyspace, which must be empty unless the migration is resumed.
-async fn connect(args: &Migrate, keys: &Keys) -> Result<(Etcd, Etcd), Failure> {
+async fn connect(args: &Migrate, keys: &Keys) -> Result<(Etcd, Etcd, Copies), Failure> {
     let source = Etcd::connect(&args.from_etcd, args.source_access(), SOURCE).await?;
     // The default addresses are those of `quorate dev`, which need not be the cluster that QUORATE_ENDPOINTS names.
     let named = args.to.is_default().then(Connection::of_environment).transpose()?;
     let expected =
         ExpectedData { cluster: named.as_ref().filter(|named| !named.is_default()), keyspace: None };
     let to = identity::connect(&args.to, expected, TARGET).await?;
-    if !args.resume {
-        refuse_occupied(&to, keys).await?;
+    let sides = [first_key(&source, SOURCE, keys).await?, first_key(&to, TARGET, keys).await?];
+    let [has_originals, is_occupied] = sides.each_ref().map(|side| !side.kvs.is_empty());
+    if is_occupied && !args.resume {
+        return Err(Failure::error("the keyspace already has keys, which a migration could replace")
+            .next("use an empty keyspace; or, to continue after an interruption, add --resume"));
     }
-    Ok((source, to))
+    if is_occupied && !has_originals && !args.delete_surplus {
+        return Err(emptied_source());
+    }
+    let [from_id, to_id] = sides.map(|side| side.header.map_or(0, |header| header.cluster_id));
+    Ok((source, to, Copies::open(&format!("etcd {from_id} {to_id}"), args.delete_surplus)))
 }
 
 struct Migration {
@@ -134,8 +142,11 @@ impl Migration {
                 "\netcd is now at revision {newest}: clients still write to it, and changes after revision {revision} are not copied"
             ));
         }
+        for key in pass.first_kept.iter().map(|key| key.escape_ascii().to_string()) {
+            self.report.tell(json!({ "event": "kept", "key": key }), &format!("kept: key \"{key:.200}\""));
+        }
         self.report.finish(event, &words);
-        Ok(())
+        if pass.kept > 0 { Err(kept_keys(pass.kept)) } else { Ok(()) }
     }
 
     /// Copies the source, then follows its changes until it is time to cut over. Returns the number of changes
@@ -204,7 +215,7 @@ impl Migration {
     }
 }
 
-async fn refuse_occupied(to: &Etcd, keys: &Keys) -> Result<(), Failure> {
+async fn first_key(side: &Etcd, name: &str, keys: &Keys) -> Result<RangeResponse, Failure> {
     let request = RangeRequest {
         key: keys.start.clone(),
         range_end: keys.end.clone(),
@@ -212,12 +223,7 @@ async fn refuse_occupied(to: &Etcd, keys: &Keys) -> Result<(), Failure> {
         keys_only: true,
         ..RangeRequest::default()
     };
-    let found = to.kv().range(request).await.map_err(|refused| failed(TARGET, &refused))?.into_inner();
-    if found.kvs.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::error("the keyspace already has keys, which a migration would replace or delete")
-        .next("use an empty keyspace; or, to continue after an interruption, add --resume"))
+    Ok(side.kv().range(request).await.map_err(|refused| failed(name, &refused))?.into_inner())
 }
 
 async fn look_after_leases(source: &Etcd, to: &Etcd, all: bool) -> std::convert::Infallible {

@@ -17,7 +17,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 use types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-use crate::etcd_client::{Etcd, failed};
+use crate::{
+    copies::Copies,
+    etcd_client::{Etcd, failed},
+};
 
 /// Largest number of changes in one transaction, below the limits of etcd and of Quorate.
 const OPS_MAX: usize = 100;
@@ -29,6 +32,8 @@ const KEEP_ALIVE_EVERY_MAX: Duration = Duration::from_secs(2);
 const KEEP_ALIVES_AT_ONCE: usize = 256;
 /// Longest wait for the response to a keep-alive.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The only scope in the list of copies.
+const SCOPE: u64 = 0;
 /// Names of the two sides in messages.
 pub const SOURCE: &str = "etcd";
 pub const TARGET: &str = "the keyspace";
@@ -45,13 +50,14 @@ pub struct Target {
     bytes: usize,
     /// Leases known to exist in the target.
     granted: BTreeSet<i64>,
+    copies: Copies,
     /// Number of changes written.
     pub changes: u64,
 }
 
 impl Target {
     /// Creates the target. A lease is copied from `source` when the first key with that lease is written.
-    pub fn new(source: Etcd, etcd: Etcd) -> Target {
+    pub fn new(source: Etcd, etcd: Etcd, copies: Copies) -> Target {
         Target {
             source,
             etcd,
@@ -60,8 +66,19 @@ impl Target {
             leases: BTreeSet::new(),
             bytes: 0,
             granted: BTreeSet::new(),
+            copies,
             changes: 0,
         }
+    }
+
+    /// Lists a key as a copy.
+    pub fn note_copy(&mut self, key: &[u8]) {
+        self.copies.add(SCOPE, key);
+    }
+
+    /// Whether a key that the source lacks may be deleted.
+    pub fn may_delete(&self, key: &[u8]) -> bool {
+        self.copies.may_delete(SCOPE, key)
     }
 
     /// Sets a key to the source's value and lease.
@@ -71,6 +88,7 @@ impl Target {
     pub async fn put(&mut self, kv: KeyValue) -> Result<(), Failure> {
         check_size(&kv)?;
         self.make_room(&kv.key, kv.key.len() + kv.value.len()).await?;
+        self.note_copy(&kv.key);
         self.leases.extend(Some(kv.lease).filter(|lease| *lease != 0));
         let put = PutRequest { key: kv.key, value: kv.value, lease: kv.lease, ..PutRequest::default() };
         self.ops.push(RequestOp { request: Some(Request::RequestPut(put)) });
@@ -102,6 +120,7 @@ impl Target {
     /// # Errors
     /// If the target rejects the transaction; then none of its changes is applied.
     pub async fn flush(&mut self) -> Result<(), Failure> {
+        self.copies.save();
         if self.ops.is_empty() {
             return Ok(());
         }
@@ -116,12 +135,19 @@ impl Target {
             // A lease known to exist has expired since.
             self.granted.clear();
             self.grant(&leases).await?;
-            answer = self.etcd.kv().txn(txn).await;
+            answer = self.etcd.kv().txn(txn.clone()).await;
         }
-        answer.map(drop).map_err(|refused| {
+        answer.map_err(|refused| {
             failed(TARGET, &refused)
                 .next("correct the cause, then run the command again with --resume to continue")
-        })
+        })?;
+        for op in txn.success {
+            if let Some(Request::RequestDeleteRange(deleted)) = op.request {
+                self.copies.remove(SCOPE, &deleted.key);
+            }
+        }
+        self.copies.save();
+        Ok(())
     }
 
     /// Grants all leases of the source, including those without keys.

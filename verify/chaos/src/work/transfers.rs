@@ -165,7 +165,7 @@ impl Transfers {
         let read = async {
             match audit {
                 Audit::Transaction => self.client.door.read_together(node, &self.accounts).await,
-                Audit::Page => self.list(node, count + 1, "").await,
+                Audit::Page => self.list(node, count + 1, "&snapshot=false").await,
                 Audit::Snapshot => self.list(node, count.div_ceil(3), "&snapshot=true").await,
             }
         };

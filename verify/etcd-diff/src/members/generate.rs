@@ -1,7 +1,7 @@
 //! Random requests about members, between changes of keys that both systems must share.
 
 use super::{Call, MemberRole};
-use crate::{generate::Generator, operation::Operation};
+use crate::{allowed::KnownDifference, generate::Generator, operation::Operation};
 
 /// Returns `count` random operations on members.
 pub fn operations(seed: u64, count: usize) -> Vec<Operation> {
@@ -19,7 +19,7 @@ fn operation(dice: &mut Generator) -> Operation {
         18..30 => Call::Hash { revision: if dice.one_in(2) { 0 } else { dice.revision() } },
         30..32 => Call::Defragment,
         32..36 => Call::MoveLeader { asked: dice.pick(&which), to: dice.pick(&which) },
-        36 => Call::CancelDowngrade,
+        36 if !KnownDifference::Downgrade.is_allowed() => Call::CancelDowngrade,
         37 => Call::WrongDowngrade,
         _ => {
             // Other operations are left out: after those of `Subject::Keys`, the members of etcd 3.5.1 differ from

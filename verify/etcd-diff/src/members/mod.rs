@@ -13,6 +13,7 @@ use tonic::Status;
 
 pub use self::generate::operations;
 use crate::{
+    allowed::KnownDifference,
     caller::Transport,
     operation::{absolute, header, relative, words},
 };
@@ -107,7 +108,8 @@ pub async fn ask(members: &[Transport], at: usize, call: Call, base: i64) -> Res
                 hashes.push((answer.hash, words(&answer.header), relative(answer.compact_revision, base)));
             }
             let alike = hashes.iter().all(|found| *found == hashes[0]);
-            Ok(format!("alike: {alike}, head {}, compacted at {}", hashes[0].1, hashes[0].2))
+            let value = (!KnownDifference::HashValue.is_allowed()).then_some(hashes[0].0);
+            Ok(format!("alike: {alike}, value {value:?}, head {}, compacted at {}", hashes[0].1, hashes[0].2))
         }
         Call::Defragment => maintenance.defragment(pb::DefragmentRequest {}).await.map(|_| "done".to_owned()),
         Call::MoveLeader { asked, to } => move_leader(members, asked, to).await,

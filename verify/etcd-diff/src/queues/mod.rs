@@ -26,6 +26,7 @@ use tonic::Status;
 pub use self::generate::operations;
 use self::observing::ElectionObserver;
 use crate::{
+    allowed::KnownDifference,
     caller::Transport,
     operation::{header, key_values, relative, words},
 };
@@ -120,9 +121,8 @@ impl Queues {
                     let request = election::CampaignRequest { name: name.into(), lease, value: value.into() };
                     let mut answer = elections.campaign(request).await?.into_inner();
                     let leader = answer.leader.clone();
-                    // For a call that waited, etcd returns the revision of its place, and Quorate that of its
-                    // election.
-                    answer.header = None;
+                    header(&mut answer.header, base);
+                    answer.header.take_if(|_| KnownDifference::CampaignRevision.is_allowed());
                     answer.leader.iter_mut().for_each(|leader| leader.rev = relative(leader.rev, base));
                     Ok((words(&answer), leader))
                 };
@@ -239,8 +239,10 @@ impl Queues {
             let QueuedCall { name, lease, campaigns, answer, .. } =
                 self.waiting.remove(&number).expect("it waits");
             let answer = due(answer).await?;
-            // etcd answers a candidate whose lease has expired that it leads (docs/reference/etcd.md).
-            let response = if campaigns && place(transport.clone(), name, lease).await?.is_none() {
+            let response = if campaigns
+                && KnownDifference::EndedCandidate.is_allowed()
+                && place(transport.clone(), name, lease).await?.is_none()
+            {
                 "its place has gone".to_owned()
             } else {
                 match answer {

@@ -11,7 +11,7 @@ use etcd::pb::{
 use pb::{compare::TargetUnion, request_op::Request};
 
 use super::{Call, Identity, PASSWORDS, ROOT};
-use crate::{generate::Generator, members, operation::Operation, queues};
+use crate::{allowed::KnownDifference, generate::Generator, members, operation::Operation, queues};
 
 const USERS: &[&str] = &[ROOT, "alice", "bob", "carol"];
 const ROLES: &[&str] = &[ROOT, "reader", "writer"];
@@ -127,10 +127,8 @@ impl UserGenerator {
                 .any(|op| matches!(&op.request, Some(Request::RequestPut(put)) if put.lease != 0)),
             _ => false,
         };
-        // From 3.5.28 to 3.5.31, etcd shows its status to no other user than root.
-        let needs_root = matches!(operation, Operation::Members(members::Call::Status))
-            && matches!(who, Identity::User(name) if USERS.contains(&name));
-        let who = if needs_root || (self.is_enforced && uses_lease) { Identity::User(ROOT) } else { who };
+        let needs_root = uses_lease || operation == Operation::Users(Call::Status);
+        let who = if self.is_enforced && needs_root { Identity::User(ROOT) } else { who };
         Operation::As(who, Box::new(operation))
     }
 
@@ -195,8 +193,7 @@ impl UserGenerator {
         1 + i64::from(self.dice.below(LEASES as u32))
     }
 
-    /// Returns a valid request about keys. For invalid requests, one system checks the request first, and the other
-    /// the permissions.
+    /// Returns a request about keys.
     fn about_keys(&mut self) -> Operation {
         let (key, range_end) = self.span();
         match self.dice.below(20) {
@@ -228,18 +225,14 @@ impl UserGenerator {
                 keys: self.dice.one_in(2) || self.is_enforced,
             }),
             18 if !self.is_enforced => Operation::Leases,
-            _ => {
-                // For a watch without an end, etcd before 3.5.33 only checks the permission for the first key.
-                let range_end = if range_end == "\0" { Bytes::from_static(b"z") } else { range_end };
-                Operation::WatchAlone(pb::WatchCreateRequest { key, range_end, ..Default::default() })
-            }
+            _ => Operation::WatchAlone(pb::WatchCreateRequest { key, range_end, ..Default::default() }),
         }
     }
 
     fn put(&mut self) -> pb::PutRequest {
         let lease = if self.dice.one_in(4) { self.lease() } else { 0 };
         pb::PutRequest {
-            key: self.key(),
+            key: if KnownDifference::OrderOfChecks.is_allowed() { self.key() } else { Bytes::new() },
             value: "v".into(),
             lease,
             prev_kv: self.dice.one_in(4),

@@ -285,6 +285,7 @@ impl Model {
                     has_changed = true;
                 }
                 Change::Delete { key } => has_changed |= self.remove(key),
+                Change::Note(_) => has_changed = true,
                 Change::SplicePage { .. }
                 | Change::DeletePage { .. }
                 | Change::Journal(_)

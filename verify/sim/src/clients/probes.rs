@@ -143,6 +143,7 @@ impl World {
                     shard: None,
                     from: None,
                     prev: false,
+                    outline: false,
                     session: self.foreign_session(node),
                     buffer_bytes: WATCH_BUFFER_BYTES_MAX,
                 };

@@ -4,10 +4,8 @@
 //! Guarantee G-WATCH, as clients see it: exactly the matching changes, in the order of revisions, whole revisions,
 //! without gaps or repetitions across all nodes; or a truthful `COMPACTED`.
 
-use keyspace::{
-    Command, KeyRange, Keys, Outcome, Query, QueryAnswer,
-    history::{NotReadable, Revision},
-};
+use keyspace::history::{NotReadable, Revision};
+use keyspace::{Command, KeyRange, Keys, Outcome, Query, QueryAnswer};
 use node::{Input, Op, Reply, ReplyBody, Request, WatchEvent, WatchRequest};
 use scenario::Kind;
 use types::{ErrorCode, GroupId, NodeId, Problem, SessionToken, Sharding, limits::WATCH_BUFFER_BYTES_MAX};
@@ -174,6 +172,7 @@ impl Watcher {
             shard: self.shard,
             from: self.position,
             prev: self.prev,
+            outline: false,
             session,
             buffer_bytes: self.buffer_bytes,
         }

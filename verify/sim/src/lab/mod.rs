@@ -270,6 +270,7 @@ impl Lab {
             shard: None,
             from: None,
             prev: false,
+            outline: false,
             session: SessionToken::default(),
             buffer_bytes: types::limits::WATCH_BUFFER_BYTES_MAX,
         };

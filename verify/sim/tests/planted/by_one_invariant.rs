@@ -54,6 +54,7 @@ fn bugs_of_streams_are_caught() {
     are_caught(&[
         (Planted::SegmentsUnsynced, "segments_are_durable"),
         (Planted::LateCopyRevivesStream, "shards_know_their_streams"),
+        (Planted::JournalOmitsDeletion, "shards_know_their_streams"),
         (Planted::NewProducerStartsAnywhere, "stream_offsets"),
         (Planted::DuplicateIsAGap, "stream_once"),
         (Planted::LastStableOffsetIncluded, "stream_committed"),

@@ -5,7 +5,7 @@ use keyspace::{
     lease::{self, GuestCommand, client_lock_name, lock_key, stored_lock_name},
     prefix_range,
 };
-use types::{LeaseId, Sharding, limits::LEASE_KEYS_MAX};
+use types::{LeaseId, Sharding, limits::SMALL_LEASE_KEYS_MAX};
 
 use super::{Shards, grant, group, put};
 
@@ -110,10 +110,10 @@ fn a_part_reserves_the_last_key_of_a_lease() {
         prev: false,
     };
     let txn = |then| Command::Txn(Txn { then, ..Txn::default() });
-    shards.run(&txn((1..LEASE_KEYS_MAX).map(leased).collect()), None);
+    shards.run(&txn((1..SMALL_LEASE_KEYS_MAX).map(leased).collect()), None);
     let attempt = shards.prepare(&txn(vec![leased(0), TxnOp::put(shards.key("a", 2), "")]), None).unwrap();
     assert!(matches!(
-        shards.run(&txn(vec![leased(LEASE_KEYS_MAX)]), None),
+        shards.run(&txn(vec![leased(SMALL_LEASE_KEYS_MAX)]), None),
         Outcome::Lease(LeaseOutcome::Full { .. })
     ));
     assert!(matches!(shards.commit(&attempt, None), Outcome::Across { .. }));

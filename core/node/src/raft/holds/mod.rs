@@ -227,15 +227,16 @@ impl RaftGroups {
         ))
     }
 
-    /// Whether a program may run now. Otherwise it waits in the queue.
+    /// Whether a program may run now. Otherwise it waits in the queue. `used` has its keys, if a trial has shown them.
     pub(super) fn admit_program(
         &mut self,
         context: &mut EngineContext<'_>,
         group: &mut Group,
         id: u64,
+        used: Option<Footprint>,
     ) -> Result<bool, StoreError> {
         let Some(taken) = self.requests.get(id) else { return Ok(false) };
-        let footprint = footprint_of(context.store, group.id(), &taken.request)?;
+        let footprint = used.map_or_else(|| footprint_of(context.store, group.id(), &taken.request), Ok)?;
         let rank = group.holds.queue.rank_of(id, None);
         Ok(self.admit_waiter(context, group, rank, Waiter::new(id, WaiterKind::Program, footprint, false)))
     }

@@ -113,10 +113,12 @@ impl RaftGroups {
     }
 
     fn look_at_list(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
-        let (mut writes, mut open) = (0, BTreeSet::new());
-        let range = records::all_writes();
+        let (mut items, mut writes, mut open) = (0, 0, BTreeSet::new());
+        let range = records::everything();
         context.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
-            if let Some(LostItem::Write(write)) = LostItem::decode(key, &row.value) {
+            let item = LostItem::decode(key, &row.value);
+            items += u64::from(item.is_some());
+            if let Some(LostItem::Write(write)) = item {
                 writes += 1;
                 if !write.decided || context.is_deleted(write.group) {
                     open.insert(write.group);
@@ -125,7 +127,7 @@ impl RaftGroups {
             true
         })?;
         self.lost.dirty = false;
-        (self.lost.writes, self.lost.open_groups) = (writes, open);
+        (self.lost.items, self.lost.writes, self.lost.open_groups) = (items, writes, open);
         Ok(())
     }
 }

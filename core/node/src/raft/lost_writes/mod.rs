@@ -75,6 +75,8 @@ pub(crate) struct LostSummary {
     pub dirty: bool,
     /// Writes on the list, as of the last check.
     pub writes: u64,
+    /// Items of all kinds on the list, as of the last check.
+    pub items: u64,
     /// Groups that have undecided writes on the list, or that are deleted and have any.
     pub open_groups: BTreeSet<GroupId>,
     /// A decision is on its way to the meta group.
@@ -138,6 +140,11 @@ impl RaftGroups {
     /// Writes on the list, as of the last check.
     pub fn lost_writes(&self) -> u64 {
         self.lost.writes
+    }
+
+    /// Items of all kinds on the list, as of the last check.
+    pub fn lost_items(&self) -> u64 {
+        self.lost.items
     }
 
     /// Handles the meta group's answer to a report of this node.

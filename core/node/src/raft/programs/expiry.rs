@@ -146,8 +146,10 @@ impl Group {
 
     /// Proposes the deletion of keys that are due at the end of the log. Returns whether it entered the log.
     fn propose_expiry(&mut self, context: &EngineContext<'_>, due: &[DueKey]) -> bool {
-        let changes: Vec<Change> = due.iter().map(|due| Change::Delete { key: due.key.clone() }).collect();
+        let mut changes: Vec<Change> =
+            due.iter().map(|due| Change::Delete { key: due.key.clone() }).collect();
         self.programs.waiters.note_changes(&changes);
+        changes.extend(context.directory.redis_events.note_of_expiry(due.iter().map(|due| &due.key)));
         let index = self.raft.last_index() + 1;
         let terms = Terms {
             clock_ms: self.stamp_ms(context),

@@ -9,6 +9,7 @@
 //! | `run` | programs at the end of the log, and their proposal |
 //! | `long` | programs that run in a job |
 //! | `transient` | keys that existed only within a program, for `WATCH` |
+//! | `used_keys` | the keys of a script, for the holds of transactions across shards |
 //! | `answers` | answers after an entry or a confirmation |
 //! | `search` | outcomes for senders without a replica |
 //! | `reads` | programs that any replica runs on its applied rows |
@@ -27,6 +28,7 @@ mod run;
 mod scripts;
 mod search;
 mod transient;
+mod used_keys;
 mod waiters;
 mod wake;
 

@@ -10,7 +10,7 @@ use keyspace::{
     KeyRange, Query, TxnOp,
     program::{self, KeyRecord},
 };
-use redis::{Context, Fallback, ProgramLimits, Wait};
+use redis::{Context, EventClasses, Fallback, ProgramLimits, Wait};
 use storage::{ReadRows, StoreError};
 use types::{GroupId, LeaseId, Now, Problem, Role, Sharding, contract::Collections};
 
@@ -41,6 +41,7 @@ pub(super) struct ShardContext {
     clock_ms: u64,
     pages_all: bool,
     has_quota: bool,
+    events: EventClasses,
 }
 
 impl ShardContext {
@@ -54,6 +55,7 @@ impl ShardContext {
             clock_ms,
             pages_all: keyspace.is_some_and(|keyspace| keyspace.contract.collections == Collections::Paged),
             has_quota: keyspace.is_some_and(|keyspace| keyspace.contract.quota_bytes.is_some()),
+            events: directory.redis_events,
         }
     }
 
@@ -64,7 +66,7 @@ impl ShardContext {
         id: u64,
         lease_left_ms: &'a dyn Fn(LeaseId) -> Option<u64>,
     ) -> Context<'a> {
-        let ShardContext { group, shard, sharding, wall_ms, clock_ms, pages_all, has_quota } = self;
+        let ShardContext { group, shard, sharding, wall_ms, clock_ms, pages_all, has_quota, events } = self;
         // The odd factor spreads consecutive numbers over all bits.
         let seed = (wall_ms << 20 ^ id).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
         let limits = ProgramLimits::with_work_us(READ_US_MAX);
@@ -78,6 +80,7 @@ impl ShardContext {
             seed,
             pages_all,
             has_quota,
+            events,
             lease_left_ms,
             limits,
             time: None,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use keyspace::{
     Command, Terms,
+    commit::Footprint,
     entry::encode_entry,
     program::{Change, Origin, ProgramEntry},
 };
@@ -16,7 +17,10 @@ use types::{
     limits::{OLD_PROGRAM_CHANGES_MAX, PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX},
 };
 
-use super::{HeldAnswer, budget::TRIAL_US_MAX, reads::ShardContext, scripts::run_counted, waiters::Waiter};
+use super::{
+    HeldAnswer, budget::TRIAL_US_MAX, reads::ShardContext, scripts::run_counted, used_keys::UsedKeys,
+    waiters::Waiter,
+};
 use crate::{
     api::{
         Fatal, Op, Request,
@@ -38,6 +42,9 @@ use crate::{
 const LOGGED_RESULT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Estimated work of applying one change to the pending rows, and later to the store.
 const CHANGE_US: u64 = 8;
+/// Fewest changes of an entry that reaches the pending rows only if later work needs it there. A hot key's next program
+/// arrives after the store has applied the entry.
+const DEFERRED_CHANGES_MIN: usize = 32;
 /// Size of the changes that fits into the smallest segment of a server's log.
 const ENTRY_BYTES_MIN: usize = 5 * 1024 * 1024;
 
@@ -56,6 +63,8 @@ pub(super) struct Batch {
     seen: SessionToken,
     /// Whether the last entry is too large for the pending rows.
     is_large: bool,
+    /// Whether the pending rows lack the last entry. No program follows it in this batch.
+    is_deferred: bool,
     /// The program after the others, whose trial was too short.
     long: Option<StartedProgram>,
 }
@@ -102,7 +111,7 @@ impl RaftGroups {
             (ShardContext::new(context.directory, context.now, group, clock_ms), Batch::default());
         while let Some(&id) = group.programs.queue.front()
             && batch.bytes < PROPOSE_BYTES_MAX
-            && !batch.is_large
+            && !batch.is_deferred
             && batch.long.is_none()
             && group.pace.has_room_for_keys(batch.bytes)
             && has_memory(context, group)
@@ -114,7 +123,11 @@ impl RaftGroups {
             }
             postponed_ms = None;
             group.programs.queue.pop_front();
-            if group.holds.is_busy() && !self.admit_program(context, group, id)? {
+            let names_keys = |taken: &ActiveRequest| program_of(&taken.request).0.names_all_keys();
+            if group.holds.is_busy()
+                && self.requests.get(id).is_some_and(names_keys)
+                && !self.admit_program(context, group, id, None)?
+            {
                 continue;
             }
             if let Err(problem) = self.run_request(context, group, shard, id, &mut batch)? {
@@ -129,7 +142,7 @@ impl RaftGroups {
     /// Runs a request's program, and adds it to the batch unless it is refused.
     fn run_request(
         &mut self,
-        context: &EngineContext<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         shard: ShardContext,
         id: u64,
@@ -148,7 +161,15 @@ impl RaftGroups {
         let ticket =
             program_of(&request).1.unwrap_or(Ticket { term, number: group.programs.counts.programs });
         let started = StartedProgram { id, request, peer, ticket };
-        let run = self.run_trial(context, group, shard, &started)?;
+        let mut used =
+            (group.holds.is_busy() && !started.program().names_all_keys()).then(Footprint::default);
+        let run = self.run_trial(context, group, shard, &started, used.as_mut())?;
+        // A longer run may use further keys.
+        if used.is_some()
+            && !self.admit_program(context, group, id, used.filter(|_| !run.outcome.needs_more_time))?
+        {
+            return Ok(Ok(()));
+        }
         if run.outcome.needs_more_time {
             batch.long = Some(started);
             return Ok(Ok(()));
@@ -188,14 +209,17 @@ impl RaftGroups {
             let peer = peer.filter(|_| result.wait.is_none() && program.may_write());
             let index = group.raft.last_index() + batch.entries.len() as u64 + 1;
             let is_large = changes.len() > context.config.limits.loop_changes_max;
+            let is_deferred =
+                is_large || changes.len() >= DEFERRED_CHANGES_MIN && group.programs.queue.is_empty();
             if !is_large {
-                self.budget.spend(CHANGE_US * changes.len() as u64);
+                let change_us = if is_deferred { CHANGE_US / 2 } else { CHANGE_US };
+                self.budget.spend(change_us * changes.len() as u64);
             }
             let command = origin(context, peer, &result, &changes)
                 .and_then(|origin| checked(context, group, request, ProgramEntry { index, changes, origin }));
             match command {
                 Ok(command) => {
-                    batch.is_large = is_large;
+                    (batch.is_large, batch.is_deferred) = (is_large, is_deferred);
                     group.programs.transient.note(&transient_keys, index);
                     batch.add(context, group, (id, request), LogPosition { index, term }, &command)?
                 }
@@ -229,6 +253,7 @@ impl RaftGroups {
         group: &mut Group,
         shard: ShardContext,
         started: &StartedProgram,
+        used: Option<&mut Footprint>,
     ) -> Result<ProgramRun, StoreError> {
         let (group_id, program, ticket) = (group.id(), started.program(), started.ticket);
         if group.programs.transient.fail_watch(group_id, program) {
@@ -247,6 +272,8 @@ impl RaftGroups {
             types::mark!("pop_queued_behind_waiters");
             return Ok(without_running(ProgramResult { wait: Some(wait), ..ProgramResult::default() }));
         }
+        let noting = used.map(|used| UsedKeys::new(rows, program, used));
+        let rows = noting.as_ref().map_or(rows, |noting| noting);
         let lease_left_ms = |lease| leases.remaining_ms(lease, context.now.mono_ms);
         let limits = ProgramLimits { is_trial: true, ..limits_of(context, TRIAL_US_MAX) };
         let trial =
@@ -301,7 +328,7 @@ impl RaftGroups {
 }
 
 impl Batch {
-    /// Adds a request's entry, and applies it to the pending rows unless it is large.
+    /// Adds a request's entry, and applies it to the pending rows unless it is deferred.
     fn add(
         &mut self,
         context: &EngineContext<'_>,
@@ -318,6 +345,7 @@ impl Batch {
                 group.positions_to_log(context, request, &self.seen)
             },
             quota_bytes: quota_of(context, group),
+            limits: context.entry_limits(group_id, command),
             fence: request.options.fence.clone(),
             clock_ms: group.stamp_ms(context),
             mark_ms: group.due_mark_ms(context).filter(|_| !self.is_marked),
@@ -325,7 +353,7 @@ impl Batch {
         };
         // The log cache counts only the length of an entry, and a copy has no spare capacity.
         let entry = Bytes::copy_from_slice(&encode_entry(&terms, command));
-        if !self.is_large {
+        if !self.is_deferred {
             let mut rows = group.programs.pending.over(context.store);
             keyspace::apply_with(&mut rows, &mut group.programs.commits, group_id, position, &entry)
                 .map_err(|error| fatal(group_id, position.index, error))?;
@@ -399,5 +427,6 @@ fn checked(
     let command = Command::Program(entry);
     refuse_command(context.directory.contract_of(request).values, &command)
         .or_else(|| context.refuse_for_space(group.id(), group.raft.members(), &command))
+        .or_else(|| context.refuse_for_quota(group.name(), group.id(), &command))
         .map_or(Ok(command), Err)
 }

@@ -10,7 +10,7 @@ use backup::stream_records::{
 use super::check;
 use crate::{
     CommittedOffset, GroupSummary, Producer, Refusal,
-    limits::{METADATA_BYTES_MAX, NAME_BYTES_MAX, TRANSACTION_MS_MAX},
+    limits::{METADATA_BYTES_MAX, NAME_BYTES_MAX},
     machine::{
         Machine, Step,
         claims::DELIVERY_RANGES_MAX,
@@ -39,7 +39,10 @@ impl Machine<'_> {
                 && (0..i16::MAX).contains(&producer.epoch),
             "a producer's ID or epoch is out of range",
         )?;
-        check(record.timeout_ms <= TRANSACTION_MS_MAX, "a transaction's timeout is too long")?;
+        check(
+            record.timeout_ms <= self.rules.limits().transaction_ms,
+            "a transaction's timeout is too long",
+        )?;
         let mut exists = self.rows.get(&key::producer(producer.id))?.is_some();
         match &record.transactional_id {
             Some(name) => {

@@ -15,11 +15,7 @@ use super::{
     schema::{HiddenStream, RestorePhase, RestoreRow, STRAY_IDS_FROM, SpreadRow, key},
     within,
 };
-use crate::{
-    ChangeResult, Refusal, RestoreStep, RuleSet, Stream,
-    limits::{NAME_BYTES_MAX, PARTITIONS_MAX, STREAMS_MAX},
-    validate_name,
-};
+use crate::{ChangeResult, Refusal, RestoreStep, RuleSet, Stream, limits::NAME_BYTES_MAX, validate_name};
 
 /// Distance by which IDs and fencing tokens jump, since clients may have some from after the backup.
 const IDS_SKIPPED: u64 = 1_000_000_000;
@@ -91,6 +87,11 @@ impl Machine<'_> {
             RestoreStep::Finish => result = self.finish_restore(&mut restore)?,
             _ if restore.phase != RestorePhase::Receiving => {}
             RestoreStep::Begin { .. } => {}
+            RestoreStep::Defaults(defaults) => {
+                if self.rows.shard() == 0 && self.rows.get(&key::defaults())?.is_none() {
+                    self.rows.put(key::defaults(), &defaults);
+                }
+            }
             RestoreStep::Stream { stream, replaces } => {
                 self.restore_stream(&mut restore, *stream, replaces, false)?
             }
@@ -169,10 +170,10 @@ impl Machine<'_> {
             self.remove_stream(&existing)?;
         }
         self.head.streams += 1;
-        within(self.head.streams, STREAMS_MAX, "streams of a keyspace")?;
+        within(self.head.streams, self.rules.limits().streams, "streams of a keyspace")?;
         let partitions = u64::from(stream.contract.partitions);
         self.head.partitions += partitions;
-        within(self.head.partitions, PARTITIONS_MAX, "partitions of a keyspace")?;
+        within(self.head.partitions, self.rules.limits().partitions, "partitions of a keyspace")?;
         let (lowest, highest) = restore.free_ids;
         if is_copy || keeps_id {
             check(self.rows.get(&key::stream_name(stream.id))?.is_none(), "two streams have the same ID")?;

@@ -9,7 +9,7 @@ use super::{NUMBER_MAX, check};
 use crate::{
     BlockRun, Partition, Producer, Refusal, RestoredBlock, Stream,
     batch::{self, Header},
-    limits::{DELAYED_BYTES_MAX, DELAYED_MAX, TRANSACTION_PARTS_MAX},
+    limits::{DELAYED_BYTES_MAX, DELAYED_MAX},
     machine::{
         Machine, Step,
         catalog::place_of,
@@ -67,7 +67,8 @@ impl Machine<'_> {
         )?;
         check(segments <= end.min(u32::MAX.into()), "a partition has too many segments")?;
         check(
-            open.len() <= TRANSACTION_PARTS_MAX && open.is_sorted_by(|one, next| one.first < next.first),
+            open.len() as u64 <= self.rules.limits().open_transactions
+                && open.is_sorted_by(|one, next| one.first < next.first),
             "a partition's open transactions are too many, or out of order",
         )?;
         let transaction = |OpenTransaction { producer: id, epoch, first }| -> Step<(Producer, u64)> {

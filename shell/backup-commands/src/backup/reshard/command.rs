@@ -1,7 +1,7 @@
 //! `quorate keyspace reshard`: pauses a keyspace, restores its own data into hidden shards, and switches to them.
 //!
 //! The nodes decide every phase (`node::catalog::reshard`), so the command may stop anywhere. The next run copies into
-//! fresh shards, while the old shards stay paused.
+//! fresh shards, while the old shards stay paused. Without a next run, the nodes end the pause.
 
 use std::time::Instant;
 

@@ -139,7 +139,7 @@ async fn a_keyspace_of_several_shards_lists_as_one() {
     let before = values("read=strong&snapshot=true").await;
     let across = send(&node, Method::POST, "/v1/keyspaces/wide/txn", &[], document.to_vec()).await;
     assert_eq!(across.status(), 200);
-    assert_eq!(values("read=strong").await.0, "YQ== Yg== Yw==");
+    assert_eq!(values("read=strong&snapshot=false").await.0, "YQ== Yg== Yw==");
     assert_eq!(values(&format!("at={}", before.1)).await, before);
     problem(get(&node, &format!("{keys}?at=1,2"), &[]).await, 410, "COMPACTED").await;
     let document = br#"{"then":[{"put":{"key":"{k}1","value":"a"}},{"put":{"key":"{k}2","value":"b"}}]}"#;

@@ -143,7 +143,7 @@ async fn a_list_of_contents_is_accepted_or_refused_before_any_deletion() {
         send(&node, Method::POST, &path, JSON, json!({"keyspaces": [saved]}).to_string().into()).await
     };
     // These streams fit only without `orders`, which stays.
-    let widest = Value::from_iter((0..16).map(|number| (format!("s{number}"), r#"{"partitions": 1024}"#)));
+    let widest = Value::from_iter((0..64).map(|number| (format!("s{number}"), r#"{"partitions": 1024}"#)));
     for (replace, contract, streams, words) in [
         (false, json!({}), json!({}), "contains keys"),
         (false, json!({}), json!({"orders": "{}"}), "already has 1 stream (orders)"),
@@ -153,7 +153,7 @@ async fn a_list_of_contents_is_accepted_or_refused_before_any_deletion() {
         (true, json!({}), json!({"a/b": "{}"}), "only ASCII letters"),
         (true, json!({}), json!({"new": r#"{"partitions": 0}"#}), "partitions is 0"),
         (true, json!({}), json!({"new": r#"{"partitions": 1025}"#}), "partitions is 1025"),
-        (true, json!({}), widest, "would have 16385 partitions"),
+        (true, json!({}), widest, "would have 65537 partitions"),
         (true, json!({"later_setting": true}), json!({}), "later_setting"),
         (true, json!({"ack": "later_level"}), json!({}), "later_level"),
         (true, json!({}), json!({"orders": r#"{"later_setting": 1}"#}), "later_setting"),

@@ -1,0 +1,55 @@
+//! The disk quota of a keyspace, which counts keys, streams, the history and idempotency keys.
+//!
+//! A leader admits no new data while its own replica has reached the shard's part of the quota. The size depends on the
+//! times of the node's checkpoints, so no log entry can depend on it. Writes that were admitted before can thus exceed
+//! the quota.
+
+use storage::{ReadRows, Store};
+use types::{Contract, ErrorCode, GroupId, Problem};
+
+/// A shard's use of its equal part of `disk_quota_bytes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskQuota {
+    /// Size of this node's replica.
+    pub used_bytes: u64,
+    /// The shard's part of the quota.
+    pub limit_bytes: u64,
+}
+
+impl DiskQuota {
+    /// The ways to get below the quota.
+    pub const NEXT_STEP: &str = "trim streams, or delete keys and run quorate compact; or raise the quota with quorate \
+        keyspace alter --disk-quota-bytes";
+
+    /// `None` if the contract has no disk quota.
+    pub(crate) fn of(store: &Store, contract: &Contract, group: GroupId) -> Option<DiskQuota> {
+        let limit_bytes = contract.disk_quota_bytes? / u64::from(contract.shards);
+        Some(DiskQuota { used_bytes: store.stored_bytes(group), limit_bytes })
+    }
+
+    /// Whether new data is rejected.
+    pub fn is_reached(self) -> bool {
+        self.used_bytes >= self.limit_bytes
+    }
+
+    /// Whether the quota is nine tenths used.
+    pub fn is_near(self) -> bool {
+        self.used_bytes >= self.limit_bytes - self.limit_bytes / 10
+    }
+
+    /// Whether a checkpoint should measure a shard again, because data that was removed since the last one may soon
+    /// stop writes.
+    pub(crate) fn wants_checkpoint(store: &Store, contract: &Contract, group: GroupId) -> bool {
+        DiskQuota::of(store, contract, group).is_some_and(DiskQuota::is_near)
+            && store.state(group) != store.checkpointed(group)
+    }
+
+    pub(crate) fn refusal(self) -> Problem {
+        let DiskQuota { used_bytes, limit_bytes } = self;
+        let message = format!(
+            "the disk quota is reached: {used_bytes} bytes of keys, history and streams are stored, and the limit is \
+             {limit_bytes} (in each shard)"
+        );
+        Problem::not_applied(ErrorCode::QuotaExceeded, message, DiskQuota::NEXT_STEP)
+    }
+}

@@ -1,0 +1,305 @@
+//! The changes of one keyspace, from a watch of each shard.
+//!
+//! A watch skips no revision, but it is silent while its node is cut off. While clients cache keys, a strong read
+//! therefore proves regularly that each watch is current. A shard without such a proof loses its cached keys.
+
+use std::{
+    future::pending,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use gateway::{NodeHandle, Scope};
+use keyspace::{KeyRange, Keys, Query};
+use node::{Options, WatchEvent, WatchRequest};
+use tokio::{
+    sync::watch,
+    task::coop::consume_budget,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+use types::{
+    ErrorCode, NodeId, SessionToken, Sharding,
+    contract::{Read, Replication},
+    limits::WATCH_BUFFER_BYTES_MAX,
+};
+
+use super::{lock, notifications::setting, table::TrackingTable};
+use crate::Channels;
+
+/// Time between the beginnings of a shard's proofs, unless a proof takes longer.
+const PROVE_EVERY: Duration = Duration::from_secs(1);
+/// Time limit of a proof. A change waits for at most two proofs: the running proof, and the next.
+const PROOF_TIME_LIMIT: Duration = Duration::from_secs(2);
+/// Longest time for which clients wait for the shards of a feed that starts.
+const START_WAIT: Duration = Duration::from_secs(5);
+/// Pause after a failed read or watch.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The source of one keyspace's events and invalidations.
+#[derive(Debug)]
+pub(super) struct Feed {
+    pub(super) node_id: NodeId,
+    pub(super) keyspace: Arc<str>,
+    /// The databases that name the keyspace.
+    pub(super) numbers: Vec<u32>,
+    /// Whether the keyspace is a database only if its contract says so.
+    may_be_foreign: bool,
+    pub(super) channels: Arc<Channels>,
+    demand: watch::Sender<Demand>,
+    table: Mutex<TrackingTable>,
+    /// Signals that a position in the table has changed.
+    advanced: watch::Sender<()>,
+}
+
+#[derive(Debug, Default)]
+struct Demand {
+    uses: usize,
+    /// Whether all shards are watched, or have had their time to begin.
+    is_ready: bool,
+}
+
+/// Keeps a feed running.
+#[derive(Debug)]
+pub(super) struct FeedUse(pub(super) Arc<Feed>);
+
+impl FeedUse {
+    pub(super) fn new(feed: &Arc<Feed>) -> FeedUse {
+        feed.demand.send_modify(|demand| demand.uses += 1);
+        FeedUse(feed.clone())
+    }
+}
+
+impl Drop for FeedUse {
+    fn drop(&mut self) {
+        self.0.demand.send_modify(|demand| demand.uses -= 1);
+    }
+}
+
+/// A keyspace in this node's replica of the catalog.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    Absent,
+    /// The keyspace has no history, or is no database.
+    Unwatchable,
+    Shards(Sharding),
+}
+
+impl Feed {
+    pub(super) fn new(
+        node_id: NodeId,
+        keyspace: &str,
+        numbers: Vec<u32>,
+        may_be_foreign: bool,
+        channels: Arc<Channels>,
+    ) -> Feed {
+        let keyspace: Arc<str> = keyspace.into();
+        let table = Mutex::new(TrackingTable::new(keyspace.clone()));
+        let (demand, advanced) = Default::default();
+        Feed { node_id, keyspace, numbers, may_be_foreign, channels, demand, table, advanced }
+    }
+
+    pub(super) fn table(&self) -> MutexGuard<'_, TrackingTable> {
+        lock(&self.table)
+    }
+
+    /// Waits until a feed in use reports all later changes.
+    pub(super) async fn ready(&self) {
+        let mut demand = self.demand.subscribe();
+        let _ = timeout(START_WAIT, demand.wait_for(|demand| demand.is_ready || demand.uses == 0)).await;
+    }
+
+    /// Waits until a revision's changes are delivered. Returns false as soon as the shard has no watch.
+    pub(super) async fn reached(&self, shard: u32, revision: u64) -> bool {
+        let mut advanced = self.advanced.subscribe();
+        loop {
+            let Some(position) = self.table().position(shard) else { return false };
+            if position >= revision {
+                return true;
+            }
+            // Waiting cannot fail, since `self` has the sender.
+            let _ = advanced.changed().await;
+        }
+    }
+
+    pub(super) fn run<'a>(&'a self, node: &'a NodeHandle) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut demand = self.demand.subscribe();
+            while demand.wait_for(|demand| demand.uses > 0).await.is_ok() {
+                tokio::select! {
+                    () = self.follow(node) => {}
+                    () = self.unused() => {}
+                }
+                self.reset(None);
+            }
+        })
+    }
+
+    /// Completes when the last use ends. The feed ceases to be ready in the same step, so a new use waits for the
+    /// next start.
+    async fn unused(&self) {
+        let mut changes = self.demand.subscribe();
+        let stop = |demand: &mut Demand| {
+            demand.is_ready &= demand.uses > 0;
+            demand.uses == 0
+        };
+        while !self.demand.send_if_modified(stop) {
+            let _ = changes.changed().await;
+        }
+    }
+
+    fn set_ready(&self, is_ready: bool) {
+        self.demand.send_modify(|demand| demand.is_ready = is_ready);
+    }
+
+    fn reset(&self, sharding: Option<Sharding>) {
+        self.table().reset(sharding);
+        self.advanced.send_replace(());
+    }
+
+    fn layout(&self, node: &NodeHandle) -> Layout {
+        match node.contract(&self.keyspace) {
+            None => Layout::Absent,
+            Some(contract) if self.may_be_foreign && !contract.redis_database => Layout::Unwatchable,
+            Some(contract) if contract.replication != Replication::Raft => Layout::Unwatchable,
+            Some(contract) => Layout::Shards(contract.sharding()),
+        }
+    }
+
+    /// Follows the keyspace through its creation, reshards and deletion.
+    async fn follow(&self, node: &NodeHandle) {
+        let (mut view, mut is_absent) = ((**node).clone(), false);
+        loop {
+            let (layout, is_new) = (self.layout(node), std::mem::take(&mut is_absent));
+            let replaced = async { while view.contracts_changed().await && self.layout(node) == layout {} };
+            let followed = async {
+                match layout {
+                    Layout::Shards(sharding) => return self.follow_shards(node, sharding, is_new).await,
+                    Layout::Unwatchable => {}
+                    Layout::Absent => {
+                        self.confirm_absence(node).await;
+                        is_absent = true;
+                    }
+                }
+                self.set_ready(true);
+                pending().await
+            };
+            let overdue = async {
+                sleep(START_WAIT).await;
+                self.set_ready(true);
+                pending::<()>().await;
+            };
+            tokio::select! {
+                () = replaced => {}
+                () = followed => {}
+                () = overdue => {}
+            }
+            self.set_ready(false);
+            if let Layout::Shards(_) = layout {
+                // Changes may be missing from here on, and no client may overlook that.
+                self.reset(None);
+                if setting(node).0.is_on() {
+                    self.channels.disconnect_event_subscribers();
+                }
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Completes once the cluster lacks the keyspace. A node that only lags must not report its whole history as new.
+    async fn confirm_absence(&self, node: &NodeHandle) {
+        loop {
+            match node.keyspace(Scope::new(&*self.keyspace, PROOF_TIME_LIMIT)).await {
+                Err(problem) if problem.code == ErrorCode::KeyspaceNotFound => return,
+                _ => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    /// Completes when any watch ends.
+    async fn follow_shards(&self, node: &NodeHandle, sharding: Sharding, is_new: bool) {
+        self.reset(Some(sharding));
+        let mut tasks = FuturesUnordered::new();
+        for shard in 0..sharding.shards {
+            tasks.push(self.watch(node, shard, is_new).boxed());
+            tasks.push(self.prove(node, shard).boxed());
+        }
+        tasks.next().await;
+    }
+
+    /// Watches a shard from now on, or a new keyspace from its beginning.
+    async fn watch(&self, node: &NodeHandle, shard: u32, mut is_new: bool) {
+        let mut from = Some(if is_new { 1 } else { self.revision(node, shard).await + 1 });
+        while from.is_some() {
+            let request = WatchRequest {
+                keyspace: self.keyspace.to_string(),
+                keys: Keys::Range(KeyRange::default()),
+                shard: Some(shard),
+                from: from.take(),
+                prev: false,
+                outline: true,
+                session: SessionToken::default(),
+                buffer_bytes: WATCH_BUFFER_BYTES_MAX,
+            };
+            let Ok(mut watch) = node.watch(request).await else { return };
+            while let Some(event) = watch.next().await {
+                match &event {
+                    WatchEvent::Started { from, .. } => {
+                        let is_complete = self.table().begin(shard, from - 1, std::mem::take(&mut is_new));
+                        if is_complete {
+                            self.set_ready(true);
+                        }
+                    }
+                    WatchEvent::Changed(changes) => {
+                        let keys = changes.key_events().iter().map(|event| &event.key);
+                        self.table().advance(shard, changes.revision, keys);
+                        self.publish(node, shard, changes).await;
+                    }
+                    WatchEvent::Progress(revision) | WatchEvent::Reached(revision) => {
+                        self.table().advance(shard, *revision, std::iter::empty());
+                    }
+                    // The revisions of a new keyspace can begin above those of a deleted keyspace.
+                    WatchEvent::Ended(problem) if is_new => {
+                        let is_compacted = problem.code == ErrorCode::Compacted;
+                        from = problem.oldest_revision.filter(|_| is_compacted);
+                    }
+                    WatchEvent::Ended(_) => {}
+                }
+                self.advanced.send_replace(());
+                watch.taken(event.bytes());
+                consume_budget().await;
+            }
+        }
+    }
+
+    async fn prove(&self, node: &NodeHandle, shard: u32) {
+        let mut began = Instant::now();
+        loop {
+            sleep_until(began + PROVE_EVERY).await;
+            began = Instant::now();
+            if !self.table().is_cached(shard) || access::has_bug!(TrackingTrustsSilence) {
+                continue;
+            }
+            let proof = async { self.reached(shard, self.revision(node, shard).await).await };
+            if timeout(PROOF_TIME_LIMIT, proof).await != Ok(true) {
+                self.table().distrust(shard);
+            }
+        }
+    }
+
+    /// A revision that includes all writes which were committed before the call.
+    async fn revision(&self, node: &NodeHandle, shard: u32) -> u64 {
+        loop {
+            let options = Options { shard: Some(shard), read: Some(Read::Strong), ..Options::default() };
+            // A narrow range waits for no transaction that holds other keys.
+            let range = KeyRange { start: vec![0], end: Some(vec![0, 0]) };
+            let scope = Scope::new(&*self.keyspace, PROOF_TIME_LIMIT).with(options);
+            if let Ok((answer, _)) =
+                node.query(scope, Query::Range { range, limit: 1, keys_only: true }).await
+            {
+                return answer.revision();
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Sentinel's replies at the plain port: each node is a sentinel, and names the first database's leader as the master.
+//!
+//! Every node can run every command, so sentinels that disagree never change a result. They only move clients.
+
+use std::{
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use gateway::Gateway;
+use redis::{Answer, Failure, Reply};
+use tokio::{sync::Notify, time::sleep};
+use types::{Feature, contract::Replication};
+
+use super::masters::{Master, Masters};
+use crate::{Channels, RedisApi, databases::check_serving};
+
+const SWITCH_CHANNEL: &str = "+switch-master";
+/// The channels whose messages make clients send their passwords to another address.
+const ADDRESS_CHANNELS: [&str; 3] = [SWITCH_CHANNEL, "+sentinel", "+reboot"];
+/// Interval at which the node looks for a new master.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The master that this node names.
+#[derive(Clone, Debug)]
+struct MasterChoice {
+    master: Master,
+    /// Whether this node cannot serve, and only guesses that the master can.
+    is_cut_off: bool,
+}
+
+/// This node as a sentinel.
+#[derive(Debug)]
+pub(crate) struct Sentinel {
+    name: String,
+    gateway: Gateway,
+    channels: Arc<Channels>,
+    may_degrade: bool,
+    /// Set once the node runs.
+    nodes: OnceLock<Masters>,
+    choice: Mutex<Option<MasterChoice>>,
+    cut_off: Notify,
+}
+
+impl Sentinel {
+    pub(crate) fn new(
+        name: String,
+        gateway: Gateway,
+        channels: Arc<Channels>,
+        may_degrade: bool,
+    ) -> Sentinel {
+        channels.reserve(&ADDRESS_CHANNELS);
+        let (nodes, choice, cut_off) = Default::default();
+        Sentinel { name, gateway, channels, may_degrade, nodes, choice, cut_off }
+    }
+
+    /// Follows the other nodes and the leader, until the future is dropped.
+    pub(crate) async fn follow(&self, nodes: Masters) {
+        let nodes = self.nodes.get_or_init(|| nodes);
+        let follow_leader = async {
+            nodes.await_peers().await;
+            loop {
+                self.refresh(nodes);
+                sleep(CHECK_EVERY).await;
+            }
+        };
+        tokio::select! {
+            () = nodes.follow_peers() => {}
+            () = follow_leader => {}
+        }
+    }
+
+    /// Completes when this node is next cut off. Its connections must then close, since many clients ask for the master
+    /// only when they connect.
+    pub(crate) async fn until_cut_off(&self) {
+        self.cut_off.notified().await;
+    }
+
+    /// Chooses the master again, and notifies the clients of a change.
+    fn refresh(&self, nodes: &Masters) -> MasterChoice {
+        let mut choice = self.choice.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = self.choose(nodes, choice.as_ref().map(|old| &old.master));
+        if let Some(old) = choice.replace(new.clone()) {
+            let [from, to] =
+                [&old.master, &new.master].map(|master| format!("{} {}", master.host, master.port));
+            if new.is_cut_off && !old.is_cut_off {
+                self.cut_off.notify_waiters();
+            } else if !new.is_cut_off && from != to {
+                self.channels.announce(SWITCH_CHANNEL, format!("{} {from} {to}", self.name));
+            }
+        }
+        new
+    }
+
+    fn choose(&self, nodes: &Masters, previous: Option<&Master>) -> MasterChoice {
+        let keyspace = nodes.keyspace();
+        // An error would not do: Lettuce asks only the first sentinel that accepts its connection.
+        if check_serving(&self.gateway, keyspace, self.may_degrade).is_err()
+            && let Some(master) = nodes.last_silenced()
+        {
+            return MasterChoice { master, is_cut_off: true };
+        }
+        let preferred = self.gateway.view().ok().and_then(|view| {
+            // Clients stay where they are during an election, so that they move only once.
+            let is_raft = view.contract(keyspace)?.replication == Replication::Raft;
+            let interim = previous.filter(|_| is_raft && !view.lacks_leader(keyspace, Some(0)));
+            view.leadership().leader(keyspace, 0).or(interim.map(|master| master.node))
+        });
+        let mut alive = nodes.list();
+        let index = alive.iter().position(|master| Some(master.node) == preferred).unwrap_or(0);
+        MasterChoice { master: alive.swap_remove(index), is_cut_off: false }
+    }
+}
+
+impl RedisApi {
+    /// `SENTINEL subcommand ...`
+    pub(crate) async fn sentinel_command(&self, arguments: &[Bytes]) -> Answer {
+        // Tools detect a sentinel by the absence of Redis' error.
+        let sentinel = self.sentinel().ok_or(Failure::known(
+            "ERR unknown command 'SENTINEL': only the plain port has it, with `sentinel` in the table [redis] or with \
+             `quorate dev --redis-sentinel`",
+        ))?;
+        let nodes = sentinel.nodes.get().ok_or(Failure::known(
+            "LOADING UNAVAILABLE not carried out: this node is starting; ask another sentinel",
+        ))?;
+        self.require(nodes.keyspace(), "SENTINEL", Feature::RedisSentinel).await?;
+        nodes.await_peers().await;
+        let (MasterChoice { master, is_cut_off }, own) = (sentinel.refresh(nodes), self.gateway().node_id());
+        let others = Vec::from_iter(nodes.known().into_iter().filter(|other| other.node != own));
+        let show_master = || {
+            let numbers = [("num-slaves", 0), ("num-other-sentinels", others.len()), ("quorum", 1)];
+            self.show_instance(
+                &sentinel.name,
+                "master",
+                &Master { is_up: !is_cut_off, ..master.clone() },
+                &numbers,
+            )
+        };
+        let show_other =
+            |other: &Master| self.show_instance(&self.master_id(other.node), "sentinel", other, &[]);
+        let is_known = arguments.get(2).is_some_and(|name| *name == sentinel.name);
+        match (arguments[1].to_ascii_lowercase().as_slice(), &arguments[2..]) {
+            (b"myid", []) => Ok(Reply::text(self.master_id(own))),
+            (b"masters", []) => Ok(Reply::Array(vec![show_master()])),
+            (b"get-master-addr-by-name", [_]) if !is_known => Ok(Reply::NullArray),
+            (b"get-master-addr-by-name", [_]) => {
+                Ok(Reply::Array(vec![Reply::text(master.host.clone()), Reply::text(master.port.to_string())]))
+            }
+            (b"master" | b"replicas" | b"slaves" | b"sentinels", [_]) if !is_known => {
+                Err(Failure::known("ERR No such master with that name"))
+            }
+            (b"master", [_]) => Ok(show_master()),
+            // Clients reject a replica whose `ROLE` is `master`, as that of each node is.
+            (b"replicas" | b"slaves", [_]) => Ok(Reply::Array(Vec::new())),
+            (b"sentinels", [_]) => Ok(Reply::Array(others.iter().map(show_other).collect())),
+            _ => Err(Failure::known(
+                "ERR quorate: SENTINEL has MASTERS and MYID, and with the master's name GET-MASTER-ADDR-BY-NAME, \
+                 MASTER, REPLICAS, SLAVES and SENTINELS; the cluster fails over by itself",
+            )),
+        }
+    }
+
+    fn show_instance(
+        &self,
+        name: &str,
+        role: &str,
+        node: &Master,
+        numbers: &[(&'static str, usize)],
+    ) -> Reply {
+        let texts = [
+            ("name", name.to_owned()),
+            ("ip", node.host.clone()),
+            ("port", node.port.to_string()),
+            ("runid", self.master_id(node.node)),
+            ("flags", if node.is_up { role.to_owned() } else { format!("s_down,{role},disconnected") }),
+        ];
+        let fields =
+            texts.into_iter().chain(numbers.iter().map(|(field, number)| (*field, number.to_string())));
+        Reply::Map(fields.map(|(field, value)| (Reply::text(field), Reply::text(value))).collect())
+    }
+}
