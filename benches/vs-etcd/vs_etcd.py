@@ -42,8 +42,9 @@ CLIENTS = [1, 16, 64, 256, 1000]
 PATIENCE_SECONDS = 120
 OUTAGE_SECONDS = 10
 KILL_AFTER_SECONDS = 5
-# Number of puts per second that both systems can sustain.
-PACE = 2_000
+# A load that both systems can sustain. Its keys are mostly new, and fill a checkpoint of Quorate in about 16 s.
+PACE = 1_500
+PACED = ["--rate", str(PACE), "--keys", "1000000", "--value-bytes", "1000", "--keep"]
 # The workloads of `--short`, each with its numbers of clients.
 SHORT = {
     "put": [1, 64, 256],
@@ -60,10 +61,11 @@ def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", help="quorate, which also drives the load")
     parser.add_argument("--driver", help="another quorate that drives the load")
-    parser.add_argument("--etcd", help="path of etcd's binary")
+    parser.add_argument("--etcd", help="path of etcd's binary [default: Go builds the current release]")
     parser.add_argument("--before", help="another quorate, to measure instead of etcd")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=5, help="of each measurement")
+    parser.add_argument("--paced-seconds", type=int, default=30, help="of the puts at a fixed rate; 0: none")
     parser.add_argument("--clients", default=",".join(map(str, CLIENTS)))
     parser.add_argument("--workloads", default=",".join(WORKLOADS))
     parser.add_argument("--keys", type=int, default=10_000)
@@ -80,7 +82,7 @@ def arguments():
     parser.add_argument("--json", help="write all measurements there")
     options = parser.parse_args()
     if options.quick:
-        options.rounds, options.seconds, options.clients = 1, 1, "1,64"
+        options.rounds, options.seconds, options.paced_seconds, options.clients = 1, 1, 1, "1,64"
         options.keys, options.filled_keys, options.kills = 1_000, 20_000, 1
     if options.fills is None:
         options.fills = 1 if options.short else options.rounds
@@ -88,7 +90,7 @@ def arguments():
     options.driver = os.path.abspath(options.driver or options.binary)
     options.other = "before" if options.before else "etcd"
     clients = [int(count) for count in options.clients.split(",")]
-    options.loads = SHORT if options.short else dict.fromkeys(options.workloads.split(","), clients)
+    options.loads = SHORT if options.short else dict.fromkeys(options.workloads.replace(",", " ").split(), clients)
     return options
 
 
@@ -261,13 +263,14 @@ def measure(name, options, scratch, number, found):
         for workload, clients in options.loads.items():
             for result in bench(options, system, [workload], clients, options.seconds, "--keys", str(options.keys)):
                 found.setdefault((name, workload, result["clients"]), []).append(result)
-        for result in bench(
-            options, system, ["put"], [64], options.seconds, "--keys", str(options.keys), "--rate", str(PACE)
-        ):
-            found.setdefault((name, "paced"), []).append(result)
         for _ in range(options.kills):
             found.setdefault((name, "failover"), []).extend({"ms": ms} for ms in failover(options, system))
     shutil.rmtree(folder, ignore_errors=True)
+    if options.paced_seconds:
+        with side(name, options, folder) as system:
+            paced = bench(options, system, ["put"], [64], options.paced_seconds, *PACED)
+            found.setdefault((name, "paced"), []).extend(paced)
+        shutil.rmtree(folder, ignore_errors=True)
     if options.filled_keys and number < options.fills:
         with side(name, options, folder) as system:
             filled = bench(
@@ -332,12 +335,13 @@ def table(options, found, version):
             lines.append(f"| {what} | {' | '.join(cell(figure and figure / scale, digits) for figure in figures)} |")
 
     peaks = [[each["servers"]["rss_peak_bytes"] for each in results(name) if each.get("servers")] for name in sides]
-    row(f"p99 of puts at {PACE:,} a second, ms", medians(("paced",), "p99_ms"), digits=1)
+    for what, field in ("median", "p50_ms"), ("p99", "p99_ms"), ("longest time without a response", "gap_max_ms"):
+        row(f"{PACE:,} puts a second: {what}, ms", medians(("paced",), field), digits=1)
     row("bytes written per put, 256 clients", medians(("put", 256), "servers", "written_bytes_per_operation"))
     row(f"memory of all nodes after {options.filled_keys:,} keys, MiB", medians(("fill",), "rss_bytes"), scale=MIB)
     row("peak memory of all nodes in any workload, MiB", [max(each, default=None) for each in peaks], scale=MIB)
     row("time without writes after the leader is killed, ms", medians(("failover",), "ms"))
-    errors = [sum(result["errors"] for result in results(name)) for name in sides]
+    errors = [sum(result["errors"] for result in results(name) + found.get((name, "paced"), [])) for name in sides]
     kills = [len(found.get((name, "failover"), [])) for name in sides]
     return "\n".join([*lines, "", f"Failed operations: {pair(errors)}. Leaders killed: {pair(kills)}."]) + "\n"
 
@@ -346,7 +350,7 @@ def main():
     options = arguments()
     version = f"Quorate before ({options.before})"
     if not options.before:
-        options.etcd = etcd_servers.find("etcd", options.etcd)
+        options.etcd = etcd_servers.find("etcd", options.etcd or etcd_servers.current())
         version = f"etcd {etcd_servers.version(options.etcd)}"
     scratch = tempfile.mkdtemp(prefix="quorate-vs-etcd-", dir=options.folder)
     found = {}

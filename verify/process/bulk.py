@@ -1,11 +1,13 @@
 """Tests with much data: a node that lags by more than the log in memory, and more data than memory."""
 
 import concurrent.futures
+import contextlib
 import http.client
 import json
 import os
 import random
 import time
+from pathlib import Path
 
 from api_clients import key_path
 from cluster import Cluster, wait_until
@@ -48,6 +50,15 @@ def memory_mib(pid, field):
     with open(f"/proc/{pid}/status", encoding="ascii") as status:
         line = next(line for line in status if line.startswith(field))
     return int(line.split()[1]) // 1024
+
+
+def disk_mib(folder: Path) -> float:
+    """The space that the files of running nodes take."""
+    blocks = 0
+    for path in folder.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            blocks += path.stat().st_blocks
+    return blocks * 512 / MIB
 
 
 def lagging_node_gets_a_snapshot(options, scratch, _dice):

@@ -8,7 +8,6 @@ takes out the machine's changing speed.
 
 import argparse
 import base64
-import contextlib
 import itertools
 import json
 import statistics
@@ -29,7 +28,7 @@ from confluent_kafka import Producer
 import harness
 import resp
 from api_clients import Client
-from bulk import MIB, memory_mib
+from bulk import MIB, disk_mib, memory_mib
 from cluster import Cluster
 from ports import ETCD, KAFKA, REDIS
 from topology_cluster import FOUNDERS, with_spares
@@ -121,13 +120,9 @@ def health(cluster: Cluster, _dice: Random) -> Round:
 
 
 def sizes(cluster: Cluster) -> dict[str, float]:
-    disk = 0
-    for path in cluster.data_dir(0).parent.rglob("*"):
-        with contextlib.suppress(FileNotFoundError):
-            disk += path.stat().st_blocks * 512
     usage = cluster.ask_json(0, "/v1/status", 60).get("disk_usage", {})
     return {
-        "disk MiB": disk / MIB / len(FOUNDERS),
+        "disk MiB": disk_mib(cluster.data_dir(0).parent) / len(FOUNDERS),
         "stored MiB": sum(size for name, size in usage.items() if name != "free_pages_bytes") / MIB,
         "memory MiB": max(memory_mib(cluster.processes[node].pid, "VmRSS") for node in FOUNDERS),
     }
