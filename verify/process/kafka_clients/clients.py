@@ -20,6 +20,7 @@ import confluent_records
 import confluent_security
 import confluent_transactions
 import harness
+import many_topics
 import migrations
 import operators
 import pinned_versions
@@ -87,6 +88,10 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         with Brokers(options.binary, f"{scratch}/plain") as brokers:
             parts.run(brokers, together)
             for part in alone:
+                parts.run(brokers, [part])
+    if listed := parts.select(many_topics.PARTS):
+        with Brokers(options.binary, f"{scratch}/topics") as brokers:
+            for part in listed:
                 parts.run(brokers, [part])
     return parts.verdict()
 

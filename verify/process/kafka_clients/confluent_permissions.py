@@ -3,7 +3,8 @@
 import base64
 import json
 
-from confluent_kafka import TopicPartition
+from aiokafka.protocol.admin import AlterConfigsRequest_v0
+from confluent_kafka import TopicCollection, TopicPartition
 from confluent_kafka.admin import (
     AclBinding,
     AclBindingFilter,
@@ -17,10 +18,12 @@ from confluent_kafka.admin import (
     UserScramCredentialUpsertion,
 )
 
+from api_clients import Login
 from brokers import Brokers
 from cluster import wait_until
 from parts import WAIT_S, equal
 from rdkafka import EAGER, KIP_848, Kafka, checked, refused, result, send
+from wire import Connection, error_name
 
 ADMIN = "operator"
 
@@ -59,6 +62,14 @@ def member_of(brokers: Brokers, team: str) -> Kafka:
     return client(brokers, team)
 
 
+def authorized_operations(brokers: Brokers) -> None:
+    kafka = member_of(brokers, "desk")
+    topic = result(kafka.admin.describe_topics(TopicCollection(["desk.a"]), include_authorized_operations=True))
+    equal({it.name for it in topic.authorized_operations}, {"READ", "WRITE", "DESCRIBE", "DESCRIBE_CONFIGS"})
+    cluster = kafka.admin.describe_cluster(include_authorized_operations=True).result(WAIT_S)
+    equal({it.name for it in cluster.authorized_operations}, {"DESCRIBE_CONFIGS", "IDEMPOTENT_WRITE"})
+
+
 def own_names(brokers: Brokers) -> None:
     kafka = member_of(brokers, "shop")
     send(kafka.producer(), "shop.a", [b"own"])
@@ -88,6 +99,11 @@ def other_names(brokers: Brokers) -> None:
         result(kafka.admin.delete_topics(["bank.a"]))
     with refused("GROUP_AUTHORIZATION_FAILED"):
         result(kafka.admin.delete_consumer_groups(["other-bank"]))
+    call(brokers, "PATCH", "/v1/roles/bank", {"grant": [grant("manage", "streams", "bank")]})
+    with Connection(brokers.cluster.kafka_address(0)) as connection:
+        connection.log_in(Login("bank", brokers.password))
+        defaults = AlterConfigsRequest_v0([(ResourceType.BROKER.value, "", [("log.retention.ms", "1")])], False)
+        equal(error_name(connection.ask(defaults).resources[0][0]), "CLUSTER_AUTHORIZATION_FAILED")
     equal(admin.values("other-bank"), [b"foreign"])
     call(brokers, "PUT", "/v1/keyspaces/default/streams/bank.a/protection")
     with refused("POLICY_VIOLATION"):
@@ -144,4 +160,4 @@ def acls(brokers: Brokers) -> None:
     wait_until("the topic is hidden", lambda: not kafka.admin.list_topics(timeout=WAIT_S).topics, WAIT_S)
 
 
-PARTS = [own_names, other_names, transactions, revocation, acls]
+PARTS = [authorized_operations, own_names, other_names, transactions, revocation, acls]
