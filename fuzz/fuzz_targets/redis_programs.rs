@@ -106,7 +106,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             && name == "restore"
             && let Some(payload) = forged_payload(&mut shard, key, &mut choices)
         {
-            command = [&[name.clone(), key.clone(), "0".into(), payload, "replace".into()], options].concat();
+            command =
+                [&[name.clone(), key.clone(), "0".into(), payload, "replace".into()][..], options].concat();
         }
         run(&mut shard, vec![command]);
     }

@@ -7,6 +7,10 @@ class Error(str):
     """A reply that begins with a minus sign."""
 
 
+class Push(list):
+    """A message of RESP3 that is no reply."""
+
+
 class Connection:
     """One connection, with RESP2 until `HELLO 3`."""
 
@@ -49,6 +53,8 @@ class Connection:
             return self.file.read(int(rest) + 2)[:-2]
         if kind in b"*~":
             return [self.read() for _ in range(int(rest))]
+        if kind == b">":
+            return Push(self.read() for _ in range(int(rest)))
         if kind == b"%":
             return {self.read(): self.read() for _ in range(int(rest))}
         raise ValueError(f"no reply begins with {line[:20]!r}")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests that each planted bug of access control fails a test for the expected reason, which passes without the bug.
+"""Tests that each planted bug of the APIs fails a test for the expected reason, which passes without the bug.
 
 usage: access/planted.py BINARY [--only BUG...]
 
@@ -36,6 +36,8 @@ DETECTORS = {
     "recreated-user-keeps-token": ("revocation", "recreated", "the token of a removed user logs a new user in"),
     "backup-has-users": ("teams", "backups", "a reader's backup has the users"),
     "audit-row-after-change": ("teams", "killed-leader", "changes without an audit record"),
+    "tracking-misses-overtaken-read": ("../redis_clients/tracking", "races", "a cache is stale"),
+    "tracking-trusts-silence": ("../redis_clients/tracking", "cut-off", "a cache is stale"),
 }
 
 
