@@ -7,47 +7,62 @@ elections; members and maintenance. Users are compared twice: before and after `
 
 The test starts one node of etcd, and one or several of Quorate, which are asked in turn. For members, both systems have
 the same number of nodes. Then it runs `etcd-diff` (`cargo build --release -p etcd-diff`, beside the binary) on both.
-The stores are in memory if there is /dev/shm, since responses are compared, not speed. The test needs etcd 3.5.30
-or a later 3.5, which `.ci/download etcd-current DIRECTORY` downloads.
+The stores are in memory if there is /dev/shm, since responses are compared, not speed.
+The allowed differences are listed in verify/etcd-diff/src/allowed.rs, and the reference must describe the same ones.
 """
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import tempfile
+from pathlib import Path
 
 import etcd_servers
 import harness
 from cluster import Cluster
 
 SUBJECTS = ("keys", "users", "queues", "members")
+REFERENCE = Path(__file__).resolve().parents[2] / "docs/reference/etcd.md"
 
 
 def arguments(parser):
     parser.add_argument("--about", nargs="+", choices=SUBJECTS, default=SUBJECTS)
-    parser.add_argument("--etcd", help="path of etcd's binary")
+    parser.add_argument("--etcd", help="path of etcd's binary; by default, the current version is built")
     parser.add_argument("--differ", help="path of etcd-diff")
     parser.add_argument("--nodes", type=int, default=1, help="of Quorate")
     parser.add_argument("--seeds", type=int, default=5)
     parser.add_argument("--operations", type=int, default=2000)
+    parser.add_argument("--forbid", help="an allowed difference, which the comparison must then find")
     parser.add_argument("--go-on", action="store_true", help="with the next seed after a difference")
 
 
 def run(options, scratch, _dice):
-    binary = etcd_servers.find("etcd", options.etcd)
+    binary = etcd_servers.find("etcd", options.etcd or etcd_servers.current())
     differ = etcd_servers.find(
         "etcd-diff", options.differ or os.path.join(os.path.dirname(options.binary), "etcd-diff")
     )
+    check_reference(differ)
     for subject in options.about:
         compare(options, scratch, subject, binary, differ)
         if subject == "users":
             compare(options, scratch, subject, binary, differ, is_enforced=True)
+    if options.forbid:
+        return f"the comparison finds the difference {options.forbid}"
     return (
         f"etcd {etcd_servers.version(binary)} and Quorate ({options.nodes} nodes) agree on {options.seeds} x "
         f"{options.operations} operations "
         f"about {', '.join(options.about)}"
     )
+
+
+def check_reference(differ: str) -> None:
+    """Each allowed difference marks one passage of the reference, and each mark names an allowed difference."""
+    usage = subprocess.run([differ, "-h"], capture_output=True, text=True, check=True).stdout
+    allowed = re.findall(r"[a-z-]+", re.findall(r"--forbid.*?values:(.*?)\]", usage, re.DOTALL)[0])
+    marked = re.findall(r"<!-- allowed: (\S+) -->", REFERENCE.read_text())
+    assert sorted(marked) == sorted(allowed), f"{REFERENCE} marks {marked}, and the comparison allows {allowed}"
 
 
 def enforce(quorate: Cluster, directory: str) -> str:
@@ -87,7 +102,14 @@ def compare(options, scratch, subject, binary, differ, is_enforced=False):
             command += [word for endpoint in quorate.etcd_endpoints() for word in ("--other", endpoint)]
             command += ["--seed", str(options.seed % 1_000_000), "--seeds", str(options.seeds)]
             command += ["--operations", str(options.operations)] + (["--go-on"] if options.go_on else [])
-            if subprocess.run(command, timeout=60 + options.seeds * options.operations * 0.2).returncode != 0:
+            command += ["--forbid", options.forbid, "--as-found"] if options.forbid else []
+            if etcd_servers.version(binary).startswith("3.5."):
+                command += ["--forbid=keys-only-lease", "--forbid=order-of-errors", "--forbid=downgrade"]
+            seconds = 60 + options.seeds * options.operations * 0.2
+            code = subprocess.run(command, timeout=seconds, capture_output=bool(options.forbid)).returncode
+            if options.forbid:
+                assert code == 1, f"{options.forbid} was not found: exit {code}"
+            elif code != 0:
                 raise AssertionError(f"the answers about {subject} differ{' once enforced' if is_enforced else ''}")
     finally:
         shutil.rmtree(memory, ignore_errors=True)

@@ -11,6 +11,7 @@ import signal
 import subprocess
 
 import harness
+import programs
 from cluster import Cluster, wait_until
 from ports import reserve_port
 
@@ -24,6 +25,13 @@ def find(program, given=None):
     if not path or not os.access(path, os.X_OK):
         raise harness.NotRun(f"{given or program} is not here (Debian: etcd-server, etcd-client)")
     return os.path.abspath(path)
+
+
+def current() -> str:
+    """Builds the version of etcd that the module of the Go client's test names, and returns the binary's path."""
+    return programs.go_module(os.path.join(os.path.dirname(__file__), "etcd_clients/go"), "go.etcd.io/etcd/server/v3")[
+        0
+    ]
 
 
 def version(program):

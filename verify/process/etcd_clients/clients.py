@@ -9,6 +9,7 @@ tools of a language, the test names the language; with `--need` it fails. Only t
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
@@ -32,16 +33,24 @@ def javascript(folder):
     return programs.javascript(os.path.join(HERE, "javascript"), folder)
 
 
-def go(folder):
-    """Prepares clientv3 from Debian."""
-    return programs.go(os.path.join(HERE, "go"), folder, "go.etcd.io/etcd/clientv3", "golang-etcd-server-dev")
+def go(_folder: str) -> list[str]:
+    """Prepares the current clientv3."""
+    return programs.go_module(os.path.join(HERE, "go"))
 
 
-LANGUAGES = {"python": python, "javascript": javascript, "go": go}
+def older_go(folder: str) -> list[str]:
+    """Prepares clientv3 3.4 from Debian, whose packages have other paths."""
+    source = Path(HERE, "go/with_go.go").read_text()
+    os.makedirs(folder)
+    Path(folder, "with_go.go").write_text(source.replace("client/v3", "clientv3").replace("api/v3", "etcdserver/api"))
+    return programs.go(folder, f"{folder}/built", "go.etcd.io/etcd/clientv3", "golang-etcd-server-dev")
+
+
+LANGUAGES = {"python": python, "javascript": javascript, "go": go, "older-go": older_go}
 
 
 def arguments(parser):
-    parser.add_argument("--etcd", help="path of etcd's binary")
+    parser.add_argument("--etcd", help="path of etcd 3.5; the current Go client gets its own version")
     parser.add_argument("--only", help="languages, separated by commas")
     parser.add_argument("--need", type=int, default=1, help="at least so many languages must have been tried")
     parser.add_argument("--only-etcd", action="store_true", help="prove the programs, not Quorate")
@@ -57,7 +66,7 @@ def program(command: list[str], endpoint: str, variables: dict[str, str]) -> Non
 def variables_of(cluster: Cluster) -> dict[str, str]:
     """Returns the variables that tell a program the number of members, and its login if the cluster has users."""
     login = {"ETCD_USER": cluster.root.user, "ETCD_PASSWORD": cluster.root.token} if cluster.root else {}
-    return {"ETCD_MEMBERS": str(cluster.nodes), **login}
+    return {"ETCD_MEMBERS": str(cluster.nodes), "ETCD_IS_QUORATE": "1", **login}
 
 
 def run(options, scratch, _dice):
@@ -77,7 +86,8 @@ def run(options, scratch, _dice):
     for language, command in commands.items():
         if options.shape is shapes.SMALL or options.only_etcd:
             print(f"--- {language} at etcd", flush=True)
-            with etcd_servers.Etcd(binary, os.path.join(scratch, f"etcd-{language}")) as etcd:
+            peer = etcd_servers.current() if language == "go" else binary
+            with etcd_servers.Etcd(peer, os.path.join(scratch, f"etcd-{language}")) as etcd:
                 program(command, etcd.etcd_endpoints()[0], {"ETCD_MEMBERS": "1"})
         if options.only_etcd:
             continue

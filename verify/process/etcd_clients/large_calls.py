@@ -28,11 +28,11 @@ from etcd_clients.clients import program, variables_of
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--etcd", default="target/etcd-current", help="folder with etcd and etcdctl 3.5")
+    parser.add_argument("--etcdctl", default="target/etcd-3.5/etcdctl", help="path of etcdctl 3.5")
 
 
-def etcd(options: argparse.Namespace, scratch: str) -> etcd_servers.Etcd:
-    return etcd_servers.Etcd(etcd_servers.find("etcd", f"{options.etcd}/etcd"), f"{scratch}/etcd")
+def etcd(_options: argparse.Namespace, scratch: str) -> etcd_servers.Etcd:
+    return etcd_servers.Etcd(etcd_servers.current(), f"{scratch}/etcd")
 
 
 def quorate(options: argparse.Namespace, scratch: str) -> Cluster:
@@ -43,7 +43,7 @@ def calls(options: argparse.Namespace, scratch: str, _dice: random.Random) -> st
     command = programs.python(os.path.join(HERE, "with_limits.py"), "aetcd>=1.0,<2")
     if options.shape is shapes.SMALL:
         with etcd(options, scratch) as peer:
-            program(command, peer.etcd_endpoints()[0], {})
+            program(command, peer.etcd_endpoints()[0], {"ETCD_MEMBERS": "1"})
     with quorate(options, scratch) as cluster:
         program(command, cluster.etcd_endpoints()[cluster.entry_node], variables_of(cluster))
     return "all calls are answered in full"
@@ -81,7 +81,7 @@ def watch_across_passwords(etcdctl: list[str], output: Path, ends_logins: bool) 
 
 
 def password(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-    etcdctl = etcd_servers.find("etcdctl", f"{options.etcd}/etcdctl")
+    etcdctl = etcd_servers.find("etcdctl", options.etcdctl)
     for start in (etcd, quorate):
         with start(options, scratch) as servers:
             command = [etcdctl, "--dial-timeout=30s", "--endpoints", servers.etcd_endpoints()[0]]

@@ -1,12 +1,16 @@
 #!/usr/bin/env python3
 """Sends large and numerous calls to an etcd API, with gRPC for Python and the messages of `aetcd`.
 
-ETCD_MEMBERS=N [ETCD_USER=... ETCD_PASSWORD=...] with_limits.py http://HOST:PORT
+ETCD_MEMBERS=N [ETCD_IS_QUORATE=1] [ETCD_USER=... ETCD_PASSWORD=...] with_limits.py http://HOST:PORT
 """
 
 import asyncio
+import base64
+import contextlib
+import json
 import os
 import sys
+from http.client import HTTPConnection
 from typing import Any
 
 import grpc
@@ -107,6 +111,56 @@ async def large_transactions(client: Client) -> None:
             assert found.header.revision == alone.header.revision
 
 
+async def large_changes(client: Client) -> None:
+    """A transaction reads 6 MB before, between and after its changes. A deletion returns the rest."""
+    stored = await client.fill(b"moved", 60, 100_000)
+    read = {"request_range": within(b"moved")}
+    put = {"request_put": {"key": stored[30].key, "value": b"new", "prev_kv": True}}
+    first, second = (
+        {"request_delete_range": {"key": stored[start].key, "range_end": stored[end].key, "prev_kv": True}}
+        for start, end in ((3, 6), (1, 9))
+    )
+    page = {"request_range": {**within(b"moved"), "limit": 4}}
+    request = pb.TxnRequest(success=[read, put, first, read, page, second, read])
+    results = (await client.kv.Txn(request, **client.options)).responses
+    before, between, paged, after = (results[at].response_range for at in (0, 3, 4, 6))
+    assert list(before.kvs) == stored and results[1].response_put.prev_kv == stored[30]
+    (stored[30],) = (await client.read(key=stored[30].key)).kvs
+    assert stored[30].version == 2
+    assert list(results[2].response_delete_range.prev_kvs) == stored[3:6]
+    assert list(between.kvs) == stored[:3] + stored[6:]
+    assert (list(paged.kvs), paged.count, paged.more) == (between.kvs[:4], 57, True)
+    assert list(results[5].response_delete_range.prev_kvs) == stored[1:3] + stored[6:9]
+    assert list(after.kvs) == stored[:1] + stored[9:]
+    rest = await client.kv.DeleteRange(pb.DeleteRangeRequest(**within(b"moved"), prev_kv=True), **client.options)
+    assert (rest.deleted, list(rest.prev_kvs), rest.header.revision) == (52, list(after.kvs), after.header.revision + 1)
+
+
+async def large_prefix(client: Client) -> None:
+    """35 MB are read as JSON, and deleted in one call."""
+    stored = await client.fill(b"routes", 250, 140_000)
+    body = json.dumps({name: base64.b64encode(key).decode() for name, key in within(b"routes").items()})
+    headers = {f"Grpc-Metadata-{name}": value for name, value in client.options.get("metadata", [])}
+    with contextlib.closing(HTTPConnection(client.address, timeout=120)) as connection:
+        connection.request("POST", "/v3/kv/range", body, headers)
+        listed = json.load(connection.getresponse())
+    assert [base64.b64decode(kv["value"]) for kv in listed["kvs"]] == [kv.value for kv in stored]
+    assert (await client.kv.DeleteRange(pb.DeleteRangeRequest(**within(b"routes")), **client.options)).deleted == 250
+
+
+async def many_keys(client: Client) -> None:
+    """A lease ends with 17,000 keys, and a transaction counts and deletes 101,000 others."""
+    lease = await client.grant()
+    for first in range(0, 118_000, 125):
+        fields = {"lease": lease} if first < 17_000 else {}
+        puts = [{"request_put": {"key": b"many/%06d" % number, **fields}} for number in range(first, first + 125)]
+        await client.kv.Txn(pb.TxnRequest(success=puts), **client.options)
+    await client.leases.LeaseRevoke(pb.LeaseRevokeRequest(ID=lease), **client.options)
+    steps = [{"request_range": {**within(b"many"), "count_only": True}}, {"request_delete_range": within(b"many")}]
+    counted, deleted = (await client.kv.Txn(pb.TxnRequest(success=steps), **client.options)).responses
+    assert counted.response_range.count == deleted.response_delete_range.deleted == 101_000
+
+
 async def concurrent_lists(client: Client) -> None:
     stored = await client.fill(b"pods", 10, 20)
     method = client.channel.unary_stream("/etcdserverpb.KV/RangeStream", pb.RangeRequest.SerializeToString)
@@ -160,14 +214,22 @@ async def main() -> None:
     client = Client(sys.argv[1].removeprefix("http://"))
     if user := os.environ.get("ETCD_USER"):
         await client.log_in(user, os.environ["ETCD_PASSWORD"])
-    checks = [previous_values, large_transactions, many_watches, authorities]
-    status = await services.MaintenanceStub(client.channel).Status(pb.StatusRequest(), **client.options)
-    # etcd 3.5 has no RangeStream, and can stall with so many calls for locks.
-    if not status.version.startswith("3.5."):
-        checks += [concurrent_lists, many_lock_waiters]
-        # One copy of these values is enough.
-        if os.environ["ETCD_MEMBERS"] == "1":
-            checks.append(too_many_previous_values)
+    checks = [
+        previous_values,
+        large_transactions,
+        large_changes,
+        large_prefix,
+        many_watches,
+        authorities,
+        concurrent_lists,
+    ]
+    is_quorate = "ETCD_IS_QUORATE" in os.environ
+    # etcd can stall with so many calls for locks.
+    if is_quorate:
+        checks.append(many_lock_waiters)
+    # One copy of this data is enough.
+    if os.environ["ETCD_MEMBERS"] == "1":
+        checks += [many_keys, too_many_previous_values] if is_quorate else [many_keys]
     for check in checks:
         await check(client)
         print(f"ok    {check.__name__}", flush=True)

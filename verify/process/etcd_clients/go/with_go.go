@@ -1,7 +1,7 @@
-// Tests an etcd API with Go's clientv3 from Debian (golang-etcd-server-dev): keys, transactions, watches, leases, locks,
-// elections, software transactional memory, users, maintenance.
+// Tests an etcd API with Go's clientv3: keys, transactions, watches, leases, locks, elections, software transactional
+// memory, users, maintenance. clients.py also builds this file alone with version 3.4 of the client.
 //
-//	GO111MODULE=off GOPATH=/usr/share/gocode go run with_go.go HOST:PORT
+//	go run . HOST:PORT
 //
 // Logs in with ETCD_USER and ETCD_PASSWORD, if they are set. Prints each check, and exits with 1 at the first failure.
 package main
@@ -13,13 +13,16 @@ import (
 	"strings"
 	"time"
 
-	"go.etcd.io/etcd/clientv3"
-	"go.etcd.io/etcd/clientv3/concurrency"
-	"go.etcd.io/etcd/clientv3/namespace"
-	"go.etcd.io/etcd/etcdserver/api/v3rpc/rpctypes"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.etcd.io/etcd/client/v3/namespace"
 )
 
 var ctx, _ = context.WithTimeout(context.Background(), 2*time.Minute)
+
+// Checks that other files add.
+var further []func(*clientv3.Client)
 
 func check(what string, held bool) {
 	if !held {
@@ -227,6 +230,21 @@ func maintenance(c *clientv3.Client) {
 	check("defragment", true)
 }
 
+func revokedWatch(root, ann *clientv3.Client) {
+	_, err := root.RoleGrantPermission(ctx, "go-role", "go/lent", "", clientv3.PermissionType(clientv3.PermRead))
+	must("grant", err)
+	revoked := ann.Watch(ctx, "go/lent", clientv3.WithCreatedNotify())
+	kept := ann.Watch(ctx, "go/open/2", clientv3.WithCreatedNotify())
+	check("two watches share a stream", (<-revoked).Created && (<-kept).Created)
+	_, err = root.RoleRevokePermission(ctx, "go-role", "go/lent", "")
+	must("revoke", err)
+	_, err = root.Txn(ctx).Then(clientv3.OpPut("go/lent", "secret"), clientv3.OpPut("go/open/2", "1")).Commit()
+	must("txn", err)
+	ended := <-revoked
+	check("a revoked watch reports the denial", len(ended.Events) == 0 && strings.Contains(fmt.Sprint(ended.Err()), "permission denied"))
+	check("the other watch misses nothing", len((<-kept).Events) == 1)
+}
+
 func users(c *clientv3.Client, endpoint string) {
 	_, err := c.RoleAdd(ctx, "go-role")
 	must("role", err)
@@ -246,16 +264,20 @@ func users(c *clientv3.Client, endpoint string) {
 	must("grant", err)
 	_, err = c.AuthEnable(ctx)
 	must("enable", err)
-	ann, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second, Username: "go-ann", Password: "secret"})
+	ann, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 30 * time.Second, Username: "go-ann", Password: "secret"})
 	must("log in", err)
 	_, err = ann.Put(ctx, "go/open/1", "1")
 	must("put", err)
 	_, err = ann.Put(ctx, "go/closed", "1")
 	check("nothing but what is permitted", err == rpctypes.ErrPermissionDenied)
-	_, err = clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second, Username: "go-ann", Password: "wrong"})
+	_, err = clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 30 * time.Second, Username: "go-ann", Password: "wrong"})
 	check("a wrong password is refused", err == rpctypes.ErrAuthFailed)
-	root, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second, Username: "root", Password: "root"})
+	root, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 30 * time.Second, Username: "root", Password: "root"})
 	must("log in", err)
+	// In etcd, a watch outlives its permission.
+	if os.Getenv("ETCD_IS_QUORATE") != "" {
+		revokedWatch(root, ann)
+	}
 	// If the cluster enforces its own users, only its administrator may open the keyspace to everybody.
 	administrator := root
 	if c.Username != "" {
@@ -277,7 +299,7 @@ func users(c *clientv3.Client, endpoint string) {
 
 func main() {
 	endpoint := strings.TrimPrefix(os.Args[1], "http://")
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second,
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 30 * time.Second,
 		Username: os.Getenv("ETCD_USER"), Password: os.Getenv("ETCD_PASSWORD")})
 	must("connect", err)
 	keys(c)
@@ -286,6 +308,9 @@ func main() {
 	leases(c)
 	locks(c)
 	maintenance(c)
+	for _, checks := range further {
+		checks(c)
+	}
 	users(c, endpoint)
 	must("close", c.Close())
 }
