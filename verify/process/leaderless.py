@@ -131,6 +131,8 @@ class Clients:
             assert self.shows_all(node), f"node {node} lacks something that was acknowledged"
             # The hashes do not cover the lists, which replicas exchange separately.
             wait_until(f"node {node} lists the superseded writes", lambda node=node: self.lists_superseded(node))
+        is_named = "`quorate conflicts --keyspace feed`" in self.servers.run("status").stdout
+        assert is_named == bool(self.superseded), self.superseded
         return took_s
 
 

@@ -130,11 +130,13 @@ def lost_writes(options, scratch, dice):
         assert not on_list & there, f"listed, and there: {sorted(on_list & there)[:5]}"
         assert on_list <= lost | unanswered, f"nobody wrote these: {sorted(on_list - lost - unanswered)[:5]}"
         assert lost, "nothing was lost: the test shows nothing"
+        wait_until("status names the list", lambda: "`quorate lost-writes`" in servers.run("status").stdout)
         for start in range(0, len(items), 100):
             ids = ",".join(item["id"] for item in items[start : start + 100])
             status, _, said = servers.ask(0, "DELETE", "/v1/lost-writes?ids=" + ids)
             assert status == 200, said
         assert listed(servers, 0) == [], "what was acknowledged is still listed"
+        wait_until("status drops the list", lambda: "lost-writes" not in servers.run("status").stdout)
     return (
         f"{options.kills} failovers, {len(acknowledged)} writes acknowledged, {len(lost)} of them lost, "
         "all of them listed; "
