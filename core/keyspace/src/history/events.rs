@@ -1,5 +1,7 @@
 //! Pages of the changes that revisions made. Watches read them.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 use storage::{ReadRows, Row, StoreError};
 use types::{
@@ -16,6 +18,9 @@ use crate::shown;
 
 /// Overhead that is counted for each event besides its key and values.
 const EVENT_BYTES: usize = 64;
+/// Number of events that a page scans in one revision before it searches past the keys outside its range. A deletion
+/// can have half a million events, and every watch of its shard must pass them.
+const SCANNED_EVENTS_MAX: usize = 512;
 
 /// Request for a page of the history.
 #[derive(Clone, Copy, Debug)]
@@ -116,7 +121,8 @@ pub fn events(
 }
 
 /// Like [`events`], but a value with a [journal](crate::program::Journal) stays a head, which is cheap to read.
-/// A range without an end includes the [notes](Revision::note).
+/// A range without an end includes the [notes](Revision::note). The page is meant for a cache, so it ends before a
+/// revision that alone exceeds `bytes_max`.
 ///
 /// # Errors
 /// As for [`events`].
@@ -129,7 +135,8 @@ pub fn events_with_heads(
     read_page(rows, group, from, wanted, Detail::Heads)
 }
 
-/// Like [`events_with_heads`], but new versions have neither values nor leases, so only the events are read.
+/// Like [`events`], but new versions have neither values nor leases, so only the events are read. A range without an
+/// end includes the notes.
 ///
 /// # Errors
 /// As for [`events`].
@@ -162,33 +169,77 @@ fn read_page(
     if from <= floor.revision {
         return Ok(Events::Compacted(floor));
     }
-    let (mut revisions, mut next) = (Vec::new(), from);
+    let mut revisions = Vec::new();
     if from > newest {
-        return Ok(Events::Page { revisions, next });
+        return Ok(Events::Page { revisions, next: from });
     }
     let mut reader =
         Reader { rows, group, wanted, detail, open: None, revisions: &mut revisions, bytes: 0, failed: None };
-    let (mut looked_at, mut last) = (0, from - 1);
-    let mut stopped = false;
-    rows.scan(group, &event_key(from, 0), Some(&events_after(newest)), &mut |key, row| {
-        if row.mod_revision != last {
-            reader.close();
-            if looked_at >= wanted.events_max || reader.bytes >= wanted.bytes_max {
-                stopped = true;
+    let (mut looked_at, mut in_revision, mut last, mut next) = (0, 0, from - 1, newest + 1);
+    let (mut start, end) = (event_key(from, 0), events_after(newest));
+    while start < end {
+        let mut outside = None;
+        rows.scan(group, &start, Some(&end), &mut |key, row| {
+            if row.mod_revision != last {
+                reader.close();
+                if looked_at >= wanted.events_max || reader.bytes >= wanted.bytes_max {
+                    next = last + 1;
+                    return false;
+                }
+                (last, in_revision) = (row.mod_revision, 0);
+            }
+            (looked_at, in_revision) = (looked_at + 1, in_revision + 1);
+            match reader.read(key, &row) {
+                Ok(side) if side.is_ne() && in_revision > SCANNED_EVENTS_MAX => {
+                    outside = Some((side, [key, &[0]].concat()));
+                }
+                Ok(_) => {}
+                Err(error) => reader.failed = Some(error),
+            }
+            if detail == Detail::Heads
+                && reader.open.take_if(|open| open.revision.bytes > wanted.bytes_max).is_some()
+            {
+                next = last;
                 return false;
             }
-            last = row.mod_revision;
-        }
-        looked_at += 1;
-        reader.event(key, &row);
-        reader.failed.is_none()
-    })?;
+            reader.failed.is_none() && outside.is_none()
+        })?;
+        start = match outside {
+            // The search omits notes, so it could lead back from one.
+            Some((Ordering::Less, following)) => {
+                event_key(last, seek_event(rows, group, last, &wanted.range.start)?.0).max(following)
+            }
+            Some(_) => events_after(last),
+            None => break,
+        };
+    }
     reader.close();
     if let Some(error) = reader.failed {
         return Err(error);
     }
-    next = if stopped { last + 1 } else { next.max(newest + 1) };
     Ok(Events::Page { revisions, next })
+}
+
+/// The number of a revision's events before a key, and the key's own event if it has one.
+pub(super) fn seek_event(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revision: u64,
+    key: &[u8],
+) -> Result<(u32, Option<Row>), StoreError> {
+    // The events of a revision are in the order of their keys. Their number is unknown, and usually small.
+    let (mut low, mut high) = (0_u32, u32::MAX);
+    while low < high {
+        let number = low.midpoint(high).min(low.saturating_mul(2));
+        let event = rows.get_written(group, &event_key(revision, number), revision)?;
+        match event.as_ref().and_then(|event| split_event(&event.value)).map(|(_, changed)| changed.cmp(key))
+        {
+            Some(Ordering::Equal) => return Ok((number, event)),
+            Some(Ordering::Less) => low = number + 1,
+            Some(Ordering::Greater) | None => high = number,
+        }
+    }
+    Ok((low, None))
 }
 
 /// Visits each key that was created (1) or deleted (-1) after a revision, oldest first. Returns whether it visited all
@@ -244,13 +295,8 @@ impl Reader<'_> {
         }
     }
 
-    fn event(&mut self, key: &[u8], row: &Row) {
-        if let Err(error) = self.read(key, row) {
-            self.failed.get_or_insert(error);
-        }
-    }
-
-    fn read(&mut self, event_key: &[u8], row: &Row) -> Result<(), StoreError> {
+    /// Adds an event of the range. Returns whether the event's key is before, within or after the range.
+    fn read(&mut self, event_key: &[u8], row: &Row) -> Result<Ordering, StoreError> {
         let bad = |reason: &str| corrupt(self.group, reason);
         let (before, key) = split_event(&row.value).ok_or_else(|| bad("an event has no key"))?;
         if event_key.len() != EVENT_HEAD_BYTES + 4 {
@@ -258,8 +304,11 @@ impl Reader<'_> {
         }
         let range = self.wanted.range;
         let has_notes = self.detail != Detail::Values && range.end.is_none();
-        if key < range.start.as_slice() || key >= visible_end(range) && !has_notes {
-            return Ok(());
+        if key < range.start.as_slice() {
+            return Ok(Ordering::Less);
+        }
+        if key >= visible_end(range) && !has_notes {
+            return Ok(Ordering::Greater);
         }
         let revision = row.mod_revision;
         let put = match row.version {
@@ -298,7 +347,7 @@ impl Reader<'_> {
         let event = KeyEvent { key, put, prev_revision: before, prev };
         open.revision.bytes += event.bytes();
         open.revision.events.push(event);
-        Ok(())
+        Ok(Ordering::Equal)
     }
 
     /// The version that a revision created: the newest, or one that was superseded since.

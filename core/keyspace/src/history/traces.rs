@@ -3,12 +3,10 @@
 //! Records and pages have no versions. Readers must still know whether a version had pages or a deadline, so the event
 //! that replaced the version notes both. An event has no lease, and the trace takes that field of its row.
 
-use std::cmp::Ordering;
-
 use storage::{ReadRows, StoreError};
 use types::{GroupId, LeaseId};
 
-use super::{FoundRow, Record, corrupt, event_key, key_of, split_event};
+use super::{FoundRow, Record, corrupt, events::seek_event, key_of};
 use crate::messages::{lease_from_wire, lease_to_wire};
 use crate::program::{self, KeyRecord};
 use crate::shown;
@@ -72,24 +70,9 @@ impl RecordTrace {
         if !program::has_had_records(rows, group)? {
             return Ok(RecordTrace::default());
         }
-        // The events of a revision are in the order of their keys. Their number is unknown, and usually small.
-        let (mut low, mut high) = (0_u32, u32::MAX);
-        while low < high {
-            let number = low.midpoint(high).min(low.saturating_mul(2));
-            let event = rows.get_written(group, &event_key(written, number), written)?;
-            let order = event
-                .as_ref()
-                .and_then(|event| split_event(&event.value))
-                .map(|(_, changed)| changed.cmp(key));
-            match order {
-                Some(Ordering::Equal) => {
-                    return Ok(RecordTrace::of_field(event.and_then(|event| event.lease)));
-                }
-                Some(Ordering::Less) => low = number + 1,
-                Some(Ordering::Greater) | None => high = number,
-            }
-        }
-        Err(corrupt(group, "a replaced version has no event"))
+        let (_, event) = seek_event(rows, group, written, key)?;
+        let event = event.ok_or_else(|| corrupt(group, "a replaced version has no event"))?;
+        Ok(RecordTrace::of_field(event.lease))
     }
 
     pub fn has_pages(self) -> bool {

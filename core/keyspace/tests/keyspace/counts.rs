@@ -12,13 +12,13 @@ use types::{GroupId, LogPosition};
 
 use crate::memory::MemoryRows;
 
-const GROUP: GroupId = GroupId(7);
+pub(crate) const GROUP: GroupId = GroupId(7);
 
 /// Rows that count how many of them scans visit.
 #[derive(Default)]
-struct MeteredRows {
+pub(crate) struct MeteredRows {
     rows: MemoryRows,
-    visited: Cell<u64>,
+    pub(crate) visited: Cell<u64>,
 }
 
 impl ReadRows for MeteredRows {
@@ -55,7 +55,7 @@ impl MeteredRows {
     }
 
     /// Applies the operations as one revision, and returns the newest revision.
-    fn write(&mut self, ops: impl IntoIterator<Item = TxnOp>) -> u64 {
+    pub(crate) fn write(&mut self, ops: impl IntoIterator<Item = TxnOp>) -> u64 {
         self.run(&Command::Txn(Txn { then: ops.into_iter().collect(), ..Txn::default() }));
         self.state(GROUP).revision
     }

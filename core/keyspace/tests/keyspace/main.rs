@@ -5,6 +5,7 @@ mod clock;
 mod counts;
 mod entry_limits;
 mod history;
+mod large_revisions;
 mod lease_properties;
 mod members;
 mod memory;

@@ -328,6 +328,8 @@ impl Watcher {
                 break;
             }
             for revision in revisions {
+                // A page has whole revisions, so a large revision counts as several pages.
+                **pages = pages.saturating_sub(revision.events.len() / PAGE_EVENTS_MAX);
                 notify(self.change(Arc::new(revision)));
             }
             position = next;
