@@ -34,10 +34,7 @@ pub(super) async fn list(term: LedTerm, call: &Call, request: ListGroupsRequest)
 
 async fn all(term: LedTerm, call: &Call) -> Result<Vec<ListedGroup>, Failure> {
     let (term, mut groups) = (term?, Vec::new());
-    for (group_id, summary) in summaries(term.leader()).await? {
-        if !call.groups().allows(&group_id) {
-            continue;
-        }
+    for (group_id, summary) in summaries(term.leader(), |name, _| call.groups().allows(name)).await? {
         let state = match summary.members {
             0 => State::Empty,
             _ => term.slot(&group_id)?.with(|group| group.state()).await?,

@@ -49,10 +49,8 @@ impl Term {
 
     async fn load_occupied(self: &Arc<Self>) -> Result<(), Failure> {
         let mut result = Ok(());
-        for (name, summary) in summaries(&self.leader).await? {
-            if summary.members > 0 {
-                result = result.and(self.slot(&name)?.with(|_| ()).await);
-            }
+        for (name, _) in summaries(&self.leader, |_, summary| summary.members > 0).await? {
+            result = result.and(self.slot(&name)?.with(|_| ()).await);
         }
         result
     }
@@ -169,15 +167,19 @@ impl Deref for TermOfCall {
     }
 }
 
-/// All stored groups.
-pub(super) async fn summaries(leader: &Leader) -> Result<Vec<(String, GroupSummary)>, Failure> {
-    let mut all: Vec<(String, GroupSummary)> = Vec::new();
+/// The stored groups that are wanted. Abandoned groups have no limit, so the others are dropped page by page.
+pub(super) async fn summaries(
+    leader: &Leader,
+    is_wanted: impl Fn(&str, &GroupSummary) -> bool,
+) -> Result<Vec<(String, GroupSummary)>, Failure> {
+    let (mut all, mut after) = (Vec::new(), None::<String>);
     loop {
-        let after = all.last().map(|(name, _)| name.clone());
-        let Answer::Groups { groups, more } = leader.query(Query::Groups { after }).await? else {
+        let Answer::Groups { groups, more } = leader.query(Query::Groups { after: after.clone() }).await?
+        else {
             return Err(unexpected().into());
         };
-        all.extend(groups);
+        after = groups.last().map(|(name, _)| name.clone()).or(after);
+        all.extend(groups.into_iter().filter(|(name, summary)| is_wanted(name, summary)));
         if !more {
             return Ok(all);
         }
