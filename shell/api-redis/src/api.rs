@@ -67,7 +67,7 @@ pub(super) struct KeyspaceSession<'a> {
 pub(crate) struct RedisApi {
     shared: Arc<SharedState>,
     /// Set for a client of the cluster port.
-    masters: Option<Arc<Masters>>,
+    pub(super) masters: Option<Arc<Masters>>,
     caller: Caller,
     /// Kept from the first request on, since each new handle changes counters that all threads share.
     node: OnceLock<NodeHandle>,

@@ -200,6 +200,13 @@ impl ClientEntry {
         self.client.address
     }
 
+    /// A hash of the client's IP address, user, name and library. The protocol has no other link between connections.
+    pub(super) fn identity(&self) -> u64 {
+        let (details, host) = (self.details(), self.address().ip().to_canonical().to_string());
+        let parts = [host.as_bytes(), details.user.as_bytes(), &details.name[..], &details.library_name[..]];
+        xxhash_rust::xxh3::xxh3_64(&parts.join(&b' '))
+    }
+
     pub(super) fn details(&self) -> MutexGuard<'_, ClientDetails> {
         lock(&self.client.details)
     }

@@ -17,7 +17,7 @@ use types::{Feature, Problem, Receipt, SessionToken};
 use super::{
     RedisApi,
     api::KeyspaceSession,
-    channels::{Listener, SubscriptionKind},
+    channels::{ClusterClient, Listener, SubscriptionKind},
     clients::{ClientDetails, ClientEntry, checked_name},
     databases::uses_database,
     info,
@@ -61,7 +61,7 @@ impl Session {
     }
 
     fn with_entry(api: RedisApi, entry: Arc<ClientEntry>) -> Session {
-        let listener = Listener::new(api.channels().clone(), entry.id(), api.masters().is_some());
+        let listener = Listener::new(api.channels().clone(), entry.id());
         entry.details().mailbox = Some(listener.mailbox.clone());
         Session {
             login: Login::new(api.caller().clone()),
@@ -331,6 +331,10 @@ impl Session {
     }
 
     fn subscribe(&mut self, by: SubscriptionKind, command: &Command, arguments: &[Bytes]) -> Answer {
+        if let Some(masters) = self.api.masters.clone() {
+            let client = || ClusterClient { identity: self.entry.identity(), masters };
+            self.listener.mailbox.cluster_client.get_or_init(client);
+        }
         let answer = self.listener.add(by, &arguments[1..]);
         let needs = command.needs(&self.api.databases()[&self.database], arguments);
         self.guard.add(&self.api, &self.listener, needs);

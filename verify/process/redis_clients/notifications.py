@@ -131,26 +131,37 @@ def cluster_port(options: Namespace, folder: str, _dice: Random) -> str:
         cluster.create_keyspace("jobs", {"shards": 6, "hash": "slots"})
         client, nodes = cluster.redis(cluster.root), cluster.running()
         equal(client.one(*SETTING, "KE$"), "OK")
-        at_one = subscribed(cluster.redis(cluster.root, cluster.entry_node, at_cluster_port=True))
-        at_all = [subscribed(cluster.redis(cluster.root, node, at_cluster_port=True), "__keye*") for node in nodes]
-        plain = [subscribed(cluster.redis(cluster.root, node), "__keyevent@0__:*") for node in nodes]
+
+        def named(name: str, node: int) -> Connection:
+            connection = cluster.redis(cluster.root, node, at_cluster_port=True)
+            wait_until("all masters are known", lambda: len(connection.one("CLUSTER", "SHARDS")) == len(nodes))
+            equal(connection.one("CLIENT", "SETNAME", name), "OK")
+            return subscribed(connection, "__keye*")
+
+        # Equal subscriptions at other masters and at the plain port take no event from a client.
+        singles = [named(f"single-{node}", node) for node in nodes] + [named("", node) for node in nodes[:2]]
+        at_all = [named("everywhere", node) for node in nodes]
+        plain = [subscribed(cluster.redis(cluster.root, node), "__keye*") for node in nodes]
         keys = [f"key-{number}" for number in range(30)]
+
+        def waiting_keys(subscriber: Connection) -> list[str]:
+            # The reply follows the waiting messages.
+            subscriber.send(["UNSUBSCRIBE", "none"])
+            return [message[3].decode() for message in iter(subscriber.read, [b"unsubscribe", b"none", 1])]
 
         def has_no_repetition() -> bool:
             client.all(*(["SET", key, 1] for key in keys))
-            equal(sorted(heard(at_one, len(keys))), sorted(f"set {key}" for key in keys))
-            found = []
-            for witness, subscriber in zip(plain, at_all, strict=True):
+            for witness in plain:
                 heard(witness, len(keys))
-                # The reply follows the waiting messages.
-                subscriber.send(["UNSUBSCRIBE", "none"])
-                found += [message[3].decode() for message in iter(subscriber.read, [b"unsubscribe", b"none", 1])]
+            for single in singles:
+                equal(sorted(waiting_keys(single)), sorted(keys))
+            found = [key for subscriber in at_all for key in waiting_keys(subscriber)]
             equal(set(found), set(keys))
             return len(found) == len(keys)
 
         wait_until("the leaders of the new keyspace have settled", has_no_repetition, every=0.5)
         cluster.cli("keyspace", "reshard", "jobs", "--shards", "2")
-        equal(at_one.file.read(), b"")
+        equal(singles[0].file.read(), b"")
         at_one = subscribed(cluster.redis(cluster.root, cluster.entry_node, at_cluster_port=True))
         equal([client.one("INCR", "after"), heard(at_one, 1)], [1, ["incrby after"]])
     return "subscribers at one master and at all masters get each event once; a reshard disconnects them"

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout};
 use types::NodeId;
 
-use super::{Channels, Listeners, NAME_BYTES, SubscriptionKind};
+use super::{Channels, Listeners, NAME_BYTES, SubscriptionKind, is_for_events};
 
 /// Longest pause between the updates of a node with subscribers.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
@@ -28,6 +28,8 @@ const COUNTED_FOR: Duration = Duration::from_secs(3);
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(1);
 /// Size of the names at which an update is full.
 const UPDATE_BYTES: usize = 128 * 1024;
+/// Largest size of an identity in an update.
+const IDENTITY_BYTES: usize = 21;
 /// The number of an update that follows no other. It only asks whether a silent peer is back.
 const PROBE: u64 = u64::MAX;
 
@@ -39,11 +41,16 @@ struct Update {
     /// Update 0 replaces all earlier numbers of its sender.
     number: u64,
     counts: Vec<(Subscription, u32)>,
+    /// The identities of the cluster port's clients, for those of these subscriptions that events can match. Release
+    /// 0.4.0 ignores the field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    identities: Vec<(Subscription, BTreeSet<u64>)>,
 }
 
 /// The subscribers at one other node. That node limits their names.
 pub(super) struct PeerCounts {
     by_kind: [BTreeMap<Bytes, u32>; 3],
+    identities: BTreeMap<Subscription, BTreeSet<u64>>,
     next_update: u64,
     ends: Instant,
 }
@@ -70,10 +77,17 @@ impl Listeners {
         self.own_subscribers(kind, name) + elsewhere.map(|count| *count as usize).sum::<usize>()
     }
 
-    /// Whether another node has a subscriber of a name.
-    pub(super) fn peer_has(&self, node: NodeId, kind: SubscriptionKind, name: &Bytes) -> bool {
-        let peer = self.peers.get(&node.0);
-        peer.is_some_and(|peer| peer.by_kind[kind as usize].contains_key(name) && peer.ends > Instant::now())
+    /// Whether a client has a subscription to events at another node's cluster port.
+    pub(super) fn peer_has(&self, node: NodeId, subscription: &Subscription, identity: u64) -> bool {
+        let peer = self.peers.get(&node.0).filter(|peer| peer.ends > Instant::now());
+        peer.and_then(|peer| peer.identities.get(subscription)).is_some_and(|all| all.contains(&identity))
+    }
+
+    /// The clients with a subscription to events at this node's cluster port.
+    fn own_identities(&self, kind: SubscriptionKind, name: &Bytes) -> BTreeSet<u64> {
+        let clients = self.of(kind).get(name).filter(|_| is_for_events(kind, name));
+        let mailboxes = clients.into_iter().flat_map(BTreeMap::values);
+        mailboxes.filter_map(|mailbox| Some(mailbox.cluster_client.get()?.identity)).collect()
     }
 
     /// The number of deliveries of a message in the cluster.
@@ -91,48 +105,57 @@ impl Listeners {
     }
 
     /// Applies a peer's update, unless an earlier update is missing.
-    fn accept(&mut self, Update { from, number, counts }: Update) -> bool {
+    fn accept(&mut self, Update { from, number, counts, identities }: Update) -> bool {
         let now = Instant::now();
         self.peers.retain(|_, peer| peer.ends > now);
         if number == 0 {
-            self.peers.insert(from, PeerCounts { by_kind: Default::default(), next_update: 0, ends: now });
+            let (by_kind, identities) = Default::default();
+            self.peers.insert(from, PeerCounts { by_kind, identities, next_update: 0, ends: now });
         }
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.next_update == number) else {
             return false;
         };
         (peer.next_update, peer.ends) = (number + 1, now + COUNTED_FOR);
         for ((kind, name), count) in counts {
+            peer.identities.remove(&(kind, name.clone()));
             let known = &mut peer.by_kind[kind as usize];
             match count {
                 0 => known.remove(&name),
                 _ => known.insert(name, count),
             };
         }
+        peer.identities.extend(identities);
         true
     }
 
-    /// The counts of the update with this number, and whether the peer lacks no others.
-    fn take_unsent(&mut self, peer: NodeId, number: u64) -> (Vec<(Subscription, u32)>, bool) {
+    /// The update with this number, and whether the peer lacks no other counts.
+    fn take_unsent(&mut self, from: NodeId, peer: NodeId, number: u64) -> (Update, bool) {
+        let mut update = Update { from: from.0, number, counts: Vec::new(), identities: Vec::new() };
         let mut unsent = self.unsent.remove(&peer).unwrap_or_default();
         if number == PROBE {
-            return (Vec::new(), false);
+            return (update, false);
         }
         if number == 0 {
             for kind in SubscriptionKind::ALL {
                 unsent.extend(self.by(kind).keys().map(|name| (kind, name.clone())));
             }
         }
-        let (mut counts, mut bytes) = (Vec::new(), 0);
+        let mut bytes = 0;
         while bytes < UPDATE_BYTES
             && let Some((kind, name)) = unsent.pop_first()
         {
             bytes += name.len() + NAME_BYTES;
             let count = self.own_subscribers(kind, &name);
-            counts.push(((kind, name), count as u32));
+            let identities = self.own_identities(kind, &name);
+            if !identities.is_empty() {
+                bytes += name.len() + identities.len() * IDENTITY_BYTES;
+                update.identities.push(((kind, name.clone()), identities));
+            }
+            update.counts.push(((kind, name), count as u32));
         }
         let is_complete = unsent.is_empty();
         self.unsent.insert(peer, unsent);
-        (counts, is_complete)
+        (update, is_complete)
     }
 }
 
@@ -164,14 +187,13 @@ impl Channels {
         let _ = changes.wait_for(|change| *change > 0).await;
         loop {
             let change = *changes.borrow_and_update();
-            let (counts, is_complete) = {
+            let (update, is_complete) = {
                 let mut listeners = self.listeners();
                 if number != PROBE && !listeners.unsent.contains_key(&peer) {
                     number = 0;
                 }
-                listeners.take_unsent(peer, number)
+                listeners.take_unsent(gateway.node_id(), peer, number)
             };
-            let update = Update { from: gateway.node_id().0, number, counts };
             let update = serde_json::to_value(update).expect("an update is plain data");
             let deadline = Instant::now() + CONFIRMATION_WAIT;
             match gateway.send_subscribers(peer, update, deadline).await {

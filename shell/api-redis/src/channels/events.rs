@@ -1,13 +1,40 @@
 //! The subscribers of keyspace notifications. Each node delivers the events to its own clients.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use redis::glob;
 use types::NodeId;
 use wire::message::ChannelMessage;
 
-use super::{Channels, Subject, SubscriptionKind};
+use super::{Channels, Listeners, Subject, SubscriptionKind};
+use crate::cluster::Masters;
+
+/// A subscriber at the cluster port.
+///
+/// In Redis Cluster, only a key's master reports its events. Some clients therefore subscribe at all masters, and need
+/// each event from only one. Others subscribe at one master, and need all events from it.
+#[derive(Debug)]
+pub(crate) struct ClusterClient {
+    /// Equal for one client's connections at all nodes.
+    pub(crate) identity: u64,
+    pub(crate) masters: Arc<Masters>,
+}
+
+impl ClusterClient {
+    /// Whether the client has a subscription at all masters, and so gets a shard's events from this other node. The
+    /// leader alone is no evidence, since two programs on one host can have the same identity.
+    pub(super) fn hears_from(
+        &self,
+        leader: NodeId,
+        listeners: &Listeners,
+        kind: SubscriptionKind,
+        name: &Bytes,
+    ) -> bool {
+        let is_at = |node| listeners.peer_has(node, &(kind, name.clone()), self.identity);
+        is_at(leader) && self.masters.others().all(is_at)
+    }
+}
 
 /// Whether a subscription can match the channel of an event.
 pub(super) fn is_for_events(kind: SubscriptionKind, name: &[u8]) -> bool {
@@ -27,10 +54,6 @@ impl Channels {
     }
 
     /// Delivers an event of a shard with this leader.
-    ///
-    /// In Redis Cluster, only a key's master reports its events. Some clients therefore subscribe at all masters, and
-    /// others at one. The cluster port omits an event only if the leader has the same subscription, so both kinds of
-    /// clients get each event once.
     pub(crate) fn deliver_event(
         &self,
         channel: Bytes,

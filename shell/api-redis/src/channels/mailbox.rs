@@ -3,7 +3,7 @@
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use redis::Reply;
 use tokio::sync::Notify;
 
-use super::{ALL_WAITING_BYTES_MAX, MESSAGE_BYTES, WAITING_BYTES_MAX};
+use super::{ALL_WAITING_BYTES_MAX, ClusterClient, MESSAGE_BYTES, WAITING_BYTES_MAX};
 
 /// The subject of a message, which decides the permissions of its reader.
 #[derive(Clone, Debug)]
@@ -27,7 +27,8 @@ pub(crate) enum Subject {
 
 #[derive(Debug)]
 pub(crate) struct Mailbox {
-    pub(super) is_at_cluster_port: bool,
+    /// Set by the first subscription at the cluster port.
+    pub(crate) cluster_client: OnceLock<ClusterClient>,
     waiting: Mutex<PendingMessages>,
     arrived: Notify,
     closed: Notify,
@@ -45,9 +46,9 @@ struct PendingMessages {
 }
 
 impl Mailbox {
-    pub(super) fn new(all_bytes: Arc<AtomicUsize>, is_at_cluster_port: bool) -> Mailbox {
-        let (waiting, arrived, closed) = Default::default();
-        Mailbox { is_at_cluster_port, waiting, arrived, closed, all_bytes }
+    pub(super) fn new(all_bytes: Arc<AtomicUsize>) -> Mailbox {
+        let (cluster_client, waiting, arrived, closed) = Default::default();
+        Mailbox { cluster_client, waiting, arrived, closed, all_bytes }
     }
 
     pub(crate) fn push(&self, message: Reply, subject: &Subject, bytes: usize) {

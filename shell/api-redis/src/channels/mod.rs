@@ -30,6 +30,7 @@ use types::{
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use counts::{PeerCounts, Subscription};
+pub(super) use events::ClusterClient;
 use events::is_for_events;
 pub(super) use mailbox::{Mailbox, Subject};
 
@@ -185,7 +186,7 @@ impl Channels {
         self.deliver_about(published, &Subject::Channel, None);
     }
 
-    /// The same, except for the clients of the cluster port whose subscription `leader` has too.
+    /// The same, except for the clients of the cluster port that get the message from `leader`.
     fn deliver_about(&self, published: &ChannelMessage, subject: &Subject, leader: Option<NodeId>) {
         let ChannelMessage { channel, message, is_sharded } = published;
         let word = |kind: SubscriptionKind| Reply::Bulk(Bytes::from_static(kind.words()[2].as_bytes()));
@@ -201,8 +202,8 @@ impl Channels {
         let own = |bytes: &Bytes| Reply::Bulk(Bytes::copy_from_slice(bytes));
         let (name, said) = (own(channel), own(message));
         let wants = |mailbox: &Mailbox, kind: SubscriptionKind, name: &Bytes| {
-            !(mailbox.is_at_cluster_port
-                && leader.is_some_and(|leader| listeners.peer_has(leader, kind, name)))
+            let client = leader.zip(mailbox.cluster_client.get());
+            !client.is_some_and(|(leader, client)| client.hears_from(leader, &listeners, kind, name))
         };
         for mailbox in by_name.into_iter().flat_map(BTreeMap::values).filter(|one| wants(one, kind, channel))
         {
@@ -291,8 +292,8 @@ pub(super) struct Listener {
 
 impl Listener {
     /// A client without subscriptions.
-    pub(super) fn new(channels: Arc<Channels>, client: u64, is_at_cluster_port: bool) -> Listener {
-        let mailbox = Arc::new(Mailbox::new(channels.waiting_bytes.clone(), is_at_cluster_port));
+    pub(super) fn new(channels: Arc<Channels>, client: u64) -> Listener {
+        let mailbox = Arc::new(Mailbox::new(channels.waiting_bytes.clone()));
         Listener { channels, client, mailbox, by_kind: Default::default(), has_changed: false }
     }
 
@@ -419,7 +420,7 @@ mod tests {
     use super::*;
 
     fn listener(channels: &Arc<Channels>, client: u64, names: &[&'static str]) -> Listener {
-        let mut listener = Listener::new(channels.clone(), client, false);
+        let mut listener = Listener::new(channels.clone(), client);
         listener
             .add(SubscriptionKind::Name, &names.iter().copied().map(Bytes::from).collect::<Vec<_>>())
             .unwrap();

@@ -131,6 +131,11 @@ impl Masters {
         self.known().into_iter().filter(|master| master.is_up).collect()
     }
 
+    /// The other nodes among these masters.
+    pub(crate) fn others(&self) -> impl Iterator<Item = NodeId> {
+        self.list().into_iter().map(|master| master.node).filter(|node| *node != self.gateway.node_id())
+    }
+
     /// All members whose port this node has learned. Some clients follow no redirection to a node that was missing
     /// from their first list.
     pub(super) fn known(&self) -> Vec<Master> {
