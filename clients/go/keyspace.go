@@ -147,9 +147,7 @@ func (k *Keyspace) List(ctx context.Context, o ListOptions) (Page, error) {
 	r := k.request(read, "GET", "keys").param("limit", cmp.Or(o.Limit, 1000)).param("values", !o.KeysOnly)
 	r.optional("prefix", o.Prefix).optional("start", o.Start).optional("end", o.End)
 	r.optional("read", string(o.Read)).optional("cursor", o.Cursor).optional("at", string(o.At))
-	if !o.NoSnapshot {
-		r.param("snapshot", true)
-	}
+	r.param("snapshot", !o.NoSnapshot)
 	var wire struct {
 		Items    []wireItem
 		Next     string

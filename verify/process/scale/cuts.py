@@ -99,9 +99,10 @@ def positions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
         puts = [{"put": {"key": f"tree/{branch}/{leaf}", "value": "0"}} for branch in range(3) for leaf in range(40)]
         cluster.admin("POST", f"{BANK}/txn", {"then": puts})
-        page = cluster.admin("GET", f"{BANK}/keys?prefix=tree/&delimiter=/")
+        page = cluster.admin("GET", f"{BANK}/keys?prefix=tree/&delimiter=/&snapshot=false")
         assert [each["prefix"] for each in page["folders"]] == ["tree/0/", "tree/1/", "tree/2/"], page
         assert page["position"] == listed(cluster)["position"]
+        assert list(cluster.admin("GET", f"{BANK}/keys?prefix=tree/")) == ["items", "next", "receipt"]
 
         refused(cluster, "GET watch?prefix=account-", 400, "after=")
         refused(cluster, "GET keys?revision=1", 400, "position")

@@ -244,7 +244,8 @@ class AsyncKeyspace:
         The position of a strong first page is one instant for the whole range. Across shards, that can briefly pause
         writes to the range. With `snapshot=False`, the instant covers only this page.
         """
-        wants_snapshot = snapshot and read in (None, "strong") and (cursor, at, revision) == (None, None, None)
+        # Either value requests the position.
+        wants_snapshot = "true" if snapshot and read in (None, "strong") else "false"
         request = Request(
             "GET",
             f"{self.path}/keys",
@@ -259,7 +260,7 @@ class AsyncKeyspace:
                 "revision": revision,
                 "cursor": cursor,
                 "at": at,
-                "snapshot": "true" if wants_snapshot else None,
+                "snapshot": wants_snapshot if (cursor, at, revision) == (None, None, None) else None,
             },
         )
         return await self.client.call(request, deadline_s=deadline_s)

@@ -242,7 +242,8 @@ class Keyspace:
         The position of a strong first page is one instant for the whole range. Across shards, that can briefly pause
         writes to the range. With `snapshot=False`, the instant covers only this page.
         """
-        wants_snapshot = snapshot and read in (None, "strong") and (cursor, at, revision) == (None, None, None)
+        # Either value requests the position.
+        wants_snapshot = "true" if snapshot and read in (None, "strong") else "false"
         request = Request(
             "GET",
             f"{self.path}/keys",
@@ -257,7 +258,7 @@ class Keyspace:
                 "revision": revision,
                 "cursor": cursor,
                 "at": at,
-                "snapshot": "true" if wants_snapshot else None,
+                "snapshot": wants_snapshot if (cursor, at, revision) == (None, None, None) else None,
             },
         )
         return self.client.call(request, deadline_s=deadline_s)
