@@ -44,9 +44,9 @@ def make_plan(cluster: Cluster, survivors: list[int], *flags: str) -> None:
     Path(cluster.folder, "plan.json").write_text(cluster.cli("recover", "plan", *map(str, files), *flags))
 
 
-def apply_plan(cluster: Cluster, node: int) -> None:
+def apply_plan(cluster: Cluster, node: int, *flags: str) -> None:
     plan, directory = f"{cluster.folder}/plan.json", str(cluster.data_dir(node))
-    cluster.cli("recover", "apply", plan, "--data-dir", directory, "--accept-data-loss")
+    cluster.cli("recover", "apply", plan, "--data-dir", directory, "--accept-data-loss", *flags)
 
 
 def majority_of_a_shard(options: argparse.Namespace, folder: str, _dice: Random) -> str:

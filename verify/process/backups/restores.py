@@ -132,6 +132,69 @@ def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> s
     return f"a killed restore of {shards} shards continues, and retries repeat only the writes that it has removed"
 
 
+def partly_undone(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli, cluster, path = site.cli, site.cluster, "/v1/keyspaces/default"
+
+        def send(key: str, method: str, route: str, body: object = None) -> int:
+            return cluster.http(cluster.root, method, f"{path}/{route}", body, {"Idempotency-Key": key}).status
+
+        def order(key: str, *streams: str, has_put: bool = True) -> int:
+            puts = [{"put": {"key": key, "value": "paid"}}] if has_put else []
+            appends = [{"append": {"stream": name, "value": key}} for name in streams]
+            return send(key, "POST", "txn", {"then": puts + appends})
+
+        def contradicted() -> set[int]:
+            return {
+                order("half", "kept"),
+                order("both", "kept", "saved", has_put=False),
+                order("reversed", "saved", "kept"),
+                send("revoke", "DELETE", f"leases/{lease}"),
+                send("drop", "DELETE", "streams/dropped"),
+            }
+
+        def others() -> set[int]:
+            return {order("early", "saved"), order("undone", "saved"), order("whole", "kept", has_put=False)}
+
+        lease = cluster.admin("POST", f"{path}/leases", {"ttl_ms": 3_600_000})["id"]
+        for name in "saved", "dropped":
+            cli.run(f"stream create {name}")
+        order("early", "saved")
+        cli.run("backup one.qbk --keyspace default")
+        cli.run("stream create kept")
+        equal((contradicted(), others()), ({200}, {200}))
+        kept = site.records("kept")
+        cli.run("restore one.qbk --replace")
+        equal((contradicted(), others()), ({422}, {200}))
+        cli.run("keyspace reshard default --shards 2")
+        equal((contradicted(), site.records("kept")), ({422}, kept))
+        equal((list(site.keys()), site.records("saved")), (["early", "undone"], [b"early", b"undone"]))
+    return "no retry confirms a request that a restore has partly undone, also after a reshard"
+
+
+def expiring(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The time of a lease of shard 0 ends long before a slow restore reaches the last shard."""
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cluster, link = site.cluster, relay_to(site.cluster.http_address(site.node))
+        shards, path = site.create_sharded("wide", 6), "/v1/keyspaces/wide"
+        lease = cluster.admin("POST", f"{path}/leases", {"ttl_ms": 8_000, "id": f"{shards:x}"})["id"]
+        puts = [{"put": {"key": f"key-{number}", "value": "", "lease": lease}} for number in range(48)]
+        cluster.admin("POST", f"{path}/txn", {"then": puts})
+        site.cli.run("backup wide.qbk --keyspace wide")
+        slow, link.delay_s = site.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}"), 0.3
+        counts = [0]
+
+        def has_shrunk() -> bool:
+            page = cluster.http(cluster.root, "GET", "/v1/keyspaces/copy/keys").json()
+            counts.append(len(page["items"]) if "items" in page else counts[-1])
+            return counts[-1] < counts[-2]
+
+        with slow.started("restore wide.qbk --keyspace wide --as copy") as restore:
+            wait_until("the lease ends", has_shrunk, 3 * WAIT_S, 0.2)
+            equal((counts[-2:], restore.wait(WAIT_S)), ([len(puts), 0], 0))
+    return "a lease that expires during a restore loses all its keys at once"
+
+
 def emptying(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
         cli, link = site.cli, relay_to(site.cluster.http_address(site.node))
@@ -181,6 +244,8 @@ PARTS: dict[str, harness.Part] = {
     "changes": changes,
     "lost-access": lost_access,
     "own-schemes": own_schemes,
+    "partly-undone": partly_undone,
+    "expiring": expiring,
     "emptying": emptying,
     "distant": distant,
     "origins": origins,

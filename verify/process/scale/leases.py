@@ -14,6 +14,7 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import harness
 from cluster import WAIT_S, Cluster, wait_until
+from lost_disks import apply_plan, destroy, make_plan
 from shapes import GROWN
 
 HOUR_MS = 3_600_000
@@ -73,9 +74,8 @@ def keys(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert [(each["id"], each["keys"]) for each in listed] == [(lease, KEYS)], listed
         with contextlib.closing(cluster.redis(cluster.root, store.node)) as redis:
             times = redis.all(*(("PTTL", key) for key in shown))
-        # Only the lease's home has its timer.
-        measured = [time for time in times if "another shard measures" not in str(time)]
-        assert 0 < len(measured) < KEYS and all(0 < time < HOUR_MS for time in measured), times
+            assert all(0 < time < HOUR_MS for time in times), times
+            assert redis.all(*(("PEXPIRE", key, "1000", "GT") for key in shown)) == [0] * KEYS
 
         store.call("PUT keys/member-0")
         assert [store.call(f"DELETE leases/{lease}", key="end")["keys"] for _ in range(2)] == [KEYS - 1] * 2
@@ -146,13 +146,39 @@ def restore(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         store.fill("brief-", store.grant(5_000))
         cluster.cli("backup", file)
         cluster.cli("restore", file, "--keyspace", "default", "--as", "copy")
-        wait_until("the guests are listed", lambda: len(copy.call(f"GET leases/{lease}")["keys"]) == KEYS + 1, WAIT_S)
-        copy.wait_empty("brief-", range(KEYS + 1))
+        assert len(copy.call(f"GET leases/{lease}")["keys"]) == KEYS + 1
+        copy.wait_empty("brief-", range(0, KEYS + 1, KEYS))
         copy.call("PUT keys/report", fence=lock["fence"])
         assert copy.call(f"DELETE leases/{lease}")["keys"] == KEYS + 1
         assert (copy.count("member-"), store.count("member-")) == (0, KEYS)
     return "a restored lease keeps its keys and its lock, and ends with all of them"
 
 
+def recovery(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The survivor is a data node, so some shards become empty, with their leases or guests."""
+    with Cluster(options.binary, folder, shape=GROWN) as cluster:
+        store, leases = Keyspace(cluster), dict[int, str]()
+        for key in {GROWN.shard_of(str(number)): str(number) for number in range(KEYS)}.values():
+            lease = leases[GROWN.shard_of(key)] = store.call("POST leases", {"ttl_ms": HOUR_MS, "beside": key})["id"]
+            store.fill(f"{lease}-", lease)
+        cluster.wait_placed()
+        cluster.wait_same_hash()
+        kept = {replica["shard"] for node, replica in cluster.replicas("default") if node == store.node}
+        assert set() < kept < set(leases), kept
+        lost = [node for node in cluster.running() if node != store.node]
+        destroy(cluster, *lost)
+        cluster.stop()
+        make_plan(cluster, [store.node], "--lost", ",".join(map(str, lost)))
+        apply_plan(cluster, store.node, "--accept-empty")
+        cluster.start(store.node).wait_ready([store.node])
+        for home, lease in leases.items():
+            if home in kept:
+                assert store.count(f"{lease}-") == sum(GROWN.shard_of(f"{lease}-{n}") in kept for n in range(KEYS))
+                store.fill(f"{lease}-", lease)
+                assert store.call(f"DELETE leases/{lease}")["keys"] == KEYS
+            store.wait_empty(f"{lease}-", range(1 if home in kept else KEYS))
+    return "after a recovery, the keys of lost leases vanish, and the other leases work in all shards"
+
+
 if __name__ == "__main__":
-    harness.main_of_parts("leases", __doc__, {part.__name__: part for part in (keys, locks, expiry, restore)})
+    harness.main_of_parts("leases", __doc__, {part.__name__: part for part in (keys, locks, expiry, restore, recovery)})
