@@ -8,11 +8,13 @@ import argparse
 import contextlib
 import http.client
 import signal
+import socket
 import time
+import tomllib
 from random import Random
 from typing import Any
 
-from backup_cluster import BackupSite
+from backup_cluster import COMPLETE_NODE, BackupSite, relay_to
 
 # isort: split
 from confluent_kafka import TopicCollection
@@ -21,6 +23,7 @@ import harness
 import rdkafka
 from api_clients import key_path
 from cluster import APIS, wait_until
+from configuration import as_toml
 from consumers import begin_kafka, continue_kafka, kafka_of
 from parts import WAIT_S, equal
 from ports import REDIS_CLUSTER
@@ -31,6 +34,9 @@ from resharding import NAMES, RESHARD_VERSION, is_paused, kill_in_pause, paused,
 PATH = "/v1/keyspaces/default"
 RESHARD = "keyspace reshard default"
 PARTITIONS = 6
+ABANDONED_AFTER_S = 60
+# The preface of HTTP/2 and empty settings, with which each gRPC client begins.
+GRPC_GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0])
 ALL_APIS = (*APIS, REDIS_CLUSTER)
 
 
@@ -168,11 +174,17 @@ def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         kill_in_pause(site, 3)
         restart(site)
         wait_until("the pause continues", lambda: is_paused(site))
-        status = "".join(cli.run("status"))
+        number = site.cluster.admin("GET", f"{PATH}/reshard")["running"]["number"]
+
+        def said(line: str, code: int = 0) -> str:
+            site.cluster.admin("PUT", f"{PATH}/reshard?reshard={number}")
+            return "".join(cli.run(line, code))
+
+        status = said("status")
         assert "is paused for a reshard" in status and "is served" not in status, status
-        assert "A reshard has paused" in str(cli.json("plan"))
-        assert "~" not in cli.run("keyspace list")[0]
-        cli.fails(f"{RESHARD} --shards {before}", "is unfinished")
+        assert "A reshard has paused" in said("plan --json")
+        assert "~" not in said("keyspace list")
+        assert "is unfinished" in said(f"{RESHARD} --shards {before}", 1)
         equal([cli.json(f"{RESHARD} --cancel")["cancelled"] for _ in range(2)], [True, False])
         equal(site.keys(), {"kept": b"x"})
         with paused(site, 3) as command:
@@ -195,18 +207,105 @@ def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         equal(cli.json(f"{RESHARD} --shards 1")["event"], "unchanged")
         nested = {"then": [{"txn": {"then": [{"put": {"key": key, "value": "1"}} for key in "abcdefgh"]}}]}
         request = cluster.root, "POST", f"{PATH}/txn", nested, {"Idempotency-Key": "nested"}
-        equal(cluster.http(*request).status, 200)
+        equal((first := cluster.http(*request)).status, 200)
         with contextlib.closing(http.client.HTTPConnection(*cluster.http_address(2), WAIT_S)) as watcher:
             watcher.request("GET", f"{PATH}/watch?prefix=")
             equal(watcher.getresponse().status, 200)
             equal(len(cli.json(f"{RESHARD} --shards 2 --dry-run")["obstacles"]), 1)
             cli.fails(f"{RESHARD} --shards 2", "nothing was changed", "1 watcher", "--force")
             equal(cli.json(f"{RESHARD} --shards 2 --force")["event"], "resharded")
-        refusal = cluster.http(*request).json()
-        equal((refusal["code"], refusal["applied"]), ("INVALID_ARGUMENT", "unknown"))
+        equal(cluster.http(*request).json() | {"receipt": None}, first.json() | {"receipt": None})
+        refusal = cluster.http(*request[:-1], {"Idempotency-Key": "new"}).json()
+        equal((refusal["code"], refusal["applied"]), ("INVALID_ARGUMENT", "not_applied"))
     return "a watcher without a position needs --force, and keyspaces that cannot pause are refused"
 
 
+def obstacles(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        cli, cluster = site.cli, site.cluster
+        with socket.create_connection(cluster.etcd_address(2), WAIT_S) as client:
+            client.sendall(GRPC_GREETING)
+            assert client.recv(1)
+            cli.fails(f"{RESHARD} --shards 2", "nothing was changed", "the etcd API has 1 connection", "--force")
+        wait_until("the client has left", lambda: not cli.json(f"{RESHARD} --shards 2 --dry-run")["obstacles"])
+        cluster.create_keyspace("shop")
+        cli.run("backup empty.qbk --keyspace shop")
+        cli.run("put kept x --keyspace shop")
+        for nodes in [2], [0, 1]:
+            for path in map(cluster.config_path, nodes):
+                path.write_text(as_toml(tomllib.loads(path.read_text()) | {"limits": {"disk_free_bytes_min": 2**50}}))
+            cluster.stop()
+            cluster.start().wait_version(RESHARD_VERSION)
+            equal(site.keys("shop"), {"kept": b"x"})
+            for flag in "", "--force":
+                cli.fails(
+                    f"keyspace reshard shop --shards 2 {flag}", "nothing was changed", f"node {nodes[0]} has only"
+                )
+        cli.fails("restore empty.qbk --keyspace shop --replace --shards 2", "no keys were changed")
+        equal(site.keys("shop"), {"kept": b"x"})
+    return "an etcd client or a full disk prevents a reshard, and a restore then deletes nothing"
+
+
+def abandoned(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """A slow restore begins before the killed reshard, so only its renewals keep it running."""
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        cli, cluster, link = site.cli, site.cluster, relay_to(site.cluster.http_address(site.node))
+        cluster.create_keyspace("copy")
+        cli.run("put kept x")
+        cli.run("backup one.qbk --keyspace default")
+        line, link.delay_s = "restore one.qbk --keyspace default --as copy --replace --shards 24", 0.1
+        with cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").started(line) as restore:
+            assert restore.stderr and any("is paused" in note for note in restore.stderr)
+            link.delay_s = 2
+            kill_in_pause(site, 3)
+            for rival in line, "keyspace reshard copy --shards 2":
+                cli.fails(rival, "is running", code=4)
+            wait_until("the pause ends", lambda: not is_paused(site), ABANDONED_AFTER_S + WAIT_S, 0.5)
+            equal((site.keys(), restore.poll()), ({"kept": b"x"}, None))
+            link.delay_s = 0
+            assert restore.wait(WAIT_S) == 0, restore.stderr.read()
+        cli.run(f"{RESHARD} --shards 3")
+        equal([site.keys(), site.keys("copy")], [{"kept": b"x"}] * 2)
+    return "the nodes end a killed command's pause, and neither they nor other commands end a slow restore"
+
+
+def pins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        cli, cluster = site.cli, site.cluster
+
+        def shards() -> list[Any]:
+            return [shard for shard in cluster.wait_placed()["shards"] if shard["keyspace"] == "default"]
+
+        def nodes_of(shard: Any) -> set[int]:
+            return {replica["node"] for replica in shard["replicas"]}
+
+        def pinned() -> list[object]:
+            return [(shard["shard"], nodes_of(shard)) for shard in shards() if shard["is_pinned"]]
+
+        cli.run(f"{RESHARD} --shards 3")
+        if cluster.shape.is_balanced:
+            # The shard leaves a zone, which the placer would never choose.
+            free = min(set(cluster.running()) - nodes_of(shards()[2]))
+            cli.run(f"shard move 2 --from {COMPLETE_NODE} --to {free}")
+        for shard in 0, 1:
+            cli.run(f"shard lead {shard} --node {COMPLETE_NODE}")
+        before = pinned()
+        equal(len(before), int(cluster.shape.is_balanced))
+        cli.run(f"{RESHARD} --shards 4")
+        equal(pinned(), before)
+        wait_until(
+            "the preferred node leads",
+            lambda: {cluster.wait_leader(shard=shard) for shard in (0, 1)} == {COMPLETE_NODE},
+            2 * WAIT_S,
+            0.5,
+        )
+        assert all(shard["is_leader_pinned"] == (shard["shard"] < 2) for shard in shards())
+    return "each new shard keeps the pins of its number"
+
+
 if __name__ == "__main__":
-    PARTS = {part.__name__: part for part in (state, restored, kafka, cancelled, refusals, examples)}
-    harness.main_of_parts("reshards", __doc__, PARTS, small_only=["refusals"])
+    PARTS = {
+        part.__name__: part
+        for part in (state, restored, kafka, cancelled, abandoned, pins, refusals, obstacles, examples)
+    }
+    harness.main_of_parts("reshards", __doc__, PARTS, small_only=["refusals", "obstacles"])
