@@ -107,13 +107,14 @@ provide() {
     fi
     for need in "${others[@]}"; do
         case $need in
-        actionlint | docker-compose | kube-apiserver | kubectl | mdbook | rclone)
+        actionlint | docker-compose | kube-apiserver | kubectl | mdbook | rclone | traefik)
             is_installed "$need" || from_conda "${conda[$need]:-$need}" ||
                 { echo "$need is missing: install it, or micromamba" >&2 && return 1; }
             ;;
         cargo-deny) is_installed cargo-deny || from_conda cargo-deny || cargo install --locked --debug cargo-deny ;;
         console-packages) from_npm shell/console ;;
         go-client) at_least 1.23 go=1.23 go version ;;
+        go-current) at_least 1.26 go=1.26 go version ;;
         typescript-client)
             at_least 20.0 nodejs=22 node --version
             from_npm clients/typescript

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import sys
 import venv
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +16,9 @@ import harness
 # The folder of Debian's Go libraries.
 GO_PATH = "/usr/share/gocode"
 PREPARE_SECONDS = 1800
-# Keeps the libraries from PyPI, npm and Maven between runs. Go has its own cache.
+# In a short run, the optimizing compiler and the parallel collector cost more than they save.
+JVM_FLAGS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+# Keeps the libraries from PyPI, npm and Maven, and the compiled programs, between runs.
 LIBRARIES = Path(__file__).resolve().parents[2] / "target/client-libraries"
 
 
@@ -69,17 +71,48 @@ def javascript(source: str, folder: str) -> list[str]:
     return ["node", os.path.join(folder, "with_javascript.js")]
 
 
-def java(source: str) -> list[str]:
-    """Provides the dependencies of the program in `source`. The optimizing compiler would cost more than it saves."""
-    need("javac", "mvn")
+def _digest(files: Iterable[Path]) -> str:
+    return "\n".join(f"{file.name} {hashlib.sha256(file.read_bytes()).hexdigest()}" for file in sorted(files))
+
+
+def jars(source: str | Path) -> str:
+    """Returns the class path of the dependencies that `pom.xml` in `source` names."""
+    need("java", "mvn")
     project = Path(source, "pom.xml")
 
     def install(shared: Path) -> None:
         shutil.copy(project, shared)
-        prepare(["mvn", "--quiet", "--batch-mode", "dependency:copy-dependencies", "-DoutputDirectory=lib"], cwd=shared)
+        command = ["mvn", "--quiet", "--batch-mode", "dependency:copy-dependencies", "-DoutputDirectory=lib"]
+        prepare(command, cwd=shared, env={"MAVEN_OPTS": " ".join(JVM_FLAGS), **os.environ})
 
-    libraries = _installed(project.read_text(), install) / "lib/*"
-    return ["java", "-XX:TieredStopAtLevel=1", "-cp", str(libraries), os.path.join(source, "WithJava.java")]
+    return str(_installed(project.read_text(), install) / "lib/*")
+
+
+def java(source: str | Path, main: str = "WithJava", flags: Iterable[str] = ()) -> list[str]:
+    """Compiles the files in `source`, and rejects warnings. `main` is one of their classes, or a class of a library."""
+    need("javac")
+    libraries, files = jars(source), list(Path(source).glob("*.java"))
+
+    def build(classes: Path) -> None:
+        # The excluded warnings concern the libraries' jars.
+        lints = ["-Xlint:all,-path,-classfile", "-Werror", "-proc:none", "-parameters", "-encoding", "UTF-8"]
+        jvm = [f"-J{flag}" for flag in JVM_FLAGS]
+        prepare(["javac", *jvm, *lints, "-cp", libraries, "-d", str(classes), *map(str, files)])
+
+    classes = _installed(f"{libraries}\n{_digest(files)}", build)
+    return ["java", *JVM_FLAGS, *flags, "-cp", f"{classes}:{source}:{libraries}", main]
+
+
+def go_module(source: str | Path, package: str = ".") -> list[str]:
+    """Builds a main package of the module in `source`, with the libraries that its `go.mod` and `go.sum` pin."""
+    need("go")
+
+    def build(folder: Path) -> None:
+        command = ["go", "build", "-buildvcs=false", "-ldflags=-s", "-o", str(folder / "program"), package]
+        prepare(command, cwd=source, env={**os.environ, "CGO_ENABLED": "0"})
+
+    files = [*Path(source).rglob("*.go"), *Path(source).glob("go.*")]
+    return [str(_installed(f"{package}\n{_digest(files)}", build) / "program")]
 
 
 def go(source: str, folder: str, library: str, package: str) -> list[str]:
