@@ -105,7 +105,8 @@ impl Side {
         self.compacted = self.base;
         let compact = pb::CompactionRequest { revision: self.base, physical: true };
         self.kv().compact(compact).await?;
-        self.watching = Some(WatchStream::open(self.through(&self.members[0].channel), self.base).await?);
+        // etcd may send the stream's header only with the first watch, however late that comes.
+        self.watching = Some(WatchStream::open(self.through(&self.members[0].patient), self.base).await?);
         self.caller.show(None);
         Ok(())
     }
