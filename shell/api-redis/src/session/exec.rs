@@ -67,14 +67,16 @@ impl Session {
             let (api, queued) = (&self.api, queued.commands());
             let keyspace = api.databases()[&closed.plan.database.unwrap_or(self.database)].as_str();
             // A lone command on all keys runs as it does outside of a transaction: in all shards, and at any size.
-            let is_lone = !closed.has_watches()
-                && queued.iter().filter(|one| uses_keys(one) || is_flushall(one)).count() == 1;
-            let is_sharded = is_lone && api.setup(keyspace).contract.shards > 1;
+            // The other server commands then keep their order with it, so no message precedes a flush.
+            let is_lone = !closed.has_watches() && {
+                let mut on_keys = queued.iter().filter(|one| uses_keys(one) || is_flushall(one));
+                on_keys.next().filter(|_| on_keys.next().is_none()).is_some_and(|one| {
+                    matches!(one.command.kind, Kind::Server(_))
+                        && (one.command.writes || api.setup(keyspace).contract.shards > 1)
+                })
+            };
             let later = move |one: &ParsedCommand| match one.command.kind {
-                Kind::Server(command) if one.command.in_program().is_none() => Some(command),
-                Kind::Server(command) if is_lone && one.command.writes || is_sharded && uses_keys(one) => {
-                    Some(command)
-                }
+                Kind::Server(command) if is_lone || one.command.in_program().is_none() => Some(command),
                 _ => None,
             };
             let mut together = std::borrow::Cow::Borrowed(queued);
