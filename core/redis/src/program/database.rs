@@ -33,16 +33,14 @@ impl Database {
     /// The reply to a script's command that needs no keys; `None` for other commands.
     pub(super) fn answer(self, command: &Command, arguments: &[Bytes]) -> Option<Answer> {
         let Kind::Server(server_command) = command.kind else { return None };
+        let in_cluster = |reply: Reply| self.is_of_cluster.then_some(reply).ok_or(Failure::NO_CLUSTER);
         Some(match (server_command, &arguments[1..]) {
             (ServerCommand::Select, [number]) => self.select(number),
             (ServerCommand::Command, _) => describe(arguments),
-            (ServerCommand::Cluster | ServerCommand::ClusterMode, _) if !self.is_of_cluster => {
-                Err(Failure::NO_CLUSTER)
-            }
             (ServerCommand::Cluster, [what, key]) if is(what, "keyslot") => {
-                Ok(Reply::Int(slot_of(key).into()))
+                in_cluster(Reply::Int(slot_of(key).into()))
             }
-            (ServerCommand::ClusterMode, _) => Ok(Reply::OK),
+            (ServerCommand::ClusterMode, _) => in_cluster(Reply::OK),
             _ => return None,
         })
     }
