@@ -32,6 +32,8 @@ from rows import MARKER, Api, Options, Reply, Row, Shop
 
 # The words of samples that stand for the two keys.
 KEYS = {"A": KEY, "B": OTHER_KEY}
+# The dump of the string "v".
+PAYLOAD = b"QDMP\x01r\x01v" + bytes.fromhex("9e2cc4a23b7e3dea")
 # A script without spaces that reads its key.
 SCRIPT = "return{redis.call('GET',KEYS[1])}"
 SHA = hashlib.sha1(SCRIPT.encode(), usedforsecurity=False).hexdigest()
@@ -39,7 +41,9 @@ SHA = hashlib.sha1(SCRIPT.encode(), usedforsecurity=False).hexdigest()
 
 def row(sample: str, *needs: Permission, at_cluster_port: bool = False, **options: Unpack[Options]) -> Row:
     """The sample's commands are separated by ` > `. The last command is the call, and the first error counts."""
-    commands = [[KEYS.get(word, word) for word in command.split()] for command in sample.split(" > ")]
+    commands = [
+        [{**KEYS, "PAYLOAD": PAYLOAD}.get(word, word) for word in command.split()] for command in sample.split(" > ")
+    ]
     if set(KEYS) <= set(sample.split()):
         options["feature"] = "two-keys"
 
@@ -79,6 +83,8 @@ def prepare(shop: Shop, sample: Row) -> None:
     fill: list[object] = ["SET", 1 if "CR" in sample.call else MARKER]
     if sample.call.startswith(("L", "RP", "BL", "BR")):
         fill = ["RPUSH", *[MARKER] * 9]
+    elif sample.call.startswith("PF"):
+        fill = ["PFADD", MARKER]
     elif sample.call.startswith("X"):
         fill = ["XADD", "1-1", "f", MARKER]
     elif sample.call.startswith(("H", "Z", "BZ")):
@@ -144,6 +150,10 @@ ROWS = [
     *rows("GETBIT A 0, BITCOUNT A, BITPOS A 1, BITFIELD_RO A GET u8 0", READ_KEY),
     *rows("SETBIT A 0 1, BITFIELD A SET u8 0 1", *CHANGE_KEY),
     row("BITOP NOT A B", *STORE),
+    row("DUMP A", READ_KEY, reads=True),
+    *rows("PFADD A m, RESTORE A 0 PAYLOAD REPLACE", *CHANGE_KEY),
+    row("PFCOUNT A B", *READ_BOTH),
+    row("PFMERGE A B", *STORE),
     *rows("LINDEX A 0, LRANGE A 0 -1, XRANGE A - +, XREVRANGE A + -, XINFO STREAM A", READ_KEY, reads=True),
     *rows("LLEN A, LPOS A m, XLEN A, XPENDING A g", READ_KEY),
     *rows("LPOP A, RPOP A", *CHANGE_KEY, reads=True),
@@ -176,6 +186,7 @@ ROWS = [
     row(f"PUBSUB SHARDNUMSUB {CHANNEL}", READ_CHANNEL, case="`SHARDNUMSUB`"),
     row("SUNSUBSCRIBE", USER),
     *(row(sample, USER, at_cluster_port=True) for sample in ("CLUSTER SLOTS", "ASKING", "READONLY", "READWRITE")),
+    row("SENTINEL MASTERS", USER, error="only the plain port has it"),
     row("PSUBSCRIBE shop.*", READ_CHANNELS),
     *rows("PING, ECHO m, TIME, INFO, SELECT 0, CLIENT ID, COMMAND COUNT, CONFIG GET port, FUNCTION LIST", USER),
     *rows("HELLO 2, MULTI, MULTI > DISCARD, UNWATCH, UNSUBSCRIBE, PUNSUBSCRIBE, QUORATE RECEIPT, ROLE", USER),

@@ -371,7 +371,5 @@ def transaction(dice, next_command):
         asked.append(["SET", key(dice), "changed"])
     asked.append(["MULTI"])
     while len(asked) < 6:
-        command = next_command()
-        if command[0].lower() not in CONNECTION:
-            asked.append(command)
+        asked.append(next_command())
     return [*asked, ["EXEC"] if dice.random() < 0.8 else ["DISCARD"]]

@@ -34,6 +34,14 @@ EXPRESSIONS = [
     "redis.call('nothing')",
     "redis.call('multi')",
     "redis.call()",
+    "redis.call('select', 0)",
+    "redis.pcall('select', 'x')",
+    "redis.pcall('wait', 0, 0)",
+    "redis.pcall('cluster', 'keyslot', 'a')",
+    "redis.call('command', 'getkeys', 'mset', 'a', 1)",
+    "redis.pcall('flushdb', 'odd')",
+    "{redis.call('flushdb'), redis.call('randomkey'), redis.call('incr', 'a'), redis.call('randomkey')}",
+    "{redis.call('incr', 'a'), redis.call('flushall', 'async'), redis.call('dbsize')}",
     "error('text')",
     "undefined",
     "cjson.encode({1, 'a/b', {c = 1.5}, {}, cjson.null, 1700000000000})",
@@ -60,10 +68,25 @@ EDGES = [
 ]
 
 
+# The payloads of the two systems differ, so they stay in a script.
+RESTORE = """local p = redis.call('dump', KEYS[1])
+return p and redis.pcall('restore', KEYS[1], ARGV[1], p, unpack(ARGV, 2))"""
+RESTORE_OPTIONS = [["ABSTTL"], ["IDLETIME", 5], ["IDLETIME", -1], ["FREQ", 255], ["FREQ", 256], ["FREQ"], ["odd"]]
+
+
+def restored(dice: Random, key: str) -> list:
+    """Returns a script that replaces a key by its own dump."""
+    ttl = dice.choice([0] * 12 + [5_000_000, 4102444800000, -1, "x"])
+    options = dice.sample(RESTORE_OPTIONS, dice.choice([0, 0, 1, 2])) + [["REPLACE"]] * (dice.random() < 0.9)
+    return ["EVAL", RESTORE, 1, key, ttl, *(word for option in options for word in option)]
+
+
 def wrapped(dice: Random, command: list) -> list:
     """Returns a script that runs the command."""
     name, scripts = dice.choice([("EVAL", CALLS), ("EVALSHA", HASHES)])
-    return [name + dice.choice(["", "", "", "_RO"]), dice.choice(scripts), 0, *command]
+    # Only in Redis is PFCOUNT a write.
+    suffix = "" if command[0].lower() == "pfcount" else dice.choice(["", "", "", "_RO"])
+    return [name + suffix, dice.choice(scripts), 0, *command]
 
 
 def unwrapped(command: list) -> list:

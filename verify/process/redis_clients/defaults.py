@@ -22,7 +22,7 @@ from api_clients import key_path
 from cluster import Cluster, wait_until
 from configuration import timing
 from permissions import grant
-from queues import NODES, equal, fails
+from queues import NODES, equal, fails, transact
 
 
 def created(nodes: Cluster) -> list[str]:
@@ -44,7 +44,7 @@ def databases(nodes: Cluster) -> str:
     equal(other.all(["SELECT", 15], ["RPUSH", "jobs", "a"]), ["OK", 1])
     equal(client.read(), [b"jobs", b"a"])
 
-    for refused in [["SELECT", 16]], [["SELECT", "x"]], [["MULTI"], ["SELECT", 1], ["EXEC"]]:
+    for refused in [["SELECT", 16]], [["SELECT", "x"]], [["MULTI"], ["SELECT", 16], ["EXEC"]]:
         client.all(["SELECT", 0], *refused)
         for reply in client.all(["FLUSHDB"], ["FLUSHALL"], ["DEL", "job"], ["EVAL", "return 1", 0], ["SCAN", 0]):
             fails(reply, "SELECT was refused")
@@ -73,6 +73,39 @@ def databases(nodes: Cluster) -> str:
     equal(bob.all(["SET", "a", 1], ["FLUSHALL"], ["GET", "a"]), ["OK", "OK", None])
     equal(ann.one("GET", "a"), b"1")
     return "only permitted writers create a database, and no command reaches another keyspace"
+
+
+def flushes_in_programs(nodes: Cluster) -> str:
+    client, script = nodes.redis(nodes.root), "redis.call('INCR', 'a') return redis.pcall(ARGV[1])"
+    equal(client.all(["SET", "a", 0], ["SELECT", 1], ["SET", "a", 1]), ["OK"] * 3)
+    fails(transact(client, "INCR a; SELECT 0; INCR a"), "EXECABORT")
+    fails(transact(client, "HELLO 3; INCR a"), "EXECABORT")
+    fails(client.one("EVAL", script, 0, "FLUSHALL"), "several databases")
+    nodes.cli("keyspace", "protect", "redis-1")
+    before, refusal, after = client.all(["INCR", "b"], ["EVAL", script, 0, "FLUSHDB"], ["INCR", "b"])
+    equal((before, after), (1, 2))
+    for reply in refusal, transact(client, "INCR a; FLUSHDB"), transact(client, "SELECT 0; INCR a; FLUSHALL"):
+        fails(reply, "is protected")
+    equal(client.all(["GET", "a"], ["SELECT", 0], ["GET", "a"]), [b"1", "OK", b"0"])
+    bob = nodes.redis(nodes.add_user("bob", [dict(grant(action, "default", "keys")) for action in ("read", "write")]))
+    fails(transact(bob, "SELECT 1; GET a"), "EXECABORT")
+    equal(bob.all(["EVAL", script, 0, "FLUSHDB"], ["DBSIZE"]), ["OK", 0])
+    events = [record["event"] for record in nodes.admin("GET", "/v1/audit")["records"]]
+    assert ("bob", "delete all keys") in {(event["user"], event["action"]) for event in events}
+    return "a flush in a script or transaction obeys protections, and is audited"
+
+
+def leaderless_wait(nodes: Cluster) -> str:
+    contract = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
+    nodes.create_keyspace("redis-1", {**contract, "shards": 4, "redis_database": True})
+    client = nodes.redis(nodes.root, 0)
+    equal(client.all(["SELECT", 1], *(["SET", key, 1] for key in range(8)), ["WAIT", 2, 0]), ["OK"] * 9 + [2])
+    nodes.signal(2, signal.SIGSTOP)
+    for key in range(8):
+        writer = nodes.redis(nodes.root, 0)
+        equal(writer.all(["SELECT", 1], ["SET", key, 2], ["WAIT", 1, 0], ["WAIT", 2, 50]), ["OK", "OK", 1, 1])
+    nodes.signal(2, signal.SIGCONT)
+    return "WAIT counts the copies in each shard of a leaderless keyspace"
 
 
 def subscribers(nodes: Cluster) -> str:
@@ -148,6 +181,6 @@ def on_nodes(check: Callable[[Cluster], str], enforced: bool) -> harness.Part:
 
 
 if __name__ == "__main__":
-    checks = databases, subscribers, paxos_watch, outage
-    parts = {check.__name__: on_nodes(check, enforced=check is not outage) for check in checks}
+    checks = databases, flushes_in_programs, leaderless_wait, subscribers, paxos_watch, outage
+    parts = {check.__name__: on_nodes(check, enforced=check not in (outage, leaderless_wait)) for check in checks}
     harness.main_of_parts("redis_defaults", __doc__, parts)

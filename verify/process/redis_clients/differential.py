@@ -7,7 +7,8 @@ order of a hash table, are compared without their order. Times to live may diffe
 commands come commands at the limits of numbers, times and counts, whose replies must be identical in every digit.
 
 Seeds alternate between RESP2 and RESP3, and the second half of them runs with `collections = paged`. Each seed has
-small collections, queues and large collections. A tenth of the commands runs in scripts.
+small collections, HyperLogLogs, queues and large collections. A tenth of the commands runs in scripts, and keys are
+dumped and restored in between.
 """
 
 import os
@@ -24,15 +25,15 @@ import commands
 import commands_large
 import commands_queues
 import commands_scripts
+import commands_sketches
 import harness
 from cluster import Cluster, wait_until
 from ports import REDIS
 from redis_server import RedisServer
 from resp import Connection, Error
 
-# Scripts differ from Redis 7.0 here: they cannot select a database, their errors name a wrong subcommand, and their
-# blocking pops run without waiting.
-NOT_SCRIPTED = {"select", "xgroup", "xinfo", *commands_queues.BLOCKING}
+# Scripts differ from Redis 7.0 here: their errors name a wrong subcommand, and their blocking pops run without waiting.
+NOT_SCRIPTED = {"xgroup", "xinfo", *commands_queues.BLOCKING}
 
 
 def arguments(parser):
@@ -162,6 +163,21 @@ def compare_edges(ports, protocol):
             both.check([command], identical)
 
 
+def exchange_values(ports: list[int]) -> None:
+    """Each system counts the other's HyperLogLogs, and refuses the other's dumps."""
+    with closing(Connection(ports[0])) as redis, closing(Connection(ports[1])) as quorate:
+        for source, target in (quorate, redis), (redis, quorate):
+            for size in 0, 500, 5000, 200_000:
+                *_, count, value = source.all(
+                    ["DEL", "a"], ["PFADD", "a", *range(size)], ["PFCOUNT", "a"], ["GET", "a"]
+                )
+                replies = target.all(["SET", "a", value], ["PFADD", "a", *range(size)], ["PFCOUNT", "a"])
+                assert replies == ["OK", 0, count], (size, count, replies)
+            refusal = target.one("RESTORE", "a", 0, source.one("DUMP", "a"), "REPLACE")
+            assert refusal.startswith("ERR DUMP payload version or checksum are wrong"), refusal
+        assert "quorate migrate" in refusal
+
+
 def replies_after_wake(port, protocol, setup, blocking, waking):
     """Blocks the commands one after another, and returns their replies."""
     with ExitStack() as stack:
@@ -185,6 +201,9 @@ def compare_wakes(ports, protocol):
 def compare_random(both, dice, groups, operations):
     def next_command():
         command = commands.draw(dice, groups)
+        keys = [word for word in command if isinstance(word, str) and re.fullmatch(r"\w+:\d", word)]
+        if keys and dice.random() < 0.03:
+            return commands_scripts.restored(dice, keys[0])
         is_scripted = dice.random() < 0.1 and command[0].lower() not in NOT_SCRIPTED
         return commands_scripts.wrapped(dice, command) if is_scripted else command
 
@@ -202,6 +221,7 @@ def compare_seed(ports, seed, operations):
         both.check(commands_scripts.SETUP)
         compare_random(both, dice, [(1, commands.STRINGS), (6, commands.BITS)], operations // 2)
         compare_random(both, dice, commands.GROUPS, operations)
+        compare_random(both, dice, commands_sketches.GROUPS, operations // 4)
         compare_random(both, dice, commands_queues.GROUPS, 2 * operations)
         compare_random(both, dice, commands.GROUPS + commands_queues.GROUPS[:2], operations // 2)
         both.check(commands_large.SETUP)
@@ -219,6 +239,7 @@ def run(options, scratch, _dice):
             with closing(Connection(port)) as redis:
                 # Redis notices the timeouts of blocked clients at this rate.
                 redis.one("CONFIG", "SET", "hz", 500)
+            exchange_values(ports)
             for protocol in (2, 3):
                 compare_edges(ports, protocol)
                 compare_wakes(ports, protocol)
@@ -228,7 +249,7 @@ def run(options, scratch, _dice):
                 done += compare_seed(ports, options.seed + step, options.operations)
     finally:
         shutil.rmtree(memory, ignore_errors=True)
-    names = {name for _, group in commands.GROUPS + commands_queues.GROUPS for name in group}
+    names = {name for _, group in commands.GROUPS + commands_queues.GROUPS + commands_sketches.GROUPS for name in group}
     return f"{done} commands of {len(names)} kinds, alone and in scripts, have the same replies"
 
 

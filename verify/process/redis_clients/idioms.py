@@ -7,6 +7,7 @@ from argparse import Namespace
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from hashlib import sha1
 from pathlib import Path
 from random import Random
 
@@ -14,9 +15,9 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import harness
 from cluster import Cluster, wait_until
-from queues import equal
+from queues import equal, transact
 from redis_server import RedisServer
-from resp import Connection
+from resp import Connection, Error
 
 Connect = Callable[[], Connection]
 NAMES = [b"n:%d" % number for number in range(1500)]
@@ -89,6 +90,46 @@ def bloom_filter(connect: Connect) -> None:
     equal(client.all(["EVAL", add, 0], ["EVAL", add, 0], ["BITCOUNT", "f"]), [0, 7000, 7000])
 
 
+def large_deletions(connect: Connect) -> None:
+    client, names = connect(), NAMES[:34]
+    for deletion in ["DEL"], ["EVAL", "return redis.call('UNLINK', unpack(KEYS))", len(names)]:
+        equal({client.one("SETRANGE", name, 2**20 - 1, "x") for name in names}, {2**20})
+        equal(client.all([*deletion, *names], ["DBSIZE"]), [len(names), 0])
+
+
+def moved_session(connect: Connect) -> None:
+    client = connect()
+    payload = client.all(["HSET", "old", "user", "ann"], ["DUMP", "old"])[-1]
+    equal(client.all(["RESTORE", "new", 0, payload, "REPLACE"], ["HGETALL", "new"]), ["OK", [b"user", b"ann"]])
+
+
+def server_commands_in_transactions(connect: Connect) -> None:
+    client = connect()
+    replies = transact(client, "INCR a; WAIT 9 0; INFO keyspace; CLIENT SETNAME ann; RANDOMKEY; CLIENT GETNAME")
+    assert isinstance(replies.pop(1), int)
+    assert b"db0:keys=1," in replies.pop(1)
+    equal(replies, [1, "OK", b"a", b"ann"])
+    others = "ACL WHOAMI; COMMAND COUNT; CONFIG GET save; FUNCTION LIST; HELLO; PUBSUB NUMPAT; ROLE; SLOWLOG LEN; TIME"
+    assert not any(isinstance(reply, Error) for reply in transact(client, others))
+    sha = sha1(b"return(7)", usedforsecurity=False).hexdigest()
+    equal(transact(client, f"SCRIPT LOAD return(7); EVALSHA {sha} 0"), [sha.encode(), 7])
+    equal(transact(connect(), "GET a; SUBSCRIBE news"), [b"1", [b"subscribe", b"news", 1]])
+
+    equal(transact(client, "SELECT 1; INCRBY a 5; SELECT 0"), ["OK", 5, "OK"])
+    client.all(["WATCH", "a"], ["INCR", "a"])
+    equal(transact(client, "FLUSHALL; SELECT 1; CLIENT SETNAME bob"), None)
+    equal(client.all(["GET", "a"], ["CLIENT", "GETNAME"]), [b"2", b"ann"])
+    equal(transact(client, "INCR a; FLUSHDB; INCR b; KEYS *; SELECT 1"), [3, "OK", 1, [b"b"], "OK"])
+    equal(transact(client, "GET a; FLUSHALL; INCR a; SELECT 0"), [b"5", "OK", 1, "OK"])
+    equal(client.all(["DBSIZE"], ["SELECT", 1], ["GET", "a"]), [0, "OK", b"1"])
+
+    listener, reader = connect(), connect()
+    fill(reader, NAMES)
+    listener.one("SUBSCRIBE", "flushed")
+    client.send(["MULTI"], ["FLUSHALL"], ["PUBLISH", "flushed", 1], ["EXEC"])
+    equal((listener.read()[0], reader.one("DBSIZE")), (b"message", 0))
+
+
 def flush_beside_writers(connect: Connect) -> None:
     client, stop = connect(), threading.Event()
 
@@ -114,7 +155,16 @@ def run(options: Namespace, scratch: str, _dice: Random) -> str:
         # Under a quota, collections have no pages.
         cluster.create_keyspace("redis-1", {"redis_database": True, "quota_bytes": 10**8})
         for connect in partial(Connection, port), partial(cluster.redis, cluster.root):
-            for check in probes, steps, cursors, bloom_filter, flush_beside_writers:
+            for check in (
+                probes,
+                steps,
+                cursors,
+                bloom_filter,
+                large_deletions,
+                moved_session,
+                server_commands_in_transactions,
+                flush_beside_writers,
+            ):
                 check(connect)
                 equal(connect().one("FLUSHALL"), "OK")
     return "probes get Redis' errors, steps follow COUNT, cursors last, and batches and flushes end"

@@ -12,6 +12,7 @@ from argparse import Namespace
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
+from typing import Any
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "access"))
 
@@ -41,6 +42,11 @@ RUNAWAYS = [
 
 def equal(found: object, expected: object) -> None:
     assert found == expected, f"{found!r}, not {expected!r}"
+
+
+def transact(client: Connection, commands: str) -> Any:
+    """Returns the reply to EXEC after these commands, which semicolons separate."""
+    return client.all(["MULTI"], *(command.split() for command in commands.split(";")), ["EXEC"])[-1]
 
 
 def fails(reply: object, text: str) -> None:
@@ -180,6 +186,14 @@ def shards(nodes: Cluster) -> str:
     moved, refused = client.all(["LMOVE", "key00", "{key00}:done", "LEFT", "LEFT"], ["DEL", *keys])
     equal(moved, b"key00")
     fails(refused, "shard")
+    equal(client.one("EVAL", "return redis.call('KEYS', KEYS[1])", 1, "{key00}*"), [b"{key00}:done"])
+    fails(transact(client, "DEL key01; FLUSHDB"), "several shards")
+    equal([transact(client, command) for command in ("DBSIZE", "FLUSHDB", "RANDOMKEY")], [[40], ["OK"], [None]])
+    lease = nodes.admin("POST", "/v1/keyspaces/other/leases", {"ttl_ms": 100_000})["id"]
+    for count, key in enumerate(keys, 1):
+        nodes.admin("PUT", f"{key_path(key, 'other')}?lease={lease}", b"leased")
+        equal(client.one("INCR", key + ":plain"), 1)
+        assert b"db1:keys=%d,expires=%d," % (2 * count, count) in client.one("INFO", "keyspace")
     return "a pipeline spans shards, and a command does not"
 
 

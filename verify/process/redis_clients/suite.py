@@ -39,6 +39,8 @@ UNITS = [
     "type/stream-cgroups",
     "bitops",
     "bitfield",
+    "hyperloglog",
+    "dump",
     "scripting",
     "keyspace",
     "scan",
