@@ -244,6 +244,31 @@ def open_target(options, directory, etcd):
     return cluster, Access(",".join(cluster.address(node, ETCD) for node in range(cluster.nodes)), etcd.files)
 
 
+def foreign_keys(options, cluster, target, etcd):
+    """A repeated migration deletes its own outdated copy. Another client's key needs a flag."""
+
+    def resume(*flags):
+        process = migrate(options, target, etcd, "--prefix=own/", "--resume", "--cut-over", *flags)
+        process.communicate(timeout=120)
+        return process.returncode, etcdctl(etcd.etcdctl, target, "get", "own/", "--prefix", "--keys-only").split()
+
+    etcdctl(etcd.etcdctl, target, "put", "own/other", "1")
+    assert resume() == (1, ["own/other"])
+    for key in ("own/a", "own/b"):
+        etcdctl(etcd.etcdctl, etcd.access, "put", key, "1")
+    assert resume() == (1, ["own/a", "own/b", "own/other"])
+    etcdctl(etcd.etcdctl, etcd.access, "del", "own/b")
+    assert resume() == (1, ["own/a", "own/other"])
+    assert resume("--delete-surplus") == (0, ["own/a"])
+    # This source looks as if it had restarted without its files.
+    etcdctl(etcd.etcdctl, etcd.access, "del", "", "--prefix")
+    etcdctl(etcd.etcdctl, etcd.access, "put", "own/new", "1")
+    assert resume() == (1, ["own/a"])
+    cluster.cli("keyspace", "protect", cluster.etcd_keyspace)
+    said = migrate(options, target, etcd, "--resume", "--cut-over", "--delete-surplus").communicate(timeout=120)[1]
+    assert "protected" in said, said
+
+
 def hanging_endpoints(options, scratch, target):
     """A signal interrupts a migration from a server that hangs, and an export continues with the next endpoint."""
     with socket.create_server(("127.0.0.1", 0)) as hanging:
@@ -294,6 +319,7 @@ def move(options, scratch, dice, folder, name, files):
 
         if not files:
             hanging_endpoints(options, scratch, target)
+            foreign_keys(options, cluster, target, etcd)
 
         file = os.path.join(scratch, f"{name}.db")
         exported = run([options.binary, "export", "--etcd-snapshot", file, *target.target()])

@@ -62,6 +62,14 @@ impl Copies {
         Ok(Copies { hashes, file: Some(file), ..Copies::default() })
     }
 
+    /// Forgets all keys, since the target is empty.
+    pub fn clear(&mut self) {
+        self.hashes.clear();
+        if let Some(Err(error)) = self.file.as_ref().map(|file| file.set_len(0)) {
+            warn(&error);
+        }
+    }
+
     pub fn may_delete(&self, scope: u64, key: &[u8]) -> bool {
         self.covers_all || self.hashes.contains(&hash(scope, key))
     }

@@ -45,6 +45,7 @@ def fill(redis: Connection, size: int, dice: Random) -> None:
     must(redis, ["ZADD", "edges", "inf", "a", "-inf", "b", "-0", "c", "1e300", "d"], ["EXPIRE", "list", 9000])
     must(redis, ["SET", b"\xff\0\r\n", b"\xffqredis\x01h"], ["SET", "session", "x" * 2**20, "PX", 9 * HOUR_MS])
     must(redis, *(["XADD", "events", f"{number + 1}-1", "f", number, "f", ""] for number in range(1200)))
+    must(redis, ["PFADD", "few", "ann", "bob"], ["PFADD", "many", *range(5000)])
     must(redis, *(line.split() for line in STREAMS.split(",")))
 
 
@@ -121,7 +122,7 @@ def check_writer(sides: Sides) -> None:
 
 def check_omissions(sides: Sides) -> None:
     large = "x" * 1_600_000
-    keys = {"key:3": ["SET", large], "wide": ["RPUSH", "a", large], "": ["SET", 1], "visitors": ["PFADD", "ann"]}
+    keys = {"key:3": ["SET", large], "wide": ["RPUSH", "a", large], "": ["SET", 1]}
     must(sides.redis, *([name, key, *rest] for key, (name, *rest) in keys.items()), ["SELECT", 17], ["SET", "a", 1])
     events = sides.migrate("--resume", code=1, error="left out")
     named = {(event["database"], event["key"]) for event in events if event["event"] == "left_out"}
@@ -148,31 +149,47 @@ def check_login(sides: Sides, folder: str, port: int) -> None:
     sides.migrate(*tls, code=2, error="/NUMBER for one database")
 
 
-def check_foreign_keys(sides: Sides, cluster: Cluster) -> None:
+def check_foreign_keys(sides: Sides) -> None:
+    def kept() -> set[str]:
+        events = sides.migrate("--resume", code=1, error="other clients")
+        return {event["key"] for event in events if event["event"] == "kept"}
+
+    must(sides.redis, ["MSET", "/shared", 1, "job", 1])
+    must(sides.quorate, ["MSET", "/shared", 1, "/leader", "a"])
+    assert kept() == {"/leader"}
+    must(sides.redis, ["DEL", "job"])
+    assert kept() == {"/leader"} and not sides.quorate.one("EXISTS", "job")
+    must(sides.quorate, ["SET", "job", "of another client"])
+    assert kept() == {"/leader", "job"}
+    must(sides.redis, ["SET", "job", "x" * 1_600_000])
+    sides.migrate("--resume", code=1, error="left out")
+    assert sides.quorate.one("MGET", "/leader", "job") == [b"a", b"of another client"]
+    must(sides.redis, ["DEL", "job"])
+    sides.migrate("--resume", "--delete-surplus")
+    assert sides.check_equal() == 1
+
+
+def check_guards(sides: Sides, cluster: Cluster) -> None:
     source, target = sides.source, sides.target
-    must(sides.redis, ["SELECT", 1], ["SET", "job", 1], ["SELECT", 0])
-    must(sides.quorate, ["SET", "/leader", "a"])
-    sides.migrate("--resume", code=1, error="other clients")
-    assert list(dump(sides.quorate)) == [(0, b"/leader")]
-    must(sides.redis, ["SET", "shared", 1])
+    must(sides.redis, ["SELECT", 1], ["SET", "job", 1])
     sides.target = f"{target}/15"
     sides.migrate(code=2, error="end both URLs")
     sides.source = f"redis://{source}/1"
     assert sides.migrate()[0] == {"event": "skipped", "database": 0}
-    assert list(dump(sides.quorate)) == [(0, b"/leader"), (15, b"job")]
+    assert list(dump(sides.quorate)) == [(0, b"/shared"), (15, b"job")]
     sides.source, sides.target = source, target
-    must(sides.quorate, ["SET", "shared", 1])
-    sides.migrate("--resume", code=1, error="/*")
-    assert sides.quorate.one("DEL", "/leader") == 1
-    cluster.cli("keyspace", "protect", "redis-15")
-    sides.migrate("--resume", code=1, error="PROTECTED")
-    cluster.cli("keyspace", "unprotect", "redis-15")
-    # A Redis without files is empty after a restart.
+    # The key of database 15 belongs to another migration.
+    sides.migrate("--resume", code=1, error="kept 1 keys")
+    must(sides.redis, ["FLUSHDB"], ["SELECT", 0])
+    cluster.cli("keyspace", "protect", "redis-1")
+    for flags in ([], ["--prefix=j", "--delete-surplus"]):
+        sides.migrate("--resume", *flags, code=1, error="PROTECTED")
+    cluster.cli("keyspace", "unprotect", "redis-1")
     must(sides.redis, ["FLUSHALL"])
-    must(sides.quorate, ["DEL", "shared"])
-    sides.migrate("--resume", code=1, error="database 15")
-    assert list(dump(sides.quorate)) == [(15, b"job")]
-    must(sides.quorate, ["FLUSHALL"])
+    sides.migrate("--resume", code=1, error="restart without its files")
+    assert list(dump(sides.quorate)) == [(0, b"/shared"), (1, b"job"), (15, b"job")]
+    sides.migrate("--resume", "--delete-surplus")
+    assert sides.check_equal() == 0
 
 
 def check_replica(binary: str, folder: str, target: int) -> None:
@@ -181,9 +198,11 @@ def check_replica(binary: str, folder: str, target: int) -> None:
         RedisServer(folder, "--replicaof", "127.0.0.1", str(port), "--dbfilename", "replica.rdb") as replica,
     ):
         primary, sides = Connection(port), Sides(binary, replica, target)
-        must(primary, ["SET", "stock", 1])
+        must(primary, ["MSET", "stock", 1, "sold", 1])
         wait_until("the replica's copy", lambda: sides.redis.one("GET", "stock") == b"1")
-        assert sides.migrate()[-1]["keys"] == 1
+        assert sides.migrate()[-1]["keys"] == 2
+        must(primary, ["DEL", "sold"])
+        assert Sides(binary, port, target).migrate("--resume")[-1]["written"] == 1, "both have one list of copies"
         primary.send(["SHUTDOWN", "NOSAVE", "NOW"])
         sides.migrate("--resume", code=1, error="cut off from its primary")
         must(sides.quorate, ["FLUSHALL"])
@@ -218,7 +237,8 @@ def run(options: Namespace, scratch: str, dice: Random) -> str:
     ):
         target = cluster.port(0, REDIS)
         sides = Sides(options.binary, source, target)
-        check_foreign_keys(sides, cluster)
+        check_foreign_keys(sides)
+        check_guards(sides, cluster)
         check_replica(options.binary, scratch, target)
         check_cluster(options.binary, scratch, target)
         fill(sides.redis, options.size, dice)
@@ -236,6 +256,7 @@ def run(options: Namespace, scratch: str, dice: Random) -> str:
         must(sides.redis, *(line.split() for line in CHANGES.split(",")))
         assert sides.migrate("--resume")[-1]["written"] == 10
         sides.check_equal()
+        assert sides.quorate.one("PFCOUNT", "few", "many") == sides.redis.one("PFCOUNT", "few", "many")
         check_writer(sides)
         check_omissions(sides)
         check_login(sides, scratch, target + 3)

@@ -95,6 +95,9 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
         migration.check_deletions(args.delete_surplus).await?;
     } else {
         migration.refuse_occupied().await?;
+        if args.prefix.is_empty() && only_database.is_none() {
+            migration.copies.clear();
+        }
     }
     if let Some(count) = about.get("number_of_functions").filter(|count| *count != "0") {
         migration.leave_out(None, &format!("{count} functions, which are not supported"));

@@ -10,6 +10,7 @@
 
 mod copy;
 mod follow;
+mod guards;
 pub mod pages;
 pub mod report;
 mod target;
@@ -20,7 +21,6 @@ use cli_support::{
     args::{Connection, bytes_of},
     failure::Failure,
 };
-use etcd::pb::etcdserverpb::{RangeRequest, RangeResponse};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -33,8 +33,8 @@ use self::{
 };
 use crate::{
     args::Migrate,
-    copies::{Copies, emptied_source, kept_keys},
-    etcd_client::{Etcd, failed},
+    copies::{Copies, kept_keys},
+    etcd_client::Etcd,
     identity::{self, ExpectedData},
 };
 
@@ -83,17 +83,8 @@ async fn connect(args: &Migrate, keys: &Keys) -> Result<(Etcd, Etcd, Copies), Fa
     let expected =
         ExpectedData { cluster: named.as_ref().filter(|named| !named.is_default()), keyspace: None };
     let to = identity::connect(&args.to, expected, TARGET).await?;
-    let sides = [first_key(&source, SOURCE, keys).await?, first_key(&to, TARGET, keys).await?];
-    let [has_originals, is_occupied] = sides.each_ref().map(|side| !side.kvs.is_empty());
-    if is_occupied && !args.resume {
-        return Err(Failure::error("the keyspace already has keys, which a migration could replace")
-            .next("use an empty keyspace; or, to continue after an interruption, add --resume"));
-    }
-    if is_occupied && !has_originals && !args.delete_surplus {
-        return Err(emptied_source());
-    }
-    let [from_id, to_id] = sides.map(|side| side.header.map_or(0, |header| header.cluster_id));
-    Ok((source, to, Copies::open(&format!("etcd {from_id} {to_id}"), args.delete_surplus)))
+    let copies = guards::check_target(args, &source, &to, keys).await?;
+    Ok((source, to, copies))
 }
 
 struct Migration {
@@ -213,17 +204,6 @@ impl Migration {
         let Migration { source, to, target, keys, report, .. } = self;
         copy::pass(source, to, target, keys, revision, report).await
     }
-}
-
-async fn first_key(side: &Etcd, name: &str, keys: &Keys) -> Result<RangeResponse, Failure> {
-    let request = RangeRequest {
-        key: keys.start.clone(),
-        range_end: keys.end.clone(),
-        limit: 1,
-        keys_only: true,
-        ..RangeRequest::default()
-    };
-    Ok(side.kv().range(request).await.map_err(|refused| failed(name, &refused))?.into_inner())
 }
 
 async fn look_after_leases(source: &Etcd, to: &Etcd, all: bool) -> std::convert::Infallible {

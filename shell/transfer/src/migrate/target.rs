@@ -33,7 +33,7 @@ const KEEP_ALIVES_AT_ONCE: usize = 256;
 /// Longest wait for the response to a keep-alive.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The only scope in the list of copies.
-const SCOPE: u64 = 0;
+pub const SCOPE: u64 = 0;
 /// Names of the two sides in messages.
 pub const SOURCE: &str = "etcd";
 pub const TARGET: &str = "the keyspace";
