@@ -27,8 +27,8 @@ pub(super) struct Master {
     pub(super) host: String,
     pub(super) port: u16,
     pub(super) is_up: bool,
-    /// The slot that the node gets while it has no shard. Clients forget a master without slots, and then cannot fail
-    /// over to it.
+    /// The slot that the node keeps, whichever shards it leads. Clients forget a master without slots, and Redisson
+    /// closes its pool for good if a master exchanges all its slots at once.
     pub(super) spare_slot: u16,
 }
 
@@ -153,12 +153,13 @@ impl Masters {
                 port.as_ref().filter(|port| port.keyspace == self.own.keyspace && **port != self.own)?;
             Some((port, *is_open && (is_cut_off || arrived.elapsed() < ALIVE_FOR)))
         };
-        let master = |(node, spare_slot)| {
+        let master = |node: NodeId| {
+            let spare_slot = SLOTS - 1 - (node.0 % u64::from(SLOTS)) as u16;
             let (ClusterPort { host, port, .. }, is_up) =
                 if node == own_node { (&self.own, true) } else { port_of_peer(node)? };
             Some(Master { node, host: host.clone(), port: *port, is_up, spare_slot })
         };
-        nodes.into_iter().zip((0..SLOTS).rev()).filter_map(master).collect()
+        nodes.into_iter().filter_map(master).collect()
     }
 
     /// The silent peer that answered last. After a partition, it is the likeliest to be with the majority.

@@ -48,8 +48,8 @@ impl SlotMap {
 
     /// All slots, in order.
     pub(super) fn ranges(&self) -> Vec<SlotRange> {
-        let idle = self.masters.iter().filter(|master| master.is_up && !self.owners.contains(&master.node));
-        let spare: BTreeMap<u16, NodeId> = idle.map(|master| (master.spare_slot, master.node)).collect();
+        let up = self.masters.iter().filter(|master| master.is_up);
+        let spare: BTreeMap<u16, NodeId> = up.map(|master| (master.spare_slot, master.node)).collect();
         let mut ranges: Vec<SlotRange> = Vec::new();
         for slot in 0..SLOTS {
             let owner = spare.get(&slot).copied().unwrap_or(self.owner(self.sharding.shard_of_slot(slot)));
@@ -83,11 +83,11 @@ mod tests {
     }
 
     #[test]
-    fn each_slot_has_a_master_and_each_master_has_a_slot() {
+    fn each_slot_has_a_master_and_each_master_keeps_one_slot() {
         assert_eq!(ranges(&[Some(2)]), [(0, 16_381, 2), (16_382, 16_382, 1), (16_383, 16_383, 0)]);
         assert_eq!(
             ranges(&[None, Some(7), Some(2), Some(2)]),
-            [(0, 4_095, 0), (4_096, 8_191, 1), (8_192, 16_383, 2)]
+            [(0, 4_095, 0), (4_096, 8_191, 1), (8_192, 16_381, 2), (16_382, 16_382, 1), (16_383, 16_383, 0)]
         );
     }
 }
