@@ -5,12 +5,17 @@ import shutil
 import socket
 import subprocess
 import sys
+import tempfile
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 import harness
 from cluster import Cluster, wait_until
 from ports import REDIS, reserve_port
+
+# The master's name for Sentinel's clients, and the nodes' settings for it.
+MASTER = "mymaster"
+SENTINEL_SETTINGS = f'[redis]\nsentinel = "{MASTER}"'
 
 
 def find(program):
@@ -30,9 +35,9 @@ def url_of(cluster: Cluster, node: int, api: int = REDIS, database: int = 0) -> 
 class RedisServer:
     """Use it as `with RedisServer(folder) as port`."""
 
-    def __init__(self, folder, *settings):
+    def __init__(self, folder, *settings, file=None):
         self.port = reserve_port()
-        command = [find("redis-server"), "--port", str(self.port), "--bind", "127.0.0.1"]
+        command = [find("redis-server"), *filter(None, [file]), "--port", str(self.port), "--bind", "127.0.0.1"]
         command += ["--save", "", "--appendonly", "no", "--dir", folder, "--daemonize", "no", *settings]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
 
@@ -47,3 +52,10 @@ class RedisServer:
     def __exit__(self, *_):
         self.process.terminate()
         self.process.wait(10)
+
+
+def sentinel_of(folder: str, primary: int) -> RedisServer:
+    """Starts a real sentinel for the server on this port."""
+    with tempfile.NamedTemporaryFile("w", dir=folder, delete=False) as file:
+        file.write(f"sentinel monitor {MASTER} 127.0.0.1 {primary} 1\n")
+    return RedisServer(folder, "--sentinel", file=file.name)
