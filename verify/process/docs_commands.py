@@ -39,6 +39,7 @@ PAGES = [
     "docs/concepts/idempotency.md",
     "docs/concepts/leaderless.md",
     "docs/concepts/leases-and-locks.md",
+    "docs/concepts/modelling.md",
     "docs/concepts/paxos.md",
     "docs/concepts/reads.md",
     "docs/concepts/receipts.md",
