@@ -35,6 +35,8 @@ pub struct Limits {
     pub instructions: u64,
     /// CPU time of the thread, including the script's commands. With `None`, no clock is read.
     pub cpu_time: Option<Duration>,
+    /// Time including waits for a processor. It needs `cpu_time`.
+    pub real_time: Option<Duration>,
     /// Growth of Lua's memory, and the size of the reply or of one command.
     pub memory_bytes: usize,
 }
@@ -46,6 +48,7 @@ impl Limits {
         Limits {
             instructions: cpu_ms.saturating_mul(400_000),
             cpu_time: Some(Duration::from_millis(cpu_ms)),
+            real_time: None,
             memory_bytes: if cpu_ms < 1_000 { 32 << 20 } else { 128 << 20 },
         }
     }
@@ -262,6 +265,10 @@ impl Vm<'_> {
         if let Some(limit) = limits.cpu_time.filter(|limit| marks.cpu_time_above(*limit).is_some()) {
             let reason = format!("it needs more than {} ms of CPU time", limit.as_millis());
             return Err(budget.stop(stop_failure(&reason)));
+        }
+        if marks.started.zip(limits.real_time).is_some_and(|((started, _), limit)| started.elapsed() > limit)
+        {
+            return Err(budget.stop(stop_failure("it has occupied its thread for too long")));
         }
         let mut used = self.lua.used_memory();
         // The collector of Lua 5.1 waits until the memory has doubled, and does not run when an allocation fails.

@@ -1,6 +1,6 @@
 //! Recovers a node, its log and its store from a locked data directory. It blocks while it reads them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use host::run::{Clock, RecoveredNode};
 use node::{Node, NodeConfig, Roster};
@@ -98,8 +98,14 @@ fn open(
     node_config.zones = zones.collect();
     node_config.limits = limits;
     node_config.lanes = config.limits.lanes();
+    let job_cpu_ms = node_config.limits.script_cpu_ms;
     node_config.scripts = Some(node::ScriptsFactory::new(move |cpu_ms| {
-        channels.clone().counting_in(lua::Engine::new(lua::Limits::with_cpu_ms(cpu_ms)))
+        // A trial delays its lane's heartbeats. On a starved machine, its CPU time could outlast an election timeout
+        // at one leader after another.
+        let real_time = (cpu_ms < job_cpu_ms).then(|| Duration::from_millis(2 * cpu_ms));
+        channels
+            .clone()
+            .counting_in(lua::Engine::new(lua::Limits { real_time, ..lua::Limits::with_cpu_ms(cpu_ms) }))
     }));
     let node = Node::recover(clock.now(), node_config, recovered, store)
         .map_err(|source| ServerError::Recover { data_dir: data_dir(), source })?;

@@ -56,6 +56,17 @@ fn time_without_a_processor_does_not_count() {
 }
 
 #[test]
+fn real_time_includes_waits() {
+    let limit = Duration::from_millis(10);
+    let mut engine = Engine::new(Limits { real_time: Some(limit), ..Limits::with_cpu_ms(5_000) });
+    let result = run_with(&mut engine, "for _ = 1, 100 do redis.call('a') end", &[], &mut |_, _| {
+        std::thread::sleep(limit);
+        Ok(Reply::Null)
+    });
+    assert!(format!("{result:?}").contains("occupied its thread"), "{result:?}");
+}
+
+#[test]
 fn frequent_collections_and_coroutine_switches_do_not_postpone_the_checks() {
     let limits = Limits {
         instructions: 100_000,

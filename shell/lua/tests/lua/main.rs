@@ -10,7 +10,8 @@ use lua::{Engine, Limits};
 use redis::{Protocol, Reply, Script, ScriptCall, ScriptCommands, Scripts, Stopped};
 
 /// Limits that do not depend on the machine's speed.
-const LIMITS: Limits = Limits { instructions: 1_000_000, cpu_time: None, memory_bytes: 4 << 20 };
+const LIMITS: Limits =
+    Limits { instructions: 1_000_000, cpu_time: None, real_time: None, memory_bytes: 4 << 20 };
 
 fn run_with(
     engine: &mut Engine,
