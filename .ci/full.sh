@@ -120,24 +120,31 @@ step_examples() {
 }
 
 step etcd waits 20 "etcdctl 3.5, etcd's client libraries, migration" \
-    release etcd etcdctl etcd-3.5 npm go /usr/share/gocode/src/go.etcd.io/etcd
+    release etcd etcdctl etcd-3.5 npm go-current /usr/share/gocode/src/go.etcd.io/etcd
 step_etcd() {
     process etcd_clients/etcdctl --etcd target/etcd-3.5/etcd --etcdctl target/etcd-3.5/etcdctl
-    process etcd_clients/clients --need 3 --etcd target/etcd-3.5/etcd
+    process etcd_clients/clients --need 4 --etcd target/etcd-3.5/etcd
     process etcd_migrate --etcd target/etcd-3.5
 }
 
-step etcd_limits works 10 "large and numerous calls, on etcd and on Quorate" release etcd-current
+step disk_quota waits 5 "a quota that counts streams and the history" release
+step_disk_quota() {
+    process disk_quota
+}
+
+step etcd_limits works 20 "large and numerous calls, on etcd and on Quorate" release etcd-3.5 go-current
 step_etcd_limits() {
     process etcd_clients/large_calls
 }
 
-step etcd_diff waits 15 "random operations on etcd and on Quorate" release programs etcd-current
+step etcd_diff waits 15 "random operations on etcd and on Quorate" release programs markdown go-current etcd-3.5
 step_etcd_diff() {
-    local common=(--etcd target/etcd-current/etcd --seeds 1 --operations 300)
+    local common=(--seeds 1 --operations 300)
     process etcd_diff "${common[@]}" --seed 1 --about keys queues members
     process etcd_diff "${common[@]}" --seed 11 --nodes 3 --about keys queues members
     process etcd_diff "${common[@]}" --seed 1 --about users
+    process etcd_diff "${common[@]}" --seed 4 --about keys members --etcd target/etcd-3.5/etcd
+    process etcd_diff "${common[@]}" --seed 1 --about keys --forbid keys-only-lease
 }
 
 step redis works 20 "random commands on Redis and on Quorate, tools, clients, migration" \
@@ -146,10 +153,21 @@ step_redis() {
     each process redis_clients/{differential,clients,defaults,idioms,migrate}
 }
 
+step redis_events works 15 "keyspace notifications, clients' caches and the counts of INFO" release redis-server traefik
+step_redis_events() {
+    each process redis_clients/{notifications,tracking}
+}
+
 step redis_cluster works 15 "the Redis Cluster port: tools, clients, BullMQ through a failover, access" \
     release redis-cli npm
 step_redis_cluster() {
     process redis_clients/cluster_port/cluster_port
+}
+
+step redis_applications alone 25 "Redisson, Spring Session, Lettuce, Jedis, go-redis and rueidis through a failover" \
+    release redis-server javac mvn go-current npm
+step_redis_applications() {
+    each process redis_clients/{applications/applications,sentinel}
 }
 
 step libraries waits 20 "Celery, RQ, arq, Sidekiq, BullMQ, redis-py's lock and limits" release npm sidekiq
@@ -181,6 +199,25 @@ step kafka waits 40 "Kafka's clients, bad input, a full disk, faults" \
     release python-client kafka-libraries kcat mount npm go /usr/share/gocode/src/github.com/Shopify/sarama
 step_kafka() {
     each process_in_venv kafka_clients/{clients,bad_input,full_disk,faults}
+}
+
+# The needs of the tests with Kafka's own programs and its Go clients.
+kafka_programs=(release python-client kafka-libraries javac mvn go-current)
+
+step kafka_java_and_go works 20 "Kafka's Java client, tools and Streams; franz-go and kafka-go" "${kafka_programs[@]}"
+step_kafka_java_and_go() {
+    each process_in_venv kafka_clients/{java_and_go,with_kafka_streams}
+}
+
+step beside_kafka works 20 "the same programs and random requests on Apache Kafka; a move with MirrorMaker 2" \
+    markdown "${kafka_programs[@]}"
+step_beside_kafka() {
+    process_in_venv kafka_clients/beside_kafka
+}
+
+step lint_programs works 20 "the format and the warnings of the tests in Java and Go" javac mvn go-current
+step_lint_programs() {
+    python3 verify/process/lint_programs.py
 }
 
 step agents waits 10 "an agent calls every tool" release markdown

@@ -37,18 +37,25 @@ step_grown_generated() {
 }
 
 step grown_etcd waits 15 "etcdctl and etcd's client libraries, on the grown shape" \
-    release etcd etcdctl npm go /usr/share/gocode/src/go.etcd.io/etcd
+    release etcd etcdctl npm go-current /usr/share/gocode/src/go.etcd.io/etcd
 step_grown_etcd() {
     grown process etcd_clients/etcdctl
-    grown process etcd_clients/clients --need 3
+    grown process etcd_clients/clients --need 4
     grown process etcd_clients/large_calls
+    grown process disk_quota
 }
 
 step grown_redis waits 20 "Redis' clients and libraries at both ports, on the grown shape" \
-    release redis-server redis-cli npm sidekiq
+    release redis-server redis-cli npm sidekiq traefik
 step_grown_redis() {
-    grown each process redis_clients/{clients,libraries/libraries}
+    grown each process redis_clients/{clients,libraries/libraries,notifications,tracking}
     grown process redis_clients/cluster_port/cluster_port --jobs 150
+}
+
+step grown_redis_applications alone 20 "Redis' libraries for Java and Go through a failover, on the grown shape" \
+    release javac mvn go-current
+step_grown_redis_applications() {
+    grown step_redis_applications
 }
 
 step grown_kafka waits 20 "Kafka's clients, on the grown shape" \
@@ -57,10 +64,15 @@ step_grown_kafka() {
     grown process_in_venv kafka_clients/clients
 }
 
-step grown_kafka_streams works 15 "Kafka Streams counts each record once under kills, on the grown shape" \
-    release python-client kafka-libraries javac mvn
-step_grown_kafka_streams() {
-    grown process_in_venv kafka_clients/with_kafka_streams
+step grown_kafka_java_and_go works 20 "Kafka's programs in Java and Go, on the grown shape" "${kafka_programs[@]}"
+step_grown_kafka_java_and_go() {
+    grown step_kafka_java_and_go
+}
+
+step grown_beside_kafka works 20 "the comparison with Apache Kafka and the move, on the grown shape" \
+    markdown "${kafka_programs[@]}"
+step_grown_beside_kafka() {
+    grown step_beside_kafka
 }
 
 step grown_backups waits 45 "backups and restores, on the grown shape" \

@@ -191,15 +191,17 @@ record RedissonObjects(RedissonClient one, RedissonClient other) {
     }
 
     private void addKeys(Suite suite, Target target) {
-        suite.check("rename", name -> {
+        // At a plain port, Redisson does not split RENAME and DEL by slots, so their keys need one shard.
+        var format = target.mode() == Target.Mode.PLAIN ? "{%s}" : "%s";
+        suite.check("rename", prefix -> {
+            var name = format.formatted(prefix);
             one.getList(name).addAll(List.of(1, 2));
             one.getList(name).rename("new-" + name);
             equal(other.getList("new-" + name).readAll(), List.of(1, 2));
             equal(other.getList(name).isExists(), false);
         });
         suite.check("pattern", prefix -> {
-            // At a plain port, Redisson sends all matches in one DEL, which needs keys of one shard.
-            var name = target.mode() == Target.Mode.PLAIN ? "{" + prefix + "}" : prefix;
+            var name = format.formatted(prefix);
             IntStream.range(0, 12)
                     .forEach(number -> one.getBucket(name + number).set(number));
             equal(other.getKeys().deleteByPattern(name + "*"), 12L);
