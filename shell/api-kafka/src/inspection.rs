@@ -21,6 +21,7 @@ use types::contract::Read;
 use super::{
     Call, Close, Leader, Response,
     keyspace::{FIRST_SHARD, Keyspace},
+    list_budget::ListBudget,
     permissions::Permissions,
     topics::each,
 };
@@ -106,18 +107,21 @@ async fn list(
     if older_than_ms.is_some() {
         advance_clock(leader).await;
     }
-    let (mut listed, mut after) = (Vec::new(), None);
+    let (mut listed, mut after, mut budget) = (Vec::new(), None, ListBudget::default());
     loop {
         let Answer::Transactions { transactions, more } = leader.query(Query::Transactions { after }).await?
         else {
             return Err(unexpected().into());
         };
         after = transactions.last().filter(|_| more).map(|last| last.id.clone());
-        listed.extend(transactions.into_iter().filter(is_wanted).map(|info| ListedTransaction {
-            transactional_id: info.id,
-            producer_id: info.producer.id,
-            transaction_state: name_of(info.state).to_owned(),
-        }));
+        for info in transactions.into_iter().filter(is_wanted) {
+            budget.add(&info.id)?;
+            listed.push(ListedTransaction {
+                transactional_id: info.id,
+                producer_id: info.producer.id,
+                transaction_state: name_of(info.state).to_owned(),
+            });
+        }
         if after.is_none() {
             return Ok(listed);
         }

@@ -15,6 +15,7 @@ mod groups;
 mod inspection;
 mod keyspace;
 mod leader;
+mod list_budget;
 mod log_dirs;
 mod login;
 mod message_sets;

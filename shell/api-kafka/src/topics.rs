@@ -258,7 +258,16 @@ impl Admin<'_> {
             Ok(current) if current.defaults != *self.defaults()? => {
                 self.pass_on(vec![topic], &current.defaults).await
             }
-            _ => Ok(()),
+            Ok(_) => Ok(()),
+            Err(failure) => {
+                let message = format!(
+                    "the change of the topic was applied, but it may lack defaults that changed meanwhile; if any did, \
+                     set them again: {failure}"
+                );
+                // Clients retry after this code, and may never show its message.
+                tracing::warn!(topic = topic.name, "{message}");
+                Err(Code::REQUEST_TIMED_OUT.because(message))
+            }
         }
     }
 

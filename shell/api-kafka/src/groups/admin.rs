@@ -9,6 +9,7 @@ use kafka::{
 use stream::{Change, ChangeResult, Refusal};
 
 use super::{Call, LedTerm, term::summaries};
+use crate::list_budget::ListBudget;
 
 fn distinct(mut names: Vec<String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
@@ -21,20 +22,31 @@ pub(super) async fn list(term: LedTerm, call: &Call, request: ListGroupsRequest)
     if let Err(Failure::Refused(Refusal::OtherTerm)) = term {
         return ListGroupsResponse::default();
     }
-    let Ok(mut groups) = all(term, call).await else {
-        return ListGroupsResponse { error_code: Code::COORDINATOR_NOT_AVAILABLE, ..Default::default() };
-    };
     let [states, types] = [request.states_filter, request.types_filter].map(|filter| {
         let wanted: BTreeSet<_> = filter.iter().map(|name| name.trim().to_ascii_lowercase()).collect();
         move |name: &str| wanted.is_empty() || wanted.contains(&name.to_ascii_lowercase())
     });
+    let wants_empty = states(&State::Empty.name());
+    let mut groups = match all(term, call, wants_empty).await {
+        Ok(groups) => groups,
+        Err(Failure::Coded(error_code @ Code::POLICY_VIOLATION, _)) => {
+            return ListGroupsResponse { error_code, ..Default::default() };
+        }
+        Err(_) => {
+            return ListGroupsResponse { error_code: Code::COORDINATOR_NOT_AVAILABLE, ..Default::default() };
+        }
+    };
     groups.retain(|group| states(&group.group_state) && types(&group.group_type));
     ListGroupsResponse { groups, ..Default::default() }
 }
 
-async fn all(term: LedTerm, call: &Call) -> Result<Vec<ListedGroup>, Failure> {
-    let (term, mut groups) = (term?, Vec::new());
-    for (group_id, summary) in summaries(term.leader(), |name, _| call.groups().allows(name)).await? {
+async fn all(term: LedTerm, call: &Call, wants_empty: bool) -> Result<Vec<ListedGroup>, Failure> {
+    let (term, mut groups, mut budget) = (term?, Vec::new(), ListBudget::default());
+    let wanted = summaries(term.leader(), |name, summary| {
+        let is_wanted = (wants_empty || summary.members > 0) && call.groups().allows(name);
+        if is_wanted { budget.add(name).map(|()| true) } else { Ok(false) }
+    });
+    for (group_id, summary) in wanted.await? {
         let state = match summary.members {
             0 => State::Empty,
             _ => term.slot(&group_id)?.with(|group| group.state()).await?,

@@ -49,7 +49,7 @@ impl Term {
 
     async fn load_occupied(self: &Arc<Self>) -> Result<(), Failure> {
         let mut result = Ok(());
-        for (name, _) in summaries(&self.leader, |_, summary| summary.members > 0).await? {
+        for (name, _) in summaries(&self.leader, |_, summary| Ok(summary.members > 0)).await? {
             result = result.and(self.slot(&name)?.with(|_| ()).await);
         }
         result
@@ -170,7 +170,7 @@ impl Deref for TermOfCall {
 /// The stored groups that are wanted. Abandoned groups have no limit, so the others are dropped page by page.
 pub(super) async fn summaries(
     leader: &Leader,
-    is_wanted: impl Fn(&str, &GroupSummary) -> bool,
+    mut is_wanted: impl FnMut(&str, &GroupSummary) -> Result<bool, Failure>,
 ) -> Result<Vec<(String, GroupSummary)>, Failure> {
     let (mut all, mut after) = (Vec::new(), None::<String>);
     loop {
@@ -179,7 +179,11 @@ pub(super) async fn summaries(
             return Err(unexpected().into());
         };
         after = groups.last().map(|(name, _)| name.clone()).or(after);
-        all.extend(groups.into_iter().filter(|(name, summary)| is_wanted(name, summary)));
+        for (name, summary) in groups {
+            if is_wanted(&name, &summary)? {
+                all.push((name, summary));
+            }
+        }
         if !more {
             return Ok(all);
         }
