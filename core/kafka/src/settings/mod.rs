@@ -116,7 +116,11 @@ impl Settings {
                 self.check_spread(&contract, value.as_deref().filter(|_| *config_operation != DELETE))?;
                 continue;
             }
-            let setting = find(name)?;
+            let setting = match find(name) {
+                // As in Kafka, deleting an unknown setting changes nothing.
+                Err(_) if *config_operation == DELETE => continue,
+                found => found?,
+            };
             if !changed.insert(name) {
                 return Err(Code::INVALID_REQUEST.because(format!("the request changes {name} twice")));
             }

@@ -185,6 +185,12 @@ fn a_new_topic_is_checked() {
 }
 
 #[test]
+fn an_unknown_setting_can_be_deleted_but_not_set() {
+    assert_eq!(changed(Contract::default(), "unknown", DELETE, ""), Ok(Contract::default()));
+    assert!(changed(Contract::default(), "unknown", SET, "1").is_err());
+}
+
+#[test]
 fn the_manual_lists_exactly_the_requests_and_settings() {
     let rows = |section: &str| -> Vec<String> {
         let mut sections = include_str!("../../../../docs/reference/kafka.md").split("\n## ");
