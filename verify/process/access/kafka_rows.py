@@ -16,6 +16,7 @@ from permissions import (
     DELETE_GROUP,
     DELETE_STREAM,
     GROUP,
+    MONITOR,
     READ_GROUP,
     READ_STREAM,
     STREAM,
@@ -144,6 +145,11 @@ ROWS = [
     row("SaslAuthenticate 36 0 !", (kafka_bytes(b"\0clerk\0correct-horse"),)),
     row("DescribeCluster 60 0c 4!", (i8(0),), USER),
     row("ListPartitionReassignments 46 0c 4!", (5000, b"\0"), USER),
+    row("DescribeDelegationToken 41 1 !", (-1,), USER),
+    row("DescribeQuorum 55 0c !", ([("__cluster_metadata", [(0,)])],), MONITOR),
+    row("ElectLeaders 43 0 4[s[4!", ([(STREAM, [0])], 5000), DESCRIBE_STREAM, error="code 84."),
+    row("ElectLeaders 43 0 4[s[4!", (-1, 5000), USER, filters=True, case="all topics"),
+    row("ListConfigResources 74 1c 4!", ([],), USER, filters=True),
     row("Metadata 3 0 B[!", ([STREAM],), DESCRIBE_STREAM),
     row("Metadata 3 0 B[!", ([],), USER, filters=True, case="all topics"),
     row("Fetch 1 0 [s[4!", (-1, 0, 0, in_topic(i64(0), 9000)), READ_STREAM, reads=True),
@@ -181,6 +187,7 @@ ROWS = [
     row("ListTransactions 66 0c 4!", ([], []), USER, filters=True),
     row("DescribeLogDirs 35 0 4[!", (-1,), USER, filters=True),
     row("DescribeConfigs 32 0 4[!", ([(TOPIC, STREAM, -1)],), DESCRIBE_CONFIGS, case="of a topic"),
+    row("DescribeConfigs 32 0 4[!", ([(i8(32), GROUP, -1)],), DESCRIBE_GROUP, case="of a group"),
     row("AlterConfigs 33 0 4[!", ([(TOPIC, STREAM, [RETENTION])], i8(0)), CONFIGURE_STREAM),
     row(
         "IncrementalAlterConfigs 44 0 4[!", ([(TOPIC, STREAM, [(RETENTION[0], i8(1), NULL)])], i8(0)), CONFIGURE_STREAM
@@ -192,6 +199,7 @@ ROWS = [
     row("CreateAcls 30 1 4[!", ([ACL],), ADMIN),
     row("DescribeAcls 29 1 4!", ACL, ADMIN),
     row("DeleteAcls 31 1 4[!", ([ACL],), ADMIN),
+    row("DescribeClientQuotas 48 0 4!", ([], i8(0)), ADMIN),
     row("DescribeUserScramCredentials 50 0c 4!s[s!", ([("clerk",)],), ADMIN),
     row("AlterUserScramCredentials 51 0c 4[s!", ([("clerk", SCRAM_SHA_256)], []), ADMIN),
 ]

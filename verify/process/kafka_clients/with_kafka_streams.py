@@ -24,6 +24,7 @@ from brokers import Brokers
 from cluster import wait_until
 from parts import WAIT_S, equal
 from rdkafka import checked, numbered
+from targets import Target
 
 PARTITIONS = 6
 WORDS = numbered(30, "word")
@@ -36,18 +37,13 @@ def application(brokers: Brokers, command: list[str], folder: str) -> Iterator[s
     """Runs an instance without local state, and kills it at the end."""
     settings = {
         "application.id": "counter",
-        "bootstrap.servers": brokers.bootstrap,
         "processing.guarantee": "exactly_once_v2",
         "state.dir": folder,
         # Without a cache, each record has its own result.
         "statestore.cache.max.bytes": "0",
         "session.timeout.ms": "10000",
     }
-    if root := brokers.cluster.root:
-        module = "org.apache.kafka.common.security.plain.PlainLoginModule"
-        login = f'{module} required username="{root.user}" password="{root.token}";'
-        settings |= {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.jaas.config": login}
-    command = [*command, *(f"{name}={value}" for name, value in settings.items())]
+    command = [*command, Target.of(brokers).java_settings("counter", settings)]
     # A killed instance leaves RocksDB's library in this folder.
     environment = {**os.environ, "ROCKSDB_SHAREDLIB_DIR": os.path.dirname(folder)}
     with (
@@ -97,7 +93,7 @@ class WordCounts:
 
 
 def run(options: argparse.Namespace, scratch: str, dice: Random) -> str:
-    command = programs.java(f"{HERE}/java")
+    command = programs.java(f"{HERE}/java", "WordCount")
     with Brokers(options.binary, scratch) as brokers, brokers.kafka.consumer() as results:
         kafka, cluster = brokers.kafka, brokers.cluster
         for topic in ("words", "counts"):

@@ -1,18 +1,13 @@
-import java.util.Properties;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 
-/** Counts the values of the topic `words` in the topic `counts`. Each argument is a setting, as NAME=VALUE. */
-public class WithJava {
+/** Counts the values of the topic `words` in the topic `counts`. The argument is a file of settings. */
+public class WordCount {
     public static void main(String[] arguments) throws Exception {
-        var settings = new Properties();
+        var settings = new Settings(arguments[0]).with();
         settings.put("default.key.serde", Serdes.StringSerde.class);
         settings.put("default.value.serde", Serdes.StringSerde.class);
-        for (String argument : arguments) {
-            String[] parts = argument.split("=", 2);
-            settings.put(parts[0], parts[1]);
-        }
         var builder = new StreamsBuilder();
         // The library creates a repartition topic and a changelog for these steps.
         builder.<String, String>stream("words")

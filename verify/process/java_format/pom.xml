@@ -1,0 +1,13 @@
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>quorate</groupId>
+  <artifactId>java-format</artifactId>
+  <version>0</version>
+  <dependencies>
+    <dependency>
+      <groupId>com.palantir.javaformat</groupId>
+      <artifactId>palantir-java-format</artifactId>
+      <version>2.89.0</version>
+    </dependency>
+  </dependencies>
+</project>
