@@ -9,7 +9,7 @@ use std::sync::Arc;
 use etcd::watch::EventOptions;
 use futures_util::future::try_join_all;
 use keyspace::{
-    Query, QueryAnswer,
+    KeyRange, Query, QueryAnswer,
     history::{KeyEvent, Revision, Version},
 };
 use storage::Row;
@@ -24,6 +24,8 @@ use crate::{
 
 /// Versions that one stream reads concurrently.
 const CONCURRENT_READS: usize = 8;
+/// Most versions that one read of a range fetches.
+const PAGE_KEYS: usize = 1_000;
 
 /// The result of reading the missing versions.
 pub(super) enum Completion {
@@ -75,10 +77,23 @@ async fn try_complete(
     for changes in revisions {
         let mut events = changes.events.clone();
         let mut missing: Vec<_> = events.iter_mut().filter(|event| is_missing(event, options)).collect();
-        for batch in missing.chunks_mut(CONCURRENT_READS) {
-            let reads: Vec<_> =
-                batch.iter().map(|event| read(api, call, &event.key, changes.revision - 1)).collect();
-            let versions = try_join_all(reads).await?;
+        missing.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        let (mut rest, mut are_neighbours) = (&mut missing[..], true);
+        while !rest.is_empty() {
+            let mut versions = Vec::new();
+            if are_neighbours && rest.len() > CONCURRENT_READS {
+                let page: Vec<&[u8]> = rest.iter().take(PAGE_KEYS).map(|event| &event.key[..]).collect();
+                versions = read_neighbours(api, call, &page, changes.revision - 1).await;
+                are_neighbours = versions.len() > CONCURRENT_READS;
+            }
+            if versions.is_empty() {
+                let batch = rest.iter().take(CONCURRENT_READS);
+                let reads: Vec<_> =
+                    batch.map(|event| read(api, call, &event.key, changes.revision - 1)).collect();
+                versions = try_join_all(reads).await?;
+            }
+            let batch;
+            (batch, rest) = rest.split_at_mut(versions.len());
             for (event, version) in batch.iter_mut().zip(versions) {
                 bytes += version.as_ref().map_or(0, |version| event.key.len() + version.value.len());
                 event.prev = version;
@@ -91,6 +106,26 @@ async fn try_complete(
     Ok(complete)
 }
 
+/// The versions of the leading keys that were neighbours at this revision, as those of a deleted range were. After a
+/// failure there are none, and [`read`] finds its cause.
+async fn read_neighbours(api: &EtcdApi, call: &Call, keys: &[&[u8]], revision: u64) -> Vec<Option<Version>> {
+    let [first, .., last] = keys else { return Vec::new() };
+    let range = KeyRange { start: first.to_vec(), end: Some([last, &[0][..]].concat()) };
+    let query = Box::new(Query::Range { range, limit: keys.len() as u32, keys_only: false });
+    let mut call = call.clone();
+    call.options.read = Some(Read::Eventual);
+    let Ok((QueryAnswer::Range { items, .. }, _)) = api.query(&call, Query::At { revision, query }).await
+    else {
+        return Vec::new();
+    };
+    let wanted = items.into_iter().zip(keys).take_while(|(item, key)| item.key == **key);
+    wanted.map(|(item, _)| Some(version_of(item.row))).collect()
+}
+
+fn version_of(Row { create_revision, mod_revision, version, lease, value }: Row) -> Version {
+    Version { create_revision, mod_revision, version, lease, value: value.into() }
+}
+
 /// The version of a key that existed at this revision; `None` if the revision is compacted.
 async fn read(api: &EtcdApi, call: &Call, key: &[u8], revision: u64) -> Result<Option<Version>, Status> {
     let mut call = call.clone();
@@ -99,18 +134,7 @@ async fn read(api: &EtcdApi, call: &Call, key: &[u8], revision: u64) -> Result<O
         call.options.read = Some(level);
         let query = Query::At { revision, query: Box::new(Query::Get { key: key.to_vec() }) };
         match api.query(&call, query).await?.0 {
-            QueryAnswer::Get {
-                row: Some(Row { create_revision, mod_revision, version, lease, value }),
-                ..
-            } => {
-                return Ok(Some(Version {
-                    create_revision,
-                    mod_revision,
-                    version,
-                    lease,
-                    value: value.into(),
-                }));
-            }
+            QueryAnswer::Get { row: Some(row), .. } => return Ok(Some(version_of(row))),
             QueryAnswer::NotReadable(history) if revision < history.floor => return Ok(None),
             _ => {}
         }
