@@ -115,7 +115,8 @@ impl Contender {
         self.options.fence = None;
         self.options.session = reply.receipt.session;
         let (name, wait) = (self.acquire.name.clone(), LockWait::Turn { token });
-        let reply = self.call(Op::Query(Query::Lease(LeaseQuery::Lock { name, wait }))).await?;
+        let reply =
+            self.call(Op::Query(Query::Lease(LeaseQuery::Lock { name, wait }))).await.map_err(in_queue)?;
         let ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock { holder, .. })) = &reply.body else {
             return Ok(reply);
         };
@@ -193,6 +194,12 @@ pub fn proclaim(name: &[u8], lease: LeaseId, token: u64, value: Vec<u8>) -> Txn 
     let compares = vec![Compare { keys: Keys::One(key.clone()), target, relation }];
     let (value, lease) = (PutValue::Given(value), PutLease::Given(Some(lease)));
     Txn { compares, then: vec![TxnOp::Put { key, value, lease, prev: false }], otherwise: Vec::new() }
+}
+
+/// The usual cause of a wait's timeout is the lock's holder, which the step's own error does not know.
+fn in_queue(problem: Problem) -> Problem {
+    let message = format!("another client held the lock, and the wait for it ended: {}", problem.message);
+    Problem { message, ..problem }
 }
 
 fn place_lost(lease: LeaseId) -> Problem {

@@ -165,6 +165,7 @@ fn effects(new: Contract) -> Vec<&'static str> {
     let has_several = new.shards > 1;
     let all = [
         (true, "the history is gone: resumed watches get COMPACTED, and list again"),
+        (true, "a client may give up its lock if the pause outlasts its lease"),
         (has_several, "revisions of different keys are not comparable"),
         (
             has_several,
