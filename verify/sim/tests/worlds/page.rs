@@ -20,7 +20,7 @@ impl Tables {
     }
 }
 
-fn tables(sources: &Path) -> Tables {
+fn tables() -> Tables {
     let mut tables = Tables::default();
     for option in sim::cli::command().get_arguments() {
         // Only builds with the feature `planted` have these options.
@@ -42,18 +42,6 @@ fn tables(sources: &Path) -> Tables {
         let names: Vec<String> = meaning.invariants.iter().map(|name| format!("`{name}`")).collect();
         tables.add_row(format!("family {}", meaning.family), ["invariant", "meaning"], &names, meaning.about);
     }
-    for folder in fs::read_dir(sources.join("scenarios")).expect("the scenarios are there") {
-        let folder = folder.expect("the folder can be read");
-        for scenario in Constraints::load_folder(&folder.path()).expect("the scenarios are valid") {
-            let table = format!("scenarios {}", folder.file_name().display());
-            tables.add_row(
-                table,
-                ["scenario", "about"],
-                &[format!("`{}`", scenario.name())],
-                scenario.about(),
-            );
-        }
-    }
     tables
 }
 
@@ -62,7 +50,7 @@ fn the_tables_of_the_page_are_up_to_date() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = sources.join("../../docs/internals/simulation.md");
     let written = fs::read_to_string(&path).expect("the page is there");
-    let Tables(mut tables) = tables(sources);
+    let Tables(mut tables) = tables();
     let mut parts = written.split(BEGIN);
     let mut page = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -77,5 +65,14 @@ fn the_tables_of_the_page_are_up_to_date() {
         fs::write(&path, &page).expect("the page can be written");
     } else {
         assert!(written == page, "docs/internals/simulation.md is out of date; UPDATE=1 rewrites its tables");
+    }
+}
+
+#[test]
+fn the_scenarios_of_every_folder_are_valid() {
+    let scenarios = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    for folder in fs::read_dir(scenarios).expect("the scenarios are there") {
+        let folder = folder.expect("the folder can be read");
+        Constraints::load_folder(&folder.path()).expect("the scenarios are valid");
     }
 }
