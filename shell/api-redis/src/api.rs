@@ -49,6 +49,8 @@ pub struct RedisOptions {
     pub expires_by_leases: bool,
     /// Whether errors in an outage begin with `LOADING`.
     pub has_outage_prefix: bool,
+    /// Whether the cluster port runs a pipeline's shards at the same time.
+    pub divides_pipelines: bool,
     /// The version of Redis in `HELLO` and `INFO`, instead of the version whose commands are served.
     pub reported_version: Option<String>,
     /// The master's name, if the plain port answers as a sentinel.
@@ -91,6 +93,7 @@ pub(crate) struct SharedState {
     allows_scripts: bool,
     expires_by_leases: bool,
     has_outage_prefix: bool,
+    divides_pipelines: bool,
     scripts: Mutex<ScriptCache>,
     compilations: Semaphore,
     clients: Arc<Clients>,
@@ -121,6 +124,7 @@ impl SharedState {
             allows_scripts,
             expires_by_leases,
             has_outage_prefix,
+            divides_pipelines,
             sentinel,
             reported_version,
         } = options;
@@ -140,6 +144,7 @@ impl SharedState {
             allows_scripts,
             expires_by_leases,
             has_outage_prefix,
+            divides_pipelines,
             scripts: Mutex::default(),
             compilations: Semaphore::new(COMPILATIONS_MAX),
             clients: Arc::default(),
@@ -179,6 +184,10 @@ impl RedisApi {
 
     pub(super) fn caller(&self) -> &Caller {
         &self.caller
+    }
+
+    pub(super) fn divides_pipelines(&self) -> bool {
+        self.shared.divides_pipelines && self.masters().is_some()
     }
 
     pub(super) fn has_outage_prefix(&self) -> bool {

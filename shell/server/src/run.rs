@@ -159,6 +159,7 @@ async fn serve(
             allows_scripts: redis.scripts,
             expires_by_leases: redis.expiry_leases,
             has_outage_prefix: redis.loading_prefix,
+            divides_pipelines: redis.cluster_parallel,
             reported_version: redis.reported_version.clone(),
             sentinel: redis.sentinel.clone(),
         };

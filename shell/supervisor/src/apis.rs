@@ -12,6 +12,7 @@ pub struct Apis {
     allowed_hosts: Vec<String>,
     redis_databases: Vec<(u32, String)>,
     redis_sentinel: Option<String>,
+    redis_cluster_parallel: bool,
     kafka: KafkaDoor,
 }
 
@@ -24,13 +25,14 @@ impl Apis {
         allowed_hosts: Vec<String>,
         redis_databases: Vec<(u32, String)>,
         redis_sentinel: Option<String>,
+        redis_cluster_parallel: bool,
         kafka_settings: &[String],
     ) -> Result<Apis, Failure> {
         let kafka = kafka(kafka_settings).map_err(|reason| {
             Failure::usage(format!("--kafka: {reason}"))
                 .next("docs/reference/configuration.md lists the keys of [kafka]")
         })?;
-        Ok(Apis { allowed_hosts, redis_databases, redis_sentinel, kafka })
+        Ok(Apis { allowed_hosts, redis_databases, redis_sentinel, redis_cluster_parallel, kafka })
     }
 
     /// Enables all APIs of a node.
@@ -48,6 +50,7 @@ impl Apis {
         }
         redis.cluster_listen = ports.redis_cluster(node).map(|address| address.to_string());
         redis.cluster_optional = true;
+        redis.cluster_parallel = self.redis_cluster_parallel;
         redis.sentinel.clone_from(&self.redis_sentinel);
         config.redis = Some(redis);
         config.kafka =

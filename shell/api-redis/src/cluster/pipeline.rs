@@ -1,7 +1,7 @@
-//! A pipeline at the cluster port: its shards run at the same time, and each shard's commands in their order.
+//! A pipeline with `cluster_parallel`: its shards run at the same time, and each shard's commands in their order.
 //!
-//! A cluster client divides its pipeline among the nodes, so it never had an order across shards. A command without a
-//! key runs after all earlier commands, and before all later ones.
+//! A cluster client divides its pipeline among the nodes, so few programs need an order across shards. A command
+//! without a key runs after all earlier commands, and before all later ones.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +17,16 @@ use crate::{
 
 /// Limits of the commands that are divided among shards.
 const DIVIDED: BatchLimits = BatchLimits { commands: 1_024, keys: 1_536, bytes: TOGETHER.bytes };
-/// The limits for a command that only reads. Its reply may be long, and waits in memory for the other replies.
-const DIVIDED_READS: BatchLimits = BatchLimits { commands: 256, keys: 256, ..DIVIDED };
 /// Most requests that one connection has under way.
 const REQUESTS_MAX: usize = 16;
 
 impl RedisApi {
     /// Whether a batch may take a command beyond [`TOGETHER`], since [`RedisApi::run_by_shard`] will divide it.
+    /// Replies wait in memory for the whole batch, so it has no more long replies than any other batch.
     pub(crate) fn has_room_in_shards(&self, keyspace: &str, batch: &Batch, command: &ParsedCommand) -> bool {
-        self.masters().is_some()
-            && batch.has_room(command, if command.command.writes { &DIVIDED } else { &DIVIDED_READS })
+        self.divides_pipelines()
+            && has_short_reply(command)
+            && batch.has_room(command, &DIVIDED)
             && self.setup(keyspace).contract.shards > 1
     }
 
@@ -82,6 +82,18 @@ impl RedisApi {
             done.append(results);
         }
         done
+    }
+}
+
+/// Whether a command is a common one that replies with a number or a status.
+fn has_short_reply(parsed: &ParsedCommand) -> bool {
+    match parsed.command.name {
+        "set" => !parsed.arguments.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get")),
+        "append" | "decr" | "decrby" | "del" | "exists" | "expire" | "hdel" | "hincrby" | "hmset"
+        | "hset" | "incr" | "incrby" | "lpush" | "ltrim" | "mset" | "pexpire" | "pfadd" | "psetex"
+        | "rpush" | "sadd" | "setbit" | "setex" | "setnx" | "srem" | "unlink" | "xack" | "xadd" | "zadd"
+        | "zincrby" | "zrem" => true,
+        _ => false,
     }
 }
 

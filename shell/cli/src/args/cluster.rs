@@ -51,6 +51,9 @@ pub struct Dev {
     /// Let the Redis ports also answer as sentinels, for a master of this name
     #[arg(long, value_name = "NAME")]
     pub redis_sentinel: Option<String>,
+    /// Let the Redis Cluster ports run a pipeline's shards at the same time, without an order across shards
+    #[arg(long)]
+    pub redis_cluster_parallel: bool,
     /// Setting of the table `[kafka]`, such as sasl=true; repeat for each [default: auto_create_topics=true,
     /// initial_rebalance_delay_ms=0]
     #[arg(long, value_name = "KEY=VALUE", action = ArgAction::Append)]

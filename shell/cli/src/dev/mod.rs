@@ -30,7 +30,13 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
     }
     // Installed before anything starts, so that a signal always stops the nodes in order.
     let mut signals = StopSignals::listen()?;
-    let apis = Apis::new(args.allowed_hosts, args.redis_databases, args.redis_sentinel, &args.kafka)?;
+    let apis = Apis::new(
+        args.allowed_hosts,
+        args.redis_databases,
+        args.redis_sentinel,
+        args.redis_cluster_parallel,
+        &args.kafka,
+    )?;
     let layout = Layout::open(&args.data_dir, args.nodes)?;
     let (directory, first_nodes) = (layout.directory().clone(), layout.nodes()?.numbers);
     for (node, zone) in first_nodes.iter().zip(args.zones.iter().cycle()) {

@@ -28,6 +28,10 @@ pub struct RedisDoor {
     /// needs the port for another API. `quorate dev` sets it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cluster_optional: bool,
+    /// Whether the cluster port runs a pipeline's shards at the same time, which is much faster. Only each shard
+    /// then keeps the order of its commands.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster_parallel: bool,
     /// The master's name for clients of Sentinel, such as `mymaster`. With it, `listen` also answers as a sentinel.
     pub sentinel: Option<String>,
     /// `host:port` at which clients of Sentinel reach `listen`. Its default is like that of `cluster_announce`.
@@ -102,6 +106,7 @@ impl RedisDoor {
             cluster_listen: None,
             cluster_announce: None,
             cluster_optional: false,
+            cluster_parallel: false,
             sentinel: None,
             sentinel_announce: None,
             databases: None,

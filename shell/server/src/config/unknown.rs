@@ -45,6 +45,7 @@ const REDIS: &[&str] = &[
     "cluster_listen",
     "cluster_announce",
     "cluster_optional",
+    "cluster_parallel",
     "sentinel",
     "sentinel_announce",
     "databases",

@@ -87,6 +87,10 @@ def check_redirections(cluster: Cluster, nodes: list[Connection], plain: Connect
         *_, queued, ended = nodes[leader].all(["MULTI"], ["INCR", tag], ["INCR", tags[shard - 1]], ["EXEC"])
         assert queued.startswith("CROSSSLOT") and ended.startswith("EXECABORT")
         assert plain.one("GET", tag) == b"1", "a refused command has no effect"
+        slot = "return redis.call('CLUSTER', 'KEYSLOT', KEYS[1])"
+        served = ["EVAL", slot, 1, tag], ["CLUSTER", "KEYSLOT", tag], ["SELECT", 0], ["RANDOMKEY"], ["WAIT", 1, 0]
+        in_script, direct, selected, drawn, replicas = nodes[leader].all(["MULTI"], *served, ["EXEC"])[-1]
+        assert (in_script, selected, plain.one("EXISTS", drawn)) == (direct, "OK", 1) and replicas >= 1
         # The leader's entry names the hash, with which all replicas choose the lease's shard.
         grant = json.dumps({"ttl_ms": 600_000, "beside": str(tag)})
         lease = json.loads(cluster.ask(0, "POST", "/v1/keyspaces/jobs/leases", grant)[2])["id"]
@@ -159,6 +163,54 @@ def protocol(options: argparse.Namespace, folder: str, _dice: random.Random) -> 
         assert plain.one("EVAL", "return 1", 2, "test1", "test2").startswith("CROSSSLOT"), "Redisson detects shards"
         assert all("hash = slots" in reply for reply in nodes[0].all(["GET", "a"], ["CLUSTER", "SLOTS"]))
     return "redirections, sharded channels, and commands on all keys"
+
+
+def pipelines(options: argparse.Namespace, folder: str, dice: random.Random) -> str:
+    shards, count = 20, 300
+    apis, settings = (*APIS, REDIS_CLUSTER), "[redis]\ncluster_parallel = true"
+    with Cluster(options.binary, folder, 1, apis=apis, databases=["jobs"], settings=settings) as cluster:
+        cluster.create_keyspace("jobs", {"shards": shards, "hash": "slots"})
+        settled_leaders(cluster)
+        client, plain = connect(cluster, 0), cluster.redis(cluster.root, 0)
+        tags = [tag_in(client, shard, shards) for shard in range(shards)]
+
+        def versions() -> set[int]:
+            return {item["version"] for item in cluster.admin("GET", "/v1/keyspaces/jobs/keys")["items"]}
+
+        in_each = [["INCR", tag] for tag in tags]
+        assert client.all(*in_each) == [1] * shards
+        session = json.loads(client.one("QUORATE", "RECEIPT"))["session"]
+        assert session.count(":") == shards, f"the session lacks a shard's write: {session}"
+        assert plain.all(*in_each * 3)[-1] == 4
+        assert versions() == {4}, "the plain port ends an entry at each change of shard"
+        assert client.all(*in_each * 50) == [5 + at // shards for at in range(50 * shards)]
+        assert max(versions()) < 10, "a shard's commands share entries"
+
+        before = max(versions())
+        assert client.all(*[["GETSET", tag, 54] for tag in tags] * 32) == [b"54"] * 32 * shards
+        assert max(versions()) >= before + 10, "at most 64 values wait in memory"
+        # One shard gets more commands than fit into one of its programs.
+        assert client.all(*[in_each[0]] * 200, in_each[1]) == [*range(55, 255), 55]
+
+        script = "return redis.call('APPEND', KEYS[1], 's')"
+        commands: list[list[object]] = []
+        for number in range(count):
+            tag = dice.choice([tags[0], dice.choice(tags)])
+            key, other = f"{{{tag}}}a", f"{{{tag}}}b"
+            forms: list[list[object]] = [["APPEND", key, number], ["EVAL", script, 1, other], ["RENAME", key, other]]
+            forms += [["MGET", key, other], ["LPOP", other], ["SET", key, number]]
+            commands.append(dice.choice(forms) if number % 100 else ["ECHO", number])
+        replies = client.all(*commands)
+        assert plain.one("FLUSHDB") == "OK"
+        assert replies == [plain.one(*command) for command in commands]
+
+        assert plain.one("FLUSHDB") == "OK"
+        cluster.config_path(0).write_text(cluster.config_path(0).read_text().replace("cluster_parallel = true", ""))
+        cluster.crash(0)
+        settled_leaders(cluster.wait_ready())
+        assert connect(cluster, 0).all(*in_each * 3)[-1] == 3
+        assert versions() == {3}, "without the setting, the cluster port keeps the order of all commands"
+    return f"{count} commands over {shards} shards reply as in order, and share entries"
 
 
 def check_probes(cluster: Cluster, plain: Connection) -> None:
@@ -274,4 +326,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 if __name__ == "__main__":
     parts = {"protocol": protocol, "failover": failover, "clients": clients, "access": access, "neighbours": neighbours}
-    harness.main_of_parts("cluster_port", __doc__, parts, add_arguments, small_only=["neighbours"])
+    harness.main_of_parts(
+        "cluster_port",
+        __doc__,
+        {**parts, "pipelines": pipelines},
+        add_arguments,
+        small_only=["pipelines", "neighbours"],
+    )
