@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import TopicPartition
 
-from cluster import cpu_seconds
+from cluster import wait_until
 from parts import WAIT_S, equal
 from rdkafka import checked, send
 from systems import PARTITIONS, Address, System
@@ -21,7 +21,7 @@ from wire import Connection, batch, encode, error_name, produce_request
 IN_FLIGHT = 5
 # A load ends early at this size, so that a fast system does not fill the disk.
 LOAD_BYTES_MAX = 2 << 30
-IDLE_PARTITIONS = 1000
+IDLE_PARTITIONS = 167 * PARTITIONS
 RECORDS_PER_S = 1000
 COPIES = 3
 
@@ -83,17 +83,12 @@ def flood(topic: str, leaders: dict[int, Address], shape: Shape, seconds: float)
         return batches, time.monotonic() - began
 
 
-def stored(system: System, topic: str) -> int:
-    with system.kafka.consumer() as consumer:
-        return sum(consumer.get_watermark_offsets(TopicPartition(topic, at), WAIT_S)[1] for at in range(PARTITIONS))
-
-
 def throughput(system: System, shape: Shape, seconds: float) -> Figures:
     with system.topics() as (topic,):
-        before = cpu_seconds(system.pids)
+        before = system.cpu_seconds()
         batches, wall_s = flood(topic, system.leaders(topic), shape, seconds)
-        equal(stored(system, topic), batches * shape.records)
-        return shape.rates(batches, wall_s, cpu_seconds(system.pids) - before)
+        equal(sum(system.ends(topic)), batches * shape.records)
+        return shape.rates(batches, wall_s, system.cpu_seconds() - before)
 
 
 def disk(folder: str, shape: Shape, seconds: float) -> Figures:
@@ -118,9 +113,9 @@ def idle(system: System, seconds: float) -> Figures:
     """Returns the servers' use of one processor in percent. Each partition has one record."""
 
     def percent() -> float:
-        before = cpu_seconds(system.pids)
+        before = system.cpu_seconds()
         time.sleep(seconds)
-        return float(cpu_seconds(system.pids) - before) / seconds * 100
+        return float(system.cpu_seconds() - before) / seconds * 100
 
     figures = {"without topics, % CPU": percent()}
     with system.topics(IDLE_PARTITIONS // PARTITIONS) as topics:
@@ -139,14 +134,13 @@ def idle(system: System, seconds: float) -> Figures:
 def end_to_end(system: System, seconds: float) -> Figures:
     """Measures from the time at which a record is due, so a stalled producer counts too."""
     count, padding = int(seconds * RECORDS_PER_S), random.randbytes(1024)
-    # The mock answers an empty fetch only at its timeout.
-    with system.topics() as (topic,), system.kafka.consumer(settings={"fetch.wait.max.ms": 5}) as consumer:
+    with system.topics() as (topic,), system.kafka.consumer() as consumer:
         producer = system.kafka.producer({"linger.ms": 0, "socket.nagle.disable": True})
         consumer.assign([TopicPartition(topic, at, 0) for at in range(PARTITIONS)])
         for at in range(PARTITIONS):
             send(producer, topic, [b"first"], partition=at)
         equal(len(consumer.consume(PARTITIONS, WAIT_S)), PARTITIONS)
-        before, began = cpu_seconds(system.pids), time.monotonic()
+        before, began = system.cpu_seconds(), time.monotonic()
 
         def produce() -> None:
             for number in range(count):
@@ -165,5 +159,21 @@ def end_to_end(system: System, seconds: float) -> Figures:
             figures = percentiles([delay() for _ in range(count)])
             producing.result()
         if system.pids:
-            figures["servers' % CPU"] = (cpu_seconds(system.pids) - before) / (time.monotonic() - began) * 100
+            figures["servers' % CPU"] = (system.cpu_seconds() - before) / (time.monotonic() - began) * 100
         return figures
+
+
+def failover(system: System) -> Figures:
+    """Kills a partition's leader for good, and measures the time until another leader acknowledges a record."""
+    (topic,) = system.create_topics()
+
+    def is_appended() -> bool:
+        with contextlib.suppress(ConnectionError, KeyError), Connection(system.leaders(topic)[0]) as leader:
+            return isinstance(leader.produce(topic, batch([b"x"])), int)
+        return False
+
+    assert is_appended()
+    victim, began = system.leaders(topic)[0], time.monotonic()
+    system.kill(victim)
+    wait_until("a new leader appends", is_appended, WAIT_S, every=0.01)
+    return {"pause ms": (time.monotonic() - began) * 1000}

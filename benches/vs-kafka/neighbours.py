@@ -61,7 +61,7 @@ def beside(system: Quorate, shape: Shape, seconds: float) -> dict[str, Figures]:
     """The stream's client has its own process, so that it does not hold the probe's interpreter."""
     with system.topics() as (topic,), ProcessPoolExecutor(1, PROCESSES) as pool:
         stream = pool.submit(flood, topic, system.leaders(topic), shape, seconds)
-        wait_until("the stream runs", lambda: stream.done() or system.has_records(topic), WAIT_S)
+        wait_until("the stream runs", lambda: stream.done() or any(system.ends(topic)), WAIT_S)
         found = probe(system, stream.done)
         rate = shape.rates(*stream.result(), cpu_s=0)["MB/s"]
     return {name: {**figures, "stream's MB/s": rate} for name, figures in found.items()}

@@ -3,23 +3,24 @@
 import contextlib
 import ipaddress
 import multiprocessing
+import os
 import secrets
 import tempfile
-from collections.abc import Iterator
-from multiprocessing.connection import Connection as Pipe
+from collections.abc import Callable, Iterator
+from pathlib import Path
 
 from aiokafka.protocol.metadata import MetadataRequest_v4
-from confluent_kafka import Producer
+from aiokafka.protocol.offset import OffsetRequest_v1
 from confluent_kafka.admin import NewTopic
 
+from apache_kafka import PRODUCTION_JVM_FLAGS, ApacheKafka
 from brokers import Brokers
-from cluster import wait_until
+from cluster import cpu_seconds, wait_until
 from parts import WAIT_S
-from rdkafka import Kafka
-from wire import Connection
+from rdkafka import DEFAULTS, Kafka, Settings
+from wire import Connection, only_partition
 
-# The mock creates its topics on first use, always with four partitions.
-PARTITIONS = 4
+PARTITIONS = 6
 # A forked process would inherit the locks of librdkafka's threads.
 PROCESSES = multiprocessing.get_context("spawn")
 
@@ -36,37 +37,73 @@ def loopback(text: str) -> Address:
 
 
 class System:
-    """A running cluster. `pids` are its processes, if known. Without `replicas`, it creates topics on first use."""
+    """A running cluster. `pids` are its processes, if known. Its topics get the settings in `config`."""
 
-    def __init__(self, address: Address, pids: list[int], replicas: int | None) -> None:
-        self._address, self._replicas, self.pids = address, replicas, pids
+    def __init__(
+        self,
+        address: Address,
+        pids: list[int],
+        replicas: int,
+        kill: Callable[[int], None] | None = None,
+        config: Settings = DEFAULTS,
+    ) -> None:
+        self._address, self._replicas, self._config, self.pids, self._kill = address, replicas, config, pids, kill
         with Connection(address) as broker:
             advertised = broker.ask(MetadataRequest_v4([], False)).brokers
         self._brokers = {node: loopback(f"{host}:{port}") for node, host, port, _ in advertised}
         self.kafka = Kafka("[{}]:{}".format(*address) if ":" in address[0] else "{}:{}".format(*address))
 
+    def cpu_seconds(self) -> float:
+        """Returns the servers' CPU time, without that of a JVM's compilers."""
+        ticks = 0
+        for path in (path for pid in self.pids for path in Path(f"/proc/{pid}/task").glob("*/stat")):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                name, fields = path.read_text().rsplit(")", 1)
+                ticks += sum(map(int, fields.split()[11:13])) if "CompilerThre" in name else 0
+        return cpu_seconds(self.pids) - ticks / os.sysconf("SC_CLK_TCK")
+
+    def resident_mib(self) -> float:
+        pages = sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self.pids)
+        return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
+
+    def kill(self, victim: Address) -> None:
+        assert self._kill, "the benchmark kills only brokers that it has started"
+        self._kill(next(node for node, address in self._brokers.items() if address == victim))
+        self._address = next(address for address in self._brokers.values() if address != victim)
+
     def leaders(self, topic: str) -> dict[int, Address]:
         """Returns the leader of each partition that has one."""
         with Connection(self._address) as broker:
-            ((*_, partitions),) = broker.ask(MetadataRequest_v4([topic], self._replicas is None)).topics
+            ((*_, partitions),) = broker.ask(MetadataRequest_v4([topic], False)).topics
         return {partition: self._brokers[leader] for _, partition, leader, *_ in partitions if leader >= 0}
+
+    def create_topics(self, count: int = 1) -> list[str]:
+        """Creates topics with new names, and waits until their leaders serve."""
+        names = [f"vs-kafka-{secrets.token_hex(8)}" for _ in range(count)]
+        wanted = [NewTopic(name, PARTITIONS, self._replicas, config=dict(self._config)) for name in names]
+        for created in self.kafka.admin.create_topics(wanted).values():
+            created.result()
+        for name in names:
+            wait_until(f"leaders of {name}", lambda: len(self.ends(name)) == PARTITIONS, WAIT_S)
+        return names
+
+    def ends(self, topic: str) -> list[int]:
+        """Returns the end offset of each partition whose leader serves."""
+        ends = []
+        for at, address in self.leaders(topic).items():
+            with Connection(address) as leader:
+                error, _, end = only_partition(leader.ask(OffsetRequest_v1(-1, [(topic, [(at, -1)])])).topics)
+            ends += [] if error else [end]
+        return ends
 
     @contextlib.contextmanager
     def topics(self, count: int = 1) -> Iterator[list[str]]:
-        """Creates topics with new names, and deletes them afterwards."""
-        names = [f"vs-kafka-{secrets.token_hex(8)}" for _ in range(count)]
-        if self._replicas:
-            wanted = [NewTopic(name, PARTITIONS, self._replicas) for name in names]
-            for created in self.kafka.admin.create_topics(wanted).values():
-                created.result()
+        names = self.create_topics(count)
         try:
-            for name in names:
-                wait_until(f"leaders of {name}", lambda: len(self.leaders(name)) == PARTITIONS, WAIT_S)
             yield names
         finally:
-            if self._replicas:
-                for deleted in self.kafka.admin.delete_topics(names).values():
-                    deleted.result()
+            for deleted in self.kafka.admin.delete_topics(names).values():
+                deleted.result()
 
 
 class Quorate(System):
@@ -75,38 +112,30 @@ class Quorate(System):
             brokers.cluster.kafka_address(0),
             [process.pid for process in brokers.cluster.processes],
             brokers.cluster.nodes,
+            brokers.cluster.kill,
         )
         self.http: Address = brokers.cluster.http_address(brokers.cluster.wait_leader())
-        self._nodes = brokers
-
-    def has_records(self, topic: str) -> bool:
-        return any(each["high_watermark"] for each in self._nodes.api("GET", f"streams/{topic}")["partitions"])
 
 
 @contextlib.contextmanager
-def quorate(binary: str, scratch: str, share: int | None = None) -> Iterator[Quorate]:
+def quorate(binary: str, scratch: str, share: int | None = None, shards: int = 1) -> Iterator[Quorate]:
     """Three empty nodes with the default limits and timing, or with another `stream_share_percent`."""
-    tables = f"[limits]\nstream_share_percent = {share}" if share else ""
+    tables = f"[limits]\nstream_share_percent = {share}\n" if share else ""
+    tables += '[kafka]\nkeyspace = "topics"' if shards > 1 else ""
     with tempfile.TemporaryDirectory(dir=scratch) as folder, Brokers(binary, folder, settings=tables) as brokers:
+        if shards > 1:
+            brokers.cluster.create_keyspace("topics", {"shards": shards, "placement": "balanced"})
+            brokers.cluster.wait_placed()
         yield Quorate(brokers)
 
 
-def serve_mock(parent: Pipe) -> None:
-    """Runs the mock, which belongs to a client, until the parent closes the pipe."""
-    owner = Producer({"test.mock.num.brokers": 1, "log_level": 2})
-    (broker,) = owner.list_topics(timeout=WAIT_S).brokers.values()
-    parent.send((broker.host, broker.port))
-    parent.poll(None)
-
-
 @contextlib.contextmanager
-def mock() -> Iterator[System]:
-    """Librdkafka's mock broker, in a process of its own so that its CPU time can be measured."""
-    ours, theirs = PROCESSES.Pipe()
-    process = PROCESSES.Process(target=serve_mock, args=(theirs,), daemon=True)
-    with theirs:
-        process.start()
-    assert process.pid
-    with ours:
-        yield System(ours.recv(), [process.pid], None)
-    process.join()
+def apache_kafka(scratch: str) -> Iterator[dict[str, System]]:
+    """Three brokers, as two systems: the topics of one are synced before each acknowledgement."""
+    # A compiler's thread that ends would take its CPU time out of sight.
+    flags = [*PRODUCTION_JVM_FLAGS, "-XX:-UseDynamicNumberOfCompilerThreads"]
+    with ApacheKafka(f"{scratch}/kafka", 3, {"log.segment.delete.delay.ms": 0}, flags) as kafka:
+        admin = Kafka(kafka.bootstrap).admin
+        wait_until("three brokers", lambda: len(admin.list_topics(timeout=WAIT_S).brokers) == kafka.nodes, WAIT_S)
+        cluster = kafka.kafka_address(0), kafka.pids(), kafka.nodes, kafka.kill
+        yield {"kafka-sync": System(*cluster, {"flush.messages": "1"}), "kafka": System(*cluster)}

@@ -1,31 +1,41 @@
 #!/usr/bin/env python3
-"""Measures the Kafka API of three nodes beside librdkafka's mock, plain files, and optionally another broker.
+"""Measures the Kafka API of three nodes beside three brokers of Apache Kafka, and optionally another broker.
 
 Prints Markdown tables with the medians of all rounds; README.md explains them. Needs the packages in
-verify/process/kafka_clients/requirements.txt. Ends only processes that it started.
+verify/process/kafka_clients/requirements.txt, Java and Maven. Ends only processes that it started.
 """
 
 import argparse
 import collections
 import contextlib
+import math
 import os
 import platform
 import statistics
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 
 PROCESS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "verify", "process")
 sys.path[1:1] = [PROCESS, os.path.join(PROCESS, "kafka_clients")]
 
 import confluent_kafka
 
+import library
 import loads
 import neighbours
 import systems
 from loads import SHAPES, Figures
+from systems import System
 
-LOADS = ("throughput", "idle", "latency", "neighbours")
+PREPARED = dict(zip(("prepared-large", "prepared-small", "prepared-single"), SHAPES, strict=True))
+SHARDS = {"quorate": 1, "quorate-6-shards": 6}
+KAFKAS = ("kafka-sync", "kafka")
+# The relative difference up to which two rounds agree.
+AGREEMENT = 0.1
+
+Load = Callable[[System], dict[str, Figures]]
 
 
 class Table:
@@ -56,67 +66,111 @@ def cell(values: list[float]) -> str:
     return f"{median:,.0f}" if median >= 100 else f"{median:.3g}"
 
 
-def one_round(options: argparse.Namespace, scratch: str, number: int, tables: dict[str, Table]) -> None:
-    starts: dict[str, Callable[[], contextlib.AbstractContextManager[systems.System]]] = {
-        "Quorate": lambda: systems.quorate(options.binary, scratch),
-        "mock, in memory": systems.mock,
+def repeated_loads(seconds: float) -> dict[str, Load]:
+    def flood(name: str, system: System) -> dict[str, Figures]:
+        return {name: loads.throughput(system, SHAPES[name], seconds)}
+
+    return {
+        **{size: partial(library.batches, size, seconds=seconds) for size in library.BATCHES},
+        **{load: partial(flood, name) for load, name in PREPARED.items()},
+        "transactions": partial(library.transactions, seconds=seconds),
+        "latency": lambda system: {"end to end": loads.end_to_end(system, seconds)},
+        "idle": lambda system: {f"{loads.IDLE_PARTITIONS:,} idle partitions": loads.idle(system, seconds)},
     }
-    if options.broker:
-        other = options.broker, options.broker_pids, options.broker_replicas
-        starts[options.broker_name] = lambda: contextlib.nullcontext(systems.System(*other))
+
+
+def warm_up(load: Load, system: System, rounds_max: int) -> bool:
+    """Repeats a load until two rounds agree in the first figure of each row. Returns whether they did."""
+    previous: list[float] = []
+    for _ in range(rounds_max):
+        figures = [next(iter(row.values())) for row in load(system).values()]
+        print("warming up:", *(cell([figure]) for figure in figures), file=sys.stderr)
+        if previous and all(map(partial(math.isclose, rel_tol=AGREEMENT), figures, previous)):
+            return True
+        previous = figures
+    return False
+
+
+@contextlib.contextmanager
+def running(options: argparse.Namespace, scratch: str) -> Iterator[dict[str, System]]:
+    with contextlib.ExitStack() as stack:
+        started = stack.enter_context(systems.apache_kafka(scratch)) if {*KAFKAS} & {*options.systems} else {}
+        for name in SHARDS.keys() & options.systems:
+            started[name] = stack.enter_context(systems.quorate(options.binary, scratch, shards=SHARDS[name]))
+        chosen = {name: started[name] for name in options.systems}
+        if options.broker:
+            chosen[options.broker_name] = System(options.broker, options.broker_pids, options.broker_replicas)
+        yield chosen
+
+
+def compare(options: argparse.Namespace, scratch: str, started: dict[str, System], tables: dict[str, Table]) -> None:
+    # Both kinds of Kafka's topics are on the same brokers.
+    kafkas = [name for name in KAFKAS if name in started]
+    clusters = {name: system for name, system in started.items() if name not in kafkas[1:]}
+    for title, load in repeated_loads(options.seconds).items():
+        if title not in options.loads:
+            continue
+        for name, system in clusters.items():
+            if name in SHARDS:
+                load(system)
+            elif not warm_up(load, system, options.warm_ups):
+                print(f"{name} was not warm for the load `{title}`; raise --warm-ups.")
+        for number in range(options.rounds):
+            for name in reversed(started) if number % 2 else started:
+                for row, figures in load(started[name]).items():
+                    tables[title].add(row, name, figures)
+            if shape := PREPARED.get(title):
+                tables[title].add(shape, "three plain files", loads.disk(scratch, SHAPES[shape], options.seconds))
+    for name, system in clusters.items():
+        if system.pids:
+            tables["memory"].add("after these loads", name, {"resident MiB": system.resident_mib()})
+        if "failover" in options.loads and name in options.systems:
+            tables["failover"].add("a leader is killed", name, loads.failover(system))
+
+
+def measure_neighbours(options: argparse.Namespace, scratch: str, table: Table) -> None:
     seconds = options.seconds
-    for name in reversed(starts) if number % 2 else starts:
-        with starts[name]() as system:
-            if "idle" in tables and system.pids:
-                tables["idle"].add(f"{loads.IDLE_PARTITIONS:,} idle partitions", name, loads.idle(system, seconds))
-            if "latency" in tables:
-                load = f"end to end, {loads.RECORDS_PER_S:,} records/s"
-                tables["latency"].add(load, name, loads.end_to_end(system, seconds))
-        for load, shape in SHAPES.items() if "throughput" in tables else ():
-            with starts[name]() as system:
-                tables["throughput"].add(load, name, loads.throughput(system, shape, seconds))
-    for load, shape in SHAPES.items() if "throughput" in tables else ():
-        tables["throughput"].add(load, "three plain files", loads.disk(scratch, shape, seconds))
-    for load, stream in {"none": None, **SHAPES}.items() if "neighbours" in tables else ():
+    for load, stream in [("none", None), *SHAPES.items()] * options.rounds:
         with systems.quorate(options.binary, scratch, options.share) as nodes:
             found = neighbours.beside(nodes, stream, seconds) if stream else neighbours.alone(nodes, seconds)
         for request, figures in found.items():
-            tables["neighbours"].add(request, load, figures)
+            table.add(request, load, figures)
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binary")
+    parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=15, help="length of each measurement")
-    parser.add_argument("--quick", action="store_true", help="one round of 6 s: about three minutes in all")
-    parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS)
+    parser.add_argument("--seconds", type=float, default=4, help="length of each measurement")
+    parser.add_argument("--warm-ups", type=int, default=10, help="most rounds that warm Kafka for each load")
+    parser.add_argument("--systems", nargs="+", choices=[*SHARDS, *KAFKAS], default=[*SHARDS, *KAFKAS])
+    titles = [*repeated_loads(0), "failover", "neighbours"]
+    parser.add_argument("--loads", nargs="+", choices=titles, default=titles)
     parser.add_argument("--share", type=int, help="limits.stream_share_percent for the load `neighbours`")
-    parser.add_argument("--folder", help="folder on the file system to measure [default: a temporary one]")
+    parser.add_argument("--folder", type=os.path.abspath, help="where the data lives [default: a temporary folder]")
     parser.add_argument("--broker", type=systems.loopback, metavar="HOST:PORT", help="a running broker on loopback")
     parser.add_argument("--broker-name", default="other broker", help="its name in the tables")
     parser.add_argument("--broker-pids", type=int, nargs="+", default=[], help="its processes, for their CPU time")
     parser.add_argument("--broker-replicas", type=int, default=3, help="replication factor of its topics")
-    options = parser.parse_args()
-    if options.quick:
-        options.rounds, options.seconds = 1, 6
-    return options
+    return parser.parse_args()
 
 
 def main() -> None:
     options = arguments()
-    tables = {
-        load: Table("request", "stream at full speed") if load == "neighbours" else Table("load", "system")
-        for load in options.loads
-    }
+    tables: dict[str, Table] = collections.defaultdict(lambda: Table("load", "system"))
+    tables["neighbours"] = Table("request", "stream at full speed")
     try:
         with tempfile.TemporaryDirectory(prefix="quorate-vs-kafka-", dir=options.folder) as scratch:
-            for number in range(options.rounds):
-                one_round(options, os.path.abspath(scratch), number, tables)
+            if options.loads != ["neighbours"]:
+                with running(options, scratch) as started:
+                    compare(options, scratch, started, tables)
+            if "neighbours" in options.loads:
+                measure_neighbours(options, scratch, tables["neighbours"])
     finally:
         print(
-            f"librdkafka {confluent_kafka.libversion()[0]}, {os.cpu_count()} processors, Linux {platform.release()}, "
-            f"{options.rounds} x {options.seconds} s for each figure."
+            f"librdkafka {confluent_kafka.libversion()[0]}, Linux {platform.release()}, "
+            f"{options.rounds} x {options.seconds} s for each figure. "
+            f"All brokers and clients share {os.cpu_count()} processors."
         )
         print("".join(table.markdown() for table in tables.values()), end="")
 
