@@ -52,7 +52,7 @@ pub fn alive_ms(answer: &Answer) -> Option<u64> {
 }
 
 #[test]
-fn a_follower_refuses_to_show_a_lease_whose_keys_exceed_a_frame() {
+fn a_follower_shows_a_lease_whose_keys_exceed_a_frame() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     let id = grant(&mut cluster, leader, 3_600_000);
@@ -61,9 +61,9 @@ fn a_follower_refuses_to_show_a_lease_whose_keys_exceed_a_frame() {
     }
     let show = || Op::Query(Query::Lease(LeaseQuery::Show { id }));
     assert!(alive_ms(&cluster.call(leader, show())).is_some());
-    let problem = cluster.call(NodeId((leader.0 + 1) % 3), show()).unwrap_err();
-    assert_eq!(problem.code, ErrorCode::InvalidArgument, "{problem:?}");
-    assert!(problem.next_step.ends_with(&format!("node {leader}")), "{problem:?}");
+    let shown = cluster.call(NodeId((leader.0 + 1) % 3), show()).unwrap().body;
+    let ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { keys, .. })) = shown else { panic!() };
+    assert!(keys.into_iter().eq((0..2_100).map(|number| format!("{number:04000}").into_bytes())));
 }
 
 fn acquire(name: &str, under: LockLease) -> Op {

@@ -318,7 +318,7 @@ async fn an_answer_too_long_for_one_object_is_refused_with_what_to_do() {
     let (node, etcd) = started(directory.path()).await;
     let mut grpc =
         KvClient::new(Endpoint::try_from(format!("http://{etcd}")).unwrap().connect().await.unwrap());
-    for number in 0..33 {
+    for number in 0..129 {
         let (key, value) = (format!("long{number:02}").into(), vec![b'v'; 1024 * 1024].into());
         grpc.put(pb::PutRequest { key, value, ..pb::PutRequest::default() }).await.unwrap();
     }
