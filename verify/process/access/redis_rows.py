@@ -62,7 +62,7 @@ def row(sample: str, *needs: Permission, at_cluster_port: bool = False, **option
         is_denial = bool(error and error.startswith("NOPERM" if login else "NOAUTH"))
         return Reply(error, is_denial, repr(replies).encode())
 
-    return Row(commands[-1][0], needs, send, **options)
+    return Row(str(commands[-1][0]), needs, send, **options)
 
 
 def rows(samples: str, *needs: Permission, reads: bool = False) -> list[Row]:
