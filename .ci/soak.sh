@@ -94,6 +94,11 @@ step_busy_work() {
     process redis_clients/libraries/long_work --busy
 }
 
+step overwrites alone 20 "a million keys are overwritten for ten minutes, at a steady cost" release redis-cli
+step_overwrites() {
+    process size/overwrites
+}
+
 step long_churn alone 40 "half an hour of the step churn" release kafka-libraries
 step_long_churn() {
     process_in_venv size/churn --minutes 30
