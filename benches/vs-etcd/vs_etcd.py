@@ -255,6 +255,12 @@ def memory(pids):
     return total
 
 
+def remove(folder: str) -> None:
+    """Deletes a cluster's files, and waits for the disk, which would otherwise free them during the next measurement."""
+    shutil.rmtree(folder, ignore_errors=True)
+    os.sync()
+
+
 def measure(name, options, scratch, number, found):
     folder = os.path.join(scratch, f"{name}-{number}")
     with side(name, options, folder) as system:
@@ -265,12 +271,12 @@ def measure(name, options, scratch, number, found):
                 found.setdefault((name, workload, result["clients"]), []).append(result)
         for _ in range(options.kills):
             found.setdefault((name, "failover"), []).extend({"ms": ms} for ms in failover(options, system))
-    shutil.rmtree(folder, ignore_errors=True)
+    remove(folder)
     if options.paced_seconds:
         with side(name, options, folder) as system:
             paced = bench(options, system, ["put"], [64], options.paced_seconds, *PACED)
             found.setdefault((name, "paced"), []).extend(paced)
-        shutil.rmtree(folder, ignore_errors=True)
+        remove(folder)
     if options.filled_keys and number < options.fills:
         with side(name, options, folder) as system:
             filled = bench(
@@ -278,7 +284,7 @@ def measure(name, options, scratch, number, found):
             )
             if filled:
                 found.setdefault((name, "fill"), []).append({**filled[0], "rss_bytes": memory(system.server_pids())})
-        shutil.rmtree(folder, ignore_errors=True)
+        remove(folder)
 
 
 def median(rows, *path):

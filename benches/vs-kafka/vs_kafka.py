@@ -14,6 +14,7 @@ import platform
 import statistics
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -79,12 +80,23 @@ def repeated_loads(seconds: float) -> dict[str, Load]:
     }
 
 
-def warm_up(load: Load, system: System, rounds_max: int) -> bool:
-    """Repeats a load until two rounds agree in the first figure of each row. Returns whether they did."""
-    previous: list[float] = []
-    for _ in range(rounds_max):
+def warm_up(load: Load, system: System, seconds_min: float, rounds_max: int) -> bool:
+    """Repeats a load until two rounds agree in the first figure of each row. Returns whether they did.
+
+    Rounds of the first `seconds_min` do not count: they can agree before a JVM has compiled anything.
+    """
+
+    def one_round() -> list[float]:
         figures = [next(iter(row.values())) for row in load(system).values()]
         print("warming up:", *(cell([figure]) for figure in figures), file=sys.stderr)
+        return figures
+
+    previous: list[float] = []
+    earliest = time.monotonic() + seconds_min
+    while time.monotonic() < earliest:
+        previous = one_round()
+    for _ in range(rounds_max):
+        figures = one_round()
         if previous and all(map(partial(math.isclose, rel_tol=AGREEMENT), figures, previous)):
             return True
         previous = figures
@@ -113,7 +125,7 @@ def compare(options: argparse.Namespace, scratch: str, started: dict[str, System
         for name, system in clusters.items():
             if name in SHARDS:
                 load(system)
-            elif not warm_up(load, system, options.warm_ups):
+            elif not warm_up(load, system, options.warm_seconds, options.warm_ups):
                 print(f"{name} was not warm for the load `{title}`; raise --warm-ups.")
         for number in range(options.rounds):
             for name in reversed(started) if number % 2 else started:
@@ -142,7 +154,8 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=4, help="length of each measurement")
-    parser.add_argument("--warm-ups", type=int, default=10, help="most rounds that warm Kafka for each load")
+    parser.add_argument("--warm-seconds", type=float, default=60, help="least time that warms Kafka for each load")
+    parser.add_argument("--warm-ups", type=int, default=20, help="most further rounds that warm Kafka")
     parser.add_argument("--systems", nargs="+", choices=[*SHARDS, *KAFKAS], default=[*SHARDS, *KAFKAS])
     titles = [*repeated_loads(0), "failover", "neighbours"]
     parser.add_argument("--loads", nargs="+", choices=titles, default=titles)
