@@ -27,9 +27,9 @@ impl Gateway {
         self.access().peers.events_followed.store(revision, Ordering::Release);
     }
 
-    /// Waits until the peers that answer by the deadline follow this revision.
-    pub async fn await_events_followed(&self, revision: u64, deadline: Instant) {
-        self.access().ask_peers(Question::RedisEvents { revision }, deadline).await;
+    /// Waits until all peers follow this revision, and returns the peers that have confirmed it by the deadline.
+    pub async fn await_events_followed(&self, revision: u64, deadline: Instant) -> Vec<NodeId> {
+        self.access().ask_peers(Question::RedisEvents { revision }, deadline).await.0.into_keys().collect()
     }
 
     /// Sets the function that takes the updates of other nodes.

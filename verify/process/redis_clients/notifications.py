@@ -8,7 +8,7 @@ import re
 import subprocess
 from argparse import Namespace
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from random import Random
 from typing import Any
 
@@ -26,6 +26,7 @@ from cluster import APIS, Cluster, wait_until
 from differential import Comparison, compare_random
 from ports import REDIS, REDIS_CLUSTER, reserve_port
 from redis_server import RedisServer
+from relays import Relays
 from resp import Connection
 
 SETTING = ("CONFIG", "SET", "notify-keyspace-events")
@@ -124,6 +125,59 @@ def failover(options: Namespace, folder: str, _dice: Random) -> str:
         equal(cluster.redis(cluster.root, leader).one("SADD", "key", 1), 1)
         expect("sadd key")
     return "every node reports each committed change once, also after a failover and a restart"
+
+
+def check_no_gap(subscriber: Connection, event: str) -> None:
+    """The checker: the subscriber's next event is this event, or its connection ends."""
+    with suppress(ConnectionError):
+        equal(heard(subscriber, 1), [event])
+
+
+def late_shard(options: Namespace, folder: str, _dice: Random) -> str:
+    relays = Relays()
+    with Cluster(options.binary, folder, settings=TIMING, relays=relays) as cluster:
+        leader = cluster.wait_leader()
+        client, node = cluster.redis(cluster.root, leader), (leader + 1) % cluster.nodes
+        equal(client.one(*SETTING, "KA"), "OK")
+        relays.split({node})
+        early, other = (subscribed(cluster.redis(cluster.root, node), name) for name in ("__keyspace@*", "news"))
+        equal(client.one("SET", "first", 1), "OK")
+        relays.heal()
+        check_no_gap(early, "set first")
+        again = subscribed(cluster.redis(cluster.root, node))
+        equal([client.one("SET", "second", 1), heard(again, 1)], ["OK", ["set second"]])
+        equal(other.one("PING"), [b"pong", b""])
+    return "a watch that begins late disconnects the subscribers of events, and no others"
+
+
+def late_node(options: Namespace, folder: str, _dice: Random) -> str:
+    relays = Relays()
+    with Cluster(options.binary, folder, settings=TIMING, relays=relays) as cluster:
+        node = cluster.wait_leader()
+        majority = [other for other in cluster.running() if other != node]
+        late, *timely = (subscribed(cluster.redis(cluster.root, at)) for at in (node, *majority))
+        other, client = subscribed(cluster.redis(cluster.root, node), "news"), cluster.redis(cluster.root, majority[0])
+        relays.split({node})
+        wait_until("the majority stores the setting", lambda: client.one(*SETTING, "KA") == "OK")
+        equal(client.one("INCR", "first"), 1)
+        relays.heal()
+        check_no_gap(late, "incrby first")
+        equal(other.one("PING"), [b"pong", b""])
+        for subscriber in timely:
+            equal(heard(subscriber, 1), ["incrby first"])
+
+        timely.append(subscribed(cluster.redis(cluster.root, node)))
+        setters = [cluster.redis(cluster.root, at) for at in cluster.running()]
+        subscribed(other, "back")
+        wait_until("all links are back", lambda: all(setter.one("PUBLISH", "back", 1) for setter in setters))
+        for letters in "", "K$":
+            for setter in setters:
+                setter.send([*SETTING, letters])
+            equal([setter.read() for setter in setters], ["OK"] * len(setters))
+        equal(client.one("INCR", "second"), 1)
+        for subscriber in timely:
+            equal(heard(subscriber, 1), ["incrby second"])
+    return "only a node that has missed CONFIG SET disconnects its subscribers, and only once"
 
 
 def cluster_port(options: Namespace, folder: str, _dice: Random) -> str:
@@ -259,6 +313,7 @@ def counts(options: Namespace, folder: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    checks = (names, failover, cluster_port, traefik, permissions, sharded_channels, counts)
+    checks = (names, failover, late_shard, late_node, cluster_port, traefik, permissions, sharded_channels, counts)
     parts = {check.__name__.replace("_", "-"): check for check in checks}
-    harness.main_of_parts("notifications", __doc__, parts, small_only=("names", "permissions", "counts"))
+    small_only = ("names", "late-shard", "late-node", "permissions", "counts")
+    harness.main_of_parts("notifications", __doc__, parts, small_only=small_only)

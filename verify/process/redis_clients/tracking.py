@@ -175,6 +175,21 @@ def cut_off(options: Namespace, folder: str, _dice: Random) -> str:
     return "a node that is cut off empties its clients' caches, also behind a waiting command"
 
 
+def late_shard(options: Namespace, folder: str, _dice: Random) -> str:
+    relays = Relays()
+    with Cluster(options.binary, folder, settings=TIMING, relays=relays) as cluster:
+        leader = cluster.wait_leader()
+        node = (leader + 1) % cluster.nodes
+        equal(cluster.redis(cluster.root, node).one("LPOP", "key"), None)
+        relays.split({node})
+        cache = Cache(cluster.redis(cluster.root, node), "BCAST")
+        # A client of `BCAST` may fill its cache through any connection.
+        cache.values[b"key"] = None
+        equal(cluster.redis(cluster.root, leader).one("SET", "key", "new"), "OK")
+        check_fresh([cache], b"key", b"new")
+    return "a shard whose watch cannot begin leaves nothing in a cache"
+
+
 def permissions(options: Namespace, folder: str, _dice: Random) -> str:
     with Cluster(options.binary, folder, 1, users="enforced") as cluster:
         root, login = cluster.redis(cluster.root), cluster.add_user("ann")
@@ -202,5 +217,6 @@ def library(options: Namespace, folder: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    parts = {check.__name__.replace("_", "-"): check for check in (modes, races, cut_off, permissions, library)}
-    harness.main_of_parts("tracking", __doc__, parts, small_only=("modes", "cut-off", "permissions", "library"))
+    checks = (modes, races, cut_off, late_shard, permissions, library)
+    parts = {check.__name__.replace("_", "-"): check for check in checks}
+    harness.main_of_parts("tracking", __doc__, parts, small_only=parts.keys() - {"races"})

@@ -24,7 +24,7 @@ use types::{
     limits::WATCH_BUFFER_BYTES_MAX,
 };
 
-use super::{lock, notifications::setting, table::TrackingTable};
+use super::{lock, setting::setting, table::TrackingTable};
 use crate::Channels;
 
 /// Time between the beginnings of a shard's proofs, unless a proof takes longer.
@@ -55,8 +55,19 @@ pub(super) struct Feed {
 #[derive(Debug, Default)]
 struct Demand {
     uses: usize,
-    /// Whether all shards are watched, or have had their time to begin.
-    is_ready: bool,
+    phase: Phase,
+    /// Whether a subscriber expects the changes of a shard that has no watch yet.
+    has_early_subscriber: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Starting,
+    /// A shard has no watch, but clients wait for it no longer.
+    Overdue,
+    /// The feed reports all later changes.
+    Complete,
 }
 
 /// Keeps a feed running.
@@ -103,10 +114,22 @@ impl Feed {
         lock(&self.table)
     }
 
-    /// Waits until a feed in use reports all later changes.
-    pub(super) async fn ready(&self) {
+    /// Waits briefly for the start of a feed in use, and returns whether the feed reports all later changes.
+    ///
+    /// Caches can ignore the result: the table registers no key of a shard without a watch.
+    pub(super) async fn ready(&self) -> bool {
         let mut demand = self.demand.subscribe();
-        let _ = timeout(START_WAIT, demand.wait_for(|demand| demand.is_ready || demand.uses == 0)).await;
+        let started = demand.wait_for(|demand| demand.phase != Phase::Starting || demand.uses == 0);
+        matches!(timeout(START_WAIT, started).await, Ok(Ok(demand)) if demand.phase == Phase::Complete)
+    }
+
+    /// Ensures that the current subscribers get all later changes, or are disconnected when a late watch begins.
+    pub(super) async fn admit_subscribers(&self) {
+        if !self.ready().await {
+            self.demand.send_modify(|demand| {
+                demand.has_early_subscriber |= demand.uses > 0 && demand.phase != Phase::Complete;
+            });
+        }
     }
 
     /// Waits until a revision's changes are delivered. Returns false as soon as the shard has no watch.
@@ -140,7 +163,9 @@ impl Feed {
     async fn unused(&self) {
         let mut changes = self.demand.subscribe();
         let stop = |demand: &mut Demand| {
-            demand.is_ready &= demand.uses > 0;
+            if demand.uses == 0 {
+                *demand = Demand::default();
+            }
             demand.uses == 0
         };
         while !self.demand.send_if_modified(stop) {
@@ -148,8 +173,18 @@ impl Feed {
         }
     }
 
-    fn set_ready(&self, is_ready: bool) {
-        self.demand.send_modify(|demand| demand.is_ready = is_ready);
+    /// Notes that a watch has begun, or that the keyspace needs none. A watch that skips the earlier changes
+    /// disconnects the subscribers that expect them.
+    fn note_start(&self, is_complete: bool, skips_changes: bool) {
+        // One step, so that each subscriber either counts as early or sees this watch.
+        self.demand.send_modify(|demand| {
+            if skips_changes && std::mem::take(&mut demand.has_early_subscriber) {
+                self.channels.disconnect_event_subscribers();
+            }
+            if is_complete {
+                (demand.phase, demand.has_early_subscriber) = (Phase::Complete, false);
+            }
+        });
     }
 
     fn reset(&self, sharding: Option<Sharding>) {
@@ -181,12 +216,16 @@ impl Feed {
                         is_absent = true;
                     }
                 }
-                self.set_ready(true);
+                self.note_start(true, false);
                 pending().await
             };
             let overdue = async {
                 sleep(START_WAIT).await;
-                self.set_ready(true);
+                self.demand.send_modify(|demand| {
+                    if demand.phase == Phase::Starting {
+                        demand.phase = Phase::Overdue;
+                    }
+                });
                 pending::<()>().await;
             };
             tokio::select! {
@@ -194,7 +233,12 @@ impl Feed {
                 () = followed => {}
                 () = overdue => {}
             }
-            self.set_ready(false);
+            let had_subscribers = setting(node).0.is_on() && self.channels.has_event_subscribers();
+            self.demand.send_modify(|demand| {
+                demand.phase = Phase::Starting;
+                // A keyspace that becomes a database is not watched from its beginning.
+                demand.has_early_subscriber |= had_subscribers && layout == Layout::Unwatchable;
+            });
             if let Layout::Shards(_) = layout {
                 // Changes may be missing from here on, and no client may overlook that.
                 self.reset(None);
@@ -245,10 +289,8 @@ impl Feed {
             while let Some(event) = watch.next().await {
                 match &event {
                     WatchEvent::Started { from, .. } => {
-                        let is_complete = self.table().begin(shard, from - 1, std::mem::take(&mut is_new));
-                        if is_complete {
-                            self.set_ready(true);
-                        }
+                        let is_complete = self.table().begin(shard, from - 1, is_new);
+                        self.note_start(is_complete, !std::mem::take(&mut is_new));
                     }
                     WatchEvent::Changed(changes) => {
                         let keys = changes.key_events().iter().map(|event| &event.key);

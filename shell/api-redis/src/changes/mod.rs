@@ -6,6 +6,7 @@
 mod feed;
 mod inbox;
 mod notifications;
+mod setting;
 mod table;
 mod tracker;
 mod tracking_command;
@@ -15,7 +16,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use gateway::{Gateway, KEYSPACE_DEFAULT, NodeHandle};
 use types::NodeId;
 
@@ -66,7 +67,12 @@ impl Feeds {
         for feed in self.by_keyspace.values() {
             feeds.push(feed.run(node));
         }
-        join(self.follow_setting(gateway, node), join_all(feeds)).await;
+        join3(
+            self.follow_setting(gateway, node),
+            self.follow_confirmations(gateway.node_id(), node),
+            join_all(feeds),
+        )
+        .await;
     }
 
     pub(crate) fn tracking_counts(&self) -> TrackingCounts {
