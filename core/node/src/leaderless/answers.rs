@@ -113,7 +113,7 @@ pub(super) fn response_to(op: &Op, result: Result<Reply, AnswerError>) -> Result
             let outcome = Outcome::OperateRefused { revision: 0, refusal };
             (ReplyBody::Outcome(outcome), AckSummary::changed(0), VersionVector::default())
         }
-        Err(AnswerError::Refused(refused)) => return Err(problem(&refused)),
+        Err(AnswerError::Refused(refused)) => return Err(problem(op, &refused)),
         Err(AnswerError::Problem(problem)) => return Err(problem),
     };
     Ok(Response { body, acks, context })
@@ -130,6 +130,9 @@ impl LeaderlessGroups {
         by: Option<(NodeId, CopyCounts)>,
         result: Result<Reply, AnswerError>,
     ) {
+        if self.majority_lists.take_versions(id, result.as_ref().ok()) {
+            return;
+        }
         let counts = by.map_or_else(|| topology::counts(context, group), |(_, counts)| counts);
         let Some(request) = self.requests.remove(&id) else {
             return self.part_came(context, group, id, counts, result);
@@ -207,19 +210,25 @@ fn item(key: Vec<u8>, value: &Value, keys_only: bool) -> Item {
     Item { key, row, value_bytes }
 }
 
-fn problem(refused: &RequestError) -> Problem {
+fn problem(op: &Op, refused: &RequestError) -> Problem {
+    const LIST_AGAIN: &str = "use another node, retry later, or list with read=eventual";
     let message = refused.to_string();
+    let is_list = matches!(op, Op::Query(Query::Range { .. } | Query::Count { .. }));
     match refused {
+        RequestError::Behind { seen } if is_list => Problem::not_applied(
+            ErrorCode::TooStale,
+            format!("this replica has not received all changes that the list must include: it is at {seen}"),
+            LIST_AGAIN,
+        ),
+        RequestError::FewAnswers { .. } if is_list => {
+            Problem::not_applied(ErrorCode::NoQuorum, message, LIST_AGAIN)
+        }
         RequestError::Behind { .. } => Problem::not_applied(
             ErrorCode::TooStale,
             message,
             "use a node on the side of the network where the session was, or read without the session",
         ),
-        RequestError::Ahead => Problem::not_applied(
-            ErrorCode::TooStale,
-            message,
-            "use another node, retry later, or list with read=eventual",
-        ),
+        RequestError::Ahead => Problem::not_applied(ErrorCode::TooStale, message, LIST_AGAIN),
         RequestError::FewCopies { .. } => Problem {
             applied: Applied::Applied,
             ..Problem::unknown(

@@ -15,6 +15,7 @@ mod conditions;
 mod copies;
 pub mod log;
 mod long_messages;
+mod majority_lists;
 mod remote;
 mod requests;
 mod rows;
@@ -44,6 +45,7 @@ use log::{ReplicaError, Replicas, Work};
 use long_messages::LongMessages;
 pub(crate) use requests::cannot;
 pub(crate) use rows::ReadOnlyRows;
+pub(crate) use superseded::{gather_superseded, is_for_one_shard};
 
 /// Ticks before a request's deadline at which its replica reports how far the request got.
 const TICKS_BEFORE_DEADLINE: u64 = 4;
@@ -55,6 +57,7 @@ pub(crate) struct LeaderlessGroups {
     /// Requests that are with a replica, by number; not those in batches.
     requests: BTreeMap<u64, Arc<Request>>,
     batches: batches::Batches,
+    majority_lists: majority_lists::MajorityLists,
     remote: remote::RemoteReplicas,
     long_messages: LongMessages,
 }
@@ -155,6 +158,7 @@ impl LeaderlessGroups {
         match self.to_replica(context, group, &request, &request.op) {
             Ok(ask) => {
                 let values = context.directory.contract_of(&request).values;
+                let ask = self.begin_list(context, group, (id, deadline_ms), &request, ask);
                 self.requests.insert(id, request);
                 self.ask_replica(context, (group, values), id, ask, deadline_ms)
             }
@@ -184,7 +188,8 @@ impl LeaderlessGroups {
                 self.on_reply(context, from, &response);
                 Ok(())
             }
-        }
+        }?;
+        self.continue_lists(context)
     }
 
     fn on_merge(
@@ -224,12 +229,14 @@ impl LeaderlessGroups {
         for group in self.replicas.groups() {
             self.give(context, group, Input::Tick { away: &away })?;
         }
-        self.tick_remote(context)
+        self.tick_remote(context)?;
+        self.continue_lists(context)
     }
 
     /// Forgets a request that was answered: its replica's response no longer matters.
     pub fn forget(&mut self, id: u64) {
         self.requests.remove(&id);
+        self.majority_lists.forget(id);
     }
 
     /// Lets the replicas write the formats that the cluster version allows.

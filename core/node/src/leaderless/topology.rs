@@ -76,7 +76,7 @@ impl LeaderlessGroups {
     }
 
     /// Whether this node's replica of a group takes clients' requests. Otherwise the node forwards them.
-    pub(super) fn serves(&self, group: GroupId) -> bool {
+    pub fn serves(&self, group: GroupId) -> bool {
         self.replicas.get(group).is_some_and(leaderless::Replica::serves)
     }
 

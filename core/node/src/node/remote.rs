@@ -9,6 +9,7 @@ use types::{GroupId, NodeId, Now, Phase, Role, contract::Read};
 use super::Node;
 use crate::{
     api::{Fatal, Op, Request, replica::ReplicaOp},
+    leaderless::is_for_one_shard,
     problems,
     raft::reads::Replicas,
     request::{Origin, Place},
@@ -108,17 +109,26 @@ impl Node {
         (turn as usize).checked_rem(replicas.len()).map(|at| replicas[at]).or(leader)
     }
 
-    /// Forwards a data node's request for superseded writes to a node with all shards. Returns whether there is one.
-    pub(super) fn forward_superseded(&mut self, now: Now, id: u64, group: GroupId) -> bool {
+    /// Forwards a request for superseded writes to a node with the requested shards, unless this node serves them.
+    /// Returns whether it has done so.
+    pub(super) fn forward_superseded(&mut self, now: Now, id: u64, group: GroupId, after: &[u8]) -> bool {
         let Some(waiting) = self.router.get(id) else { return true };
-        let is_data =
-            self.directory.topology().is_data(self.config.node) && !matches!(waiting.origin, Origin::Peer(_));
-        let Some(keyspace) = self.directory.get(&waiting.request.keyspace).filter(|_| is_data) else {
-            return false;
+        let name = &waiting.request.keyspace;
+        // Data nodes and tasks exist only at cluster versions at which every peer accepts their forwards.
+        let may_forward = match waiting.origin {
+            Origin::Peer(_) => false,
+            Origin::Task { .. } => true,
+            _ => self.directory.topology().is_data(self.config.node),
         };
+        let Some(keyspace) = self.directory.get(name).filter(|_| may_forward) else { return false };
+        let shards = || keyspace.groups().filter(|shard| *shard == group || !is_for_one_shard(after));
+        if shards().all(|shard| self.engines.leaderless.serves(shard)) {
+            return false;
+        }
         let has_all = |node: &NodeId| {
-            self.peers.is_in_touch(now, *node)
-                && keyspace.groups().all(|shard| self.directory.holders(shard).contains(*node))
+            *node != self.config.node
+                && self.peers.is_in_touch(now, *node)
+                && shards().all(|shard| self.directory.holders(shard).contains(*node))
         };
         let holders = self.directory.holders(group).all().filter(has_all).collect();
         let Some(to) = self.choose_replica(None, holders, waiting.attempts) else { return false };

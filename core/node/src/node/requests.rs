@@ -105,7 +105,7 @@ impl Node {
         {
             self.answer(id, Err(problem));
         } else if let Op::Superseded { after } = &request.op {
-            if !self.forward_superseded(now, id, group) {
+            if !self.forward_superseded(now, id, group, after) {
                 self.answer_superseded(id, &request, after)?;
             }
         } else if self.engines.paxos.log(group).is_some() {

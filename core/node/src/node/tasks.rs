@@ -1,7 +1,7 @@
 //! The node's side of [tasks](crate::tasks): it begins them, resumes them, and submits their steps.
 
 use keyspace::Query;
-use types::{GroupId, Now, Problem};
+use types::{ClusterVersion, Feature, GroupId, Now, Problem};
 
 use super::Node;
 use crate::{
@@ -12,6 +12,7 @@ use crate::{
         scripts,
     },
     cuts, guests,
+    leaderless::gather_superseded,
     raft::lost_writes,
     request::{TaskId, TaskKind},
     router::{
@@ -30,6 +31,11 @@ impl Node {
                 cuts::needs_task(&self.directory, request, self.cluster_version()).is_some()
             }
             Op::Acquire(_) | Op::Script(_) | Op::Lost(_) | Op::Catalog(_) | Op::Backup(_) => true,
+            Op::Superseded { .. } => self.directory.get(&request.keyspace).is_some_and(|keyspace| {
+                self.directory.is_leaderless(&request.keyspace)
+                    && self.cluster_version().has(Feature::AcrossShards)
+                    && !keyspace.groups().all(|group| self.engines.leaderless.serves(group))
+            }),
             _ => {
                 spread::needs_task(&self.directory, request).is_some()
                     || indivisible(&self.directory, request, self.cluster_version()).is_some()
@@ -53,6 +59,14 @@ impl Node {
         match request.op {
             Op::Query(Query::Range { .. } | Query::Txn(_)) => self.begin_read(client, request),
             Op::Backup(op) => self.begin_backup(now, client, request, op),
+            Op::Superseded { ref after } => {
+                self.router.check(config, directory, version, &request)?;
+                let (name, after) = (request.keyspace.clone(), after.clone());
+                let keyspace = directory.get(&name).expect("the list needs a task").clone();
+                self.tasks.begin(config, TaskKind::Range, client, |task| {
+                    gather_superseded(task, name, keyspace, after)
+                })
+            }
             Op::Acquire(_) => {
                 let sharding = guests::sharding_of(directory, &request.keyspace, version);
                 let leaves_gap = !types::has_bug!(config.planted == Some(types::Planted::TokenWithoutGap));

@@ -71,6 +71,41 @@ fn every_read_finds_every_write_and_a_side_without_a_majority_refuses() {
     }
 }
 
+#[test]
+fn lists_and_counts_include_a_write_that_their_replica_has_missed() {
+    let mut cluster = cluster(Ack::Quorum);
+    cluster.cut.extend([(NodeId(0), NodeId(2)), (NodeId(2), NodeId(0))]);
+    let list = Query::Range { range: KeyRange::default(), limit: 9, keys_only: true };
+    let count = Query::Count { range: KeyRange::default(), limit: 9 };
+    cluster.run_ms(5_000);
+    for (before, query) in (0..).zip([list, count]) {
+        assert!(call(&mut cluster, NodeId(0), "votes", put(&format!("k{before}"), "a")).is_ok());
+        let found = [Some(Read::Eventual), None].map(|read| {
+            let options = Options { read, ..Options::default() };
+            match call_with(&mut cluster, NodeId(2), "votes", Op::Query(query.clone()), options).unwrap().body
+            {
+                ReplyBody::Answer(QueryAnswer::Range { items, .. }) => items.len() as u64,
+                ReplyBody::Answer(QueryAnswer::Count { count, .. }) => count,
+                other => panic!("neither a list nor a count: {other:?}"),
+            }
+        });
+        assert_eq!(found, [before, before + 1]);
+    }
+}
+
+#[test]
+fn a_replica_without_room_lists_its_own_copy() {
+    let mut cluster = cluster(Ack::Quorum);
+    cluster.disk_free(NodeId(2), 100 << 20);
+    cluster.run_ms(100);
+    assert!(call(&mut cluster, NodeId(0), "votes", put("k", "a")).is_ok());
+    for (at, count) in [(NodeId(1), 1), (NodeId(2), 0)] {
+        let op = Op::Query(Query::Count { range: KeyRange::default(), limit: 9 });
+        let body = call(&mut cluster, at, "votes", op).expect("it is counted").body;
+        assert_eq!(body, ReplyBody::Answer(QueryAnswer::Count { revision: 0, count, next: None }));
+    }
+}
+
 #[track_caller]
 fn refuses(cluster: &mut Cluster, at: NodeId, op: Op, options: Options) {
     let refused = call_with(cluster, at, "votes", op, options).unwrap_err();

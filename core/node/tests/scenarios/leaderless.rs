@@ -153,6 +153,47 @@ fn superseded_writes_are_listed_everywhere() {
 }
 
 #[test]
+fn superseded_writes_are_listed_although_no_node_has_all_shards() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    cluster.elect();
+    let contract = Contract { replicas: Some(2), shards: 16, ..accepting(Values::Register) };
+    created(call(&mut cluster, NodeId(0), "l", Op::Catalog(CatalogOp::Create(contract))));
+    cluster.run_ms(1_000);
+    let first = cluster.machines[&NodeId(0)].node.keyspace_group("l").expect("it exists");
+    let shard_of = |key: &String| contract.sharding().shard_of(key.as_bytes());
+    // The writes of shard 5 fill more than a page.
+    let keys = || (0..20_000).map(|number| format!("k{number}"));
+    let crowded = keys().skip(40).filter(|key| shard_of(key) == 5).take(260);
+    let mut keys: Vec<String> = keys().take(40).chain(crowded).collect();
+    keys.sort();
+    NODES.iter().for_each(|node| cluster.isolate(*node));
+    for key in &keys {
+        for at in types::placement::holders(first.shard(shard_of(key)), 2, &NODES) {
+            assert!(call(&mut cluster, at, "l", put(key, &format!("{:01024}", at.0))).is_ok());
+        }
+    }
+    cluster.cut.clear();
+    cluster.run_ms(5_000);
+    for at in NODES {
+        assert!(matches!(cluster.machines[&at].node.known_superseded("l", &[]), Ok(Err(_))));
+        let (mut listed, mut pages, mut next) = (Vec::new(), 0, Some(Vec::new()));
+        while let Some(after) = next {
+            let body = call(&mut cluster, at, "l", Op::Superseded { after }).expect("it is listed").body;
+            let ReplyBody::Superseded(page) = body else { panic!("not a list") };
+            listed.extend(page.writes.into_iter().map(|item| String::from_utf8(item.write.key).unwrap()));
+            (pages, next) = (pages + 1, page.next);
+        }
+        listed.sort();
+        assert_eq!((&listed, pages), (&keys, 2));
+    }
+    cluster.isolate(NodeId(0));
+    cluster.run_ms(5_000);
+    let list = || Op::Superseded { after: Vec::new() };
+    assert!(call(&mut cluster, NodeId(1), "l", list()).is_ok());
+    assert_eq!(call(&mut cluster, NodeId(0), "l", list()).unwrap_err().code, ErrorCode::Unavailable);
+}
+
+#[test]
 fn keys_are_listed_and_counted_wherever_one_asks() {
     let mut cluster = cluster(Limits::default());
     for number in [3, 1, 4, 0, 2] {

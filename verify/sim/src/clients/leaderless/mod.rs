@@ -324,6 +324,19 @@ impl LeaderlessClients {
         Ok(())
     }
 
+    /// Checks that a read or a list of a majority has the marks that were on a majority before it.
+    fn read_majority(
+        &self,
+        key: u64,
+        due: &BTreeSet<Mark>,
+        found: &BTreeSet<String>,
+    ) -> Result<(), Violation> {
+        let mut due = due.difference(&self.doomed).filter(|mark| mark.0 == key);
+        let Some(missed) = due.find(|mark| !found.contains(&mark.1)) else { return Ok(()) };
+        let message = format!("{missed:?} was on a majority, and a read of another misses it");
+        Err(Violation::safety("majorities_meet", message))
+    }
+
     /// Checks a read of the finale.
     fn read_last(
         &self,
@@ -541,15 +554,7 @@ impl World {
                 let missed = due.filter(|(mark, _)| !known.doomed.contains(*mark));
                 staleness::check(missed, &found, (asked.taken_us, staleness_ms))?;
                 if asked.of_quorum {
-                    let mut due = asked.due.iter().filter(|mark| mark.0 == *key);
-                    let missed = due.find(|mark| {
-                        !self.leaderless_clients.doomed.contains(*mark) && !found.contains(&mark.1)
-                    });
-                    if let Some(missed) = missed {
-                        let message =
-                            format!("{missed:?} was on a majority, and a read of another misses it");
-                        return Err(Violation::safety("majorities_meet", message));
-                    }
+                    self.leaderless_clients.read_majority(*key, &asked.due, &found)?;
                 } else {
                     self.leaderless_clients.read(client, *key, &found)?;
                 }
@@ -561,6 +566,9 @@ impl World {
                 for key in 0..KEYS {
                     let found = listed(items, key).ok_or_else(nonsense)?;
                     self.leaderless_clients.read(client, key, &found)?;
+                    if self.plan.by_majority {
+                        self.leaderless_clients.read_majority(key, &asked.due, &found)?;
+                    }
                     if asked.last {
                         self.leaderless_clients.read_last(key, &asked, &found)?;
                     }
