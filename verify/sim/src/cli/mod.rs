@@ -200,12 +200,21 @@ fn list_checkers() {
     }
 }
 
+/// All folders of scenarios in this source tree, in alphabetical order.
+fn scenario_folders() -> Result<Vec<PathBuf>, String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    let entries = fs::read_dir(&root).and_then(|entries| entries.collect::<io::Result<Vec<_>>>());
+    let entries = entries.map_err(|error| format!("{}: {error}; pass --scenarios", root.display()))?;
+    let mut folders: Vec<_> = entries.iter().map(fs::DirEntry::path).filter(|path| path.is_dir()).collect();
+    folders.sort();
+    Ok(folders)
+}
+
 fn list(arguments: &Arguments) -> Result<(), String> {
-    let ours = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let folders = match (&arguments.scenario, &arguments.scenarios) {
         (Some(file), _) => return Constraints::load(file).map(|scenario| report::scenario(&scenario)),
         (None, Some(folder)) => vec![folder.clone()],
-        (None, None) => vec![ours.join("fast"), ours.join("degrade"), ours.join("slow")],
+        (None, None) => scenario_folders()?,
     };
     for folder in folders {
         println!("{}", folder.display());
