@@ -147,7 +147,11 @@ export class Transport {
       const pauseMs = isFree ? 0 : backoffMs(attempts) + pushbackMs;
       if (performance.now() + pauseMs + ATTEMPT_MS_MIN > deadline) throw final(refusal ?? result);
       const isFailover = code === 'UNAVAILABLE' || code === 'NOT_LEADER';
-      if (!isFree && !request.exempt && !this.#budget.take(isFailover)) throw final(refusal ?? result);
+      if (!isFree && !request.exempt && !this.#budget.take(isFailover)) {
+        const error = refusal ?? result;
+        const nextStep = `the client's retry budget is spent, so retry later; ${error.problem.nextStep}`;
+        throw final(amended(error, { nextStep }));
+      }
       if (!(await sleep(pauseMs, signal))) throw final(aborted(signal));
     }
   }

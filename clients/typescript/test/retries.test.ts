@@ -74,6 +74,7 @@ test('the budget bounds the retries of an overload', async () => {
   const { keyspace, sent } = scripted(refuse('OVERLOADED'));
   await Promise.all(Array.from({ length: 100 }, () => assert.rejects(keyspace.get('a'), { code: 'OVERLOADED' })));
   assert.ok(sent.length > 100 && sent.length <= 140, String(sent.length));
+  await assert.rejects(keyspace.get('a'), /retry budget is spent/);
 });
 
 test('a password is sent as UTF-8', async () => {
