@@ -88,7 +88,7 @@ async fn progress_at_leader(call: &Call) -> Result<(NodeId, GroupProgress), Fail
     let own =
         own.map_err(|problem| Failure::from(problem).denied_with(Code::CLUSTER_AUTHORIZATION_FAILED))?;
     let no_leader = || {
-        Code::LEADER_NOT_AVAILABLE.because("no leader of shard 0 has answered; retry, or see quorate status")
+        Code::LEADER_NOT_AVAILABLE.because("the quorum's leader did not answer; retry, or see quorate status")
     };
     let lead = keyspace.lead(FIRST_SHARD).ok_or_else(no_leader)?;
     let leader = lead.leader.ok_or_else(no_leader)?;

@@ -15,7 +15,7 @@ pub struct ClusterStatus {
     pub observer: u64,
     /// ID of the cluster.
     pub cluster: String,
-    /// Whether the observer asked the other nodes. Below cluster version 7, it reports only its own view.
+    /// Whether the observer asked the other nodes. During an upgrade, it may report only its own view.
     pub gathered: bool,
     /// The number of further failures that the cluster tolerates.
     pub tolerance: Tolerance,
@@ -67,7 +67,7 @@ pub struct KeyspaceDetails {
     /// Name of the keyspace.
     pub name: String,
     /// Size of the records of its streams in one replica of each shard, in bytes. It is null if a shard's size is
-    /// unknown, as before the first checkpoint under cluster version 9.
+    /// unknown, as before the first checkpoint.
     pub stream_bytes: Option<u64>,
     /// Number of further nodes that may fail while each shard keeps a majority; null if the observer knows of no
     /// majority for a shard.

@@ -59,7 +59,7 @@ pub struct KeyDifference {
     pub lease_ended: bool,
     /// Whether nodes hold reservations of the counter, so that a rewind skips it.
     pub reserved: bool,
-    /// Whether either version is a Redis collection with pages, so that a rewind skips the key.
+    /// Whether either version is a Redis-only collection, so that a rewind skips the key.
     pub paged: bool,
     /// Whether `lease_ended` stands for a Redis expiry that cannot be brought back, and may not have passed.
     #[serde(default)]

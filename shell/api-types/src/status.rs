@@ -85,7 +85,7 @@ pub struct StatusInDetail {
     /// The part that release 0.3.0 sends too.
     #[serde(flatten)]
     pub status: Status,
-    /// The content of the disk at the last checkpoint; absent before the first checkpoint under cluster version 9.
+    /// The content of the disk at the last checkpoint; absent until a checkpoint has measured it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_usage: Option<DiskUsage>,
     /// The members and invited nodes that are data nodes; absent if there are none. A data node keeps only shards of

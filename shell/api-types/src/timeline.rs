@@ -40,7 +40,7 @@ pub struct TimelineEvent {
     pub peer: Option<u64>,
     /// Up to four of the affected keyspaces.
     pub keyspaces: Vec<String>,
-    /// The affected shards of these keyspaces. The metadata and events of release 0.4.0 have none.
+    /// The affected shards of these keyspaces. The list may be empty, as for the metadata.
     #[serde(default)]
     pub shards: BTreeMap<String, Vec<u32>>,
     /// Whether further keyspaces are affected.
@@ -58,7 +58,7 @@ pub struct TimelineEvent {
 pub struct TimelineSource {
     /// Number of the node.
     pub node: u64,
-    /// Whether the node's events are included. A node that is silent, or runs release 0.3.0 or older, sends none.
+    /// Whether the node's events are included. A node that is silent, or needs an upgrade, sends none.
     pub answered: bool,
     /// The topics of which the node has dropped events that may lie in the requested period.
     pub dropped: Vec<DroppedEvents>,

@@ -50,7 +50,7 @@ pub async fn run(args: &Top, has_keyspace: bool, json: bool) -> Result<(), Failu
         note(
             &format!(
                 "the lists lack the part of node {node}, which has sent none; see `quorate status`. \
-                 After an upgrade from 0.3.0, nodes send their parts only once it is finalized; \
+                 During an upgrade, nodes may send their parts only once it is finalized; \
                  see `quorate upgrade status`"
             ),
             None,

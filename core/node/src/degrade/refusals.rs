@@ -156,8 +156,8 @@ pub(super) fn leased() -> Problem {
 }
 
 pub(super) fn has_record() -> Problem {
-    let message =
-        "no majority can be reached, and a Redis key with an expiry or pages cannot be written provisionally";
+    let message = "no majority can be reached, and a Redis list, stream, large collection or expiring key \
+                   cannot be written provisionally";
     Problem::not_applied(ErrorCode::NoQuorum, message, WITH_A_MAJORITY)
 }
 

@@ -120,7 +120,7 @@ impl<'a> View<'a> {
     /// The shard's rows, which a snapshot lacks.
     pub(super) fn shard(&self) -> Result<Context<'a>, Failure> {
         self.context.ok_or(Failure::known(
-            "UNAVAILABLE not carried out: lists, streams and collections with pages need a majority of the nodes, \
+            "UNAVAILABLE not carried out: lists, streams and large collections need a majority of the nodes, \
              and a finalized upgrade; see `quorate status`, and send the command again",
         ))
     }

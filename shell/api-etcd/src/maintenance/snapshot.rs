@@ -156,7 +156,7 @@ async fn attempt(api: &EtcdApi, call: &Call) -> Result<Option<SnapshotFile>, Sta
     let mut all = leases(api, call).await?;
     let left_out = redis.left_out;
     if left_out > 0 {
-        tracing::warn!(keys = left_out, "a snapshot for etcd leaves out Redis keys with pages");
+        tracing::warn!(keys = left_out, "a snapshot for etcd leaves out Redis-only collections");
     }
     let Some(deadlines) = redis.into_leases() else { return Ok(None) };
     all.extend(deadlines);

@@ -29,7 +29,7 @@ impl RedisApi {
     ) -> Result<Option<BTreeMap<&'k Bytes, u64>>, Problem> {
         let rows = || keys.iter().zip(&read.rows).filter_map(|(key, row)| Some((key, row.as_ref()?)));
         if rows().any(|(key, row)| key.value && is_head(&row.value)) {
-            let (message, next_step) = ("a key has pages", "use fewer or smaller keys in one command");
+            let (message, next_step) = ("a key is Redis-only", "use fewer or smaller keys in one command");
             return Err(Fallback::NeedsProgram.refusal(message, next_step));
         }
         let unleased: Vec<(&Bytes, u64)> = rows()

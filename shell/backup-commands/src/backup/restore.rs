@@ -411,7 +411,7 @@ impl<'a> Transfer<'a> {
         // The first stream was created after shard 0 was read, or the backup lacks shard 0.
         if kind.subject() == Subject::Streams && shard > 0 && self.chosen[place].details.streams.is_empty() {
             self.notes.extend((kind == Kind::Streams).then(|| {
-                format!("keyspace {name}: not restored: the streams of shard {shard}, since the backup of shard 0 has none")
+                format!("keyspace {name}: not restored: the streams of shard {shard}, since the backup's list of streams is empty")
             }));
             return Ok(());
         }

@@ -102,8 +102,10 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         contents.keyspaces.iter().filter(|it| missing.get(&it.name).is_some_and(|own| own.contains(&0)))
     {
         if keyspace.shards.iter().any(|shard| shard.streams.segments > 0) {
-            let message =
-                format!("the streams of keyspace {} cannot be restored without shard 0", keyspace.name);
+            let message = format!(
+                "the streams of keyspace {} cannot be restored without its first shard, which lists them",
+                keyspace.name
+            );
             note(
                 &message,
                 Some("add --read eventual if a replica of that shard runs, or use `quorate stream read`"),

@@ -253,7 +253,7 @@ Examples:
   quorate status --endpoints http://10.0.0.1:7400,http://10.0.0.2:7400
 
 The table describes the keyspace of --keyspace: a leader leads one of its shards, the lag is the largest in any shard,
-and the term and the indexes are those of shard 0. Failing shards and warnings follow the table.
+and the term and the indexes are those of its first shard. Failing shards and warnings follow the table.
 Exit code 0 if each shard of that keyspace is served, 5 otherwise. For all keyspaces, read .health.state of --json.")]
     #[command(display_order = Purpose::Start)]
     Status(StatusArgs),

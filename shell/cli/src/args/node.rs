@@ -243,8 +243,8 @@ With --with, the old node votes until the new node has caught up, so the cluster
 the new node is invited first, and standard output has only its token, as for `quorate node add`.
 
 A node whose data directory was emptied or lost has forgotten its votes, so the others refuse it. Start it with an empty
-data directory, then run this command with --new-disk. A majority of the nodes must run; below cluster version 7, all
-nodes must. If a condition is not met, the command names it."
+data directory, then run this command with --new-disk. A majority of the nodes must run.
+If a condition is not met, the command names it."
 )]
 pub struct ReplaceNode {
     /// The node's number

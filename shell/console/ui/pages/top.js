@@ -37,7 +37,7 @@ const USER = {
 /** @param {number[]} nodes */
 const missing = (nodes) =>
   nodes.length > 0 &&
-  notice('warn', `The part of ${nodeList(nodes)} is missing. `, 'If you are upgrading from 0.3.0, finalize first.');
+  notice('warn', `The part of ${nodeList(nodes)} is missing. `, 'If an upgrade is pending, finalize it first.');
 
 /** @param {string} label @param {Column} subject @param {any[]} rows @param {number} total Operations a second. */
 function busiestCard(label, subject, rows, total) {

@@ -55,12 +55,12 @@ pub struct RedisDoor {
     /// so set it to `false` on all nodes to turn scripts off.
     #[serde(default = "enabled", skip_serializing_if = "Clone::clone")]
     pub scripts: bool,
-    /// Whether each expiry is a granted lease, as in release 0.2.0, which lists of leases include. Without it, the
+    /// Whether each expiry is a granted lease, which lists of leases include. Without it, the
     /// other APIs still see a lease for each expiry. Granted leases are slower, and their number is limited.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expiry_leases: bool,
     /// Whether errors in an outage begin with Redis' code `LOADING`, at which workers wait and reconnect. With
-    /// `false`, they begin with Quorate's code, such as `NO_QUORUM`, as in release 0.3.0.
+    /// `false`, they begin with Quorate's code, such as `NO_QUORUM`.
     #[serde(default = "enabled", skip_serializing_if = "Clone::clone")]
     pub loading_prefix: bool,
     /// The version of Redis that `HELLO` and `INFO` report instead of 7.0.15. It adds no commands. The client-side caches
