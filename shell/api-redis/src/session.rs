@@ -233,6 +233,7 @@ impl Session {
         }
         match server_command {
             ServerCommand::FlushAll | ServerCommand::FlushDb if answer.is_ok() => {
+                self.api.feeds().end_registrations();
                 self.api.clients().invalidate_caches()
             }
             ServerCommand::PSubscribe | ServerCommand::Subscribe => {
@@ -434,6 +435,7 @@ impl Session {
 
     /// `QUORATE RECEIPT`: the receipt of the last command on keys, as JSON. `QUORATE PHASES ON` adds the phases to
     /// later receipts. `QUORATE UNPROTECTED` fails if a protection forbids emptying the database.
+    /// `QUORATE COPIES` is for `quorate migrate`.
     async fn quorate(&mut self, arguments: &[Bytes]) -> Answer {
         let is = |argument: &Bytes, word: &str| argument.eq_ignore_ascii_case(word.as_bytes());
         match &arguments[1..] {
@@ -445,6 +447,13 @@ impl Session {
                     api.node()?.check_unprotected(keyspace, None).await
                 };
                 return check.await.map(|()| Reply::OK).map_err(|problem| Failure::from(&problem));
+            }
+            [what, verb, argument] if is(what, "copies") => {
+                let (api, keyspace) = (&self.api, self.keyspace());
+                let result = async { api.node()?.copy_list(keyspace, verb, argument).await }.await;
+                return result
+                    .map(|(bytes, _)| Reply::Bulk(bytes.into()))
+                    .map_err(|problem| Failure::from(&problem));
             }
             [what, state] if is(what, "phases") && (is(state, "on") || is(state, "off")) => {
                 self.set_phases(is(state, "on"));

@@ -75,6 +75,11 @@ impl Feeds {
         .await;
     }
 
+    /// Invalidates all tracked keys at a flush, so that a lagging watch does not invalidate them again afterwards.
+    pub(crate) fn end_registrations(&self) {
+        self.by_keyspace.values().for_each(|feed| feed.table().end_registrations());
+    }
+
     pub(crate) fn tracking_counts(&self) -> TrackingCounts {
         let mut counts = TrackingCounts::default();
         self.by_keyspace.values().for_each(|feed| feed.table().add_to(&mut counts));

@@ -111,6 +111,10 @@ impl TrackingTable {
         self.prefixes.values().flat_map(BTreeMap::values).for_each(|inbox| inbox.invalidate_all());
     }
 
+    pub(super) fn end_registrations(&mut self) {
+        self.invalidate(.., None);
+    }
+
     /// Delivers the changes of a shard's next revision.
     pub(super) fn advance<'a>(&mut self, shard: u32, revision: u64, keys: impl Iterator<Item = &'a Bytes>) {
         let Some(mut watched) = self.shards.remove(&shard) else { return };
