@@ -14,6 +14,7 @@ import signal
 import socket
 import subprocess
 import time
+from argparse import Namespace
 from random import Random
 
 import etcd_servers
@@ -244,6 +245,16 @@ def open_target(options, directory, etcd):
     return cluster, Access(",".join(cluster.address(node, ETCD) for node in range(cluster.nodes)), etcd.files)
 
 
+def unlisted_copies(options: Namespace, target: Access, etcd: Etcd) -> None:
+    """A run of release 0.4.0 leaves copies without a list, which a resumed run adopts."""
+    for side, key in (etcd.access, "old/stays"), (target, "old/stays"), (target, "old/goes"):
+        etcdctl(etcd.etcdctl, side, "put", key, "1")
+    process = migrate(options, target, etcd, "--prefix=old/", "--resume", "--cut-over")
+    said = process.communicate(timeout=120)[1]
+    assert process.returncode == 0 and "old/goes" in said and "does not list" not in said, said
+    assert etcdctl(etcd.etcdctl, target, "del", "old/", "--prefix").split() == ["1"]
+
+
 def foreign_keys(options, cluster, target, etcd):
     """A repeated migration deletes its own outdated copy. Another client's key needs a flag."""
 
@@ -295,6 +306,7 @@ def move(options, scratch, dice, folder, name, files):
         cluster, target = open_target(options, os.path.join(scratch, f"{name}.quorate"), etcd)
         if files:
             target.know_users(etcd.etcdctl)
+        unlisted_copies(options, target, etcd)
         with RecordedLoad(change_keys(etcd, Random(dice.random()))) as load:
             # The migration is killed in the middle of the copy. The next one continues with the keys that it wrote.
             killed = migrate(options, target, etcd)

@@ -121,8 +121,6 @@ def main(name: str, description: str | None, test: Part, add_arguments: AddArgum
     listed = grown_exceptions.within(script)
     _say(f"{name}: seed {options.seed}, shape {options.shape.name}")
     scratch = tempfile.mkdtemp(prefix=f"quorate-{name}-")
-    # `quorate migrate` keeps a list there.
-    os.environ["XDG_STATE_HOME"] = os.path.join(scratch, "state")
     began, thread_errors = time.monotonic(), _collect_thread_errors()
     try:
         with _judged(script, name) as outcome:

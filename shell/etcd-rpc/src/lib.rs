@@ -21,5 +21,9 @@ pub mod v3electionpb {
 /// Key of the metadata in which Quorate's response to `Status` names the keyspace that the API serves.
 pub const KEYSPACE_METADATA: &str = "quorate-keyspace";
 
+/// Beginning of the value of a put without a key, by which a migration uses its list of copies. A verb, a space and an
+/// argument follow, and the result is the previous value. etcd and older nodes refuse such a put.
+pub const COPIES_REQUEST: &[u8] = b"QUORATE COPIES ";
+
 /// Every method: its path, and which sides stream (`unary`, `client_stream`, `server_stream`, `bidi_stream`).
 pub const METHODS: &[(&str, &str)] = include!("generated/methods.rs");

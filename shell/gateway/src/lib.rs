@@ -15,6 +15,7 @@ mod checkpoint;
 mod cluster_ports;
 mod collections;
 pub mod connections;
+mod copy_lists;
 pub mod credentials;
 pub mod descriptors;
 mod gate;

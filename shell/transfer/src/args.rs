@@ -101,7 +101,7 @@ pub struct Migrate {
     /// Write even if there are keys already: different keys are replaced, and copies whose original is gone are deleted
     #[arg(long)]
     pub resume: bool,
-    /// Delete all keys that the source lacks, even if no run on this machine has copied them
+    /// Delete all keys that the source lacks, even if the migration has not copied them
     #[arg(long, requires = "resume")]
     pub delete_surplus: bool,
     /// Cut over as soon as everything is copied, without following changes

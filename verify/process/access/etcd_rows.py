@@ -117,6 +117,7 @@ COMPARE, PUT = f"compare: [{{{ONE}, result: GREATER, target: VERSION, version: 0
 LEADER = f"leader: {{{NAME}, key: @{HOLDER}, rev: $etcd_fence, lease: {LOCK_LEASE}}}"
 READ_HOLDER, WRITE_HOLDER = (on(action, "keys", HOLDER, "the holder's key") for action in ("read", "write"))
 PEER, GRANT = "peerURLs: [http://127.0.0.1:$port]", f"name: clerks, perm: {{permType: READ, {RANGE}}}"
+COPIES = b64("QUORATE COPIES READ 0000000A")
 OWNED = "of the keyspace"
 
 ROWS = [
@@ -146,6 +147,7 @@ ROWS = [
     row("Election/Resign", "election/resign", LEADER, READ_HOLDER, WRITE_HOLDER),
     row("Lock/Unlock", "lock/unlock", f"key: @{HOLDER}", WRITE_HOLDER),
     row("Maintenance/Snapshot", "maintenance/snapshot", "", COPY, lines=1000, reads=True),
+    row("KV/Put", "kv/put", f"value: {COPIES}", LEASES, case="a migration's list of copies"),
     row("KV/DeleteRange", "kv/deleterange", f"{ONE}, prev_kv: true", READ_KEY, WRITE_KEY, case="with `prev_kv`"),
     row("KV/DeleteRange", "kv/deleterange", RANGE, WRITE_RANGE),
     row("KV/Compact", "kv/compaction", "revision: 2", ADMIN),

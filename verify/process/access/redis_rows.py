@@ -199,6 +199,7 @@ ROWS = [
     row("ACL SETUSER clerk on ~shop/* +@read", ADMIN, case="`SETUSER`"),
     row("ACL DELUSER clerk", ADMIN, case="`DELUSER`"),
     row("FLUSHDB", READ_ALL, WRITE_ALL),
+    row("QUORATE COPIES READ 00000000", LEASES, case="`COPIES`"),
     row("FLUSHALL", on_databases("read"), on_databases("write")),
 ]
 

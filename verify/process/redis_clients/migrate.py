@@ -149,6 +149,22 @@ def check_login(sides: Sides, folder: str, port: int) -> None:
     sides.migrate(*tls, code=2, error="/NUMBER for one database")
 
 
+def check_unlisted(sides: Sides) -> None:
+    """A run of release 0.4.0 leaves copies without a list. Only the first resumed run adopts them."""
+    must(sides.redis, ["SELECT", 15], ["MSET", "a/stays", 1, "a/later", 1, "b/stays", 1, "c/stays", 1])
+    keys = ["a/stays", "a/later", "a/goes", "b/stays", "b/goes", "c/stays", "c/other", "c/another"]
+    must(sides.quorate, ["SELECT", 15], *(["SET", key, 1] for key in keys))
+    assert [sides.migrate("--resume", "--prefix", prefix)[-1]["written"] for prefix in "ab"] == [1, 1]
+    sides.migrate("--resume", "--prefix=c", code=1, error="kept 2 keys")
+    # The list now needs several reads, and its oldest records still count.
+    must(sides.quorate, *([["QUORATE", "COPIES", "ADD", bytes(65_536)]] * 70), ["SET", "a/goes", "of another client"])
+    must(sides.redis, ["DEL", "a/later"])
+    assert sides.migrate("--resume", code=1, error="kept 3 keys")[-1]["written"] == 1
+    assert sides.quorate.one("DBSIZE") == 6
+    for side in sides.redis, sides.quorate:
+        must(side, ["FLUSHDB"], ["SELECT", 0])
+
+
 def check_foreign_keys(sides: Sides) -> None:
     def kept() -> set[str]:
         events = sides.migrate("--resume", code=1, error="other clients")
@@ -156,6 +172,7 @@ def check_foreign_keys(sides: Sides) -> None:
 
     must(sides.redis, ["MSET", "/shared", 1, "job", 1])
     must(sides.quorate, ["MSET", "/shared", 1, "/leader", "a"])
+    sides.migrate(code=1, error="already has keys")
     assert kept() == {"/leader"}
     must(sides.redis, ["DEL", "job"])
     assert kept() == {"/leader"} and not sides.quorate.one("EXISTS", "job")
@@ -177,6 +194,8 @@ def check_guards(sides: Sides, cluster: Cluster) -> None:
     sides.source = f"redis://{source}/1"
     assert sides.migrate()[0] == {"event": "skipped", "database": 0}
     assert list(dump(sides.quorate)) == [(0, b"/shared"), (15, b"job")]
+    listed = must(sides.quorate, ["SELECT", 15], ["QUORATE", "COPIES", "READ", b"\xff" * 8], ["SELECT", 0])[1]
+    assert len(listed) < 100, "a first run removes the old list"
     sides.source, sides.target = source, target
     # The key of database 15 belongs to another migration.
     sides.migrate("--resume", code=1, error="kept 1 keys")
@@ -237,6 +256,7 @@ def run(options: Namespace, scratch: str, dice: Random) -> str:
     ):
         target = cluster.port(0, REDIS)
         sides = Sides(options.binary, source, target)
+        check_unlisted(sides)
         check_foreign_keys(sides)
         check_guards(sides, cluster)
         check_replica(options.binary, scratch, target)

@@ -15,8 +15,9 @@ use etcd::{
         touched::KeyRequest,
         txn,
     },
-    pb::etcdserverpb as pb,
+    pb::{etcdserverpb as pb, mvccpb::KeyValue},
 };
+use etcd_rpc::COPIES_REQUEST;
 use futures_util::future::BoxFuture;
 use keyspace::{Item, Keys, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Reply, ReplyBody};
@@ -146,6 +147,9 @@ impl Kv {
     pub async fn put(&self, call: Call, put: pb::PutRequest) -> CallResult<pb::PutResponse> {
         let command = match change::put(&put) {
             Ok(command) => command,
+            Err(_) if put.key.is_empty() && put.value.starts_with(COPIES_REQUEST) => {
+                return Box::pin(self.copy_list(&call, &put.value[COPIES_REQUEST.len()..])).await;
+            }
             Err(error) => return Err(self.invalid(&call, &put, error).await),
         };
         let (done, receipt) = self.change(&call, call.command(command), put.encoded_len()).await?;
@@ -155,6 +159,19 @@ impl Kv {
             Some(outcome) => change::put_response(&put, header, outcome),
         };
         Ok((response.ok_or_else(mismatch)?, ResponseExtras::new(receipt)))
+    }
+
+    /// Serves a [`COPIES_REQUEST`].
+    async fn copy_list(&self, call: &Call, request: &[u8]) -> CallResult<pb::PutResponse> {
+        let verb = request.split(|byte| *byte == b' ').next().unwrap_or_default();
+        let (node, argument) =
+            (self.api.node(&call.caller)?, request.get(verb.len() + 1..).unwrap_or_default());
+        let (value, receipt) = node
+            .copy_list(self.api.keyspace(), verb, argument)
+            .await
+            .map_err(|problem| call.status(&problem))?;
+        let prev_kv = Some(KeyValue { value: value.into(), ..KeyValue::default() });
+        Ok((pb::PutResponse { header: None, prev_kv }, ResponseExtras::new(receipt)))
     }
 
     pub async fn delete_range(

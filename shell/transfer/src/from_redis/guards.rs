@@ -13,26 +13,48 @@ struct SurplusKinds {
 }
 
 impl Migration {
+    /// Marks the run in every database's list, so that a `--resume` after the refusal adopts no key.
     pub(super) async fn refuse_occupied(&mut self) -> Result<(), Failure> {
+        let mut occupied = None;
         for database in self.databases().await?.into_keys() {
-            if self.select(database).await? && Scan::new(&self.prefix).next(&mut self.target).await?.is_some()
-            {
-                let database = self.target_database(database);
-                let message =
-                    format!("database {database} already has keys, which a migration could replace");
-                return Err(Failure::error(message).next("select an empty database with /NUMBER in both URLs; or, to repeat a migration, add --resume"));
+            if !self.select(database).await? {
+                continue;
             }
+            if Scan::new(&self.prefix).next(&mut self.target).await?.is_some() {
+                occupied = occupied.or(Some(self.target_database(database)));
+            } else if self.prefix.is_empty() {
+                let (copies, target) = self.list();
+                copies.clear(target).await?;
+            }
+            self.save_copies().await?;
         }
-        Ok(())
+        let Some(database) = occupied else { return Ok(()) };
+        Err(Failure::error(format!("database {database} already has keys, which a migration could replace"))
+            .next(
+                "select an empty database with /NUMBER in both URLs; or, to repeat a migration, add --resume",
+            ))
+    }
+
+    /// Lists the keys that a run without a list has copied into the selected database.
+    async fn adopt(&mut self) -> Result<(), Failure> {
+        let Some(mut unlisted) = self.list().0.unlisted() else { return Ok(()) };
+        let mut scan = Scan::new(&self.prefix);
+        while let Some(keys) = scan.next(&mut self.target).await? {
+            self.surplus(&keys).await?.iter().flatten().for_each(|key| unlisted.note_surplus(key));
+            keys.iter().for_each(|key| unlisted.add(key));
+        }
+        self.list().0.adopt(unlisted);
+        self.save_copies().await
     }
 
     /// Refuses a source that has lost all copied keys, and the removal of all keys of a protected keyspace.
-    pub(super) async fn check_deletions(&mut self, trusts_source: bool) -> Result<(), Failure> {
+    pub(super) async fn check_deletions(&mut self) -> Result<(), Failure> {
         let (mut shares_keys, mut deletes) = (false, false);
         for database in self.databases().await?.into_keys() {
             if !self.select(database).await? {
                 continue;
             }
+            self.adopt().await?;
             let Some(surplus) = self.only_surplus().await? else {
                 shares_keys = true;
                 continue;
@@ -44,7 +66,7 @@ impl Migration {
                 self.target.attempt(words!["QUORATE", "UNPROTECTED"]).await?;
             }
         }
-        if deletes && !shares_keys && !trusts_source { Err(emptied_source()) } else { Ok(()) }
+        if deletes && !shares_keys && !self.deletes_surplus { Err(emptied_source()) } else { Ok(()) }
     }
 
     /// `None` if the source has a key of the selected database.

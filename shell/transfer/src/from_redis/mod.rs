@@ -12,7 +12,7 @@ mod source;
 mod streams;
 mod values;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use bytes::Bytes;
 use cli_support::{args::bytes_of, failure::Failure};
@@ -52,7 +52,9 @@ struct Migration {
     /// Keys that were written or deleted.
     written: u64,
     differences: u64,
-    copies: Copies,
+    /// The list of each database that has been selected.
+    copies: BTreeMap<u32, Copies>,
+    deletes_surplus: bool,
     /// Keys that only the target has, and that are no copies.
     kept: u64,
     report: Report,
@@ -72,10 +74,6 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
         check_clocks(server, &mut target).await?;
     }
     let major = about.get("redis_version").and_then(|version| version.split('.').next()?.parse::<u32>().ok());
-    // Nodes of release 0.4.0 do not name their cluster.
-    let cluster =
-        target.info("server").await?.remove("quorate_cluster").unwrap_or_else(|| target.address.clone());
-    let copies = Copies::open(&format!("redis {} {cluster}", source.identity(&about)), args.delete_surplus);
     let mut migration = Migration {
         source,
         target,
@@ -86,18 +84,16 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
         left_out: BTreeSet::new(),
         written: 0,
         differences: 0,
-        copies,
+        copies: BTreeMap::new(),
+        deletes_surplus: args.delete_surplus,
         kept: 0,
         report: Report::new(json),
     };
     migration.check_selection().await?;
     if args.resume {
-        migration.check_deletions(args.delete_surplus).await?;
+        migration.check_deletions().await?;
     } else {
         migration.refuse_occupied().await?;
-        if args.prefix.is_empty() && only_database.is_none() {
-            migration.copies.clear();
-        }
     }
     if let Some(count) = about.get("number_of_functions").filter(|count| *count != "0") {
         migration.leave_out(None, &format!("{count} functions, which are not supported"));
@@ -200,13 +196,18 @@ impl Migration {
         self.only_database.and(self.target.named_database).unwrap_or(database)
     }
 
-    /// The selected databases of both sides, as a scope of the list of copies.
-    fn scope(&self) -> u64 {
-        (u64::from(self.database) << u32::BITS) | u64::from(self.target_database(self.database))
+    /// The selected database's list of copies, with the server that stores it.
+    fn list(&mut self) -> (&mut Copies, &mut Server) {
+        (self.copies.get_mut(&self.database).expect("a selection reads the list"), &mut self.target)
+    }
+
+    async fn save_copies(&mut self) -> Result<(), Failure> {
+        let (copies, target) = self.list();
+        copies.save(target).await
     }
 
     fn may_delete(&self, key: &[u8]) -> bool {
-        self.copies.may_delete(self.scope(), key)
+        self.copies[&self.database].may_delete(key)
     }
 
     /// Selects a database of the source and its copy, and returns whether both exist.
@@ -217,7 +218,13 @@ impl Migration {
         for server in &mut self.source.servers {
             replies.push(server.attempt(words!["SELECT", database.to_string()]).await?);
         }
-        Ok(replies.iter().all(|reply| error(reply).is_none()))
+        let exists = replies.iter().all(|reply| error(reply).is_none());
+        if exists && let Entry::Vacant(entry) = self.copies.entry(database) {
+            entry.insert(
+                Copies::open(&mut self.target, database.into(), &self.prefix, self.deletes_surplus).await?,
+            );
+        }
+        Ok(exists)
     }
 
     /// Returns the number of keys that both sides have.

@@ -126,10 +126,9 @@ impl Migration {
         }
         self.write(writes).await?;
         for key in deleted {
-            self.copies.remove(self.scope(), key);
+            self.list().0.remove(key);
         }
-        self.copies.save();
-        Ok(())
+        self.save_copies().await
     }
 
     /// The commands that make a copy equal to its original.
@@ -160,7 +159,7 @@ impl Migration {
         };
         self.report.key(size(&wanted));
         if pass == Pass::Copy && !wanted.is_empty() {
-            self.copies.add(self.scope(), key);
+            self.list().0.add(key);
         }
         let mut commands = match copy.finish(&mut self.target, self.is_recent).await {
             Ok(found) if are_equal(&wanted, &found) => Vec::new(),
@@ -182,7 +181,7 @@ impl Migration {
 
     /// Runs commands, each with its key. A key with a refused part is left out as a whole.
     async fn write(&mut self, writes: Vec<(&Bytes, Words)>) -> Result<(), Failure> {
-        self.copies.save();
+        self.save_copies().await?;
         let (keys, commands): (Vec<&Bytes>, _) = writes.into_iter().unzip();
         for (key, reply) in keys.into_iter().zip(self.target.pipeline(commands).await?) {
             if let Some(reason) = error(&reply)

@@ -17,6 +17,7 @@ use tokio::{
 use tonic::transport::Uri;
 
 use super::args::Endpoint;
+use crate::copies::ListStore;
 
 const PORT_DEFAULT: u16 = 6379;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,8 +41,6 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 pub(super) struct Server {
     name: &'static str,
     pub(super) host: String,
-    /// `HOST:PORT`.
-    pub(super) address: String,
     /// The database that the URL names.
     pub(super) named_database: Option<u32>,
     socket: Box<dyn Socket>,
@@ -95,8 +94,7 @@ impl Server {
                     .next(format!("check that it runs, and that {flag} has the address for Redis' clients"))
             },
         )?;
-        let mut server =
-            Server { name, host, address, named_database, socket, replies: ReplyReader::default() };
+        let mut server = Server { name, host, named_database, socket, replies: ReplyReader::default() };
         let decoded = |text| Vec::from_iter(percent_decode_str(text));
         let (user, password) = match login.split_once(':') {
             Some((user, password)) => (user, Some(decoded(password))),
@@ -115,10 +113,7 @@ impl Server {
 
     /// Sends commands, and returns their replies. Only an error that concerns one command's data is a reply.
     pub(super) async fn pipeline(&mut self, commands: Vec<Words>) -> Result<Vec<Reply>, Failure> {
-        let replies = self.exchange(commands).await.map_err(|error| {
-            Failure::new(Exit::Unavailable, format!("the connection to {} failed: {error}", self.name))
-                .next("check the address and the flags for TLS, and run the command again with --resume")
-        })?;
+        let replies = self.exchange(commands).await.map_err(|error| self.broken(&error))?;
         let of_data = ["ERR ", "INVALID_ARGUMENT ", "NOGROUP ", "WRONGTYPE "];
         match replies.iter().filter_map(error).find(|text| !of_data.iter().any(|code| text.starts_with(code)))
         {
@@ -178,6 +173,11 @@ impl Server {
         Ok(replies)
     }
 
+    fn broken(&self, error: &io::Error) -> Failure {
+        Failure::new(Exit::Unavailable, format!("the connection to {} failed: {error}", self.name))
+            .next("check the address and the flags for TLS, and run the command again with --resume")
+    }
+
     fn refusal(&self, text: &str) -> Failure {
         // A node with `loading_prefix = false` begins with its own code.
         let codes = ["LOADING", "NO_QUORUM", "NOT_LEADER", "UNAVAILABLE", "DEADLINE_EXCEEDED"];
@@ -187,6 +187,19 @@ impl Server {
             format!("{}: {text}", self.name),
         )
         .next("remove the cause, and run the command again; add --resume if it has copied keys")
+    }
+}
+
+impl ListStore for Server {
+    async fn ask_list(&mut self, verb: &str, argument: &[u8]) -> Result<Result<Bytes, String>, Failure> {
+        let command = words!["QUORATE", "COPIES", verb, argument];
+        let reply = self.exchange(vec![command]).await.map_err(|error| self.broken(&error))?.remove(0);
+        let lasting = ["ERR ", "INVALID_ARGUMENT ", "NOPERM ", "UNSUPPORTED_VERSION "];
+        match error(&reply) {
+            Some(text) if lasting.iter().any(|code| text.starts_with(code)) => Ok(Err(text.to_owned())),
+            Some(text) => Err(self.refusal(text)),
+            None => word(&reply).map(Ok),
+        }
     }
 }
 

@@ -57,14 +57,6 @@ impl Source {
         }
     }
 
-    /// The source's name in the list of copies: the address of its primary, or of a cluster's first master.
-    pub(super) fn identity(&self, about: &BTreeMap<String, String>) -> String {
-        match about.get("master_host").zip(about.get("master_port")) {
-            Some((host, port)) if self.cluster.is_none() => format!("{host}:{port}"),
-            _ => self.servers[0].address.clone(),
-        }
-    }
-
     /// The index of a key's server.
     pub(super) fn owner(&self, key: &[u8]) -> usize {
         self.cluster.as_ref().map_or(0, |(_, owners)| owners.by_slot[usize::from(slot_of(key))])

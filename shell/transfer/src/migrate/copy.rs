@@ -101,13 +101,17 @@ pub async fn pass(
         }
         has.iter().for_each(|kv| target_sum.add(kv));
         if let Some(kv) = &wanted {
+            if target.note_copy(&kv.key) {
+                // One request then lists the keys of many transactions.
+                for next in theirs.loaded() {
+                    target.note_copy(&next.key);
+                }
+            }
             source_sum.add(kv);
             report.key(kv.key.len() + kv.value.len());
         }
         match (has, wanted) {
-            (Some(has), Some(wanted)) if has.value == wanted.value && has.lease == wanted.lease => {
-                target.note_copy(&has.key)
-            }
+            (Some(has), Some(wanted)) if has.value == wanted.value && has.lease == wanted.lease => {}
             (_, Some(wanted)) => {
                 differences += 1;
                 target.put(wanted).await?;

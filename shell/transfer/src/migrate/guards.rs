@@ -2,14 +2,15 @@
 
 use std::cmp::Ordering;
 
-use cli_support::failure::Failure;
+use bytes::Bytes;
+use cli_support::{args::bytes_of, failure::Failure};
 use etcd::pb::etcdserverpb::{
     DeleteRangeRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op::Request,
 };
 
 use super::{
     pages::{Keys, Pages},
-    target::{SCOPE, SOURCE, TARGET},
+    target::{SOURCE, TARGET},
 };
 use crate::{
     args::Migrate,
@@ -27,14 +28,25 @@ pub(super) async fn check_target(
 ) -> Result<Copies, Failure> {
     let sides = [first_key(source, SOURCE, keys).await?, first_key(to, TARGET, keys).await?];
     let is_occupied = !sides[1].kvs.is_empty();
+    let (scope, mut store) = (sides[0].header.as_ref().map_or(0, |header| header.cluster_id), to.clone());
+    let mut copies = Copies::open(&mut store, scope, &bytes_of(&args.prefix), args.delete_surplus).await?;
+    if !is_occupied && args.prefix.is_empty() {
+        copies.clear(&mut store).await?;
+    }
+    if let Some(mut unlisted) = copies.unlisted().filter(|_| args.resume) {
+        let (mut ours, mut theirs) = (Pages::of(to, keys, 0), Pages::of(source, keys, 0));
+        while let Some((key, is_shared)) = next_key(&mut ours, &mut theirs).await? {
+            unlisted.add(&key);
+            if !is_shared {
+                unlisted.note_surplus(&key);
+            }
+        }
+        copies.adopt(unlisted);
+    }
+    copies.save(&mut store).await?;
     if is_occupied && !args.resume {
         return Err(Failure::error("the keyspace already has keys, which a migration could replace")
             .next("use an empty keyspace; or, to continue after an interruption, add --resume"));
-    }
-    let [from_id, to_id] = sides.map(|side| side.header.map_or(0, |header| header.cluster_id));
-    let mut copies = Copies::open(&format!("etcd {from_id} {to_id}"), args.delete_surplus);
-    if !is_occupied && args.prefix.is_empty() {
-        copies.clear();
     }
     if is_occupied && loses_all_copies(source, to, keys, &copies).await? {
         if !args.delete_surplus {
@@ -54,16 +66,26 @@ pub(super) async fn check_target(
 /// Whether the keyspace has copies, and shares no key with the source.
 async fn loses_all_copies(source: &Etcd, to: &Etcd, keys: &Keys, copies: &Copies) -> Result<bool, Failure> {
     let (mut ours, mut theirs, mut has_copies) = (Pages::of(to, keys, 0), Pages::of(source, keys, 0), false);
-    while let Some(has) = ours.peek().await.map_err(|refused| failed(TARGET, &refused))? {
-        has_copies |= copies.may_delete(SCOPE, &has.key);
-        let wanted = theirs.peek().await.map_err(|refused| failed(SOURCE, &refused))?;
-        match wanted.map_or(Ordering::Less, |wanted| has.key.cmp(&wanted.key)) {
-            Ordering::Equal => return Ok(false),
-            Ordering::Less => ours.take(),
-            Ordering::Greater => theirs.take(),
-        };
+    while let Some((key, is_shared)) = next_key(&mut ours, &mut theirs).await? {
+        if is_shared {
+            return Ok(false);
+        }
+        has_copies |= copies.may_delete(&key);
     }
     Ok(has_copies)
+}
+
+/// Takes the keyspace's next key, and returns whether the source has it too.
+async fn next_key(ours: &mut Pages, theirs: &mut Pages) -> Result<Option<(Bytes, bool)>, Failure> {
+    ours.peek().await.map_err(|refused| failed(TARGET, &refused))?;
+    let Some(has) = ours.take() else { return Ok(None) };
+    loop {
+        let wanted = theirs.peek().await.map_err(|refused| failed(SOURCE, &refused))?;
+        match wanted.map_or(Ordering::Less, |wanted| has.key.cmp(&wanted.key)) {
+            Ordering::Greater => theirs.take(),
+            order => return Ok(Some((has.key, order.is_eq()))),
+        };
+    }
 }
 
 async fn first_key(side: &Etcd, name: &str, keys: &Keys) -> Result<RangeResponse, Failure> {

@@ -86,6 +86,11 @@ impl Pages {
         Ok(self.page.front())
     }
 
+    /// The keys that are read, but not taken yet.
+    pub fn loaded(&self) -> impl Iterator<Item = &KeyValue> {
+        self.page.iter()
+    }
+
     /// Takes the key that [`Pages::peek`] returned.
     pub fn take(&mut self) -> Option<KeyValue> {
         self.page.pop_front()

@@ -12,13 +12,14 @@ use etcd::pb::{
     },
     mvccpb::KeyValue,
 };
+use etcd_rpc::COPIES_REQUEST;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 use types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use crate::{
-    copies::Copies,
+    copies::{Copies, ListStore},
     etcd_client::{Etcd, failed},
 };
 
@@ -32,8 +33,6 @@ const KEEP_ALIVE_EVERY_MAX: Duration = Duration::from_secs(2);
 const KEEP_ALIVES_AT_ONCE: usize = 256;
 /// Longest wait for the response to a keep-alive.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The only scope in the list of copies.
-pub const SCOPE: u64 = 0;
 /// Names of the two sides in messages.
 pub const SOURCE: &str = "etcd";
 pub const TARGET: &str = "the keyspace";
@@ -71,14 +70,14 @@ impl Target {
         }
     }
 
-    /// Lists a key as a copy.
-    pub fn note_copy(&mut self, key: &[u8]) {
-        self.copies.add(SCOPE, key);
+    /// Lists a key as a copy, and returns whether it is new in the list.
+    pub fn note_copy(&mut self, key: &[u8]) -> bool {
+        self.copies.add(key)
     }
 
     /// Whether a key that the source lacks may be deleted.
     pub fn may_delete(&self, key: &[u8]) -> bool {
-        self.copies.may_delete(SCOPE, key)
+        self.copies.may_delete(key)
     }
 
     /// Sets a key to the source's value and lease.
@@ -120,7 +119,7 @@ impl Target {
     /// # Errors
     /// If the target rejects the transaction; then none of its changes is applied.
     pub async fn flush(&mut self) -> Result<(), Failure> {
-        self.copies.save();
+        self.copies.save(&mut self.etcd).await?;
         if self.ops.is_empty() {
             return Ok(());
         }
@@ -143,11 +142,10 @@ impl Target {
         })?;
         for op in txn.success {
             if let Some(Request::RequestDeleteRange(deleted)) = op.request {
-                self.copies.remove(SCOPE, &deleted.key);
+                self.copies.remove(&deleted.key);
             }
         }
-        self.copies.save();
-        Ok(())
+        self.copies.save(&mut self.etcd).await
     }
 
     /// Grants all leases of the source, including those without keys.
@@ -175,6 +173,19 @@ impl Target {
     /// Returns the number of leases copied.
     pub fn leases(&self) -> usize {
         self.granted.len()
+    }
+}
+
+impl ListStore for Etcd {
+    async fn ask_list(&mut self, verb: &str, argument: &[u8]) -> Result<Result<Bytes, String>, Failure> {
+        let value = [COPIES_REQUEST, verb.as_bytes(), b" ", argument].concat().into();
+        let lasting =
+            [Code::InvalidArgument, Code::PermissionDenied, Code::FailedPrecondition, Code::Unimplemented];
+        match self.kv().put(PutRequest { value, ..PutRequest::default() }).await {
+            Ok(response) => Ok(Ok(response.into_inner().prev_kv.unwrap_or_default().value)),
+            Err(refused) if lasting.contains(&refused.code()) => Ok(Err(refused.message().to_owned())),
+            Err(refused) => Err(failed(TARGET, &refused).next("run the command again with --resume")),
+        }
     }
 }
 
