@@ -172,6 +172,34 @@ def partly_undone(options: argparse.Namespace, folder: str, _dice: Random) -> st
     return "no retry confirms a request that a restore has partly undone, also after a reshard"
 
 
+def unspread(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster") as site:
+        cli, cluster = site.cli, site.cluster
+
+        def send(spread: str, single: str, partition: int) -> int:
+            """The shard of the first record decides, and only shard 0 knows the second stream."""
+            places = (spread, partition), (single, 0)
+            body = {"then": [{"append": {"stream": name, "partition": at, "value": "v"}} for name, at in places]}
+            headers = {"Idempotency-Key": f"{spread}-{partition}"}
+            return cluster.http(cluster.root, "POST", "/v1/keyspaces/pair/txn", body, headers).status
+
+        def send_all() -> list[int]:
+            return [send(*names, at) for names in (("saved", "kept-single"), ("kept", "saved-single")) for at in (0, 1)]
+
+        def create(name: str) -> None:
+            cli.run(f"stream create {name} --keyspace pair --partitions 2")
+            cli.run(f"stream create {name}-single --keyspace pair --spread=false")
+
+        cluster.create_keyspace("pair", {"shards": 2})
+        create("saved")
+        cli.run("backup one.qbk --keyspace pair")
+        create("kept")
+        equal(send_all(), [200] * 4)
+        cli.run("restore one.qbk --replace")
+        equal(send_all(), [422] * 4)
+    return "no shard repeats or confirms a partly undone append to a stream that only shard 0 has"
+
+
 def expiring(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The time of a lease of shard 0 ends long before a slow restore reaches the last shard."""
     with BackupSite(options.binary, folder, "cluster") as site:
@@ -245,6 +273,7 @@ PARTS: dict[str, harness.Part] = {
     "lost-access": lost_access,
     "own-schemes": own_schemes,
     "partly-undone": partly_undone,
+    "unspread": unspread,
     "expiring": expiring,
     "emptying": emptying,
     "distant": distant,

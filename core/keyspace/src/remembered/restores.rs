@@ -108,7 +108,9 @@ impl KeyRecord {
         }
         let Some(streams) = command.and_then(streams_changed) else { return Ok(true) };
         for name in streams {
-            if stream::create_revision(rows, group, name)?.is_some_and(|created| created >= replaced_at) {
+            if stream::create_revision(rows, group, name)?
+                .map_or(spans_shards(command), |created| created >= replaced_at)
+            {
                 return Ok(true);
             }
         }
@@ -140,12 +142,20 @@ impl KeyRecord {
             });
         };
         for name in streams {
-            if stream::create_revision(rows, group, name)?.is_some_and(|created| created < replaced_at) {
+            if stream::create_revision(rows, group, name)?
+                .map_or(spans_shards(command), |created| created < replaced_at)
+            {
                 return Ok(false);
             }
         }
         Ok(true)
     }
+}
+
+/// Whether a command stands for a transaction across shards. Only shard 0 has the streams that are not spread, so a
+/// stream that this shard lacks may have been kept or replaced.
+fn spans_shards(command: Option<&Command>) -> bool {
+    matches!(command, Some(Command::Stream(stream::Command { change: Change::Recall { .. }, .. })))
 }
 
 /// The streams whose records or offsets an append or a transaction may change; `None` for other commands.
