@@ -26,6 +26,8 @@ use crate::{
 
 /// Interval at which a section of batches checks whether the earlier sections are restored.
 const TURN_PAUSE: Duration = Duration::from_millis(3);
+/// Streams of a section whose commands are in flight together, and so share their syncs.
+const STREAMS_AT_ONCE: usize = 32;
 
 /// Sends the streams of a Raft shard. Closed segments with a `known` digest come without their batches.
 pub(crate) fn export(
@@ -43,30 +45,48 @@ pub(crate) async fn restore(target: &Target<'_>, section: Section) -> Result<u64
     let (steps, records) = RestoreStep::of_section(&section, run)?;
     // The steps have their own copy of the batches, and may wait long for a checkpoint.
     drop(section);
-    let mut runs = Vec::new();
+    let (mut runs, mut unordered) = (Vec::new(), Vec::new());
     for step in steps {
         let keeps_id = matches!(step, RestoreStep::KeptStream(_)) && target.has_reshards();
         match step {
             RestoreStep::Blocks(run) => runs.push(run),
-            RestoreStep::Stream { mut stream, .. } | RestoreStep::KeptStream(mut stream) => {
-                // The ID decides the shards of the partitions, and shard 0 may have assigned a new ID.
-                if target.shard > 0 {
-                    stream.id = restored_id(target, stream.id).await?;
+            RestoreStep::Stream { stream, .. } | RestoreStep::KeptStream(stream) => {
+                // The order matters only where shard 0 assigns the IDs.
+                if keeps_id || target.shard > 0 {
+                    unordered.push((stream, keeps_id));
+                } else {
+                    restore_stream(target, &stream, false).await?;
                 }
-                let step = |replaces| RestoreStep::Stream { stream: stream.clone(), replaces };
-                let first = if keeps_id { RestoreStep::KeptStream(stream.clone()) } else { step(false) };
-                // Only the second command is checked against protections, and audited.
-                match apply(target, first).await? {
-                    Err(Refusal::Exists(_)) if target.replace => apply(target, step(true)).await??,
-                    Err(Refusal::Exists(name)) => return Err(exists(target, &name)),
-                    result => result?,
-                };
             }
             step => drop(apply(target, step).await??),
         }
     }
+    for streams in unordered.chunks(STREAMS_AT_ONCE) {
+        let mut sending = Vec::new();
+        for (stream, keeps_id) in streams {
+            sending.push(restore_stream(target, stream, *keeps_id));
+        }
+        join_all(sending).await.into_iter().collect::<Result<(), Problem>>()?;
+    }
     restore_blocks(target, &runs).await?;
     Ok(records)
+}
+
+async fn restore_stream(target: &Target<'_>, saved: &Stream, keeps_id: bool) -> Result<(), Problem> {
+    let mut stream = Box::new(saved.clone());
+    // The ID decides the shards of the partitions, and shard 0 may have assigned a new ID.
+    if target.shard > 0 {
+        stream.id = restored_id(target, stream.id).await?;
+    }
+    let step = |replaces| RestoreStep::Stream { stream: stream.clone(), replaces };
+    let first = if keeps_id { RestoreStep::KeptStream(stream.clone()) } else { step(false) };
+    // Only the second command is checked against protections, and audited.
+    match apply(target, first).await? {
+        Err(Refusal::Exists(_)) if target.replace => apply(target, step(true)).await??,
+        Err(Refusal::Exists(name)) => return Err(exists(target, &name)),
+        result => result?,
+    };
+    Ok(())
 }
 
 /// Makes the restored streams of a Raft keyspace visible, if the backup has any.
