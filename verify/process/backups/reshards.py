@@ -7,10 +7,12 @@ It needs the Python client and confluent-kafka.
 import argparse
 import contextlib
 import http.client
+import itertools
 import signal
 import socket
 import time
 import tomllib
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 from typing import Any
 
@@ -269,6 +271,47 @@ def abandoned(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "the nodes end a killed command's pause, and neither they nor other commands end a slow restore"
 
 
+def stopped_shard(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 5, RESHARD_VERSION) as site:
+        cli, cluster = site.cli, site.cluster
+
+        def send(key: str, stream: str, node: int) -> dict[int, object]:
+            """Appends to each partition, alone and in a transaction. Returns the results of those that accept both."""
+
+            def to_partition(partition: int) -> object:
+                record, results = {"partition": partition, "value": key}, []
+                alone, step = {"records": [record]}, {"append": {"stream": stream, **record}}
+                for route, body in (f"streams/{stream}/records/batch", alone), ("txn", {"then": [step]}):
+                    headers = {"Idempotency-Key": f"{key}-{stream}-{partition}-{len(results)}"}
+                    response = cluster.http(cluster.root, "POST", f"/v1/keyspaces/thin/{route}", body, headers, node)
+                    if response.status >= 500:
+                        return None
+                    assert response.status == 200, response.body
+                    results.append(response.json() | {"receipt": None})
+                return results
+
+            with ThreadPoolExecutor(PARTITIONS) as pool:
+                return {at: results for at, results in enumerate(pool.map(to_partition, range(PARTITIONS))) if results}
+
+        cluster.create_keyspace("thin", {"shards": 2, "placement": "balanced", "replicas": 3})
+        cli.run(f"stream create early --keyspace thin --partitions {PARTITIONS}")
+        first = send("before", "early", 0)
+        cli.run(f"keyspace reshard thin --shards {PARTITIONS}")
+        cli.run(f"stream create late --keyspace thin --partitions {PARTITIONS}")
+        shards = [shard for shard in cluster.wait_placed()["shards"] if shard["keyspace"] == "thin"]
+        hosts = {shard["shard"]: {replica["node"] for replica in shard["replicas"]} for shard in shards}
+        equal((len(first), send("before", "early", 0)), (PARTITIONS, first))
+        pairs = [set(pair) for nodes in hosts.values() for pair in itertools.combinations(sorted(nodes), 2)]
+        stopped = next(pair for pair in pairs if not pair <= hosts[0])
+        for node in stopped:
+            cluster.kill(node)
+        served = [shard for shard, nodes in hosts.items() if not stopped <= nodes]
+        for shard in served:
+            cluster.wait_leader(keyspace="thin", shard=shard)
+        equal({len(send("after", stream, cluster.running()[0])) for stream in ("early", "late")}, {len(served)})
+    return "after a reshard, retries get their first responses, and a stopped shard stops no keyed append elsewhere"
+
+
 def pins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
         cli, cluster = site.cli, site.cluster
@@ -306,6 +349,6 @@ def pins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 if __name__ == "__main__":
     PARTS = {
         part.__name__: part
-        for part in (state, restored, kafka, cancelled, abandoned, pins, refusals, obstacles, examples)
+        for part in (state, restored, kafka, cancelled, abandoned, stopped_shard, pins, refusals, obstacles, examples)
     }
-    harness.main_of_parts("reshards", __doc__, PARTS, small_only=["refusals", "obstacles"])
+    harness.main_of_parts("reshards", __doc__, PARTS, small_only=["stopped_shard", "refusals", "obstacles"])

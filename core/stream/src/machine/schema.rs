@@ -144,6 +144,10 @@ pub mod key {
     pub fn restore() -> Key<RestoreRow> {
         Key::new(StreamRow::Restore, &[], &[])
     }
+    /// [`RestoreRow::id`] of the restore that filled the new shards of a reshard.
+    pub fn reshard() -> Key<u64> {
+        Key::new(StreamRow::Restore, &[0], &[])
+    }
     pub fn hidden(name: &str) -> Key<HiddenStream> {
         Key::new(StreamRow::Hidden, &[], name.as_bytes())
     }

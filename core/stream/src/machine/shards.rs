@@ -88,9 +88,11 @@ impl Rows<'_> {
         let route = self.get(&key::stream(name))?.map(|stream| stream.route(shards));
         let mut row = self.get(&key::routes(name))?.unwrap_or_default();
         // A backup has no routes, so any shard may have the key of an append from before the restore.
+        // A reshard gives all keys to every shard, so a retry finds its key without a search.
         if shards > 1
             && let Some(restore) = self.get(&key::restore())?
             && self.clock_ms()? - restore.clock_ms <= ROUTES_KEPT_MS
+            && self.get(&key::reshard())? != Some(restore.id)
         {
             row.earlier = (0..shards).map(EarlierRoute::Shard).collect();
             row.settled_at_ms = row.settled_at_ms.max(restore.clock_ms);

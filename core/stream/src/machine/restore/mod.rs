@@ -98,7 +98,10 @@ impl Machine<'_> {
             RestoreStep::KeptStream(stream) => {
                 // Every creation and removal of a stream counts in the version, so no row has this ID.
                 let keeps_id = self.head.version == 0 && (1..=restore.free_ids.1).contains(&stream.id);
-                self.restore_stream(&mut restore, *stream, false, keeps_id)?
+                self.restore_stream(&mut restore, *stream, false, keeps_id)?;
+                if keeps_id {
+                    self.rows.put(key::reshard(), &restore.id);
+                }
             }
             RestoreStep::Partitions(records) => {
                 records.into_iter().try_for_each(|record| self.restore_partition(record))?;
