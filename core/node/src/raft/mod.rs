@@ -50,7 +50,7 @@ mod turn;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use keyspace::{Command, codec::encode_command};
+use keyspace::{Command, LeaseCommand, codec::encode_command};
 use raft_group::{GroupConfig, GroupOutput, RaftGroup, RecoveredLog};
 use storage::{ReadRows, Store, wal::RecoveredGroup};
 use types::{
@@ -449,7 +449,13 @@ impl RaftGroups {
             return problems::deadline_unknown();
         };
         let name = &taken.request.keyspace;
+        // A wait for a lock normally runs until its deadline, which can fall into any round of a healthy leader.
+        // A leader without a majority soon steps down.
+        let (op, leads) = (&taken.request.op, group.raft.role() == Role::Leader);
+        let enters_queue = matches!(op, Op::Command(Command::Lease(LeaseCommand::Enter { .. })));
         match taken.stage {
+            Stage::Proposed(_) if leads && enters_queue => problems::deadline_unknown(),
+            Stage::Reading if leads && op.is_long_poll() => strong_reads::waited_in_vain(),
             Stage::Queued => problems::deadline_not_applied(),
             Stage::AtHold => group.why_held(request, &taken.request.op),
             Stage::Proposed(_) if taken.is_query() => problems::read_unconfirmed(name),

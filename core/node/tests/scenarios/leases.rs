@@ -8,7 +8,7 @@ use node::{
     Acquire, CatalogOp, HeldLock, Input, LockLease, Op, Options, ReplyBody, Request, leave,
     shared_keep_alives,
 };
-use types::{Contract, ErrorCode, LeaseId, Limits, NodeId, contract};
+use types::{Applied, Contract, ErrorCode, LeaseId, Limits, NodeId, contract};
 
 use super::keyspaces::call;
 use crate::cluster::{Answer, Cluster, get, put};
@@ -257,6 +257,35 @@ fn locks_are_had_in_the_order_of_asking() {
     cluster.run_ms(400);
     let last = acquired(cluster.answer(two, third).expect("its turn has come"));
     assert!(last.token > held.token);
+}
+
+#[test]
+fn a_wait_for_a_lock_reports_no_quorum_only_without_a_leader() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let leader = cluster.elect();
+    acquired(&cluster.call(leader, acquire("job", LockLease::Ttl(60_000))));
+    let lease = grant(&mut cluster, leader, 60_000);
+    let wait = || acquire("job", LockLease::Lease(lease));
+    let failure = |cluster: &Cluster, token| {
+        let problem = cluster.answer(leader, token).expect("it has ended").as_ref().expect_err("it is held");
+        (problem.code, problem.applied)
+    };
+    // The deadline comes during the round that confirms the wait, or before the entry into the queue is committed.
+    for applied in [Applied::NotApplied, Applied::Unknown] {
+        cluster.delayed = [leader].into();
+        let token = cluster.ask(leader, wait(), 100);
+        if applied == Applied::NotApplied {
+            cluster.delayed = others(leader).into();
+        }
+        cluster.run_ms(100);
+        assert_eq!(failure(&cluster, token), (ErrorCode::DeadlineExceeded, applied));
+        cluster.delayed.clear();
+        cluster.run_ms(200);
+    }
+    let token = cluster.ask(leader, wait(), 5_000);
+    cluster.isolate(leader);
+    cluster.run_ms(5_000);
+    assert_eq!(failure(&cluster, token), (ErrorCode::NoQuorum, Applied::NotApplied));
 }
 
 #[test]
