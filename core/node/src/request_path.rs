@@ -111,8 +111,13 @@ pub(crate) trait RequestPath {
     /// Takes the leader's response to a forwarded request. Returns whether it ends the request.
     fn on_forward_reply(&mut self, now: Now, from: NodeId, reply: &ForwardReply) -> bool {
         let StepContext { config, store, raft, router, outbox, .. } = self.borrowed();
-        let result = router.on_forward_reply(now, config, store, raft, (from, reply), outbox);
-        result.map(|result| self.answer(reply.id, result)).is_some()
+        let ended = match router.on_forward_reply(now, config, store, raft, (from, reply), outbox) {
+            Some(result) => Some((reply.id, result)),
+            None => router
+                .on_late_answer(now, store, raft, (from, reply), outbox)
+                .map(|(id, late)| (id, Ok(late))),
+        };
+        ended.map(|(id, result)| self.answer(id, result)).is_some()
     }
 
     /// Answers a request with its receipt, if it still waits.

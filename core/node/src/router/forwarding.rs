@@ -2,7 +2,7 @@
 
 use storage::Store;
 use types::{
-    Applied, ErrorCode, FORWARD_SILENCE_MS, GroupId, Guarantee, NodeId, Now, Phase, Phases, Problem,
+    Applied, ErrorCode, FORWARD_SILENCE_MS, GroupId, Guarantee, NodeId, Now, Phase, Phases, Problem, Receipt,
     ReplicaId, limits::FRAME_BYTES_MAX, shard::client_name,
 };
 use wire::{
@@ -37,6 +37,15 @@ pub(crate) struct Hop {
     pub via: Via,
 }
 
+/// One attempt of a forwarded request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ForwardAttempt {
+    pub group: GroupId,
+    pub to: NodeId,
+    pub via: Via,
+    pub sent_ms: u64,
+}
+
 /// The reason for the choice of a forward's receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Via {
@@ -68,7 +77,7 @@ impl Router {
     /// Sends a request to another node.
     pub fn send(&mut self, now: Now, id: u64, group_id: GroupId, hop: Hop, out: &mut Outbox) {
         let Hop { to, term, via } = hop;
-        // Every attempt gets its own number, since a late or repeated answer to an earlier attempt says nothing about
+        // Every attempt gets its own number, since a late or repeated refusal of an earlier attempt says nothing about
         // this one.
         let retried = self.get(id).is_some_and(|waiting| waiting.attempts > 1);
         let id = if retried { self.renumber(id).unwrap_or(id) } else { id };
@@ -155,30 +164,18 @@ impl Router {
                 (!self.retry_repeatable(reply.id, again_ms)).then_some(Err(problem))
             }
             Ok(mut result) => {
-                if let (Ok(answered), Place::Forwarded(group, _)) = (&mut result, waiting.place) {
-                    let (sent_ms, receipt) = (waiting.sent_ms, &mut answered.receipt);
-                    let index = receipt.session.seen(group);
-                    if receipt.delivered == Guarantee::Linearizable {
-                        // A search answers with the receipt of an earlier write, which proves no age.
-                        let is_read = waiting.is_query() && !waiting.request.op.is_for_replica();
-                        raft.learn(store, group, is_read.then_some(sent_ms), &receipt.session);
-                    } else if let Some(Via::AnyReplica { bound_ms }) = waiting.via {
-                        let trip_ms = trip_ms(now.mono_ms.saturating_sub(sent_ms), at_peer);
-                        receipt.staleness_ms = receipt.staleness_ms.map(|ms| ms.saturating_add(trip_ms));
-                        if bound_ms.zip(receipt.staleness_ms).is_some_and(|(bound_ms, ms)| ms > bound_ms) {
-                            self.retry(reply.id, 0);
-                            return None;
-                        }
-                    } else {
-                        // The leader got the session without this position.
-                        receipt.session.see(group, waiting.request.options.session.seen(group));
-                    }
-                    // Other receipts may repeat a position that a client has made up.
-                    if matches!(receipt.delivered, Guarantee::Linearizable | Guarantee::Causal)
-                        || index > waiting.request.options.session.seen(group)
-                    {
-                        self.routes.on_relayed(group, index);
-                    }
+                if let (Ok(answer), Some(attempt)) = (&mut result, waiting.attempt())
+                    && !self.accept_receipt(
+                        now,
+                        store,
+                        raft,
+                        (reply.id, attempt),
+                        at_peer,
+                        &mut answer.receipt,
+                    )
+                {
+                    self.retry(reply.id, 0);
+                    return None;
                 }
                 Some(result)
             }
@@ -187,6 +184,43 @@ impl Router {
                 None
             }
         }
+    }
+
+    /// Completes the receipt of a peer's answer to an attempt, and learns from it. Returns false if the answer has
+    /// become too old for the read's bound.
+    pub(super) fn accept_receipt(
+        &mut self,
+        now: Now,
+        store: &Store,
+        raft: &mut RaftGroups,
+        (id, attempt): (u64, ForwardAttempt),
+        at_peer: Phases,
+        receipt: &mut Receipt,
+    ) -> bool {
+        let ForwardAttempt { group, via, sent_ms, .. } = attempt;
+        let waiting = self.get(id).expect("the caller found the request");
+        let index = receipt.session.seen(group);
+        if receipt.delivered == Guarantee::Linearizable {
+            // A search answers with the receipt of an earlier write, which proves no age.
+            let is_read = waiting.is_query() && !waiting.request.op.is_for_replica();
+            raft.learn(store, group, is_read.then_some(sent_ms), &receipt.session);
+        } else if let Via::AnyReplica { bound_ms } = via {
+            let trip_ms = trip_ms(now.mono_ms.saturating_sub(sent_ms), at_peer);
+            receipt.staleness_ms = receipt.staleness_ms.map(|ms| ms.saturating_add(trip_ms));
+            if bound_ms.zip(receipt.staleness_ms).is_some_and(|(bound_ms, ms)| ms > bound_ms) {
+                return false;
+            }
+        } else {
+            // The leader got the session without this position.
+            receipt.session.see(group, waiting.request.options.session.seen(group));
+        }
+        // Other receipts may repeat a position that a client has made up.
+        if matches!(receipt.delivered, Guarantee::Linearizable | Guarantee::Causal)
+            || index > waiting.request.options.session.seen(group)
+        {
+            self.routes.on_relayed(group, index);
+        }
+        true
     }
 
     /// The refusal of a forward that took an outdated route. `None`: it is a duplicate, which gets no answer.
@@ -232,7 +266,10 @@ impl Router {
     pub(crate) fn repeat_unanswered(&mut self, now: Now) {
         while let Some(&(at_ms, id)) = self.forwarded.first().filter(|(at_ms, _)| *at_ms <= now.mono_ms) {
             self.forwarded.remove(&(at_ms, id));
-            if self.get(id).is_some_and(|waiting| matches!(waiting.place, Place::Forwarded(..))) {
+            if let Some(waiting) = self.waiting.get_mut(id)
+                && matches!(waiting.place, Place::Forwarded(..))
+            {
+                waiting.keep_overdue(id);
                 self.retry_repeatable(id, now.mono_ms);
             }
         }

@@ -13,6 +13,7 @@ mod answers;
 mod codec;
 mod deadlines;
 pub mod forwarding;
+mod late_answers;
 pub mod positions;
 mod programs;
 pub mod recall;

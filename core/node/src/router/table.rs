@@ -17,6 +17,8 @@ struct Table {
     waits: BTreeSet<(Ticket, u64)>,
     /// Number of reads for watches.
     change_reads: usize,
+    /// The present number of each renumbered read, by the numbers of its overdue attempts.
+    renumbered: BTreeMap<u64, u64>,
 }
 
 /// All waiting requests. A request stays in its table, so a lane gets its requests by a move of that table.
@@ -56,7 +58,13 @@ impl Tables {
         self.own.deadlines.insert((waiting.deadline_ms, id));
         self.own.waits.extend(waiting.ticket_of_wait().map(|ticket| (ticket, id)));
         self.own.change_reads += usize::from(waiting.is_change_read());
+        self.own.renumbered.extend(waiting.overdue.iter().map(|overdue| (overdue.id, id)));
         self.own.waiting.insert(id, waiting);
+    }
+
+    /// The present number of the read that had this number during an overdue attempt.
+    pub fn present_id(&self, id: u64) -> u64 {
+        self.all().find_map(|table| table.renumbered.get(&id).copied()).unwrap_or(id)
     }
 
     pub fn get(&self, id: u64) -> Option<&PendingRequest> {
@@ -75,6 +83,9 @@ impl Tables {
             table.change_reads -= usize::from(waiting.is_change_read());
             if let Some(ticket) = waiting.ticket_of_wait() {
                 table.waits.remove(&(ticket, id));
+            }
+            for overdue in &waiting.overdue {
+                table.renumbered.remove(&overdue.id);
             }
             Some(waiting)
         })

@@ -7,7 +7,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use types::{GroupId, NodeId, Phase};
 
-use super::{Router, forwarding::Via, programs::LogEvidence, stopwatch::Stopwatch};
+use super::{
+    Router,
+    forwarding::{ForwardAttempt, Via},
+    late_answers::OverdueAttempt,
+    programs::LogEvidence,
+    stopwatch::Stopwatch,
+};
 use crate::{
     api::{Destination, Op, Request, replica::ReplicaOp},
     request::{Origin, Place, Submission},
@@ -40,6 +46,8 @@ pub(crate) struct PendingRequest {
     pub evidence: LogEvidence,
     /// The received parts of a long answer to that try, by their numbers.
     pub parts: BTreeMap<u32, Vec<u8>>,
+    /// Earlier tries of a read, whose answers may still arrive.
+    pub overdue: Vec<OverdueAttempt>,
     pub stopwatch: Stopwatch,
     /// The last destination, for the diagnosis of a slow request.
     pub routed_to: Option<Destination>,
@@ -52,6 +60,12 @@ impl PendingRequest {
 
     pub(super) fn is_change_read(&self) -> bool {
         matches!(self.request.op, Op::Replica(ReplicaOp::Changes(_)))
+    }
+
+    /// The current attempt, if the request is forwarded.
+    pub(super) fn attempt(&self) -> Option<ForwardAttempt> {
+        let Place::Forwarded(group, to) = self.place else { return None };
+        Some(ForwardAttempt { group, to, via: self.via?, sent_ms: self.sent_ms })
     }
 
     /// The group to whose leader the request is forwarded.
@@ -97,6 +111,7 @@ impl Router {
             place,
             evidence: LogEvidence::None,
             parts: BTreeMap::new(),
+            overdue: Vec::new(),
             stopwatch: Stopwatch::start(self.now_us),
             routed_to: None,
         };
@@ -185,7 +200,7 @@ impl Router {
         true
     }
 
-    /// Gives a request a new number, and returns it. Late answers to its old one then match nothing.
+    /// Gives a request a new number, and returns it. Its old number then matches at most an overdue attempt.
     pub(super) fn renumber(&mut self, id: u64) -> Option<u64> {
         let waiting = self.remove(id)?;
         let id = self.ids.take(1);

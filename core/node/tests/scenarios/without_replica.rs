@@ -8,7 +8,7 @@ use node::{
 };
 use stream::Change;
 use types::{
-    Applied, Contract, ErrorCode, Guarantee, Limits, NodeId,
+    Applied, Contract, ErrorCode, FORWARD_SILENCE_MS, Guarantee, Limits, NodeId,
     contract::{Ack, OnPartition, Read, Replication, Values},
     topology::{NodeState, TopologyChange},
 };
@@ -67,6 +67,75 @@ fn reads_of_each_level_name_the_replica_that_served_them() {
     let unawaited = Options { ack: Some(Ack::None), ..Options::default() };
     assert_eq!(call_with(&mut cluster, at, "default", put("a", "2"), unawaited).unwrap().receipt.acks.of, 3);
     assert_eq!(value(cluster.call(at, get("a"))), "2");
+}
+
+/// Runs `during` while no message reaches a node. Returns the answers that the node has missed, with their senders.
+fn withhold(
+    cluster: &mut Cluster,
+    at: NodeId,
+    during: impl FnOnce(&mut Cluster),
+) -> Vec<(NodeId, PeerMessage)> {
+    cluster.sent.clear();
+    cluster.cut.extend(cluster.machines.keys().map(|from| (*from, at)));
+    during(cluster);
+    cluster.cut.clear();
+    let is_answer = |message: &PeerMessage| matches!(message.body, Some(PeerBody::ForwardReply(_)));
+    let answers = cluster.sent.drain(..).filter(|(_, to, message)| *to == at && is_answer(message));
+    answers.map(|(from, _, message)| (from, message)).collect()
+}
+
+/// Waits until the reads of `sent_ms` are sent again, and withholds the answers to these attempts.
+fn withhold_repetitions(cluster: &mut Cluster, at: NodeId, sent_ms: u64) -> Vec<(NodeId, PeerMessage)> {
+    cluster.run_ms(sent_ms + FORWARD_SILENCE_MS - 20 - cluster.now.mono_ms);
+    withhold(cluster, at, |cluster| cluster.run_ms(60))
+}
+
+fn release(cluster: &mut Cluster, at: NodeId, answers: &[(NodeId, PeerMessage)]) {
+    answers.iter().for_each(|(from, message)| cluster.inject(*from, at, message.clone()));
+    cluster.settle();
+}
+
+#[test]
+fn a_slow_answer_ends_a_read_that_was_sent_again() {
+    let mut cluster = four();
+    let (holders, at) = placed(&mut cluster);
+    let set = |letter: &str| format!("SET long {}", letter.repeat(1_000_000));
+    let read = format!("MGET{}", " long".repeat(9));
+    cluster.redis(holders[0], &set("a"));
+    let expected = cluster.redis(holders[0], &read);
+    let (mut token, sent_ms) = (0, cluster.now.mono_ms);
+    let first = withhold(&mut cluster, at, |cluster| token = cluster.ask(at, run(&read), 5_000));
+    release(&mut cluster, at, &first[..4]);
+    cluster.redis(holders[0], &set("b"));
+    let second = withhold_repetitions(&mut cluster, at, sent_ms);
+    release(&mut cluster, at, &second[4..]);
+    assert!(cluster.answer(at, token).is_none(), "parts of two answers are no answer");
+    release(&mut cluster, at, &first[4..]);
+    assert!(replies(cluster.answer(at, token).expect("the first answer is complete")) == expected);
+    // The cluster fails on a second response.
+    release(&mut cluster, at, &second);
+}
+
+#[test]
+fn the_age_of_a_slow_answer_counts_from_its_own_attempt() {
+    let mut cluster = four();
+    let (_, at) = placed(&mut cluster);
+    cluster.call(at, get("kept")).unwrap();
+    let (mut tokens, sent_ms) = ([0; 2], cluster.now.mono_ms);
+    let first = withhold(&mut cluster, at, |cluster| {
+        tokens = [500, 3_000].map(|bound_ms| {
+            let mut request = node::Request::new("default", get("kept"));
+            request.options.read = Some(Read::Bounded(bound_ms));
+            cluster.ask_request(at, request, 5_000)
+        });
+    });
+    let second = withhold_repetitions(&mut cluster, at, sent_ms);
+    release(&mut cluster, at, &first);
+    release(&mut cluster, at, &second);
+    let [tight, loose] = tokens.map(|token| cluster.answer(at, token).unwrap().clone().unwrap().receipt);
+    assert_eq!((tight.delivered, loose.delivered), (Guarantee::Linearizable, Guarantee::Bounded));
+    assert!(loose.staleness_ms >= Some(FORWARD_SILENCE_MS));
+    assert_eq!(loose.attempts, 2);
 }
 
 #[test]
