@@ -3,7 +3,7 @@
 //! Large Produce requests overlap: each enters the log without waiting for the commit of its predecessor. Every other
 //! request runs alone.
 
-use std::{collections::BTreeSet, convert::Infallible, iter};
+use std::{convert::Infallible, iter};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
@@ -18,7 +18,7 @@ use super::{
 /// together.
 const PIPELINE_MAX: usize = 8;
 /// Smallest submission that the next one may overlap. After a smaller one, the requests that arrive until its commit
-/// share one log entry. Different shards share none, so a connection has a small submission for each of its shards.
+/// share one log entry.
 const OVERLAP_BYTES_MIN: usize = 32 * 1024;
 /// Size of the API key and the version at the start of a request.
 const KIND_BYTES: usize = 4;
@@ -28,20 +28,12 @@ struct Connection {
     session: Session,
     /// Size of the requests that were submitted since the pipeline was last empty.
     submitted_bytes: usize,
-    /// The shards to which the client has produced.
-    shards: BTreeSet<u32>,
     pipeline: FuturesOrdered<BoxFuture<'static, Result<Response, Close>>>,
 }
 
 /// Serves a client, and returns why its connection ended.
 pub(super) async fn serve(frames: Frames, session: Session) -> Close {
-    let mut connection = Connection {
-        frames,
-        session,
-        submitted_bytes: 0,
-        shards: BTreeSet::new(),
-        pipeline: FuturesOrdered::new(),
-    };
+    let mut connection = Connection { frames, session, submitted_bytes: 0, pipeline: FuturesOrdered::new() };
     let Err(close) = connection.run().await;
     // The node skips a request that nobody waits for, but a producer with acks=0 does not wait.
     while connection.pipeline.next().await.is_some() {}
@@ -68,9 +60,7 @@ impl Connection {
             self.take(Ok(frame)).await?;
         }
         loop {
-            let small_max = self.shards.len().clamp(1, PIPELINE_MAX);
-            let pipeline_max =
-                if self.submitted_bytes < OVERLAP_BYTES_MIN { small_max } else { PIPELINE_MAX };
+            let pipeline_max = if self.submitted_bytes < OVERLAP_BYTES_MIN { 1 } else { PIPELINE_MAX };
             let has_room = self.pipeline.len() < pipeline_max;
             tokio::select! {
                 biased;
@@ -99,8 +89,7 @@ impl Connection {
             let frames = frames.inspect(|frame| self.submitted_bytes += frame.len());
             let calls: Vec<_> = frames.map(|frame| self.session.call(frame)).collect::<Result<_, _>>()?;
             calls[0].admit().await?;
-            self.pipeline
-                .push_back(produce::submit(self.session.kafka_api(), calls, &mut self.shards).await?.boxed());
+            self.pipeline.push_back(produce::submit(self.session.kafka_api(), calls).await?.boxed());
             return Ok(());
         }
         while let Some(response) = self.pipeline.next().await {

@@ -64,7 +64,6 @@ struct UncheckedBatch {
 pub(super) async fn submit(
     kafka_api: &KafkaApi,
     calls: Vec<Call>,
-    used_shards: &mut BTreeSet<u32>,
 ) -> Result<impl Future<Output = Result<Response, Close>> + use<>, Close> {
     let joins = calls.iter().all(|call| call.version() >= JOINS_FROM);
     let requests = calls.into_iter().map(|call| call.decode().map(|request| (call, request)));
@@ -89,7 +88,6 @@ pub(super) async fn submit(
     }
     let mut entries = Vec::new();
     for ((shard, term), batches) in shards {
-        used_shards.insert(shard);
         for batches in split(batches) {
             let (count, longest) = (batches.len(), TIME_LIMIT + TIME_PER_ENTRY * entries.len() as u32);
             let time_limit = Duration::from_millis(timeout_ms.into()).clamp(TIME_LIMIT_MIN, longest);
