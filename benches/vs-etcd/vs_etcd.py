@@ -256,7 +256,7 @@ def memory(pids):
 
 
 def remove(folder: str) -> None:
-    """Deletes a cluster's files, and waits for the disk, which would otherwise free them during the next measurement."""
+    """Deletes a cluster's files, and waits for the disk, which would otherwise free them during a measurement."""
     shutil.rmtree(folder, ignore_errors=True)
     os.sync()
 
