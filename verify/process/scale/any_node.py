@@ -269,9 +269,10 @@ STEPS: list[Callable[[Cluster], None]] = [
     redis_api,
     etcd_snapshot_with_deadline,
     kafka_api,
-    spread_transactions,
+    # These two need backups without a cut, so they precede the first transaction across shards.
     capture_order,
     deletion_during_backup,
+    spread_transactions,
     backups,
 ]
 
