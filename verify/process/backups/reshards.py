@@ -279,7 +279,8 @@ def stopped_shard(options: argparse.Namespace, folder: str, _dice: Random) -> st
             """Appends to each partition, alone and in a transaction. Returns the results of those that accept both."""
 
             def to_partition(partition: int) -> object:
-                record, results = {"partition": partition, "value": key}, []
+                record = {"partition": partition, "value": key}
+                results: list[object] = []
                 alone, step = {"records": [record]}, {"append": {"stream": stream, **record}}
                 for route, body in (f"streams/{stream}/records/batch", alone), ("txn", {"then": [step]}):
                     headers = {"Idempotency-Key": f"{key}-{stream}-{partition}-{len(results)}"}
