@@ -109,9 +109,14 @@ step_degrade() {
 step operations waits 30 "emptied disks, old copies, restarts, full disks, logs and descriptors, backups" \
     release mount redis-cli
 step_operations() {
-    each process disks restart readiness disk_space full_disk full_cluster events placer placer_obstacles busy_move surroundings
+    each process disks restart readiness disk_space full_disk full_cluster events placer placer_obstacles surroundings
     process partial_outage
     process backup --golden core/backup/testdata/golden.qbk
+}
+
+step busy_move alone 10 "a busy shard is copied once, and its client keeps its rate" release redis-cli
+step_busy_move() {
+    process busy_move
 }
 
 step examples works 20 "the examples, while nodes are killed" release python-client pytest npm redis-server
