@@ -27,6 +27,14 @@ LIFTED = [
         reason="a reshard changes the number of shards, so the refusal names it as the next step",
     )
     for commit, line in (("2b346ad", 514), ("99f4c56", 531))
+] + [
+    LiftedRefusal(
+        commit="2b346ad",
+        part="python_older_server",
+        check="tests.test_keyspace.test_a_leaderless_keyspace_remembers_no_idempotency_keys",
+        fails_with="tests/test_keyspace.py:170: in",
+        reason="since release 0.4.0, the client omits its automatic key in a leaderless keyspace",
+    )
 ]
 
 
