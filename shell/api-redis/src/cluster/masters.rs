@@ -143,7 +143,13 @@ impl Masters {
         nodes.push(own_node);
         nodes.sort_unstable();
         let answers = self.answers.borrow();
-        let alive = 1 + answers.values().filter(|answer| answer.arrived.elapsed() < ALIVE_FOR).count();
+        // A killed node must lose its spare slot by the time its shards have new leaders. Clients read the slots at
+        // that moment, and would later send it their commands for all masters.
+        let is_alive = |node: NodeId, arrived: &Instant| {
+            arrived.elapsed() < ALIVE_FOR
+                && self.gateway.known_members().is_some_and(|members| members.is_connected(node))
+        };
+        let alive = 1 + answers.iter().filter(|(node, answer)| is_alive(**node, &answer.arrived)).count();
         // A node that is cut off must not make its clients forget the majority.
         let is_cut_off = 2 * alive <= nodes.len();
         let port_of_peer = |node| {
@@ -151,7 +157,7 @@ impl Masters {
             // A redirection to this node's own address, such as a loopback address, would never end.
             let port =
                 port.as_ref().filter(|port| port.keyspace == self.own.keyspace && **port != self.own)?;
-            Some((port, *is_open && (is_cut_off || arrived.elapsed() < ALIVE_FOR)))
+            Some((port, *is_open && (is_cut_off || is_alive(node, arrived))))
         };
         let master = |node: NodeId| {
             let spare_slot = SLOTS - 1 - (node.0 % u64::from(SLOTS)) as u16;

@@ -241,7 +241,7 @@ def failover(options: argparse.Namespace, folder: str, _dice: random.Random) -> 
         cluster.kill(victim)
         line = b":%d@0 master,fail - 0 0 0 disconnected\n" % cluster.port(victim, REDIS_CLUSTER)
         wait_until("new leaders", lambda: all(not {victim, None} & set(leaders(cluster, node)) for node in nodes))
-        wait_until("a failed node", lambda: all(line in node.one("CLUSTER", "NODES") for node in nodes.values()))
+        assert all(line in node.one("CLUSTER", "NODES") for node in nodes.values()), "the dead node keeps a slot"
         heir = leaders(cluster, min(nodes))[-1]
         assert epoch(nodes[heir]) > began[heir][0]
         for number, (_, (cursor, found)) in began.items():
