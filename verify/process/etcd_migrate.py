@@ -245,14 +245,21 @@ def open_target(options, directory, etcd):
     return cluster, Access(",".join(cluster.address(node, ETCD) for node in range(cluster.nodes)), etcd.files)
 
 
-def unlisted_copies(options: Namespace, target: Access, etcd: Etcd) -> None:
-    """A run of release 0.4.0 leaves copies without a list, which a resumed run adopts."""
-    for side, key in (etcd.access, "old/stays"), (target, "old/stays"), (target, "old/goes"):
-        etcdctl(etcd.etcdctl, side, "put", key, "1")
-    process = migrate(options, target, etcd, "--prefix=old/", "--resume", "--cut-over")
-    said = process.communicate(timeout=120)[1]
-    assert process.returncode == 0 and "old/goes" in said and "does not list" not in said, said
-    assert etcdctl(etcd.etcdctl, target, "del", "old/", "--prefix").split() == ["1"]
+def unlisted_keys(options: Namespace, target: Access, etcd: Etcd) -> None:
+    """A resumed run keeps an unlisted key, and a listed key that another client has written."""
+
+    def check_kept(count: int) -> None:
+        process = migrate(options, target, etcd, "--prefix=old/", "--resume", "--cut-over")
+        said = process.communicate(timeout=120)[1]
+        assert process.returncode == 1 and f"kept {count} keys" in said and "does not list" not in said, said
+
+    for side, key in (etcd.access, "shared"), (etcd.access, "reused"), (target, "shared"), (target, "other"):
+        etcdctl(etcd.etcdctl, side, "put", f"old/{key}", "1")
+    check_kept(1)
+    etcdctl(etcd.etcdctl, target, "put", "old/reused", "2")
+    etcdctl(etcd.etcdctl, etcd.access, "del", "old/reused")
+    check_kept(2)
+    assert etcdctl(etcd.etcdctl, target, "del", "old/", "--prefix").split() == ["3"]
 
 
 def foreign_keys(options, cluster, target, etcd):
@@ -306,7 +313,7 @@ def move(options, scratch, dice, folder, name, files):
         cluster, target = open_target(options, os.path.join(scratch, f"{name}.quorate"), etcd)
         if files:
             target.know_users(etcd.etcdctl)
-        unlisted_copies(options, target, etcd)
+        unlisted_keys(options, target, etcd)
         with RecordedLoad(change_keys(etcd, Random(dice.random()))) as load:
             # The migration is killed in the middle of the copy. The next one continues with the keys that it wrote.
             killed = migrate(options, target, etcd)

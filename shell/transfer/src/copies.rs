@@ -1,24 +1,22 @@
-//! The list of the keys that migrations have copied into a keyspace. A migration deletes no other key.
+//! The list of the keys that migrations have copied into a keyspace. A migration deletes a key only if the list has it
+//! with its current value, and for the same source. An outdated or incomplete list therefore only keeps keys.
 //!
-//! The cluster stores the list (`gateway::NodeHandle::copy_list`). Each record has 16 bytes: a key's hash, whose lowest
-//! bit marks the key's removal. A key is listed before it is written.
-//!
-//! Release 0.4.0 kept no list, so a resumed run may have to [adopt](Copies::adopt) its keys. Every later run therefore
-//! marks its prefix in the list, even a refused run.
+//! The cluster stores the list (`gateway::NodeHandle::copy_list`). Each record has two numbers of 8 bytes: the hash of a
+//! name, and a number that belongs to the name. For a key, that is a value's hash, which is listed before it is written.
 
-use std::collections::HashSet;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use bytes::Bytes;
 use cli_support::{failure::Failure, output::tell};
-use xxhash_rust::xxh3::xxh3_128_with_seed;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const RECORD_BYTES: usize = 16;
-const REMOVED: u128 = 1;
+/// The number that removes a name's earlier numbers.
+const REMOVED: u64 = 0;
 /// Most bytes of records in one request.
 const REQUEST_BYTES: usize = 4_096 * RECORD_BYTES;
-/// The scopes of the marks for a run's prefix, and for each beginning of that prefix.
-const RUN_AT: u64 = u64::MAX;
-const RUN_WITHIN: u64 = u64::MAX - 1;
+/// The seed for the names of notes. The seed for keys is their source.
+const NOTES: u64 = u64::MAX;
 /// Most kept keys that are named.
 pub const NAMED_KEPT_MAX: u64 = 20;
 
@@ -31,53 +29,21 @@ pub trait ListStore {
 /// The copied keys of one keyspace.
 #[derive(Default)]
 pub struct Copies {
-    /// The source: the ID of etcd's cluster, or the number of Redis' database. Addresses differ between machines.
-    scope: u64,
-    hashes: HashSet<u128>,
-    /// The records that mark this run.
-    marks: Vec<u128>,
+    /// The ID of this run's source.
+    pub source: u64,
+    records: BTreeSet<(u64, u64)>,
     /// Records that the cluster lacks.
     unsaved: Vec<u8>,
     /// Whether the cluster has refused a request, so that the list is only in memory.
     is_refused: bool,
-    /// Whether an earlier run has marked a prefix that overlaps this run's prefix.
-    has_earlier_run: bool,
     /// Whether the user lets every key count as a copy.
     covers_all: bool,
 }
 
-/// The keys of a target without a list.
-pub struct UnlistedKeys {
-    scope: u64,
-    hashes: Vec<u128>,
-    /// Number of the keys that the source lacks.
-    surplus: u64,
-    first_surplus: Vec<String>,
-}
-
-impl UnlistedKeys {
-    pub fn add(&mut self, key: &[u8]) {
-        self.hashes.push(hash(self.scope, key));
-    }
-
-    /// Notes that the source lacks an added key.
-    pub fn note_surplus(&mut self, key: &[u8]) {
-        self.surplus += 1;
-        if self.surplus <= NAMED_KEPT_MAX {
-            self.first_surplus.push(format!("\"{}\"", key[..key.len().min(200)].escape_ascii()));
-        }
-    }
-}
-
 impl Copies {
     /// Reads the list.
-    pub async fn open(
-        store: &mut impl ListStore,
-        scope: u64,
-        prefix: &[u8],
-        covers_all: bool,
-    ) -> Result<Copies, Failure> {
-        let mut copies = Copies { scope, covers_all, ..Copies::default() };
+    pub async fn open(store: &mut impl ListStore, covers_all: bool) -> Result<Copies, Failure> {
+        let mut copies = Copies { covers_all, ..Copies::default() };
         let (mut end, mut pages) = (u64::MAX, Vec::new());
         while end > 0 {
             let page = copies.ask(store, "READ", &end.to_be_bytes()).await?;
@@ -86,78 +52,78 @@ impl Copies {
             pages.push(page.slice_ref(records));
         }
         for page in pages.into_iter().rev() {
-            for record in page.as_chunks::<RECORD_BYTES>().0.iter().copied().map(u128::from_le_bytes) {
-                match record & REMOVED {
-                    0 => copies.hashes.insert(record),
-                    _ => copies.hashes.remove(&(record ^ REMOVED)),
-                };
+            for record in page.as_chunks::<RECORD_BYTES>().0.iter().copied().map(u128::from_be_bytes) {
+                copies.apply((record >> 64) as u64, record as u64);
             }
         }
-        copies.has_earlier_run = marks(prefix, RUN_WITHIN, RUN_AT).any(|mark| copies.hashes.contains(&mark));
-        copies.marks = marks(prefix, RUN_AT, RUN_WITHIN).collect();
         Ok(copies)
     }
 
-    /// An empty collection for [`Copies::adopt`]; `None` if the list knows an earlier run.
-    pub fn unlisted(&self) -> Option<UnlistedKeys> {
-        (!self.has_earlier_run).then(|| UnlistedKeys {
-            scope: self.scope,
-            hashes: Vec::new(),
-            surplus: 0,
-            first_surplus: Vec::new(),
-        })
-    }
-
-    /// Lists all keys if the source has at least half of them. That is the only trace of a run without a list, and such
-    /// a run began with an empty target.
-    pub fn adopt(&mut self, keys: UnlistedKeys) {
-        let (surplus, all, names) = (keys.surplus, keys.hashes.len() as u64, keys.first_surplus.join(", "));
-        if surplus > all / 2 {
-            return;
-        }
-        if surplus > 0 {
-            tell!(
-                "warning: no earlier run has listed its copies, so all {all} keys count as copies, as in release \
-                 0.4.0; this run deletes the {surplus} keys that the source lacks, beginning with {names}"
-            );
-        }
-        keys.hashes.into_iter().for_each(|record| self.insert(record));
-    }
-
-    /// Forgets all keys, since the keyspace is empty.
+    /// Forgets all keys and notes, since the keyspace is empty.
     pub async fn clear(&mut self, store: &mut impl ListStore) -> Result<(), Failure> {
-        self.hashes.clear();
+        self.records.clear();
+        self.unsaved.clear();
         self.ask(store, "CLEAR", &[]).await.map(drop)
     }
 
-    pub fn may_delete(&self, key: &[u8]) -> bool {
-        self.covers_all || self.hashes.contains(&hash(self.scope, key))
+    /// Whether some value of a key counts as a copy.
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        self.covers_all || self.records.range(all_of(self.name(key))).next().is_some()
     }
 
-    /// Returns whether the key is new in the list.
-    pub fn add(&mut self, key: &[u8]) -> bool {
-        let before = self.hashes.len();
-        self.insert(hash(self.scope, key));
-        self.hashes.len() > before
+    pub fn may_delete(&self, key: &[u8], value_hash: u64) -> bool {
+        self.covers_all || self.records.contains(&(self.name(key), value_hash))
     }
 
-    fn insert(&mut self, record: u128) {
-        if self.hashes.insert(record) {
-            self.unsaved.extend(record.to_le_bytes());
-        }
+    /// Returns whether the value is new in the list.
+    pub fn add(&mut self, key: &[u8], value_hash: u64) -> bool {
+        self.append(self.name(key), value_hash)
+    }
+
+    /// Frees the memory of a key's other values, once this value is written.
+    pub fn keep_only(&mut self, key: &[u8], value_hash: u64) {
+        self.records.extract_if(all_of(self.name(key)), |record| record.1 != value_hash).for_each(drop);
     }
 
     /// Forgets a key after its deletion, since another client may now take its name.
     pub fn remove(&mut self, key: &[u8]) {
-        let record = hash(self.scope, key);
-        if self.hashes.remove(&record) {
-            self.unsaved.extend((record | REMOVED).to_le_bytes());
+        self.append(self.name(key), REMOVED);
+    }
+
+    /// The number that a run has noted about its source.
+    pub fn note(&self, name: &str) -> Option<u64> {
+        self.records.range(all_of(xxh3_64_with_seed(name.as_bytes(), NOTES))).next().map(|record| record.1)
+    }
+
+    pub fn set_note(&mut self, name: &str, number: u64) {
+        if self.note(name) != Some(number) {
+            let name = xxh3_64_with_seed(name.as_bytes(), NOTES);
+            self.append(name, REMOVED);
+            self.append(name, number);
         }
     }
 
-    /// Stores the changes. The marks follow the adopted keys, so that an interrupted adoption is repeated.
+    fn name(&self, key: &[u8]) -> u64 {
+        xxh3_64_with_seed(key, self.source)
+    }
+
+    fn append(&mut self, name: u64, number: u64) -> bool {
+        let is_change = self.apply(name, number);
+        if is_change {
+            self.unsaved.extend([name, number].into_iter().flat_map(u64::to_be_bytes));
+        }
+        is_change
+    }
+
+    /// Returns whether the record changes the list.
+    fn apply(&mut self, name: u64, number: u64) -> bool {
+        match number {
+            REMOVED => self.records.extract_if(all_of(name), |_| true).count() > 0,
+            _ => self.records.insert((name, number)),
+        }
+    }
+
     pub async fn save(&mut self, store: &mut impl ListStore) -> Result<(), Failure> {
-        std::mem::take(&mut self.marks).into_iter().for_each(|mark| self.insert(mark));
         let unsaved = std::mem::take(&mut self.unsaved);
         for records in unsaved.chunks(REQUEST_BYTES) {
             self.ask(store, "ADD", records).await?;
@@ -177,8 +143,8 @@ impl Copies {
         }
         Ok(store.ask_list(verb, argument).await?.unwrap_or_else(|reason| {
             tell!(
-                "warning: the cluster does not list the copied keys, so --resume may delete other clients' keys; \
-                 the list needs release 0.5.0 ({reason})"
+                "warning: the cluster does not list the copied keys, so --resume will delete them only with \
+                 --delete-surplus; the list needs release 0.5.0 ({reason})"
             );
             self.is_refused = true;
             Bytes::new()
@@ -186,19 +152,19 @@ impl Copies {
     }
 }
 
-fn hash(scope: u64, key: &[u8]) -> u128 {
-    xxh3_128_with_seed(key, scope) & !REMOVED
+fn all_of(name: u64) -> RangeInclusive<(u64, u64)> {
+    (name, 0)..=(name, u64::MAX)
 }
 
-/// The hash of a prefix in the scope `whole`, and those of its beginnings in the scope `part`.
-fn marks(prefix: &[u8], whole: u64, part: u64) -> impl Iterator<Item = u128> {
-    (0..=prefix.len()).map(move |length| hash(part, &prefix[..length])).chain([hash(whole, prefix)])
+/// Continues a value's hash with more of its parts. A hash begins at 0.
+pub fn hash_of<'a>(before: u64, parts: impl IntoIterator<Item = &'a Bytes>) -> u64 {
+    parts.into_iter().fold(before, |hash, part| xxh3_64_with_seed(part, hash)).max(REMOVED + 1)
 }
 
 /// The result of a migration that has left surplus keys alone.
 pub fn kept_keys(count: u64) -> Failure {
     Failure::error(format!(
-        "kept {count} keys that the source lacks and that this migration has not copied; all other keys are equal"
+        "kept {count} keys that the source lacks and that are not listed as its copies; all other keys are equal"
     ))
     .next("if they belong to other clients, the migration is complete; otherwise add --resume --delete-surplus")
 }

@@ -149,20 +149,40 @@ def check_login(sides: Sides, folder: str, port: int) -> None:
     sides.migrate(*tls, code=2, error="/NUMBER for one database")
 
 
-def check_unlisted(sides: Sides) -> None:
-    """A run of release 0.4.0 leaves copies without a list. Only the first resumed run adopts them."""
-    must(sides.redis, ["SELECT", 15], ["MSET", "a/stays", 1, "a/later", 1, "b/stays", 1, "c/stays", 1])
-    keys = ["a/stays", "a/later", "a/goes", "b/stays", "b/goes", "c/stays", "c/other", "c/another"]
-    must(sides.quorate, ["SELECT", 15], *(["SET", key, 1] for key in keys))
-    assert [sides.migrate("--resume", "--prefix", prefix)[-1]["written"] for prefix in "ab"] == [1, 1]
-    sides.migrate("--resume", "--prefix=c", code=1, error="kept 2 keys")
+def check_outdated_list(sides: Sides) -> None:
+    """A listed name is not enough for a deletion: the key must have the copied value, or its first commands' part."""
+    items = [str(number) * 100_000 for number in range(5)]
+    must(sides.redis, ["SELECT", 15], ["MSET", "stays", 1, "goes", 1, "reused", 1], ["RPUSH", "partial", *items])
+    for key in "", "-grown":
+        must(sides.redis, ["XADD", f"log{key}", "*", "f", 1], ["ZADD", f"ranks{key}", 2, "ann", 1, "bob"])
+    sides.migrate()
+    must(sides.quorate, ["SELECT", 15], ["SET", "reused", "of another client"], ["LTRIM", "partial", 0, 1])
+    must(sides.quorate, ["XADD", "log-grown", "*", "f", 2], ["ZADD", "ranks-grown", 3, "cy"])
     # The list now needs several reads, and its oldest records still count.
-    must(sides.quorate, *([["QUORATE", "COPIES", "ADD", bytes(65_536)]] * 70), ["SET", "a/goes", "of another client"])
-    must(sides.redis, ["DEL", "a/later"])
-    assert sides.migrate("--resume", code=1, error="kept 3 keys")[-1]["written"] == 1
-    assert sides.quorate.one("DBSIZE") == 6
+    must(sides.quorate, *([["QUORATE", "COPIES", "ADD", bytes(65_536)]] * 70))
+    must(sides.redis, ["FLUSHDB"], ["SET", "stays", 1])
+    assert sides.migrate("--resume", code=1, error="kept 3 keys")[-1]["written"] == 4
+    assert sorted(sides.quorate.one("KEYS", "*")) == [b"log-grown", b"ranks-grown", b"reused", b"stays"]
     for side in sides.redis, sides.quorate:
         must(side, ["FLUSHDB"], ["SELECT", 0])
+
+
+def check_second_source(first: Sides, folder: str, target: int) -> None:
+    """Each server's run deletes only its own copies, also after a restart of the server."""
+    must(first.redis, ["MSET", "shared", 1, "first", 1])
+    first.migrate()
+    with RedisServer(folder, "--dbfilename", "second.rdb") as port:
+        second = Sides(first.binary, port, target)
+        must(second.redis, ["MSET", "shared", 1, "second", 1], ["SAVE"])
+        second.migrate("--resume", code=1, error="kept 1 keys")
+    first.migrate("--resume", code=1, error="kept 1 keys")
+    assert first.quorate.one("DBSIZE") == 3
+    with RedisServer(folder, "--dbfilename", "second.rdb", port=port):
+        wait_until("the saved keys", lambda: Connection(port).one("DEL", "second") == 1)
+        second.migrate("--resume", code=1, error="kept 1 keys")
+    assert first.check_equal() == 2
+    for side in first.redis, first.quorate:
+        must(side, ["FLUSHDB"])
 
 
 def check_foreign_keys(sides: Sides) -> None:
@@ -172,7 +192,6 @@ def check_foreign_keys(sides: Sides) -> None:
 
     must(sides.redis, ["MSET", "/shared", 1, "job", 1])
     must(sides.quorate, ["MSET", "/shared", 1, "/leader", "a"])
-    sides.migrate(code=1, error="already has keys")
     assert kept() == {"/leader"}
     must(sides.redis, ["DEL", "job"])
     assert kept() == {"/leader"} and not sides.quorate.one("EXISTS", "job")
@@ -195,7 +214,7 @@ def check_guards(sides: Sides, cluster: Cluster) -> None:
     assert sides.migrate()[0] == {"event": "skipped", "database": 0}
     assert list(dump(sides.quorate)) == [(0, b"/shared"), (15, b"job")]
     listed = must(sides.quorate, ["SELECT", 15], ["QUORATE", "COPIES", "READ", b"\xff" * 8], ["SELECT", 0])[1]
-    assert len(listed) < 100, "a first run removes the old list"
+    assert len(listed) < 200, "a first run removes the old list"
     sides.source, sides.target = source, target
     # The key of database 15 belongs to another migration.
     sides.migrate("--resume", code=1, error="kept 1 keys")
@@ -256,9 +275,10 @@ def run(options: Namespace, scratch: str, dice: Random) -> str:
     ):
         target = cluster.port(0, REDIS)
         sides = Sides(options.binary, source, target)
-        check_unlisted(sides)
+        check_outdated_list(sides)
         check_foreign_keys(sides)
         check_guards(sides, cluster)
+        check_second_source(sides, scratch, target)
         check_replica(options.binary, scratch, target)
         check_cluster(options.binary, scratch, target)
         fill(sides.redis, options.size, dice)

@@ -35,8 +35,8 @@ def url_of(cluster: Cluster, node: int, api: int = REDIS, database: int = 0) -> 
 class RedisServer:
     """Use it as `with RedisServer(folder) as port`."""
 
-    def __init__(self, folder, *settings, file=None):
-        self.port = reserve_port()
+    def __init__(self, folder, *settings, file=None, port=None):
+        self.port = port or reserve_port()
         command = [find("redis-server"), *filter(None, [file]), "--port", str(self.port), "--bind", "127.0.0.1"]
         command += ["--save", "", "--appendonly", "no", "--dir", folder, "--daemonize", "no", *settings]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)

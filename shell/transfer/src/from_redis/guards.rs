@@ -2,7 +2,7 @@
 
 use cli_support::failure::Failure;
 
-use super::{Migration, pass::Scan, server::words};
+use super::{Migration, identity::select_source, pass::Scan, server::words};
 use crate::copies::emptied_source;
 
 /// The kinds of keys in a database of the target, of which the source has none.
@@ -13,38 +13,24 @@ struct SurplusKinds {
 }
 
 impl Migration {
-    /// Marks the run in every database's list, so that a `--resume` after the refusal adopts no key.
     pub(super) async fn refuse_occupied(&mut self) -> Result<(), Failure> {
-        let mut occupied = None;
         for database in self.databases().await?.into_keys() {
             if !self.select(database).await? {
                 continue;
             }
             if Scan::new(&self.prefix).next(&mut self.target).await?.is_some() {
-                occupied = occupied.or(Some(self.target_database(database)));
-            } else if self.prefix.is_empty() {
-                let (copies, target) = self.list();
-                copies.clear(target).await?;
+                let number = self.target_database(database);
+                let message = format!("database {number} already has keys, which a migration could replace");
+                return Err(Failure::error(message).next(
+                    "select an empty database with /NUMBER in both URLs; or, to repeat a migration, add --resume",
+                ));
             }
-            self.save_copies().await?;
+            if let Some(copies) = self.copies.get_mut(&database).filter(|_| self.prefix.is_empty()) {
+                copies.clear(&mut self.target).await?;
+                select_source(copies, &self.identities, database);
+            }
         }
-        let Some(database) = occupied else { return Ok(()) };
-        Err(Failure::error(format!("database {database} already has keys, which a migration could replace"))
-            .next(
-                "select an empty database with /NUMBER in both URLs; or, to repeat a migration, add --resume",
-            ))
-    }
-
-    /// Lists the keys that a run without a list has copied into the selected database.
-    async fn adopt(&mut self) -> Result<(), Failure> {
-        let Some(mut unlisted) = self.list().0.unlisted() else { return Ok(()) };
-        let mut scan = Scan::new(&self.prefix);
-        while let Some(keys) = scan.next(&mut self.target).await? {
-            self.surplus(&keys).await?.iter().flatten().for_each(|key| unlisted.note_surplus(key));
-            keys.iter().for_each(|key| unlisted.add(key));
-        }
-        self.list().0.adopt(unlisted);
-        self.save_copies().await
+        Ok(())
     }
 
     /// Refuses a source that has lost all copied keys, and the removal of all keys of a protected keyspace.
@@ -54,7 +40,6 @@ impl Migration {
             if !self.select(database).await? {
                 continue;
             }
-            self.adopt().await?;
             let Some(surplus) = self.only_surplus().await? else {
                 shares_keys = true;
                 continue;
@@ -76,8 +61,8 @@ impl Migration {
             if self.surplus(&keys).await?.concat().len() < keys.len() {
                 return Ok(None);
             }
-            kinds.has_copies |= keys.iter().any(|key| self.may_delete(key));
-            kinds.has_others |= keys.iter().any(|key| !self.may_delete(key));
+            kinds.has_copies |= keys.iter().any(|key| self.is_listed(key));
+            kinds.has_others |= keys.iter().any(|key| !self.is_listed(key));
         }
         Ok(Some(kinds))
     }

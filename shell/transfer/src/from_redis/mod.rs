@@ -6,6 +6,7 @@
 
 pub mod args;
 mod guards;
+mod identity;
 mod pass;
 mod server;
 mod source;
@@ -19,6 +20,7 @@ use cli_support::{args::bytes_of, failure::Failure};
 use serde_json::json;
 
 use self::{
+    identity::{ServerIdentity, select_source},
     pass::Pass,
     server::{Server, error, words},
     source::Source,
@@ -39,6 +41,7 @@ type DatabaseCounts = BTreeMap<String, u64>;
 
 struct Migration {
     source: Source,
+    identities: Vec<ServerIdentity>,
     target: Server,
     /// Whether the source has the commands of Redis 7.
     is_recent: bool,
@@ -70,12 +73,15 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
     let (about, only_database) = (named.info("default").await?, named.named_database);
     check_sides(&about, &named, &mut target).await?;
     let mut source = Source::open(args.redis.source(), named, &about).await?;
+    let mut identities = Vec::new();
     for server in &mut source.servers {
         check_clocks(server, &mut target).await?;
+        identities.push(ServerIdentity::read(server).await?);
     }
     let major = about.get("redis_version").and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     let mut migration = Migration {
         source,
+        identities,
         target,
         is_recent: major >= Some(7),
         prefix: bytes_of(&args.prefix),
@@ -206,8 +212,8 @@ impl Migration {
         copies.save(target).await
     }
 
-    fn may_delete(&self, key: &[u8]) -> bool {
-        self.copies[&self.database].may_delete(key)
+    fn is_listed(&self, key: &[u8]) -> bool {
+        self.copies[&self.database].has_key(key)
     }
 
     /// Selects a database of the source and its copy, and returns whether both exist.
@@ -220,9 +226,8 @@ impl Migration {
         }
         let exists = replies.iter().all(|reply| error(reply).is_none());
         if exists && let Entry::Vacant(entry) = self.copies.entry(database) {
-            entry.insert(
-                Copies::open(&mut self.target, database.into(), &self.prefix, self.deletes_surplus).await?,
-            );
+            let copies = entry.insert(Copies::open(&mut self.target, self.deletes_surplus).await?);
+            select_source(copies, &self.identities, database);
         }
         Ok(exists)
     }
@@ -272,7 +277,7 @@ impl Migration {
     fn note_kept(&mut self, key: &Bytes) {
         self.kept += 1;
         if self.kept <= NAMED_KEPT_MAX {
-            self.name("kept", Some(key), "Redis lacks it, and this migration has not copied it");
+            self.name("kept", Some(key), "Redis lacks it, and it is no listed copy from this source");
         }
     }
 

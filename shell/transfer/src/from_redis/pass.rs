@@ -68,7 +68,7 @@ impl Migration {
             common += keys.len() as u64;
             for (server, mut surplus) in self.surplus(&keys).await?.into_iter().enumerate() {
                 common -= surplus.len() as u64;
-                let others: Vec<Bytes> = surplus.extract_if(.., |key| !self.may_delete(key)).collect();
+                let others: Vec<Bytes> = surplus.extract_if(.., |key| !self.is_listed(key)).collect();
                 if pass == Pass::Compare {
                     others.iter().for_each(|key| self.note_kept(key));
                 }
@@ -143,12 +143,12 @@ impl Migration {
         let (ends_ms, mut copy_ends_ms) = (original.ends_ms, copy.ends_ms);
         let delete = Vec::from_iter(copy.exists().then(|| words!["DEL", key]));
         let wanted = match original.finish(&mut self.source.servers[server], self.is_recent).await {
-            Ok(commands) if commands.is_empty() && !self.may_delete(key) => return Ok(commands),
+            Ok(commands) if commands.is_empty() => return self.deletion(pass, key, copy).await,
             Ok(commands) => commands,
             Err(ReadError::Failed(failure)) => return Err(failure),
             Err(ReadError::Unsupported(reason)) => {
                 self.leave_out(Some(key), &reason);
-                return Ok(if self.may_delete(key) { delete } else { Vec::new() });
+                return self.deletion(pass, key, copy).await;
             }
             Err(ReadError::Refused(reason)) => {
                 if pass == Pass::Compare {
@@ -158,8 +158,10 @@ impl Migration {
             }
         };
         self.report.key(size(&wanted));
-        if pass == Pass::Copy && !wanted.is_empty() {
-            self.list().0.add(key);
+        if pass == Pass::Copy {
+            for hash in values::hashes(&wanted) {
+                self.list().0.add(key, hash);
+            }
         }
         let mut commands = match copy.finish(&mut self.target, self.is_recent).await {
             Ok(found) if are_equal(&wanted, &found) => Vec::new(),
@@ -177,6 +179,23 @@ impl Migration {
             (None, Some(_)) => commands.push(words!["PERSIST", key]),
         }
         Ok(commands)
+    }
+
+    /// The deletion of a key without an original, unless another client has written it.
+    async fn deletion(&mut self, pass: Pass, key: &Bytes, copy: KeyStart) -> Result<Vec<Words>, Failure> {
+        let hash = match copy.finish(&mut self.target, self.is_recent).await {
+            Ok(found) if found.is_empty() => return Ok(found),
+            Ok(found) => values::hashes(&found).last(),
+            Err(ReadError::Failed(failure)) => return Err(failure),
+            Err(_) => None,
+        };
+        if self.list().0.may_delete(key, hash.unwrap_or_default()) {
+            return Ok(vec![words!["DEL", key]]);
+        }
+        if pass == Pass::Compare {
+            self.note_kept(key);
+        }
+        Ok(Vec::new())
     }
 
     /// Runs commands, each with its key. A key with a refused part is left out as a whole.

@@ -41,6 +41,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 pub(super) struct Server {
     name: &'static str,
     pub(super) host: String,
+    pub(super) address: String,
     /// The database that the URL names.
     pub(super) named_database: Option<u32>,
     socket: Box<dyn Socket>,
@@ -94,7 +95,8 @@ impl Server {
                     .next(format!("check that it runs, and that {flag} has the address for Redis' clients"))
             },
         )?;
-        let mut server = Server { name, host, named_database, socket, replies: ReplyReader::default() };
+        let mut server =
+            Server { name, host, address, named_database, socket, replies: ReplyReader::default() };
         let decoded = |text| Vec::from_iter(percent_decode_str(text));
         let (user, password) = match login.split_once(':') {
             Some((user, password)) => (user, Some(decoded(password))),

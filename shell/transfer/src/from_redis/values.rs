@@ -11,6 +11,7 @@ use super::{
     server::{Server, Words, all_words, error, items, parsed, tuple, word, words},
     streams,
 };
+use crate::copies::hash_of;
 
 /// Elements of a first page. The first pages of many keys are read together.
 const FIRST_PAGE: usize = 32;
@@ -98,7 +99,7 @@ impl KeyStart {
             "hash" => ("HSET", self.scanned(server, first_page, 2).await?),
             "set" => ("SADD", self.scanned(server, first_page, 1).await?),
             "list" => ("RPUSH", self.ranged(server, first_page, 1).await?),
-            "zset" => ("ZADD", self.ranged(server, first_page, 2).await?),
+            "zset" => ("ZADD", by_member(self.ranged(server, first_page, 2).await?)),
             other => return Err(ReadError::Unsupported(format!("the type {other} is not supported"))),
         };
         let (mut commands, mut bytes) = (Vec::<Words>::new(), 0);
@@ -166,6 +167,13 @@ impl KeyStart {
     }
 }
 
+/// Orders pairs of a score and a member as a read of their copy will. Writers can make pages overlap.
+fn by_member(mut pairs: Vec<Words>) -> Vec<Words> {
+    pairs.sort_by(|one, other| one[1].cmp(&other[1]));
+    pairs.dedup_by(|one, other| one[1] == other[1]);
+    pairs
+}
+
 fn string(key: &Bytes, value: Bytes) -> Result<Vec<Words>, ReadError> {
     match &value[..] {
         long if long.len() > VALUE_BYTES_MAX => {
@@ -196,8 +204,21 @@ pub(super) fn accepted(reply: Reply) -> Result<Reply, ReadError> {
 
 /// Whether two values are equal, apart from the idle times of pending entries.
 pub(super) fn are_equal(one: &[Words], other: &[Words]) -> bool {
-    fn lasting(command: &Words) -> &[Bytes] {
-        &command[..command.len() - usize::from(command[0] == "XCLAIM")]
-    }
     one.iter().map(lasting).eq(other.iter().map(lasting))
+}
+
+fn lasting(command: &Words) -> &[Bytes] {
+    &command[..command.len() - usize::from(command[0] == "XCLAIM")]
+}
+
+/// The hashes of a value while it is written, since a run can end after any command. The last is that of the whole.
+///
+/// A part of a stream does not read back as its commands, so only the whole counts.
+pub(super) fn hashes(commands: &[Words]) -> impl Iterator<Item = u64> {
+    let is_stream = commands.first().is_some_and(|first| first[0] == "XGROUP");
+    let all = commands.iter().scan(0, |hash, command| {
+        *hash = hash_of(*hash, lasting(command));
+        Some(*hash)
+    });
+    all.skip(if is_stream { commands.len() - 1 } else { 0 })
 }

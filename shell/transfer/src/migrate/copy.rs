@@ -94,17 +94,17 @@ pub async fn pass(
         };
         let has = if order.is_le() { ours.take() } else { None };
         let wanted = if order.is_ge() { theirs.take() } else { None };
-        if let Some(other) = has.as_ref().filter(|has| wanted.is_none() && !target.may_delete(&has.key)) {
+        if let Some(other) = has.as_ref().filter(|has| wanted.is_none() && !target.may_delete(has)) {
             kept += 1;
             first_kept.extend((kept <= NAMED_KEPT_MAX).then(|| other.key.clone()));
             continue;
         }
         has.iter().for_each(|kv| target_sum.add(kv));
         if let Some(kv) = &wanted {
-            if target.note_copy(&kv.key) {
+            if target.note_copy(kv) {
                 // One request then lists the keys of many transactions.
                 for next in theirs.loaded() {
-                    target.note_copy(&next.key);
+                    target.note_copy(next);
                 }
             }
             source_sum.add(kv);

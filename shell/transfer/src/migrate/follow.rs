@@ -1,6 +1,6 @@
 //! Follows the source: applies every change in its order, until the cutover.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use cli_support::{failure::Failure, signals::StopSignals};
 use etcd::pb::{
@@ -122,6 +122,12 @@ fn refuse_canceled(answer: &WatchResponse) -> Result<(), PassError> {
 /// Applies the changes of one response in order of their revisions. The changes of one revision stay together as
 /// far as a transaction has room for them.
 async fn apply(target: &mut Target, answer: WatchResponse) -> Result<(), Failure> {
+    let mut newest = BTreeMap::new();
+    // One request lists the values of all transactions.
+    for kv in answer.events.iter().filter(|event| event.r#type() == EventType::Put).flat_map(|put| &put.kv) {
+        target.note_copy(kv);
+        newest.insert(kv.key.clone(), kv.clone());
+    }
     for event in answer.events {
         let is_delete = event.r#type() == EventType::Delete;
         let Some(kv) = event.kv else { continue };
@@ -130,5 +136,7 @@ async fn apply(target: &mut Target, answer: WatchResponse) -> Result<(), Failure
             false => target.put(kv).await?,
         }
     }
-    target.flush().await
+    target.flush().await?;
+    newest.values().for_each(|kv| target.note_written(kv));
+    Ok(())
 }

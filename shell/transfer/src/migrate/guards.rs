@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use cli_support::{args::bytes_of, failure::Failure};
+use cli_support::failure::Failure;
 use etcd::pb::etcdserverpb::{
     DeleteRangeRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op::Request,
 };
@@ -28,25 +28,14 @@ pub(super) async fn check_target(
 ) -> Result<Copies, Failure> {
     let sides = [first_key(source, SOURCE, keys).await?, first_key(to, TARGET, keys).await?];
     let is_occupied = !sides[1].kvs.is_empty();
-    let (scope, mut store) = (sides[0].header.as_ref().map_or(0, |header| header.cluster_id), to.clone());
-    let mut copies = Copies::open(&mut store, scope, &bytes_of(&args.prefix), args.delete_surplus).await?;
-    if !is_occupied && args.prefix.is_empty() {
-        copies.clear(&mut store).await?;
-    }
-    if let Some(mut unlisted) = copies.unlisted().filter(|_| args.resume) {
-        let (mut ours, mut theirs) = (Pages::of(to, keys, 0), Pages::of(source, keys, 0));
-        while let Some((key, is_shared)) = next_key(&mut ours, &mut theirs).await? {
-            unlisted.add(&key);
-            if !is_shared {
-                unlisted.note_surplus(&key);
-            }
-        }
-        copies.adopt(unlisted);
-    }
-    copies.save(&mut store).await?;
     if is_occupied && !args.resume {
         return Err(Failure::error("the keyspace already has keys, which a migration could replace")
             .next("use an empty keyspace; or, to continue after an interruption, add --resume"));
+    }
+    let mut copies = Copies::open(&mut to.clone(), args.delete_surplus).await?;
+    copies.source = sides[0].header.as_ref().map_or(0, |header| header.cluster_id);
+    if !is_occupied && args.prefix.is_empty() {
+        copies.clear(&mut to.clone()).await?;
     }
     if is_occupied && loses_all_copies(source, to, keys, &copies).await? {
         if !args.delete_surplus {
@@ -70,7 +59,7 @@ async fn loses_all_copies(source: &Etcd, to: &Etcd, keys: &Keys, copies: &Copies
         if is_shared {
             return Ok(false);
         }
-        has_copies |= copies.may_delete(&key);
+        has_copies |= copies.has_key(&key);
     }
     Ok(has_copies)
 }

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 use types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use crate::{
-    copies::{Copies, ListStore},
+    copies::{Copies, ListStore, hash_of},
     etcd_client::{Etcd, failed},
 };
 
@@ -70,14 +70,19 @@ impl Target {
         }
     }
 
-    /// Lists a key as a copy, and returns whether it is new in the list.
-    pub fn note_copy(&mut self, key: &[u8]) -> bool {
-        self.copies.add(key)
+    /// Lists a value as a copy, and returns whether it is new in the list.
+    pub fn note_copy(&mut self, kv: &KeyValue) -> bool {
+        self.copies.add(&kv.key, hash_of(0, [&kv.value]))
+    }
+
+    /// Notes that the keyspace has this value, and no earlier copy of the key.
+    pub fn note_written(&mut self, kv: &KeyValue) {
+        self.copies.keep_only(&kv.key, hash_of(0, [&kv.value]));
     }
 
     /// Whether a key that the source lacks may be deleted.
-    pub fn may_delete(&self, key: &[u8]) -> bool {
-        self.copies.may_delete(key)
+    pub fn may_delete(&self, kv: &KeyValue) -> bool {
+        self.copies.may_delete(&kv.key, hash_of(0, [&kv.value]))
     }
 
     /// Sets a key to the source's value and lease.
@@ -87,7 +92,7 @@ impl Target {
     pub async fn put(&mut self, kv: KeyValue) -> Result<(), Failure> {
         check_size(&kv)?;
         self.make_room(&kv.key, kv.key.len() + kv.value.len()).await?;
-        self.note_copy(&kv.key);
+        self.note_copy(&kv);
         self.leases.extend(Some(kv.lease).filter(|lease| *lease != 0));
         let put = PutRequest { key: kv.key, value: kv.value, lease: kv.lease, ..PutRequest::default() };
         self.ops.push(RequestOp { request: Some(Request::RequestPut(put)) });
