@@ -180,6 +180,32 @@ def late_node(options: Namespace, folder: str, _dice: Random) -> str:
     return "only a node that has missed CONFIG SET disconnects its subscribers, and only once"
 
 
+def unseen_database(options: Namespace, folder: str, _dice: Random) -> str:
+    relays = Relays()
+    with Cluster(options.binary, folder, settings=TIMING, relays=relays) as cluster:
+        leader = cluster.wait_leader()
+        client, node = cluster.redis(cluster.root, leader), (leader + 1) % cluster.nodes
+        equal(client.one(*SETTING, "KA"), "OK")
+
+        def write(database: int) -> None:
+            wait_until("a write", lambda: client.all(["SELECT", database], ["SET", "first", 1]) == ["OK", "OK"])
+
+        for database, method, path in (1, "POST", "/compact"), (2, "DELETE", ""):
+            subscriber = subscribed(cluster.redis(cluster.root, node))
+            relays.split({node})
+            write(database)
+            cluster.admin(method, f"/v1/keyspaces/redis-{database}{path}", {"revision": 1} if path else None, leader)
+            relays.heal()
+            check_no_gap(subscriber, "set first")
+        # Other keyspaces disturb nobody. After a deletion, a new database's revisions begin far above 1.
+        subscriber = subscribed(cluster.redis(cluster.root, leader))
+        cluster.create_keyspace("other")
+        cluster.admin("DELETE", "/v1/keyspaces/other", node=leader)
+        write(3)
+        equal(heard(subscriber, 1), ["set first"])
+    return "a node that learns of a database after its compaction or deletion disconnects its subscribers"
+
+
 def cluster_port(options: Namespace, folder: str, _dice: Random) -> str:
     with Cluster(options.binary, folder, apis=(*APIS, REDIS_CLUSTER), databases=["jobs"], settings=TIMING) as cluster:
         cluster.create_keyspace("jobs", {"shards": 6, "hash": "slots"})
@@ -313,7 +339,8 @@ def counts(options: Namespace, folder: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    checks = (names, failover, late_shard, late_node, cluster_port, traefik, permissions, sharded_channels, counts)
+    gaps = (late_shard, late_node, unseen_database)
+    checks = (names, failover, *gaps, cluster_port, traefik, permissions, sharded_channels, counts)
     parts = {check.__name__.replace("_", "-"): check for check in checks}
-    small_only = ("names", "late-shard", "late-node", "permissions", "counts")
+    small_only = ("names", "late-shard", "late-node", "unseen-database", "permissions", "counts")
     harness.main_of_parts("notifications", __doc__, parts, small_only=small_only)

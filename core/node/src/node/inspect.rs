@@ -290,6 +290,11 @@ impl Node {
         self.directory.values().filter_map(|own| Some((own.group, GroupId(own.lineage?.origin?))))
     }
 
+    /// Each keyspace with the number above which its revisions begin.
+    pub fn revisions_from(&self) -> impl Iterator<Item = (String, u64)> {
+        self.directory.iter().map(|(name, own)| (name.to_owned(), own.revisions_from))
+    }
+
     /// The groups of a keyspace's shards, in order.
     ///
     /// # Errors

@@ -272,45 +272,39 @@ impl Feed {
     }
 
     /// Watches a shard from now on, or a new keyspace from its beginning.
-    async fn watch(&self, node: &NodeHandle, shard: u32, mut is_new: bool) {
-        let mut from = Some(if is_new { 1 } else { self.revision(node, shard).await + 1 });
-        while from.is_some() {
-            let request = WatchRequest {
-                keyspace: self.keyspace.to_string(),
-                keys: Keys::Range(KeyRange::default()),
-                shard: Some(shard),
-                from: from.take(),
-                prev: false,
-                outline: true,
-                session: SessionToken::default(),
-                buffer_bytes: WATCH_BUFFER_BYTES_MAX,
-            };
-            let Ok(mut watch) = node.watch(request).await else { return };
-            while let Some(event) = watch.next().await {
-                match &event {
-                    WatchEvent::Started { from, .. } => {
-                        let is_complete = self.table().begin(shard, from - 1, is_new);
-                        self.note_start(is_complete, !std::mem::take(&mut is_new));
-                    }
-                    WatchEvent::Changed(changes) => {
-                        let keys = changes.key_events().iter().map(|event| &event.key);
-                        self.table().advance(shard, changes.revision, keys);
-                        self.publish(node, shard, changes).await;
-                    }
-                    WatchEvent::Progress(revision) | WatchEvent::Reached(revision) => {
-                        self.table().advance(shard, *revision, std::iter::empty());
-                    }
-                    // The revisions of a new keyspace can begin above those of a deleted keyspace.
-                    WatchEvent::Ended(problem) if is_new => {
-                        let is_compacted = problem.code == ErrorCode::Compacted;
-                        from = problem.oldest_revision.filter(|_| is_compacted);
-                    }
-                    WatchEvent::Ended(_) => {}
+    async fn watch(&self, node: &NodeHandle, shard: u32, is_new: bool) {
+        let after =
+            if is_new { node.revisions_from(&self.keyspace) } else { self.revision(node, shard).await };
+        let request = WatchRequest {
+            keyspace: self.keyspace.to_string(),
+            keys: Keys::Range(KeyRange::default()),
+            shard: Some(shard),
+            from: Some(after + 1),
+            prev: false,
+            outline: true,
+            session: SessionToken::default(),
+            buffer_bytes: WATCH_BUFFER_BYTES_MAX,
+        };
+        let Ok(mut watch) = node.watch(request).await else { return };
+        while let Some(event) = watch.next().await {
+            match &event {
+                WatchEvent::Started { from, .. } => {
+                    let is_complete = self.table().begin(shard, from - 1, is_new);
+                    self.note_start(is_complete, !is_new);
                 }
-                self.advanced.send_replace(());
-                watch.taken(event.bytes());
-                consume_budget().await;
+                WatchEvent::Changed(changes) => {
+                    let keys = changes.key_events().iter().map(|event| &event.key);
+                    self.table().advance(shard, changes.revision, keys);
+                    self.publish(node, shard, changes).await;
+                }
+                WatchEvent::Progress(revision) | WatchEvent::Reached(revision) => {
+                    self.table().advance(shard, *revision, std::iter::empty());
+                }
+                WatchEvent::Ended(_) => {}
             }
+            self.advanced.send_replace(());
+            watch.taken(event.bytes());
+            consume_budget().await;
         }
     }
 

@@ -67,12 +67,8 @@ impl Feeds {
         for feed in self.by_keyspace.values() {
             feeds.push(feed.run(node));
         }
-        join3(
-            self.follow_setting(gateway, node),
-            self.follow_confirmations(gateway.node_id(), node),
-            join_all(feeds),
-        )
-        .await;
+        join3(self.follow_setting(gateway, node), self.follow_gaps(gateway.node_id(), node), join_all(feeds))
+            .await;
     }
 
     /// Invalidates all tracked keys at a flush, so that a lagging watch does not invalidate them again afterwards.

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use access::{Action, Need};
-use gateway::{NodeHandle, Scope};
+use gateway::{KeyspaceRemovals, NodeHandle, Scope};
 use node::{Fact, FactOp, api::redis::EVENTS_FACT};
 use redis::{EventClasses, Failure};
 use serde::{Deserialize, Serialize};
@@ -74,13 +74,17 @@ impl Confirmations {
 }
 
 impl Feeds {
-    /// Disconnects the subscribers whenever this node learns that a `CONFIG SET` did not wait for it.
-    pub(super) async fn follow_confirmations(&self, own: NodeId, node: &NodeHandle) {
+    /// Disconnects the subscribers whenever this node learns that a `CONFIG SET` did not wait for it, or that a database
+    /// is removed. It may never have seen that database.
+    pub(super) async fn follow_gaps(&self, own: NodeId, node: &NodeHandle) {
         let mut facts = node.facts().clone();
         let mut handled = Confirmations::known_to(node).last_missed_by(own);
+        let mut removals = KeyspaceRemovals::among(&facts.borrow());
         while facts.changed().await.is_ok() {
             let missed = Confirmations::known_to(node).last_missed_by(own);
-            if std::mem::replace(&mut handled, missed) != missed {
+            let earlier = std::mem::replace(&mut removals, KeyspaceRemovals::among(&facts.borrow()));
+            let is_removed = self.by_keyspace.keys().any(|keyspace| removals.may_include(keyspace, &earlier));
+            if std::mem::replace(&mut handled, missed) != missed || is_removed {
                 self.channels.disconnect_event_subscribers();
             }
         }

@@ -98,6 +98,7 @@ impl Pass {
             None => self.check_request(request, contract, deadline).await?,
         }
         self.guard(request, deadline).await?;
+        self.note_removal(request, deadline).await?;
 
         let event = calls::administration(request).map(|call| call.event(&self.caller));
         match &event {
@@ -215,7 +216,7 @@ impl Pass {
         }
     }
 
-    /// An unchecked read for a decision of the gate.
+    /// An unchecked request of the gate, which precedes the caller's request.
     pub(super) async fn look_up(&self, request: Request, deadline: Instant) -> Result<Reply, Problem> {
         let key = self.caller.queue_key(&request.keyspace);
         // A keep-alive can depend on the lookup, so it must not wait behind the caller's other requests.
@@ -382,6 +383,6 @@ fn used_by(request: &Request) -> String {
 }
 
 /// The error of a lookup, as that of the request that was not sent because of it.
-fn not_applied(problem: Problem) -> Problem {
+pub(super) fn not_applied(problem: Problem) -> Problem {
     Problem { applied: Applied::NotApplied, ..problem }
 }

@@ -10,6 +10,7 @@ mod limits;
 mod lists;
 mod needs;
 mod programs;
+mod removals;
 mod rewinds;
 mod sizes;
 mod stream_needs;
@@ -37,6 +38,7 @@ pub(crate) use clearance::Clearance;
 pub use limits::ConnectionPermit;
 pub(crate) use needs::first_name;
 pub(crate) use needs::visit_needs;
+pub use removals::KeyspaceRemovals;
 pub use watches::{PermittedWatch, WatchHandle, WatchSet};
 
 use crate::{

@@ -50,6 +50,8 @@ pub(crate) struct Catalog {
     pub(crate) contracts: BTreeMap<String, Contract>,
     /// The cluster's version: formats up to it may be written.
     pub(crate) cluster_version: u32,
+    /// See [`Node::revisions_from`].
+    pub(crate) revisions_from: BTreeMap<String, u64>,
     /// See [`Node::origins`].
     pub(crate) origins: BTreeMap<types::GroupId, types::GroupId>,
 }
@@ -406,6 +408,7 @@ pub(crate) fn contracts_of(node: &Node) -> Result<Contracts, Fatal> {
     Ok(Arc::new(Catalog {
         contracts,
         cluster_version: node.cluster_version(),
+        revisions_from: node.revisions_from().collect(),
         origins: node.origins().collect(),
     }))
 }

@@ -39,6 +39,11 @@ impl NodeView {
         self.contracts.borrow().contracts.clone()
     }
 
+    /// The number above which a keyspace's revisions begin.
+    pub fn revisions_from(&self, keyspace: &str) -> u64 {
+        self.contracts.borrow().revisions_from.get(keyspace).copied().unwrap_or(0)
+    }
+
     /// The group that identifies a keyspace's data across reshards, given the group of its first shard.
     pub fn origin(&self, first: GroupId) -> GroupId {
         self.contracts.borrow().origins.get(&first).copied().unwrap_or(first)
