@@ -25,7 +25,7 @@ struct Run {
 }
 
 impl Run {
-    fn accepts(&self, next: &Survey, contract: &Contract) -> bool {
+    fn accepts(&self, next: &Survey, is_last: bool, contract: &Contract) -> bool {
         let Some((last, survey)) = self.segments.last() else { return true };
         let segment_bytes = contract.segment_bytes;
         // A run gets the age of its last segment, so each pass would postpone the retention of the older records.
@@ -35,11 +35,14 @@ impl Run {
         // The state forgets aborted transactions only in a purged run. An abort that outlived its marker would
         // hide the producer's next transaction.
         let prevents_purge = next.expires && self.segments.iter().any(|(_, survey)| survey.ends_abort);
+        // A partition's last segment would keep the tombstones of the whole run.
+        let prevents_expiry = is_last && self.segments.iter().any(|(_, survey)| survey.expires);
         let is_worth_copying = |survey: &Survey| survey.changes || survey.bytes < segment_bytes / 2;
         let bytes: u64 = self.segments.iter().map(|(_, survey)| survey.bytes).sum();
         !is_aging
             && !is_expiring
             && !prevents_purge
+            && !prevents_expiry
             && is_worth_copying(survey)
             && is_worth_copying(next)
             && bytes + next.bytes <= segment_bytes
@@ -68,7 +71,7 @@ impl<S: Streams> Pass<'_, S> {
             while let Some((_, batches)) = scan.next().await? {
                 sieve = self.streams.compute(move || sieve.examine(&batches)).await.map_err(unreadable)?;
             }
-            if !run.accepts(&sieve.survey(), &self.stream.contract) {
+            if !run.accepts(&sieve.survey(), segment.end == end, &self.stream.contract) {
                 self.replace(mem::replace(&mut run, Run { sieve: before, segments: Vec::new() })).await?;
             }
             run.segments.push((segment, sieve.survey()));

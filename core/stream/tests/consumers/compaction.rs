@@ -98,6 +98,20 @@ fn tombstones_and_markers_stay_for_their_retention_and_leave_an_empty_batch() {
 }
 
 #[test]
+fn an_idle_partition_drops_the_tombstones_of_earlier_segments() {
+    let (replica, stream) = compacted();
+    for record in [record("k", None), record("next", Some("v"))] {
+        replica.append(&[record], Codec::None);
+        replica.pass(60_000);
+    }
+    for _ in 0..2 {
+        assert_eq!(done(compact(&replica, &stream, 0, KEYS_MAX)), Ok(true));
+        replica.pass(60_000);
+    }
+    assert_eq!(Vec::from_iter(replica.records().iter().map(|record| record.offset)), [1]);
+}
+
+#[test]
 fn an_idle_partition_keeps_its_last_tombstone() {
     let (replica, stream) = compacted();
     replica.append(&[record("k", Some("v")), record("k", None)], Codec::None);
