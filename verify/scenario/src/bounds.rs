@@ -143,6 +143,7 @@ pub fn check(scenario: &Scenario) -> Vec<String> {
     found.list("disk.provisional_writes", disk.provisional_writes.as_ref(), (1, 10_000));
     found.list("disk.history_revisions", disk.history_revisions.as_ref(), (1, 10_000_000));
     found.list("disk.snapshot_chunk_kib", disk.snapshot_chunk_kib.as_ref(), (1, 256));
+    found.list("disk.move_kib_per_s", disk.move_kib_per_s.as_ref(), (1, 1_048_576));
 
     found.span("duration.chaos_s", duration.chaos_s, (1, 86_400));
     found.number("duration.progress_within_s", duration.progress_within_s, (1, 3_600));

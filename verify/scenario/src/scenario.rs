@@ -270,6 +270,8 @@ pub struct Disk {
     pub history_revisions: Option<Vec<u64>>,
     /// Size of the rows in one chunk of a snapshot.
     pub snapshot_chunk_kib: Option<Vec<u64>>,
+    /// Rate at which a node copies shards to new replicas.
+    pub move_kib_per_s: Option<Vec<u64>>,
     /// Largest number of idempotency keys that a shard remembers.
     pub idempotency_keys: Option<Vec<u64>>,
     /// Number of idempotency keys beyond which a shard keeps keys only for the sake of their time.

@@ -192,6 +192,7 @@ impl Constraints {
             // At the lower rate, the copy of a stream outlasts the log cache.
             plan.limits.move_bytes_per_s = dice.pick(&[64, 4_096]) * KIB;
         }
+        pick(dice, &disk.move_kib_per_s, KIB, &mut plan.limits.move_bytes_per_s);
     }
 
     fn apply_kinds(&self, plan: &mut Plan, dice: &mut Dice, kinds: &[Kind]) {
