@@ -216,7 +216,7 @@ def compaction(stage: Stage) -> None:
         assert driver("mirrored", sync=True)["items"] == {}
 
     stage.each(fall_behind)
-    stage.request("POST", f"compact?position={stage.request('GET', 'keys?limit=1')['position']}")
+    stage.request("POST", f"compact?position={stage.request('GET', 'keys?limit=1&snapshot=true')['position']}")
     stage.each(catch_up)
 
 
