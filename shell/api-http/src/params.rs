@@ -111,6 +111,14 @@ impl Query {
         }
     }
 
+    /// The ID of a cut or a reshard.
+    pub(super) fn id(&mut self, name: &str) -> Result<Option<u64>, HttpProblem> {
+        match self.revision(name)? {
+            Some(id) if id > quorate_api::limits::EXACT_MAX => Err(malformed(name, "an ID from a response")),
+            id => Ok(id),
+        }
+    }
+
     /// A time such as `500ms` or `5s`, up to the longest time limit of a request.
     pub(super) fn duration(&mut self, name: &str) -> Result<Option<Duration>, HttpProblem> {
         let Some(value) = self.0.remove(name) else { return Ok(None) };

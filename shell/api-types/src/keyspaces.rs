@@ -92,8 +92,8 @@ fn later_settings(schema: &mut Schema) {
     let description = "Size of all stored data, including streams and the history, at which new data is rejected, in \
         bytes. Null means no limit, and a response omits it.";
     schema.ensure_object()["properties"]["disk_quota_bytes"] = json!({
-        "description": description, "type": "integer", "format": "uint64", "minimum": 0, "maximum": u64::MAX,
-        "nullable": true,
+        "description": description, "type": ["integer", "null"], "format": "uint64", "minimum": 0,
+        "maximum": u64::MAX, "nullable": true,
     });
     let description = "The hash that maps keys to shards. A response omits `xxh3`.";
     schema.ensure_object()["properties"]["hash"] = json!({"description": description, "type": "string"});

@@ -60,7 +60,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// Reads the parameters [`CUT`] and [`INDEX`].
 pub(super) fn fork(query: &mut params::Query) -> Result<Option<(u64, u64)>, HttpProblem> {
-    match (query.revision("cut")?, query.known("index")?) {
+    match (query.id("cut")?, query.known("index")?) {
         (Some(_), None) | (None, Some(_)) => Err(params::malformed("cut", "given together with index")),
         (cut, index) => Ok(cut.zip(index)),
     }
@@ -107,7 +107,7 @@ async fn ask_here(
     op: fn(u64) -> BackupOp,
 ) -> Result<Json<KeptCut>, HttpProblem> {
     let mut query = params::Query::of(uri)?;
-    let cut = query.revision("cut")?.ok_or_else(|| params::malformed("cut", "given, as the ID of a cut"))?;
+    let cut = query.id("cut")?.ok_or_else(|| params::malformed("cut", "given, as the ID of a cut"))?;
     query.end("cut")?;
     let CutReply::Forks(shards) = ask(state, uri, headers, op(cut)).await? else {
         return Err(unexpected().into());

@@ -107,7 +107,7 @@ async fn ask(
 
 fn number(uri: &Uri) -> Result<Option<u64>, HttpProblem> {
     let mut query = params::Query::of(uri)?;
-    let number = query.revision("reshard")?;
+    let number = query.id("reshard")?;
     query.end("reshard").map(|()| number)
 }
 
