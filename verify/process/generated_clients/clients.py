@@ -56,12 +56,14 @@ def payment(
             return answer
 
         revision = json.loads(call("PUT", "keys/balance", str(BALANCE)))["revision"]
+        earlier = json.loads(call("POST", "locks/till", '{"ttl_ms": 600000}'))
+        call("DELETE", f"leases/{earlier['lease']}")
         fence = json.loads(call("POST", "locks/till", '{"ttl_ms": 600000}'))["fence"]
         command = build(document, Path(scratch, "client"))
         login = [cluster.root.token] if cluster.root else []
         said = [
             subprocess.check_output([*command, endpoint, str(revision), token, *login], text=True, timeout=60).strip()
-            for token in ("till:1", fence, fence)
+            for token in (earlier["fence"], fence, fence)
         ]
         assert said == ["FENCED not_applied", f"{BALANCE - 30} false", f"{BALANCE - 30} true"], said
         assert [int(call("GET", f"keys/{key}")) for key in ("balance", "paid")] == [BALANCE - 30, 30]
