@@ -1,4 +1,4 @@
-//! The list of the keys that migrations have copied into a keyspace. A migration deletes a key only if the list has it
+//! The list of the keys that migrations have copied into a keyspace. A comparison deletes a key only if the list has it
 //! with its current value, and for the same source. An outdated or incomplete list therefore only keeps keys.
 //!
 //! The cluster stores the list (`gateway::NodeHandle::copy_list`). Each record has two numbers of 8 bytes: the hash of a
@@ -172,7 +172,7 @@ pub fn kept_keys(count: u64) -> Failure {
 /// The refusal of a source that seems to have lost its data.
 pub fn emptied_source() -> Failure {
     Failure::error(
-        "the source has none of Quorate's keys, as after a restart without its files; nothing was done",
+        "the source has lost the copied keys, as after a restart without its files; nothing was done",
     )
     .next("check the source's address and data; if Quorate's keys are all outdated, add --delete-surplus")
 }

@@ -6,6 +6,8 @@ import subprocess
 import sys
 import threading
 from argparse import ArgumentParser, Namespace
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -102,20 +104,26 @@ class Sides:
         return len(one)
 
 
-def check_writer(sides: Sides) -> None:
+@contextmanager
+def repeating(redis: Connection, *commands: list[Any]) -> Iterator[None]:
     stop = threading.Event()
 
     def write() -> None:
         while not stop.wait(0.002):
-            must(sides.redis, ["INCR", "busy"], ["XADD", "log", "MAXLEN", 9, "*", "f", "v"])
+            must(redis, *commands)
 
     writer = threading.Thread(target=write)
     writer.start()
     try:
-        events = sides.migrate("--resume", code=1, error="stop the writers")
+        yield
     finally:
         stop.set()
         writer.join()
+
+
+def check_writer(sides: Sides) -> None:
+    with repeating(sides.redis, ["INCR", "busy"], ["XADD", "log", "MAXLEN", 9, "*", "f", "v"]):
+        events = sides.migrate("--resume", code=1, error="stop the writers")
     assert {event["key"] for event in events if event["event"] == "different"} == {"busy", "log"}, events
     assert events[-1]["source_changed"]
 
@@ -183,6 +191,22 @@ def check_second_source(first: Sides, folder: str, target: int) -> None:
     assert first.check_equal() == 2
     for side in first.redis, first.quorate:
         must(side, ["FLUSHDB"])
+
+
+def check_emptied_source(binary: str, folder: str, target: int) -> None:
+    """Workers may drain the source, also of streams that were busy during their copy. A restart may not empty it."""
+    with RedisServer(folder) as port:
+        sides, streams = Sides(binary, port, target), [f"jobs:{number}" for number in range(8)]
+        must(sides.redis, *(["XGROUP", "CREATE", key, "g", 0, "MKSTREAM"] for key in streams))
+        work = [["XADD", key, "*", "f", "v"] for key in streams]
+        with repeating(sides.redis, *work, ["XREADGROUP", "GROUP", "g", "ann", "STREAMS", *streams, *">" * 8]):
+            sides.migrate(code=1, error="stop the writers")
+        must(sides.redis, ["DEL", *streams], ["MSET", "order", 1, "heartbeat", 1])
+        sides.migrate("--resume")
+    with RedisServer(folder, port=port):
+        must(Connection(port), ["SET", "heartbeat", 2])
+        sides.migrate("--resume", code=1, error="restart without its files")
+    assert sides.quorate.one("DEL", "order", "heartbeat", *streams) == 2
 
 
 def check_foreign_keys(sides: Sides) -> None:
@@ -279,6 +303,7 @@ def run(options: Namespace, scratch: str, dice: Random) -> str:
         check_foreign_keys(sides)
         check_guards(sides, cluster)
         check_second_source(sides, scratch, target)
+        check_emptied_source(options.binary, scratch, target)
         check_replica(options.binary, scratch, target)
         check_cluster(options.binary, scratch, target)
         fill(sides.redis, options.size, dice)

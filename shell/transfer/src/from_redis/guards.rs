@@ -2,7 +2,12 @@
 
 use cli_support::failure::Failure;
 
-use super::{Migration, identity::select_source, pass::Scan, server::words};
+use super::{
+    Migration,
+    identity::{SourceHistory, select_source},
+    pass::Scan,
+    server::words,
+};
 use crate::copies::emptied_source;
 
 /// The kinds of keys in a database of the target, of which the source has none.
@@ -25,7 +30,7 @@ impl Migration {
                     "select an empty database with /NUMBER in both URLs; or, to repeat a migration, add --resume",
                 ));
             }
-            if let Some(copies) = self.copies.get_mut(&database).filter(|_| self.prefix.is_empty()) {
+            if let Some((copies, _)) = self.copies.get_mut(&database).filter(|_| self.prefix.is_empty()) {
                 copies.clear(&mut self.target).await?;
                 select_source(copies, &self.identities, database);
             }
@@ -40,11 +45,16 @@ impl Migration {
             if !self.select(database).await? {
                 continue;
             }
+            let history = self.copies[&database].1;
+            if history == SourceHistory::Lost && !self.deletes_surplus && self.has_surplus_copy().await? {
+                return Err(emptied_source());
+            }
             let Some(surplus) = self.only_surplus().await? else {
                 shares_keys = true;
                 continue;
             };
-            deletes |= surplus.has_copies;
+            // Workers can drain a source that has only queues.
+            deletes |= surplus.has_copies && history != SourceHistory::Continuous;
             if surplus.has_copies && !surplus.has_others {
                 // `FLUSHDB` would also delete the keys that others create meanwhile. `PROTECTED` ends the run, unlike
                 // the `ERR` of a node that lacks the subcommand.
@@ -52,6 +62,16 @@ impl Migration {
             }
         }
         if deletes && !shares_keys && !self.deletes_surplus { Err(emptied_source()) } else { Ok(()) }
+    }
+
+    async fn has_surplus_copy(&mut self) -> Result<bool, Failure> {
+        let mut scan = Scan::new(&self.prefix);
+        while let Some(keys) = scan.next(&mut self.target).await? {
+            if self.surplus(&keys).await?.iter().flatten().any(|key| self.is_listed(key)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// `None` if the source has a key of the selected database.

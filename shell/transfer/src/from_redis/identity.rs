@@ -12,26 +12,60 @@ use crate::copies::Copies;
 const START_ERROR_MS: u64 = 1_000;
 
 /// The facts that identify one server of the source.
+#[derive(Default)]
 pub(super) struct ServerIdentity {
     ids: Vec<String>,
     address: String,
     /// Times on the server's wall clock.
     started_ms: u64,
     now_ms: u64,
+    began_empty: bool,
+    has_flushed: bool,
+}
+
+/// What became of the source's keys since an earlier run, from the best case to the worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SourceHistory {
+    /// Only ordinary commands have changed them.
+    Continuous,
+    Unknown,
+    /// A server has restarted without them.
+    Lost,
 }
 
 impl ServerIdentity {
     pub(super) async fn read(server: &mut Server) -> Result<ServerIdentity, Failure> {
-        let mut about = server.info("default").await?;
+        let mut about = server.info("all").await?;
         let now_ms = server.now_ms().await?.cast_unsigned();
         let uptime_s: u64 = about.get("uptime_in_seconds").and_then(|text| text.parse().ok()).unwrap_or(0);
+        let is = |name: &str, value: &str| about.get(name).is_some_and(|found| found == value);
+        let began_empty = is("rdb_last_load_keys_loaded", "0") && is("aof_enabled", "0");
+        let has_flushed = about.keys().any(|name| name.starts_with("cmdstat_flush"));
+        if is("role", "slave") {
+            // The process of a replica can follow another primary, or one that has lost its keys.
+            about.remove("run_id");
+        }
         let ids = ["run_id", "master_replid", "master_replid2"].into_iter().filter_map(|id| about.remove(id));
         Ok(ServerIdentity {
             ids: ids.filter(|id| id.bytes().any(|digit| digit != b'0')).collect(),
             address: server.address.clone(),
             started_ms: now_ms.saturating_sub(uptime_s.saturating_mul(1_000)),
             now_ms,
+            began_empty,
+            has_flushed,
         })
+    }
+
+    fn known_source(&self, copies: &Copies) -> Option<u64> {
+        self.ids.iter().find_map(|id| copies.note(id))
+    }
+
+    fn history(&self, copies: &Copies) -> SourceHistory {
+        match self.known_source(copies) {
+            Some(_) if !self.has_flushed => SourceHistory::Continuous,
+            None if self.began_empty && self.source_before_restart(copies).is_some() => SourceHistory::Lost,
+            _ => SourceHistory::Unknown,
+        }
     }
 
     /// The source at this address, if this server has started since. Tunnels can give two servers one address.
@@ -46,8 +80,9 @@ impl ServerIdentity {
 }
 
 /// Selects the copies from a database of these servers, and notes the servers for later runs.
-pub(super) fn select_source(copies: &mut Copies, servers: &[ServerIdentity], database: u32) {
-    let known = servers.iter().flat_map(|server| &server.ids).find_map(|id| copies.note(id));
+pub(super) fn select_source(copies: &mut Copies, servers: &[ServerIdentity], database: u32) -> SourceHistory {
+    let history = servers.iter().map(|server| server.history(copies)).max().expect("a source has a server");
+    let known = servers.iter().find_map(|server| server.known_source(copies));
     let source = known
         .or_else(|| servers.iter().find_map(|server| server.source_before_restart(copies)))
         .unwrap_or_else(|| xxh3_64_with_seed(servers[0].address.as_bytes(), servers[0].now_ms));
@@ -56,6 +91,7 @@ pub(super) fn select_source(copies: &mut Copies, servers: &[ServerIdentity], dat
         copies.set_note(&server.time_note(), server.now_ms);
     }
     copies.source = source.wrapping_add(database.into());
+    history
 }
 
 #[cfg(test)]
@@ -66,8 +102,13 @@ mod tests {
     fn a_server_at_a_known_address_is_the_same_source_only_after_a_restart() {
         let mut copies = Copies::default();
         let mut source = |id: &str, started_ms, now_ms| {
-            let server =
-                ServerIdentity { ids: vec![id.into()], address: "127.0.0.1:6379".into(), started_ms, now_ms };
+            let server = ServerIdentity {
+                ids: vec![id.into()],
+                address: "127.0.0.1:6379".into(),
+                started_ms,
+                now_ms,
+                ..Default::default()
+            };
             select_source(&mut copies, &[server], 0);
             copies.source
         };

@@ -20,7 +20,7 @@ use cli_support::{args::bytes_of, failure::Failure};
 use serde_json::json;
 
 use self::{
-    identity::{ServerIdentity, select_source},
+    identity::{ServerIdentity, SourceHistory, select_source},
     pass::Pass,
     server::{Server, error, words},
     source::Source,
@@ -55,8 +55,8 @@ struct Migration {
     /// Keys that were written or deleted.
     written: u64,
     differences: u64,
-    /// The list of each database that has been selected.
-    copies: BTreeMap<u32, Copies>,
+    /// The list of each database that has been selected, and what it says about the source.
+    copies: BTreeMap<u32, (Copies, SourceHistory)>,
     deletes_surplus: bool,
     /// Keys that only the target has, and that are no copies.
     kept: u64,
@@ -204,7 +204,7 @@ impl Migration {
 
     /// The selected database's list of copies, with the server that stores it.
     fn list(&mut self) -> (&mut Copies, &mut Server) {
-        (self.copies.get_mut(&self.database).expect("a selection reads the list"), &mut self.target)
+        (&mut self.copies.get_mut(&self.database).expect("a selection reads the list").0, &mut self.target)
     }
 
     async fn save_copies(&mut self) -> Result<(), Failure> {
@@ -213,7 +213,7 @@ impl Migration {
     }
 
     fn is_listed(&self, key: &[u8]) -> bool {
-        self.copies[&self.database].has_key(key)
+        self.copies[&self.database].0.has_key(key)
     }
 
     /// Selects a database of the source and its copy, and returns whether both exist.
@@ -226,8 +226,9 @@ impl Migration {
         }
         let exists = replies.iter().all(|reply| error(reply).is_none());
         if exists && let Entry::Vacant(entry) = self.copies.entry(database) {
-            let copies = entry.insert(Copies::open(&mut self.target, self.deletes_surplus).await?);
-            select_source(copies, &self.identities, database);
+            let mut copies = Copies::open(&mut self.target, self.deletes_surplus).await?;
+            let history = select_source(&mut copies, &self.identities, database);
+            entry.insert((copies, history));
         }
         Ok(exists)
     }

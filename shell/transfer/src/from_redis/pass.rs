@@ -100,10 +100,11 @@ impl Migration {
             values::start(&mut self.source.servers[server], keys, self.is_recent),
             values::start(&mut self.target, keys, true)
         )?;
-        let (mut writes, mut bytes, mut deleted) = (Vec::new(), 0, Vec::new());
+        let (mut writes, mut bytes, mut deleted, mut streams) = (Vec::new(), 0, Vec::new(), Vec::new());
         for ((key, original), copy) in keys.iter().zip(originals).zip(copies) {
             let sides = [&original, &copy].into_iter().filter(|side| side.exists());
             let last_end_ms = sides.map(|side| side.ends_ms.unwrap_or(i64::MAX)).max().unwrap_or(0);
+            let is_stream = original.is_stream();
             let commands = self.corrections(pass, server, key, original, copy).await?;
             if commands.is_empty() {
                 continue;
@@ -111,6 +112,7 @@ impl Migration {
             if pass == Pass::Copy {
                 self.written += 1;
                 deleted.extend(matches!(&commands[..], [only] if only[0] == "DEL").then_some(key));
+                streams.extend(is_stream.then(|| key.clone()));
                 bytes += size(&commands);
                 writes.extend(commands.into_iter().map(|command| (key, command)));
                 if bytes >= WRITES_BYTES {
@@ -125,6 +127,12 @@ impl Migration {
             }
         }
         self.write(writes).await?;
+        // The parts of a busy stream are from different moments, so its copy can differ from its commands.
+        for (key, copy) in streams.iter().zip(values::start(&mut self.target, &streams, true).await?) {
+            if let Some(hash) = self.hash_of_copy(copy).await? {
+                self.list().0.add(key, hash);
+            }
+        }
         for key in deleted {
             self.list().0.remove(key);
         }
@@ -183,19 +191,25 @@ impl Migration {
 
     /// The deletion of a key without an original, unless another client has written it.
     async fn deletion(&mut self, pass: Pass, key: &Bytes, copy: KeyStart) -> Result<Vec<Words>, Failure> {
-        let hash = match copy.finish(&mut self.target, self.is_recent).await {
-            Ok(found) if found.is_empty() => return Ok(found),
-            Ok(found) => values::hashes(&found).last(),
-            Err(ReadError::Failed(failure)) => return Err(failure),
-            Err(_) => None,
-        };
+        if !copy.exists() {
+            return Ok(Vec::new());
+        }
+        let hash = self.hash_of_copy(copy).await?;
         if self.list().0.may_delete(key, hash.unwrap_or_default()) {
             return Ok(vec![words!["DEL", key]]);
         }
-        if pass == Pass::Compare {
+        // A key that expires during its read has another hash too.
+        if pass == Pass::Compare && parsed::<u8>(&self.target.ask(words!["EXISTS", key]).await?)? > 0 {
             self.note_kept(key);
         }
         Ok(Vec::new())
+    }
+
+    async fn hash_of_copy(&mut self, copy: KeyStart) -> Result<Option<u64>, Failure> {
+        match copy.finish(&mut self.target, self.is_recent).await {
+            Err(ReadError::Failed(failure)) => Err(failure),
+            found => Ok(found.ok().and_then(|commands| values::hashes(&commands).last())),
+        }
     }
 
     /// Runs commands, each with its key. A key with a refused part is left out as a whole.

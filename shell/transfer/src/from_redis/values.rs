@@ -69,6 +69,10 @@ impl KeyStart {
         self.kind != "none"
     }
 
+    pub(super) fn is_stream(&self) -> bool {
+        self.kind == "stream"
+    }
+
     /// The command that reads elements from an index or a cursor on.
     fn page(&self, from: u64, count: usize) -> Words {
         let (key, last) = (&self.key, from.saturating_add(count as u64 - 1).to_string());
