@@ -196,7 +196,7 @@ step_redis() {
 migration_sources=(etcd etcdctl etcd-3.5 go-current redis-{cli,py,server,server-6.2,server-8.8} valkey-server-9.1)
 step migrations works 30 "migrations from seeded, interrupted and rolled-back sources" release "${migration_sources[@]}"
 step_migrations() {
-    each process_in_venv migrations/from_{etcd,redis}
+    each process_in_venv migrations/{from_etcd,from_redis,read_only}
 }
 
 step redis_events works 15 "keyspace notifications, clients' caches and the counts of INFO" release redis-server traefik

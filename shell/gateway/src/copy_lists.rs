@@ -1,12 +1,13 @@
-//! The list of the keys that migrations have copied into a keyspace. Only `quorate migrate` interprets its bytes.
+//! The lists of migrations into a keyspace: the copied keys, and the old values that found no file. Only
+//! `quorate migrate` interprets their bytes.
 //!
-//! The list is in the system keyspace, where no client's scan, count or watch sees it. Each row has a chunk. Its key has
+//! A list is in the system keyspace, where no client's scan, count or watch sees it. Each row has a chunk. Its key has
 //! the complement of the chunk's offset, so the newest chunk is first. Only that chunk changes, and only while it is
 //! short, so one conditional put orders concurrent appends.
 
 use std::time::Duration;
 
-use access::{Action, Kind, Need};
+use access::{Action, Api, Kind, Need};
 use futures_util::future::BoxFuture;
 use keyspace::{
     Command, Expect, Item, KeyRange, Keys, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, prefix_range,
@@ -39,6 +40,9 @@ impl NodeHandle {
     ///
     /// The list reveals keys and decides about their deletion, so only callers who may read and write all keys share it.
     /// Every other writer has a list of its own.
+    ///
+    /// With `UNDO-` before it, a verb uses the list of old values, whose records have any length. Each user has one for
+    /// each API, because its reader runs the commands in it.
     pub fn copy_list<'a>(
         &'a self,
         keyspace: &'a str,
@@ -48,23 +52,28 @@ impl NodeHandle {
         Box::pin(async move {
             let all = [Action::Read, Action::Write].map(|action| Need::all(action, keyspace, Kind::Keys));
             self.check(&[Need::Leases(keyspace.into())]).await?;
-            let (prefix, bytes_max) = if self.may(&all[0]) && self.may(&all[1]) {
-                (format!("copies/{keyspace}/"), LIST_BYTES_MAX)
-            } else {
-                let user = self.caller().user().unwrap_or_default();
-                (format!("own-copies/{keyspace}/{}/{user}/", user.len()), OWN_LIST_BYTES_MAX)
+            let (may_use_all, user) =
+                (all.iter().all(|need| self.may(need)), self.caller().user().unwrap_or_default());
+            let (own, undo_verb) =
+                (format!("{keyspace}/{}/{user}/", user.len()), verb.strip_prefix(b"UNDO-"));
+            let prefix = match undo_verb {
+                Some(_) if self.caller().api() == Some(Api::Redis) => format!("redis-undo/{own}"),
+                Some(_) => format!("etcd-undo/{own}"),
+                None if may_use_all => format!("copies/{keyspace}/"),
+                None => format!("own-copies/{own}"),
             };
+            let bytes_max = if may_use_all { LIST_BYTES_MAX } else { OWN_LIST_BYTES_MAX };
             let list = CopyList {
                 node: self,
                 prefix: prefix.into_bytes(),
                 bytes_max,
                 deadline: Instant::now() + TIME_LIMIT,
             };
-            match (verb, <[u8; 8]>::try_from(argument)) {
+            match (undo_verb.unwrap_or(verb), <[u8; 8]>::try_from(argument)) {
                 (b"READ", Ok(end)) => list.read(u64::from_be_bytes(end)).await,
                 (b"ADD", _)
                     if argument.len() <= APPEND_BYTES_MAX
-                        && argument.len().is_multiple_of(size_of::<u128>()) =>
+                        && (undo_verb.is_some() || argument.len().is_multiple_of(size_of::<u128>())) =>
                 {
                     Ok((Vec::new(), list.append(argument).await?))
                 }
@@ -108,11 +117,12 @@ impl CopyList<'_> {
             };
             value.extend_from_slice(bytes);
             if offset + value.len() as u64 > self.bytes_max {
-                let message = format!("the list of copies has reached its limit of {} bytes", self.bytes_max);
+                let message =
+                    format!("the migration's list has reached its limit of {} bytes", self.bytes_max);
                 return Err(Problem::not_applied(
                     ErrorCode::InvalidArgument,
                     message,
-                    "resume with --delete-surplus",
+                    "`quorate migrate` names the next step",
                 ));
             }
             let put = Command::Put { key: self.key(offset), value, expect, lease: None };

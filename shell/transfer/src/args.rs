@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::Args;
 use cli_support::args::{Connection, DEV_ENDPOINTS, DEV_HTTP_PORT, ETCD_PORT_OFFSET, units};
 
-use crate::{etcd_client::Access, from_redis::args::RedisSides};
+use crate::{etcd_client::Access, from_redis::args::RedisSides, undo::stored::StoredUndoAction};
 
 /// Connection to the cluster's etcd API.
 #[derive(Clone, Debug, Args)]
@@ -107,6 +107,9 @@ pub struct Migrate {
     /// Delete and replace copies even if the source has lost writes, as after a restart without its files
     #[arg(long, requires = "resume")]
     pub trust_source: bool,
+    /// Instead of migrating, fetch or delete the old values that runs without a writable directory left in the cluster
+    #[arg(long, value_name = "ACTION")]
+    pub stored_undo: Option<StoredUndoAction>,
     /// Cut over as soon as everything is copied, without following changes
     #[arg(long, conflicts_with = "until_idle_s")]
     pub cut_over: bool,

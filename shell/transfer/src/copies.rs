@@ -25,6 +25,22 @@ pub const NAMED_KEPT_MAX: u64 = 20;
 pub trait ListStore {
     /// Sends a request. The inner error is a lasting refusal: by an older node, for a permission, or of a full list.
     async fn ask_list(&mut self, verb: &str, argument: &[u8]) -> Result<Result<Bytes, String>, Failure>;
+
+    /// Reads a whole list with this verb, and returns its pages in order.
+    async fn read_list(&mut self, verb: &str) -> Result<Result<Vec<Bytes>, String>, Failure> {
+        let (mut end, mut pages) = (u64::MAX, Vec::new());
+        while end > 0 {
+            let page = match self.ask_list(verb, &end.to_be_bytes()).await? {
+                Ok(page) => page,
+                Err(reason) => return Ok(Err(reason)),
+            };
+            let Some((start, records)) = page.split_first_chunk() else { break };
+            end = u64::from_be_bytes(*start);
+            pages.push(page.slice_ref(records));
+        }
+        pages.reverse();
+        Ok(Ok(pages))
+    }
 }
 
 /// The copied keys of one keyspace.
@@ -45,14 +61,7 @@ impl Copies {
     /// Reads the list.
     pub async fn open(store: &mut impl ListStore, covers_all: bool) -> Result<Copies, Failure> {
         let mut copies = Copies { covers_all, ..Copies::default() };
-        let (mut end, mut pages) = (u64::MAX, Vec::new());
-        while end > 0 {
-            let page = copies.ask(store, "READ", &end.to_be_bytes()).await?;
-            let Some((start, records)) = page.split_first_chunk() else { break };
-            end = u64::from_be_bytes(*start);
-            pages.push(page.slice_ref(records));
-        }
-        for page in pages.into_iter().rev() {
+        for page in copies.unless_refused(store.read_list("READ").await?) {
             for record in page.as_chunks::<RECORD_BYTES>().0.iter().copied().map(u128::from_be_bytes) {
                 copies.apply((record >> 64) as u64, record as u64);
             }
@@ -64,7 +73,7 @@ impl Copies {
     pub async fn clear(&mut self, store: &mut impl ListStore) -> Result<(), Failure> {
         self.records.clear();
         self.unsaved.clear();
-        self.ask(store, "CLEAR", &[]).await.map(drop)
+        self.ask(store, "CLEAR", &[]).await
     }
 
     /// Whether some value of a key counts as a copy.
@@ -161,24 +170,23 @@ impl Copies {
         Ok(())
     }
 
-    /// The running migration does not need the stored list, so a refusal is only a warning, with an empty result.
-    async fn ask(
-        &mut self,
-        store: &mut impl ListStore,
-        verb: &str,
-        argument: &[u8],
-    ) -> Result<Bytes, Failure> {
-        if self.is_refused {
-            return Ok(Bytes::new());
+    async fn ask(&mut self, store: &mut impl ListStore, verb: &str, argument: &[u8]) -> Result<(), Failure> {
+        if !self.is_refused {
+            self.unless_refused(store.ask_list(verb, argument).await?);
         }
-        Ok(store.ask_list(verb, argument).await?.unwrap_or_else(|reason| {
+        Ok(())
+    }
+
+    /// The running migration does not need the stored list, so a refusal is only a warning, with an empty result.
+    fn unless_refused<T: Default>(&mut self, answer: Result<T, String>) -> T {
+        answer.unwrap_or_else(|reason| {
             tell!(
                 "warning: the cluster does not list the copied keys, so --resume will delete them only with \
                  --delete-surplus; the list needs release 0.5.0 ({reason})"
             );
             self.is_refused = true;
-            Bytes::new()
-        }))
+            T::default()
+        })
     }
 }
 

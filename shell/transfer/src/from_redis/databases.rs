@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Redis' default number of databases. These databases are always examined.
-const DATABASES_DEFAULT: u32 = 16;
+pub(super) const DATABASES_DEFAULT: u32 = 16;
 /// A number that only a server which ignores `SELECT` accepts.
 const NO_DATABASE: u32 = i32::MAX as u32;
 

@@ -76,6 +76,9 @@ struct Migration {
 /// # Errors
 /// If a side fails, the target has keys already, something is left out, or the sides differ at the end.
 pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
+    if let Some(action) = args.stored_undo {
+        return old_values::take_stored(&args, action, json).await;
+    }
     let mut named = Server::connect(args.redis.source(), None).await?;
     let mut target = Server::connect(args.redis.target(), None).await?;
     let (about, only_database) = (named.info("default").await?, named.named_database);
@@ -96,7 +99,7 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
             }
         };
     let mut migration = Migration {
-        undo: UndoFiles::new(target.loader(args.redis.target()), json),
+        undo: UndoFiles::new(target.loader(args.redis.target()), args.trusts_source(), json),
         saved_keys: BTreeSet::new(),
         source,
         identities,

@@ -1,12 +1,18 @@
 //! The [undo file](crate::undo) of a migration from Redis: commands for `redis-cli --pipe`.
 
 use bytes::Bytes;
+use cli_support::failure::Failure;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::{
     Migration,
-    server::{Words, encode, words},
+    databases::DATABASES_DEFAULT,
+    server::{Server, Words, encode, words},
     values,
+};
+use crate::{
+    args::Migrate,
+    undo::{UndoFiles, stored::StoredUndoAction},
 };
 
 /// A key of Quorate before its correction.
@@ -26,7 +32,7 @@ impl OldValue {
 
 impl Migration {
     /// Saves the values that the source may have lost.
-    pub(super) fn save_old_values(&mut self, old_values: Vec<OldValue>) {
+    pub(super) async fn save_old_values(&mut self, old_values: Vec<OldValue>) -> Result<(), Failure> {
         let copies = &self.copies[&self.database].0;
         let is_intact = self.source.is_origin_of(copies);
         let (mut count, mut bytes) = (0, Vec::new());
@@ -48,7 +54,25 @@ impl Migration {
             count += 1;
         }
         if count > 0 {
-            self.undo.save(count, &bytes);
+            self.undo.save(&mut self.target, count, bytes.into()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Runs `--stored-undo` for the URL's database, or else for each database that the user may write.
+pub(super) async fn take_stored(args: &Migrate, action: StoredUndoAction, json: bool) -> Result<(), Failure> {
+    let mut target = Server::connect(args.redis.target(), None).await?;
+    let mut undo = UndoFiles::new(target.loader(args.redis.target()), false, json);
+    let mut result = Err("no database can be selected".to_owned());
+    for database in
+        target.named_database.filter(|only| *only > 0).map_or(0..=u16::MAX.into(), |only| only..=only)
+    {
+        if target.select(database).await?.is_ok() {
+            result = result.or(undo.take_stored(&mut target, action).await?);
+        } else if database >= DATABASES_DEFAULT {
+            break;
         }
     }
+    undo.report_stored(action, result)
 }

@@ -242,7 +242,7 @@ impl Migration {
     ) -> Result<(), Failure> {
         if !old_values.is_empty() {
             self.source.check_state(server).await?;
-            self.save_old_values(old_values);
+            self.save_old_values(old_values).await?;
         }
         self.save_copies().await?;
         let (keys, commands): (Vec<&Bytes>, _) = writes.into_iter().unzip();

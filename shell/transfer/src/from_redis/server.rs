@@ -142,7 +142,12 @@ impl Server {
             _ => String::new(),
         };
         let command = format!("redis-cli -h {host} -p {port}{tls}{user} --pipe <");
-        Loader { extension: "resp", command, secret: self.auth.as_ref().map(|_| "REDISCLI_AUTH") }
+        Loader {
+            extension: "resp",
+            command,
+            secret: self.auth.as_ref().map(|_| "REDISCLI_AUTH"),
+            commands: Ok,
+        }
     }
 
     /// Sends commands, and returns their replies. Only an error that concerns one command's data is a reply.

@@ -126,13 +126,15 @@ pub async fn pass(
             // Its queue creates the key.
             (None, Some(wanted)) if wanted.lease != 0 => {}
             (has, Some(wanted)) => {
-                has.iter().for_each(|old| target.preserve(old));
+                if let Some(old) = &has {
+                    target.preserve(old).await?;
+                }
                 differences += 1;
                 target.put(wanted).await?;
             }
             (Some(has), None) => {
                 differences += 1;
-                target.preserve(&has);
+                target.preserve(&has).await?;
                 target.delete(has.key).await?;
             }
             (None, None) => {}

@@ -58,6 +58,14 @@ const PASSES_MAX: u32 = 5;
 /// If a side does not answer or rejects a request, the keyspace has keys already, or both sides cannot be made
 /// equal.
 pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
+    let undo_files =
+        |to: &Etcd| UndoFiles::new(undo_script::loader(to, args.to.access()), args.trusts_source(), json);
+    if let Some(action) = args.stored_undo {
+        let mut to = connect_target(&args).await?;
+        let mut undo = undo_files(&to);
+        let result = undo.take_stored(&mut to, action).await?;
+        return undo.report_stored(action, result);
+    }
     let mut until = CutoverTrigger::new(args.until_idle_s.map(Duration::from_secs))?;
     let prefix = bytes_of(&args.prefix);
     let keys = Keys::of_prefix(&prefix);
@@ -67,9 +75,8 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
         () = until.signalled() => return Err(Failure::error("interrupted before anything was changed")),
     };
     let leases = Rc::new(Leases::new(source.clone(), to.clone()));
-    let undo = UndoFiles::new(undo_script::loader(&to, args.to.access()), json);
     let mut migration = Migration {
-        target: Target::new(leases.clone(), to.clone(), copies, evidence, undo),
+        target: Target::new(leases.clone(), to.clone(), copies, evidence, undo_files(&to)),
         report,
         source,
         to,
@@ -93,14 +100,18 @@ async fn connect(
     report: &Report,
 ) -> Result<(Etcd, Etcd, Copies, Evidence), Failure> {
     let source = Etcd::connect(&args.from_etcd, args.source_access(), SOURCE).await?;
+    let to = connect_target(args).await?;
+    let (copies, evidence) = guards::check_target(args, &source, &to, keys).await?;
+    omissions::warn(&source, report).await;
+    Ok((source, to, copies, evidence))
+}
+
+async fn connect_target(args: &Migrate) -> Result<Etcd, Failure> {
     // The default addresses are those of `quorate dev`, which need not be the cluster that QUORATE_ENDPOINTS names.
     let named = args.to.is_default().then(Connection::of_environment).transpose()?;
     let expected =
         ExpectedData { cluster: named.as_ref().filter(|named| !named.is_default()), keyspace: None };
-    let to = identity::connect(&args.to, expected, TARGET).await?;
-    let (copies, evidence) = guards::check_target(args, &source, &to, keys).await?;
-    omissions::warn(&source, report).await;
-    Ok((source, to, copies, evidence))
+    identity::connect(&args.to, expected, TARGET).await
 }
 
 struct Migration {

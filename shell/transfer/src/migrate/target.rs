@@ -100,22 +100,24 @@ impl Target {
     }
 
     /// Keeps a value that the next change deletes or replaces, if the source may have lost it.
-    pub fn preserve(&mut self, old: &KeyValue) {
+    pub async fn preserve(&mut self, old: &KeyValue) -> Result<(), Failure> {
         if !self.evidence.is_in_doubt {
-            return;
+            return Ok(());
         }
         let bytes: usize = self.old_values.iter().chain([old]).map(|kv| kv.key.len() + kv.value.len()).sum();
         if self.old_values.len() >= OPS_MAX || bytes > BYTES_MAX {
-            self.save_old_values();
+            self.save_old_values().await?;
         }
         self.old_values.push(detached(old));
+        Ok(())
     }
 
-    fn save_old_values(&mut self) {
+    async fn save_old_values(&mut self) -> Result<(), Failure> {
         let old = std::mem::take(&mut self.old_values);
         if !old.is_empty() {
-            self.undo.save(old.len(), undo_script::commands(old).as_bytes());
+            self.undo.save(&mut self.etcd, old.len() as u64, undo_script::values(old)).await?;
         }
+        Ok(())
     }
 
     /// Sets a key to the source's value and lease.
@@ -157,7 +159,7 @@ impl Target {
     /// # Errors
     /// If the target rejects the transaction; then none of its changes is applied.
     pub async fn flush(&mut self) -> Result<(), Failure> {
-        self.save_old_values();
+        self.save_old_values().await?;
         self.copies.save(&mut self.etcd).await?;
         if self.ops.is_empty() {
             return Ok(());

@@ -2,12 +2,14 @@
 
 use std::fmt::Write;
 
-use etcd::pb::mvccpb::KeyValue;
+use bytes::Bytes;
+use etcd::pb::{etcdserverpb::RangeResponse, mvccpb::KeyValue};
+use prost::Message;
 
 use super::target::BYTES_MAX;
 use crate::{
     etcd_client::{Access, Etcd},
-    undo::{Loader, quoted, tls_words},
+    undo::{Loader, quoted, stored::unreadable, tls_words},
 };
 
 /// The command sets variables, since `etcdctl` rejects a flag whose variable is set too.
@@ -15,11 +17,21 @@ pub fn loader(to: &Etcd, access: Access<'_>) -> Loader {
     let tls =
         tls_words(["ETCDCTL_CACERT=", "ETCDCTL_CERT=", "ETCDCTL_KEY="], access.authority, access.identity);
     let command = format!("ETCDCTL_ENDPOINTS={}{tls} sh", quoted(to.uri.to_string().trim_end_matches('/')));
-    Loader { extension: "sh", command, secret: access.user.map(|_| "ETCDCTL_USER") }
+    Loader {
+        extension: "sh",
+        command,
+        secret: access.user.map(|_| "ETCDCTL_USER"),
+        commands: |values| Ok(commands(RangeResponse::decode(values).map_err(unreadable)?.kvs).into()),
+    }
+}
+
+/// Keys as the [`loader`] takes them.
+pub fn values(kvs: Vec<KeyValue>) -> Bytes {
+    RangeResponse { kvs, ..RangeResponse::default() }.encode_to_vec().into()
 }
 
 /// The commands that write keys which fit into one transaction. An ended lease fails only its own keys.
-pub fn commands(mut keys: Vec<KeyValue>) -> String {
+fn commands(mut keys: Vec<KeyValue>) -> String {
     const AT_EXIT: &str = "echo all other keys of this file were restored >&2; exit 1";
     let mut script = String::new();
     keys.sort_by_key(|kv| (kv.lease != 0, kv.create_revision));

@@ -1,7 +1,11 @@
 //! Undo files: the values that a migration deletes or replaces, unless its source provably had them.
 //!
-//! A lost key can look like a deleted key, so such a value may be the only copy. It is on disk before the keyspace
-//! changes. The keyspace's history cannot serve: it is short, and lacks the members of Redis' collections.
+//! A lost key can look like a deleted key, so such a value may be the only copy. It is in a file, or else
+//! [stored] in the cluster, before the keyspace changes.
+//!
+//! The keyspace's history cannot serve: it is short, and lacks the members of Redis' collections.
+
+pub mod stored;
 
 use std::{
     collections::BTreeSet,
@@ -13,53 +17,109 @@ use std::{
     time::UNIX_EPOCH,
 };
 
+use bytes::Bytes;
 use cli_support::{failure::Failure, output::tell};
 
+use crate::copies::ListStore;
+
+const FETCH: &str =
+    "to get their undo file, add `--stored-undo fetch` to this command in a writable directory";
+
+/// The time of a file in milliseconds since the Unix epoch, and a random number.
+type FileId = (u64, u32);
+
 /// The way in which the peer's own client loads a file.
-#[derive(Default)]
 pub struct Loader {
     pub extension: &'static str,
     /// A shell command, which the file's path completes.
     pub command: String,
     /// The environment variable for the login, if Quorate needs one.
     pub secret: Option<&'static str>,
+    /// Turns saved values into the content of a file. The cluster thus stores no text that a shell runs.
+    pub commands: fn(Bytes) -> Result<Bytes, Failure>,
 }
 
 /// The undo files of one run.
-#[derive(Default)]
 pub struct UndoFiles {
     loader: Loader,
     json: bool,
     /// Directories that have not failed yet, the preferred one last.
     directories: Vec<PathBuf>,
     /// Each file with its number of keys. Only the last can be open.
-    files: Vec<(PathBuf, usize)>,
+    files: Vec<(PathBuf, u64)>,
     open: Option<File>,
-    unsaved: usize,
+    file_id: FileId,
+    /// Number of keys whose values are in the cluster.
+    stored: u64,
+    /// Whether the user lets keys change whose values find no place.
+    trusts_source: bool,
+    unsaved: u64,
     errors: BTreeSet<String>,
 }
 
 impl UndoFiles {
-    pub fn new(loader: Loader, json: bool) -> UndoFiles {
+    pub fn new(loader: Loader, trusts_source: bool, json: bool) -> UndoFiles {
         let directories = [Some(env::temp_dir()), Some("/var/tmp".into()), env::home_dir(), Some(".".into())];
         UndoFiles {
             loader,
             json,
             directories: directories.into_iter().flatten().collect(),
-            ..UndoFiles::default()
+            files: Vec::new(),
+            open: None,
+            file_id: new_file_id(),
+            stored: 0,
+            trusts_source,
+            unsaved: 0,
+            errors: BTreeSet::new(),
         }
     }
 
-    /// Durably appends the commands that restore this number of keys. A migration needs no disk, so the failure of all
-    /// directories is only a warning.
-    pub fn save(&mut self, keys: usize, commands: &[u8]) {
+    /// Durably saves the values of this number of keys. After an error, these keys must not change.
+    pub async fn save(
+        &mut self,
+        cluster: &mut impl ListStore,
+        keys: u64,
+        values: Bytes,
+    ) -> Result<(), Failure> {
+        let (files, stored) = (self.files.len(), self.stored);
+        if !self.write(keys, values.clone())?
+            && let Err(reason) = self.store(cluster, keys, values).await?
+        {
+            self.errors.insert(format!("the cluster: {reason}"));
+            if !self.trusts_source {
+                return Err(Failure::error(format!(
+                    "cannot save the values of {keys} keys that the source may have lost, so these keys were not \
+                     changed ({})",
+                    self.errors()
+                ))
+                .next("resume in a writable directory, or with --trust-source if the source is right"));
+            }
+            self.unsaved += keys;
+        }
+        // A killed run prints no summary.
+        match self.files.get(files) {
+            _ if self.json => {}
+            Some((new, _)) => tell!("saving old values; {}", self.way_back(new)),
+            None if stored == 0 && self.stored > 0 => tell!("saving old values in the cluster; {FETCH}"),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Appends values to a file. Returns false if all directories have failed.
+    fn write(&mut self, keys: u64, values: Bytes) -> Result<bool, Failure> {
         while let Some(directory) = self.directories.last().cloned() {
-            let Err(error) = self.append(&directory, keys, commands) else { return };
+            let commands = (self.loader.commands)(values.clone())?;
+            let Err(error) = self.append(&directory, keys, &commands) else { return Ok(true) };
             self.errors.insert(format!("{}: {error}", directory.display()));
             self.directories.pop();
-            self.close();
+            self.open = None;
         }
-        self.unsaved += keys;
+        Ok(false)
+    }
+
+    fn errors(&self) -> String {
+        Vec::from_iter(self.errors.iter().cloned()).join("; ")
     }
 
     /// Counts a key whose value cannot be read.
@@ -70,25 +130,21 @@ impl UndoFiles {
 
     /// Ends the current file, so that a key's next value does not hide its saved value.
     pub fn close(&mut self) {
-        self.open = None;
+        (self.open, self.file_id) = (None, new_file_id());
     }
 
-    fn append(&mut self, directory: &Path, keys: usize, commands: &[u8]) -> io::Result<()> {
+    fn append(&mut self, directory: &Path, keys: u64, commands: &[u8]) -> io::Result<()> {
         if let (Some(file), Some((_, count))) = (&mut self.open, self.files.last_mut()) {
             return append_whole(file, commands).map(|()| *count += keys);
         }
-        let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        let name = format!("quorate-undo-{now_ms}-{:08x}.{}", fastrand::u32(..), self.loader.extension);
+        let (created_ms, salt) = self.file_id;
+        let name = format!("quorate-undo-{created_ms}-{salt:08x}.{}", self.loader.extension);
         let path = path::absolute(directory.join(name))?;
         let mut file = File::options().append(true).create_new(true).mode(0o600).open(&path)?;
         if let Err(error) = append_whole(&mut file, commands).and_then(|()| File::open(directory)?.sync_all())
         {
             let _ = fs::remove_file(&path);
             return Err(error);
-        }
-        if !self.json {
-            // A killed run prints no summary.
-            tell!("saving old values; {}", self.way_back(&path));
         }
         self.open = Some(file);
         self.files.push((path, keys));
@@ -113,10 +169,12 @@ impl UndoFiles {
             .files
             .iter()
             .map(|(file, keys)| format!("{}; {}; {limit}", changed(*keys), self.way_back(file)));
-        let errors = Vec::from_iter(self.errors.iter().cloned()).join("; ");
+        let errors = self.errors();
+        let stored = (self.stored > 0)
+            .then(|| format!("{}; the cluster keeps these values ({errors}); {FETCH}", changed(self.stored)));
         let unsaved = (self.unsaved > 0)
             .then(|| format!("{}, and could not save them ({errors})", changed(self.unsaved)));
-        saved.chain(unsaved).collect()
+        saved.chain(stored).chain(unsaved).collect()
     }
 
     /// Adds a next step and the warnings to the failure of a run that has no summary.
@@ -127,6 +185,10 @@ impl UndoFiles {
         failure.next_step = steps.reduce(|before, warning| format!("{before}; the run has {warning}"));
         failure
     }
+}
+
+fn new_file_id() -> FileId {
+    (UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64, fastrand::u32(..))
 }
 
 /// A part of a key's commands would damage the key, so a failed write is removed.
@@ -147,23 +209,4 @@ pub fn tls_words(names: [&str; 3], authority: Option<&Path>, identity: Option<(&
         Some(format!(" {name}{}", quoted(&path::absolute(file?).ok()?.to_string_lossy())))
     };
     names.into_iter().zip([authority, certificate, key]).filter_map(word).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_without_a_writable_directory_are_counted() {
-        let scratch = tempfile::tempdir().expect("a directory");
-        let mut undo =
-            UndoFiles { directories: vec![scratch.path().join("missing")], ..UndoFiles::default() };
-        undo.save(2, b"first");
-        undo.save(3, b"second");
-        let warnings = undo.warnings().concat();
-        assert!(
-            ["5 keys", "could not save", "missing"].iter().all(|part| warnings.contains(part)),
-            "{warnings}"
-        );
-    }
 }
