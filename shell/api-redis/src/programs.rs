@@ -37,14 +37,18 @@ impl RedisApi {
         commands: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
-        let (mut done, mut one_by_one_until) = (CommandResults::default(), 0);
+        let (mut done, mut one_by_one_until, mut has_met_hold) = (CommandResults::default(), 0, false);
         while let rest @ [_, ..] = &commands[done.replies.len()..] {
             let part =
                 if done.replies.len() < one_by_one_until { &rest[..1] } else { in_one_shard(rest, sharding) };
             let session = KeyspaceSession { token: done.session(session.token), ..session };
-            match resend_while_queued(|| self.run_part(session, protocol, part)).await {
+            let result = resend_while_queued(|| self.run_part(session, protocol, part, has_met_hold)).await;
+            let is_held =
+                result.as_ref().is_err_and(|problem| problem.reason == Reason::Held && problem.retry_safe());
+            has_met_hold |= is_held;
+            match result {
                 Ok(results) => done.append(results),
-                Err(problem) if part.len() > 1 && concerns_one(&problem) => {
+                Err(problem) if part.len() > 1 && (is_held || concerns_one(&problem)) => {
                     one_by_one_until = done.replies.len() + part.len();
                 }
                 Err(problem) => {
@@ -65,17 +69,19 @@ impl RedisApi {
         done
     }
 
-    /// Runs at least the first command.
+    /// Runs at least the first command. After a held key, it sends no put, since each put would wait for that key anew.
     async fn run_part(
         &self,
         session: KeyspaceSession<'_>,
         protocol: Protocol,
         commands: &[ParsedCommand],
+        has_met_hold: bool,
     ) -> Result<CommandResults, Problem> {
         if commands.iter().all(ParsedCommand::is_local) {
             return self.run_locally(commands);
         }
         if let [one] = commands
+            && !has_met_hold
             && let Some(put) = plain_put(one)
         {
             return self.put(session, put, one).await;

@@ -273,8 +273,10 @@ def held_key(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
         began = time.monotonic()
         with closing(cluster.redis(None)) as redis:
-            assert "held" in redis.one("GET", held)
-            equal(redis.one("GET", free), None)
+            replies = redis.all(*[["INCR", free], ["SET", held, "z"], ["GET", held]] * 20)
+            equal(replies[::3], list(range(1, 21)))
+            assert all("held" in reply for reply in replies[1::3] + replies[2::3]), replies
+            assert "held" in redis.one("EVAL", "return redis.call('GET', KEYS[1])", 1, held)
         report = json.loads(outage.cli("backup @/rest.qbk --partial --keyspace tail --json"))
         equal(report["missing_shards"], {"tail": [1]})
         assert time.monotonic() - began < 55, "the held key has delayed Redis or the backup"

@@ -62,6 +62,8 @@ pub(crate) struct ProgramRun {
     pub outcome: ProgramOutcome,
     pub scripts: u64,
     pub scripts_stopped: u64,
+    /// The keys that the run has used, if it has noted them.
+    pub used: Option<keyspace::commit::Footprint>,
 }
 
 /// A blocked client's place among the waiters of a shard. The leader issues it, so the order depends on no clock.

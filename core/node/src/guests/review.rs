@@ -42,11 +42,14 @@ pub(crate) async fn review(mut task: Task, group: GroupId, term: u64) {
                 return;
             };
             for (home, ids) in page.by_home {
-                if homes.contains(&home)
-                    && !failed.contains(&home)
-                    && !repair(&mut task, &page.keyspace, group, (home, ids)).await
-                {
-                    failed.insert(home);
+                if !homes.contains(&home) {
+                    continue;
+                }
+                let is_done = repair(&mut task, &page.keyspace, group, (home, ids)).await;
+                failed.extend((is_done != Some(true)).then_some(home));
+                // A repair that has failed at a held key does not delay the home's other guests.
+                if is_done.is_none() {
+                    homes.remove(&home);
                 }
             }
             after = page.last;
@@ -78,10 +81,15 @@ fn read_page(local: &LocalState<'_>, group: GroupId, term: u64, after: Option<Le
     Some(page)
 }
 
-/// Lists or ends the guests of one home. Returns whether none needs another try.
-async fn repair(task: &mut Task, keyspace: &str, group: GroupId, (home, ids): (u32, Vec<LeaseId>)) -> bool {
+/// Lists or ends the guests of one home. Returns whether none needs another try, or `None` without the home.
+async fn repair(
+    task: &mut Task,
+    keyspace: &str,
+    group: GroupId,
+    (home, ids): (u32, Vec<LeaseId>),
+) -> Option<bool> {
     task.set_deadline(task.now_ms() + STEP_TIMEOUT_MS);
-    let Ok(found) = find(task, keyspace, home, ids.clone()).await else { return false };
+    let found = find(task, keyspace, home, ids.clone()).await.ok()?;
     let (guests, mut sent) = (1_u64 << group.shard_number().unwrap_or(0), 0);
     for id in ids {
         let command = match found.get(&id) {
@@ -97,5 +105,5 @@ async fn repair(task: &mut Task, keyspace: &str, group: GroupId, (home, ids): (u
         let body = task.receive().await.1.map(|reply| reply.body);
         is_done &= matches!(body, Ok(ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Listed { .. }))));
     }
-    is_done
+    Some(is_done)
 }

@@ -1,9 +1,9 @@
 //! Transactions across shards: the requests that meet their holds, and the work that a stopped shard leaves.
 
-use keyspace::{Command, IdempotencyKey, Txn, TxnOp};
+use keyspace::{Command, Expect, IdempotencyKey, LeaseCommand, Txn, TxnOp};
 use node::{CatalogOp, Input, Op, OpenTransactions, Options, ReplyBody, Request};
 use types::{
-    Applied, Contract, ErrorCode, GroupId, Limits, NodeId, Reason, Sharding,
+    Applied, Contract, ErrorCode, GroupId, LeaseId, Limits, NodeId, Reason, Sharding,
     contract::{Ack, Read},
 };
 
@@ -127,19 +127,20 @@ fn a_script_waits_only_for_the_keys_that_it_uses() {
     cluster.run_ms(120);
 
     let (held, free) = (key(0), format!("{{{}}}free", key(0)));
-    let [reading, long, other] = [
+    let [reading, long, other, other_long] = [
         script(0, &format!("incr {free}; get {held}")),
-        script(100, &format!("exists {free}")),
+        script(100, &format!("get {held}")),
         script(0, &format!("incr {free}")),
+        script(100, &format!("exists {free}")),
     ]
     .map(|op| ask(&mut cluster, op, Options::default(), 5_000));
     cluster.run_ms(100);
-    assert_eq!(replies(cluster.answer(AT, other).unwrap()), ":1");
+    assert_eq!([other, other_long].map(|token| replies(cluster.answer(AT, token).unwrap())), [":1"; 2]);
     assert!(cluster.answer(AT, reading).is_none() && cluster.answer(AT, long).is_none());
 
     cluster.mute = None;
     cluster.run_ms(600);
-    assert_eq!([reading, long].map(|token| replies(cluster.answer(AT, token).unwrap())), ["$1 1", ":1"]);
+    assert_eq!([reading, long].map(|token| replies(cluster.answer(AT, token).unwrap())), ["$1 1"; 2]);
     assert_eq!(value_of(&call(&mut cluster, AT, "bank", get(&free))).unwrap(), "2");
 }
 
@@ -191,6 +192,55 @@ fn a_key_expires_behind_any_number_of_held_keys() {
     cluster.run_ms(3_000);
     assert_eq!(call(&mut cluster, AT, "bank", get(&name(1_099))).unwrap_err().reason, Reason::Held);
     assert_eq!(cluster.machines[&AT].node.group_state(groups[0]).keys, 1 + 1_100);
+}
+
+#[test]
+fn a_lease_ends_behind_any_number_of_held_leases() {
+    let (mut cluster, groups) = bank(Cluster::new(3, Limits::default()));
+    let tag = key(0);
+    let name = |number| format!("{{{tag}}}{number}");
+    for number in 1..=401 {
+        let id = Some(LeaseId(3 * number));
+        let grant = Command::Lease(LeaseCommand::Grant { id, ttl_ms: 3_000, beside: Vec::new() });
+        let put =
+            Command::Put { key: name(number).into(), value: Vec::new(), expect: Expect::Anything, lease: id };
+        for command in [grant, put] {
+            call(&mut cluster, AT, "bank", Op::Command(command)).unwrap();
+        }
+    }
+    // The first lease has a guest, so its end takes the same path as those of the held leases.
+    let guest = Command::Put {
+        key: key(2).into(),
+        value: Vec::new(),
+        expect: Expect::Anything,
+        lease: Some(LeaseId(3)),
+    };
+    call(&mut cluster, AT, "bank", Op::Command(guest)).unwrap();
+    for first in (2..=401).step_by(100) {
+        hold(&mut cluster, &groups, (first..first + 100).map(name));
+    }
+    cluster.run_ms(3_800);
+    assert_eq!([0, 2].map(|shard| cluster.machines[&AT].node.group_state(groups[shard]).keys), [1 + 400, 0]);
+}
+
+#[test]
+fn only_the_first_program_waits_for_a_stopped_home() {
+    let (mut cluster, groups) = bank(Cluster::new(3, Limits::default()));
+    hold(&mut cluster, &groups, [key(0)].into_iter());
+    let read = format!("exists {}", key(0));
+    for (op, wait_ms) in [(script(0, &read), 7_000), (run(&read), 200), (script(100, &read), 200)] {
+        let token = ask(&mut cluster, op, Options::default(), 60_000);
+        cluster.run_ms(wait_ms);
+        assert_eq!(cluster.answer(AT, token).unwrap().as_ref().unwrap_err().reason, Reason::Held);
+    }
+    cluster.mute = None;
+    cluster.run_ms(6_000);
+    hold(&mut cluster, &groups, [key(0)].into_iter());
+    let token = ask(&mut cluster, run(&read), Options::default(), 60_000);
+    assert!(cluster.answer(AT, token).is_none());
+    cluster.mute = None;
+    cluster.run_ms(600);
+    assert_eq!(replies(cluster.answer(AT, token).unwrap()), ":1");
 }
 
 #[test]

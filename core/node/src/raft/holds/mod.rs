@@ -227,7 +227,7 @@ impl RaftGroups {
         ))
     }
 
-    /// Whether a program may run now. Otherwise it waits in the queue. `used` has its keys, if a trial has shown them.
+    /// Whether a program may run now. Otherwise it waits in the queue. `used` has its keys, if a run has shown them.
     pub(super) fn admit_program(
         &mut self,
         context: &mut EngineContext<'_>,
@@ -268,7 +268,9 @@ impl RaftGroups {
         let footprint = footprint_of(context.store, group.id(), request)?;
         let rank = group.holds.queue.rank_of(id, request.options.pause.map(|pause| pause.age));
         let kind = WaiterKind::Read(ConfirmedReads { ids: Vec::new(), ..*confirmed });
-        Ok(self.admit_waiter(context, group, rank, Waiter::new(id, kind, footprint, false)))
+        let mut waiter = Waiter::new(id, kind, footprint, false);
+        waiter.is_program = matches!(request.op, Op::Redis(_));
+        Ok(self.admit_waiter(context, group, rank, waiter))
     }
 
     fn admit_waiter(
@@ -295,6 +297,7 @@ impl RaftGroups {
             }
             Verdict::Wait => self.enqueue_waiter(context, group, rank, waiter),
             Verdict::Restart => self.refuse(context, waiter.id, steps::restart()),
+            Verdict::Held(home) => self.refuse(context, waiter.id, steps::held(group.name(), home)),
         }
         false
     }
@@ -353,16 +356,19 @@ impl RaftGroups {
             ShardState { commits, applied_index: group.raft.applied_index(), now_ms: context.now.mono_ms };
         let [mut reads, mut writes, mut programs, mut prepares, mut restarts] = [const { Vec::new() }; 5];
         let is_open = |id| self.requests.get(id).is_some();
-        queue.wake(shard, is_open, |waiter, verdict| match &waiter.kind {
-            _ if verdict == Verdict::Restart => restarts.push(waiter.id),
-            WaiterKind::Read(confirmed) => {
+        let mut held = Vec::new();
+        queue.wake(shard, is_open, |waiter, verdict| match (verdict, &waiter.kind) {
+            (Verdict::Restart, _) => restarts.push(waiter.id),
+            (Verdict::Held(home), _) => held.push((waiter.id, home)),
+            (_, WaiterKind::Read(confirmed)) => {
                 reads.push(waiter.id);
                 group.reads.resume(ConfirmedReads { ids: vec![waiter.id], ..*confirmed });
             }
-            WaiterKind::Program => programs.push(waiter.id),
-            WaiterKind::Prepare(_) => prepares.push(waiter.id),
-            WaiterKind::Write | WaiterKind::Restart => writes.push(waiter.id),
+            (_, WaiterKind::Program) => programs.push(waiter.id),
+            (_, WaiterKind::Prepare(_)) => prepares.push(waiter.id),
+            (_, WaiterKind::Write | WaiterKind::Restart) => writes.push(waiter.id),
         });
+        held.into_iter().for_each(|(id, home)| self.refuse(context, id, steps::held(group.name(), home)));
         restarts.into_iter().for_each(|id| self.refuse(context, id, steps::restart()));
         // Writes go first: they delay no Prepare, but would wait for it.
         writes.append(&mut prepares);

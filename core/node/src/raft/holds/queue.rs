@@ -13,6 +13,9 @@ use crate::raft::strong_reads::ConfirmedReads;
 /// Time behind one holder after which a waiter lets Prepares pass, in milliseconds. That holder's home has probably
 /// stopped, which should not stop the waiter's other keys.
 const STUCK_MS: u64 = 1_000;
+/// Time behind one holder after which a program is refused, in milliseconds. A Redis client names no deadline, and its
+/// connection's further commands wait meanwhile.
+const PROGRAM_WAIT_MS: u64 = 6_000;
 
 /// A place in the queue. Older requests sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +56,8 @@ pub(super) struct Waiter {
     pub kind: WaiterKind,
     footprint: Footprint,
     gives_way: bool,
+    /// A program that only reads has the kind `Read`.
+    pub is_program: bool,
     /// Whether the request is on its way out of the queue. It keeps its place until it has run.
     is_woken: bool,
     /// The oldest conflicting holder, and the time since which it has been that.
@@ -61,7 +66,8 @@ pub(super) struct Waiter {
 
 impl Waiter {
     pub fn new(id: u64, kind: WaiterKind, footprint: Footprint, gives_way: bool) -> Waiter {
-        Waiter { id, kind, footprint, gives_way, is_woken: false, holder: None }
+        let is_program = matches!(kind, WaiterKind::Program);
+        Waiter { id, kind, footprint, gives_way, is_program, is_woken: false, holder: None }
     }
 
     fn is_stuck(&self, now_ms: u64) -> bool {
@@ -76,6 +82,8 @@ pub(super) enum Verdict {
     Wait,
     /// The step's attempt must release its parts, and begin again.
     Restart,
+    /// The program is refused, because this home has held its keys for too long.
+    Held(GroupId),
 }
 
 #[derive(Debug)]
@@ -103,6 +111,9 @@ pub(super) struct HoldQueue {
     prepares: BTreeMap<u64, ((Age, AttemptId), Footprint)>,
     prepared: HoldIndex<(Age, AttemptId)>,
     pauses: BTreeMap<Age, ActivePause>,
+    /// For each home, the last attempt for which a program has waited in vain. While that attempt has its holds, no
+    /// program waits for the home.
+    overdue: BTreeMap<GroupId, AttemptId>,
     /// The age of the youngest step or pause so far.
     youngest: Age,
     last_number: u64,
@@ -152,10 +163,22 @@ impl HoldQueue {
     }
 
     /// Judges a request, and notes the holder that it waits for.
-    pub fn judge(&self, shard: ShardState<'_>, rank: Rank, waiter: &mut Waiter) -> Verdict {
+    pub fn judge(&mut self, shard: ShardState<'_>, rank: Rank, waiter: &mut Waiter) -> Verdict {
         let (verdict, holder) = self.verdict(shard, rank, waiter);
         if waiter.holder.map(|(before, _)| before) != holder {
             waiter.holder = holder.map(|holder| (holder, shard.now_ms));
+        }
+        if let Some((holder, since_ms)) = waiter.holder.filter(|_| waiter.is_program) {
+            if shard.now_ms >= since_ms + PROGRAM_WAIT_MS {
+                self.overdue.insert(holder.group, holder);
+            }
+            if let Some(overdue) = self.overdue.get(&holder.group) {
+                if shard.commits.parts().any(|(attempt, _, is_finished)| attempt == *overdue && !is_finished)
+                {
+                    return Verdict::Held(holder.group);
+                }
+                self.overdue.remove(&holder.group);
+            }
         }
         verdict
     }
@@ -238,7 +261,8 @@ impl HoldQueue {
             let mut stays = is_open(waiter.id);
             if stays && !waiter.is_woken {
                 let verdict = self.judge(shard, rank, &mut waiter);
-                (waiter.is_woken, stays) = (verdict == Verdict::Run, verdict != Verdict::Restart);
+                (waiter.is_woken, stays) =
+                    (verdict == Verdict::Run, matches!(verdict, Verdict::Run | Verdict::Wait));
                 if verdict != Verdict::Wait {
                     wake(&waiter, verdict);
                 }

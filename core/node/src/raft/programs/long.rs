@@ -15,6 +15,7 @@ use super::{
     reads::ShardContext,
     run::{Batch, StartedProgram, limits_of},
     scripts::run_counted,
+    used_keys::UsedKeys,
 };
 use crate::{
     api::{
@@ -107,17 +108,19 @@ impl RaftGroups {
         let (leases, time) = (group.leases.all_remaining_ms(context.now.mono_ms), self.time.clone());
         let (scripts, cluster_version) = (context.config.scripts.clone(), context.cluster_version);
         let limits = limits_of(context, BASE_WORK_US + WORK_US_PER_CPU_MS * cpu_ms);
-        let member = group.own().id;
+        let (member, mut used) = (group.own().id, group.footprint_for(started.program()));
         let work = Box::new(move || {
             if token.upgrade().is_none() {
                 return Ok(JobResult::Program(member, None));
             }
             let (rows, lease_left_ms) = (pending.over(fork.store()), |lease| leases.get(&lease).copied());
+            let noting = used.as_mut().map(|used| UsedKeys::new(&rows, started.program(), used));
+            let rows = noting.as_ref().map_or(&rows as &dyn ReadRows, |noting| noting);
             let context =
-                Context { limits, time: time.as_deref(), ..shard.with(&rows, started.id, &lease_left_ms) };
+                Context { limits, time: time.as_deref(), ..shard.with(rows, started.id, &lease_left_ms) };
             let mut engine = scripts.as_ref().map(|factory| factory.create(cpu_ms));
             let run = run_counted(started.program(), context, engine.as_mut(), cluster_version)?;
-            Ok(JobResult::Program(member, Some(Box::new(run))))
+            Ok(JobResult::Program(member, Some(Box::new(ProgramRun { used, ..run }))))
         });
         let job = LongJob { kind: LongJobKind::Program, group: group.id(), work };
         context.effects.push(Effect::Output(Output::LongJob(job)));
@@ -140,11 +143,14 @@ impl RaftGroups {
         group.programs.resumes_ms = context.now.mono_ms + context.config.timing.tick_ms;
         group.programs.await_renewals();
         let LongProgram { started, basis, run, .. } = *long;
-        let Some(run) = run.filter(|_| !is_late) else { return Ok(()) };
+        let Some(mut run) = run.filter(|_| !is_late) else { return Ok(()) };
         let present = group.basis(context)?;
         types::planted!(let present = present.map(|present| super::planted::basis(context, present, basis)));
         if present != Some(basis) {
             self.retry(context, started.id);
+            return Ok(());
+        }
+        if run.used.is_some() && !self.admit_program(context, group, started.id, run.used.take())? {
             return Ok(());
         }
         types::mark!("long_program_ended");

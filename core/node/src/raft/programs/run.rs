@@ -161,13 +161,9 @@ impl RaftGroups {
         let ticket =
             program_of(&request).1.unwrap_or(Ticket { term, number: group.programs.counts.programs });
         let started = StartedProgram { id, request, peer, ticket };
-        let mut used =
-            (group.holds.is_busy() && !started.program().names_all_keys()).then(Footprint::default);
+        let mut used = group.footprint_for(started.program());
         let run = self.run_trial(context, group, shard, &started, used.as_mut())?;
-        // A longer run may use further keys.
-        if used.is_some()
-            && !self.admit_program(context, group, id, used.filter(|_| !run.outcome.needs_more_time))?
-        {
+        if used.is_some() && !self.admit_program(context, group, id, used)? {
             return Ok(Ok(()));
         }
         if run.outcome.needs_more_time {
@@ -371,7 +367,7 @@ fn without_running(result: ProgramResult) -> ProgramRun {
     let (changes, transient_keys, needs_more_time, work, whole_bytes) = Default::default();
     let outcome =
         ProgramOutcome { result: Ok(result), changes, transient_keys, needs_more_time, work, whole_bytes };
-    ProgramRun { outcome, scripts: 0, scripts_stopped: 0 }
+    ProgramRun { outcome, scripts: 0, scripts_stopped: 0, used: None }
 }
 
 /// The limits of a program's final run at this leader.

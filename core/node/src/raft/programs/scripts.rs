@@ -63,7 +63,7 @@ pub(super) fn run_counted(
         counted.as_mut().map(|engine| ScriptContext { engine, cluster_version }),
     )?;
     let (scripts, scripts_stopped) = counted.map_or((0, 0), |counted| (counted.runs, counted.stops));
-    Ok(ProgramRun { outcome, scripts, scripts_stopped })
+    Ok(ProgramRun { outcome, scripts, scripts_stopped, used: None })
 }
 
 /// An engine whose runs are counted for the status.

@@ -2,7 +2,7 @@
 //!
 //! While a shard has holds, the leader tries such a program first, and judges it by the keys that it has read. A program
 //! reads each key before it changes the key. If one of them is held, the run is dropped without effect, and the program
-//! waits. Otherwise the program equals one that names exactly these keys.
+//! waits. Otherwise the program equals one that names exactly these keys. A long program is judged again after its job.
 
 use std::cell::RefCell;
 
@@ -13,6 +13,15 @@ use keyspace::{
 use redis::Program;
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
 use types::{GroupId, limits::is_reserved_key};
+
+use crate::raft::group::Group;
+
+impl Group {
+    /// An empty footprint, if a run of this program must note its keys.
+    pub(super) fn footprint_for(&self, program: &Program) -> Option<Footprint> {
+        (self.holds.is_busy() && !program.names_all_keys()).then(Footprint::default)
+    }
+}
 
 /// Rows that note the clients' keys which are read. Records and pages are reached only through their keys.
 pub(super) struct UsedKeys<'a> {
