@@ -108,6 +108,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
         folders: folders.into_iter().map(folder).collect(),
         next: next.map(|key| hex(&key)),
         position: position.filter(|_| wants_position).map(|position| position.to_string()),
+        digest: None,
         receipt: receipt::in_body(&receipt),
     };
     Ok(receipt::json(StatusCode::OK, page, &receipt))

@@ -87,6 +87,7 @@ fn compare(condition: TxnCompare, path: &str) -> Result<Compare, HttpProblem> {
                 .and_then(integer)
                 .ok_or_else(|| wrong("with this target it must be a whole number of 64 bits"))?,
         ),
+        CompareTarget::Digest => return Err(wrong("digests are not supported")),
         CompareTarget::Value => match condition.value {
             Some(NumberOrText::Number(_)) => {
                 return Err(wrong(
@@ -115,8 +116,11 @@ fn op(step: v3::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             return Ok(Operation::OnStream(TxnStep::Append { stream, record }));
         }
         v3::TxnOp::CommitOffset(commit) => return Ok(Operation::OnStream(streams::commit(commit))),
-        v3::TxnOp::Put(TxnPut { key, key_base64, value, value_base64, lease, ttl_ms }) => {
+        v3::TxnOp::Put(TxnPut { key, key_base64, value, value_base64, lease, ttl_ms, keep_ttl }) => {
             let path = format!("{path}.put");
+            if keep_ttl {
+                return Err(invalid_field(&format!("{path}.keep_ttl"), "it is not supported"));
+            }
             let key = bytes((key, key_base64), &path, "key")?;
             let value = PutValue::Given(bytes((value, value_base64), &path, "value")?);
             if lease.is_some() && ttl_ms.is_some() {

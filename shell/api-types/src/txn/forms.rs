@@ -45,6 +45,12 @@ pub(super) fn compare(schema: &mut Schema) {
     alternatives.push(offset);
     let signed = json!({"type": "integer", "minimum": i64::MIN, "maximum": i64::MAX});
     alternatives.extend(of_target((json!(["number"]), "value", signed)));
+    let digest = json!({"type": "string", "pattern": "^[0-9a-f]{32}$"});
+    let [_, ranges @ ..] = of_target((json!(["digest"]), "value", digest));
+    alternatives.extend(ranges.map(|mut compare| {
+        compare["properties"]["result"] = json!({"enum": ["equal"]});
+        compare
+    }));
     replace(schema, alternatives);
 }
 

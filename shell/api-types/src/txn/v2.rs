@@ -29,6 +29,8 @@ pub enum CompareTarget {
     Value,
     /// The decimal whole number in the key; 0 if the key does not exist.
     Number,
+    /// The `digest` of a list of the range. It changes when a key is added, changed or deleted.
+    Digest,
 }
 
 /// Arguments of `commit_offset`.

@@ -46,4 +46,7 @@ pub struct TxnPut {
     #[serde(default, deserialize_with = "given_whole", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = LEASE_TTL_MS_MAX))]
     pub ttl_ms: Option<u64>,
+    /// Whether an existing key keeps its deadline or its lease. It cannot be combined with `lease` or `ttl_ms`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_ttl: bool,
 }
