@@ -121,6 +121,7 @@ from ._sync.streams import Stream
 from ._sync.transaction import Transaction
 from ._sync.watch import OutcomeWatch, Watch
 from ._together import Follow, Followed
+from ._tuples import tuple_key
 
 __all__ = [
     "Absent",
@@ -249,6 +250,7 @@ __all__ = [
     "Watch",
     "Written",
     "ops",
+    "tuple_key",
     "txn",
 ]
 

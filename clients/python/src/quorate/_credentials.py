@@ -4,26 +4,33 @@ from __future__ import annotations
 
 import base64
 import codecs
+import contextlib
 import os
 import pathlib
 import re
 import ssl
 import tempfile
-from dataclasses import dataclass, field
-from typing import NoReturn
+import time
+from dataclasses import dataclass, field, replace
+from typing import Any, NoReturn
 
 import httpx
 
 from ._bytes import to_bytes
-from ._errors import invalid
+from ._errors import InvalidArgumentError, invalid
+from ._process import mutex
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
 """Largest file of tokens or certificates. A bundle of all public authorities has about 250 KiB."""
+READ_EVERY_S = 1.0
+"""Longest time for which a client uses its files without reading them again."""
+LOGIN_FILES = ("token_file", "password_file")
+TLS_FILES = ("tls_ca", "tls_cert", "tls_key")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credentials:
-    """A token or a user with a password, and certificates. A client reads the files once, when it is created.
+    """A token or a user with a password, and certificates. A client uses renewed files within a second.
 
     The files may be UTF-8, or UTF-16 with a byte order mark, and may have any line ending.
     """
@@ -57,6 +64,52 @@ class Credentials:
             tls_cert=os.environ.get("QUORATE_TLS_CERT") or None,
             tls_key=os.environ.get("QUORATE_TLS_KEY") or None,
         )
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """The content of a client's credentials at one time."""
+
+    headers: dict[str, str] = field(repr=False)
+    tls: ssl.SSLContext
+
+
+class CredentialFiles:
+    """Follows the files of credentials. While a file is missing or unusable, its last good content stays in use."""
+
+    def __init__(self, credentials: Credentials) -> None:
+        named = {name: getattr(credentials, name) for name in LOGIN_FILES + TLS_FILES}
+        # A daemon may change its directory.
+        paths: dict[str, Any] = {
+            name: pathlib.Path(os.fsdecode(path)).absolute() for name, path in named.items() if path
+        }
+        self._credentials = replace(credentials, **paths)
+        self._tls_contents = self._contents(TLS_FILES)
+        self._identity = Identity(tls=tls_context(credentials), headers=authorization_header(credentials))
+        self._lock, self._read_at = mutex(), time.monotonic()
+
+    def current(self, age_s_max: float = READ_EVERY_S) -> Identity:
+        """Returns the credentials as they were at most this long ago."""
+        with self._lock():
+            if (now := time.monotonic()) - self._read_at >= age_s_max:
+                self._read_at = now
+                self._read()
+            return self._identity
+
+    def _read(self) -> None:
+        with contextlib.suppress(InvalidArgumentError):
+            if self._contents(LOGIN_FILES):
+                self._identity = replace(self._identity, headers=authorization_header(self._credentials))
+        with contextlib.suppress(InvalidArgumentError):
+            if (contents := self._contents(TLS_FILES)) and contents != self._tls_contents:
+                self._identity = replace(self._identity, tls=tls_context(self._credentials))
+                self._tls_contents = contents
+
+    def _contents(self, names: tuple[str, ...]) -> list[bytes]:
+        """Returns nothing if a file is empty, or is a pipe, which can be read only once."""
+        paths = [path for name in names if (path := getattr(self._credentials, name))]
+        contents = [_bytes(path) if os.path.isfile(path) else b"" for path in paths]
+        return contents if all(contents) else []
 
 
 def authorization_header(credentials: Credentials) -> dict[str, str]:

@@ -8,6 +8,7 @@ from typing import Literal
 from ._receipt import Receipt
 
 Applied = Literal["not_applied", "applied", "unknown"]
+TEMPORARY = frozenset({"NO_QUORUM", "NOT_LEADER", "UNAVAILABLE", "OVERLOADED", "DEADLINE_EXCEEDED", "TOO_STALE"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +54,11 @@ class QuorateError(Exception):
     def applied(self) -> Applied:
         """Whether the operation took effect in any attempt of the call."""
         return self.problem.applied
+
+    @property
+    def temporary(self) -> bool:
+        """Whether the same call may succeed later without any correction."""
+        return self.problem.code in TEMPORARY
 
     @property
     def retry_safe(self) -> bool:
@@ -214,3 +220,12 @@ def at_least(least: float, name: str, value: float) -> float:
     except TypeError:
         raise wrong_type(value, f"a number as {name}", "pass a number") from None
     raise invalid(f"{name} must be at least {least}, but is {value}", "pass such a number")
+
+
+def whole(name: str, value: object) -> int:
+    """Returns an argument if it is a whole number of 64 bits."""
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise wrong_type(value, f"int as {name}", "convert it with int()")
+    if not -(2**63) <= value < 2**63:
+        raise invalid(f"{name} does not fit into a signed number of 64 bits", "use a smaller number")
+    return value

@@ -25,6 +25,14 @@ def is_key_refused(problem: Problem) -> bool:
     return problem.reason == "idempotency_key"
 
 
+def is_reshard(problem: Problem) -> bool:
+    """Returns whether a reshard has refused or ended the request. Nodes before 0.6.0 say so only in a sentence."""
+    if problem.reason is None and problem.code == "UNAVAILABLE":
+        phrases = "is paused while it gets other shards", "got other shards while the request waited"
+        return any(phrase in problem.detail for phrase in phrases)
+    return problem.reason == "reshard"
+
+
 def fallback(request: Request[T], problem: Problem) -> Request[T] | None:
     """Returns the request to send in place of a failed call; None if no other form helps."""
     if is_unknown_parameter(problem, "snapshot"):

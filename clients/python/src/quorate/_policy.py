@@ -5,7 +5,8 @@ arguments, and no function waits or sends.
 - A request is repeated only if that is safe: it changes nothing, has an idempotency key, or was certainly not
   applied.
 - Pauses grow exponentially, and each is drawn from its whole range (full jitter).
-- A budget limits the retries of all calls of a client, so that retries cannot prolong an outage.
+- A budget limits the retries of all calls of a client, so that retries cannot prolong an outage. A wait that a
+  node has asked for needs no budget.
 """
 
 from __future__ import annotations
@@ -16,18 +17,18 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from ._breaker import Breaker, BreakerPolicy
-from ._errors import Applied, Problem, QuorateError, at_least, error
+from ._errors import TEMPORARY, Applied, Problem, QuorateError, at_least, error
+from ._fallback import is_reshard
 from ._request import AUTOMATIC_KEY_PREFIX
 from ._transport import unsent
 
 ATTEMPT_S_MIN = 0.05
 """Servers reject requests with a time limit below 40 ms."""
-LONG_WAIT_S = 1.0
-"""Time after which a node's refusal as unavailable, as in a reshard, is retried without the budget."""
+LAST_ATTEMPT_S = 0.25
+"""Time before the deadline at which a call asks a paused keyspace for the last time."""
 REST_S = 1.0
 """Time for which the client avoids a failed node while other nodes are available."""
 
-TEMPORARY = frozenset({"NO_QUORUM", "NOT_LEADER", "UNAVAILABLE", "OVERLOADED", "DEADLINE_EXCEEDED", "TOO_STALE"})
 FAILOVER = frozenset({"UNAVAILABLE", "NOT_LEADER"})
 """Errors of a broken connection, a stopping node or a leader change. One such event fails all running calls at once."""
 
@@ -43,6 +44,14 @@ class RetryPolicy:
     backoff_s: float = 0.05
     """The first pause is between 0 and this time. The range doubles with each further pause."""
     backoff_s_max: float = 1.0
+    budget_percent: float = 20
+    """Retries for each 100 calls of the client."""
+    budget_burst: float = 20
+    """Further retries at once. If both are 0, the client has no reserve for failovers either."""
+
+    def __post_init__(self) -> None:
+        at_least(0, "budget_percent", self.budget_percent)
+        at_least(0, "budget_burst", self.budget_burst)
 
     def pause_s(self, failures: int, dice: random.Random) -> float:
         """Returns the pause after this number of failures."""
@@ -72,8 +81,9 @@ class RetryBudget:
     """
 
     def __init__(self, capacity: float = 20.0, per_call: float = 0.2, reserve_capacity: float = 256.0) -> None:
-        self.capacity, self.per_call, self.reserve_capacity = capacity, per_call, reserve_capacity
-        self.tokens, self.reserve = capacity, reserve_capacity
+        # Even without a burst, the fractions must be able to add up to a token.
+        self.capacity, self.per_call, self.tokens = max(1.0, capacity), per_call, capacity
+        self.reserve = self.reserve_capacity = reserve_capacity if capacity or per_call else 0.0
 
     def on_call(self) -> None:
         """Records the start of a call. The overflow of the bucket refills the reserve."""
@@ -103,6 +113,8 @@ class Nodes:
         self.in_use = list(range(count))
         """The numbers of the nodes that get requests, sorted."""
         self.rested_until = [float("-inf")] * count
+        self.silent_since: dict[int, float] = {}
+        """The nodes whose last attempt got no response. Only a response ends that state, and time does not."""
 
     def set_in_use(self, nodes: list[int]) -> None:
         """Sets the nodes that get requests: at least one, sorted. Other nodes keep their numbers for running calls."""
@@ -123,16 +135,30 @@ class Nodes:
         """
         order = sorted(self.admitted(now) or self.in_use, key=lambda node: node < self.current)
         awake = [node for node in order if self.rested_until[node] <= now]
-        self.current = awake[0] if awake else min(order, key=lambda node: self.rested_until[node])
+        if awake:
+            self.current = min(awake, key=lambda node: self.silent_since.get(node, float("-inf")))
+        else:
+            self.current = min(order, key=lambda node: self.rested_until[node])
         return self.current
 
     def rest(self, node: int, until: float) -> None:
         """Avoids a node until the given time."""
         self.rested_until[node] = max(self.rested_until[node], until)
+        self.leave(node)
+
+    def leave(self, node: int) -> None:
+        """Makes another node the present one, however late the next call comes."""
+        if self.current == node:
+            self.current += 1
+
+    def responsive(self) -> list[int]:
+        """Returns the nodes in use that are not silent."""
+        return [node for node in self.in_use if node not in self.silent_since]
 
     def on_answer(self, node: int) -> None:
         """Records that a node works."""
         self.rested_until[node] = float("-inf")
+        self.silent_since.pop(node, None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +183,7 @@ class Call:
         attempt_s_max: float | None = None,
         guarded: bool = True,
         wait_s: float = 0.0,
+        waits: bool = False,
         nodes: Nodes,
         budget: RetryBudget,
         policy: RetryPolicy,
@@ -170,7 +197,7 @@ class Call:
         self.outcome: Applied = "not_applied"
         self.tried: set[int] = set()
         self.node, self.began = 0, now
-        self.guarded, self.wait_s = guarded, wait_s
+        self.guarded, self.wait_s, self.waits = guarded, wait_s, waits
         budget.on_call()
 
     def attempt(self, now: float, preferred: int | None = None) -> Attempt:
@@ -195,18 +222,31 @@ class Call:
         self._record(now, failed=False)
         self.nodes.on_answer(self.node)
 
+    def on_cancelled(self, now: float) -> None:
+        """Records that the caller has stopped waiting for the attempt, as after a timeout of its own."""
+        if not self.waits and now - self.began >= ATTEMPT_S_MIN:
+            self.nodes.silent_since[self.node] = now
+
     def on_failure(self, problem: Problem, now: float) -> float:
         """Returns the pause before the next attempt. Raises the error of the call if there is no further attempt."""
         self._learn(problem)
+        if problem.status is None:
+            self.nodes.silent_since[self.node] = now
+        else:
+            self.nodes.silent_since.pop(self.node, None)
+        if is_reshard(problem):
+            return self._pause_for_reshard(problem, now)
         self._record(now, failed=problem.status is None or problem.code in ("UNAVAILABLE", "NO_QUORUM"))
         if problem.code not in TEMPORARY:
             self.nodes.on_answer(self.node)
             raise self.final(problem)
         overloaded = problem.code == "OVERLOADED"
         pushback_s = problem.retry_after_s or 0.0
-        # A node that reports a passed deadline works.
+        # A node that reports a passed deadline works, but its disk or its links may hang.
         if not overloaded and (problem.code != "DEADLINE_EXCEEDED" or problem.status is None):
             self.nodes.rest(self.node, now + max(REST_S, pushback_s))
+        elif not overloaded and not self.waits:
+            self.nodes.leave(self.node)
         if not (self.repeatable or problem.applied == "not_applied"):
             raise self.final(problem)
         if self.guarded and not self.nodes.admitted(now):
@@ -221,11 +261,19 @@ class Call:
             pause += pushback_s
         if now + pause + ATTEMPT_S_MIN > self.deadline:
             raise self.final(problem)
-        is_refused = problem.code == "UNAVAILABLE" and problem.status is not None and problem.applied == "not_applied"
-        has_waited = is_refused and now - self.began >= LONG_WAIT_S
-        if not turns and not has_waited and not self.budget.take(failover=problem.code in FAILOVER):
+        is_asked = pushback_s > 0 and problem.code in ("UNAVAILABLE", "OVERLOADED") and problem.applied == "not_applied"
+        if not turns and not is_asked and not self.budget.take(failover=problem.code in FAILOVER):
             raise self.final(problem)
         return pause
+
+    def _pause_for_reshard(self, problem: Problem, now: float) -> float:
+        """A reshard is no fault of the node, and the time for which the node has held the request is no slowness."""
+        self.began = now
+        self.on_answer(now)
+        left_s = self.deadline - LAST_ATTEMPT_S - now
+        if left_s <= 0 or not (self.repeatable or problem.applied == "not_applied"):
+            raise self.final(problem)
+        return min(self.policy.pause_s(self.attempts, self.dice), left_s)
 
     def _record(self, now: float, *, failed: bool) -> None:
         if self.guarded and (breaker := self.nodes.breaker(self.node)):

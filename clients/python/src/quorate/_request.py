@@ -20,6 +20,8 @@ T = TypeVar("T")
 Ack = Literal["none", "leader", "quorum", "all"]
 Resend = Literal["keyed", "never", "always"]
 """How the client repeats a write that a node may have applied: under its idempotency key, not at all, or unchanged."""
+Purpose = Literal["calls", "waits", "leases", "watches"]
+"""The uses of connections. Each has its own limit, so long requests never delay short ones."""
 AUTOMATIC_KEY_PREFIX = "~auto:"
 """Marks the idempotency keys that the client makes itself. A busy cluster forgets them after ten minutes."""
 
@@ -92,10 +94,19 @@ class Request(Generic[T]):
     """Whether bulkheads and circuit breakers apply. They must not cost a lock holder its lease or its turn."""
     keyspace_path: str | None = None
     """Path of the request's keyspace, if `path` does not begin with it."""
+    blocks: bool = False
+    """Whether the node waits for an event within the request's time limit."""
+
+    @property
+    def purpose(self) -> Purpose:
+        """The use of the request's connection."""
+        if self.wait_s or self.blocks:
+            return "waits"
+        return "calls" if self.guarded else "leases"
 
     def bulkhead(self) -> str:
         """Returns the name of the request's bulkhead."""
-        if self.wait_s:
+        if self.purpose == "waits":
             return "blocking reads"
         scope = (self.keyspace_path or self.path).partition("/v1/keyspaces/")[2].partition("/")[0]
         return f"{'writes' if self.changes else 'reads'} of {f'keyspace {scope}' if scope else 'the cluster'}"
@@ -169,6 +180,12 @@ def milliseconds(seconds: float) -> int:
         return round(seconds * 1000)
     except (TypeError, ValueError, OverflowError):
         raise invalid(f"{seconds!r} is not a time in seconds", "pass a finite int or float") from None
+
+
+def check_keep_ttl(lease: object, ttl_s: float | None) -> None:
+    """Refuses the options that contradict `keep_ttl`."""
+    if lease is not None or ttl_s is not None:
+        raise invalid("a put has both `keep_ttl` and `ttl_s` or `lease`", "pass only one of them")
 
 
 def automatic_key() -> str:

@@ -50,9 +50,7 @@ class Session:
     def export(self) -> str:
         """Returns the session as text for a header or a message; empty if no state was seen."""
         with self._lock():
-            merged = (f";{group}={_pairs(changes)}" for group, changes in sorted(self._merged.items()))
-            seen = _pairs(self._seen) + "".join(merged)
-            return f"{seen}@{self._hlc[0]}.{self._hlc[1]:05}" if self._hlc > (0, 0) else seen
+            return _text(self._seen, self._merged, self._hlc)
 
     def header(self) -> dict[str, str]:
         """Returns the session as a request header, which you can also send with requests to other services."""
@@ -61,6 +59,21 @@ class Session:
 
     def __repr__(self) -> str:
         return f"Session({self.export()!r})"
+
+
+def changed_token(token: str, changes: str) -> str:
+    """Returns a token with the timestamp and the entries of `changes`, where an empty entry is a removal."""
+    (seen, merged, _), (new_seen, new_merged, hlc) = _parse(token), _parse(changes)
+    return _text(
+        {group: at for group, at in (seen | new_seen).items() if at},
+        {group: vector for group, vector in (merged | new_merged).items() if vector},
+        hlc,
+    )
+
+
+def _text(seen: dict[int, int], merged: dict[int, dict[int, int]], hlc: tuple[int, int]) -> str:
+    groups = _pairs(seen) + "".join(f";{group}={_pairs(changes)}" for group, changes in sorted(merged.items()))
+    return f"{groups}@{hlc[0]}.{hlc[1]:05}" if hlc > (0, 0) else groups
 
 
 def _raise(known: dict[int, int], seen: dict[int, int]) -> None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import math
 import ssl
 import time
+from dataclasses import dataclass, field
 
 import httpx
 
-from ._errors import Problem, at_least, error
+from ._credentials import Identity
+from ._errors import Problem, at_least, error, invalid
 
 CONNECTION_ERRORS = (httpx.TransportError, ssl.SSLError)
 """Errors of a connection. Under asyncio, httpx does not wrap a TLS alert that arrives after the handshake."""
@@ -19,6 +21,23 @@ TLS_ADVICE = {
     "WRONG_VERSION_NUMBER": "if the node does not use TLS, write the endpoint with http://",
 }
 """The next step for each of OpenSSL's reasons. httpx reports a reason only as text."""
+
+
+@dataclass(frozen=True, slots=True)
+class Envelope:
+    """The parts of an attempt that come from the client's state, and not from the call."""
+
+    endpoint: str
+    identity: Identity
+    session: str
+    headers: dict[str, str] = field(repr=False)
+
+    def url(self, path: str) -> httpx.URL:
+        """Returns the address of a path with its query."""
+        try:
+            return httpx.URL(self.endpoint + path)
+        except httpx.InvalidURL as wrong:
+            raise invalid(f"the request cannot be sent: {wrong}", "check the call's keys and names") from None
 
 
 class TimeLeft(float):

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Literal, NewType
 
 from ._bytes import Bytes, given_base64
-from ._request import milliseconds
+from ._request import check_keep_ttl, milliseconds
 from ._streams import NewRecord, record_json
 
 Compare = NewType("Compare", dict[str, Any])
@@ -57,9 +57,14 @@ def committed_offset(group: str, stream: str, partition: int, value: int, result
     return Compare({"committed_offset": at, "result": result, "value": value})
 
 
-def put(key: Bytes, value: Bytes, *, lease: str | None = None, ttl_s: float | None = None) -> Operation:
-    """Sets a key. With `ttl_s`, the key is deleted after that time."""
+def put(
+    key: Bytes, value: Bytes, *, lease: str | None = None, ttl_s: float | None = None, keep_ttl: bool = False
+) -> Operation:
+    """Sets a key. With `ttl_s`, the key is deleted after that time. With `keep_ttl`, it keeps its expiry or lease."""
     bound: dict[str, str | int] = {} if lease is None else {"lease": lease}
+    if keep_ttl:
+        check_keep_ttl(lease, ttl_s)
+        bound["keep_ttl"] = True
     if ttl_s is not None:
         bound["ttl_ms"] = milliseconds(ttl_s)
     return Operation({"put": {**given_base64("key", key), **given_base64("value", value), **bound}})

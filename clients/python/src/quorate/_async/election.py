@@ -9,8 +9,7 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 from .._bytes import Bytes, given_base64
-from .._errors import LeaseLostError, QuorateError
-from .._policy import TEMPORARY
+from .._errors import TEMPORARY, LeaseLostError, QuorateError
 from .._request import Answer, Request, as_json, segment
 from .._results import Leader
 from .._runtime import async_pause
@@ -42,7 +41,13 @@ class AsyncElection:
         known: dict[str, int] = {}
         while True:
             request = Request(
-                "GET", self.path, _leader, params={"read": "strong", **known}, attempt_s_max=WAIT_S_MAX, guarded=False
+                "GET",
+                self.path,
+                _leader,
+                params={"read": "strong", **known},
+                attempt_s_max=WAIT_S_MAX,
+                guarded=False,
+                blocks=True,
             )
             try:
                 leader = await client.call(request, deadline_s=WAIT_S_MAX)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 import uuid
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
@@ -101,21 +102,26 @@ class AsyncConsumer:
         A poll before the commit returns the same records again, and counts as another attempt. While a shard has no
         leader, the other shards deliver. A poll without records then raises an error, unless `partial` is set.
         """
-        times = {"wait_ms": milliseconds(wait_s), "lease_ms": milliseconds(self.lease_s)}
-        request = Request(
-            "POST",
-            f"{self.group.path}/poll",
-            polled,
-            headers=partial_header(partial),
-            body=as_json({"stream": self.stream, "member": self.member, "max": limit, **times}),
-            changes=True,
-            repeatable=True,
-            wait_s=wait_s,
-        )
+        client, wait_ms, began = self.group.keyspace.client, milliseconds(wait_s), time.monotonic()
+        deadline = client.deadline(deadline_s)
+        deadline.at += wait_s
         while True:
-            delivery, more = await self.group.keyspace.client.call(request, deadline_s=deadline_s)
+            times = {"wait_ms": wait_ms, "lease_ms": milliseconds(self.lease_s)}
+            request = Request(
+                "POST",
+                f"{self.group.path}/poll",
+                polled,
+                headers=partial_header(partial),
+                body=as_json({"stream": self.stream, "member": self.member, "max": limit, **times}),
+                changes=True,
+                repeatable=True,
+                wait_s=max(0, wait_ms) / 1000,
+            )
+            delivery, more = await client.call(request, deadline_s=deadline_s)
             if not more:
                 return delivery
+            wait_ms = max(0, milliseconds(began + wait_s - time.monotonic()))
+            deadline_s = deadline.for_next_request() - wait_ms / 1000
 
     async def commit(self, delivery: Delivery, *, through: Record | None = None) -> Receipt:
         """Commits the records, and ends the lease. With `through`, the records after that record stay leased."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, get_args
 
 from .._bytes import Bytes, member, to_bytes, to_text
 from .._deprecated import is_chunks, prefix_bytes, warn
@@ -13,7 +13,7 @@ from .._errors import Applied, CompactedError, QuorateError, at_least, error, in
 from .._policy import outcome_after
 from .._provisional import Reconcile, final_json, provisional_error
 from .._receipt import Receipt
-from .._request import Ack, Answer, Request, Resend, as_json, automatic_key, quoted_key, segment
+from .._request import Ack, Answer, Request, Resend, as_json, automatic_key, check_keep_ttl, quoted_key, segment
 from .._results import Deleted, Done, Entry, Item, Page, Transacted, Written, item
 from .._streams import GroupInfo, StreamInfo, group_info, stream_info
 from .._together import Follow, Followed, entry, part
@@ -22,12 +22,13 @@ from ..txn import Compare, Operation, document
 from .cached import AsyncCached
 from .election import AsyncElection
 from .expiry import put_expiring
+from .function_call import AsyncFunctionCall
 from .groups import AsyncGroup
 from .leases import AsyncLease, AsyncLock
 from .mirror import AsyncMirror
 from .provisional import AsyncDifferences, AsyncProvisionalWrites
 from .streams import AsyncStream
-from .transaction import AsyncTransaction, run_transaction
+from .transaction import AsyncTransaction
 from .values import AsyncCounter, AsyncMap, AsyncSet, AsyncSiblings, AsyncSortedSet
 from .watch import AsyncWatch
 
@@ -54,6 +55,9 @@ class AsyncKeyspace:
     """
 
     def __init__(self, client: AsyncClient, name: str, fence: str | None = None, resend: Resend = "keyed") -> None:
+        if resend not in get_args(Resend):
+            warn(f"resend={resend!r}", 'pass "keyed", "never" or "always"')
+            resend = "never"
         self.client, self.name, self.fence, self.resend = client, name, fence, resend
         self.path = f"/v1/keyspaces/{segment(name)}"
 
@@ -88,6 +92,14 @@ class AsyncKeyspace:
             params={"read": read, "revision": revision},
             absent_is_answer=True,
         )
+        return await self.client.call(request, deadline_s=deadline_s)
+
+    async def expiry(self, key: Bytes, *, read: str | None = None, deadline_s: float | None = None) -> float | None:
+        """Returns the time at which a key expires, in seconds since 1970 by the cluster's clocks. It is None if the key
+        does not expire, or does not exist.
+        """
+        path, params = f"{self.path}/values/{segment(key)}", {"part": "expiry", "read": read}
+        request = Request("GET", path, _expiry, params, absent_is_answer=True)
         return await self.client.call(request, deadline_s=deadline_s)
 
     async def get_many(
@@ -180,15 +192,23 @@ class AsyncKeyspace:
         reconcile: Reconcile | None = None,
         idempotency_key: str | None = None,
         deadline_s: float | None = None,
+        keep_ttl: bool = False,
     ) -> Written:
         """Sets a key. With `if_revision`, it does so only if the key has that revision (0: only if the key does not
-        exist). With `ttl_s`, the key is deleted after that time.
+        exist). With `ttl_s`, the key is deleted after that time. With `keep_ttl`, it keeps its expiry or lease.
         """
+        if keep_ttl:
+            check_keep_ttl(lease, ttl_s)
         request = Request(
             "PUT",
             self._key(key),
             _written,
-            params={"ack": ack, "reconcile": reconcile, "lease": lease.id if isinstance(lease, AsyncLease) else lease},
+            params={
+                "ack": ack,
+                "reconcile": reconcile,
+                "lease": lease.id if isinstance(lease, AsyncLease) else lease,
+                "keep_ttl": "true" if keep_ttl else None,
+            },
             headers={**self.write_headers(), **_condition(if_revision)},
             body=await _body(value),
             changes=True,
@@ -238,8 +258,10 @@ class AsyncKeyspace:
         deadline_s: float | None = None,
         at: str | None = None,
         snapshot: bool = True,
+        descending: bool = False,
     ) -> Page:
         """Returns one page of keys in order. For the following page, pass `next` as `cursor`, and `position` as `at`.
+        With `descending`, the highest key comes first, and `start` is still the lower bound.
 
         The position of a strong first page is one instant for the whole range. Across shards, that can briefly pause
         writes to the range. With `snapshot=False`, the instant covers only this page.
@@ -260,20 +282,27 @@ class AsyncKeyspace:
                 "revision": revision,
                 "cursor": cursor,
                 "at": at,
+                "descending": "true" if descending else None,
                 "snapshot": wants_snapshot if (cursor, at, revision) == (None, None, None) else None,
             },
         )
         return await self.client.call(request, deadline_s=deadline_s)
 
     async def scan(
-        self, prefix: Bytes = "", *, values: bool = True, read: str | None = None, strict: bool = False
+        self,
+        prefix: Bytes = "",
+        *,
+        values: bool = True,
+        read: str | None = None,
+        strict: bool = False,
+        descending: bool = False,
     ) -> AsyncIterator[Item]:
         """Iterates over all keys with a prefix, page by page. A strong scan shows one instant.
 
         If that instant's history is compacted meanwhile, the scan continues at the present state. With `strict`, it
         raises `CompactedError` instead.
         """
-        list_page = partial(self.list, prefix, values=values, read=read)
+        list_page = partial(self.list, prefix, values=values, read=read, descending=descending)
         page = await list_page()
         at = page.position if page.receipt.delivered == "linearizable" else None
         if strict and at is None:
@@ -312,20 +341,29 @@ class AsyncKeyspace:
         )
         return await self.client.call(request, deadline_s=deadline_s)
 
-    async def transaction(self, function: Callable[[AsyncTransaction], Awaitable[T]], *, retry_s: float = 30.0) -> T:
+    async def transaction(
+        self,
+        function: Callable[[AsyncTransaction], Awaitable[T]],
+        *,
+        retry_s: float = 30.0,
+        idempotency_key: str | None = None,
+    ) -> T:
         """Runs a function as one strictly serializable transaction, and returns its result.
 
         After a conflict, the function runs again, so it must have no other effects. Conflicts for `retry_s` raise
         `ConflictError`. If the function raises an exception, nothing is written. If the commit's outcome is unknown,
         the function took effect at most once, and is not repeated.
-        """
-        return await run_transaction(self, function, retry_s)
 
-    def mirror(self, prefix: Bytes = "", *, refresh_s: float = 1.0) -> AsyncMirror:
-        """Returns a local copy of the keys with a prefix, which a `with` block keeps current. One strong read in each
-        `refresh_s` bounds its staleness.
+        Of all calls with one `idempotency_key`, only one commits. A later call raises `IdempotencyKeyReusedError`,
+        unless its reads and writes are exactly the same.
         """
-        return AsyncMirror(self, prefix, refresh_s)
+        return await AsyncFunctionCall(self, retry_s, idempotency_key).run(function)
+
+    def mirror(self, prefix: Bytes = "", *, refresh_s: float = 1.0, patience_s: float = 60.0) -> AsyncMirror:
+        """Returns a local copy of the keys with a prefix, which a `with` block keeps current. One strong read in each
+        `refresh_s` bounds its staleness. The start of the block waits through an outage for `patience_s`.
+        """
+        return AsyncMirror(self, prefix, refresh_s, patience_s)
 
     def election(self, name: str) -> AsyncElection:
         """Returns a handle for an election. This sends no request."""
@@ -462,6 +500,11 @@ def _entry(key: Bytes, answer: Answer) -> Entry:
     exists = answer.status != 404
     said = {name: int(answer.headers[f"quorate-{name.replace('_', '-')}"]) if exists else 0 for name in names}
     return Entry(key=to_text(to_bytes(key)), value=answer.body if exists else None, receipt=answer.receipt, **said)
+
+
+def _expiry(answer: Answer) -> float | None:
+    expires_ms = None if answer.status == 404 else answer.json["expires_ms"]
+    return None if expires_ms is None else float(expires_ms) / 1000
 
 
 def _page(answer: Answer) -> Page:

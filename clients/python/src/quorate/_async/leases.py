@@ -9,8 +9,8 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from .._errors import LeaseLostError, PermissionDeniedError, Problem, QuorateError, at_least, error
-from .._policy import ATTEMPT_S_MIN, TEMPORARY, LeaseClock
+from .._errors import TEMPORARY, LeaseLostError, PermissionDeniedError, Problem, QuorateError, at_least, error
+from .._policy import ATTEMPT_S_MIN, LeaseClock
 from .._process import PerProcess, ProcessId, this_process
 from .._receipt import Receipt
 from .._request import Request, as_json, milliseconds, segment
@@ -309,6 +309,7 @@ class AsyncLock:
             changes=True,
             repeatable=True,
             attempt_s_max=WAIT_S_MAX,
+            blocks=True,
             guarded=False,
         )
         rounds = 0

@@ -10,10 +10,10 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from .._bytes import Bytes, to_bytes, to_text
-from .._errors import QuorateError, at_least, error, invalid
+from .._errors import TEMPORARY, QuorateError, at_least, error, invalid
 from .._events import ServerEvent
 from .._freshness import LAG_S_MAX, Freshness
-from .._policy import REST_S, TEMPORARY
+from .._policy import REST_S
 from .._process import mutex
 from .._results import Change, Item, Page
 from .._runtime import LOOK_EVERY_S, AsyncRepeater, async_pause
@@ -32,11 +32,12 @@ class AsyncMirror(Mapping[str, Item]):
     iterate over `items()`.
     """
 
-    def __init__(self, keyspace: AsyncKeyspace, prefix: Bytes, refresh_s: float) -> None:
+    def __init__(self, keyspace: AsyncKeyspace, prefix: Bytes, refresh_s: float, patience_s: float = 60.0) -> None:
         self.keyspace, self.prefix = keyspace, prefix
         self.error: QuorateError | None = None
         """The last failure, until the mirror makes progress again. The mirror never gives up."""
         self._refresh_s = at_least(LOOK_EVERY_S, "refresh_s", refresh_s)
+        self._patience_s = at_least(0, "patience_s", patience_s)
         self._items: dict[str, Item] = {}
         self._freshness, self._lock = Freshness(), mutex()
         self._feed: _Feed | None = None
@@ -54,7 +55,7 @@ class AsyncMirror(Mapping[str, Item]):
     async def open(self) -> AsyncMirror:
         """Loads the keys, and begins to follow them. A `with` block does this itself."""
         if self._feed is None:
-            await self._load(None)
+            await self._load_first()
             with self._lock():
                 self._start()
         return self
@@ -134,6 +135,16 @@ class AsyncMirror(Mapping[str, Item]):
         self._feed = feed = _Feed(self, self._apply)
         feed.repeater = AsyncRepeater(partial(self._keep_current, feed))
         feed.repeater.start(0)
+
+    async def _load_first(self) -> None:
+        until = time.monotonic() + self._patience_s
+        while True:
+            try:
+                return await self._load(None)
+            except QuorateError as failure:
+                if not failure.temporary or time.monotonic() + REST_S >= until:
+                    raise
+            await async_pause(REST_S)
 
     async def _load(self, feed: _Feed | None) -> None:
         began = time.monotonic()

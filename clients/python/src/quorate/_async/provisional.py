@@ -44,6 +44,7 @@ class AsyncProvisionalWrites:
                 _outcome,
                 params={"wait": f"{wait_s * 1000:.0f}ms"},
                 attempt_s_max=wait_s + POLL_S,
+                blocks=True,
             )
             outcome = await client.call(request, deadline_s=wait_s + client.deadline_s)
             if outcome.state not in ("pending", "unknown") or time.monotonic() >= until:

@@ -8,8 +8,7 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING
 
 from .._bytes import Bytes, to_bytes
-from .._errors import Problem, QuorateError, at_least, error
-from .._policy import TEMPORARY
+from .._errors import TEMPORARY, Problem, QuorateError, at_least, error
 from .._process import mutex
 from .._results import Aged, Entry
 

@@ -4,29 +4,32 @@ from __future__ import annotations
 
 import contextlib
 import random
+import re
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import TracebackType
 from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 import httpx
 
 from .._breaker import BreakerPolicy
-from .._credentials import Credentials, authorization_header, tls_context
-from .._errors import Problem, QuorateError
+from .._credentials import CredentialFiles, Credentials
+from .._errors import ConflictError, Problem, QuorateError, invalid
 from .._fallback import fallback
 from .._leaderless import LeaderlessKeyspaces
 from .._nodes import Endpoints, named_endpoints
-from .._policy import Attempt, BulkheadPolicy, Call, Nodes, RetryBudget, RetryPolicy
+from .._policy import BulkheadPolicy, Call, Nodes, RetryBudget, RetryPolicy
 from .._process import PerProcess, mutex
 from .._request import Answer, Request, Resend, as_json, automatic_key, quoted_key, segment, understood
 from .._results import KeyspaceInfo
 from .._routing import Routes
 from .._runtime import Repeater, pause
 from .._session import Session
+from .._session_headers import SessionHeaders, with_whole_session
 from .._trace import trace_header
-from .._transport import CONNECTION_ERRORS, Deadline, lost, unsent
+from .._transport import CONNECTION_ERRORS, Deadline, Envelope, lost, unsent
 from .access import Access
 from .bulkheads import Bulkheads
 from .connections import Connections, Loan, OpenResponse
@@ -34,10 +37,14 @@ from .keyspace import Keyspace
 from .nodes import ClusterNodes
 from .placer import Placer
 from .sockets import enforce_deadlines
+from .turns import Turns
 
 T = TypeVar("T")
 FOLLOW_S_MIN = 0.1
 """Shortest interval at which a client reads the nodes."""
+PROBE_EVERY_S = 5.0
+"""Shortest interval at which a client asks a silent node whether it is back."""
+HEADER_VALUE = re.compile(r"([!-~]([\t -~]*[!-~])?)?")
 
 
 class Client:
@@ -68,15 +75,18 @@ class Client:
         self._retry = retry or RetryPolicy()
         self._phases = phases
         self._dice = random.SystemRandom()
-        self._budget = RetryBudget()
+        self._budget = RetryBudget(self._retry.budget_burst, self._retry.budget_percent / 100)
         self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)), breaker)
         self._bulkheads = PerProcess(lambda: Bulkheads(bulkhead)) if bulkhead else None
         self._endpoints = Endpoints(self.endpoints)
         self._routes = Routes()
         self._follower: Repeater | None = None
         self._lock = mutex()
-        credentials = credentials or Credentials.from_env()
-        self._connections = Connections(tls_context(credentials), authorization_header(credentials))
+        self._prober, self._probed_at = Repeater(self._probe), time.monotonic()
+        self._turns = PerProcess(WeakValueDictionary[str, Turns])
+        self._credentials = CredentialFiles(credentials or Credentials.from_env())
+        self._session_headers = SessionHeaders()
+        self._connections = Connections()
 
     def _own_connections(self) -> Connections:
         """Returns the connections of this process. A child's first use also draws a node, and resumes the refreshes."""
@@ -152,21 +162,22 @@ class Client:
         """Creates a keyspace. `contract` has the fields that differ from their defaults.
 
         If the keyspace exists with an equal contract, the call succeeds with `created` False. With another contract
-        it is a conflict. A balanced keyspace gets `hash = slots`, unless the contract names a hash.
+        it is a conflict. A new balanced keyspace gets `hash = slots`, unless the contract names a hash.
         """
-        fields = dict(contract or {})
-        if fields.get("placement") == "balanced":
-            fields.setdefault("hash", "slots")
-        return self.call(
-            Request(
-                "PUT",
-                f"/v1/keyspaces/{segment(name)}",
-                _keyspace_info,
-                body=as_json(fields),
-                changes=True,
-                repeatable=True,
-            )
-        )
+        fields, deadline, left_s = dict(contract or {}), self.deadline(None), None
+        path = f"/v1/keyspaces/{segment(name)}"
+        request = Request("PUT", path, _keyspace_info, body=as_json(fields), changes=True, repeatable=True)
+        if fields.get("placement") == "balanced" and "hash" not in fields:
+            # An existing keyspace may have the server's default hash.
+            with contextlib.suppress(ConflictError):
+                return self.call(replace(request, body=as_json({**fields, "hash": "slots"})))
+            left_s = deadline.for_next_request()
+        return self.call(request, deadline_s=left_s)
+
+    def turns(self, keyspace: str) -> Turns:
+        """Returns the state that the running transaction functions of a keyspace share."""
+        with self._lock():
+            return self._turns.get().setdefault(keyspace, Turns())
 
     def deadline(self, deadline_s: float | None) -> Deadline:
         """Returns the deadline of a call that begins now."""
@@ -197,12 +208,16 @@ class Client:
         if key is None and request.keyed:
             key = automatic_key()
         headers = {name: value for name, value in request.headers.items() if value is not None}
+        for name, value in headers.items():
+            if isinstance(value, str) and not HEADER_VALUE.fullmatch(value):
+                raise invalid(f"{value!r} cannot be sent as {name}", "use printable ASCII characters")
         headers.update(trace_header())
         if self._phases:
             headers["quorate-phases"] = "true"
         if key is not None:
             headers["idempotency-key"] = quoted_key(key)
         with self._lock():
+            self._start_probe()
             call = Call(
                 time.monotonic(),
                 deadline.left_s + request.wait_s,
@@ -212,6 +227,7 @@ class Client:
                 attempt_s_max=(request.attempt_s_max or self._retry.attempt_s_max) + request.wait_s,
                 guarded=request.guarded,
                 wait_s=request.wait_s,
+                waits=request.purpose == "waits",
                 nodes=self._nodes if request.endpoint is None else Nodes(1),
                 budget=self._budget,
                 policy=self._retry,
@@ -220,21 +236,18 @@ class Client:
         while True:
             try:
                 # The wait for a connection counts toward the call's deadline, but not toward a node's attempt.
-                with self._own_connections().borrow(call.deadline - time.monotonic()) as loan:
-                    with self._lock():
-                        now = time.monotonic()
-                        leader = None if call.attempts else self._routes.choose(request, self._nodes.in_use, now)
-                        attempt = call.attempt(now, leader)
-                    answer = self._send(request, headers, attempt, loan)
+                left_s = call.deadline - time.monotonic()
+                with self._own_connections().borrow(request.purpose, left_s) as loan:
+                    answer = self._send(request, headers, call, loan)
             except httpx.PoolTimeout as busy:
-                raise call.final(
-                    unsent("DEADLINE_EXCEEDED", str(busy), "run fewer calls and watches at once")
-                ) from None
+                raise call.final(unsent("DEADLINE_EXCEEDED", str(busy), "run fewer calls at once")) from None
             except RuntimeError:
                 # After an earlier attempt, the caller needs its outcome and the idempotency key.
                 if not self.closed or call.outcome == "not_applied":
                     raise
                 raise call.final(unsent("UNAVAILABLE", "the client was closed", "create a new client")) from None
+            if answer is None:
+                continue
             if isinstance(answer, Answer):
                 with self._lock():
                     call.on_answer(time.monotonic())
@@ -245,16 +258,20 @@ class Client:
                 headers["quorate-repeated"] = "true"
             pause(pause_s)
 
-    def _send(self, request: Request[T], headers: Mapping[str, str], attempt: Attempt, loan: Loan) -> Answer | Problem:
-        """Sends one attempt."""
-        endpoint = request.endpoint or self.endpoint_of(attempt.node)
+    def _send(self, request: Request[T], headers: Mapping[str, str], call: Call, loan: Loan) -> Answer | Problem | None:
+        """Sends one attempt. Returns None if the node has refused only its envelope."""
+        with self._lock():
+            now = time.monotonic()
+            leader = None if call.attempts else self._routes.choose(request, self._nodes.responsive(), now)
+            attempt = call.attempt(now, leader)
         deadline = Deadline(attempt.timeout_s)
-        http = loan.connect(endpoint)
+        envelope = self.envelope(request.endpoint or self.endpoint_of(attempt.node))
+        http = loan.connect(envelope.endpoint, envelope.identity.tls)
         sent = http.build_request(
             request.method,
-            endpoint + request.url(),
+            envelope.url(request.url()),
             content=request.body,
-            headers={**headers, **self.session.header(), "quorate-timeout-ms": str(deadline.header_ms)},
+            headers={**headers, **envelope.headers, "quorate-timeout-ms": str(deadline.header_ms)},
             extensions={"timeout": deadline, "trace": enforce_deadlines},
         )
         try:
@@ -263,19 +280,63 @@ class Client:
             if request.endpoint is None:
                 with self._lock():
                     self._routes.forget(attempt.node, time.monotonic())
-            return lost(failure, endpoint, request.changes)
-        answer = Answer(answered.status_code, answered.headers, answered.content)
-        self.session.follow(sent.headers.get("quorate-session", ""), answer.headers.get("quorate-session", ""))
+            return lost(failure, envelope.endpoint, request.changes)
+        except BaseException:
+            with self._lock():
+                call.on_cancelled(time.monotonic())
+            raise
+        answer = with_whole_session(Answer(answered.status_code, answered.headers, answered.content), envelope.session)
+        self.session.follow(envelope.session, answer.headers.get("quorate-session", ""))
         with self._lock():
             self._routes.learn(request, attempt.node, answer.headers.get("quorate-leaders"))
         if answer.status < 300:
             return answer
         problem = answer.problem()
+        if self.is_outdated(envelope, problem) and deadline.left_s > 0:
+            return None
         return answer if request.absent_is_answer and problem.code == "KEY_NOT_FOUND" else problem
 
-    def stream(self, node: int, url: str, timeouts: dict[str, float]) -> OpenResponse:
+    def envelope(self, endpoint: str) -> Envelope:
+        """Returns the login and the session for an attempt."""
+        identity, token = self._credentials.current(), self.session.export()
+        return Envelope(endpoint, identity, token, {**identity.headers, **self._session_headers.of(token, endpoint)})
+
+    def is_outdated(self, envelope: Envelope, refusal: Problem) -> bool:
+        """Returns whether a refused request may be sent again at once, in a new envelope."""
+        if refusal.applied != "not_applied":
+            return False
+        if refusal.code == "UNAUTHENTICATED":
+            return self._credentials.current(0) != envelope.identity
+        return self._session_headers.learn_refusal(envelope.headers, envelope.endpoint, refusal)
+
+    def stream(self, envelope: Envelope, url: str, timeouts: dict[str, float]) -> OpenResponse:
         """Returns a response that arrives in pieces, for watches."""
-        return OpenResponse(self._own_connections(), self.session, self.endpoint_of(node), url, timeouts)
+        return OpenResponse(self._own_connections(), envelope, url, timeouts)
+
+    def _start_probe(self) -> None:
+        if not self._nodes.silent_since or len(self._nodes.in_use) == 1:
+            self._probed_at = time.monotonic()
+        elif time.monotonic() - self._probed_at >= PROBE_EVERY_S:
+            self._probed_at = time.monotonic()
+            self._prober.start(0)
+
+    def _probe(self) -> None:
+        """Asks a silent node in the background, so that no caller waits for it."""
+        with self._lock():
+            silent = [node for node in self._nodes.in_use if node in self._nodes.silent_since]
+        if not silent:
+            return
+        node = self._dice.choice(silent)
+        envelope = self.envelope(self.endpoint_of(node))
+        # A closed client raises RuntimeError.
+        with contextlib.suppress(*CONNECTION_ERRORS, RuntimeError):
+            with self._own_connections().borrow("leases", 0) as loan:
+                http = loan.connect(envelope.endpoint, envelope.identity.tls)
+                extensions = {"timeout": Deadline(PROBE_EVERY_S / 2), "trace": enforce_deadlines}
+                answer = http.send(http.build_request("GET", envelope.url("/healthz"), extensions=extensions))
+            if not answer.is_server_error:
+                with self._lock():
+                    self._nodes.on_answer(node)
 
     def endpoint_of(self, node: int) -> str:
         """Returns the endpoint of a node that `pick_node` returned."""
@@ -302,6 +363,7 @@ class Client:
         """
         if self._follower is not None:
             self._follower.stop()
+        self._prober.stop()
         self._connections.close()
 
     def __enter__(self) -> Client:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, get_args
 
 from .._bytes import Bytes, member, to_bytes, to_text
 from .._deprecated import is_chunks, prefix_bytes, warn
@@ -13,7 +13,7 @@ from .._errors import Applied, CompactedError, QuorateError, at_least, error, in
 from .._policy import outcome_after
 from .._provisional import Reconcile, final_json, provisional_error
 from .._receipt import Receipt
-from .._request import Ack, Answer, Request, Resend, as_json, automatic_key, quoted_key, segment
+from .._request import Ack, Answer, Request, Resend, as_json, automatic_key, check_keep_ttl, quoted_key, segment
 from .._results import Deleted, Done, Entry, Item, Page, Transacted, Written, item
 from .._streams import GroupInfo, StreamInfo, group_info, stream_info
 from .._together import Follow, Followed, entry, part
@@ -22,12 +22,13 @@ from ..txn import Compare, Operation, document
 from .cached import Cached
 from .election import Election
 from .expiry import put_expiring
+from .function_call import FunctionCall
 from .groups import Group
 from .leases import Lease, Lock
 from .mirror import Mirror
 from .provisional import Differences, ProvisionalWrites
 from .streams import Stream
-from .transaction import Transaction, run_transaction
+from .transaction import Transaction
 from .values import Counter, Map, Set, Siblings, SortedSet
 from .watch import Watch
 
@@ -54,6 +55,9 @@ class Keyspace:
     """
 
     def __init__(self, client: Client, name: str, fence: str | None = None, resend: Resend = "keyed") -> None:
+        if resend not in get_args(Resend):
+            warn(f"resend={resend!r}", 'pass "keyed", "never" or "always"')
+            resend = "never"
         self.client, self.name, self.fence, self.resend = client, name, fence, resend
         self.path = f"/v1/keyspaces/{segment(name)}"
 
@@ -88,6 +92,14 @@ class Keyspace:
             params={"read": read, "revision": revision},
             absent_is_answer=True,
         )
+        return self.client.call(request, deadline_s=deadline_s)
+
+    def expiry(self, key: Bytes, *, read: str | None = None, deadline_s: float | None = None) -> float | None:
+        """Returns the time at which a key expires, in seconds since 1970 by the cluster's clocks. It is None if the key
+        does not expire, or does not exist.
+        """
+        path, params = f"{self.path}/values/{segment(key)}", {"part": "expiry", "read": read}
+        request = Request("GET", path, _expiry, params, absent_is_answer=True)
         return self.client.call(request, deadline_s=deadline_s)
 
     def get_many(
@@ -178,15 +190,23 @@ class Keyspace:
         reconcile: Reconcile | None = None,
         idempotency_key: str | None = None,
         deadline_s: float | None = None,
+        keep_ttl: bool = False,
     ) -> Written:
         """Sets a key. With `if_revision`, it does so only if the key has that revision (0: only if the key does not
-        exist). With `ttl_s`, the key is deleted after that time.
+        exist). With `ttl_s`, the key is deleted after that time. With `keep_ttl`, it keeps its expiry or lease.
         """
+        if keep_ttl:
+            check_keep_ttl(lease, ttl_s)
         request = Request(
             "PUT",
             self._key(key),
             _written,
-            params={"ack": ack, "reconcile": reconcile, "lease": lease.id if isinstance(lease, Lease) else lease},
+            params={
+                "ack": ack,
+                "reconcile": reconcile,
+                "lease": lease.id if isinstance(lease, Lease) else lease,
+                "keep_ttl": "true" if keep_ttl else None,
+            },
             headers={**self.write_headers(), **_condition(if_revision)},
             body=_body(value),
             changes=True,
@@ -236,8 +256,10 @@ class Keyspace:
         deadline_s: float | None = None,
         at: str | None = None,
         snapshot: bool = True,
+        descending: bool = False,
     ) -> Page:
         """Returns one page of keys in order. For the following page, pass `next` as `cursor`, and `position` as `at`.
+        With `descending`, the highest key comes first, and `start` is still the lower bound.
 
         The position of a strong first page is one instant for the whole range. Across shards, that can briefly pause
         writes to the range. With `snapshot=False`, the instant covers only this page.
@@ -258,20 +280,27 @@ class Keyspace:
                 "revision": revision,
                 "cursor": cursor,
                 "at": at,
+                "descending": "true" if descending else None,
                 "snapshot": wants_snapshot if (cursor, at, revision) == (None, None, None) else None,
             },
         )
         return self.client.call(request, deadline_s=deadline_s)
 
     def scan(
-        self, prefix: Bytes = "", *, values: bool = True, read: str | None = None, strict: bool = False
+        self,
+        prefix: Bytes = "",
+        *,
+        values: bool = True,
+        read: str | None = None,
+        strict: bool = False,
+        descending: bool = False,
     ) -> Iterator[Item]:
         """Iterates over all keys with a prefix, page by page. A strong scan shows one instant.
 
         If that instant's history is compacted meanwhile, the scan continues at the present state. With `strict`, it
         raises `CompactedError` instead.
         """
-        list_page = partial(self.list, prefix, values=values, read=read)
+        list_page = partial(self.list, prefix, values=values, read=read, descending=descending)
         page = list_page()
         at = page.position if page.receipt.delivered == "linearizable" else None
         if strict and at is None:
@@ -310,20 +339,29 @@ class Keyspace:
         )
         return self.client.call(request, deadline_s=deadline_s)
 
-    def transaction(self, function: Callable[[Transaction], T], *, retry_s: float = 30.0) -> T:
+    def transaction(
+        self,
+        function: Callable[[Transaction], T],
+        *,
+        retry_s: float = 30.0,
+        idempotency_key: str | None = None,
+    ) -> T:
         """Runs a function as one strictly serializable transaction, and returns its result.
 
         After a conflict, the function runs again, so it must have no other effects. Conflicts for `retry_s` raise
         `ConflictError`. If the function raises an exception, nothing is written. If the commit's outcome is unknown,
         the function took effect at most once, and is not repeated.
-        """
-        return run_transaction(self, function, retry_s)
 
-    def mirror(self, prefix: Bytes = "", *, refresh_s: float = 1.0) -> Mirror:
-        """Returns a local copy of the keys with a prefix, which a `with` block keeps current. One strong read in each
-        `refresh_s` bounds its staleness.
+        Of all calls with one `idempotency_key`, only one commits. A later call raises `IdempotencyKeyReusedError`,
+        unless its reads and writes are exactly the same.
         """
-        return Mirror(self, prefix, refresh_s)
+        return FunctionCall(self, retry_s, idempotency_key).run(function)
+
+    def mirror(self, prefix: Bytes = "", *, refresh_s: float = 1.0, patience_s: float = 60.0) -> Mirror:
+        """Returns a local copy of the keys with a prefix, which a `with` block keeps current. One strong read in each
+        `refresh_s` bounds its staleness. The start of the block waits through an outage for `patience_s`.
+        """
+        return Mirror(self, prefix, refresh_s, patience_s)
 
     def election(self, name: str) -> Election:
         """Returns a handle for an election. This sends no request."""
@@ -460,6 +498,11 @@ def _entry(key: Bytes, answer: Answer) -> Entry:
     exists = answer.status != 404
     said = {name: int(answer.headers[f"quorate-{name.replace('_', '-')}"]) if exists else 0 for name in names}
     return Entry(key=to_text(to_bytes(key)), value=answer.body if exists else None, receipt=answer.receipt, **said)
+
+
+def _expiry(answer: Answer) -> float | None:
+    expires_ms = None if answer.status == 404 else answer.json["expires_ms"]
+    return None if expires_ms is None else float(expires_ms) / 1000
 
 
 def _page(answer: Answer) -> Page:

@@ -44,6 +44,7 @@ class ProvisionalWrites:
                 _outcome,
                 params={"wait": f"{wait_s * 1000:.0f}ms"},
                 attempt_s_max=wait_s + POLL_S,
+                blocks=True,
             )
             outcome = client.call(request, deadline_s=wait_s + client.deadline_s)
             if outcome.state not in ("pending", "unknown") or time.monotonic() >= until:

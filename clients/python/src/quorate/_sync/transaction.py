@@ -5,172 +5,257 @@ only if all reads are still true, so the function takes effect as if it had run 
 from __future__ import annotations
 
 import contextlib
-import inspect
-import time
-from collections.abc import Callable, Iterator
-from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
+import math
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from .. import txn
 from .._bytes import Bytes, given_base64, to_bytes, to_text
-from .._errors import Problem, QuorateError, at_least, error, invalid
+from .._errors import QuorateError, at_least, invalid, whole, wrong_type
+from .._footprint import Footprint, KeyRange
 from .._receipt import Receipt
-from .._request import Request, as_json
-from .._results import Item
-from .._runtime import pause
-from .._streams import NewRecord
+from .._request import Answer, Request
+from .._results import Item, item
+from .._streams import Delivery, NewRecord
 
 if TYPE_CHECKING:
-    from .keyspace import Keyspace
+    from .function_call import FunctionCall
+    from .groups import Consumer
 
-T = TypeVar("T")
 COMPARES_MAX = 1024
 """Most compares that a node accepts in one transaction."""
+RANGE_KEYS_MAX = 100_000
+"""Most keys that a node compares in ranges."""
+PAGE_KEYS_MAX = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class _Replacement:
+    """A put, or without a value a delete."""
+
+    value: bytes | None
+    ttl_s: float | None = None
+    keep_ttl: bool = False
 
 
 class Transaction:
     """One run of the function of `keyspace.transaction`. Reads see the run's own writes, whose revisions are 0."""
 
-    def __init__(self, keyspace: Keyspace) -> None:
-        self._keyspace, self._has_ended = keyspace, False
+    def __init__(self, call: FunctionCall) -> None:
+        self._call, self._keyspace, self._has_ended = call, call.keyspace, False
         self._failure: QuorateError | None = None
+        self._requests = 0
         self._reads: dict[bytes, Item] = {}
-        self._listed: set[bytes] = set()
+        self._listed: list[KeyRange] = []
         self._guards: list[txn.Compare] = []
-        self._writes: dict[bytes, tuple[Item, txn.Operation]] = {}
-        self._appends: list[txn.Operation] = []
+        self._offset_guards: list[txn.Compare] = []
+        self._writes: dict[bytes, _Replacement | int] = {}
+        """The change of each key. A number is an increment."""
+        self._on_streams: list[txn.Operation] = []
 
     def get(self, key: Bytes) -> Item:
         """Reads a key. If the key does not exist, `value` is None."""
         self._check()
-        if (name := to_bytes(key)) not in self._writes and name not in self._reads:
-            with self._reading():
-                entry = self._keyspace.get(name, read="strong")
-                _check_final(entry.receipt)
-            self._note(entry)
+        if not self._knows(name := to_bytes(key)):
+            self._load(name)
         return self._item(name)
 
-    def list(self, prefix: Bytes = "") -> tuple[Item, ...]:
-        """Reads the keys with a prefix in order, at most 511. A key that another client adds is a conflict too."""
+    def get_many(self, keys: Sequence[Bytes]) -> tuple[Item, ...]:
+        """Reads keys in one request. Each result has the place of its key."""
         self._check()
-        gap_start = start = to_bytes(prefix)
-        cursor = None
-        while start not in self._listed:
+        if isinstance(keys, str | bytes):
+            raise wrong_type(keys, "a list of keys", "put the key into a list")
+        names = [to_bytes(key) for key in keys]
+        if missing := [name for name in dict.fromkeys(names) if not self._knows(name)]:
             with self._reading():
-                page = self._keyspace.list(start, read="strong", cursor=cursor, snapshot=False)
-                _check_final(page.receipt)
-            # Shards count their revisions separately, so only a compare of each gap finds every new key.
-            for item in page.items:
-                self._guard_gap(gap_start, to_bytes(item.key))
-                self._note(item)
-                gap_start = to_bytes(item.key) + b"\0"
-            if (cursor := page.next) is None:
-                stem = start.rstrip(b"\xff")
-                self._guard_gap(gap_start, stem and stem[:-1] + bytes([stem[-1] + 1]))
-                self._listed.add(start)
-        names = sorted(name for name in {*self._reads, *self._writes} if name.startswith(start))
-        return tuple(item for item in map(self._item, names) if item.exists)
+                for entry in self._keyspace.get_many(missing, read="strong"):
+                    _check_final(entry.receipt)
+                    self._note(entry)
+        return tuple(map(self._item, names))
 
-    def put(self, key: Bytes, value: Bytes, *, ttl_s: float | None = None) -> None:
-        """Sets a key at the commit. With `ttl_s`, the key is deleted after that time."""
-        content = to_bytes(value)
-        self._write(to_bytes(key), content, txn.put(key, content, ttl_s=ttl_s))
+    def expiry(self, key: Bytes) -> float | None:
+        """Like the keyspace's `expiry`. It shows the stored key, without the run's own writes."""
+        self._check()
+        if (name := to_bytes(key)) not in self._reads:
+            self._load(name)
+        with self._reading():
+            return self._keyspace.expiry(name, read="strong")
+
+    def list(
+        self,
+        prefix: Bytes = "",
+        *,
+        start: Bytes | None = None,
+        end: Bytes | None = None,
+        limit: int | None = None,
+        descending: bool = False,
+    ) -> tuple[Item, ...]:
+        """Reads the keys with a prefix in order, from `start` and below `end`. A key that another client adds is a
+        conflict too, unless it is beyond the `limit`.
+        """
+        self._check()
+        keys = KeyRange.of(prefix, start, end)
+        count = math.inf if limit is None else at_least(1, "limit", whole("limit", limit))
+        if not keys.is_empty and not any(listed.covers(keys) for listed in self._listed):
+            deleted = sum(write == _Replacement(None) for name, write in self._writes.items() if name in keys)
+            keys = self._load_range(prefix, keys, count + deleted, descending)
+        names = sorted((name for name in {*self._reads, *self._writes} if name in keys), reverse=descending)
+        return tuple(found for found in map(self._item, names) if found.exists)[:limit]
+
+    def put(self, key: Bytes, value: Bytes, *, ttl_s: float | None = None, keep_ttl: bool = False) -> None:
+        """Sets a key at the commit. With `ttl_s`, the key is deleted after that time. With `keep_ttl`, it keeps its
+        expiry or lease.
+        """
+        self._check()
+        name, write = to_bytes(key), _Replacement(to_bytes(value), ttl_s, keep_ttl)
+        _operation(name, write)  # An invalid argument fails here, and not at the commit.
+        if keep_ttl and isinstance(earlier := self._writes.get(name), _Replacement):
+            write = replace(earlier, value=write.value)
+        self._writes[name] = write
+
+    def increment(self, key: Bytes, by: int = 1) -> None:
+        """Adds to a key's decimal number at the commit. That causes no conflict, unless the run reads the key too."""
+        self._check()
+        earlier, by = self._writes.get(name := to_bytes(key), 0), whole("by", by)
+        if isinstance(earlier, int):
+            self._writes[name] = whole("the sum", earlier + by)
+        else:
+            self._writes[name] = replace(earlier, value=_added(earlier.value, by))
 
     def delete(self, key: Bytes) -> None:
         """Removes a key at the commit."""
-        self._write(to_bytes(key), None, txn.delete(key))
+        self._check()
+        self._writes[to_bytes(key)] = _Replacement(None)
 
     def append(self, stream: str, record: NewRecord | Bytes) -> None:
         """Appends a record to a stream at the commit."""
         self._check()
-        self._appends.append(txn.append(stream, record))
+        self._on_streams.append(txn.append(stream, record))
+
+    def commit_delivery(self, consumer: Consumer, delivery: Delivery) -> None:
+        """Commits polled records with the function's writes, so that they take effect exactly once. If the group's
+        offset has moved since the poll, the transaction raises `ConflictError`.
+        """
+        self._check()
+        if consumer.group.keyspace.name != self._keyspace.name:
+            raise invalid("the consumer belongs to another keyspace", "run the function in the consumer's keyspace")
+        at = (consumer.group.name, delivery.stream, delivery.partition)
+        self._offset_guards.append(txn.committed_offset(*at, delivery.committed))
+        self._on_streams.append(txn.commit_offset(*at, delivery.next, stream_id=delivery.stream_id))
 
     @contextlib.contextmanager
     def _reading(self) -> Iterator[None]:
         """A failed read has no guard, so it fails the run even if the function catches the error."""
+        self._requests += 1
         try:
-            yield
+            with self._call.admitted():
+                yield
         except QuorateError as failure:
             self._failure = failure
             raise
 
+    def _load(self, name: bytes) -> None:
+        with self._reading():
+            entry = self._keyspace.get(name, read="strong")
+            _check_final(entry.receipt)
+        self._note(entry)
+
+    def _load_range(self, prefix: Bytes, keys: KeyRange, count: float, descending: bool) -> KeyRange:
+        """Reads up to `count` keys. Returns the part of the range that is then known and guarded."""
+        bounds = {"prefix": to_bytes(prefix), "start": keys.start or None, "end": keys.end or None}
+        options = {"values": "true", "read": "strong", "descending": "true" if descending else None}
+        items: list[Item] = []
+        digest: str | None = "0"
+        cursor = None
+        while len(items) < count:
+            page = {"limit": int(min(PAGE_KEYS_MAX, count - len(items))), "cursor": cursor}
+            request = Request(
+                "GET", f"{self._keyspace.path}/keys", _page, {**bounds, **options, **page}, {"quorate-digest": digest}
+            )
+            with self._reading():
+                found, cursor, digest = self._keyspace.client.call(request)
+                items += found
+                if len(items) > (keys_max := RANGE_KEYS_MAX if digest else COMPARES_MAX):
+                    raise invalid(f"a transaction cannot guard more than {keys_max} keys", "pass bounds or a limit")
+            if cursor is None:
+                break
+        if len(items) >= count:
+            last = to_bytes(items[-1].key)
+            keys = KeyRange(last, keys.end) if descending else KeyRange(keys.start, last + b"\0")
+        self._guard_range(keys, items[::-1] if descending else items, digest)
+        self._listed.append(keys)
+        self._check()
+        return keys
+
+    def _guard_range(self, keys: KeyRange, items: Sequence[Item], digest: str | None) -> None:
+        if digest is not None:
+            self._guards.append(_of_range(keys, "digest", digest))
+            for found in items:
+                self._reads.setdefault(to_bytes(found.key), found)
+            return
+        # Below cluster version 11, only a compare of each gap finds every new key.
+        names = [to_bytes(found.key) for found in items]
+        gaps = map(KeyRange, [keys.start, *(name + b"\0" for name in names)], [*names, keys.end])
+        self._guards += [_of_range(gap, "version", 0) for gap in gaps if not gap.is_empty]
+        for found in items:
+            self._note(found)
+
+    def _knows(self, name: bytes) -> bool:
+        return name in self._reads or isinstance(self._writes.get(name), _Replacement)
+
     def _item(self, name: bytes) -> Item:
-        return self._writes[name][0] if name in self._writes else self._reads[name]
+        if (write := self._writes.get(name)) is None:
+            return self._reads[name]
+        stored = self._reads[name].value if name in self._reads else None
+        value = _added(stored, write) if isinstance(write, int) else write.value
+        return Item(key=to_text(name), value=value, create_revision=0, mod_revision=0, version=0)
 
-    def _write(self, name: bytes, value: bytes | None, operation: txn.Operation) -> None:
+    def _note(self, found: Item) -> None:
+        if self._reads.setdefault(to_bytes(found.key), found) is found:
+            self._guards.append(txn.unchanged(found.key, found.mod_revision))
         self._check()
-        self._writes[name] = (
-            Item(key=to_text(name), value=value, create_revision=0, mod_revision=0, version=0),
-            operation,
-        )
-
-    def _note(self, item: Item) -> None:
-        if self._reads.setdefault(to_bytes(item.key), item) is item:
-            self._guards.append(txn.unchanged(item.key, item.mod_revision))
-        self._check()
-
-    def _guard_gap(self, start: bytes, end: bytes) -> None:
-        self._guards.append(txn.Compare({**txn.absent(start), **given_base64("range_end", end)}))
 
     def _check(self) -> None:
         if self._has_ended:
             raise invalid("the transaction's function has returned", "use the transaction only in the function")
+        if self._failure is None and len(self._guards) > COMPARES_MAX:
+            advice = "read fewer keys; below cluster version 11, each listed key needs two compares"
+            self._failure = invalid(f"the transaction's reads need more than {COMPARES_MAX} compares", advice)
         if self._failure is not None:
             raise self._failure
-        if len(self._guards) > COMPARES_MAX:
-            advice = "read fewer keys: a get needs one compare, and a listed key two"
-            raise invalid(f"the transaction's reads need more than {COMPARES_MAX} compares", advice)
 
-    def _commit(self, *, may_write: bool) -> bool:
-        """Returns whether the reads still held."""
-        self._check()
-        self._has_ended = True
-        writes = [*(operation for _, operation in self._writes.values()), *self._appends] if may_write else []
-        if not writes:
-            return len(self._guards) <= 1 or self._guards_hold()
-        try:
-            done = self._keyspace.transact(when=self._guards, then=writes)
-        except QuorateError as failure:
-            # The idempotency key is of no use to the caller, since another run may write other values.
-            problem = replace(failure.problem, idempotency_key=None)
-            if problem.applied != "not_applied":
-                advice = "read the keys before you call again: the function took effect at most once"
-                problem = replace(problem, retry_safe=False, next_step=advice)
-            raise error(problem) from None
-        return done.succeeded
+    def _operations(self) -> Sequence[txn.Operation]:
+        return [*map(_operation, self._writes, self._writes.values()), *self._on_streams]
 
-    def _guards_hold(self) -> bool:
-        path, body = f"{self._keyspace.path}/txn", as_json(txn.document(self._guards, (), ()))
-        request = Request("POST", path, lambda answer: bool(answer.json["succeeded"]), {"read": "strong"}, body=body)
-        return self._keyspace.client.call(request)
+    def _footprint(self) -> Footprint:
+        return Footprint(set(self._reads), self._listed, set(self._writes))
 
 
-def run_transaction(keyspace: Keyspace, function: Callable[[Transaction], T], retry_s: float) -> T:
-    """Runs the function until its reads hold at its commit."""
-    until, runs = time.monotonic() + at_least(0, "retry_s", retry_s), 0
-    while True:
-        transaction, runs = Transaction(keyspace), runs + 1
-        try:
-            result = function(transaction)
-        except Exception:
-            # An exception may come from reads that never held together, so it counts only if they still hold.
-            if transaction._failure or transaction._commit(may_write=False):
-                raise
-        else:
-            if inspect.iscoroutine(result):
-                result.close()
-                raise invalid("the function returned a coroutine, which did not run", "use the client for asyncio")
-            if transaction._commit(may_write=True):
-                return result
-        finally:
-            transaction._has_ended = True
-        pause_s = keyspace.client.pause_s(runs)
-        if time.monotonic() + pause_s >= until:
-            detail = f"other writes changed the transaction's reads in each of {runs} runs"
-            raise error(
-                Problem("CONFLICT", "not_applied", detail, "try again, or read fewer keys that change often", True)
-            )
-        pause(pause_s)
+def _operation(name: bytes, write: _Replacement | int) -> txn.Operation:
+    if isinstance(write, int):
+        return txn.increment(name, write)
+    if write.value is None:
+        return txn.delete(name)
+    return txn.put(name, write.value, ttl_s=write.ttl_s, keep_ttl=write.keep_ttl)
+
+
+def _added(value: bytes | None, by: int) -> bytes:
+    if not (number := re.fullmatch(rb"(-?)0*(\d{1,19})", b"0" if value is None else value)):
+        raise invalid("an incremented key has no decimal number of 64 bits", "put such a number, or use another key")
+    return b"%d" % whole("the sum", int(number[1] + number[2]) + by)
+
+
+def _of_range(keys: KeyRange, target: str, value: int | str) -> txn.Compare:
+    bounds = {**given_base64("key", keys.start), **given_base64("range_end", keys.end)}
+    return txn.Compare({**bounds, "target": target, "result": "equal", "value": value})
+
+
+def _page(answer: Answer) -> tuple[list[Item], str | None, str | None]:
+    _check_final(answer.receipt)
+    said = answer.json
+    return list(map(item, said["items"])), said["next"], said.get("digest")
 
 
 def _check_final(receipt: Receipt) -> None:

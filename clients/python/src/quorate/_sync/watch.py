@@ -6,17 +6,20 @@ import time
 from collections.abc import Callable, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+import httpx
+
 from .._bytes import Bytes
-from .._errors import Problem, error
+from .._errors import TEMPORARY, Problem, error
 from .._events import EventStream, ServerEvent
 from .._fallback import is_unknown_parameter
-from .._policy import REST_S, TEMPORARY
+from .._policy import REST_S
 from .._provisional import Outcome
 from .._receipt import Receipt
 from .._request import Answer, problem, query
 from .._results import Change
 from .._runtime import Reader, pause
-from .._transport import CONNECTION_ERRORS, lost
+from .._session_headers import with_whole_session
+from .._transport import CONNECTION_ERRORS, lost, unsent
 
 if TYPE_CHECKING:
     from .client import Client
@@ -125,18 +128,21 @@ def _events(
     failures, heard_at, left = 0, time.monotonic(), set[int]()
     while continues_at(node := client.pick_node()):
         stream, degraded = EventStream(), False
-        endpoint = client.endpoint_of(node)
+        envelope = client.envelope(endpoint := client.endpoint_of(node))
         ended = Problem("UNAVAILABLE", "not_applied", f"{endpoint} ended the watch", "watch again", True)
         try:
-            with client.stream(node, url(), TIMEOUTS) as answer:
+            with client.stream(envelope, url(), TIMEOUTS) as answer:
                 if answer.status_code != 200:
-                    ended = Answer(answer.status_code, answer.headers, answer.read()).problem()
+                    refusal = Answer(answer.status_code, answer.headers, answer.read())
+                    ended = with_whole_session(refusal, envelope.session).problem()
                 else:
                     for piece in answer.iter_bytes():
                         for event in stream.feed(piece):
                             if event.kind == "error":
                                 ended = problem(event.data)
                                 continue
+                            if event.kind == "started" and "receipt" in event.data:
+                                client.session.join(event.data["receipt"]["session"])
                             if event.kind in ("changes", "restored"):
                                 left.clear()
                             degraded = event.kind == "degraded" or (degraded and event.kind != "restored")
@@ -147,9 +153,13 @@ def _events(
                         if degraded and node not in left and len(client.current_endpoints) > 1:
                             left.add(node)
                             break
+        except httpx.PoolTimeout as busy:
+            if time.monotonic() - heard_at > patience_s:
+                raise error(unsent("DEADLINE_EXCEEDED", str(busy), "watch a common prefix instead")) from None
+            continue
         except CONNECTION_ERRORS as failure:
             ended = lost(failure, endpoint, changes=False)
-        if adapts(ended):
+        if client.is_outdated(envelope, ended) or adapts(ended):
             continue
         failures, now = failures + 1, time.monotonic()
         # One silent node can use up the patience, so every other node gets an attempt too.
