@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Drives the Python, Rust, TypeScript and Go clients through one set of scenarios, on one cluster.
 
-usage: clients.py BINARY --rust DRIVER [--only SCENARIO...] [--languages LANGUAGE...] [--planted] [--shape grown]
+usage: clients.py BINARY --rust DRIVER [--only SCENARIO...] [--languages LANGUAGE...] [--nginx] [--planted]
+                  [--shape grown]
 
 DRIVER is the built example `driver` of the Rust client. With --planted, a copy of each client gets a bug instead, which
-its scenario must catch.
+its scenario must catch. With --nginx, the clients reach the nodes through nginx.
 """
 
 import argparse
@@ -19,13 +20,19 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
+import applications
 import built_drivers
 import drivers
 import harness
+import operations
+import scenarios
 from cluster import Cluster
 from relays import Relays
-from scenarios import SCENARIOS, Stage
+from scenarios import Stage
 
+SCENARIOS = applications.SCENARIOS | scenarios.SCENARIOS | operations.SCENARIOS
+# Further runtimes of the TypeScript client.
+RUNTIMES = ("bun", "deno")
 # For each language: the scenario that catches its planted bug, and the message with which it does.
 CAUGHT_BY = {
     "python": ("conflicts", "a changed list was no conflict"),
@@ -38,14 +45,19 @@ CAUGHT_BY = {
 def build(language: str, options: argparse.Namespace, scratch: str) -> list[str]:
     if language == "rust":
         return drivers.planted_rust() if options.planted else [options.rust]
-    builders = {"python": drivers.python, "typescript": built_drivers.typescript, "go": built_drivers.go}
-    return builders[language](scratch, options.planted)
+    builder = drivers.python if language == "python" else getattr(built_drivers, language)
+    return builder(scratch, options.planted)
 
 
-def failure_of(scenario: str, commands: Mapping[str, Sequence[str]], cluster: Cluster, relays: Relays) -> str:
+def failure_of(
+    scenario: str, commands: Mapping[str, Sequence[str]], cluster: Cluster, relays: Relays, nginx: bool
+) -> str:
     """Runs a scenario with new drivers, and returns the description of its failure, if any."""
     with contextlib.ExitStack() as running:
-        started = (drivers.Driver(f"{language}-{scenario}", command, cluster) for language, command in commands.items())
+        started = (
+            drivers.Driver(f"{language}-{scenario}", command, cluster, behind_nginx=nginx)
+            for language, command in commands.items()
+        )
         stage = Stage(cluster, relays, [running.enter_context(contextlib.closing(driver)) for driver in started])
         try:
             SCENARIOS[scenario](stage)
@@ -56,17 +68,17 @@ def failure_of(scenario: str, commands: Mapping[str, Sequence[str]], cluster: Cl
 
 def test(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     commands, relays = {language: build(language, options, scratch) for language in options.languages}, Relays()
-    with Cluster(options.binary, scratch, apis=(), relays=relays) as cluster:
+    with Cluster(options.binary, scratch, apis=(), users="enforced", relays=relays) as cluster:
         if options.planted:
             for language, command in commands.items():
                 scenario, message = CAUGHT_BY[language]
-                failure = failure_of(scenario, {language: command}, cluster, relays)
+                failure = failure_of(scenario, {language: command}, cluster, relays, options.nginx)
                 assert f"AssertionError: {message}" in failure, f"{scenario} misses the bug in {language}\n{failure}"
             return f"caught the planted bugs in {', '.join(commands)}"
         failed = []
         for scenario in options.only:
             began = time.monotonic()
-            if failure := failure_of(scenario, commands, cluster, relays):
+            if failure := failure_of(scenario, commands, cluster, relays, options.nginx):
                 failed.append(scenario)
             print(
                 f"{failure}{'FAIL' if failure else 'ok  '}  {scenario} [{time.monotonic() - began:.1f} s]", flush=True
@@ -79,8 +91,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rust", required=True, type=os.path.abspath)
     parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=list(SCENARIOS))
     parser.add_argument(
-        "--languages", nargs="+", choices=CAUGHT_BY, default=list(CAUGHT_BY), help="an election needs two"
+        "--languages", nargs="+", choices=[*CAUGHT_BY, *RUNTIMES], default=list(CAUGHT_BY), help="an election needs two"
     )
+    parser.add_argument("--nginx", action="store_true")
     parser.add_argument("--planted", action="store_true")
 
 

@@ -4,6 +4,7 @@ A driver takes its endpoints and login from the environment, and its keyspace as
 on each line, and replies `{"ok": RESULT}` or `{"error": CODE, "applied": OUTCOME}`. It repeats nothing itself.
 """
 
+import contextlib
 import json
 import os
 import select
@@ -14,6 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import nginx
 from cluster import Cluster
 from proxies import Proxies
 from released.release_files import CACHE, ROOT, build_programs
@@ -22,17 +24,22 @@ REPLY_S = 60
 
 
 class Driver:
-    """A running driver behind its own proxies. `name` is unique in the run, and begins all of its keys."""
+    """A running driver behind its own proxies. `name` is unique in the run, names its user, and begins its keys."""
 
-    def __init__(self, name: str, command: Sequence[str], cluster: Cluster) -> None:
-        self.name = name
+    def __init__(self, name: str, command: Sequence[str], cluster: Cluster, *, behind_nginx: bool) -> None:
+        self.name, self._running = name, contextlib.ExitStack()
+        self.token_file = cluster.token_file(cluster.add_user(name, roles=["root"]))
         self.proxies = Proxies([cluster.http_address(node) for node in range(cluster.nodes)])
-        environment = (
-            os.environ | cluster.client_environment() | {"QUORATE_ENDPOINTS": ",".join(self.proxies.endpoints)}
-        )
+        self._running.callback(self.proxies.close)
+        endpoints = self.proxies.endpoints
+        if behind_nginx:
+            endpoints = self._running.enter_context(nginx.in_front_of(endpoints))
+        environment = os.environ | {"QUORATE_ENDPOINTS": ",".join(endpoints), "QUORATE_TOKEN_FILE": self.token_file}
         self._process: Any = subprocess.Popen(
             [*command, "default"], env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
+        self._running.callback(self._process.communicate)
+        self._running.callback(self._process.kill)
 
     def key(self, rest: object) -> str:
         return f"{self.name}/{rest}"
@@ -64,9 +71,7 @@ class Driver:
         return reply["error"], reply["applied"]
 
     def close(self) -> None:
-        self._process.kill()
-        self._process.communicate()
-        self.proxies.close()
+        self._running.close()
 
 
 def plant(file: Path, right: str, wrong: str) -> None:
@@ -80,7 +85,7 @@ def python(scratch: str, planted: bool) -> list[str]:
     source = ROOT / "clients/python/src"
     if planted:
         source = shutil.copytree(source, Path(scratch, "python"))
-        plant(source / "quorate/_sync/transaction.py", "self._guard_gap(gap_start, to_bytes(item.key))", "pass")
+        plant(source / "quorate/_sync/transaction.py", 'self._guards.append(_of_range(keys, "digest", digest))', "pass")
     return ["env", f"PYTHONPATH={source}", sys.executable, str(Path(__file__).with_name("python_driver.py"))]
 
 

@@ -102,7 +102,8 @@ def values(stage: Stage, driver: Driver) -> None:
     stage.write(many)
     driver("mirror", prefix=driver.key("many/"))
     assert driver("scan", prefix=driver.key("many/")) == many == driver("mirrored", sync=False)["items"]
-    assert driver.error("total", prefix=driver.key("many/"), into=odd) == ("INVALID_ARGUMENT", "not_applied")
+    for length in 5000, 70_000:
+        assert driver.error("put", value="1", key="k" * length) == ("INVALID_ARGUMENT", "not_applied")
 
 
 def lost_responses(stage: Stage, driver: Driver) -> None:
