@@ -1,5 +1,7 @@
 //! Results of calls: plain values, each with its receipt.
 
+use std::time::{Duration, SystemTime};
+
 use bytes::Bytes;
 use serde::{Deserialize, de::DeserializeOwned};
 
@@ -103,6 +105,15 @@ pub(crate) fn page(answer: &Answer) -> Result<Page, String> {
         page.position = page.receipt.revision.map(|revision| revision.to_string());
     }
     Ok(page)
+}
+
+/// Parses the expiry of a key.
+pub(crate) fn expiry(answer: &Answer) -> Result<Option<SystemTime>, String> {
+    if matches!(answer, Answer::Absent(_)) {
+        return Ok(None);
+    }
+    let expires_ms = json::<serde_json::Value>(answer)?.get("expires_ms").ok_or("no expiry")?.as_u64();
+    Ok(expires_ms.and_then(|ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms))))
 }
 
 /// Parses the JSON document of a response.

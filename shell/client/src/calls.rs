@@ -162,6 +162,21 @@ impl ReadCall<Page> {
         self
     }
 
+    /// Omits the keys below this key.
+    pub fn start(self, key: impl AsRef<[u8]>) -> ReadCall<Page> {
+        self.parameter("start", key)
+    }
+
+    /// Omits this key and all higher keys.
+    pub fn end(self, key: impl AsRef<[u8]>) -> ReadCall<Page> {
+        self.parameter("end", key)
+    }
+
+    /// Begins with the highest key. Later pages need this too.
+    pub fn descending(self) -> ReadCall<Page> {
+        self.parameter("descending", "true")
+    }
+
     /// Groups the keys that contain `delimiter` after the prefix into the page's `folders`.
     pub fn delimiter(self, delimiter: impl AsRef<[u8]>) -> ReadCall<Page> {
         self.parameter("delimiter", delimiter)
@@ -197,6 +212,14 @@ impl ReadCall<Page> {
     pub fn without_snapshot(self) -> ReadCall<Page> {
         self.parameter("snapshot", "false")
     }
+}
+
+pub(crate) fn check_idempotency_key(key: &str) -> Result<(), Error> {
+    if key.is_empty() || key.len() > 255 || !key.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        let next_step = "make it 1 to 255 printable ASCII characters, such as a UUID";
+        return Err(Error::invalid("this cannot be an idempotency key", next_step));
+    }
+    Ok(())
 }
 
 async fn respond<T>(client: &Client, outgoing: Outgoing, parse: Parser<T>) -> Result<Response<T>, Error> {
@@ -251,19 +274,19 @@ impl<T> WriteCall<T> {
     /// this process has ended.
     pub fn idempotency_key(mut self, key: impl Into<String>) -> WriteCall<T> {
         let key = key.into();
-        if key.is_empty() || key.len() > 255 || !key.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-            let next_step = "make it 1 to 255 printable ASCII characters, such as a UUID";
-            self.refused = Some(Error::invalid("this cannot be an idempotency key", next_step));
-        }
+        self.refused = self.refused.or(check_idempotency_key(&key).err());
         (self.outgoing.idempotency_key, self.outgoing.is_key_automatic) = (Some(key), false);
         self
     }
 
-    /// Sets the condition for the acknowledgement. With [`Ack::None`] and [`Ack::Leader`] the write has no
-    /// idempotency key, and is not sent again once a node may have received it.
+    /// Sets the condition for the acknowledgement. With [`Ack::None`] and [`Ack::Leader`] the write has no automatic
+    /// idempotency key, and is not sent again once a node may have received it. A key that you have already set stays,
+    /// and makes the write wait for a majority.
     pub fn ack(mut self, ack: Ack) -> WriteCall<T> {
-        self.outgoing.ask("ack", ack.name());
-        if matches!(ack, Ack::None | Ack::Leader) {
+        let is_early = matches!(ack, Ack::None | Ack::Leader);
+        let has_own_key = self.outgoing.idempotency_key.is_some() && !self.outgoing.is_key_automatic;
+        self.outgoing.ask("ack", if is_early && has_own_key { Ack::Quorum } else { ack }.name());
+        if is_early && !has_own_key {
             (self.outgoing.idempotency_key, self.outgoing.is_key_automatic) = (None, false);
         }
         self
@@ -377,6 +400,11 @@ impl WriteCall<Written> {
     /// Removes the key after this time, unless a later put replaces it.
     pub fn ttl(self, ttl: Duration) -> WriteCall<Written> {
         self.parameter("ttl_ms", ttl.as_millis().to_string())
+    }
+
+    /// Keeps the key's expiry or lease.
+    pub fn keep_ttl(self) -> WriteCall<Written> {
+        self.parameter("keep_ttl", "true")
     }
 
     /// Binds the key to this [lease](crate::Lease). The key is removed when the lease ends.

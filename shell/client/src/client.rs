@@ -1,4 +1,4 @@
-//! The client of one cluster, and the loop that runs a call: the policies decide, the loop waits and sends.
+//! The client of one cluster, and the state that its calls share.
 
 use std::{
     collections::BTreeMap,
@@ -9,8 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use http::{HeaderName, HeaderValue, Method};
+use http::{HeaderName, HeaderValue};
 use hyper::body::Incoming;
 use tokio::{sync::Notify, time::Instant};
 
@@ -22,17 +21,18 @@ use crate::{
     gathered::BatchedWrite,
     outgoing::AUTOMATIC_KEY_PREFIX,
     outgoing::{Class, Outgoing},
-    policy::{Attempt, BreakerState, Call, Counters, Gather, Policies, Repeat, Settings, Step, nodes::Event},
+    policy::{Attempt, BreakerState, Counters, Gather, Policies, Repeat, Settings},
     routing::Routes,
-    wire::{AttemptError, Endpoint, FailedAttempt, Reply, Request, Transport},
+    transaction::Turns,
+    wire::{
+        AttemptError, Endpoint, FailedAttempt, RemoteProblem, Reply, Request, SESSION_HEADER, Transport,
+        changes_header,
+    },
 };
 
-const SESSION_HEADER: HeaderName = HeaderName::from_static("quorate-session");
 const TRACE_HEADER: HeaderName = HeaderName::from_static("traceparent");
 const PHASES_HEADER: HeaderName = HeaderName::from_static("quorate-phases");
 const NAME_HEADER: HeaderName = HeaderName::from_static("quorate-client");
-/// Marks a change of which an earlier attempt may have been applied.
-const REPEATED_HEADER: HeaderName = HeaderName::from_static("quorate-repeated");
 const ZONE_HEADER: HeaderName = HeaderName::from_static("quorate-zone");
 
 /// Headers of one request, besides those that all attempts share.
@@ -57,7 +57,7 @@ pub(crate) struct ClientState {
     pub(crate) transport: Transport,
     pub(crate) endpoints: Endpoints,
     /// Start of the time scale that the policies use.
-    began: Instant,
+    pub(crate) began: Instant,
     pub(crate) policies: Mutex<Policies>,
     queues: Mutex<BTreeMap<String, Arc<KeyspaceQueues>>>,
     session: Arc<Mutex<Session>>,
@@ -77,16 +77,17 @@ pub(crate) struct ClientState {
 /// State that the calls of one keyspace share.
 pub(crate) struct KeyspaceQueues {
     /// Bulkheads, one for each class of calls.
-    bulkheads: [BulkheadQueue; 5],
+    pub(crate) bulkheads: [BulkheadQueue; 5],
     /// Small writes that are being batched.
     pub(crate) writes: Mutex<Gather<BatchedWrite>>,
+    pub(crate) turns: Arc<Turns>,
 }
 
 /// A bulkhead, with a notification for each call that leaves it. The newest waiting call is notified: after a pause
 /// it has the most time left, so the cluster does not work on requests that are given up soon.
 pub(crate) struct BulkheadQueue {
-    number: usize,
-    left: Notify,
+    pub(crate) number: usize,
+    pub(crate) left: Notify,
 }
 
 /// Successful result of a call.
@@ -180,7 +181,8 @@ impl Client {
 
     /// Creates a keyspace with a contract. The contract has the fields that differ from their defaults, such as
     /// `[("values", "counter")]`, or anything else that serializes to such a JSON object. The call succeeds if the
-    /// keyspace exists with an equal contract, and is a conflict if the contract differs.
+    /// keyspace exists with an equal contract, and is a conflict if the contract differs. A new balanced keyspace gets
+    /// `hash = slots`, unless the contract names a hash.
     ///
     /// # Errors
     /// If the contract is invalid, or the cluster does not respond.
@@ -191,7 +193,7 @@ impl Client {
     ) -> Result<Created, Error> {
         let fields = contract.into_iter().map(|(field, value)| (field.into(), value.into()));
         let contract = serde_json::Value::Object(fields.collect());
-        let outgoing = self.keyspace(name).of_contract(Class::Write, Method::PUT).json(&contract);
+        let outgoing = self.keyspace(name).create_keyspace(&contract).outgoing;
         WriteCall::new(self.clone(), outgoing, answers::json).repeatable().await
     }
 
@@ -207,7 +209,7 @@ impl Client {
         outgoing.headers.clone_from(&request.headers);
         let send = |attempt: Attempt, _: Headers| async move {
             let endpoint = self.shared.endpoints.get(attempt.node);
-            let sent = self.shared.transport.send(&endpoint, request, attempt.wait).await;
+            let sent = self.shared.transport.attempt(&endpoint, request, attempt.wait).await;
             sent.map(|reply| (reply, attempt.number))
         };
         self.drive(&outgoing, send).await
@@ -345,7 +347,8 @@ impl Client {
     /// Begins an endless response, and returns the node that sends it.
     pub(crate) fn open<'a>(&'a self, outgoing: &'a Outgoing) -> Erased<'a, Result<(usize, Incoming), Error>> {
         Box::pin(async move {
-            let open = |attempt: Attempt, headers: Headers| async move {
+            let open = |attempt: Attempt, mut headers: Headers| async move {
+                headers.push(changes_header());
                 let (endpoint, address) = (self.shared.endpoints.get(attempt.node), outgoing.address());
                 let opened = self.shared.transport.open(&endpoint, &address, &headers, attempt.wait);
                 opened.await.map(|body| (attempt.node, body))
@@ -359,71 +362,17 @@ impl Client {
         Error::of_attempt(&self.shared.endpoints.get(node), error)
     }
 
+    /// Error for a problem that ends a stream. A renewed file may replace an expired login, so the next request decides.
+    pub(crate) fn error_in_stream(&self, node: usize, problem: Box<RemoteProblem>) -> Error {
+        if Code::from_name(&problem.code) == Code::Unauthenticated && self.transport().follows_files() {
+            return self.error_of(node, AttemptError::Lost { reason: problem.detail });
+        }
+        self.error_of(node, AttemptError::Problem(problem))
+    }
+
     /// Avoids this node for some time, unless there is no other.
     pub(crate) fn rest(&self, node: usize, time: Duration) {
         lock(&self.shared.policies).nodes_mut().rest(node, self.now() + time);
-    }
-
-    /// Makes attempts until one succeeds, or a further one would be useless.
-    pub(crate) async fn drive<T, E: Into<FailedAttempt>, F: Future<Output = Result<T, E>>>(
-        &self,
-        outgoing: &Outgoing,
-        send: impl Fn(Attempt, Headers) -> F,
-    ) -> Result<T, Error> {
-        let queues = self.shared.queues(&outgoing.keyspace);
-        let bulkhead = &queues.bulkheads[outgoing.class as usize];
-        let mut running = RunningCall::begin(&self.shared, bulkhead, outgoing);
-        running.call.prefer(outgoing.leader.or_else(|| self.leader_of(outgoing)));
-        let trace = self.trace();
-        let mut attempts = FuturesUnordered::new();
-        let (mut queued, mut maybe_applied) = (false, false);
-        loop {
-            let step = running.poll();
-            if std::mem::replace(&mut queued, matches!(step, Step::Queue(_))) && !queued {
-                // A notification can be lost if several calls leave at once, so each call that enters notifies the
-                // next.
-                bulkhead.left.notify_last();
-            }
-            let until = match step {
-                Step::Send(attempt) => {
-                    let mut headers = self.headers(trace);
-                    if maybe_applied && outgoing.repeat() != Repeat::Read {
-                        headers.push((REPEATED_HEADER, HeaderValue::from_static("true")));
-                    }
-                    let sent = send(attempt, headers);
-                    attempts.push(async move { (attempt, sent.await) });
-                    continue;
-                }
-                Step::End(mut ending) => {
-                    if let Some(node) = ending.unanswered {
-                        ending.error = Some(self.error_of(node, AttemptError::TimedOut));
-                    }
-                    let error = Error::of_ending(ending, outgoing.idempotency_key.as_deref());
-                    // Without an idempotency key, the last response says nothing about the outcome of earlier attempts.
-                    let is_open = maybe_applied && outgoing.repeat() != Repeat::Read && !outgoing.is_keyed();
-                    let error =
-                        if is_open { error.maybe_applied() } else { error }.in_trace(trace.trace_id());
-                    tracing::debug!(target: "quorate", trace = trace.trace_id(), %error, "a call failed");
-                    return Err(error);
-                }
-                Step::Wait(until) | Step::Queue(until) => until,
-            };
-            tokio::select! {
-                Some((attempt, result)) = attempts.next() => match result {
-                    Ok(answer) => {
-                        running.on_answer(attempt);
-                        return Ok(answer);
-                    }
-                    Err(error) => {
-                        let failed: FailedAttempt = error.into();
-                        maybe_applied |= failed.error.may_have_applied();
-                        running.on_failure(attempt, failed);
-                    }
-                },
-                () = tokio::time::sleep_until(self.shared.began + until) => {}
-                () = bulkhead.left.notified(), if queued => {}
-            }
-        }
     }
 
     pub(crate) fn chosen_headers(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
@@ -518,82 +467,16 @@ impl ClientState {
             return Arc::clone(queues.last_key_value().expect("there are some").1);
         }
         let mut policies = lock(&self.policies);
+        let numbers = Class::ALL.map(|class| match class {
+            Class::Read | Class::Write => policies.add_room(),
+            Class::Wait | Class::Keep | Class::Consume => policies.add_wide_room(),
+        });
         let made = Arc::new(KeyspaceQueues {
-            bulkheads: [(); 5].map(|()| BulkheadQueue { number: policies.add_room(), left: Notify::new() }),
+            bulkheads: numbers.map(|number| BulkheadQueue { number, left: Notify::new() }),
+            turns: Arc::default(),
             writes: Mutex::new(Gather::new(policies.settings().gather.unwrap_or_default())),
         });
         queues.insert(keyspace.to_owned(), Arc::clone(&made));
         made
-    }
-
-    /// Logs events of nodes, after the policies were unlocked.
-    fn tell(&self, events: Vec<Event>) {
-        for event in events {
-            match event {
-                Event::Breaker { node, state } => {
-                    let node = self.endpoints.get(node);
-                    tracing::info!(target: "quorate", %node, ?state, "a circuit breaker changed its state");
-                }
-                Event::Ejected { node } => {
-                    let node = self.endpoints.get(node);
-                    tracing::info!(target: "quorate", %node, "a node is much slower than the others, and is avoided");
-                }
-            }
-        }
-    }
-}
-
-/// A running call. When it is dropped for any reason, it releases its share of the policies.
-struct RunningCall<'a> {
-    shared: &'a ClientState,
-    bulkhead: &'a BulkheadQueue,
-    call: Call<Error>,
-}
-
-impl<'a> RunningCall<'a> {
-    fn begin(shared: &'a ClientState, bulkhead: &'a BulkheadQueue, outgoing: &Outgoing) -> RunningCall<'a> {
-        let mut policies = lock(&shared.policies);
-        let deadline = outgoing.deadline.unwrap_or(policies.settings().deadline);
-        let now = shared.began.elapsed();
-        let call = Call::new(&mut policies, now, deadline, outgoing.repeat(), bulkhead.number)
-            .after(outgoing.earlier);
-        let call = if let Some(patience) = outgoing.patience { call.patient(patience) } else { call };
-        RunningCall { shared, bulkhead, call }
-    }
-
-    fn with<T>(&mut self, step: impl FnOnce(&mut Call<Error>, &mut Policies, Duration) -> T) -> T {
-        let mut policies = lock(&self.shared.policies);
-        let result = step(&mut self.call, &mut policies, self.shared.began.elapsed());
-        let events = policies.nodes_mut().take_events();
-        drop(policies);
-        self.shared.tell(events);
-        result
-    }
-
-    fn poll(&mut self) -> Step<Error> {
-        self.with(|call, policies, now| call.poll(policies, now, fastrand::f64()))
-    }
-
-    fn on_answer(&mut self, attempt: Attempt) {
-        self.with(|call, policies, now| call.on_answer(policies, now, attempt.number));
-    }
-
-    fn on_failure(&mut self, attempt: Attempt, FailedAttempt { error, reason }: FailedAttempt) {
-        let failure = error.failure();
-        if failure.fault.is_of_the_node() {
-            lock(&self.shared.routes).forget(attempt.node);
-        }
-        let error = Error::of_attempt(&self.shared.endpoints.get(attempt.node), error).because(reason);
-        tracing::debug!(target: "quorate", attempt = attempt.number, %error, "an attempt failed");
-        self.with(|call, policies, now| {
-            call.on_failure(policies, now, attempt.number, failure, error, fastrand::f64());
-        });
-    }
-}
-
-impl Drop for RunningCall<'_> {
-    fn drop(&mut self) {
-        self.with(|call, policies, now| call.close(policies, now));
-        self.bulkhead.left.notify_last();
     }
 }

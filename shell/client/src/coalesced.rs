@@ -20,8 +20,8 @@ const WEAK: [&str; 3] = ["read=causal", "read=bounded", "read=eventual"];
 impl Client {
     pub(crate) fn call_coalesced<'a>(&'a self, outgoing: &'a Outgoing) -> Erased<'a, Result<Answer, Error>> {
         Box::pin(async move {
-            // A shared request may not have asked for phases, and its other callers may need a whole answer.
-            if self.wants_phases || outgoing.headers.contains(&crate::streams::partial_header()) {
+            // A shared request may not have asked for phases, and cannot have the headers of each caller.
+            if self.wants_phases || !outgoing.headers.is_empty() {
                 return self.call(outgoing).await;
             }
             let address = outgoing.address();

@@ -59,10 +59,14 @@ impl Keyspace {
     /// Reads the leader of an election. With the token and the `mod_revision` of a `known` leader, the node waits
     /// until either changes.
     pub fn leader(&self, election: impl AsRef<[u8]>, known: Option<(u64, u64)>) -> ReadCall<LockState> {
-        known.into_iter().fold(self.query(&election_path(election), None), |call, (token, revision)| {
-            call.parameter("known_token", token.to_string())
-                .parameter("known_mod_revision", revision.to_string())
-        })
+        known.into_iter().fold(
+            self.query(&election_path(election), None),
+            |mut call: ReadCall<LockState>, (token, revision)| {
+                call.outgoing.class = Class::Consume;
+                call.parameter("known_token", token.to_string())
+                    .parameter("known_mod_revision", revision.to_string())
+            },
+        )
     }
 
     /// Withdraws the candidate with this lease from an election.

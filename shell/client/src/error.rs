@@ -147,6 +147,17 @@ impl Error {
         Error::new(Code::InvalidArgument, Applied::NotApplied, detail, next_step)
     }
 
+    /// Error for a request of a transaction's function that was not sent.
+    pub(crate) fn waited_too_long() -> Error {
+        let detail = "the function has waited too long behind the other calls of this client";
+        Error::new(
+            Code::DeadlineExceeded,
+            Applied::NotApplied,
+            detail,
+            "make fewer calls at once, or allow more time",
+        )
+    }
+
     /// Error for a response that cannot be parsed.
     pub(crate) fn misread(applied: Applied, detail: impl fmt::Display) -> Error {
         let next_step =
@@ -202,6 +213,13 @@ impl Error {
                 format!("{endpoint} did not answer in time"),
                 look,
             ),
+            AttemptError::Foreign { status } if error.is_too_large() => Error::invalid(
+                format!("{endpoint} has refused the request as too large, with status {status}"),
+                "send less at once, or raise the limits of the proxy",
+            ),
+            AttemptError::Foreign { .. } if error.is_bad_gateway() => {
+                Error::new(Code::Unavailable, applied, format!("{endpoint}: {error}"), look)
+            }
             AttemptError::Foreign { .. } => Error::misread(applied, format!("{endpoint}: {error}")),
             AttemptError::Unsendable { .. } => {
                 Error::invalid(error.to_string(), "correct the call, or the client's settings")
@@ -258,7 +276,7 @@ impl Error {
         self
     }
 
-    /// The error of a function's commit. Its idempotency key is of no use, since another run may write other values.
+    /// The error of a function's commit. An automatic key is of no use, since another run may write other values.
     pub(crate) fn of_function(mut self) -> Error {
         self.0.idempotency_key = None;
         if self.0.applied == Applied::Unknown {

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use crate::{Applied, Client, Code, Error, outgoing::Outgoing, policy::call::ATTEMPT_MIN};
+use crate::{
+    Applied, Client, Code, Error,
+    outgoing::Outgoing,
+    policy::call::{ATTEMPT_MIN, RequestedWait},
+};
 
 impl Error {
     /// Whether the request may succeed without its idempotency key. Nodes before 0.6.0 say so only in a sentence.
@@ -14,6 +18,24 @@ impl Error {
                     && self.detail().contains("idempotency key")
             }
         }
+    }
+
+    /// The wait that a node asks for with this error. Nodes before 0.6.0 name a reshard only in a sentence.
+    pub(crate) fn requested_wait(&self) -> Option<RequestedWait> {
+        let phrases = ["is paused while it gets other shards", "got other shards while the request waited"];
+        let is_reshard = match self.reason() {
+            Some(reason) => reason == "reshard",
+            None => {
+                self.code() == Code::Unavailable
+                    && phrases.iter().any(|phrase| self.detail().contains(phrase))
+            }
+        };
+        if is_reshard && self.is_temporary() {
+            return Some(RequestedWait::Reshard);
+        }
+        let is_refusal = matches!(self.code(), Code::Unavailable | Code::Overloaded)
+            && self.applied() == Applied::NotApplied;
+        (is_refusal && self.retry_after() > Some(Duration::ZERO)).then_some(RequestedWait::RetryAfter)
     }
 
     /// Whether a node of an earlier release has refused this query parameter.
@@ -44,6 +66,8 @@ impl Client {
                 .iter_mut()
                 .filter(|(name, _)| *name == "at")
                 .for_each(|(name, _)| *name = "revision");
+        } else if let (Code::Conflict, Some(body)) = (error.code(), outgoing.body_after_conflict.take()) {
+            outgoing.body = body;
         } else {
             return Err(error);
         }

@@ -55,7 +55,7 @@ impl Client {
             let key = outgoing.idempotency_key.clone();
             let (answer, receiver) = oneshot::channel();
             let keyspace = outgoing.keyspace.clone();
-            let (trace, deadline) = (self.trace(), self.now() + time);
+            let (trace, deadline) = (self.trace(), self.now().saturating_add(time));
             let write =
                 BatchedWrite { client: self.clone(), outgoing: outgoing.clone(), trace, deadline, answer };
             let queues = self.shared.queues(&keyspace);
@@ -181,12 +181,14 @@ impl BatchedWrite {
         let mut outcome = Outcome(earlier);
         outcome.learn(&error.failure());
         let applied = outcome.0;
-        if error.failure().may_repeat(Repeat::Keyed) && self.client.may_retry() {
+        let may_repeat = error.failure().may_repeat(Repeat::Keyed);
+        let error = self.client.error_of(0, error).because(reason);
+        if may_repeat && (error.requested_wait().is_some() || self.client.may_retry()) {
             self.outgoing.earlier = applied;
             // A write that must be sent again does not delay the others.
             tokio::spawn(self.send_alone());
         } else {
-            let error = Some(self.client.error_of(0, error).because(reason));
+            let error = Some(error);
             let ending = Ending { reason: Reason::Failed, applied, error, attempts: 1, unanswered: None };
             self.tell(Err(Error::of_ending(ending, None)));
         }

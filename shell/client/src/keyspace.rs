@@ -1,6 +1,8 @@
 //! Handles on keyspaces. If the keyspace's contract does not allow a method, the cluster rejects the call, and the
 //! error names a contract that allows it. [`Leaderless`] omits the methods that no leaderless keyspace has.
 
+use std::time::SystemTime;
+
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method};
 use serde::{Serialize, de::DeserializeOwned};
@@ -41,6 +43,15 @@ impl Keyspace {
         let mut outgoing = self.outgoing(Class::Read, Method::GET, &format!("keys/{}", encode(key.as_ref())));
         outgoing.absent_is_answer = true;
         ReadCall::new(self.client.clone(), outgoing, Entry::parse)
+    }
+
+    /// Reads the time at which a key expires, by the cluster's clocks. It is `None` if the key does not expire, or does
+    /// not exist.
+    pub fn expiry(&self, key: impl AsRef<[u8]>) -> ReadCall<Option<SystemTime>> {
+        let mut outgoing =
+            self.outgoing(Class::Read, Method::GET, &format!("values/{}", encode(key.as_ref())));
+        outgoing.absent_is_answer = true;
+        ReadCall::new(self.client.clone(), outgoing, answers::expiry).parameter("part", "expiry")
     }
 
     /// Sets a key.
@@ -223,6 +234,11 @@ impl Leaderless {
     /// Reads a key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> ReadCall<Entry> {
         self.0.get(key)
+    }
+
+    /// Reads the time at which a key expires, like [`Keyspace::expiry`].
+    pub fn expiry(&self, key: impl AsRef<[u8]>) -> ReadCall<Option<SystemTime>> {
+        self.0.expiry(key)
     }
 
     /// Sets a key.

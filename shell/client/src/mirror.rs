@@ -16,6 +16,8 @@ use crate::{
 
 /// Interval of the probes that bound the staleness, and the pause after a failure.
 const REFRESH: Duration = Duration::from_secs(1);
+/// Time for which the start of a mirror waits through an outage.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// All keys with a prefix, in this process's memory. Reads send no request, and continue during an outage, so check
 /// [`staleness`](Mirror::staleness). It is cheap to clone, and stops when the last clone is dropped.
@@ -46,12 +48,18 @@ impl Keyspace {
     /// Loads the keys with this prefix, and keeps them current through failovers and compactions.
     ///
     /// # Errors
-    /// If the keys cannot be listed.
+    /// If the keys cannot be listed. Temporary errors count only after 60 s.
     pub async fn mirror(&self, prefix: impl AsRef<[u8]>) -> Result<Mirror, Error> {
         let (prefix, state) = (prefix.as_ref().to_vec(), watch::Sender::new(MirrorState::default()));
         let request = self.watch_prefix(&prefix);
         let source = Arc::new(MirrorSource { keyspace: self.clone(), prefix, request, state });
-        source.load().await?;
+        let until = self.client.now() + PATIENCE;
+        while let Err(error) = source.load().await {
+            if !error.is_temporary() || self.client.now() + REFRESH >= until {
+                return Err(error);
+            }
+            sleep(REFRESH).await;
+        }
         let own = Arc::clone(&source);
         let task = tokio::spawn(async move { tokio::join!(own.keep_current(), own.keep_probing()) });
         Ok(Mirror { source, _task: Arc::new(AbortOnDrop(task.abort_handle())) })

@@ -39,6 +39,10 @@ pub(crate) enum Class {
     Consume,
 }
 
+impl Class {
+    pub const ALL: [Class; 5] = [Class::Read, Class::Write, Class::Wait, Class::Keep, Class::Consume];
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Outgoing {
     pub keyspace: String,
@@ -49,6 +53,10 @@ pub(crate) struct Outgoing {
     pub query: Vec<(&'static str, String)>,
     pub headers: Vec<(HeaderName, HeaderValue)>,
     pub body: Bytes,
+    /// The body of a second request after a conflict.
+    pub body_after_conflict: Option<Bytes>,
+    /// Time after which no first attempt is sent, since its response could miss the deadline.
+    pub queued_max: Option<Duration>,
     pub deadline: Option<Duration>,
     pub patience: Option<Duration>,
     pub idempotency_key: Option<String>,
@@ -76,6 +84,8 @@ impl Outgoing {
             query: Vec::new(),
             headers: Vec::new(),
             body: Bytes::new(),
+            body_after_conflict: None,
+            queued_max: None,
             deadline: None,
             patience: None,
             idempotency_key: None,

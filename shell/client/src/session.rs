@@ -45,6 +45,15 @@ impl Session {
         self.join(received);
     }
 
+    /// The session with the timestamp and the entries of `changes`, where an empty entry is a removal.
+    pub(crate) fn changed(mut self, changes: Session) -> Session {
+        self.seen.extend(changes.seen);
+        self.seen.retain(|_, index| *index > 0);
+        self.vectors.extend(changes.vectors);
+        self.vectors.retain(|_, vector| !vector.is_empty());
+        Session { hlc: changes.hlc, ..self }
+    }
+
     /// Whether the session has seen nothing.
     pub fn is_empty(&self) -> bool {
         *self == Session::default()

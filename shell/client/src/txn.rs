@@ -71,6 +71,18 @@ pub(crate) fn empty_range(start: &[u8], end: &[u8]) -> Compare {
     Compare(TxnCompare { range_end_base64: encoded(end), ..absent(start).0 })
 }
 
+/// The range has the keys and revisions of the list with this digest.
+pub(crate) fn unchanged_range(start: &[u8], end: &[u8], digest: String) -> Compare {
+    let (target, value) = (Some(CompareTarget::Digest), Some(NumberOrText::Text(digest)));
+    Compare(TxnCompare { target, value, ..empty_range(start, end).0 })
+}
+
+/// A compare of the same keys that never holds.
+pub(crate) fn never(like: &Compare) -> Compare {
+    let (target, value) = (Some(CompareTarget::Version), Some(NumberOrText::Number(0.into())));
+    Compare(TxnCompare { target, result: Relation::Less, value, ..like.0.clone() })
+}
+
 /// The key's last change has this revision; 0: the key does not exist.
 pub fn unchanged(key: impl AsRef<[u8]>, revision: u64) -> Compare {
     compare(key, CompareTarget::ModRevision, Relation::Equal, revision)
@@ -106,17 +118,23 @@ pub fn committed_offset(group: &str, stream: &str, partition: u32, next: u64) ->
 
 /// Sets a key.
 pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Operation {
-    put_with(key.as_ref(), value.as_ref(), None)
+    put_with(key.as_ref(), value.as_ref(), None, false)
 }
 
 /// Sets a key, which expires after `ttl` unless a later put replaces it.
 pub fn put_for(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) -> Operation {
-    put_with(key.as_ref(), value.as_ref(), Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)))
+    put_with(key.as_ref(), value.as_ref(), Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)), false)
 }
 
-fn put_with(key: &[u8], value: &[u8], ttl_ms: Option<u64>) -> Operation {
+/// Sets a key, and keeps its expiry or lease.
+pub fn put_keeping_ttl(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Operation {
+    put_with(key.as_ref(), value.as_ref(), None, true)
+}
+
+fn put_with(key: &[u8], value: &[u8], ttl_ms: Option<u64>, keep_ttl: bool) -> Operation {
     let mut put = TxnPut::default();
-    (put.key_base64, put.value_base64, put.ttl_ms) = (encoded(key), encoded(value), ttl_ms);
+    (put.key_base64, put.value_base64, put.ttl_ms, put.keep_ttl) =
+        (encoded(key), encoded(value), ttl_ms, keep_ttl);
     Operation(TxnOp::Put(put))
 }
 

@@ -113,7 +113,8 @@ impl WatchRequest {
         let mut outgoing = self.outgoing.clone();
         outgoing.ask("for_ms", duration.as_millis().to_string());
         set_start(&mut outgoing, self.after.as_deref(), self.from);
-        let headers = self.client.headers(self.client.trace());
+        let mut headers = self.client.headers(self.client.trace());
+        headers.push(crate::wire::changes_header());
         self.client.transport().open(endpoint, &outgoing.address(), &headers, wait).await
     }
 
@@ -377,7 +378,7 @@ impl Listener {
                 let is_merged = parser.position().is_some_and(|position| position.contains(','));
                 let notification = match event {
                     Event::Problem(problem) => {
-                        return self.client.error_of(node, AttemptError::Problem(problem));
+                        return self.client.error_in_stream(node, problem);
                     }
                     Event::Started { from, receipt } => {
                         silence_max = SILENCE_MAX;

@@ -352,6 +352,9 @@ impl World {
         let Some(live) = self.calls.get_mut(&id) else { return };
         match &mut live.call {
             Some(call) => {
+                call.on_requested_wait(
+                    failure.retry_after.map(|_| quorate::policy::call::RequestedWait::RetryAfter),
+                );
                 call.on_failure(&mut self.policies[live.client], self.now, attempt, failure, (), random);
                 self.proceed(id);
             }

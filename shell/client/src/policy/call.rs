@@ -13,6 +13,19 @@ pub const ATTEMPT_MIN: Duration = Duration::from_millis(50);
 /// commits, and would then report a missing quorum.
 pub const WAIT_MIN: Duration = Duration::from_millis(200);
 
+/// Longest time limit. A longer limit could overflow a clock.
+pub(crate) const TIME_MAX: Duration = Duration::from_secs(u32::MAX as u64);
+
+/// A wait that a node has asked for. The retry after it needs no budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RequestedWait {
+    /// The node has refused the request, and named the failure's `retry_after`.
+    RetryAfter,
+    /// A reshard has paused the keyspace. That is no fault of the node.
+    Reshard,
+}
+
 /// An attempt: the node to use, and the time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempt {
@@ -98,6 +111,7 @@ pub struct Call<E> {
     resume_at: Duration,
     /// Whether no further attempt may be made.
     given_up: bool,
+    requested_wait: Option<RequestedWait>,
     outcome: Outcome,
     reported_failure: Option<(Failure, E)>,
 }
@@ -120,7 +134,7 @@ impl<E> Call<E> {
             repeat,
             room,
             place: BulkheadPosition::Outside,
-            deadline: now + deadline,
+            deadline: now + deadline.min(TIME_MAX),
             patience: None,
             attempts: 0,
             asked: Vec::new(),
@@ -129,6 +143,7 @@ impl<E> Call<E> {
             hedged: false,
             resume_at: now,
             given_up: false,
+            requested_wait: None,
             outcome: Outcome(Applied::NotApplied),
             reported_failure: None,
         }
@@ -161,7 +176,7 @@ impl<E> Call<E> {
             }
             return self.end(policies, now, Reason::DeadlinePassed);
         }
-        if self.place != BulkheadPosition::Inside && !self.enter(policies) {
+        if self.place != BulkheadPosition::Inside && !self.enter(policies, now) {
             return match self.place {
                 BulkheadPosition::Waiting => Step::Queue(self.deadline),
                 _ => self.end(policies, now, Reason::CrowdedOut),
@@ -204,6 +219,11 @@ impl<E> Call<E> {
         self.close(policies, now);
     }
 
+    /// Sets the wait that the next [failure](Call::on_failure) asks for.
+    pub fn on_requested_wait(&mut self, wait: Option<RequestedWait>) {
+        self.requested_wait = wait;
+    }
+
     /// Reports that this attempt failed. `random` determines the pause.
     pub fn on_failure(
         &mut self,
@@ -219,7 +239,13 @@ impl<E> Call<E> {
         let took = now.saturating_sub(flight.sent_at);
         let retry_after = failure.retry_after.filter(|_| policies.settings.heed_retry_after);
         let failure = Failure { retry_after, ..failure };
-        if failure.fault.is_of_the_node() {
+        let wait = self.requested_wait.take();
+        let is_paused = wait == Some(RequestedWait::Reshard);
+        if is_paused {
+            policies.nodes.on_answer(flight.node, flight.permit, now, None);
+            let next_refusal = policies.settings.backoff.max.saturating_add(policies.settings.attempt_max);
+            policies.rooms[self.room].paused_until = now.saturating_add(next_refusal);
+        } else if failure.fault.is_of_the_node() {
             policies.nodes.on_failure(flight.node, flight.permit, now, took);
         } else {
             let latency_sample = if self.patience.is_some() { None } else { Some(took) };
@@ -228,7 +254,7 @@ impl<E> Call<E> {
         if matches!(failure.fault, Fault::Overloaded | Fault::Silent) {
             policies.rooms[self.room].bulkhead.on_overload(now);
         }
-        if let (true, Some(rest)) = (failure.fault.is_of_the_node(), failure.retry_after) {
+        if let (true, Some(rest)) = (failure.fault.is_of_the_node() && !is_paused, failure.retry_after) {
             policies.nodes.rest(flight.node, now + rest);
         }
         if self.repeat != Repeat::Read {
@@ -244,7 +270,11 @@ impl<E> Call<E> {
         if !failure.may_repeat(self.repeat) {
             self.given_up = true;
         } else if self.flights.is_empty() && !self.given_up {
-            self.plan_another(policies, now, &failure, random);
+            if is_paused {
+                self.wait_for_reshard(policies, now, random);
+            } else {
+                self.plan_another(policies, now, &failure, wait.is_some() && retry_after.is_some(), random);
+            }
         }
     }
 
@@ -267,7 +297,7 @@ impl<E> Call<E> {
         }
     }
 
-    fn enter(&mut self, policies: &mut Policies) -> bool {
+    fn enter(&mut self, policies: &mut Policies, now: Duration) -> bool {
         let settings = policies.settings.bulkhead;
         let room = &mut policies.rooms[self.room];
         if room.bulkhead.enter() {
@@ -275,7 +305,9 @@ impl<E> Call<E> {
             self.place = BulkheadPosition::Inside;
             return true;
         }
-        if self.place == BulkheadPosition::Outside && room.waiting < settings.waiting_max {
+        if self.place == BulkheadPosition::Outside
+            && (room.waiting < settings.waiting_max || now < room.paused_until)
+        {
             room.waiting += 1;
             self.place = BulkheadPosition::Waiting;
             policies.counters.queued += 1;
@@ -315,7 +347,22 @@ impl<E> Call<E> {
         Some(sent_at + policies.hedge.as_ref().filter(|_| may)?.after()?)
     }
 
-    fn plan_another(&mut self, policies: &mut Policies, now: Duration, failure: &Failure, random: f64) {
+    fn wait_for_reshard(&mut self, policies: &mut Policies, now: Duration, random: f64) {
+        let last = self.deadline.saturating_sub(WAIT_MIN);
+        self.asked.clear();
+        self.resume_at = last.min(now + policies.settings.backoff.pause(self.attempts, random));
+        self.given_up = now >= last;
+        policies.counters.retries += u64::from(!self.given_up);
+    }
+
+    fn plan_another(
+        &mut self,
+        policies: &mut Policies,
+        now: Duration,
+        failure: &Failure,
+        is_free: bool,
+        random: f64,
+    ) {
         let all_asked = policies.nodes.in_use().all(|node| self.asked.contains(&node));
         if all_asked {
             self.asked.clear();
@@ -331,7 +378,8 @@ impl<E> Call<E> {
         self.resume_at = now + pause + pushback;
         let waited = self.patience.is_some() && failure.fault == Fault::Temporary;
         let shortest = if waited { WAIT_MIN } else { ATTEMPT_MIN };
-        self.given_up = self.resume_at + shortest > self.deadline || !policies.may_retry();
+        self.given_up = self.resume_at + shortest > self.deadline || !(is_free || policies.may_retry());
+        policies.counters.retries += u64::from(is_free && !self.given_up);
     }
 
     fn end(&mut self, policies: &mut Policies, now: Duration, reason: Reason) -> Step<E> {

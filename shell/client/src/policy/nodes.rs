@@ -2,7 +2,7 @@
 //! to be bad, that this call has not tried yet, and that responds fast. If no node meets all conditions, the choice
 //! relaxes them one by one.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     balance::{self, Load},
@@ -38,6 +38,8 @@ pub struct Nodes {
     outliers: Outliers,
     /// Time until which each node asked for a pause.
     resting_until: Vec<Duration>,
+    /// The nodes that have left an attempt unanswered, each with the time of that attempt or of its last probe.
+    silent: BTreeMap<usize, Duration>,
     /// Whether each node is known to be in another zone than the client.
     far: Vec<bool>,
     /// Whether each node has left the cluster. It keeps its number, since requests to it may still run.
@@ -57,6 +59,7 @@ impl Nodes {
             loads: vec![Load::default(); count],
             outliers: Outliers::new(outlier, count),
             resting_until: vec![Duration::ZERO; count],
+            silent: BTreeMap::new(),
             far: vec![false; count],
             retired: vec![false; count],
             breaker,
@@ -135,14 +138,19 @@ impl Nodes {
             return Err(times.min().unwrap_or(now));
         }
         let fresh = |node: &usize| !asked.contains(node);
-        let well = |node: &usize| !self.outliers.is_ejected(*node, now) && self.resting_until[*node] <= now;
-        let probes =
-            |node: &usize| probe && fresh(node) && self.breakers[*node].state() != BreakerState::Closed;
+        let responds = |node: &usize| !self.silent.contains_key(node);
+        let well = |node: &usize| {
+            responds(node) && !self.outliers.is_ejected(*node, now) && self.resting_until[*node] <= now
+        };
+        let probes = |node: &usize| {
+            probe && fresh(node) && responds(node) && self.breakers[*node].state() != BreakerState::Closed
+        };
         let is_near = |node: &usize| near && !self.far[*node];
-        let rules: [&dyn Fn(&usize) -> bool; 6] = [
+        let rules: [&dyn Fn(&usize) -> bool; 7] = [
             &probes,
             &|node| is_near(node) && fresh(node) && well(node),
             &|node| fresh(node) && well(node),
+            &|node| fresh(node) && responds(node),
             &fresh,
             &well,
             &|_| true,
@@ -209,6 +217,24 @@ impl Nodes {
     /// Records that the node asked for a pause.
     pub fn rest(&mut self, node: usize, until: Duration) {
         self.resting_until[node] = self.resting_until[node].max(until);
+    }
+
+    pub(crate) fn begin_silence(&mut self, node: usize, now: Duration) {
+        self.silent.entry(node).or_insert(now);
+        self.first = self.first.map(|first| if first == node { (node + 1) % self.count() } else { first });
+    }
+
+    pub(crate) fn end_silence(&mut self, node: usize) {
+        self.silent.remove(&node);
+    }
+
+    /// A silent node whose probe is due. The only node needs no probe, since it gets all calls.
+    pub(crate) fn take_probe(&mut self, now: Duration, interval: Duration) -> Option<usize> {
+        let silent = self.silent.iter().filter(|(node, _)| !self.retired[**node] && self.count() > 1);
+        let (_, node) =
+            silent.map(|(node, at)| (*at, *node)).min().filter(|(at, _)| *at + interval <= now)?;
+        self.silent.insert(node, now);
+        Some(node)
     }
 
     fn learn(&mut self, node: usize, now: Duration, took: Duration) {

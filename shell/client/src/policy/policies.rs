@@ -27,7 +27,7 @@ pub struct Settings {
     pub backoff: Backoff,
     /// Whether a retry waits for as long as the nodes suggest.
     pub heed_retry_after: bool,
-    /// Number of retries in percent of the calls.
+    /// Number of retries in percent of the calls. A retry after a wait that a node has asked for does not count.
     pub retry_percent: u32,
     /// Number of additional retries at once.
     pub retry_burst: u32,
@@ -112,11 +112,13 @@ pub(super) struct QueuedBulkhead {
     pub bulkhead: Bulkhead,
     /// Number of waiting calls.
     pub waiting: u32,
+    /// Time until which a reshard is taken to pause the keyspace. Only their deadlines then limit the waiting calls.
+    pub paused_until: Duration,
 }
 
 impl QueuedBulkhead {
     fn new(settings: BulkheadSettings) -> QueuedBulkhead {
-        QueuedBulkhead { bulkhead: Bulkhead::new(settings), waiting: 0 }
+        QueuedBulkhead { bulkhead: Bulkhead::new(settings), waiting: 0, paused_until: Duration::ZERO }
     }
 }
 
@@ -147,6 +149,13 @@ impl Policies {
     /// Adds a bulkhead, and returns its number.
     pub fn add_room(&mut self) -> usize {
         self.rooms.push(QueuedBulkhead::new(self.settings.bulkhead));
+        self.rooms.len() - 1
+    }
+
+    /// Adds a bulkhead that always has the highest limit, for calls that wait for events or must not wait at all.
+    pub(crate) fn add_wide_room(&mut self) -> usize {
+        let settings = self.settings.bulkhead;
+        self.rooms.push(QueuedBulkhead::new(BulkheadSettings { min: settings.max, ..settings }));
         self.rooms.len() - 1
     }
 

@@ -9,7 +9,7 @@ use crate::{
     outgoing::{Class, Outgoing},
     policy::Follow,
     watch::{BEGIN_MAX, PATIENCE, REST, SILENCE_MAX, receive},
-    wire::{AttemptError, Block, EventParser},
+    wire::{Block, EventParser},
 };
 
 /// A running watch on outcomes. Each outcome arrives once, in the order of its shard. A held write arrives again with
@@ -86,7 +86,7 @@ impl Outcomes {
             }
         };
         if let Some(problem) = block.problem() {
-            return Err(self.client.error_of(*node, AttemptError::Problem(problem)));
+            return Err(self.client.error_in_stream(*node, problem));
         }
         if let Some(cursor) = block.field("id") {
             self.cursor = Some(cursor.to_owned());

@@ -9,13 +9,13 @@ use crate::{
     Keyspace, ReadCall, WriteCall, answers,
     api::streams::{self, CommitRequest, NewOffset, ResetRequest},
     outgoing::{Class, Outgoing, encode},
-    txn::{self, Operation, Transacted},
+    txn::{self, Compare, Operation, Transacted},
 };
 
 /// A consumer group, which exists from its first delivery or commit. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Group {
-    pub(super) keyspace: Keyspace,
+    pub(crate) keyspace: Keyspace,
     name: String,
 }
 
@@ -67,9 +67,13 @@ impl Group {
         batch: &Batch,
         effects: impl IntoIterator<Item = Operation>,
     ) -> WriteCall<Transacted> {
-        let unmoved = txn::committed_offset(&self.name, &batch.stream, batch.partition, batch.committed);
-        let commit = txn::commit_batch(&self.name, batch);
+        let (unmoved, commit) = self.guarded_commit(batch);
         self.keyspace.transact([unmoved], effects.into_iter().chain([commit]), [])
+    }
+
+    pub(crate) fn guarded_commit(&self, batch: &Batch) -> (Compare, Operation) {
+        let unmoved = txn::committed_offset(&self.name, &batch.stream, batch.partition, batch.committed);
+        (unmoved, txn::commit_batch(&self.name, batch))
     }
 
     /// Reads the group's committed offsets, lag and leases.

@@ -130,6 +130,16 @@ impl From<AttemptError> for FailedAttempt {
 }
 
 impl AttemptError {
+    /// Whether a proxy, or a node's HTTP server, has refused the size of the request.
+    pub(crate) fn is_too_large(&self) -> bool {
+        matches!(self, AttemptError::Foreign { status: 413 | 414 | 431 })
+    }
+
+    /// Whether a proxy got no response from its node.
+    pub(crate) fn is_bad_gateway(&self) -> bool {
+        matches!(self, AttemptError::Foreign { status: 502..=504 })
+    }
+
     /// Whether a change may have been applied, or may still be.
     pub fn may_have_applied(&self) -> bool {
         self.applied() != Applied::NotApplied
@@ -140,6 +150,7 @@ impl AttemptError {
         match self {
             AttemptError::Unreachable { .. } | AttemptError::Unsendable { .. } => Applied::NotApplied,
             AttemptError::Problem(problem) => problem.applied,
+            AttemptError::Foreign { .. } if self.is_too_large() => Applied::NotApplied,
             AttemptError::Lost { .. } | AttemptError::TimedOut | AttemptError::Foreign { .. } => {
                 Applied::Unknown
             }
@@ -151,6 +162,7 @@ impl AttemptError {
         let fault = match self {
             AttemptError::Unreachable { .. } => Fault::Unreachable,
             AttemptError::Lost { .. } | AttemptError::TimedOut => Fault::Silent,
+            AttemptError::Foreign { .. } if self.is_bad_gateway() => Fault::Silent,
             AttemptError::Foreign { .. } | AttemptError::Unsendable { .. } => Fault::Final,
             AttemptError::Problem(problem) => match Code::from_name(&problem.code) {
                 Code::NoQuorum | Code::NotLeader | Code::Unavailable => Fault::Unavailable,

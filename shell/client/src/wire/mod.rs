@@ -4,6 +4,8 @@
 mod attempt;
 mod endpoint;
 mod events;
+mod renewed;
+mod session_headers;
 mod tls;
 mod transport;
 
@@ -12,6 +14,7 @@ pub use attempt::{AttemptError, RemoteProblem};
 pub use endpoint::{Endpoint, EndpointError};
 pub(crate) use events::Block;
 pub use events::{Event, EventParser};
+pub(crate) use session_headers::{SESSION_HEADER, changes_header};
 pub use tls::{AccessError, Tls};
 pub(crate) use transport::{REASON_HEADER, TIMEOUT_HEADER};
 pub use transport::{Reply, Request, Transport};

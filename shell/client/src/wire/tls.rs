@@ -5,11 +5,15 @@ use std::{fmt, fs, path::Path, sync::Arc};
 use quorate_tls::{Trust, Unusable};
 use rustls::{ClientConfig, pki_types::CertificateDer, server::ParsedCertificate};
 
+use super::renewed::FileText;
+
 /// Trusted authority, and an optional client certificate.
 #[derive(Clone)]
 pub struct Tls {
     trust: Arc<Trust>,
     pub(super) config: ClientConfig,
+    /// The files of the authority, and of any certificate and key. It is empty unless all came from files.
+    pub(super) files: Vec<FileText>,
 }
 
 /// Error for unusable certificates, keys or tokens. Nothing was sent.
@@ -42,7 +46,7 @@ impl Tls {
     pub fn new(authority: &[u8]) -> Result<Tls, AccessError> {
         let trust = Trust::new(certificates(authority)?)
             .map_err(|_| AccessError::NotPem("an authority's certificate"))?;
-        Ok(Tls { config: trust.client(None), trust })
+        Ok(Tls { config: trust.client(None), trust, files: Vec::new() })
     }
 
     /// Presents this certificate, with any intermediates after it, to nodes that request one. Both arguments are
@@ -62,25 +66,31 @@ impl Tls {
         ParsedCertificate::try_from(&chain[0])
             .map_err(|error| AccessError::Unusable(quorate_tls::explain(&error)))?;
         let identity = quorate_tls::pair(chain, key).map_err(unusable)?;
-        Ok(Tls { config: self.trust.client(Some(identity)), ..self })
+        Ok(Tls { config: self.trust.client(Some(identity)), files: Vec::new(), ..self })
     }
 
-    /// Reads the authority's certificate from a file, and optionally the client's certificate and key.
+    /// Reads the authority's certificate from a file, and optionally the client's certificate and key. A transport
+    /// uses renewed files within a second.
     ///
     /// # Errors
     /// If a file cannot be read or used.
     pub fn from_files(authority: &Path, shown: Option<(&Path, &Path)>) -> Result<Tls, AccessError> {
-        let tls = Tls::new(read(authority)?.as_bytes())?;
-        match shown {
-            Some((certificate, key)) => tls.showing(read(certificate)?.as_bytes(), read(key)?.as_bytes()),
-            None => Ok(tls),
+        let paths = [authority].into_iter().chain(shown.into_iter().flat_map(<[&Path; 2]>::from));
+        Tls::of(&paths.map(FileText::read).collect::<Result<Vec<_>, _>>()?)
+    }
+
+    pub(super) fn of(files: &[FileText]) -> Result<Tls, AccessError> {
+        let mut tls = Tls::new(files[0].text.as_bytes())?;
+        if let [_, certificate, key] = files {
+            tls = tls.showing(certificate.text.as_bytes(), key.text.as_bytes())?;
         }
+        Ok(Tls { files: files.to_vec(), ..tls })
     }
 
     /// Trusts no authority, for clients without TLS.
     pub(super) fn none() -> Tls {
         let trust = Trust::of_bundle(Vec::new());
-        Tls { config: trust.client(None), trust }
+        Tls { config: trust.client(None), trust, files: Vec::new() }
     }
 
     /// Whether it trusts any authority.

@@ -2,7 +2,12 @@
 //!
 //! The path is sent byte for byte as it was built. It is not normalized, since `.` and `..` can be parts of keys.
 
-use std::{error::Error, path::Path, time::Duration};
+use std::{
+    error::Error,
+    path::Path,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -18,9 +23,10 @@ use hyper_util::{
 use super::{
     AccessError, Endpoint, Tls,
     attempt::{AttemptError, FailedAttempt, RemoteProblem},
-    tls,
+    renewed::{FileText, Renewed},
+    session_headers::{changes_header, has_long_token, with_headers, with_whole_session},
 };
-use crate::calls::Erased;
+use crate::{Applied, Code, calls::Erased, client::lock};
 
 /// Time limit for connecting to a node.
 const CONNECT_MS_MAX: u64 = 2_000;
@@ -41,6 +47,10 @@ const USER_AGENT: HeaderValue = HeaderValue::from_static(concat!("quorate/", env
 /// Time after which idle connections are closed. It must be shorter than the time after which nodes close them,
 /// since a request that crosses the closing has an unknown outcome.
 const IDLE_MAX: Duration = Duration::from_secs(5);
+/// Time for which session tokens are sent whole after a node has refused pieces, as nodes before 0.6.0 do.
+const WHOLE_TOKENS: Duration = Duration::from_secs(60);
+
+type Pool = HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 /// One request.
 #[derive(Clone, Debug)]
@@ -69,10 +79,11 @@ pub struct Reply {
 /// Pooled connections to any number of nodes. It is cheap to clone, and clones share the connections.
 #[derive(Clone, Debug)]
 pub struct Transport {
-    http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: Renewed<Pool>,
     /// Whether it can use `https://` endpoints.
     trusts: bool,
-    authorization: Option<HeaderValue>,
+    authorization: Option<Renewed<HeaderValue>>,
+    pieces_refused_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Default for Transport {
@@ -90,23 +101,12 @@ impl Transport {
     /// A transport with TLS for `https://` endpoints.
     pub fn with_tls(tls: Tls) -> Transport {
         let trusts = tls.trusts();
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        connector.enforce_http(false);
-        connector.set_connect_timeout(Some(Duration::from_millis(CONNECT_MS_MAX)));
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls.config)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(connector);
-        let http = HttpClient::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .pool_max_idle_per_host(usize::MAX)
-            // This covers only requests of which no byte was written, so a node receives a request at most once.
-            .retry_canceled_requests(true)
-            .build(connector);
-        Transport { http, trusts, authorization: None }
+        let http = Renewed::new(
+            pool(tls.config),
+            tls.files,
+            Box::new(|files| Some(pool(Tls::of(files).ok()?.config))),
+        );
+        Transport { http, trusts, authorization: None, pieces_refused_at: Arc::default() }
     }
 
     /// Sends this token with every request.
@@ -114,12 +114,7 @@ impl Transport {
     /// # Errors
     /// If the token has invalid characters.
     pub fn bearing(self, token: &str) -> Result<Transport, AccessError> {
-        let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
-        let value = HeaderValue::try_from(format!("Bearer {token}"));
-        let mut value = value.ok().filter(|_| is_token).ok_or(AccessError::NoToken)?;
-        // Hides the token in logs.
-        value.set_sensitive(true);
-        Ok(Transport { authorization: Some(value), ..self })
+        Ok(Transport { authorization: Some(Renewed::fixed(bearer(token)?)), ..self })
     }
 
     /// Sends this user's name and password with every request, instead of a token.
@@ -127,14 +122,7 @@ impl Transport {
     /// # Errors
     /// If the name is empty or has a colon.
     pub fn logging_in(self, user: &str, password: &str) -> Result<Transport, crate::Error> {
-        if user.is_empty() || user.contains(':') {
-            let next_step = "give the name and the password separately, or use a token of the user";
-            return Err(crate::Error::invalid("the user's name is empty or has a colon", next_step));
-        }
-        let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
-        let mut value = HeaderValue::try_from(value).expect("base64 is printable ASCII");
-        value.set_sensitive(true);
-        Ok(Transport { authorization: Some(value), ..self })
+        Ok(Transport { authorization: Some(Renewed::fixed(basic(user, password)?)), ..self })
     }
 
     /// Like [`Transport::logging_in`], with the first line of a file as the password.
@@ -144,11 +132,13 @@ impl Transport {
     pub fn logging_in_from_file(self, user: &str, file: &Path) -> Result<Transport, crate::Error> {
         let unreadable =
             |error: AccessError| crate::Error::invalid(error.to_string(), "name a file with the password");
-        self.logging_in(user, tls::read(file).map_err(unreadable)?.lines().next().unwrap_or_default())
+        let user = user.to_owned();
+        self.following(FileText::read(file).map_err(unreadable)?, move |password| basic(&user, password))
     }
 
     /// A transport with the files from a command line or environment: the certificate of the nodes' authority, the
     /// client's certificate and key, and a file whose first line is a token. Without any of them it uses no TLS.
+    /// The transport uses renewed files within a second.
     ///
     /// # Errors
     /// If a file cannot be read or used.
@@ -162,7 +152,43 @@ impl Transport {
             None => Transport::new(),
         };
         let Some(token) = token else { return Ok(transport) };
-        transport.bearing(tls::read(token)?.lines().next().unwrap_or_default().trim())
+        transport.following(FileText::read(token)?, |token| bearer(token.trim()))
+    }
+
+    /// Logs in with the current first line of a file.
+    fn following<E>(
+        self,
+        file: FileText,
+        header: impl Fn(&str) -> Result<HeaderValue, E> + Send + Sync + 'static,
+    ) -> Result<Transport, E> {
+        let first = header(file.first_line())?;
+        let renewed =
+            Renewed::new(first, vec![file], Box::new(move |files| header(files[0].first_line()).ok()));
+        Ok(Transport { authorization: Some(renewed), ..self })
+    }
+
+    pub(crate) fn follows_files(&self) -> bool {
+        self.http.has_files() || self.authorization.as_ref().is_some_and(Renewed::has_files)
+    }
+
+    fn sends_pieces(&self, headers: &[(HeaderName, HeaderValue)]) -> bool {
+        has_long_token(headers) && lock(&self.pieces_refused_at).is_none_or(|at| at.elapsed() > WHOLE_TOKENS)
+    }
+
+    /// Whether a node has refused only a login or a form of the session that the next request will not have.
+    fn is_outdated(&self, failed: &FailedAttempt, sent_at: Instant, in_pieces: bool) -> bool {
+        let AttemptError::Problem(problem) = &failed.error else { return false };
+        match (Code::from_name(&problem.code), problem.applied) {
+            (Code::Unauthenticated, Applied::NotApplied) => {
+                self.authorization.as_ref().is_some_and(|login| login.has_changed_since(sent_at))
+                    || self.http.has_changed_since(sent_at)
+            }
+            (Code::InvalidArgument, Applied::NotApplied) if in_pieces && failed.reason.is_none() => {
+                *lock(&self.pieces_refused_at) = Some(Instant::now());
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Begins a request with the common headers.
@@ -180,7 +206,7 @@ impl Transport {
         let mut request =
             http::Request::builder().method(method).uri(endpoint.uri(path).map_err(unsendable)?);
         if let Some(authorization) = &self.authorization {
-            request = request.header(header::AUTHORIZATION, authorization);
+            request = request.header(header::AUTHORIZATION, authorization.with(HeaderValue::clone));
         }
         Ok(request)
     }
@@ -203,15 +229,25 @@ impl Transport {
         &self,
         endpoint: &Endpoint,
         request: &Request,
-        wait: Duration,
+        mut wait: Duration,
     ) -> Result<Reply, FailedAttempt> {
-        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        let node_ms = (wait_ms - ANSWER_MARGIN_MS.min(wait_ms / 10)).clamp(1, NODE_MS_MAX);
-        let head =
-            self.begin(endpoint, request.method.clone(), &request.path)?.header(TIMEOUT_HEADER, node_ms);
-        let reply = self.exchange(head, request, wait).await?;
-        let reason = reply.headers.get(REASON_HEADER).and_then(|value| Some(value.to_str().ok()?.to_owned()));
-        successful(reply).map_err(|error| FailedAttempt { error, reason })
+        loop {
+            let (sent_at, in_pieces) = (Instant::now(), self.sends_pieces(&request.headers));
+            let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+            let node_ms = (wait_ms - ANSWER_MARGIN_MS.min(wait_ms / 10)).clamp(1, NODE_MS_MAX);
+            let mut head =
+                self.begin(endpoint, request.method.clone(), &request.path)?.header(TIMEOUT_HEADER, node_ms);
+            if request.method != Method::HEAD {
+                head = with_headers(head, &[changes_header()], false);
+            }
+            let reply = self.exchange(with_headers(head, &request.headers, in_pieces), request, wait).await?;
+            match successful(with_whole_session(reply, &request.headers)?) {
+                Err(failed) if self.is_outdated(&failed, sent_at, in_pieces) => {
+                    wait = wait.saturating_sub(sent_at.elapsed())
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Sends `request` to one node without adding a time limit for the node, and waits for at most `wait`. Returns the
@@ -225,7 +261,8 @@ impl Transport {
         request: &Request,
         wait: Duration,
     ) -> Result<Reply, AttemptError> {
-        self.exchange(self.begin(endpoint, request.method.clone(), &request.path)?, request, wait).await
+        let head = self.begin(endpoint, request.method.clone(), &request.path)?;
+        self.exchange(with_headers(head, &request.headers, false), request, wait).await
     }
 
     /// Begins an endless response. `wait` limits the time until it begins.
@@ -252,25 +289,26 @@ impl Transport {
         wait: Duration,
     ) -> Erased<'a, Result<Incoming, AttemptError>> {
         Box::pin(async move {
-            let mut request = if body.is_empty() {
-                self.begin(endpoint, Method::GET, path)?
-            } else {
-                self.begin(endpoint, Method::POST, path)?
-                    .header(header::CONTENT_TYPE, "application/octet-stream")
-            };
-            for (name, value) in headers {
-                request = request.header(name, value);
-            }
-            let request = request.body(Full::new(body)).map_err(unsendable)?;
             let opening = async {
-                let response = self.respond(request).await?;
-                if response.status() == StatusCode::OK {
-                    return Ok(response.into_body());
+                loop {
+                    let (sent_at, in_pieces) = (Instant::now(), self.sends_pieces(headers));
+                    let head = if body.is_empty() {
+                        self.begin(endpoint, Method::GET, path)?
+                    } else {
+                        self.begin(endpoint, Method::POST, path)?
+                            .header(header::CONTENT_TYPE, "application/octet-stream")
+                    };
+                    let request = with_headers(head, headers, in_pieces).body(Full::new(body.clone()));
+                    let response = self.respond(request.map_err(unsendable)?).await?;
+                    if response.status() == StatusCode::OK {
+                        return Ok(response.into_body());
+                    }
+                    match successful(with_whole_session(read_answer(response).await?, headers)?) {
+                        Ok(reply) => return Err(AttemptError::Foreign { status: reply.status.as_u16() }),
+                        Err(failed) if self.is_outdated(&failed, sent_at, in_pieces) => {}
+                        Err(failed) => return Err(failed.error),
+                    }
                 }
-                let status = response.status().as_u16();
-                Err(successful(read_answer(response).await?)
-                    .err()
-                    .unwrap_or(AttemptError::Foreign { status }))
             };
             tokio::time::timeout(wait, opening).await.unwrap_or(Err(AttemptError::TimedOut))
         })
@@ -278,14 +316,11 @@ impl Transport {
 
     fn exchange<'a>(
         &'a self,
-        mut head: http::request::Builder,
+        head: http::request::Builder,
         request: &'a Request,
         wait: Duration,
     ) -> Erased<'a, Result<Reply, AttemptError>> {
         Box::pin(async move {
-            for (name, value) in &request.headers {
-                head = head.header(name, value);
-            }
             let request = head.body(Full::new(request.body.clone())).map_err(unsendable)?;
             let answer = async { read_answer(self.respond(request).await?).await };
             tokio::time::timeout(wait, answer).await.unwrap_or(Err(AttemptError::TimedOut))
@@ -298,7 +333,7 @@ impl Transport {
     ) -> Result<Response<Incoming>, AttemptError> {
         request.headers_mut().entry(header::USER_AGENT).or_insert(USER_AGENT);
         let has_tls = request.uri().scheme_str() == Some("https");
-        self.http.request(request).await.map_err(|error| {
+        self.http.with(|pool| pool.request(request)).await.map_err(|error| {
             let reason = quorate_tls::describe(&error);
             // With TLS 1.3 a client learns only with the first response that its certificate was rejected.
             if error.is_connect() || is_refused_by_tls(&error) {
@@ -312,6 +347,45 @@ impl Transport {
             }
         })
     }
+}
+
+fn pool(tls: rustls::ClientConfig) -> Pool {
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    connector.enforce_http(false);
+    connector.set_connect_timeout(Some(Duration::from_millis(CONNECT_MS_MAX)));
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(tls)
+        .https_or_http()
+        .enable_http1()
+        .wrap_connector(connector);
+    HttpClient::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_MAX)
+        .pool_max_idle_per_host(usize::MAX)
+        // This covers only requests of which no byte was written, so a node receives a request at most once.
+        .retry_canceled_requests(true)
+        .build(connector)
+}
+
+fn bearer(token: &str) -> Result<HeaderValue, AccessError> {
+    let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
+    is_token.then(|| secret(format!("Bearer {token}"))).ok_or(AccessError::NoToken)
+}
+
+fn basic(user: &str, password: &str) -> Result<HeaderValue, crate::Error> {
+    if user.is_empty() || user.contains(':') {
+        let next_step = "give the name and the password separately, or use a token of the user";
+        return Err(crate::Error::invalid("the user's name is empty or has a colon", next_step));
+    }
+    Ok(secret(format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))))
+}
+
+/// A value that logs hide.
+fn secret(text: String) -> HeaderValue {
+    let mut value = HeaderValue::try_from(text).expect("it is printable ASCII");
+    value.set_sensitive(true);
+    value
 }
 
 fn unsendable(error: http::Error) -> AttemptError {
@@ -330,17 +404,19 @@ async fn read_answer(response: Response<Incoming>) -> Result<Reply, AttemptError
 }
 
 /// Converts an unsuccessful response to its error.
-fn successful(reply: Reply) -> Result<Reply, AttemptError> {
+fn successful(reply: Reply) -> Result<Reply, FailedAttempt> {
     if reply.status.is_success() || reply.status == StatusCode::NOT_MODIFIED {
         return Ok(reply);
     }
-    Err(match serde_json::from_slice::<RemoteProblem>(&reply.body) {
+    let error = match serde_json::from_slice::<RemoteProblem>(&reply.body) {
         Ok(problem) => {
             let retry_after = reply.headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok());
             AttemptError::Problem(Box::new(problem.or_after(retry_after)))
         }
         Err(_) => AttemptError::Foreign { status: reply.status.as_u16() },
-    })
+    };
+    let reason = reply.headers.get(REASON_HEADER).and_then(|value| Some(value.to_str().ok()?.to_owned()));
+    Err(FailedAttempt { error, reason })
 }
 
 /// Whether the server rejected the client during TLS, so that it has read no request.

@@ -72,3 +72,25 @@ async fn a_watched_cache_follows_every_shard() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_function_may_wait_for_a_conflicting_function_during_its_turn() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(config(directory.path())).await.unwrap();
+    let (keys, mut runs) = (&Client::new([node.url("")]).unwrap().keyspace("default"), 0);
+    let outer = keys.transaction(|tx| {
+        runs += 1;
+        let is_disturbed = runs <= 2;
+        async move {
+            tx.get("n").await?;
+            if is_disturbed {
+                keys.transaction(|tx| async move { tx.get("n").await.and_then(|_| tx.increment("n", 10)) })
+                    .await?;
+            }
+            tx.increment("n", 1)
+        }
+    });
+    outer.await.unwrap();
+    assert_eq!(keys.get("n").await.unwrap().text(), Some("21"));
+    node.stop().await;
+}

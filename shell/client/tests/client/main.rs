@@ -1,6 +1,7 @@
 //! Tests of the client: its policies alone, and its calls to real servers.
 
 mod access;
+mod arguments;
 #[path = "../../../server/tests/server/certificates/authority.rs"]
 mod authority;
 mod batches;
@@ -17,6 +18,7 @@ mod policies;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
 mod proxy;
+mod refusals;
 mod routing;
 mod streams;
 #[path = "../../../server/tests/server/support/mod.rs"]

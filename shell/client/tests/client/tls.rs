@@ -63,6 +63,30 @@ async fn nodes_and_clients_know_each_other_by_their_certificates() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewed_certificate_is_used_within_a_call() {
+    let directory = tempfile::tempdir().unwrap();
+    let (authority, clients) = (Authority::new(), Authority::new());
+    let mut config = config(&directory.path().join("node"));
+    config.http_tls =
+        Some(door(directory.path(), &authority, Some((&clients, ClientCertificates::Required))));
+    let node = launch(config).await.unwrap();
+    let [ca, certificate, key] =
+        ["my-ca", "my-certificate", "my-key"].map(|name| directory.path().join(name));
+    let store = |issued: Issued| {
+        std::fs::write(&certificate, issued.certificate.pem()).unwrap();
+        std::fs::write(&key, issued.key.serialize_pem()).unwrap();
+    };
+    std::fs::write(&ca, authority.certificate.pem()).unwrap();
+    store(authority.issue("stranger", NOW));
+    let transport = Transport::from_files(Some(&ca), Some((&certificate, &key)), None).unwrap();
+    let client = Client::over(transport, [format!("https://{}", node.http())], Settings::default()).unwrap();
+    store(clients.issue("alice", NOW));
+    client.keyspace("default").get("price").await.unwrap();
+    drop(client);
+    node.stop().await;
+}
+
 #[test]
 fn files_may_have_a_byte_order_mark_and_any_line_ending() {
     let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());

@@ -1,0 +1,255 @@
+//! A transaction as a function. Its reads become compares, and its writes wait in memory. The commit applies the writes
+//! only if all reads are still true, so the function takes effect as if it had run at that instant.
+
+mod call;
+mod range;
+mod run;
+mod turns;
+
+pub use call::TransactionOptions;
+pub use range::KeyRange;
+pub(crate) use turns::Turns;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex},
+    time::{Duration, SystemTime},
+};
+
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue};
+
+use crate::{
+    Applied, Error, Guarantee, Keyspace, Read, ReadCall, Receipt,
+    api::{
+        binary::Text,
+        limits::{RANGE_ITEMS_MAX, TXN_LIST_MAX},
+    },
+    client::lock,
+    streams::{Batch, Group, NewRecord},
+    txn,
+};
+use call::Admission;
+use range::{Bounds, successor};
+use run::{Expiry, ReadsAndWrites, Write};
+
+/// Most keys that a node compares in ranges.
+const RANGE_KEYS_MAX: usize = 100_000;
+
+/// One run of the function of [`Keyspace::transaction`]. Reads see the run's own writes. Every method fails once the
+/// function has returned.
+#[derive(Clone, Debug)]
+pub struct Transaction {
+    keyspace: Keyspace,
+    admission: Arc<Admission>,
+    run: Arc<Mutex<Option<ReadsAndWrites>>>,
+}
+
+impl Transaction {
+    /// The value of a key, if the key exists.
+    ///
+    /// # Errors
+    /// If the read fails, or cannot be guarded.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
+        let key = key.as_ref();
+        if !self.with(|run| run.knows(key))? {
+            self.load(key).await?;
+        }
+        self.with(|run| run.value(key))?
+    }
+
+    /// The values of several keys, in their order. This needs one request.
+    ///
+    /// # Errors
+    /// As for [`Transaction::get`].
+    pub async fn get_many(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
+        let missing: BTreeSet<&[u8]> =
+            self.with(|run| keys.iter().map(AsRef::as_ref).filter(|key| !run.knows(key)).collect())?;
+        if !missing.is_empty() {
+            let document =
+                serde_json::json!({"get": missing.iter().copied().map(Text::from).collect::<Vec<_>>()});
+            let answer = self
+                .read(&|key| missing.contains(key), self.keyspace.pipeline_json(document.to_string()))
+                .await?;
+            let reads = answer.steps.into_iter().next().filter(|reads| reads.len() == missing.len());
+            let incomplete = || self.fail(Error::misread(Applied::NotApplied, "not a result for each key"));
+            for read in reads.ok_or_else(incomplete)? {
+                self.check_final(&read.receipt)?;
+                self.with(|run| run.note(read.item.key, read.item.value, read.item.mod_revision))?;
+            }
+        }
+        self.with(|run| keys.iter().map(|key| run.value(key.as_ref())).collect())?
+    }
+
+    /// Like [`Keyspace::expiry`]. It shows the stored key, without the run's own writes.
+    ///
+    /// # Errors
+    /// As for [`Transaction::get`].
+    pub async fn expiry(&self, key: impl AsRef<[u8]>) -> Result<Option<SystemTime>, Error> {
+        let key = key.as_ref();
+        if !self.with(|run| run.reads.contains_key(key))? {
+            self.load(key).await?;
+        }
+        self.read(&|other| other == key, self.keyspace.expiry(key)).await
+    }
+
+    /// The keys with a prefix, and their values. A key that another client adds is a conflict too.
+    ///
+    /// # Errors
+    /// If the read fails, or has more keys than a transaction can guard: 100,000, or 511 below cluster version 11.
+    pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+        Ok(self.range(KeyRange::prefix(prefix)).await?.into_iter().collect())
+    }
+
+    /// Like [`Transaction::list`], with bounds, a limit and an order.
+    ///
+    /// # Errors
+    /// As for [`Transaction::list`].
+    pub async fn range(&self, range: KeyRange) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        let (mut bounds, limit) = (range.bounds.clone(), range.limit.unwrap_or(usize::MAX));
+        if limit == 0 {
+            return Err(Error::invalid("the limit of a range is 0", "pass at least 1"));
+        }
+        if !bounds.is_empty() && !self.with(|run| run.listed.iter().any(|listed| listed.covers(&bounds)))? {
+            let count = limit.saturating_add(self.with(|run| run.deletes_in(&bounds))?);
+            bounds = self.load_range(&range, count).await?;
+        }
+        let mut items = self.with(|run| run.items(&bounds))??;
+        if range.is_descending {
+            items.reverse();
+        }
+        items.truncate(limit);
+        Ok(items)
+    }
+
+    /// Sets a key at the commit, and removes its expiry.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.replace(key.as_ref(), value.as_ref(), Expiry::Never)
+    }
+
+    /// Sets a key at the commit, and lets it expire after `ttl`.
+    pub fn put_for(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<(), Error> {
+        self.replace(key.as_ref(), value.as_ref(), Expiry::After(ttl))
+    }
+
+    /// Sets a key at the commit, and keeps its expiry or lease.
+    pub fn put_keeping_ttl(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.replace(key.as_ref(), value.as_ref(), Expiry::Kept)
+    }
+
+    /// Adds to a key's decimal number at the commit. That causes no conflict, unless the run reads the key too.
+    pub fn increment(&self, key: impl AsRef<[u8]>, by: i64) -> Result<(), Error> {
+        self.with(|run| run.write(key.as_ref(), Write::Increment(by)))?
+    }
+
+    /// Removes a key at the commit.
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.with(|run| run.write(key.as_ref(), Write::Delete))?
+    }
+
+    /// Appends a record to a stream at the commit.
+    pub fn append(&self, stream: &str, record: NewRecord) -> Result<(), Error> {
+        self.with(|run| run.on_streams.push(txn::append(stream, record)))
+    }
+
+    /// Commits polled records with the function's writes, so that they take effect exactly once. If the group's offset
+    /// has moved since the poll, the transaction fails with [`Code::Conflict`](crate::Code::Conflict).
+    pub fn commit_batch(&self, group: &Group, batch: &Batch) -> Result<(), Error> {
+        if group.keyspace.name() != self.keyspace.name() {
+            let next_step = "run the function in the group's keyspace";
+            return Err(Error::invalid("the group belongs to another keyspace", next_step));
+        }
+        let (unmoved, commit) = group.guarded_commit(batch);
+        self.with(|run| {
+            run.offset_guards.push(unmoved);
+            run.on_streams.push(commit);
+        })
+    }
+
+    async fn load(&self, key: &[u8]) -> Result<(), Error> {
+        let entry = self.read(&|other| other == key, self.keyspace.get(key)).await?;
+        self.check_final(&entry.receipt)?;
+        self.with(|run| run.note(Bytes::copy_from_slice(key), entry.value, entry.mod_revision))
+    }
+
+    /// Reads up to `count` keys. Returns the part of the range that is then known and guarded.
+    async fn load_range(&self, range: &KeyRange, count: usize) -> Result<Bounds, Error> {
+        let (mut items, mut bounds) = (Vec::new(), range.bounds.clone());
+        let (mut cursor, mut digest) = (String::new(), Some("0".to_owned()));
+        while items.len() < count {
+            let limit = (count - items.len()).min(RANGE_ITEMS_MAX as usize);
+            let mut call = self.keyspace.list(&range.prefix).limit(limit as u32);
+            call = call.start(&bounds.start).end(&bounds.end).after(&cursor);
+            call.outgoing.query.retain(|(_, value)| !value.is_empty());
+            let header = digest.and_then(|digest| HeaderValue::try_from(digest).ok());
+            call.outgoing
+                .headers
+                .extend(header.map(|value| (HeaderName::from_static("quorate-digest"), value)));
+            let call = if range.is_descending { call.descending() } else { call };
+            let page = self.read(&|key| bounds.contains(key), call).await?;
+            self.check_final(&page.receipt)?;
+            items.extend(page.items);
+            digest = page.digest;
+            let keys_max = if digest.is_some() { RANGE_KEYS_MAX } else { TXN_LIST_MAX };
+            if items.len() > keys_max {
+                let detail = format!("a transaction cannot guard more than {keys_max} keys");
+                return Err(self.fail(Error::invalid(detail, "read a range with bounds or a limit")));
+            }
+            let Some(next) = page.next else { break };
+            cursor = next;
+        }
+        match items.last().filter(|_| items.len() >= count) {
+            Some(last) if range.is_descending => bounds.start = last.key.to_vec(),
+            Some(last) => bounds.end = successor(&last.key),
+            None => {}
+        }
+        if range.is_descending {
+            items.reverse();
+        }
+        self.with(|run| run.note_range(bounds.clone(), items, digest))?;
+        Ok(bounds)
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        keys: turns::KeyFilter<'_>,
+        call: ReadCall<T>,
+    ) -> Result<T, Error> {
+        self.with(|run| run.requests += 1)?;
+        self.admission.read(keys, call.read(Read::Strong)).await.map_err(|error| self.fail(error))
+    }
+
+    /// Refuses a read whose revisions prove nothing, such as a provisional one.
+    fn check_final(&self, receipt: &Receipt) -> Result<(), Error> {
+        if receipt.delivered == Guarantee::Linearizable {
+            return Ok(());
+        }
+        let detail = "a transaction cannot guard a read that is not linearizable";
+        Err(self.fail(Error::invalid(detail, "try again once the node reaches a majority")))
+    }
+
+    fn fail(&self, error: Error) -> Error {
+        if let Some(run) = lock(&self.run).as_mut() {
+            run.failure = Some(error.clone());
+        }
+        error
+    }
+
+    fn replace(&self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<(), Error> {
+        self.with(|run| run.write(key, Write::Put(Bytes::copy_from_slice(value), expiry)))?
+    }
+
+    fn with<T>(&self, step: impl FnOnce(&mut ReadsAndWrites) -> T) -> Result<T, Error> {
+        let mut run = lock(&self.run);
+        let ended =
+            || Error::invalid("the transaction's function has returned", "use it only in the function");
+        let run = run.as_mut().ok_or_else(ended)?;
+        let result = step(run);
+        run.check().map(|()| result)
+    }
+}

@@ -1,0 +1,84 @@
+//! Waits that a node asks for, and sessions that are too long for one header.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, Ordering},
+};
+
+use axum::{
+    Json, Router,
+    http::{HeaderMap, Method, StatusCode},
+    response::{IntoResponse, Response},
+};
+use quorate::{
+    Client, Settings,
+    policy::{BreakerState, Repeat},
+    wire::Request,
+};
+use serde_json::json;
+
+/// A client without a retry budget. Its server gets the number and the headers of each request.
+async fn client_of(respond: impl Fn(u32, &HeaderMap) -> Response + Clone + Send + Sync + 'static) -> Client {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, count) = (listener.local_addr().unwrap(), Arc::new(AtomicU32::new(0)));
+    let handler =
+        move |headers: HeaderMap| async move { respond(count.fetch_add(1, Ordering::Relaxed), &headers) };
+    tokio::spawn(axum::serve(listener, Router::new().fallback(handler)).into_future());
+    let mut settings = Settings::default();
+    (settings.retry_percent, settings.retry_burst, settings.backoff.max) = (0, 0, settings.backoff.first);
+    Client::with([address.to_string()], settings).unwrap()
+}
+
+fn refusal(code: &str, detail: &str) -> Response {
+    let problem = json!({"code": code, "applied": "not_applied", "detail": detail, "retry_after_ms": 5});
+    (StatusCode::SERVICE_UNAVAILABLE, Json(problem)).into_response()
+}
+
+fn request(session: &str) -> Request {
+    let headers = vec![("quorate-session".parse().unwrap(), session.parse().unwrap())];
+    Request { method: Method::PUT, path: "/v1/any".to_owned(), headers, body: "".into() }
+}
+
+#[tokio::test]
+async fn only_a_requested_wait_needs_no_budget() {
+    let cases = [
+        ("UNAVAILABLE", types::phrases::PAUSED, Some(21)),
+        ("OVERLOADED", "", Some(21)),
+        ("NO_QUORUM", "", None),
+    ];
+    for (code, detail, attempts) in cases {
+        let client =
+            client_of(move |number, _| if number < 20 { refusal(code, detail) } else { ().into_response() })
+                .await;
+        let result = client.request(&request("1:1"), Repeat::Once).await;
+        assert_eq!(result.ok().map(|(_, attempts)| attempts), attempts, "{code}");
+        assert_eq!(client.breakers()[0].1, BreakerState::Closed);
+    }
+}
+
+#[tokio::test]
+async fn a_long_session_travels_in_pieces_until_a_node_refuses_them() {
+    let token = (1..=1024).map(|group| format!("{group}:123456")).collect::<Vec<_>>().join(",");
+    let whole = token.clone();
+    let client = client_of(move |number, headers| {
+        let pieces = ["", "-2", "-3"].map(|suffix| headers.get(format!("quorate-session{suffix}")));
+        let text: String = pieces.iter().flatten().map(|piece| piece.to_str().unwrap()).collect();
+        assert_eq!(
+            (text.replace('+', ""), text.matches('+').count()),
+            (whole.clone(), if number < 2 { 2 } else { 0 })
+        );
+        if number == 1 {
+            return refusal("INVALID_ARGUMENT", "");
+        }
+        let head = [("quorate-session-changes", "body"), ("quorate-receipt", r#"{"session":""}"#)];
+        (head, ":1:0,2:7@5.00001\nvalue\n").into_response()
+    })
+    .await;
+    let changed = token.replacen("1:123456,2:123456", "2:7", 1) + "@5.00001";
+    for _ in 0..3 {
+        let (reply, _) = client.request(&request(&token), Repeat::Once).await.unwrap();
+        assert_eq!(reply.body, "value\n");
+        assert_eq!(reply.headers["quorate-session"], changed);
+        assert_eq!(reply.headers["quorate-receipt"], json!({"session": changed}).to_string());
+    }
+}
