@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorate import BreakerPolicy, BulkheadPolicy, Client, InvalidArgumentError, txn
+from quorate import BreakerPolicy, BulkheadPolicy, Client, InvalidArgumentError, RetryPolicy, tuple_key, txn
 
 
 def test_the_environment_names_the_default_endpoints(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -54,6 +54,12 @@ def test_a_malformed_endpoint_is_rejected(named: Any) -> None:
         (lambda keys: keys.stream("s").append(1.5), "got float"),
         (lambda keys: keys.transact(then=[txn.put]), "function"),
         (lambda keys: keys.cached(entries_max=0), "entries_max"),
+        (lambda keys: keys.fenced("lock\n:1").put("k", "v"), "quorate-fence"),
+        (lambda keys: keys.transaction(lambda tx: tx.list(limit=0)), "limit"),
+        (lambda keys: keys.transaction(lambda tx: tx.increment("k", 0.5)), "got float"),
+        (lambda _: tuple_key("a", True), "got bool"),
+        (lambda _: tuple_key(2**63), "64 bits"),
+        (lambda _: RetryPolicy(budget_burst=-1), "budget_burst"),
         (lambda _: BulkheadPolicy(running_max=0), "running_max"),
         (lambda _: BreakerPolicy(probes=0), "probes"),
     ],

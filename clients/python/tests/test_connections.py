@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import socket
 
 import pytest
 
@@ -45,18 +46,29 @@ def test_a_call_cancelled_at_any_step_frees_its_connection(keyspace: Keyspace, e
 
 
 @pytest.mark.usefixtures("one_connection")
-def test_a_call_without_a_free_connection_is_not_applied(keyspace: Keyspace, endpoints: list[str]) -> None:
-    written = keyspace.put("a", "b")
+def test_a_call_without_a_free_connection_is_not_applied() -> None:
+    async def work(port: int) -> None:
+        async with AsyncClient(f"127.0.0.1:{port}") as client:
+            unanswered = asyncio.create_task(client.keyspace().get("a"))
+            await asyncio.sleep(0)
+            with pytest.raises(DeadlineExceededError, match="connections of this client are in use") as busy:
+                await client.keyspace().put("a", "c", deadline_s=0.1)
+            assert busy.value.applied == "not_applied"
+            unanswered.cancel()
+
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        asyncio.run(work(silent.getsockname()[1]))
+
+
+@pytest.mark.usefixtures("one_connection")
+def test_a_poll_leaves_the_connection_to_short_calls(keyspace: Keyspace, endpoints: list[str]) -> None:
+    keyspace.stream("jobs").create({"partitions": 1})
 
     async def work() -> None:
         async with AsyncClient(endpoints) as client:
             there = client.keyspace(keyspace.name)
-            async for _ in there.watch("a", from_revision=written.revision):
-                with pytest.raises(DeadlineExceededError, match="connections of this client are in use") as busy:
-                    await there.put("a", "c", deadline_s=0.1)
-                assert busy.value.applied == "not_applied"
-                break
-            assert (await there.get("a")).text == "b", "the ended watch frees its connection"
+            poll = there.group("workers").consumer("jobs").poll(wait_s=30)
+            assert all(await asyncio.gather(poll, there.stream("jobs").append("job")))
 
     asyncio.run(work())
 

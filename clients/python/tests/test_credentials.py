@@ -2,6 +2,7 @@
 
 import asyncio
 import pathlib
+import shutil
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -117,6 +118,16 @@ def test_files_may_have_a_mark_and_any_line_ending(
         text = "\ufeff" + (node.directory / name).read_text().replace("\n", ending)
         (tmp_path / name).write_bytes(text.encode(encoding))
     assert failure_of(node.url, credentials_in(tmp_path)) is None
+
+
+def test_renewed_files_are_used_within_a_call(node: SecuredNode, tmp_path: pathlib.Path) -> None:
+    openssl(tmp_path, "req -x509 -newkey ed25519 -nodes -subj /CN=other -keyout app.key -out ca.pem")
+    shutil.copy(tmp_path / "ca.pem", tmp_path / VARIABLES["QUORATE_TLS_CERT"])
+    (tmp_path / VARIABLES["QUORATE_TOKEN_FILE"]).write_text("expired")
+    with Client(node.url, credentials=credentials_in(tmp_path)) as client:
+        for name in VARIABLES.values():
+            shutil.copy(node.directory / name, tmp_path)
+        assert not client.keyspace().get("none").exists
 
 
 def test_a_wrong_token_is_not_retried(node: SecuredNode) -> None:

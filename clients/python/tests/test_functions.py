@@ -7,6 +7,7 @@ import os
 import pathlib
 import subprocess
 import sys
+import time
 from dataclasses import replace
 
 import pytest
@@ -18,6 +19,7 @@ from quorate import (
     AsyncTransaction,
     CompactedError,
     ConflictError,
+    IdempotencyKeyReusedError,
     InvalidArgumentError,
     Keyspace,
     LeaseLostError,
@@ -25,7 +27,9 @@ from quorate import (
     UnavailableError,
     txn,
 )
+from quorate._errors import error
 from quorate._request import Request
+from quorate._transport import unsent
 from quorate.testing import Server
 
 
@@ -59,6 +63,67 @@ def test_an_exception_counts_only_if_its_reads_held_together(keyspace: Keyspace)
     with pytest.raises(LookupError, match="equal"):
         keyspace.transaction(check)
     assert not keyspace.get("unwanted").exists
+
+
+def test_a_function_may_wait_for_a_conflicting_function_during_its_turn(keyspace: Keyspace) -> None:
+    def outer(tx: Transaction) -> None:
+        if int(tx.get("n").value or 0) < 20:
+            keyspace.transaction(lambda inner: inner.increment(inner.get("n").key, 10))
+        tx.increment("n")
+
+    keyspace.transaction(outer)
+    assert keyspace.get("n").text == "21"
+
+
+def test_the_first_functions_of_a_burst_commit_before_the_last_read(keyspace: Keyspace, endpoints: list[str]) -> None:
+    begun = []
+
+    async def copy(tx: AsyncTransaction) -> None:
+        begun.append(await tx.get("a"))
+        tx.put("a", (await tx.get("b")).value or b"")
+
+    async def work() -> None:
+        async with AsyncClient(endpoints) as client:
+            calls = [asyncio.create_task(client.keyspace(keyspace.name).transaction(copy)) for _ in range(1000)]
+            await next(iter(asyncio.as_completed(calls)))
+            assert len(begun) < 1000
+            for call in calls:
+                call.cancel()
+            await asyncio.wait(calls)
+
+    asyncio.run(work())
+
+
+def test_a_repeated_call_is_recognized_although_its_function_fails(keyspace: Keyspace) -> None:
+    def sell(tx: Transaction) -> None:
+        tx.delete(tx.list("seat/", limit=1)[0].key)
+
+    with pytest.raises(IndexError):
+        keyspace.transaction(sell, idempotency_key="order-17")
+    keyspace.put("seat/1", "free")
+    keyspace.transaction(sell, idempotency_key="order-17")
+    with pytest.raises(IdempotencyKeyReusedError):
+        keyspace.transaction(sell, idempotency_key="order-17")
+
+
+def test_a_function_guards_the_expiry_that_it_reads(keyspace: Keyspace) -> None:
+    def read(tx: Transaction) -> float | None:
+        if (expiry := tx.expiry("cart")) is None:
+            keyspace.put("cart", "1", ttl_s=600)
+        return expiry
+
+    assert keyspace.transaction(read) == pytest.approx(time.time() + 600, abs=60)
+
+
+def test_the_start_of_a_mirror_waits_through_an_outage(keyspace: Keyspace, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail_once(*_: object, **__: object) -> None:
+        monkeypatch.delattr(keyspace, "list")
+        raise error(unsent("NO_QUORUM", "a shard is down", "wait"))
+
+    keyspace.put("a", "1")
+    monkeypatch.setattr(keyspace, "list", fail_once)
+    with keyspace.mirror() as mirror:
+        assert list(mirror) == ["a"]
 
 
 def test_endless_conflicts_end(keyspace: Keyspace) -> None:

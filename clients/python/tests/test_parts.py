@@ -10,7 +10,8 @@ import pytest
 from quorate import InvalidArgumentError, Session, ops
 from quorate._bytes import to_bytes, to_text
 from quorate._events import EventStream
-from quorate._request import quoted_key
+from quorate._request import Answer, quoted_key
+from quorate._session_headers import with_whole_session
 
 
 def test_sessions_join_to_the_greater_index_of_each_group() -> None:
@@ -84,3 +85,9 @@ def test_both_clients_are_one() -> None:
     script = pathlib.Path(__file__).parents[1] / "scripts" / "unasync.py"
     ran = subprocess.run([sys.executable, str(script), "--check"], capture_output=True, text=True, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
+
+
+def test_a_response_replaces_and_removes_positions() -> None:
+    headers = {"quorate-session-changes": "body", "quorate-receipt": '{"session":""}'}
+    answer = with_whole_session(Answer(200, headers, b":1:0,2:3;7=@5.00001\nvalue\n"), "1:9,2:9,3:9;7=1:1@9.00000")
+    assert (answer.body, answer.headers["quorate-receipt"]) == (b"value\n", '{"session": "2:3,3:9@5.00001"}')

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from quorate import ConflictError, DeadlineExceededError, OverloadedError, QuorateError, UnavailableError
+from quorate import BreakerPolicy, ConflictError, DeadlineExceededError, OverloadedError, QuorateError, UnavailableError
 from quorate._async.connections import CONNECTIONS_MAX
 from quorate._errors import Applied, Problem
 from quorate._policy import Call, LeaseClock, Nodes, RetryBudget, RetryPolicy
@@ -156,13 +156,27 @@ def test_a_refusal_by_a_degraded_node_does_not_settle_an_earlier_attempt() -> No
     assert raised.value.applied == "unknown"
 
 
-def test_a_refusal_after_a_long_wait_needs_no_budget() -> None:
-    budget = RetryBudget()
-    one = call(budget=budget)
-    while budget.take(failover=True):
-        pass
+@pytest.mark.parametrize("code", ["UNAVAILABLE", "OVERLOADED"])
+def test_only_a_requested_wait_needs_no_budget(code: str) -> None:
+    one = call(budget=RetryBudget(0, 0), nodes=Nodes(1))
     one.attempt(0.0)
-    one.on_failure(problem("UNAVAILABLE"), 2.8)
+    assert one.on_failure(problem(code, retry_after_s=1.0), 0.0) >= 1
     one.attempt(3.0)
-    with pytest.raises(QuorateError, match="UNAVAILABLE"):
-        one.on_failure(problem("UNAVAILABLE"), 3.1)
+    with pytest.raises(QuorateError, match=code):
+        one.on_failure(problem(code), 3.1)
+
+
+def test_a_call_waits_for_a_reshard_until_its_deadline() -> None:
+    one, now = call(budget=RetryBudget(0, 0), nodes=Nodes(1, breaker=BreakerPolicy())), 0.0
+    while now < 9.7:
+        one.attempt(now)
+        now += one.on_failure(problem("UNAVAILABLE", reason="reshard"), now)
+    with pytest.raises(UnavailableError):
+        one.on_failure(problem("UNAVAILABLE", reason="reshard"), 9.8)
+
+
+def test_a_node_stays_avoided_after_the_callers_own_timeout() -> None:
+    one = call(nodes=(nodes := Nodes(2)))
+    hung = one.attempt(0.0).node
+    one.on_cancelled(0.5)
+    assert call(nodes=nodes).attempt(3600.0).node != hung

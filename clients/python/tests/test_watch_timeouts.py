@@ -65,7 +65,7 @@ def test_an_abandoned_watch_frees_its_connection(
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    monkeypatch.setattr(connections, "CONNECTIONS_MAX", 1)
+    monkeypatch.setattr(connections, "WATCHES_MAX", 1)
     written = keyspace.put("a", "b")
 
     async def work() -> None:
@@ -92,7 +92,7 @@ def test_an_abandoned_watch_frees_its_connection(
                     await changes.aclose()
                 else:
                     del changes
-            assert (await there.get("a")).text == "b"
+            assert await anext(aiter(there.watch("a", from_revision=written.revision, patience_s=1)))
 
     asyncio.run(work())
     assert not caplog.records

@@ -96,6 +96,8 @@ class Request(Generic[T]):
     """Path of the request's keyspace, if `path` does not begin with it."""
     blocks: bool = False
     """Whether the node waits for an event within the request's time limit."""
+    left_s_min: float | None = None
+    """Time that must be left for the first attempt, so that its outcome can be learned."""
 
     @property
     def purpose(self) -> Purpose:

@@ -262,6 +262,8 @@ class AsyncClient:
         self, request: Request[T], headers: Mapping[str, str], call: Call, loan: AsyncLoan
     ) -> Answer | Problem | None:
         """Sends one attempt. Returns None if the node has refused only its envelope."""
+        if request.left_s_min and not call.attempts and call.deadline - time.monotonic() < request.left_s_min:
+            raise httpx.PoolTimeout("the request has waited too long behind the other calls of this client")
         with self._lock():
             now = time.monotonic()
             leader = None if call.attempts else self._routes.choose(request, self._nodes.responsive(), now)
@@ -335,7 +337,7 @@ class AsyncClient:
             async with await self._own_connections().borrow("leases", 0) as loan:
                 http = loan.connect(envelope.endpoint, envelope.identity.tls)
                 extensions = {"timeout": Deadline(PROBE_EVERY_S / 2), "trace": enforce_deadlines}
-                answer = await http.send(http.build_request("GET", envelope.url("/healthz"), extensions=extensions))
+                answer = await http.send(http.build_request("GET", envelope.url("/readyz"), extensions=extensions))
             if not answer.is_server_error:
                 with self._lock():
                     self._nodes.on_answer(node)

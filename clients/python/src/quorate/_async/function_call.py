@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 from .. import txn
 from .._errors import Problem, QuorateError, at_least, error, invalid
+from .._footprint import Footprint
 from .._request import Answer, Request, as_json, quoted_key
-from .._runtime import async_pause
+from .._runtime import AsyncSlots, async_pause
 from .._transport import unsent
 from .transaction import AsyncTransaction
 from .turns import AsyncTurn
@@ -33,7 +34,7 @@ class AsyncFunctionCall:
         self._until = time.monotonic() + at_least(0, "retry_s", retry_s)
         self._turns = keyspace.client.turns(keyspace.name)
         self._turn: AsyncTurn | None = None
-        self._runs, self._conflicts = 0, 0
+        self._runs, self._conflicts, self._has_sent = 0, 0, False
         self._is_in_doubt = False
         """Whether a lost commit may still succeed. The caller's idempotency key does not remember a failed commit."""
 
@@ -49,16 +50,18 @@ class AsyncFunctionCall:
             self._leave()
 
     @contextlib.asynccontextmanager
-    async def admitted(self) -> AsyncIterator[None]:
+    async def admitted(self, reads: Footprint) -> AsyncIterator[None]:
         """Waits until a request may be sent. Its deadline begins afterwards, so a commit has time for its response."""
-        slots = self._turns.holders_requests if self._turn else self._turns.other_requests
-        if not await slots.acquire(max(self._until - time.monotonic(), self.keyspace.client.deadline_s)):
-            detail = "the function has waited too long behind the other functions of this client"
-            raise error(unsent("DEADLINE_EXCEEDED", detail, "run fewer functions at once, or raise retry_s"))
-        try:
+        turns, until = self._turns, max(self._until, time.monotonic() + self.keyspace.client.deadline_s)
+        is_first, self._has_sent = not self._has_sent, True
+        with contextlib.ExitStack() as held:
+            if is_first:
+                await _take(turns.newcomers, until, held)
+                if turns.is_contended(reads):
+                    held.close()
+                    await _take(turns.contended, until, held)
+            await _take(turns.requests, until, held)
             yield
-        finally:
-            slots.release()
 
     async def _repeat(self, function: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
         while self._turn is None or await self._turns.wait(self._turn, self._until):
@@ -116,6 +119,7 @@ class AsyncFunctionCall:
         if not (writes := run._operations()) and self._key is None:
             return await self._reads_hold(run)
         request = self._under_key([*run._guards, *run._offset_guards], writes)
+        request = replace(request, left_s_min=self.keyspace.client.deadline_s / 4)
         try:
             succeeded, was_lost = await self._send(
                 replace(request, headers=self.keyspace.write_headers(), changes=True, keyed=True)
@@ -148,7 +152,7 @@ class AsyncFunctionCall:
         return replace(self._request(guards, writes), params=params, idempotency_key=self._key)
 
     async def _send(self, request: Request[T]) -> T:
-        async with self.admitted():
+        async with self.admitted(Footprint()):
             return await self.keyspace.client.call(request)
 
     def _advised(self, problem: Problem) -> QuorateError:
@@ -160,6 +164,13 @@ class AsyncFunctionCall:
             advice = f"{first}: the function took effect at most once"
             problem = replace(problem, retry_safe=self._key is not None, next_step=advice)
         return error(replace(problem, idempotency_key=self._key))
+
+
+async def _take(slots: AsyncSlots, until: float, held: contextlib.ExitStack) -> None:
+    if not await slots.acquire(until - time.monotonic()):
+        detail = "the function has waited too long behind the other functions of this client"
+        raise error(unsent("DEADLINE_EXCEEDED", detail, "run fewer functions at once, or raise retry_s"))
+    held.callback(slots.release)
 
 
 def _verdict(answer: Answer) -> tuple[bool, bool]:

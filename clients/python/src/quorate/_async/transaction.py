@@ -69,7 +69,7 @@ class AsyncTransaction:
             raise wrong_type(keys, "a list of keys", "put the key into a list")
         names = [to_bytes(key) for key in keys]
         if missing := [name for name in dict.fromkeys(names) if not self._knows(name)]:
-            async with self._reading():
+            async with self._reading(Footprint(set(missing))):
                 for entry in await self._keyspace.get_many(missing, read="strong"):
                     _check_final(entry.receipt)
                     self._note(entry)
@@ -80,7 +80,7 @@ class AsyncTransaction:
         self._check()
         if (name := to_bytes(key)) not in self._reads:
             await self._load(name)
-        async with self._reading():
+        async with self._reading(Footprint({name})):
             return await self._keyspace.expiry(name, read="strong")
 
     async def list(
@@ -146,18 +146,18 @@ class AsyncTransaction:
         self._on_streams.append(txn.commit_offset(*at, delivery.next, stream_id=delivery.stream_id))
 
     @contextlib.asynccontextmanager
-    async def _reading(self) -> AsyncIterator[None]:
+    async def _reading(self, reads: Footprint) -> AsyncIterator[None]:
         """A failed read has no guard, so it fails the run even if the function catches the error."""
         self._requests += 1
         try:
-            async with self._call.admitted():
+            async with self._call.admitted(reads):
                 yield
         except QuorateError as failure:
             self._failure = failure
             raise
 
     async def _load(self, name: bytes) -> None:
-        async with self._reading():
+        async with self._reading(Footprint({name})):
             entry = await self._keyspace.get(name, read="strong")
             _check_final(entry.receipt)
         self._note(entry)
@@ -174,7 +174,7 @@ class AsyncTransaction:
             request = Request(
                 "GET", f"{self._keyspace.path}/keys", _page, {**bounds, **options, **page}, {"quorate-digest": digest}
             )
-            async with self._reading():
+            async with self._reading(Footprint(ranges=[keys])):
                 found, cursor, digest = await self._keyspace.client.call(request)
                 items += found
                 if len(items) > (keys_max := RANGE_KEYS_MAX if digest else COMPARES_MAX):

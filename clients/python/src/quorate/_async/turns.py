@@ -13,7 +13,9 @@ from .._runtime import AsyncSlots
 TURN_S_MAX = 2.0
 """Longest time for which a turn blocks others. Its function may be slow, or wait for another function."""
 REQUESTS_MAX = 32
-"""Most concurrent requests of the functions with a turn, and of those without."""
+"""Most concurrent requests of the functions."""
+CONTENDED_MAX = 2
+"""Most concurrent first reads of keys that functions already wait for. Such runs will probably be repeated."""
 
 
 class AsyncTurn:
@@ -30,11 +32,18 @@ class AsyncTurns:
     """The turns in one keyspace. A turn begins once it conflicts with no holder, nor with the oldest waiter."""
 
     def __init__(self) -> None:
-        self.holders_requests, self.other_requests = AsyncSlots(REQUESTS_MAX), AsyncSlots(REQUESTS_MAX)
+        self.requests, self.contended = AsyncSlots(REQUESTS_MAX), AsyncSlots(CONTENDED_MAX)
+        self.newcomers = AsyncSlots(REQUESTS_MAX)
+        """A call's first request needs this slot too, so that a burst of new calls cannot delay the running calls."""
         self._lock = threading.Lock()
         self._holders: dict[AsyncTurn, float] = {}
         """The time at which each turn lapses, earliest first."""
         self._waiters: dict[AsyncTurn, None] = {}
+
+    def is_contended(self, reads: Footprint) -> bool:
+        """Returns whether a waiter writes any of these keys."""
+        with self._lock:
+            return any(reads.conflicts(turn.footprint) for turn in self._waiters)
 
     def join(self, turn: AsyncTurn) -> bool:
         """Requests a turn, and returns whether it has begun. The caller must `leave`."""
