@@ -321,6 +321,12 @@ step_four_clients() {
     process_in_venv four_clients/clients --rust target/ci/release/driver "$@"
 }
 
+step four_clients_nginx works 20 "the same scenarios through nginx with default settings" \
+    release programs python-client go-client typescript-client nginx
+step_four_clients_nginx() {
+    step_four_clients --nginx
+}
+
 step planted_clients works 30 "a planted bug in each of the four clients" \
     release programs python-client go-client typescript-client
 step_planted_clients() {

@@ -17,6 +17,7 @@ declare -A debian=(
     [kcat]="kcat"
     [mount]="mount"
     [mvn]="maven"
+    [nginx]="nginx"
     [npm]="npm"
     [openssl]="openssl"
     [prometheus]="prometheus"
