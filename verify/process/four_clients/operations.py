@@ -2,6 +2,7 @@
 
 import json
 import time
+from functools import partial
 from pathlib import Path
 
 from cluster import wait_until
@@ -89,25 +90,32 @@ def balanced(stage: Stage, driver: Driver) -> None:
 
 
 def long_session(stage: Stage) -> None:
-    """The positions of these shards exceed the headers that nginx accepts in a response."""
-    names = [f"wide-{number}" for number in range(6)]
+    """With one read, each client inherits a session that fits into no single header of nginx."""
+    cluster, names, session = stage.cluster, [f"wide-{number}" for number in range(16)], ""
 
-    def fill(driver: Driver) -> None:
-        for name in names:
-            assert driver("puts", keyspace=name, prefix=driver.key(""), count=128) == 128
-        for name in names:
-            assert driver("get", keyspace=name, key=driver.key(127), read="causal") == "1"
-            assert driver("get", keyspace=name, key=driver.key("none")) is None
+    def inherit(driver: Driver) -> None:
+        assert driver("get", keyspace=names[0], key="legacy") == "1"
+        driver("put", keyspace=names[-1], key=driver.key("a"), value="2")
+        assert driver("get", keyspace=names[-1], key=driver.key("a"), read="causal") == "2"
+        assert driver("get", key=driver.key("none")) is None
         driver("watch", prefix=driver.key(""))
-        driver("transfer", **{"from": driver.key("a"), "to": driver.key("a"), "amount": 0})
-        assert driver("changes", count=1) == [[driver.key("a"), "0"]]
+        driver("put", key=driver.key("a"), value="3")
+        assert driver("changes", count=1) == [[driver.key("a"), "3"]]
 
-    for name in names:
-        stage.cluster.create_keyspace(name, {"shards": 64})
-        stage.cluster.admin("GET", f"/v1/keyspaces/{name}/keys?limit=1")
+    def extended(session: str, method: str, path: str, body: object = None) -> str:
+        headers = {"Quorate-Session": session, "Quorate-Timeout-Ms": "15000"}
+        response = cluster.http(cluster.root, method, f"/v1/keyspaces/{path}", body, headers)
+        return str(response.json()["receipt"]["session"]) if response.status < 300 else ""
+
+    # Later shards have longer numbers.
+    for method in ["PUT", "DELETE"] * 80:
+        cluster.admin(method, "/v1/keyspaces/brief", {} if method == "PUT" else None)
     try:
-        for driver in stage.drivers:
-            fill(driver)
+        for name in names:
+            cluster.create_keyspace(name, {"shards": 62})
+            session = wait_until("all shards have leaders", partial(extended, session, "GET", f"{name}/keys"))
+        assert len(extended(session, "PUT", f"{names[0]}/keys/legacy", 1)) > 7000
+        stage.each(inherit)
     finally:
         for name in names:
             stage.cluster.admin("DELETE", f"/v1/keyspaces/{name}")
