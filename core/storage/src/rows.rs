@@ -157,6 +157,25 @@ pub trait ReadRows {
     ) -> Result<(), StoreError> {
         self.scan(group, start, end, &mut |key, row| visit(key, RowMeta::of(&row)))
     }
+    /// Like [`ReadRows::scan_meta`], from the highest key down. The default reads the whole range first, so rows that
+    /// serve clients' lists must replace it.
+    fn scan_back(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8], RowMeta) -> bool,
+    ) -> Result<(), StoreError> {
+        let mut rows = Vec::new();
+        if start < end {
+            self.scan_meta(group, start, Some(end), &mut |key, meta| {
+                rows.push((key.to_vec(), meta));
+                true
+            })?;
+        }
+        while rows.pop().is_some_and(|(key, meta)| visit(&key, meta)) {}
+        Ok(())
+    }
 }
 
 /// Write access to one group's rows while an entry is applied.

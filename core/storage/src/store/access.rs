@@ -9,7 +9,7 @@ use types::{
 };
 
 use super::{
-    Store,
+    Store, backward,
     memtable::{Change, StoredRow},
     range::ViewRow,
 };
@@ -159,6 +159,24 @@ impl ReadRows for Store {
             };
             Ok(visit(key, meta))
         })
+    }
+
+    fn scan_back(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8], RowMeta) -> bool,
+    ) -> Result<(), StoreError> {
+        debug_assert!(self.has_rows_of(group), "group {group} was not lent");
+        if end <= start {
+            return Ok(());
+        }
+        StoreWork::Lookup.count();
+        let mut layers = Vec::from_iter(self.active.range_back(group, start, end));
+        layers.extend(self.frozen(group).and_then(|frozen| frozen.range_back(group, start, end)));
+        layers.push(self.view().range_back(group, start, end)?);
+        backward::visit_rows(backward::merge(layers), visit)
     }
 }
 

@@ -9,6 +9,7 @@ use crate::{
     GroupState, Row, RowMeta,
     segments::Tails,
     store::{
+        backward::Layer,
         format::Place,
         slabs::{self, Slabs},
         table::Table,
@@ -129,6 +130,15 @@ impl Memtable {
         end: Option<&'a [u8]>,
     ) -> Option<impl Iterator<Item = (&'a [u8], &'a Change)>> {
         Some(self.groups.get(&group)?.changes.range(start, end))
+    }
+
+    /// Like [`Memtable::range`], from the highest key down.
+    pub fn range_back<'a>(&'a self, group: GroupId, start: &'a [u8], end: &'a [u8]) -> Option<Layer<'a>> {
+        let changes = self.groups.get(&group)?.changes.range_back(start, end);
+        Some(Box::new(changes.map(|(key, change)| match change {
+            Change::Put(row) => Ok((key.to_vec(), Some(row.meta))),
+            Change::Delete => Ok((key.to_vec(), None)),
+        })))
     }
 
     pub fn put(&mut self, group: GroupId, key: &[u8], row: Row) {

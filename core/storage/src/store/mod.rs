@@ -13,6 +13,7 @@
 //! bounded time. See `docs/internals/state-format.md`.
 
 mod access;
+mod backward;
 mod beside;
 mod block;
 mod checkpoint;

@@ -22,7 +22,7 @@ type Guard = AccessGuard<'static, &'static [u8]>;
 type TableRange = Range<'static, &'static [u8], &'static [u8]>;
 
 /// Consecutive deletions in the levels that a scan skips before it requests their removal.
-const SKIPPED_MAX: usize = 1_024;
+pub(super) const SKIPPED_MAX: usize = 1_024;
 
 /// The key from which a scan skipped more than [`SKIPPED_MAX`] deletions.
 pub(super) type DeletedFrom = Arc<OnceLock<Vec<u8>>>;

@@ -145,10 +145,7 @@ impl<V> Table<V> {
         start: &'a [u8],
         end: Option<&'a [u8]>,
     ) -> impl Iterator<Item = (&'a [u8], &'a V)> {
-        let Order { by_key, waiting } = &mut *self.order();
-        for (_, numbers) in waiting.range_mut(section(start)..=end.map_or(u16::MAX, section)) {
-            by_key.extend(numbers.drain(..).map(|number| (self.entry(number).0.clone(), number)));
-        }
+        self.order_sections(start, end);
         // The lock is not held between batches, so the caller may start other scans.
         let (mut from, end) = (Some(Bound::Included(start)), end.map_or(Bound::Unbounded, Bound::Excluded));
         let mut most = BATCH_MIN;
@@ -161,6 +158,29 @@ impl<V> Table<V> {
             Some(batch)
         });
         batches.flatten().map(|number| self.entry(number)).map(|(key, value)| (&**key, value))
+    }
+
+    /// Like [`Table::range`], from the highest key down.
+    pub fn range_back<'a>(
+        &'a self,
+        start: &'a [u8],
+        mut end: &'a [u8],
+    ) -> impl Iterator<Item = (&'a [u8], &'a V)> {
+        self.order_sections(start, Some(end));
+        iter::from_fn(move || {
+            let bounds = (Bound::Included(start), Bound::Excluded(end));
+            let (key, value) = self.entry(*self.order().by_key.range::<[u8], _>(bounds).next_back()?.1);
+            end = key;
+            Some((end, value))
+        })
+    }
+
+    /// Adds the waiting entries of a range's sections to the order.
+    fn order_sections(&self, start: &[u8], end: Option<&[u8]>) {
+        let Order { by_key, waiting } = &mut *self.order();
+        for (_, numbers) in waiting.range_mut(section(start)..=end.map_or(u16::MAX, section)) {
+            by_key.extend(numbers.drain(..).map(|number| (self.entry(number).0.clone(), number)));
+        }
     }
 
     /// All entries, in the order in which their keys were first inserted.

@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    fmt,
+    fmt, iter,
     ops::Bound,
     sync::{Arc, OnceLock},
 };
@@ -23,13 +23,14 @@ use crate::{
     GroupState, Row, RowMeta, StoreError,
     rows::row_hash,
     store::{
+        backward::{self, Layer},
         engine::{Engine, GROUPS, ROWS, VALUES, corrupt, engine_error, guarded, read_format},
         format::{Format, Head, Place, ValueKey, corrupt_row, decode_row, decode_stored_state, row_key},
         history::Packed,
         levels::{DELETION, LEVELS, Levels},
         lookups::{FoundRow, LookupCache},
         memtable::{StoredRow, Value},
-        range::{DeletedFrom, LevelScan, ViewRange, ViewRow},
+        range::{DeletedFrom, LevelScan, SKIPPED_MAX, ViewRange, ViewRow},
         usage::{DiskUsage, USAGE},
     },
     work::StoreWork,
@@ -256,6 +257,45 @@ impl View {
                 levels.map(|cursors| LevelScan::new(cursors, after.clone(), self.deleted_from.clone()));
             Ok(ViewRange::new(rows, levels, cursors.unwrap_or_default(), end))
         })
+    }
+
+    /// Like [`View::range`], from the highest key down.
+    pub(super) fn range_back(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: &[u8],
+    ) -> Result<Layer<'_>, StoreError> {
+        StoreWork::FileLookup.count();
+        let (first, after) = (row_key(group, start), row_key(group, end));
+        let mut rows = guarded(|| {
+            let levels = self.levels.as_ref().map(|(levels, blocks)| levels.layers(blocks, &first, &after));
+            let mut layers = levels.transpose()?.unwrap_or_default();
+            let table = self.rows.range::<&[u8]>(first.as_slice()..after.as_slice()).map_err(engine_error)?;
+            layers.push(Box::new(table.rev().map(|entry| {
+                let (key, row) = entry.map_err(engine_error)?;
+                let (head, _) = decode_row(key.value(), row.value())?;
+                let key = key.value().get(8..).ok_or_else(|| corrupt("a row has no group".into()))?;
+                Ok((key.to_vec(), Some(head.meta)))
+            })));
+            if let Some(packed) = &self.packed {
+                layers.extend(packed.layers(group, start, end)?);
+            }
+            Ok(backward::merge(layers))
+        })?;
+        Ok(Box::new(iter::from_fn(move || {
+            let (mut lowest, mut skipped) = (Vec::new(), 0);
+            let row = loop {
+                match rows.next() {
+                    Some(Ok((key, None))) => (lowest, skipped) = (key, skipped + 1),
+                    row => break row,
+                }
+            };
+            if skipped >= SKIPPED_MAX {
+                self.deleted_from.get_or_init(|| row_key(group, &lowest));
+            }
+            row
+        })))
     }
 
     /// The row at a range's position, with its value.

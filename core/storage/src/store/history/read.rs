@@ -9,6 +9,7 @@ use super::{BLOCKS, RUNS, Run, RunEntry, decode_runs, is_event_key};
 use crate::{
     StoreError,
     store::{
+        backward::{self, Layer},
         block::{RUN_BYTES, Reader},
         cursor::Cursor,
         engine::engine_error,
@@ -75,6 +76,22 @@ impl Packed {
         start: &[u8],
         end: Option<&[u8]>,
     ) -> Result<Vec<Cursor>, StoreError> {
+        self.runs_within(group, start, end).filter_map(|run| self.seek(run, start).transpose()).collect()
+    }
+
+    /// The runs' rows in a range, in descending order.
+    pub fn layers(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: &[u8],
+    ) -> Result<Vec<Layer<'static>>, StoreError> {
+        let runs = self.runs_within(group, start, Some(end));
+        runs.map(|run| backward::of_run(&self.blocks, run.id(), (start, end), 0)).collect()
+    }
+
+    /// The runs that may have rows of a range.
+    fn runs_within(&self, group: GroupId, start: &[u8], end: Option<&[u8]>) -> impl Iterator<Item = Run> {
         let first_key = |kind: u8| {
             let mut key = [kind; RESERVED_KEY_PREFIX.len() + 1];
             key[..RESERVED_KEY_PREFIX.len()].copy_from_slice(&RESERVED_KEY_PREFIX);
@@ -84,8 +101,7 @@ impl Packed {
             |kind| start < &first_key(kind + 1)[..] && end.is_none_or(|end| end > &first_key(kind)[..]);
         let events = includes(RaftRow::Event as u8).then_some(Run::events(group));
         let versions = if includes(RaftRow::Version as u8) { self.runs(group) } else { &[] };
-        let runs = events.into_iter().chain(versions.iter().map(|run| Run { group, number: run.number }));
-        runs.filter_map(|run| self.seek(run, start).transpose()).collect()
+        events.into_iter().chain(versions.iter().map(move |run| Run { group, number: run.number }))
     }
 
     /// Number of a group's runs of versions.

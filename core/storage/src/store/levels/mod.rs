@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::summary::BlockSummary;
 pub(super) use self::write::{LevelWriter, RowChange};
 use super::{
+    backward::{self, Layer},
     block::{Reader, RunId, key_of_block},
     cursor::Cursor,
     engine::{corrupt, engine_error},
@@ -132,6 +133,19 @@ impl Levels {
             }
         }
         Ok(cursors)
+    }
+
+    /// The levels' rows and deletions in a range of one group, in descending order. The newest level is first.
+    pub fn layers(
+        &self,
+        table: &ReadOnlyTable<&'static [u8], &'static [u8]>,
+        start: &[u8],
+        end: &[u8],
+    ) -> Result<Vec<Layer<'static>>, StoreError> {
+        (0..self.0.len())
+            .rev()
+            .map(|number| backward::of_run(table, run_of(number), (start, end), 8))
+            .collect()
     }
 
     fn level_mut(&mut self, number: usize) -> &mut Level {

@@ -1,10 +1,10 @@
 //! The levels of format 3: scattered changes wait in them, and no read can tell.
 
-use storage::{Format, MemFiles, ReadRows, Store};
+use storage::{Format, MemFiles, ReadRows, Store, work::StoreWork};
 use types::{GroupId, LogPosition, limits::RESERVED_KEY_PREFIX};
 
 use super::support::{
-    GroupModel, change, checkpoint, forget, history_keys, open_with, random, read, snapshot, value,
+    GroupModel, change, checkpoint, forget, history_keys, open_with, random, read, read_back, snapshot, value,
 };
 
 const GROUPS: [GroupId; 2] = [GroupId(1), GroupId(2)];
@@ -86,6 +86,8 @@ impl World {
                     true
                 };
                 self.store.scan(group, &start, Some(&end), &mut visit).unwrap();
+                let back = read_back(&self.store, group, &start, &end, usize::MAX).unwrap();
+                assert!(found.iter().rev().eq(back.iter().map(|(key, _)| key)));
                 assert!(found.iter().eq(model.rows.range(start..end).map(|(key, _)| key)));
             }
         }
@@ -263,4 +265,14 @@ fn a_deleted_value_counts_as_history_until_it_is_forgotten() {
     let history = history_keys(&world.models[0], u64::MAX);
     forget(&mut world.store, &mut world.models[0], GROUPS[0], &history);
     assert_eq!(kilobytes(&mut world), [0, 0]);
+}
+
+#[test]
+fn a_backward_scan_passes_only_the_rows_that_it_returns() {
+    let mut world = World::new(Format::Levels, 1_000, 0);
+    world.rounds(10, 48);
+    assert!(world.rows_in_levels() > 0);
+    let before = StoreWork::RowScanned.total();
+    assert_eq!(read_back(&world.store, GROUPS[0], b"key/", b"key0", 20).unwrap().len(), 20);
+    assert!(StoreWork::RowScanned.total() - before <= 20);
 }

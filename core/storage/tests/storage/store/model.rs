@@ -9,8 +9,8 @@ use storage::{
 use types::{GroupId, LogPosition};
 
 use super::support::{
-    GroupModel, Model, change, checkpoint, fill, forget, history_keys, open, open_with, random, read,
-    snapshot, value, write_again,
+    AFTER_ALL, GroupModel, Model, change, checkpoint, fill, forget, history_keys, open, open_with, random,
+    read, read_back, snapshot, value, write_again,
 };
 
 #[derive(Clone, Debug)]
@@ -239,7 +239,11 @@ impl World {
         assert_eq!(metas, described);
         let rows = self.expected(group).rows.into_iter();
         let rows = rows.filter(|(key, _)| *key >= start && end.as_ref().is_none_or(|end| key < end));
-        assert_eq!(found, rows.take(limit).collect::<Vec<_>>());
+        let rows = Vec::from_iter(rows);
+        assert_eq!(found, rows[..limit.min(rows.len())]);
+        let highest = rows.into_iter().rev().take(limit).map(|(key, row)| (key, RowMeta::of(&row)));
+        let end = end.as_deref().unwrap_or(&AFTER_ALL);
+        assert_eq!(read_back(&self.store, group, &start, end, limit).unwrap(), Vec::from_iter(highest));
     }
 
     fn check(&self) {

@@ -178,7 +178,28 @@ pub fn read(store: &Store, group: GroupId) -> Result<GroupModel, StoreError> {
         rows.insert(key.to_vec(), row);
         true
     })?;
+    let metas = rows.iter().rev().map(|(key, row)| (key.clone(), RowMeta::of(row)));
+    assert!(metas.eq(read_back(store, group, &[], &AFTER_ALL, usize::MAX)?));
     Ok(GroupModel { state: store.state(group), rows })
+}
+
+/// A bound above every key.
+pub const AFTER_ALL: [u8; types::limits::ROW_KEY_BYTES_MAX + 1] = [0xff; _];
+
+/// The highest rows of a range.
+pub fn read_back(
+    store: &Store,
+    group: GroupId,
+    start: &[u8],
+    end: &[u8],
+    limit: usize,
+) -> Result<Vec<(Vec<u8>, RowMeta)>, StoreError> {
+    let mut found = Vec::new();
+    store.scan_back(group, start, end, &mut |key, meta| {
+        found.push((key.to_vec(), meta));
+        found.len() < limit
+    })?;
+    Ok(found)
 }
 
 /// A group's whole snapshot.
