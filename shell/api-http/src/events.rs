@@ -104,6 +104,8 @@ impl EventStream {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        // By default, nginx holds a response back until a buffer is full.
+        headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
         if let Some(receipt) = receipt {
             receipt::insert(headers, receipt);
         }

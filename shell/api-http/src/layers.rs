@@ -21,13 +21,13 @@ use gateway::trace::{self, Trace};
 use tower::{Service, ServiceExt};
 use tracing::{Instrument, Span};
 
-use super::{HttpApi, HttpProblem, RequestState, compression, leaders, login, options};
+use super::{HttpApi, HttpProblem, RequestState, compression, leaders, login, options, session_headers};
 
 /// Header with the zone of the responding node, for clients that prefer nodes nearby.
 const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
 
 /// A route that rejects requests which web browsers send on behalf of other sites, and logs the others in. It also
-/// compresses responses, since the requests inside a batch do not pass it.
+/// shortens and compresses responses, since the requests inside a batch do not pass it.
 #[derive(Clone)]
 pub(super) struct GuardedRoute(pub Route, pub Arc<HttpApi>);
 
@@ -48,7 +48,11 @@ impl Service<Request> for GuardedRoute {
                 return Ok(problem.into_response());
             }
             let accepted = head.headers.get(ACCEPT_ENCODING).filter(|_| head.method != Method::HEAD).cloned();
-            let response = route.oneshot(Request::from_parts(head, body)).await?;
+            let sent = session_headers::read_request(&mut head);
+            let mut response = route.oneshot(Request::from_parts(head, body)).await?;
+            if let Some(sent) = sent.filter(|_| session_headers::is_long(&response)) {
+                response = Box::pin(session_headers::shorten(response, sent)).await;
+            }
             if !compression::is_large(&response) {
                 return Ok(response);
             }

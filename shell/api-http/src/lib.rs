@@ -55,6 +55,7 @@ mod replicas;
 mod rewind;
 mod route;
 mod server;
+mod session_headers;
 mod slow;
 mod state;
 mod status;

@@ -216,7 +216,8 @@ pub(crate) const SESSION: Parameter = Parameter::header(
     "Quorate-Session",
     || json!({"type": "string", "pattern": SESSION_PATTERN, "example": "64:1045"}),
     "Session token, which tells the node which writes the client's session has already seen. Copy the token from the \
-     `Quorate-Session` header of the session's last response.",
+     `Quorate-Session` header of the session's last response. The manual's page on the HTTP API has shorter forms \
+     for long tokens, which generated clients cannot use.",
 );
 
 pub(crate) const IF_MATCH: Parameter = Parameter::header(
