@@ -14,7 +14,10 @@ use quorate_api::keyspaces::{
     self as api, Keyspace, KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails, Keyspaces,
 };
 use tokio::time::Instant;
-use types::{Contract, ErrorCode, Receipt, contract::Changes};
+use types::{
+    Contract, ErrorCode, Receipt,
+    contract::{Changes, KeyHash},
+};
 
 use super::{
     HttpProblem, RequestState, body, conditions, idempotency, older_clients, options, params, path, receipt,
@@ -146,7 +149,17 @@ async fn create(
             CatalogOp::Alter { to: ContractChange::Whole(contract), version }
         }
     };
-    let (answer, receipt) = ask(&state, name, op, time_left()).await?;
+    // Released clients differ in the hash that they give a balanced keyspace, so a request without one matches both.
+    let takes_any_hash = matches!(op, CatalogOp::Create(_))
+        && contract.is_placed()
+        && serde_json::from_slice::<serde_json::Value>(&bytes).is_ok_and(|named| named["hash"].is_null());
+    let (answer, receipt) = match ask(&state, name.clone(), op, time_left()).await {
+        Err(problem) if takes_any_hash && problem.code() == ErrorCode::Conflict => {
+            let op = CatalogOp::Create(Contract { hash: KeyHash::Slots, ..contract });
+            ask(&state, name, op, time_left()).await?
+        }
+        answered => answered?,
+    };
     let (keyspace, created) = match answer {
         CatalogAnswer::Created { keyspace, created } => (keyspace, created),
         CatalogAnswer::Altered { keyspace, .. } => (keyspace, false),
