@@ -18,7 +18,7 @@ use keyspace::{Command, LeaseCommand, Query};
 use node::{NodeStatus, Op, RedisOp, Reply, Request, WatchRequest, backup::ViewOutcome, degrade::Lookup};
 use storage::ShrinkResult;
 use tokio::time::{Instant, sleep};
-use types::{LeaseId, NodeId, Problem, SYSTEM_KEYSPACE, SessionToken};
+use types::{LeaseId, NodeId, Problem, SYSTEM_KEYSPACE, SessionToken, contract::Replication};
 
 use crate::{
     access::{AccessState, audit::Audit},
@@ -374,7 +374,10 @@ impl NodeHandle {
         }
         let mut reply = result?;
         if let Some((read, row)) = counted.as_ref().and_then(|counted| counted.answered(&reply.body)) {
-            let advice = self.node.ledger().read(self.node.link.now_ms(), self.caller().name(), read, row);
+            let contract = || self.contract(&reply.receipt.keyspace);
+            let can_watch = || contract().is_some_and(|contract| contract.replication == Replication::Raft);
+            let advice =
+                self.node.ledger().read(self.node.link.now_ms(), self.caller().name(), read, row, can_watch);
             reply.receipt.hint = reply.receipt.hint.or(advice);
         }
         Ok(reply)

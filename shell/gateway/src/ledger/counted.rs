@@ -40,7 +40,12 @@ impl CountedRead {
             ReplyBody::Answer(QueryAnswer::Range { items, .. })
             | ReplyBody::Cut(CutReply::Page { items, .. }) => {
                 let mut answer = Xxh3::new();
-                items.iter().for_each(|item| answer.update(&item.row.mod_revision.to_le_bytes()));
+                for item in items {
+                    match item.row.mod_revision {
+                        0 => [&item.key, &item.row.value].into_iter().for_each(|bytes| answer.update(bytes)),
+                        revision => answer.update(&revision.to_le_bytes()),
+                    }
+                }
                 (answer.digest(), None)
             }
             _ => return None,

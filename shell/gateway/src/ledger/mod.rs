@@ -97,6 +97,7 @@ impl Ledger {
         client: &str,
         read: Read<'_>,
         row: Option<Row<'_>>,
+        can_watch: impl FnOnce() -> bool,
     ) -> Option<String> {
         let account = self.account(now_ms, client);
         let times = account.repeats.read(now_ms, read);
@@ -109,9 +110,11 @@ impl Ledger {
         }
         if times >= REPEATS_HINTED {
             let seconds = WINDOW_MS / 1_000;
-            return Some(format!(
-                "read {times} times within {seconds} s without a change: watch the key, or accept 2 s of staleness (read=bounded(2s))"
-            ));
+            let advice = match can_watch() {
+                true => "watch the key, or accept 2 s of staleness (read=bounded(2s))",
+                false => "keep the result, and read less often",
+            };
+            return Some(format!("read {times} times within {seconds} s without a change: {advice}"));
         }
         (account.chain.depth >= DEPTH_HINTED && row.is_some()).then(|| {
             let depth = account.chain.depth;
@@ -172,7 +175,7 @@ mod tests {
     #[test]
     fn a_repeated_read_gets_a_hint() {
         let mut ledger = Ledger::default();
-        let hints: Vec<_> = (0..40).map(|at| ledger.read(at, "agent", read(7), None)).collect();
+        let hints: Vec<_> = (0..40).map(|at| ledger.read(at, "agent", read(7), None, || true)).collect();
         assert_eq!(hints.iter().position(Option::is_some), Some(REPEATS_HINTED as usize - 1));
         assert!(hints[39].as_ref().unwrap().starts_with("read 40 times within 10 s without a change"));
         let client = &ledger.show(40).clients[0];
@@ -186,7 +189,7 @@ mod tests {
         let mut hint = None;
         for at in 0..6_u64 {
             let (key, value) = (format!("list/{at}"), format!("{}", at + 1));
-            hint = ledger.read(at, "agent", read(at), Some((key.as_bytes(), value.as_bytes())));
+            hint = ledger.read(at, "agent", read(at), Some((key.as_bytes(), value.as_bytes())), || true);
         }
         assert!(hint.unwrap().starts_with("6 reads in a row"));
     }
