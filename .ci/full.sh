@@ -380,6 +380,11 @@ step_upgrade() {
     each upgrade_from "${releases[@]}"
 }
 
+step client_requests waits 10 "the requests behind clients' features, during and after an upgrade" release releases
+step_client_requests() {
+    process client_requests --old target/releases/quorate-6f5165ea
+}
+
 programs_of() {
     process_in_venv released/released --old "target/releases/quorate-$1" --commit "$1"
 }

@@ -9,7 +9,7 @@ from schemathesis.openapi.checks import RejectedPositiveData
 WAITING = {"acquireLock", "campaign", "observeElection"}
 WITH_ADDRESSES = {"addNode", "updateNode"}
 # The tool finds no value for the patterns of these headers, and sends them empty in requests that it counts as valid.
-UNGENERATED_HEADERS = ("Quorate-Fence", "If-Match")
+UNGENERATED_HEADERS = ("Quorate-Fence", "If-Match", "Quorate-Digest")
 HEADER = "Quorate-Timeout-Ms"
 LONGEST_MS = 60_000
 ENOUGH_MS = 300

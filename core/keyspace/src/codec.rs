@@ -166,9 +166,10 @@ pub fn decode_command(data: &[u8]) -> Result<Command, DecodeError> {
 pub fn encode_query(query: &Query) -> Vec<u8> {
     match query {
         Query::Get { key } => encode(kind::GET, &GetBody { key: key.clone() }),
-        Query::Range { range, limit, keys_only } => {
+        Query::Range { range, limit, keys_only, descending } => {
             let (start, end) = (range.start.clone(), range.end.clone());
-            let body = RangeBody { start, end, limit: *limit, keys_only: *keys_only };
+            let body =
+                RangeBody { start, end, limit: *limit, keys_only: *keys_only, descending: *descending };
             encode(kind::RANGE, &body)
         }
         Query::Count { range, limit } => {
@@ -197,7 +198,12 @@ pub fn decode_query(data: &[u8]) -> Result<Query, DecodeError> {
         kind::RANGE => {
             let body: RangeBody = strict(QUERY, body)?;
             let range = KeyRange { start: body.start, end: body.end };
-            Ok(Query::Range { range, limit: body.limit, keys_only: body.keys_only })
+            Ok(Query::Range {
+                range,
+                limit: body.limit,
+                keys_only: body.keys_only,
+                descending: body.descending,
+            })
         }
         kind::COUNT => {
             let CountBody { start, end, limit } = strict(QUERY, body)?;

@@ -321,6 +321,16 @@ pub struct KeyRange {
     pub end: Option<Vec<u8>>,
 }
 
+impl KeyRange {
+    /// The keys that remain after a page: those from its `next` on, or those below `next` after a descending page.
+    pub fn rest(&self, next: Vec<u8>, descending: bool) -> KeyRange {
+        match descending {
+            true => KeyRange { start: self.start.clone(), end: Some(next) },
+            false => KeyRange { start: next, end: self.end.clone() },
+        }
+    }
+}
+
 /// A query, which one replica answers and which changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
@@ -329,7 +339,7 @@ pub enum Query {
         /// The key.
         key: Vec<u8>,
     },
-    /// A page of a range, in key order.
+    /// A page of a range, in key order or its reverse.
     Range {
         /// The range of keys.
         range: KeyRange,
@@ -337,6 +347,8 @@ pub enum Query {
         limit: u32,
         /// Omit the values.
         keys_only: bool,
+        /// Begin at the highest key. Available from cluster version 11 on.
+        descending: bool,
     },
     /// Counts the keys of a range, in pages.
     Count {
@@ -396,7 +408,7 @@ pub enum QueryAnswer {
         revision: u64,
         /// The page.
         items: Vec<Item>,
-        /// Start of the next page; `None` after the last.
+        /// The bound of the range's [rest](KeyRange::rest); `None` after the last page.
         next: Option<Vec<u8>>,
     },
     /// Response to [`Query::Count`].

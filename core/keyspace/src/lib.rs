@@ -60,7 +60,7 @@ pub use lease::{
     Fence, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockHolder, LockWait,
 };
 pub use operate::ValueRow;
-pub use pages::{Page, merge_pages, shard_limit};
+pub use pages::{Page, just_above, merge_pages, shard_limit};
 pub use pending::{Pending, PendingRows};
 pub use placement::{Placement, checked_shard, holders_in, no_copy_here};
 pub use prefix::prefix_range;
@@ -69,5 +69,6 @@ pub use restore::Restore;
 pub use shown::with_whole_value;
 pub use term_table::{TERMS_MAX, TermLookup, TermTable, acknowledges_early, term_of};
 pub use txn::{
-    Compare, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult,
+    Compare, Keys, PutLease, PutValue, RangeDigest, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal,
+    TxnResult,
 };

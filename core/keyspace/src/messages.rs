@@ -141,6 +141,8 @@ pub struct RangeBody {
     pub limit: u32,
     #[prost(bool, tag = "4")]
     pub keys_only: bool,
+    #[prost(bool, tag = "5")]
+    pub descending: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

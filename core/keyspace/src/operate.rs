@@ -137,15 +137,19 @@ pub(crate) fn read(
     key: &[u8],
     part: &Part,
 ) -> Result<QueryAnswer, StoreError> {
-    let row = rows.get(group, key)?.map(|row| ValueRow {
-        create_revision: row.create_revision,
-        mod_revision: row.mod_revision,
-        version: row.version,
-        shown: match codec::decode_value(&row.value) {
-            Ok(value) => part.of(&value),
-            Err(_) => ReadResult::NotOf { kind: Kind::Register },
-        },
-    });
+    let Some(Row { create_revision, mod_revision, version, lease, value }) = rows.get(group, key)? else {
+        return Ok(QueryAnswer::Value { revision, row: None });
+    };
+    let missing = ReadResult::NotOf { kind: Kind::Register };
+    let shown = match part {
+        // Only the leader of a lease's shard knows when the lease ends.
+        Part::Expiry if lease.is_some() => missing,
+        Part::Expiry => {
+            ReadResult::Expiry { at_ms: program::record(rows, group, key)?.deadline.map(|due| due.wall_ms) }
+        }
+        part => codec::decode_value(&value).map_or(missing, |value| part.of(&value)),
+    };
+    let row = Some(ValueRow { create_revision, mod_revision, version, shown });
     Ok(QueryAnswer::Value { revision, row })
 }
 

@@ -4,18 +4,25 @@ use types::limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX};
 
 use crate::command::Item;
 
-/// A page of one shard: its items in key order, and the start of its next page.
+/// A page of one shard: its items in order, and the bound of the range's [rest](crate::KeyRange::rest).
 pub type Page = (Vec<Item>, Option<Vec<u8>>);
 
-/// Merges the first pages of all shards into one page: the items that surely come first of all, in key order and
-/// within the limits of a page, and the start of the next page. It has an item if any of the pages has.
-pub fn merge_pages(pages: Vec<Page>, limit: u32) -> Page {
-    // From there on a shard may have keys that are not in its page.
-    let unknown_from = pages.iter().filter_map(|(_, next)| next.clone()).min();
+/// The lowest end of a range that includes a key.
+pub fn just_above(mut key: Vec<u8>) -> Vec<u8> {
+    key.push(0);
+    key
+}
+
+/// Merges the first pages of all shards into one page: the items that surely come first of all, in order and within
+/// the limits of a page.
+pub fn merge_pages(pages: Vec<Page>, limit: u32, descending: bool) -> Page {
+    // Beyond that bound, a shard may have keys that are not in its page.
+    let bounds = pages.iter().filter_map(|(_, next)| next.clone());
+    let unknown_from = if descending { bounds.max() } else { bounds.min() };
     let mut items: Vec<Item> = pages.into_iter().flat_map(|(items, _)| items).collect();
-    items.sort_by(|one, other| one.key.cmp(&other.key));
+    items.sort_by(|one, other| if descending { other.key.cmp(&one.key) } else { one.key.cmp(&other.key) });
     if let Some(from) = &unknown_from {
-        items.truncate(items.partition_point(|item| item.key < *from));
+        items.truncate(items.partition_point(|item| (item.key < *from) != descending));
     }
     let items_max = limit.clamp(1, RANGE_ITEMS_MAX) as usize;
     let mut bytes = 0;
@@ -25,7 +32,8 @@ pub fn merge_pages(pages: Vec<Page>, limit: u32) -> Page {
     };
     let fitting = items.iter().map(fits).take_while(|fits| *fits).count();
     let taken = fitting.clamp(1, items_max).min(items.len());
-    let next = items.get(taken).map(|item| item.key.clone()).or(unknown_from);
+    let next = items.get(taken).map(|item| item.key.clone());
+    let next = if descending { next.map(just_above) } else { next }.or(unknown_from);
     items.truncate(taken);
     (items, next)
 }
@@ -69,7 +77,7 @@ mod tests {
             let (mut read, mut start) = (Vec::new(), Vec::new());
             loop {
                 let pages = (0..shards).map(|shard| of_shard(shard, &start)).collect();
-                let (items, next) = merge_pages(pages, limit);
+                let (items, next) = merge_pages(pages, limit, false);
                 prop_assert!(items.len() <= limit as usize);
                 prop_assert!(!items.is_empty() || next.is_none(), "a page without progress");
                 read.extend(items.into_iter().map(|item| item.key));

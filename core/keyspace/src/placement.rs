@@ -245,7 +245,7 @@ struct ShardFinder<'a> {
 
 impl<'a> ShardFinder<'a> {
     fn txn(&mut self, txn: &'a Txn) -> Result<(), Problem> {
-        txn.compares.iter().try_for_each(|compare| self.keys(&compare.keys))?;
+        txn.compared_keys().try_for_each(|keys| self.keys(keys))?;
         txn.then.iter().chain(&txn.otherwise).try_for_each(|op| match op {
             TxnOp::Put { key, .. } | TxnOp::Increment { key, .. } | TxnOp::Get { key } => self.key(key),
             TxnOp::Range { range, .. } => self.range(range),

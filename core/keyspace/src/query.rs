@@ -1,7 +1,7 @@
 //! Answers queries from the newest rows. The caller has already made sure that these rows are fresh enough for the
 //! reader.
 
-use storage::{ReadRows, StoreError};
+use storage::{ReadRows, RowMeta, StoreError};
 use types::GroupId;
 use types::limits::{COUNT_KEYS_MAX, RANGE_BYTES_MAX, RANGE_ITEMS_MAX, RESERVED_KEY_PREFIX};
 
@@ -9,8 +9,9 @@ use crate::command::{Item, KeyRange, Query, QueryAnswer};
 use crate::history;
 use crate::lease;
 use crate::operate;
+use crate::pages::just_above;
 use crate::rewind;
-use crate::shown::ShownRows;
+use crate::shown::{self, ShownRows};
 use crate::txn;
 
 /// Answers `query` from the rows of `group`.
@@ -27,7 +28,7 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
             });
             Ok(QueryAnswer::Get { revision, row: ShownRows(rows).get(group, key)? })
         }
-        Query::Range { range, limit, keys_only } => {
+        Query::Range { range, limit, keys_only, descending: false } => {
             let mut page = Page::new(*limit);
             let end = visible_end(range);
             if range.start.as_slice() < end {
@@ -43,6 +44,24 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
             }
             let (items, next) = page.into_parts();
             Ok(QueryAnswer::Range { revision, items, next })
+        }
+        Query::Range { range, limit, keys_only, descending: true } => {
+            let (mut page, mut proceed) = (Page::new(*limit), Ok::<_, StoreError>(true));
+            let mut visit = |key: &[u8], meta: RowMeta| {
+                let record = (key, meta.mod_revision);
+                let meta = shown::meta(rows, group, meta, record)?;
+                let row = match keys_only {
+                    true => meta.with_value(Vec::new()),
+                    false => history::load(rows, group, meta, record)?,
+                };
+                Ok(page.visit(key, row, meta.value_bytes))
+            };
+            rows.scan_back(group, &range.start, visible_end(range), &mut |key, meta| {
+                proceed = visit(key, meta);
+                proceed == Ok(true)
+            })?;
+            let (items, next) = proceed.map(|_| page.into_parts())?;
+            Ok(QueryAnswer::Range { revision, items, next: next.map(just_above) })
         }
         Query::Count { range, limit } => {
             let mut counter = Counter::new(*limit);
@@ -128,7 +147,7 @@ impl Page {
         self.items_max
     }
 
-    /// The items, and the start of the next page.
+    /// The items, and the first key of the next page.
     pub(crate) fn into_parts(self) -> (Vec<Item>, Option<Vec<u8>>) {
         (self.items, self.next)
     }

@@ -132,6 +132,8 @@ impl Query {
     /// The first cluster version whose releases all accept the query when another node forwards it.
     pub fn cluster_version(&self) -> u32 {
         match self {
+            Query::Range { descending: true, .. } => Feature::DescendingLists.since(),
+            Query::Txn(txn) if txn.has_function_compares() => Feature::FunctionCommits.since(),
             Query::Txn(txn) if txn.compares_numbers() => Feature::NumberCompares.since(),
             Query::Txn(txn) if txn.is_deep() => Feature::DeepTransactions.since(),
             Query::Count { limit: COUNT_UNLIMITED, .. } => Feature::UnlimitedCounts.since(),

@@ -25,17 +25,21 @@ impl Span {
     fn walk<R: Rows>(
         &self,
         rows: &R,
+        descending: bool,
         visit: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<(), ReplicaFailure<R::Error>> {
         let (start, end) = (key_row(&self.start), self.end.as_deref().map_or_else(keys_end, key_row));
         if start >= end {
             return Ok(());
         }
+        if descending {
+            return rows.keys_back(&start, &end, &mut |row| visit(&row[1..])).map_err(ReplicaFailure::Rows);
+        }
         rows.range(&start, Some(&end), &mut |row, _| visit(&row[1..])).map_err(ReplicaFailure::Rows)
     }
 }
 
-/// A page of keys with their values, and where the next one starts; `None` after the last.
+/// A page of keys with their values, and the start of the next page, or its end if it descends; `None` after the last.
 pub(crate) type Page = (Vec<(Vec<u8>, Value)>, Option<Vec<u8>>);
 /// Number of keys, and the key at which counting continues; `None` after the last.
 pub(crate) type Count = (u64, Option<Vec<u8>>);
@@ -47,9 +51,10 @@ impl State {
         rows: &R,
         span: &Span,
         keys_max: usize,
+        descending: bool,
     ) -> Result<Page, ReplicaFailure<R::Error>> {
         let (mut items, mut next, mut bytes, mut failed) = (Vec::new(), None, 0, None);
-        span.walk(rows, &mut |key| {
+        span.walk(rows, descending, &mut |key| {
             let value = if items.len() < keys_max { self.value(rows, key) } else { Ok(None) };
             match value {
                 Ok(Some(value)) => {
@@ -63,7 +68,7 @@ impl State {
                 Ok(None) => {}
                 Err(error) => failed = Some(error),
             }
-            next = Some(key.to_vec());
+            next = Some(if descending { [key, &[0]].concat() } else { key.to_vec() });
             false
         })?;
         failed.map_or(Ok((items, next)), Err)
@@ -77,7 +82,7 @@ impl State {
         keys_max: u64,
     ) -> Result<Count, ReplicaFailure<R::Error>> {
         let (mut count, mut next) = (0, None);
-        span.walk(rows, &mut |key| {
+        span.walk(rows, false, &mut |key| {
             if count == keys_max {
                 next = Some(key.to_vec());
                 return false;

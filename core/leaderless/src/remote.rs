@@ -65,8 +65,8 @@ impl Request {
                 to.option(None, Writer::number);
                 write_vector(&mut to, after);
             }
-            Request::List { span, keys_max, causal, after } => {
-                to.byte(3);
+            Request::List { span, keys_max, causal, descending, after } => {
+                to.byte(if *descending { 7 } else { 3 });
                 write_span(&mut to, span);
                 to.number(*keys_max as u64);
                 to.flag(*causal);
@@ -111,7 +111,8 @@ impl Request {
                 age_ms_max: from.option(Reader::number)?,
                 after: read_vector(&mut from)?,
             },
-            3 => Request::List {
+            kind @ (3 | 7) => Request::List {
+                descending: kind == 7,
                 span: read_span(&mut from)?,
                 keys_max: size(&mut from)?,
                 causal: from.flag()?,
@@ -260,7 +261,20 @@ mod tests {
             Request::Change { key: key.clone(), change, copies: 2, after: after.clone() },
             Request::Change { key: key.clone(), change: Change::Delete, copies: 1, after: after.clone() },
             Request::Read { key: key.clone(), copies: 3, age_ms_max: Some(5_000), after: after.clone() },
-            Request::List { span: span.clone(), keys_max: 9, causal: true, after: after.clone() },
+            Request::List {
+                span: span.clone(),
+                keys_max: 9,
+                causal: true,
+                descending: false,
+                after: after.clone(),
+            },
+            Request::List {
+                span: span.clone(),
+                keys_max: 9,
+                causal: true,
+                descending: true,
+                after: after.clone(),
+            },
             Request::Count { span, keys_max: u64::MAX, after: after.clone() },
             Request::Spread { after, copies: 3 },
         ];

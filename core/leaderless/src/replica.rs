@@ -343,8 +343,8 @@ impl Replica {
                 let context = self.state.context();
                 self.reply(id, Ok(Reply::Value { value, copies: 1, age_ms, context }));
             }
-            Request::List { span, keys_max, .. } => {
-                let (items, next) = self.state.list(rows, &span, keys_max)?;
+            Request::List { span, keys_max, descending, .. } => {
+                let (items, next) = self.state.list(rows, &span, keys_max, descending)?;
                 self.reply(id, Ok(Reply::Listed { items, next, context: self.state.context() }));
             }
             Request::Count { span, keys_max, .. } => {

@@ -53,6 +53,8 @@ pub enum Request {
         keys_max: usize,
         /// Whether every listed value must have its causes. If so, the request waits while any value is ahead.
         causal: bool,
+        /// Whether the page begins at the highest key.
+        descending: bool,
         /// As for [`Request::Read`].
         after: VersionVector,
     },

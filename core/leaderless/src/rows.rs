@@ -28,6 +28,26 @@ pub trait Rows {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), Self::Error>;
 
+    /// Visits the keys with `start <= key < end` from the highest down, until `visit` returns false. The default reads
+    /// the whole range first.
+    ///
+    /// # Errors
+    /// When they cannot be read.
+    fn keys_back(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), Self::Error> {
+        let mut keys = Vec::new();
+        self.range(start, Some(end), &mut |key, _| {
+            keys.push(key.to_vec());
+            true
+        })?;
+        while keys.pop().is_some_and(|key| visit(&key)) {}
+        Ok(())
+    }
+
     /// Visits the rows whose keys begin with `prefix`, in key order, until `visit` returns false.
     ///
     /// # Errors

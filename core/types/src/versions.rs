@@ -148,6 +148,10 @@ features! {
     10 PutTtl: "puts with a time to live", else "rejected";
     10 Reshard: "`keyspace reshard`, and restores with other shards that lose nothing",
         else "such a restore needs `--drop` for leases, idempotency keys and spread streams";
+    11 DescendingLists: "descending lists", else "rejected; the etcd API reads and sorts the whole range";
+    11 FunctionCommits: "digests of ranges, and idempotency keys that only a success uses up",
+        else "a transaction function needs two compares for each listed key, and rejects an idempotency key";
+    11 KeyExpiry: "reads of a Raft key's expiry, and puts that keep it", else "rejected";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

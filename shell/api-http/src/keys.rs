@@ -72,7 +72,15 @@ pub(super) fn routes() -> Vec<Route> {
         ),
         Route::new(Method::PUT, path, put, "putKey", "Write a key")
             .parameters(&[KEYSPACE, KEY, ACK_OF_KEY, LEASE, SESSION, FENCE, IF_MATCH, IF_NONE_MATCH])
-            .parameters(&[IDEMPOTENCY_KEY, CLIENT, REQUEST_ID, RECONCILE, DEADLINE, expiring::TTL])
+            .parameters(&[
+                IDEMPOTENCY_KEY,
+                CLIENT,
+                REQUEST_ID,
+                RECONCILE,
+                DEADLINE,
+                expiring::TTL,
+                expiring::KEEP_TTL,
+            ])
             .optional_body(Content::bytes(
                 "The value: any bytes, up to 1.5 MiB. Without a body, the value is empty.",
             ))
@@ -137,16 +145,16 @@ async fn put(state: RequestState, request: extract::Request) -> Result<Response,
     let idempotency_key = idempotency::key(&headers)?;
     let mut query = params::Query::of(&uri)?;
     let lease = leases::parsed(&mut query, "lease")?;
-    let ttl_ms = query.known("ttl_ms")?;
+    let expiry = expiring::parameter(&mut query)?;
     let options = options::of_write_of_key(&mut query, &headers)?;
-    query.end("ack, lease, reconcile, ttl_ms; a '?' that belongs to the key is %3F")?;
+    query.end("ack, lease, reconcile, ttl_ms, keep_ttl; a '?' that belongs to the key is %3F")?;
     let expect = conditions::of_put(&headers)?;
     let node = state.node()?;
     let mut value = body::read(&state, &headers, body, deadline, VALUE_BYTES_MAX).await?;
     let bytes = key.len() + value.bytes.len();
     let command = Command::Put { key, value: std::mem::take(&mut value.bytes), expect, lease };
-    let (node, command) = match ttl_ms {
-        Some(ttl_ms) => expiring::command(node, &keyspace, command, ttl_ms, options.fence.as_ref())?,
+    let (node, command) = match expiry {
+        Some(expiry) => expiring::command(node, &keyspace, command, expiry, options.fence.as_ref())?,
         None => (node, command),
     };
     let time_limit = deadline.saturating_duration_since(Instant::now());

@@ -9,12 +9,13 @@ use axum::{
     response::Response,
 };
 use gateway::{NodeHandle, unexpected};
-use keyspace::{Item, KeyRange, Query, QueryAnswer};
+use keyspace::{Item, KeyRange, Query, QueryAnswer, RangeDigest};
 use node::{
     Op, Options, Reply, ReplyBody, Request,
     cuts::{CutOption, CutReply, ListMoment, Position},
 };
 use quorate_api::keys::{self as api, Page};
+use serde_json::json;
 use tokio::time::Instant;
 use types::{
     ClusterVersion, Feature, Receipt,
@@ -30,7 +31,8 @@ use crate::route::{
     },
 };
 
-const PARAMETERS: &str = "prefix, start, end, delimiter, limit, cursor, values, read, snapshot, at, revision";
+const PARAMETERS: &str =
+    "prefix, start, end, delimiter, limit, cursor, values, read, snapshot, at, revision, descending";
 
 const VALUES: Parameter = Parameter::query("values", flag, "Include the values.");
 
@@ -54,6 +56,15 @@ const AT: Parameter = Parameter::query(
     "Read the keys as they were at the `position` of an earlier page.",
 );
 
+const DESCENDING: Parameter =
+    Parameter::query("descending", flag, "List from the highest key down. `start` remains the lower bound.");
+
+const DIGEST: Parameter = Parameter::header(
+    "Quorate-Digest",
+    || json!({"type": "string", "pattern": "^(0|[0-9a-f]{32})$", "example": "0"}),
+    "Add the `digest` to a page without a delimiter. Send `0` for the first page, and then the previous page's digest.",
+);
+
 pub(super) fn routes() -> Vec<Route> {
     let summary =
         "List keys in order, one page at a time. The filters `prefix`, `start` and `end` can be combined";
@@ -61,7 +72,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::GET, "/v1/keyspaces/{keyspace}/keys", list, "listKeys", summary)
             .parameters(&[
                 KEYSPACE, PREFIX, START, END, DELIMITER, LIMIT, CURSOR, VALUES, READ, REVISION, SESSION,
-                DEADLINE, SNAPSHOT, AT,
+                DEADLINE, SNAPSHOT, AT, DESCENDING, DIGEST,
             ])
             .response(200, Content::json::<Page>("A page of keys."))
             .errors(READ_ERRORS)
@@ -79,7 +90,9 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let prefix = query.bytes("prefix").unwrap_or_default();
     let delimiter = query.bytes("delimiter").unwrap_or_default();
     let prefix_bytes = prefix.len();
-    let range = range_within(prefix, &mut query)?;
+    let descending = query.flag("descending")?;
+    let range = range_within(prefix, descending, &mut query)?;
+    let digest = earlier_digest(&headers)?;
     let mut options = options::of_plain_read(&mut query, &headers)?;
     let revision = query.revision("revision")?;
     // A request of an earlier release gets exactly the fields of that release.
@@ -96,11 +109,20 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let contract = node.contract(&keyspace).filter(|contract| contract.replication == Replication::Raft);
     options.shard = contract.filter(|it| it.shards > 1).and_then(|it| range.tagged_shard(it.sharding()));
     let shards = contract.map_or(1, |contract| contract.shards);
-    let reader = RangeReader { node, keyspace, shards, revision, moment, values, options };
+    let digest =
+        digest.filter(|_| delimiter.is_empty() && node.cluster_version().has(Feature::FunctionCommits));
+    let reader = RangeReader { node, keyspace, shards, revision, moment, values, descending, options };
     let Listing { items, folders, next, position, receipt } = match delimiter.is_empty() {
         true => reader.read(range, limit, time_limit).await?,
         false => folders::read(reader, range, prefix_bytes, &delimiter, limit, time_limit).await?,
     };
+    // Only a page with a position has committed revisions.
+    let digest = digest.filter(|_| position.is_some()).map(|earlier| {
+        items
+            .iter()
+            .fold(earlier, |sum, item| sum + RangeDigest::of_key(&item.key, item.row.mod_revision))
+            .to_string()
+    });
     let folder =
         |prefix: Vec<u8>| api::Folder { prefix_encoded: path::encode(&prefix), prefix: prefix.into() };
     let page = Page {
@@ -108,10 +130,28 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
         folders: folders.into_iter().map(folder).collect(),
         next: next.map(|key| hex(&key)),
         position: position.filter(|_| wants_position).map(|position| position.to_string()),
-        digest: None,
+        digest,
         receipt: receipt::in_body(&receipt),
     };
     Ok(receipt::json(StatusCode::OK, page, &receipt))
+}
+
+/// The digest of the earlier pages, if the request asks for digests.
+fn earlier_digest(headers: &HeaderMap) -> Result<Option<RangeDigest>, HttpProblem> {
+    let Some(value) = headers.get(DIGEST.name) else { return Ok(None) };
+    let digest =
+        if value == "0" { Some(RangeDigest::default()) } else { value.to_str().ok().and_then(digest) };
+    digest.map(Some).ok_or_else(|| {
+        HttpProblem::invalid(
+            "the header Quorate-Digest is malformed",
+            "send 0, or the digest of the previous page",
+        )
+    })
+}
+
+/// The digest of a page. Any other spelling is refused, since the client has altered it.
+pub(super) fn digest(text: &str) -> Option<RangeDigest> {
+    RangeDigest::parse(text).filter(|digest| digest.to_string() == text)
 }
 
 /// The settings that all reads of one page share.
@@ -123,6 +163,7 @@ struct RangeReader {
     revision: Option<u64>,
     moment: ListMoment,
     values: bool,
+    descending: bool,
     options: Options,
 }
 
@@ -130,7 +171,7 @@ struct RangeReader {
 struct Listing {
     items: Vec<Item>,
     folders: Vec<Vec<u8>>,
-    /// First key of the next page.
+    /// The bound of the range's [rest](KeyRange::rest).
     next: Option<Vec<u8>>,
     position: Option<Position>,
     receipt: Receipt,
@@ -145,7 +186,10 @@ impl RangeReader {
         let only_shard = self.options.shard.or((self.shards == 1).then_some(0));
         let of_shard = at.zip(only_shard).map(|(position, shard)| position.of_shard(shard, self.shards));
         let revision = self.revision.or(of_shard.clone().and_then(Result::ok));
-        let op = Op::Query(past::at(revision, Query::Range { range, limit, keys_only: !self.values }));
+        let op = Op::Query(past::at(
+            revision,
+            Query::Range { range, limit, keys_only: !self.values, descending: self.descending },
+        ));
         let cut = Some(Box::new(CutOption::List(self.moment.clone())));
         let mut request =
             Request { keyspace: self.keyspace.clone(), op, options: Options { cut, ..self.options.clone() } };
@@ -193,14 +237,19 @@ pub(super) fn listed(item: Item, values: bool) -> api::Item {
 
 /// The keys from `start` on and before `end` that begin with `prefix`, from `cursor` on.
 pub(super) fn range(query: &mut params::Query) -> Result<KeyRange, HttpProblem> {
-    range_within(query.bytes("prefix").unwrap_or_default(), query)
+    range_within(query.bytes("prefix").unwrap_or_default(), false, query)
 }
 
-fn range_within(prefix: Vec<u8>, query: &mut params::Query) -> Result<KeyRange, HttpProblem> {
+fn range_within(
+    prefix: Vec<u8>,
+    descending: bool,
+    query: &mut params::Query,
+) -> Result<KeyRange, HttpProblem> {
     let start = query.bytes("start").unwrap_or_default();
-    let cursor = query.hex("cursor")?.unwrap_or_default();
-    let ends = [query.bytes("end").filter(|end| !end.is_empty()), after(&prefix)];
-    let start = prefix.max(start).max(cursor);
+    let cursor = query.hex("cursor")?;
+    let (from, below) = if descending { (None, cursor) } else { (cursor, None) };
+    let ends = [query.bytes("end").filter(|end| !end.is_empty()), after(&prefix), below];
+    let start = prefix.max(start).max(from.unwrap_or_default());
     // Bounds that exclude each other select nothing, which is not an error.
     let end = ends.into_iter().flatten().min().map(|end| end.max(start.clone()));
     Ok(KeyRange { start, end })

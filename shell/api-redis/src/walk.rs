@@ -355,7 +355,12 @@ impl RedisApi {
         let (mut rest, mut first_revision) = (Some(Vec::new()), None);
         while let Some(start) = rest {
             // This read never degrades: an old replica without keys does not prove that the keyspace is empty.
-            let query = Query::Range { range: KeyRange { start, end: None }, limit, keys_only: true };
+            let query = Query::Range {
+                range: KeyRange { start, end: None },
+                limit,
+                keys_only: true,
+                descending: false,
+            };
             let of_shard = Scope::new(keyspace, TIME_LIMIT).with(options.clone());
             let (QueryAnswer::Range { mut items, next, revision }, _) = node.query(of_shard, query).await?
             else {
@@ -400,7 +405,7 @@ impl RedisApi {
         // The keys of one tag can be listed while other shards are down.
         let sharding = self.setup(session.keyspace).contract.sharding();
         let shard = shard.or(range.tagged_shard(sharding).filter(|_| sharding.shards > 1));
-        let query = Query::Range { range: range.clone(), limit, keys_only };
+        let query = Query::Range { range: range.clone(), limit, keys_only, descending: false };
         match self.question(session, shard, query, revision).await? {
             QueryAnswer::Range { revision, items, next } => {
                 Ok(Page { items, next, revision: Some(revision).filter(|revision| *revision > 0) })

@@ -389,7 +389,12 @@ impl Target<'_> {
                 return Ok(replicas?.iter().any(|replica| replica.keys > 0));
             }
         };
-        let query = Query::Range { range: keyspace::KeyRange::default(), limit: 1, keys_only: true };
+        let query = Query::Range {
+            range: keyspace::KeyRange::default(),
+            limit: 1,
+            keys_only: true,
+            descending: false,
+        };
         match self.node.query(self.reading(read), query).await?.0 {
             QueryAnswer::Range { items, next, .. } => Ok(!items.is_empty() || next.is_some()),
             _ => Err(unexpected()),

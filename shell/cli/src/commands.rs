@@ -35,7 +35,9 @@ pub async fn put(args: Put, json: bool) -> Result<(), Failure> {
     let value = read_value(args.value.as_deref(), args.file.as_deref())?;
     let key = args.key.bytes();
     let written = change(&args.change, condition(args.if_revision, args.if_absent), |keyspace| {
-        args.lease.into_iter().fold(keyspace.put(&key, value), |call, lease| call.lease(&lease.to_string()))
+        let call = keyspace.put(&key, value);
+        let call = if args.keep_ttl { call.parameter("keep_ttl", "true") } else { call };
+        args.lease.into_iter().fold(call, |call, lease| call.lease(&lease.to_string()))
     })
     .await?;
     let revision = written.receipt.revision.or(written.revision.filter(|revision| *revision > 0));
@@ -200,6 +202,7 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
         let limit = RANGE_ITEMS_MAX.min(u32::try_from(left).unwrap_or(u32::MAX));
         let call = keyspace.list(&prefix).limit(limit);
         let call = if args.values { call } else { call.without_values() };
+        let call = if args.descending { call.parameter("descending", "true") } else { call };
         let call = cursor.as_deref().into_iter().fold(call, ReadCall::after);
         let call = match (args.revision, &position) {
             (Some(revision), _) => call.at_revision(revision),

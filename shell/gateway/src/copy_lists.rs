@@ -152,7 +152,7 @@ impl CopyList<'_> {
     /// The newest chunks that begin before an offset. The first use creates the system keyspace.
     async fn chunks_before(&self, end: u64, limit: u32) -> CallResult<Vec<Item>> {
         let range = KeyRange { start: [self.key(end), vec![0]].concat(), ..prefix_range(&self.prefix) };
-        let query = Op::Query(Query::Range { range, limit, keys_only: false });
+        let query = Op::Query(Query::Range { range, limit, keys_only: false, descending: false });
         let mut reply = self.send(query.clone()).await;
         if reply.as_ref().is_err_and(|problem| problem.code == ErrorCode::KeyspaceNotFound) {
             reply = match self.send(Op::Catalog(CatalogOp::Create(Contract::default()))).await {

@@ -166,7 +166,7 @@ mod tests {
             Target::CreateRevision(given) => (found.create, given),
             Target::ModRevision(given) => (found.modified, given),
             Target::Lease(given) => (found.lease, given),
-            Target::Value(_) | Target::Number(_) => unreachable!("numbers only"),
+            _ => unreachable!("numbers only"),
         };
         match compare.relation {
             Relation::Equal => found == given,

@@ -1,7 +1,7 @@
 //! Range requests: selection, order, limit and counts.
 //!
-//! The keyspace returns keys in key order. Other orders and the bounds on revisions are applied here, to all keys
-//! of the range. With a limit, no more keys are kept in memory than the response can contain.
+//! The keyspace returns keys in key order or its reverse. Other orders and the bounds on revisions are applied here, to
+//! all keys of the range. With a limit, no more keys are kept in memory than the response can contain.
 
 use std::cmp::Ordering;
 
@@ -30,6 +30,8 @@ pub struct Range {
     /// Most keys in the response.
     limit: Option<usize>,
     sort: Option<Sort>,
+    /// Whether the keys are read from the highest down.
+    is_read_backwards: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +60,18 @@ impl Range {
             }),
         };
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
-        Ok(Range { request: request.clone(), limit, sort })
+        Ok(Range { request: request.clone(), limit, sort, is_read_backwards: false })
+    }
+
+    /// Lets a range in descending key order be read in that order, so that its limit ends the read.
+    pub fn allow_backward_reads(&mut self) {
+        self.is_read_backwards =
+            self.sort.is_some_and(|sort| sort.descending && sort.target == SortTarget::Key);
+    }
+
+    /// Whether the keys must be read from the highest down.
+    pub fn is_read_backwards(&self) -> bool {
+        self.is_read_backwards
     }
 
     /// The requested key or range.
@@ -97,10 +110,11 @@ impl Range {
         self.sort.is_none()
     }
 
-    /// Number of keys to read from the start of the range, for the response and to know whether more follow;
+    /// Number of keys to read, for the response and to know whether more follow;
     /// `None`: all.
     pub fn keys_max(&self) -> Option<usize> {
-        let all = self.sort.is_some_and(|sort| !sort.first_only) || self.has_bounds();
+        let all =
+            self.sort.is_some_and(|sort| !sort.first_only && !self.is_read_backwards) || self.has_bounds();
         self.limit.filter(|_| !all).map(|limit| limit.saturating_add(1))
     }
 

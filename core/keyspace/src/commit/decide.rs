@@ -16,18 +16,18 @@ use super::{
     vote::{is_refusal, try_command},
 };
 use crate::{
-    Command, Effect, LeaseOutcome, Outcome, TxnOutcome, TxnRefusal,
+    Command, Effect, LeaseOutcome, Outcome, Txn, TxnOutcome, TxnRefusal,
     apply::{Bounds, run},
     codec::encode_outcome,
     lease,
-    remembered::uses_key,
+    remembered::{is_success, uses_key},
     restore, streams, txn,
 };
 
 impl Shard<'_> {
     pub(super) fn decide(&mut self, decide: &Decide) -> Result<Effect, StoreError> {
         // The votes of a retry show the state after the first run, so the record comes first.
-        let once = self.bounds.once.filter(|_| !(has_bug!(VotesBeforeRecord) && decide.has_objection()));
+        let mut once = self.bounds.once.filter(|_| !(has_bug!(VotesBeforeRecord) && decide.has_objection()));
         let mut unused = None;
         if let Some((once, command)) = once.zip(decide.part.command.as_ref()) {
             let (streams, fingerprint) = (Vec::from_iter(decide.streams.clone()), decide.fingerprint);
@@ -39,6 +39,12 @@ impl Shard<'_> {
             }
         }
         let own = self.run_own(decide)?;
+        let needs_success =
+            decide.part.command.as_ref().and_then(Command::txn).is_some_and(Txn::remembers_success);
+        if let Some(key) = unused.take_if(|_| needs_success && !is_success(&own)) {
+            self.idempotency().remember(key, None)?;
+            once = None;
+        }
         if is_refusal(&own) {
             let outcome = decide.layout.refusal(own);
             // A shard may only lack the lease's guest, and the request then runs again.

@@ -7,7 +7,7 @@ use storage::Row;
 use types::shard::NO_REVISION;
 
 use super::{Assigned, Branches, CompareResult};
-use crate::{Item, LeaseOutcome, Outcome, TxnOutcome, TxnResult, txn::ROW_BYTES};
+use crate::{Item, LeaseOutcome, Outcome, RangeDigest, TxnOutcome, TxnResult, txn::ROW_BYTES};
 
 /// The rule that merges the outcomes of a request's parts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,11 +58,15 @@ impl Layout {
         let Layout::Txn(layout) = self else { return Ok(true) };
         let mut lists = by_shard.map(|(shard, results)| (shard, results.iter())).collect();
         for source in &layout.compares {
-            let (mut holds, mut refusal) = (false, None);
+            let (mut holds, mut refusal, mut sum) = (false, None, RangeDigest::default());
             for (_, result) in source.take(&mut lists) {
                 match result {
                     CompareResult::Holds(false) => return Ok(false),
                     CompareResult::Holds(true) | CompareResult::Empty(true) => holds = true,
+                    CompareResult::Share { found, given } => {
+                        sum = sum + *found;
+                        holds = sum == *given;
+                    }
                     CompareResult::Empty(false) => {}
                     CompareResult::Refused(outcome) => refusal = refusal.or(Some(outcome)),
                 }

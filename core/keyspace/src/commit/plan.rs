@@ -9,7 +9,7 @@ use super::{
     layout::{Draft, Source, read_bytes},
 };
 use crate::{
-    Command, Fence, KeyRange, Keys, LeaseCommand, Outcome, Txn, TxnOp, TxnOutcome, TxnRefusal,
+    Command, Fence, KeyRange, Keys, LeaseCommand, Outcome, Target, Txn, TxnOp, TxnOutcome, TxnRefusal,
     lease::{GuestCommand, guest_shards, lock_shard},
     remembered::client_fingerprint,
     validate::invalid,
@@ -32,13 +32,14 @@ pub fn home(
 ) -> Result<Option<u32>, Problem> {
     let (home, has_others) = match command {
         _ if sharding.shards == 1 => return Ok(None),
+        Command::Txn(txn) if txn.remembers_success() => (0, shards_of(txn, sharding)?.last() > Some(&0)),
         Command::Txn(txn) => {
             let shards = shards_of(txn, sharding)?;
             let home = last_written(txn).map(|key| sharding.shard_of(key)).or(shards.first().copied());
             (home.unwrap_or(0), shards.len() > 1)
         }
         Command::StreamTxn { txn, streams } => {
-            let home = streams.home(sharding.shards).unwrap_or(0);
+            let home = streams.home(sharding.shards).filter(|_| !txn.remembers_success()).unwrap_or(0);
             (
                 home,
                 shards_of(txn, sharding)?.union(&streams.shards(sharding.shards)).any(|shard| *shard != home),
@@ -228,8 +229,8 @@ fn last_written(txn: &Txn) -> Option<&[u8]> {
 
 fn shards_of(txn: &Txn, sharding: Sharding) -> Result<BTreeSet<u32>, Problem> {
     let mut shards = BTreeSet::new();
-    for compare in &txn.compares {
-        shards.extend(Source::of_keys(&compare.keys, sharding).shards(sharding));
+    for keys in txn.compared_keys() {
+        shards.extend(Source::of_keys(keys, sharding).shards(sharding));
     }
     for op in txn.then.iter().chain(&txn.otherwise) {
         shards.extend(Source::of_op(op, sharding)?.into_iter().flat_map(|source| source.shards(sharding)));
@@ -244,7 +245,10 @@ fn split(txn: &Txn, home: u32, sharding: Sharding) -> Result<(BTreeMap<u32, Txn>
     let (mut txns, mut layout) =
         (BTreeMap::from([(home, Txn::default())]), TxnLayout { key_shard, ..TxnLayout::default() });
     for compare in &txn.compares {
-        let source = Source::of_keys(&compare.keys, sharding);
+        let source = match compare.target {
+            Target::UnusedIdempotencyKey => Source::One(home),
+            _ => Source::of_keys(&compare.keys, sharding),
+        };
         source
             .shards(sharding)
             .for_each(|shard| txns.entry(shard).or_default().compares.push(compare.clone()));

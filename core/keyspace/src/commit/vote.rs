@@ -8,7 +8,7 @@ use types::{GroupId, limits::FRAME_BYTES_MAX};
 
 use super::{Branches, Part, Reservations, layout::read_bytes, part::branch_of};
 use crate::{
-    Command, LeaseOutcome, Outcome, Pending, Txn, TxnOutcome, TxnRefusal,
+    Command, LeaseOutcome, Outcome, Pending, RangeDigest, Txn, TxnOutcome, TxnRefusal,
     apply::{Bounds, run},
     lease,
     shown::ShownRows,
@@ -42,6 +42,13 @@ pub enum CompareResult {
     Empty(bool),
     /// The compare cannot be evaluated.
     Refused(Outcome),
+    /// The compare holds if the digests of all shards add up to the given digest.
+    Share {
+        /// The digest of the shard's keys.
+        found: RangeDigest,
+        /// The digest in the compare.
+        given: RangeDigest,
+    },
 }
 
 impl CompareResult {

@@ -1,6 +1,9 @@
 //! Reads at an earlier revision.
 
-use std::{borrow::Cow, collections::VecDeque};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, VecDeque},
+};
 
 use storage::{ReadRows, Row, RowMeta, StoreError};
 use types::{GroupId, rows::RaftRow};
@@ -8,6 +11,7 @@ use types::{GroupId, rows::RaftRow};
 use super::{corrupt, floor, split_version_key, version_key, versions_from};
 use crate::{
     command::{KeyRange, Query, QueryAnswer},
+    pages::just_above,
     program::Journal,
     query::{Counter, Page, answer, visible_end},
     shown::{self, ShownRows},
@@ -77,10 +81,11 @@ pub fn at(
         Query::Get { key } => Ok(QueryAnswer::Get { revision, row: key_at(rows, group, revision, key)? }),
         // One scan of the newest rows replaces three scans, and a search for each value.
         Query::Range { .. } if revision == rows.state(group).revision => answer(rows, group, query),
-        Query::Range { range, limit, keys_only } => {
+        Query::Range { range, limit, keys_only, descending } => {
             let mut page = Page::new(*limit);
             let items_max = page.items_max();
             let has_records = ShownRows(rows).differ(group, &range.start, Some(visible_end(range)))?;
+            let visit_page = if *descending { visit_page_back } else { visit_page };
             let next = visit_page(rows, group, revision, range, items_max, &mut |key, mut meta, record| {
                 if has_records || record.0 != key {
                     meta.lease = shown::lease(rows, group, meta.lease, record)?;
@@ -124,6 +129,57 @@ pub(crate) fn visit_page(
         visit(key, shown::with_length(rows, group, meta, record)?, record)
     })?;
     Ok(next.or(page_end))
+}
+
+/// Like [`visit_page`], from the highest key down. Returns the end of the next page.
+fn visit_page_back(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revision: u64,
+    range: &KeyRange,
+    keys_max: usize,
+    visit: &mut RowVisitor<'_>,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    // Invariant: both scans have examined all keys from `low` on.
+    let (end, mut low, mut found) = (visible_end(range), range.start.clone(), BTreeMap::new());
+    let mut looked_at = 0;
+    rows.scan_back(group, &range.start, end, &mut |key, meta| {
+        looked_at += 1;
+        if meta.mod_revision <= revision {
+            found.insert(key.to_vec(), FoundRow { meta, record: key.to_vec(), written: meta.mod_revision });
+        }
+        let is_full = found.len() > keys_max || looked_at == VERSIONS_MAX;
+        if is_full {
+            low = key.to_vec();
+        }
+        !is_full
+    })?;
+    let (found_max, mut looked_at, mut stopped) = (found.len() + keys_max, 0, None);
+    rows.scan_back(group, &versions_from(&low), &versions_from(end), &mut |version, meta| {
+        looked_at += 1;
+        match split_version_key(version) {
+            None => stopped = Some(Err(corrupt(group, "a version has no key"))),
+            Some((key, _)) if found.len() > found_max || looked_at > VERSIONS_MAX => stopped = Some(Ok(key)),
+            Some((key, mod_revision)) if (mod_revision..meta.mod_revision).contains(&revision) => {
+                let (written, meta) = (meta.mod_revision, RowMeta { mod_revision, ..meta });
+                found.insert(key, FoundRow { meta, record: version.to_vec(), written });
+            }
+            Some(_) => {}
+        }
+        stopped.is_none()
+    })?;
+    if let Some(key) = stopped.transpose()? {
+        // The key may have more versions than a page examines.
+        found.extend(find_stored(rows, group, revision, &key)?.map(|row| (key.clone(), row)));
+        low = key;
+    }
+    for (key, FoundRow { meta, record, written }) in found.split_off(&low).into_iter().rev() {
+        let record = (record.as_slice(), written);
+        if !visit(&key, shown::with_length(rows, group, meta, record)?, record)? {
+            return Ok(Some(just_above(key)));
+        }
+    }
+    Ok((low > range.start).then_some(low))
 }
 
 /// A page of a count at a readable revision: the number of keys, and the start of the next page.

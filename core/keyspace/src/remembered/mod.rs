@@ -21,7 +21,7 @@ use storage::{GroupState, ReadRows, StoreError, WriteRows};
 use types::{GroupId, LogPosition, limits::OUTCOME_BYTES_MAX};
 
 use crate::{
-    Pending,
+    Pending, Txn, TxnOutcome,
     apply::{ApplyError, Bounds, Effect, apply, run},
     codec::{encode_command, encode_outcome},
     command::{Command, Outcome},
@@ -83,6 +83,7 @@ impl<'a> IdempotencyTable<'a> {
             ControlFlow::Break(effect) => return Ok(effect),
             ControlFlow::Continue(unused) => unused,
         };
+        let needs_success = command.txn().is_some_and(Txn::remembers_success);
         let may_record = matches!(command, Command::Provisional(_));
         let bounds = Bounds { outcome_bytes_max: Some(OUTCOME_BYTES_MAX), ..bounds };
         let outcome = run(self.rows, self.group, self.state, command, bounds)?;
@@ -100,7 +101,8 @@ impl<'a> IdempotencyTable<'a> {
             Outcome::Lease(LeaseOutcome::NotFound { id, .. }) => is_foreign(id, self.group, bounds.sharding),
             _ => false,
         };
-        self.remember(unused, (uses_key(&outcome) && !lacks_guest).then_some(&outcome))?;
+        let is_final = if needs_success { is_success(&outcome) } else { uses_key(&outcome) && !lacks_guest };
+        self.remember(unused, is_final.then_some(&outcome))?;
         Ok(Effect::Done { outcome, deduplicated: false })
     }
 
@@ -247,6 +249,11 @@ pub(crate) fn uses_key(outcome: &Outcome) -> bool {
             | Outcome::Step { .. }
             | Outcome::Stream { result: Err(_), .. }
     )
+}
+
+/// Whether a transaction has applied its first branch.
+pub(crate) fn is_success(outcome: &Outcome) -> bool {
+    matches!(outcome.txn(), Some(TxnOutcome::Done { succeeded: true, .. }))
 }
 
 fn damaged(group: GroupId, reason: impl std::fmt::Display) -> StoreError {

@@ -9,7 +9,8 @@ use super::messages::{
     CompareBody, OpBody, OpKind, OutcomeHead, RefusalKind, RelationKind, ResultBody, TargetKind, TxnHead,
 };
 use super::{
-    Compare, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult,
+    Compare, Keys, PutLease, PutValue, RangeDigest, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal,
+    TxnResult,
 };
 use crate::codec::DecodeError;
 use crate::command::{Item, KeyRange};
@@ -242,6 +243,8 @@ impl From<&Compare> for CompareBody {
             Target::Value(value) => (TargetKind::Value, 0, value.clone()),
             Target::Lease(lease) => (TargetKind::Lease, *lease, Vec::new()),
             Target::Number(number) => (TargetKind::Number, number.cast_unsigned(), Vec::new()),
+            Target::Digest(digest) => (TargetKind::Digest, 0, digest.0.to_vec()),
+            Target::UnusedIdempotencyKey => (TargetKind::UnusedIdempotencyKey, 0, Vec::new()),
         };
         let relation = match compare.relation {
             Relation::Equal => RelationKind::Equal,
@@ -264,6 +267,8 @@ fn compare(body: CompareBody) -> Option<Compare> {
         TargetKind::Value => Target::Value(body.value),
         TargetKind::Lease => Target::Lease(body.number),
         TargetKind::Number => Target::Number(body.number.cast_signed()),
+        TargetKind::Digest => Target::Digest(RangeDigest(body.value.try_into().ok()?)),
+        TargetKind::UnusedIdempotencyKey => Target::UnusedIdempotencyKey,
     };
     let relation = match RelationKind::try_from(body.relation).ok()? {
         RelationKind::Equal => Relation::Equal,
@@ -284,13 +289,26 @@ impl From<&TxnOp> for OpBody {
                     PutValue::Given(value) => (value.clone(), false),
                     PutValue::Keep => (Vec::new(), true),
                 };
+                let keep_any_lease = *lease == PutLease::KeepIfAny;
                 let (lease, keep_lease, ttl_ms) = match lease {
                     PutLease::Given(lease) => (lease_to_wire(*lease), false, None),
                     PutLease::Keep => (0, true, None),
+                    PutLease::KeepIfAny => (0, false, None),
                     PutLease::Ttl(ttl_ms) => (0, false, Some(*ttl_ms)),
                 };
                 let (kind, key, prev) = (OpKind::Put as i32, key.clone(), *prev);
-                OpBody { kind, key, value, lease, keep_value, keep_lease, prev, ttl_ms, ..body }
+                OpBody {
+                    kind,
+                    key,
+                    value,
+                    lease,
+                    keep_value,
+                    keep_lease,
+                    prev,
+                    ttl_ms,
+                    keep_any_lease,
+                    ..body
+                }
             }
             TxnOp::Increment { key, by } => {
                 OpBody { kind: OpKind::Increment as i32, key: key.clone(), by: *by, ..body }
@@ -326,7 +344,13 @@ fn op(mut body: OpBody) -> Option<TxnOp> {
         OpKind::Put => {
             let value = if body.keep_value { PutValue::Keep } else { PutValue::Given(value) };
             let given = body.ttl_ms.map_or(PutLease::Given(lease_from_wire(body.lease)), PutLease::Ttl);
-            let lease = if body.keep_lease { PutLease::Keep } else { given };
+            let lease = if body.keep_lease {
+                PutLease::Keep
+            } else if body.keep_any_lease {
+                PutLease::KeepIfAny
+            } else {
+                given
+            };
             TxnOp::Put { key, value, lease, prev }
         }
         OpKind::Increment => TxnOp::Increment { key, by },

@@ -23,6 +23,8 @@ pub enum TargetKind {
     Value = 3,
     Lease = 4,
     Number = 5,
+    Digest = 6,
+    UnusedIdempotencyKey = 7,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -97,6 +99,8 @@ pub struct OpBody {
     pub at: Option<u64>,
     #[prost(uint64, optional, tag = "15")]
     pub ttl_ms: Option<u64>,
+    #[prost(bool, tag = "16")]
+    pub keep_any_lease: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]

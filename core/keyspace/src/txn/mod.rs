@@ -8,11 +8,13 @@
 //! every replica rejects the same transactions.
 
 pub(crate) mod codec;
+mod digest;
 mod messages;
 mod run;
 mod staged;
 mod validate;
 
+pub use digest::RangeDigest;
 pub(crate) use run::{apply, compare_each, read};
 pub(crate) use staged::ROW_BYTES;
 
@@ -51,6 +53,11 @@ pub enum Target {
     /// The decimal whole number in the value; 0 for a key that does not exist. Any other value is
     /// [`TxnRefusal::NotANumber`]. Available from cluster version 9 on.
     Number(i64),
+    /// The digest of a whole range, which must be equal. Available from cluster version 11 on.
+    Digest(RangeDigest),
+    /// The mark of [`Txn::remember_success`]. It concerns no keys, and always holds: a request whose idempotency key
+    /// is used up does not run. Available from cluster version 11 on.
+    UnusedIdempotencyKey,
 }
 
 /// Required relation of the found property to the given value.
@@ -95,6 +102,8 @@ pub enum PutLease {
     Keep,
     /// No lease, but a deadline this many milliseconds after the entry's stamp. Available from cluster version 10 on.
     Ttl(u64),
+    /// Like [`PutLease::Keep`], but a missing key is created without a lease. Available from cluster version 11 on.
+    KeepIfAny,
 }
 
 /// An operation of a transaction.
@@ -181,6 +190,24 @@ impl Txn {
     /// Deepest nesting of any transaction, including the outermost level. In etcd, each level uses at least one of
     /// [`TXN_OPS_MAX`] operations, except an empty innermost level.
     pub const DEPTH_MAX: usize = TXN_OPS_MAX + 1;
+
+    /// Lets all runs of a client's function share one idempotency key. Only a success uses the key up. Shard 0 decides
+    /// the transaction, so it finds the key whichever shards an earlier run has used.
+    pub fn remember_success(&mut self) {
+        let keys = Keys::Range(KeyRange { start: Vec::new(), end: Some(Vec::new()) });
+        self.compares.push(Compare { keys, target: Target::UnusedIdempotencyKey, relation: Relation::Equal });
+    }
+
+    /// Whether [`Txn::remember_success`] applies.
+    pub fn remembers_success(&self) -> bool {
+        self.compares.last().is_some_and(|compare| compare.target == Target::UnusedIdempotencyKey)
+    }
+
+    /// The keys of the compares at this level.
+    pub fn compared_keys(&self) -> impl Iterator<Item = &Keys> {
+        let of_keys = self.compares.iter().filter(|compare| compare.target != Target::UnusedIdempotencyKey);
+        of_keys.map(|compare| &compare.keys)
+    }
 
     /// Visits the transaction, and all that are nested in it.
     pub(crate) fn visit_levels<'a>(&'a self, visit: &mut impl FnMut(&'a Txn)) {

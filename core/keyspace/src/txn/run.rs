@@ -8,7 +8,8 @@ use types::LeaseId;
 
 use super::staged::{Change, StagedRows, TxnAbort};
 use super::{
-    Compare, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult,
+    Compare, Keys, PutLease, PutValue, RangeDigest, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal,
+    TxnResult,
 };
 use crate::apply::{Bounds, add, subtract};
 use crate::codec::encode_outcome;
@@ -133,9 +134,16 @@ pub(crate) fn compare_each(
 ) -> Result<Vec<CompareResult>, StoreError> {
     let (mut staged, mut results) = (StagedRows::new(rows, group), Vec::new());
     for compare in compares {
-        results.push(match compare_holds(&mut staged, compare) {
-            Ok(Some(holds)) => CompareResult::Holds(holds),
-            Ok(None) => CompareResult::Empty(meta_holds(compare, None)),
+        let result = match (&compare.target, &compare.keys) {
+            (&Target::Digest(given), Keys::Range(range)) => {
+                digest_of(&mut staged, range).map(|found| CompareResult::Share { found, given })
+            }
+            _ => compare_holds(&mut staged, compare).map(|holds| {
+                holds.map_or_else(|| CompareResult::Empty(meta_holds(compare, None)), CompareResult::Holds)
+            }),
+        };
+        results.push(match result {
+            Ok(result) => result,
             Err(TxnAbort::Refused(refusal)) => CompareResult::Refused(Outcome::Txn(TxnOutcome::Refused {
                 revision: rows.state(group).revision,
                 refusal,
@@ -211,6 +219,9 @@ fn compare_holds(staged: &mut StagedRows<'_>, compare: &Compare) -> Result<Optio
         }
         Keys::Range(range) => range,
     };
+    if let Target::Digest(given) = compare.target {
+        return Ok(Some(digest_of(staged, range)? == given));
+    }
     let mut found = Vec::new();
     let by_value = matches!(compare.target, Target::Value(_) | Target::Number(_));
     let (mut any, mut holds) = (false, true);
@@ -230,6 +241,15 @@ fn compare_holds(staged: &mut StagedRows<'_>, compare: &Compare) -> Result<Optio
         }
     }
     Ok(any.then_some(holds))
+}
+
+fn digest_of(staged: &mut StagedRows<'_>, range: &KeyRange) -> Result<RangeDigest, TxnAbort> {
+    let mut digest = RangeDigest::default();
+    staged.scan(range, &mut |key, meta| {
+        digest = digest + RangeDigest::of_key(key, meta.mod_revision);
+        true
+    })?;
+    Ok(digest)
 }
 
 fn one_holds(
@@ -255,7 +275,8 @@ fn meta_holds(compare: &Compare, meta: Option<RowMeta>) -> bool {
         Target::CreateRevision(revision) => (meta.map_or(0, |meta| meta.create_revision), revision),
         Target::ModRevision(revision) => (meta.map_or(0, |meta| meta.mod_revision), revision),
         Target::Lease(lease) => (meta.and_then(|meta| meta.lease).map_or(0, |lease| lease.0), lease),
-        Target::Value(_) => return false,
+        Target::Value(_) | Target::Digest(_) => return false,
+        Target::UnusedIdempotencyKey => return true,
         Target::Number(given) => return relates(compare.relation, &0, &given),
     };
     relates(compare.relation, &found, &given)
@@ -323,7 +344,8 @@ impl Run<'_, '_> {
         prev: bool,
     ) -> Result<TxnResult, TxnAbort> {
         let old = self.staged.meta(key)?;
-        let kept = KeptParts { collection: *value == PutValue::Keep, deadline: lease == PutLease::Keep };
+        let deadline = lease == PutLease::Keep || (lease == PutLease::KeepIfAny && old.is_some());
+        let kept = KeptParts { collection: *value == PutValue::Keep, deadline };
         // The key existed before the first operation, and validation makes sure that no operation removes it.
         if kept != KeptParts::default() && old.is_none() {
             return Err(TxnAbort::Refused(TxnRefusal::KeyNotFound { key: key.to_vec() }));
@@ -337,7 +359,7 @@ impl Run<'_, '_> {
         };
         let bound = match lease {
             PutLease::Given(lease) => lease,
-            PutLease::Keep => old.and_then(|old| old.lease),
+            PutLease::Keep | PutLease::KeepIfAny => old.and_then(|old| old.lease),
             PutLease::Ttl(_) => None,
         };
         let (create_revision, version) = self.set(key, value, bound, kept)?;

@@ -12,7 +12,7 @@ use types::{
     versions,
 };
 
-use super::{Keys, PutLease, PutValue, Target, Txn, TxnOp};
+use super::{Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp};
 use crate::command::KeyRange;
 use crate::lease::validate_leased;
 use crate::validate::{invalid, validate_key, validate_range};
@@ -62,6 +62,8 @@ impl Txn {
             txn.compares.len() + txn.then.len() + txn.otherwise.len() + txn.nested().map(parts).sum::<usize>()
         }
         match self {
+            txn if txn.has_function_compares() => Feature::FunctionCommits.since(),
+            txn if txn.keeps_expiries() => Feature::KeyExpiry.since(),
             txn if txn.sets_deadlines() => Feature::PutTtl.since(),
             txn if txn.compares_numbers() => Feature::NumberCompares.since(),
             txn if txn.is_deep() => Feature::DeepTransactions.since(),
@@ -74,6 +76,20 @@ impl Txn {
     pub fn sets_deadlines(&self) -> bool {
         let has_ttl = |op: &TxnOp| matches!(op, TxnOp::Put { lease: PutLease::Ttl(_), .. });
         self.then.iter().chain(&self.otherwise).any(has_ttl) || self.nested().any(Txn::sets_deadlines)
+    }
+
+    /// Whether any level has a put with [`PutLease::KeepIfAny`].
+    fn keeps_expiries(&self) -> bool {
+        let keeps = |op: &TxnOp| matches!(op, TxnOp::Put { lease: PutLease::KeepIfAny, .. });
+        self.then.iter().chain(&self.otherwise).any(keeps) || self.nested().any(Txn::keeps_expiries)
+    }
+
+    /// Whether any level has a compare of [`Feature::FunctionCommits`].
+    pub(crate) fn has_function_compares(&self) -> bool {
+        self.compares
+            .iter()
+            .any(|compare| matches!(compare.target, Target::Digest(_) | Target::UnusedIdempotencyKey))
+            || self.nested().any(Txn::has_function_compares)
     }
 
     /// Whether any level has a compare with [`Target::Number`].
@@ -164,6 +180,12 @@ impl Totals {
         for (number, compare) in txn.compares.iter().enumerate() {
             let path = || format!("{path}compares[{number}]");
             self.keys(&compare.keys).map_err(|problem| at(&format!("{}.key", path()), problem))?;
+            if matches!(compare.target, Target::Digest(_))
+                && !matches!((&compare.keys, compare.relation), (Keys::Range(_), Relation::Equal))
+            {
+                let message = format!("{}: a digest needs a range, and the result `equal`", path());
+                return Err(invalid(message, "compare the listed range, or the `mod_revision` of one key"));
+            }
             if let Target::Value(value) = &compare.target {
                 self.value(value).map_err(|problem| at(&format!("{}.value", path()), problem))?;
             }

@@ -76,7 +76,7 @@ impl MeteredRows {
 
     /// The keys of a page, and the start of the next page.
     fn page(&self, revision: u64, range: KeyRange, limit: u32) -> (Vec<Vec<u8>>, Option<Vec<u8>>) {
-        let query = Box::new(Query::Range { range, limit, keys_only: false });
+        let query = Box::new(Query::Range { range, limit, keys_only: false, descending: false });
         match keyspace::answer(self, GROUP, &Query::At { revision, query }).unwrap() {
             QueryAnswer::Range { items, next, .. } => {
                 (items.into_iter().map(|item| item.key).collect(), next)
@@ -241,4 +241,28 @@ fn an_old_version_is_found_among_many_with_few_reads() {
         assert_eq!(row.map(|row| row.mod_revision), exists(revision).then_some(revision));
         assert!(rows.visited.get() < 1_000, "{} rows at {revision}", rows.visited.get());
     }
+}
+
+#[test]
+fn descending_pages_of_the_past_pass_many_later_keys_and_versions() {
+    let mut rows = MeteredRows::default();
+    let revision = rows.write(["a", "busy", "c", "z"].map(|key| TxnOp::put(key, "old")));
+    for number in 0..10_100 {
+        rows.write([TxnOp::put("busy", "new"), TxnOp::put(format!("later/{number}"), "new")]);
+    }
+    let (mut pages, mut rest) = (Vec::new(), Some(KeyRange::default()));
+    while let Some(range) = rest {
+        let query = Query::Range { range: range.clone(), limit: 9, keys_only: false, descending: true };
+        let Ok(QueryAnswer::Range { items, next, .. }) =
+            keyspace::history::at(&rows, GROUP, revision, &query)
+        else {
+            panic!("a range has a page");
+        };
+        assert!(items.iter().all(|item| item.row.value == b"old"));
+        pages.push(
+            Vec::from_iter(items.into_iter().map(|item| String::from_utf8(item.key).unwrap())).join(" "),
+        );
+        rest = next.map(|next| range.rest(next, true));
+    }
+    assert_eq!(pages, ["z", "c busy", "a"]);
 }

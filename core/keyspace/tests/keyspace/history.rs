@@ -186,21 +186,21 @@ impl Model {
                 None => break,
             }
         }
-        let (mut found, mut start) = (Vec::new(), range.start.clone());
-        loop {
-            let part = KeyRange { start, end: range.end.clone() };
-            let query = Query::Range { range: part, limit, keys_only: false };
-            let QueryAnswer::Range { items, next, .. } = at(&self.rows, GROUP, revision, &query).unwrap()
-            else {
-                panic!("a range has a page");
-            };
-            assert!(items.len() <= limit as usize && (!items.is_empty() || next.is_none()));
-            found.extend(items.into_iter().map(|item| (item.key, item.row)));
-            match next {
-                Some(next) => start = next,
-                None => break,
+        let [found, backwards] = [false, true].map(|descending| {
+            let (mut found, mut rest) = (Vec::new(), Some(range.clone()));
+            while let Some(range) = rest {
+                let query = Query::Range { range: range.clone(), limit, keys_only: false, descending };
+                let QueryAnswer::Range { items, next, .. } = at(&self.rows, GROUP, revision, &query).unwrap()
+                else {
+                    panic!("a range has a page");
+                };
+                assert!(items.len() <= limit as usize && (!items.is_empty() || next.is_none()));
+                found.extend(items.into_iter().map(|item| (item.key, item.row)));
+                rest = next.map(|next| range.rest(next, descending));
             }
-        }
+            found
+        });
+        assert!(found.iter().rev().eq(&backwards), "{backwards:?}");
         let inside = |key: &Vec<u8>| *key >= range.start && range.end.as_ref().is_none_or(|end| key < end);
         let expected: Vec<_> = state
             .iter()

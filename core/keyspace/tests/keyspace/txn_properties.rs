@@ -61,7 +61,7 @@ fn put_values() -> impl Strategy<Value = PutValue> {
 
 fn put_leases() -> impl Strategy<Value = PutLease> {
     let given = proptest::option::of((1..=LEASES).prop_map(LeaseId)).prop_map(PutLease::Given);
-    prop_oneof![3 => given, 1 => Just(PutLease::Keep)]
+    prop_oneof![3 => given, 1 => Just(PutLease::Keep), 1 => Just(PutLease::KeepIfAny)]
 }
 
 fn ops() -> impl Strategy<Value = TxnOp> {
@@ -195,6 +195,9 @@ impl Model {
                 relates(row.and_then(|row| row.lease).map_or(0, |lease| lease.0).cmp(given))
             }
             Target::Value(given) => row.is_some_and(|row| relates(row.value.cmp(given))),
+            Target::Digest(_) | Target::UnusedIdempotencyKey => {
+                unreachable!("across/functions.rs has these compares")
+            }
             Target::Number(_) => unreachable!("transactions_numbers.txt has these compares"),
         };
         let found: Vec<&Row> = within(&self.rows, &compare.keys).map(|(_, row)| row).collect();
@@ -220,6 +223,7 @@ impl Model {
                 let lease = match lease {
                     PutLease::Given(lease) => *lease,
                     PutLease::Keep => old.clone()?.lease,
+                    PutLease::KeepIfAny => old.as_ref().and_then(|old| old.lease),
                     PutLease::Ttl(_) => None,
                 };
                 let (create_revision, version) = self.put(key, value, lease);

@@ -40,8 +40,13 @@ fn orphans(causal: bool) -> usize {
     world.sides[1] = 0;
     let (mut orphans, mut listed) = (0, 0);
     while !world.agrees() || listed < 2 * PAIRS {
-        let list =
-            Request::List { span: Span::default(), keys_max: 1_000, causal, after: VersionVector::default() };
+        let list = Request::List {
+            span: Span::default(),
+            keys_max: 1_000,
+            causal,
+            descending: false,
+            after: VersionVector::default(),
+        };
         let id = world.request(1, list, 60_000);
         world.step();
         let Some(Ok(Reply::Listed { items, .. })) = world.replies.remove(&id) else { continue };

@@ -122,6 +122,7 @@ impl Script {
                 span: Span { start: bytes(start), end: end.first().map(|end| bytes(end)) },
                 keys_max: keys.parse().unwrap(),
                 causal: true,
+                descending: false,
                 after,
             },
             ["count-keys", start] => {

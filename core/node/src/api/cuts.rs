@@ -147,7 +147,8 @@ pub struct ShardStep(pub(crate) StepKind);
 pub(crate) enum StepKind {
     /// Answers the query.
     Read,
-    /// Answers the query, unless its keys are as they were at a revision. Of a range, only the keys before `end` count.
+    /// Answers the query, unless its keys are as they were at a revision. Of a range, only the keys of the page that ends
+    /// at `end` count.
     Confirm { revision: u64, end: Option<Vec<u8>> },
     /// Pauses new decisions for this long, or ends that pause with 0. Reports the decisions.
     PauseDecisions { cut: u64, ms: u64 },

@@ -87,7 +87,9 @@ impl WatchRequest {
         }
         match &self.keys {
             Keys::One(key) => Query::Get { key: key.clone() }.validate(),
-            Keys::Range(range) => Query::Range { range: range.clone(), limit: 1, keys_only: true }.validate(),
+            Keys::Range(range) => {
+                Query::Range { range: range.clone(), limit: 1, keys_only: true, descending: false }.validate()
+            }
         }
     }
 

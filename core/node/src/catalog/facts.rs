@@ -58,7 +58,7 @@ pub(crate) fn asked(name: &str, op: &FactOp) -> Op {
         FactOp::Get => Op::Query(Query::Get { key }),
         FactOp::Revision => {
             let range = KeyRange { end: Some([&key[..], &[0]].concat()), start: key };
-            Op::Query(Query::Range { range, limit: 1, keys_only: true })
+            Op::Query(Query::Range { range, limit: 1, keys_only: true, descending: false })
         }
         FactOp::Put { value, revision } => {
             Op::Command(Command::Put { key, value: value.clone(), expect: expect(*revision), lease: None })

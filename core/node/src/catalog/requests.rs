@@ -243,7 +243,12 @@ async fn show(meta: &mut MetaLink, name: &str) -> Result<CatalogAnswer, Problem>
 }
 
 async fn list(meta: &mut MetaLink) -> Result<CatalogAnswer, Problem> {
-    let all = Query::Range { range: records::all_keyspaces(), limit: RANGE_ITEMS_MAX, keys_only: false };
+    let all = Query::Range {
+        range: records::all_keyspaces(),
+        limit: RANGE_ITEMS_MAX,
+        keys_only: false,
+        descending: false,
+    };
     let ReplyBody::Answer(QueryAnswer::Range { items, .. }) = meta.call(Op::Query(all)).await? else {
         return Err(meta_mismatch());
     };

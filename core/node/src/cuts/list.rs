@@ -20,11 +20,11 @@ pub(super) async fn read(
         Some(CutOption::List(moment)) => (moment, true),
         _ => (ListMoment::Page, false),
     };
-    let Op::Query(Query::Range { range, limit, keys_only }) = request.op.clone() else {
+    let Op::Query(Query::Range { range, limit, keys_only, descending }) = request.op.clone() else {
         unreachable!("the caller matched the operation")
     };
     let (keyspace, shards) = (&context.keyspace, context.keyspace.contract.shards);
-    let query = Query::Range { range, limit: shard_limit(limit, shards), keys_only };
+    let query = Query::Range { range, limit: shard_limit(limit, shards), keys_only, descending };
     request.op = Op::Query(query.clone());
     let mut queries: Vec<(GroupId, Request)> =
         keyspace.groups().map(|group| (group, request.clone())).collect();
@@ -51,7 +51,7 @@ pub(super) async fn read(
             _ => return Err(mismatch()),
         }
     }
-    let (items, next) = merge_pages(pages, limit);
+    let (items, next) = merge_pages(pages, limit, descending);
     // A degraded page may have provisional writes, which no revision has.
     let position = revisions.filter(|_| context.age.is_some() && receipt.degraded.is_none()).map(Position);
     let body = match wants_position {

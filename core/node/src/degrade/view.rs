@@ -201,6 +201,28 @@ impl ReadRows for View<'_> {
             |start, end, visit| self.store.scan_meta(group, start, end, visit),
         )
     }
+
+    fn scan_back(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8], RowMeta) -> bool,
+    ) -> Result<(), StoreError> {
+        let pending = self.log.by_key().range(..end.to_vec()).rev().map(|(key, _)| key.as_slice());
+        let (mut below, mut continues) = (end, true);
+        for key in pending.take_while(|key| *key >= start) {
+            self.store.scan_back(group, &[key, &[0]].concat(), below, &mut |key, meta| {
+                continues = visit(key, meta);
+                continues
+            })?;
+            if !continues || self.pending_row(key)?.is_some_and(|row| !visit(key, RowMeta::of(&row))) {
+                return Ok(());
+            }
+            below = key;
+        }
+        self.store.scan_back(group, start, below, visit)
+    }
 }
 
 impl View<'_> {

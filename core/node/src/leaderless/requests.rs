@@ -89,9 +89,15 @@ impl LeaderlessGroups {
                 let copies = copies.read().unwrap_or(1);
                 Ask::Read { key: key.clone(), copies, age_ms_max, after: after.clone() }
             }
-            Op::Query(Query::Range { range, limit, .. }) => {
+            Op::Query(Query::Range { range, limit, descending, .. }) => {
                 let keys_max = (*limit).clamp(1, RANGE_ITEMS_MAX) as usize;
-                Ask::List { span: span(range), keys_max, causal: read == Read::Causal, after }
+                Ask::List {
+                    span: span(range),
+                    keys_max,
+                    causal: read == Read::Causal,
+                    descending: *descending,
+                    after,
+                }
             }
             Op::Query(Query::Count { range, limit }) => {
                 let keys_max = (*limit).clamp(1, COUNT_KEYS_MAX).into();

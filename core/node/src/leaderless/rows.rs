@@ -143,6 +143,16 @@ impl Rows for ReadOnlyRows<'_> {
         result
     }
 
+    fn keys_back(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), StoreError> {
+        self.rows
+            .scan_back(self.group, &part_key(start, 0), &part_key(end, 0), &mut |key, _| visit(&key[1..]))
+    }
+
     fn put(&mut self, _: &[u8], _: Vec<u8>) {
         unreachable!("these rows are only read");
     }
@@ -166,6 +176,15 @@ impl Rows for StoreRows<'_> {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StoreError> {
         self.read().range(start, end, visit)
+    }
+
+    fn keys_back(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), StoreError> {
+        self.read().keys_back(start, end, visit)
     }
 
     fn put(&mut self, key: &[u8], row: Vec<u8>) {

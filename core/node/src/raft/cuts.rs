@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use keyspace::{
-    Command, KeyRange, Query,
+    Command, Query,
     commit::{self, Step},
     history::ReadSet,
 };
@@ -184,8 +184,9 @@ fn is_unchanged(
 ) -> Result<bool, StoreError> {
     match query {
         Query::Txn(txn) => ReadSet::of_txn(txn).is_unchanged(store, group, revision),
-        Query::Range { range, .. } => {
-            let range = KeyRange { start: range.start.clone(), end: end.or(range.end.as_ref()).cloned() };
+        Query::Range { range, descending, .. } => {
+            // A page covers the keys on the other side of its bound than the rest.
+            let range = end.map_or_else(|| range.clone(), |end| range.rest(end.clone(), !descending));
             ReadSet::of_range(&range).is_unchanged(store, group, revision)
         }
         _ => Ok(false),

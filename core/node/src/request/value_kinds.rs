@@ -74,7 +74,7 @@ fn refuse_time(replication: Replication, op: &Op) -> Option<Problem> {
     let asks = match op {
         Op::Command(Command::Operate { operations, .. })
         | Op::Once(_, Command::Operate { operations, .. }) => operations.iter().any(is_time),
-        Op::Query(Query::Value { part: Part::Expiry, .. }) => true,
+        Op::Query(Query::Value { part: Part::Expiry, .. }) => replication != Replication::Raft,
         _ => false,
     };
     (asks && replication != Replication::Leaderless).then(|| {

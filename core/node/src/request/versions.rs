@@ -2,6 +2,7 @@
 
 use keyspace::{Command, Query};
 use types::{ClusterVersion, Contract, Feature, Problem, contract::Replication, versions};
+use values::Part;
 
 use super::value_kinds::is_of_streams;
 use crate::{
@@ -26,6 +27,13 @@ pub(crate) fn refuse_tagged_past(contract: &Contract, request: &Request, version
     let Op::Query(Query::At { query, .. }) = &request.op else { return None };
     query.tagged_shard(contract.sharding()).filter(|_| contract.shards > 1)?;
     versions::require("a list at a revision of one shard", Feature::Slots.since(), version).err()
+}
+
+/// Refuses a read of a Raft key's expiry, which a replica of an earlier release cannot answer.
+pub(crate) fn refuse_expiry(contract: &Contract, op: &Op, version: u32) -> Option<Problem> {
+    let Op::Query(Query::Value { part: Part::Expiry, .. }) = op else { return None };
+    let refusal = versions::require("reading an expiry", Feature::KeyExpiry.since(), version).err();
+    refusal.filter(|_| contract.replication == Replication::Raft)
 }
 
 /// Refuses a request about streams in several shards, which nodes of an earlier release could not carry out.

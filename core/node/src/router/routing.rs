@@ -14,7 +14,7 @@ use crate::{
     raft::RoutedRequest,
     request::{
         Origin, Submission, TaskKind, value_kinds,
-        versions::{refuse_restore, refuse_sharded, refuse_spread, refuse_tagged_past},
+        versions::{refuse_expiry, refuse_restore, refuse_sharded, refuse_spread, refuse_tagged_past},
     },
     spread,
 };
@@ -84,6 +84,7 @@ pub(crate) fn refuse_by_contract(
         .or_else(|| degrade::refuse_by_contract(&contract, request))
         .or_else(|| refuse_tagged_past(&contract, request, cluster_version))
         .or_else(|| refuse_sharded(&contract, &request.op, cluster_version))
+        .or_else(|| refuse_expiry(&contract, &request.op, cluster_version))
         .or_else(|| refuse_restore(directory, request, cluster_version))
         .or_else(|| refuse_spread(contract.shards, &request.op, cluster_version))
         .or_else(|| programs::refuse_by_contract(&contract, request, cluster_version))

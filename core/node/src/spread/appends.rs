@@ -154,12 +154,13 @@ pub(super) async fn transact(
     if !link.may_cross().await {
         return ends::call_within(link, key, &command).await;
     }
-    let Command::StreamTxn { streams, .. } = &command else { unreachable!("the command is a transaction") };
+    let Command::StreamTxn { txn, streams } = &command else { unreachable!("the command is a transaction") };
     let names: BTreeSet<String> =
         streams.steps().filter(|step| step.record().is_some()).map(|step| step.stream().to_owned()).collect();
     let states =
         if key.is_some() { link.states(names).await } else { link.states_of_any_shard(names).await }?;
     if let Some(TxnStep::Append { stream, record }) = streams.leading_append()
+        && !txn.remembers_success()
         && let Some(state) = states.get(stream)
     {
         let recall = |id, partitions| Change::Recall {

@@ -45,7 +45,8 @@ fn every_read_finds_every_write_and_a_side_without_a_majority_refuses() {
     let early = call(&mut cluster, NodeId(0), "votes", put("early", "a")).unwrap_err();
     assert_eq!((early.code, early.applied), (ErrorCode::DeadlineExceeded, Applied::Applied));
     cluster.run_ms(5_000);
-    let list = Op::Query(Query::Range { range: KeyRange::default(), limit: 9, keys_only: true });
+    let list =
+        Op::Query(Query::Range { range: KeyRange::default(), limit: 9, keys_only: true, descending: false });
     for op in [put("late", "a"), get("k1"), list.clone(), Op::Each(vec![put("late", "a")])] {
         let result = call(&mut cluster, NodeId(0), "votes", op);
         let refused = match result.map(|reply| reply.body) {
@@ -75,7 +76,7 @@ fn every_read_finds_every_write_and_a_side_without_a_majority_refuses() {
 fn lists_and_counts_include_a_write_that_their_replica_has_missed() {
     let mut cluster = cluster(Ack::Quorum);
     cluster.cut.extend([(NodeId(0), NodeId(2)), (NodeId(2), NodeId(0))]);
-    let list = Query::Range { range: KeyRange::default(), limit: 9, keys_only: true };
+    let list = Query::Range { range: KeyRange::default(), limit: 9, keys_only: true, descending: false };
     let count = Query::Count { range: KeyRange::default(), limit: 9 };
     cluster.run_ms(5_000);
     for (before, query) in (0..).zip([list, count]) {

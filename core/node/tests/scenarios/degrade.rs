@@ -192,10 +192,11 @@ impl Shop {
             ["contract"] => Op::Catalog(CatalogOp::Show),
             ["drop"] => Op::Catalog(CatalogOp::Delete { version: None }),
             ["get", key] => get(key),
-            ["list", limit] => Op::Query(Query::Range {
+            [verb @ ("list" | "list-back"), limit] => Op::Query(Query::Range {
                 range: KeyRange::default(),
                 limit: limit.parse().unwrap(),
                 keys_only: false,
+                descending: verb.ends_with("back"),
             }),
             ["put", key, value] => put(
                 key,

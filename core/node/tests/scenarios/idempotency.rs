@@ -368,7 +368,8 @@ fn a_transaction_neither_sees_nor_deletes_what_is_remembered() {
         matches!(deleted.body, ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { revision: 2, .. }))),
         "{deleted:?}"
     );
-    let list = Op::Query(Query::Range { range: everything(), limit: 10, keys_only: false });
+    let list =
+        Op::Query(Query::Range { range: everything(), limit: 10, keys_only: false, descending: false });
     let listed = cluster.call(leader, list).expect("it is read");
     assert!(matches!(&listed.body, ReplyBody::Answer(QueryAnswer::Range { items, .. }) if items.is_empty()));
     assert_eq!(put_at(&cluster.call(leader, once("a", "k", "v"))), (1, true), "the key is remembered");

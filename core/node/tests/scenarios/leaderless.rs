@@ -201,7 +201,9 @@ fn keys_are_listed_and_counted_wherever_one_asks() {
     }
     cluster.run_ms(300);
     let range = KeyRange { start: b"k1".to_vec(), end: Some(b"k9".to_vec()) };
-    let list = |limit, keys_only| Op::Query(Query::Range { range: range.clone(), limit, keys_only });
+    let list = |limit, keys_only| {
+        Op::Query(Query::Range { range: range.clone(), limit, keys_only, descending: false })
+    };
     for at in NODES {
         let reply = call(&mut cluster, at, "l", list(3, false)).expect("it is listed");
         assert_eq!((reply.receipt.delivered, reply.receipt.served_by), (Guarantee::Causal, at));

@@ -214,7 +214,7 @@ fn under_one_idempotency_key_a_change_is_carried_out_once_by_whichever_node() {
 #[test]
 fn unsupported_operations_are_refused_with_the_reason() {
     let mut cluster = cluster(Limits::default());
-    let range = Query::Range { range: KeyRange::default(), limit: 10, keys_only: false };
+    let range = Query::Range { range: KeyRange::default(), limit: 10, keys_only: false, descending: false };
     let txn = keyspace::Txn::default();
     let past = Query::At { revision: 1, query: Box::new(Query::Get { key: "k".into() }) };
     let refused = [

@@ -66,7 +66,7 @@ fn a_listing_shows_all_shards_page_by_page() {
     let (mut found, mut start) = (Vec::new(), Vec::new());
     loop {
         let range = KeyRange { start, end: None };
-        let query = Query::Range { range, limit: 7, keys_only: true };
+        let query = Query::Range { range, limit: 7, keys_only: true, descending: false };
         let reply = call(&mut cluster, NodeId(1), "wide", Op::Query(query)).expect("there are leaders");
         assert_eq!((reply.receipt.shards, reply.receipt.revision), (Some(SHARDS), None));
         let ReplyBody::Answer(QueryAnswer::Range { items, next, .. }) = reply.body else {
@@ -111,7 +111,7 @@ fn a_restart_finds_all_shards_again() {
     }
     cluster.elect();
     cluster.run_ms(3_000);
-    let query = Query::Range { range: KeyRange::default(), limit: 100, keys_only: true };
+    let query = Query::Range { range: KeyRange::default(), limit: 100, keys_only: true, descending: false };
     let reply = call(&mut cluster, NodeId(1), "wide", Op::Query(query)).expect("there are leaders");
     let ReplyBody::Answer(QueryAnswer::Range { items, .. }) = reply.body else { panic!("{reply:?}") };
     assert_eq!(items.len(), 20);

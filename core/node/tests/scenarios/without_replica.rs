@@ -408,7 +408,12 @@ fn a_data_node_serves_each_kind_of_replication() {
         let options = Options { session, ..Options::default() };
         assert_eq!(value(call_with(&mut cluster, at, "k", get("a"), options.clone())), "1");
         if replication != Replication::Paxos {
-            let list = Op::Query(Query::Range { range: KeyRange::default(), limit: 10, keys_only: false });
+            let list = Op::Query(Query::Range {
+                range: KeyRange::default(),
+                limit: 10,
+                keys_only: false,
+                descending: false,
+            });
             let listed = call_with(&mut cluster, at, "k", list, options).unwrap().body;
             assert!(
                 matches!(listed, ReplyBody::Answer(QueryAnswer::Range { items, .. }) if items.len() == 1)

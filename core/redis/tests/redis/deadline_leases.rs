@@ -105,8 +105,10 @@ fn the_history_has_the_lease() {
     shard.send("set a 1 ex 9");
     let (id, range) = (lease(&mut shard, "a"), KeyRange::default());
     assert!(id.is_some());
-    let queries =
-        [Query::Get { key: "a".into() }, Query::Range { range: range.clone(), limit: 9, keys_only: true }];
+    let queries = [
+        Query::Get { key: "a".into() },
+        Query::Range { range: range.clone(), limit: 9, keys_only: true, descending: false },
+    ];
     let answers = queries.map(|query| (shard.query(&query), Box::new(query)));
     shard.send("del a");
     for (answer, query) in answers {

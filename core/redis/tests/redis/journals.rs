@@ -115,7 +115,7 @@ proptest! {
         }
         let all = KeyRange::default;
         for (revision, keys_only) in (1..=whole.revision()).flat_map(|revision| [(revision, false), (revision, true)]) {
-            let list = Query::Range { range: all(), limit: 9, keys_only };
+            let list = Query::Range { range: all(), limit: 9, keys_only, descending: false };
             let in_txn = TxnOp::Range { range: all(), limit: 9, keys_only, count: true, at: Some(revision) };
             let at = |query| Query::At { revision, query: Box::new(query) };
             let txn = Query::Txn(Txn { then: vec![in_txn, TxnOp::range(all(), 9, keys_only)], ..Txn::default() });

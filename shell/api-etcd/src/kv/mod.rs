@@ -23,7 +23,7 @@ use keyspace::{Item, Keys, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Reply, ReplyBody};
 use prost::Message;
 use tonic::{Request, Response, Status};
-use types::Receipt;
+use types::{ClusterVersion, Feature, Receipt};
 
 use self::{long::KEPT_BYTES, reading::RangeReader, stream::Pieces};
 use super::{
@@ -122,9 +122,12 @@ impl Kv {
     async fn try_read_pages(
         &self,
         call: Call,
-        range: Range,
+        mut range: Range,
         room: &mut MemoryReservation,
     ) -> Result<(pb::RangeResponse, ResponseExtras), ReadError> {
+        if self.api.cluster_version().has(Feature::DescendingLists) {
+            range.allow_backward_reads();
+        }
         let mut reading = RangeReader::begin(&self.api, call, range.clone()).await?;
         let in_key_order = range.is_in_key_order();
         let mut filling = ResponseBuilder::new(range);

@@ -33,8 +33,8 @@ pub(super) struct RangeReader {
     keys_only: bool,
     /// The last page.
     page: Vec<Item>,
-    /// Start of the next page; `None` after the last.
-    next: Option<Vec<u8>>,
+    /// The keys that are neither read nor counted yet; `None` after the last.
+    rest: Option<KeyRange>,
     /// Number of keys that were read so far, and counted.
     read: u64,
     /// Revision at which the range is read.
@@ -54,9 +54,12 @@ impl RangeReader {
             (Keys::Range(keys), None) if range.count_only() => {
                 Query::Count { range: keys, limit: count_limit(api.cluster_version()) }
             }
-            (Keys::Range(keys), None) => {
-                Query::Range { range: keys, limit: page_limit(&range, 0), keys_only: range.without_values() }
-            }
+            (Keys::Range(keys), None) => Query::Range {
+                range: keys,
+                limit: page_limit(&range, 0),
+                keys_only: range.without_values(),
+                descending: range.is_read_backwards(),
+            },
         };
         // This node's own replica serves the pages, so no request goes to the leader.
         let is_here = call.options.read == Some(Read::Eventual);
@@ -81,7 +84,7 @@ impl RangeReader {
             call,
             keys_only: range.without_values(),
             page: Vec::new(),
-            next: None,
+            rest: matches!(range.keys(), Keys::Range(_)).then(|| range.key_range()),
             read: 0,
             revision: 0,
             receipt,
@@ -96,8 +99,8 @@ impl RangeReader {
         self.revision = at;
         let query = match self.range.keys() {
             Keys::One(key) => Query::Get { key },
-            Keys::Range(range) if self.range.count_only() => self.count_query(range.start),
-            Keys::Range(range) => self.page_query(range.start),
+            Keys::Range(range) if self.range.count_only() => self.count_query(range),
+            Keys::Range(range) => self.page_query(range),
         };
         self.read_at_revision(query).await
     }
@@ -123,7 +126,8 @@ impl RangeReader {
             }
             QueryAnswer::Count { revision, count, next } => {
                 self.revision = revision;
-                (self.read, self.next) = (self.read + count, next);
+                self.read += count;
+                self.advance(next, false);
                 Ok(())
             }
             QueryAnswer::NotReadable(not_readable) => Err(self.gone(&not_readable)),
@@ -133,7 +137,12 @@ impl RangeReader {
 
     fn turn(&mut self, items: Vec<Item>, next: Option<Vec<u8>>) {
         self.read += items.len() as u64;
-        (self.page, self.next) = (items, next);
+        self.page = items;
+        self.advance(next, self.range.is_read_backwards());
+    }
+
+    fn advance(&mut self, next: Option<Vec<u8>>, descending: bool) {
+        self.rest = self.rest.take().zip(next).map(|(range, next)| range.rest(next, descending));
     }
 
     /// Receipt of the whole range. It is the first page's, whose guarantees the other pages keep.
@@ -159,30 +168,33 @@ impl RangeReader {
     /// Whether the response needs no more pages.
     pub fn is_at_end(&self) -> bool {
         let enough = self.range.keys_max().is_some_and(|most| self.read >= most as u64);
-        self.next.is_none() || enough || self.range.count_only()
+        self.rest.is_none() || enough || self.range.count_only()
     }
 
     /// Reads the next page. A page can be empty although more follow.
     pub async fn turn_page(&mut self) -> Result<(), Status> {
-        let Some(start) = self.next.take() else { return Ok(()) };
-        self.read_at_revision(self.page_query(start)).await
+        let Some(rest) = self.rest.clone() else { return Ok(()) };
+        self.read_at_revision(self.page_query(rest)).await
     }
 
     /// Number of keys in the range: those that were read, and the rest.
     pub async fn count(&mut self) -> Result<u64, Status> {
-        while let Some(start) = self.next.take() {
-            self.read_at_revision(self.count_query(start)).await?;
+        while let Some(rest) = self.rest.clone() {
+            self.read_at_revision(self.count_query(rest)).await?;
         }
         Ok(self.read)
     }
 
-    fn page_query(&self, start: Vec<u8>) -> Query {
-        let range = KeyRange { start, end: self.range.key_range().end };
-        Query::Range { range, limit: page_limit(&self.range, self.read), keys_only: self.keys_only }
+    fn page_query(&self, range: KeyRange) -> Query {
+        Query::Range {
+            range,
+            limit: page_limit(&self.range, self.read),
+            keys_only: self.keys_only,
+            descending: self.range.is_read_backwards(),
+        }
     }
 
-    fn count_query(&self, start: Vec<u8>) -> Query {
-        let range = KeyRange { start, end: self.range.key_range().end };
+    fn count_query(&self, range: KeyRange) -> Query {
         Query::Count { range, limit: count_limit(self.api.cluster_version()) }
     }
 

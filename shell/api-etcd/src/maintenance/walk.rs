@@ -72,7 +72,7 @@ impl Walk {
     pub async fn page(&mut self) -> Result<Option<Vec<Item>>, Status> {
         let Some(start) = self.next.take() else { return Ok(None) };
         let range = KeyRange { start, end: None };
-        let query = Query::Range { range, limit: RANGE_ITEMS_MAX, keys_only: false };
+        let query = Query::Range { range, limit: RANGE_ITEMS_MAX, keys_only: false, descending: false };
         let query = Query::At { revision: self.revision, query: Box::new(query) };
         match self.api.query(&self.call, query).await?.0 {
             QueryAnswer::Range { items, next, .. } => {

@@ -111,7 +111,8 @@ async fn try_complete(
 async fn read_neighbours(api: &EtcdApi, call: &Call, keys: &[&[u8]], revision: u64) -> Vec<Option<Version>> {
     let [first, .., last] = keys else { return Vec::new() };
     let range = KeyRange { start: first.to_vec(), end: Some([last, &[0][..]].concat()) };
-    let query = Box::new(Query::Range { range, limit: keys.len() as u32, keys_only: false });
+    let query =
+        Box::new(Query::Range { range, limit: keys.len() as u32, keys_only: false, descending: false });
     let mut call = call.clone();
     call.options.read = Some(Read::Eventual);
     let Ok((QueryAnswer::Range { items, .. }, _)) = api.query(&call, Query::At { revision, query }).await

@@ -1,4 +1,5 @@
-//! A put with a time to live. It runs as a transaction of its one key, or in a leaderless keyspace as typed operations.
+//! A put that sets or keeps an expiry. It runs as a transaction of its one key, or in a leaderless keyspace as typed
+//! operations.
 
 use access::{Action, Kind, Need, Span};
 use axum::http::StatusCode;
@@ -12,7 +13,11 @@ use serde_json::json;
 use types::{contract::Replication, limits::LEASE_TTL_MS_MAX};
 use values::Operation;
 
-use crate::{HttpProblem, route::Parameter};
+use crate::{
+    HttpProblem,
+    params::Query,
+    route::{Parameter, parameters::flag},
+};
 
 pub(super) const TTL: Parameter = Parameter::query(
     "ttl_ms",
@@ -21,30 +26,56 @@ pub(super) const TTL: Parameter = Parameter::query(
      combined with `lease`.",
 );
 
+pub(super) const KEEP_TTL: Parameter = Parameter::query(
+    "keep_ttl",
+    flag,
+    "Let an existing key of a Raft keyspace keep its deadline or its lease. This parameter cannot be combined with \
+     `lease` or `ttl_ms`.",
+);
+
+/// The expiry that a put's parameters ask for.
+pub(super) fn parameter(query: &mut Query) -> Result<Option<PutLease>, HttpProblem> {
+    match (query.known("ttl_ms")?, query.flag("keep_ttl")?) {
+        (Some(_), true) => Err(both("ttl_ms", "keep_ttl")),
+        (None, true) => Ok(Some(PutLease::KeepIfAny)),
+        (ttl_ms, false) => Ok(ttl_ms.map(PutLease::Ttl)),
+    }
+}
+
+fn both(one: &str, other: &str) -> HttpProblem {
+    HttpProblem::invalid(format!("the put has both {one} and {other}"), "send only one of them")
+        .with_status(StatusCode::UNPROCESSABLE_ENTITY)
+}
+
 /// The command for a put whose key expires, and the handle that sends it.
 pub(super) fn command(
     node: NodeHandle,
     keyspace: &str,
     put: Command,
-    ttl_ms: u64,
+    lease: PutLease,
     fence: Option<&Fence>,
 ) -> Result<(NodeHandle, Command), HttpProblem> {
     put.validate()?;
     let Command::Put { key, value, expect, lease: None } = put else {
-        let both = HttpProblem::invalid("the put has both lease and ttl_ms", "send only one of them");
-        return Err(both.with_status(StatusCode::UNPROCESSABLE_ENTITY));
+        return Err(both("lease", if lease == PutLease::KeepIfAny { "keep_ttl" } else { "ttl_ms" }));
     };
-    if !(1..=LEASE_TTL_MS_MAX).contains(&ttl_ms) {
+    if let PutLease::Ttl(ttl_ms) = lease
+        && !(1..=LEASE_TTL_MS_MAX).contains(&ttl_ms)
+    {
         let message = format!("ttl_ms is {ttl_ms}, and not within 1 to {LEASE_TTL_MS_MAX}");
         return Err(HttpProblem::invalid(message, "use such a time, or omit it for a key that stays"));
     }
     // A Paxos keyspace refuses these operations, and names the time to live as the reason.
     if node.contract(keyspace).is_some_and(|contract| contract.replication != Replication::Raft) {
+        let PutLease::Ttl(ttl_ms) = lease else {
+            let next_step = "omit it; in a leaderless keyspace, read the expiry and send the rest as ttl_ms";
+            let problem = HttpProblem::invalid("keep_ttl needs replication = raft", next_step);
+            return Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY));
+        };
         let operations = vec![Operation::Assign { value }, Operation::Expire { ttl_ms }];
         return Ok((node, Command::Operate { key, operations, expect }));
     }
-    let (value, lease) = (PutValue::Given(value), PutLease::Ttl(ttl_ms));
-    let then = vec![TxnOp::Put { key: key.clone(), value, lease, prev: false }];
+    let then = vec![TxnOp::Put { key: key.clone(), value: PutValue::Given(value), lease, prev: false }];
     let (relation, revision) = match expect {
         Expect::Anything => return Ok((node, Command::Txn(Txn { then, ..Txn::default() }))),
         Expect::Absent => (Relation::Equal, 0),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use keyspace::KeyRange;
+use keyspace::{KeyRange, just_above};
 use node::cuts::ListMoment;
 use tokio::time::Instant;
 use types::{ErrorCode, Receipt, limits::RANGE_BYTES_MAX};
@@ -26,7 +26,7 @@ pub(super) async fn read(
     limit: u32,
     time_limit: Duration,
 ) -> Result<Listing, HttpProblem> {
-    let began = Instant::now();
+    let (began, descending) = (Instant::now(), reader.descending);
     let mut batch = reader.read(range.clone(), KEYS_PER_READ, time_limit).await?;
     let (position, receipt) = (batch.position.clone(), batch.receipt.clone());
     reader.moment = position.clone().map_or(ListMoment::Page, ListMoment::At);
@@ -42,7 +42,8 @@ pub(super) async fn read(
                 continue;
             }
             if is_full(&page, bytes) {
-                return Ok(Listing { next: Some(item.key), ..page });
+                let next = if descending { just_above(item.key) } else { item.key };
+                return Ok(Listing { next: Some(next), ..page });
             }
             bytes += item.key.len() + item.row.value.len();
             match folder {
@@ -51,21 +52,26 @@ pub(super) async fn read(
             }
         }
         let next = batch.next.and_then(|next| match page.folders.last() {
+            Some(folder) if descending => Some(next.min(folder.clone())),
             Some(folder) if next.starts_with(folder) => after(folder),
             _ => Some(next),
         });
-        let Some(start) = next.filter(|next| range.end.as_ref().is_none_or(|end| next < end)) else {
+        let is_within = |next: &Vec<u8>| match descending {
+            true => *next > range.start,
+            false => range.end.as_ref().is_none_or(|end| next < end),
+        };
+        let Some(next) = next.filter(is_within) else {
             return Ok(page);
         };
         if is_full(&page, bytes) || reads == READS_MAX || began.elapsed() > time_limit / 2 {
-            return Ok(Listing { next: Some(start), ..page });
+            return Ok(Listing { next: Some(next), ..page });
         }
         // The last read's token then covers all reads.
         reader.options.session = page.receipt.session.clone();
-        let rest = KeyRange { start: start.clone(), end: range.end.clone() };
+        let rest = range.rest(next.clone(), descending);
         batch = match reader.read(rest, KEYS_PER_READ, time_limit.saturating_sub(began.elapsed())).await {
             Err(problem) if problem.code() == ErrorCode::Compacted => {
-                return Ok(Listing { next: Some(start), ..page });
+                return Ok(Listing { next: Some(next), ..page });
             }
             batch => batch?,
         };

@@ -14,16 +14,24 @@ use gateway::unexpected;
 use keyspace::{Command, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, Reply, ReplyBody, Request};
 use quorate_api::txn::{TxnAnswer, v3::Txn};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::{HttpProblem, RequestState, body, idempotency, keys, options, params, path, receipt, streams};
 use crate::route::{
-    Content, Route, WRITE_ERRORS,
+    Content, Parameter, Route, WRITE_ERRORS,
     parameters::{KEYSPACE, OF_WRITE, READ},
 };
 
 /// Largest document, in bytes: the largest transaction in base64, with space for the JSON around it.
 const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+const REMEMBER: Parameter = Parameter::query(
+    "remember",
+    || json!({"enum": ["success"]}),
+    "Use up the `Idempotency-Key` only if the compares hold. Of all transactions with this parameter and the same key, \
+     at most one is applied, whichever shards they use. `else` must be empty.",
+);
 
 pub(super) fn routes() -> Vec<Route> {
     let summary = "Run an atomic transaction. The transaction checks conditions on keys, and then applies one of two \
@@ -33,6 +41,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/v1/keyspaces/{keyspace}/txn", post, "runTransaction", summary)
             .parameters(&[KEYSPACE, READ])
             .parameters(OF_WRITE)
+            .parameters(&[REMEMBER])
             .body(Content::json::<Txn>(""))
             .response(200, Content::json::<TxnAnswer>(applied))
             .errors(WRITE_ERRORS)
@@ -52,15 +61,29 @@ async fn post(
     let mut options = options::of_read(&mut query, &headers)?;
     let Options { ack, fence, .. } = options::of_write(&mut query, &headers)?;
     (options.ack, options.fence) = (ack, fence);
-    query.end("read, ack")?;
+    let remembers_success = match query.bytes("remember").as_deref() {
+        None => false,
+        Some(b"success") => true,
+        Some(_) => return Err(params::malformed("remember", "success")),
+    };
+    query.end("read, ack, remember")?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let idempotency_key = idempotency::key(&headers)?;
     let node = state.node()?;
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
-    let (txn, on_streams) = request::parse(&document.bytes)?;
+    let (mut txn, on_streams) = request::parse(&document.bytes)?;
     txn.validate()?;
+    if remembers_success {
+        if idempotency_key.is_none() || !txn.otherwise.is_empty() || !on_streams.otherwise.is_empty() {
+            let message = "remember=success needs an Idempotency-Key, and an empty `else`";
+            let problem = HttpProblem::invalid(message, "correct the request, or omit the parameter");
+            return Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY));
+        }
+        txn.remember_success();
+    }
     let op = match on_streams.command() {
         Some(streams) => Op::Command(Command::StreamTxn { txn: txn.clone(), streams }),
+        None if remembers_success => Op::Command(Command::Txn(txn.clone())),
         None => Op::from(txn.clone()),
     };
     let op = match (idempotency_key, op) {

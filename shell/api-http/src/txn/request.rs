@@ -19,7 +19,7 @@ use types::limits::RANGE_ITEMS_MAX;
 
 pub(super) use streams::Steps;
 
-use crate::{HttpProblem, leases};
+use crate::{HttpProblem, leases, list};
 use streams::StreamPart;
 
 enum Operation {
@@ -87,7 +87,12 @@ fn compare(condition: TxnCompare, path: &str) -> Result<Compare, HttpProblem> {
                 .and_then(integer)
                 .ok_or_else(|| wrong("with this target it must be a whole number of 64 bits"))?,
         ),
-        CompareTarget::Digest => return Err(wrong("digests are not supported")),
+        CompareTarget::Digest => match (&condition.value, &condition.value_base64) {
+            (Some(NumberOrText::Text(text)), None) if let Some(digest) = list::digest(text) => {
+                Target::Digest(digest)
+            }
+            _ => return Err(wrong("with this target it must be the `digest` of a list")),
+        },
         CompareTarget::Value => match condition.value {
             Some(NumberOrText::Number(_)) => {
                 return Err(wrong(
@@ -118,8 +123,11 @@ fn op(step: v3::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
         v3::TxnOp::CommitOffset(commit) => return Ok(Operation::OnStream(streams::commit(commit))),
         v3::TxnOp::Put(TxnPut { key, key_base64, value, value_base64, lease, ttl_ms, keep_ttl }) => {
             let path = format!("{path}.put");
-            if keep_ttl {
-                return Err(invalid_field(&format!("{path}.keep_ttl"), "it is not supported"));
+            if keep_ttl && (lease.is_some() || ttl_ms.is_some()) {
+                return Err(invalid_field(
+                    &format!("{path}.keep_ttl"),
+                    "it cannot be combined with lease or ttl_ms",
+                ));
             }
             let key = bytes((key, key_base64), &path, "key")?;
             let value = PutValue::Given(bytes((value, value_base64), &path, "value")?);
@@ -127,7 +135,7 @@ fn op(step: v3::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
                 return Err(invalid_field(&format!("{path}.ttl_ms"), "it cannot be combined with lease"));
             }
             let lease = ttl_ms.map_or(PutLease::Given(lease.map(leases::of_body)), PutLease::Ttl);
-            TxnOp::Put { key, value, lease, prev: false }
+            TxnOp::Put { key, value, lease: if keep_ttl { PutLease::KeepIfAny } else { lease }, prev: false }
         }
         v3::TxnOp::Increment(TxnIncrement { key, key_base64, by }) => {
             TxnOp::Increment { key: bytes((key, key_base64), &format!("{path}.increment"), "key")?, by }

@@ -1,6 +1,7 @@
 //! Typed values: operations by `POST` of a JSON document, and reads of a whole value or a part of it by `GET`.
 
 mod answer;
+mod expiry;
 mod part;
 mod request;
 
@@ -21,7 +22,7 @@ use quorate_api::{
 use serde::Serialize;
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, limits::VALUE_BYTES_MAX};
-use values::Operation;
+use values::{Operation, Part};
 
 use super::{HttpProblem, RequestState, body, conditions, idempotency, keys, options, params, path, receipt};
 use crate::route::{
@@ -125,8 +126,12 @@ async fn get(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respon
     let options = options::of_read_of_key(&mut query, &headers)?;
     query.end(part::PARAMETERS)?;
     let named = path::encode(&key);
-    let scope = Scope::new(keyspace, time_limit).with(options).reserving(VALUE_BYTES_MAX);
-    let (answer, receipt) = state.node()?.query(scope, Query::Value { key, part }).await?;
+    let (answer, receipt) = if part == Part::Expiry {
+        Box::pin(expiry::read(state.node()?, (keyspace, key), options, Instant::now() + time_limit)).await?
+    } else {
+        let scope = Scope::new(keyspace, time_limit).with(options).reserving(VALUE_BYTES_MAX);
+        state.node()?.query(scope, Query::Value { key, part }).await?
+    };
     let QueryAnswer::Value { row, .. } = answer else {
         return Err(unexpected().into());
     };

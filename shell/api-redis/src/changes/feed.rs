@@ -331,7 +331,7 @@ impl Feed {
             let range = KeyRange { start: vec![0], end: Some(vec![0, 0]) };
             let scope = Scope::new(&*self.keyspace, PROOF_TIME_LIMIT).with(options);
             if let Ok((answer, _)) =
-                node.query(scope, Query::Range { range, limit: 1, keys_only: true }).await
+                node.query(scope, Query::Range { range, limit: 1, keys_only: true, descending: false }).await
             {
                 return answer.revision();
             }

@@ -62,9 +62,12 @@ pub struct Put {
     /// Write only if the key does not exist
     #[arg(long)]
     pub if_absent: bool,
-    /// Bind the key to this lease: it is removed when the lease ends. Without it, the key has no lease from now on
+    /// Bind the key to this lease: it is removed when the lease ends. By default, the key has no lease from now on
     #[arg(long, value_name = "LEASE")]
     pub lease: Option<LeaseId>,
+    /// Let an existing key keep its expiry or its lease
+    #[arg(long, conflicts_with = "lease")]
+    pub keep_ttl: bool,
     /// Options of the change.
     #[command(flatten)]
     pub change: Change,
@@ -200,6 +203,9 @@ pub struct List {
     /// Maximum number of keys to print [default: all]
     #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
+    /// Begin at the highest key
+    #[arg(long)]
+    pub descending: bool,
     /// Also print the values
     #[arg(long)]
     pub values: bool,

@@ -257,7 +257,13 @@ impl<'a> Walk<'a, '_> {
             Command::Operate { key, operations, expect: _ } => {
                 self.change(Span::One(Cow::Borrowed(key)), operations.iter().any(reveals_value));
             }
-            Command::Txn(txn) => self.whole_txn(txn),
+            Command::Txn(txn) => {
+                self.whole_txn(txn);
+                // A reader must not use up the idempotency key of a writer's function.
+                if txn.remembers_success() && txn.is_read_only() {
+                    self.whole(|keyspace| Need::AnyOf(Action::Write, keyspace, Kind::Keys));
+                }
+            }
             Command::Compact { .. } | Command::CompactBefore { .. } => self.whole(Need::Admin),
             Command::Program(_)
             | Command::ReclaimPages { .. }
@@ -286,8 +292,8 @@ impl<'a> Walk<'a, '_> {
     }
 
     fn txn(&mut self, txn: &'a Txn) {
-        let Txn { compares, then, otherwise } = txn;
-        compares.iter().for_each(|compare| self.keys(Action::Read, span_of(&compare.keys)));
+        let Txn { compares: _, then, otherwise } = txn;
+        txn.compared_keys().for_each(|keys| self.keys(Action::Read, span_of(keys)));
         then.iter().for_each(|op| self.txn_op(op));
         if !access::has_bug!(ElseBranchUnchecked) {
             otherwise.iter().for_each(|op| self.txn_op(op));
@@ -300,7 +306,7 @@ impl<'a> Walk<'a, '_> {
                 self.change(Span::One(Cow::Borrowed(key)), *prev);
                 match lease {
                     PutLease::Given(lease) => self.lease(*lease),
-                    PutLease::Keep | PutLease::Ttl(_) => {}
+                    PutLease::Keep | PutLease::KeepIfAny | PutLease::Ttl(_) => {}
                 }
             }
             TxnOp::Increment { key, by: _ } => self.change(Span::One(Cow::Borrowed(key)), true),

@@ -77,7 +77,12 @@ impl Pass {
         expected: usize,
         deadline: Instant,
     ) -> Result<Option<Vec<Vec<u8>>>, Problem> {
-        let query = Query::Range { range: KeyRange::default(), limit: expected as u32 + 1, keys_only: true };
+        let query = Query::Range {
+            range: KeyRange::default(),
+            limit: expected as u32 + 1,
+            keys_only: true,
+            descending: false,
+        };
         Ok(match self.read(keyspace, shard, query, deadline).await? {
             ReplyBody::Answer(QueryAnswer::Range { items, next: None, .. }) => {
                 Some(items.into_iter().map(|item| item.key).collect())

@@ -90,7 +90,7 @@ fn whatever_reveals_a_value_needs_read() {
 #[test]
 fn a_range_is_covered_whole_also_in_the_history() {
     let at = |range| {
-        let query = Box::new(Query::Range { range, limit: 1, keys_only: true });
+        let query = Box::new(Query::Range { range, limit: 1, keys_only: true, descending: false });
         Op::Query(Query::At { revision: 1, query })
     };
     assert!(allows(&key_rights(), at(prefix_range(b"r/"))));

@@ -552,7 +552,7 @@ pub(crate) fn op(keyspace: usize, client_op: &ClientOp) -> Op {
             let shards = if keyspace == SHARDED { SHARDS } else { 1 };
             let quota_bytes = (keyspace == LIMITED).then_some(QUOTA_BYTES);
             let values = if keyspace == TALLIED { Values::Map } else { Values::Register };
-            let contract = Contract {
+            Op::Catalog(CatalogOp::Create(Contract {
                 idempotency_ttl_s: *idempotency_ttl_s,
                 history_ttl_s: HISTORY_TTL_S,
                 shards,
@@ -560,11 +560,11 @@ pub(crate) fn op(keyspace: usize, client_op: &ClientOp) -> Op {
                 lease_reads: read_leases::has_lease_reads(keyspace),
                 values,
                 ..Contract::default()
-            };
-            Op::Catalog(CatalogOp::Create(contract))
+            }))
         }
         ClientOp::Range(_) => {
-            Op::Query(Query::Range { range: KeyRange::default(), limit: 1_000, keys_only: false })
+            let range = KeyRange::default();
+            Op::Query(Query::Range { range, limit: 1_000, keys_only: false, descending: false })
         }
     }
 }

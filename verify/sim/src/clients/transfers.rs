@@ -74,7 +74,12 @@ fn key(account: usize) -> Vec<u8> {
 pub fn audit(by_range: bool) -> Op {
     if by_range {
         let range = prefix_range(PREFIX.as_bytes());
-        return Op::Query(Query::Range { range, limit: RANGE_ITEMS_MAX, keys_only: false });
+        return Op::Query(Query::Range {
+            range,
+            limit: RANGE_ITEMS_MAX,
+            keys_only: false,
+            descending: false,
+        });
     }
     let then = (0..ACCOUNTS).map(|account| TxnOp::Get { key: key(account) }).collect();
     Op::from(Txn { then, ..Txn::default() })

@@ -1,6 +1,7 @@
 //! The commit across shards, on shards in memory whose steps the tests order.
 
 mod equivalence;
+mod functions;
 mod leases;
 mod steps;
 

@@ -235,6 +235,7 @@ fn other_writes_drop_the_parts_of_a_record_that_they_do_not_keep() {
         (Command::Delete { key: "list".into(), expect: Expect::Absent }, record(Some(1), Some(500))),
         (txn_put("list", value(), no_lease), record(None, None)),
         (txn_put("list", value(), PutLease::Keep), record(None, Some(500))),
+        (txn_put("list", value(), PutLease::KeepIfAny), record(None, Some(500))),
         (txn_put("list", PutValue::Keep, no_lease), record(Some(1), None)),
         (txn_put("list", PutValue::Keep, PutLease::Keep), record(Some(1), Some(500))),
     ];

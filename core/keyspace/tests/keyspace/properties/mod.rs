@@ -60,11 +60,12 @@ fn queries() -> impl Strategy<Value = Query> {
             .prop_map(|(key, start, limit)| Query::Value { key, part: Part::Members { start, limit } }),
         (blobs(), proptest::option::of(blobs()), any::<u32>())
             .prop_map(|(start, end, limit)| Query::Count { range: KeyRange { start, end }, limit }),
-        (blobs(), proptest::option::of(blobs()), any::<u32>(), any::<bool>()).prop_map(
-            |(start, end, limit, keys_only)| Query::Range {
+        (blobs(), proptest::option::of(blobs()), any::<u32>(), any::<[bool; 2]>()).prop_map(
+            |(start, end, limit, [keys_only, descending])| Query::Range {
                 range: KeyRange { start, end },
                 limit,
-                keys_only
+                keys_only,
+                descending
             }
         ),
     ]
@@ -265,7 +266,7 @@ proptest! {
     ) {
         let (rows, _) = replay(&commands);
         let mut expected = Vec::new();
-        let all = Query::Range { range: KeyRange::default(), limit: 1000, keys_only: false };
+        let all = Query::Range { range: KeyRange::default(), limit: 1000, keys_only: false, descending: false };
         if let QueryAnswer::Range { items, .. } = answer(&rows, GROUP, &all).unwrap() {
             expected.extend(items.into_iter().filter(|item| {
                 item.key >= start && end.as_ref().is_none_or(|end| item.key < *end)
@@ -275,7 +276,7 @@ proptest! {
         let mut next = Some(start);
         while let Some(start) = next {
             let range = KeyRange { start, end: end.clone() };
-            let query = Query::Range { range, limit, keys_only: false };
+            let query = Query::Range { range, limit, keys_only: false, descending: false };
             let QueryAnswer::Range { items, next: after, .. } = answer(&rows, GROUP, &query).unwrap() else {
                 panic!("a page is the answer to a range");
             };

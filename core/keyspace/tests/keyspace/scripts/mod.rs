@@ -347,7 +347,7 @@ fn range(range: KeyRange, options: &[&str]) -> Query {
             _ => panic!("no such option: {option}"),
         }
     }
-    Query::Range { range, limit, keys_only }
+    Query::Range { range, limit, keys_only, descending: false }
 }
 
 fn count(start: &str, end: &str, options: &[&str]) -> Query {

@@ -187,7 +187,7 @@ fn lost_request(op: &LostOp) -> Result<Op, Problem> {
                 // The first key after the row's own.
                 range.start = [row(after)?, vec![0]].concat();
             }
-            Ok(Op::Query(Query::Range { range, limit: LOST_PAGE_MAX, keys_only: false }))
+            Ok(Op::Query(Query::Range { range, limit: LOST_PAGE_MAX, keys_only: false, descending: false }))
         }
         LostOp::Restore { items } => {
             let put = |item: &LostItem| {

@@ -18,7 +18,7 @@ use crate::{HttpProblem, streams::new_record};
 pub(in crate::txn) struct StreamPart {
     pub(super) compares: Vec<OffsetCompare>,
     pub(super) then: Steps,
-    pub(super) otherwise: Steps,
+    pub(in crate::txn) otherwise: Steps,
 }
 
 /// Operations, each with its position in the branch.

@@ -74,7 +74,7 @@ async fn read(teller: &Teller, query: Query, txn: Txn) {
 pub(super) async fn list(teller: &Teller, range: KeyRange, is_snapshot: bool) -> Option<()> {
     let page = |start, moment, session| {
         let (range, limit) = (KeyRange { start, end: range.end.clone() }, teller.pick(&[3, 100]));
-        let mut page = request(Op::Query(Query::Range { range, limit, keys_only: false }));
+        let mut page = request(Op::Query(Query::Range { range, limit, keys_only: false, descending: false }));
         (page.options.cut, page.options.session) = (Some(Box::new(CutOption::List(moment))), session);
         page
     };

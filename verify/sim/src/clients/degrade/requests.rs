@@ -97,7 +97,9 @@ impl DegradeClients {
 
     fn read(&mut self, key: Vec<u8>) -> Request {
         let query = match self.dice.below(10) {
-            0..2 => Query::Range { range: KeyRange::default(), limit: 1_000, keys_only: false },
+            0..2 => {
+                Query::Range { range: KeyRange::default(), limit: 1_000, keys_only: false, descending: false }
+            }
             2 => Query::At {
                 revision: self.dice.between(1, self.revision),
                 query: Box::new(Query::Get { key }),

@@ -271,7 +271,12 @@ impl LeaderlessClients {
             ClientOp::Read(key) => Op::Query(Query::Value { key: name(*key), part: whole() }),
             ClientOp::List => {
                 let limit = types::limits::RANGE_ITEMS_MAX;
-                Op::Query(Query::Range { range: KeyRange::default(), limit, keys_only: false })
+                Op::Query(Query::Range {
+                    range: KeyRange::default(),
+                    limit,
+                    keys_only: false,
+                    descending: false,
+                })
             }
         };
         let mut session = session.clone();

@@ -49,7 +49,12 @@ impl Customer {
     }
 
     pub(super) async fn list(&self, prefix: &str) -> Option<Vec<keyspace::Item>> {
-        let range = Query::Range { range: prefix_range(prefix.as_bytes()), limit: 1_000, keys_only: false };
+        let range = Query::Range {
+            range: prefix_range(prefix.as_bytes()),
+            limit: 1_000,
+            keys_only: false,
+            descending: false,
+        };
         match self.obtain(&request(Op::Query(range))).await?.body {
             ReplyBody::Answer(QueryAnswer::Range { items, next: None, .. }) => Some(items),
             body => self.unexpected(prefix, &body),
