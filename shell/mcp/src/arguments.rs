@@ -1,5 +1,6 @@
 //! Arguments of the tools. Agents read the descriptions.
 
+use quorate::api::binary::Text;
 use rmcp::schemars::{self, JsonSchema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -25,7 +26,9 @@ pub struct Read {
 #[serde(deny_unknown_fields)]
 pub struct ReadMany {
     /// Up to 1024 keys.
-    pub keys: Vec<String>,
+    // `left_to_read` has a key in base64 if it is not UTF-8.
+    #[schemars(with = "Vec<String>")]
+    pub keys: Vec<Text>,
     /// Further steps: each reads the keys named in the values of the previous step.
     #[serde(default)]
     pub follow: Vec<Follow>,
@@ -39,6 +42,7 @@ pub struct ReadMany {
 // The schema states the default of `follow` only if this type can be serialized.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(inline)]
 pub struct Follow {
     /// JSON pointer to the names in a value, such as "/next" or "/posts/*". Empty: the whole value is the name.
     #[serde(default)]
@@ -68,9 +72,12 @@ pub struct List {
     /// Number of keys on the page at most, 1 to 200.
     #[serde(default = "page")]
     pub limit: u32,
+    /// If true, the list begins at the highest key.
+    #[serde(default)]
+    pub descending: bool,
     /// `position` of the first page, so that all pages show the same state.
     pub at: Option<String>,
-    /// `next` of the previous page.
+    /// `next` of the previous page. Only a null `next` ends the list.
     pub cursor: Option<String>,
     /// The keyspace. Default: the server's keyspace.
     pub keyspace: Option<String>,
@@ -111,12 +118,12 @@ fn patience() -> u64 {
 pub struct Write {
     /// The key.
     pub key: String,
-    /// The new value. Left out or null: the key is removed.
+    /// The new value. Left out: the key is removed.
     pub value: Option<String>,
     /// Write only if the key was last changed at this revision. 0: only if the key does not exist.
     pub if_revision: Option<u64>,
     /// Name of this change. A change sent again under the same name is applied once. Default: a generated name,
-    /// which the response contains.
+    /// which the response contains. A leaderless keyspace accepts no name.
     pub idempotency_key: Option<String>,
     /// Replicas that must have the change: "quorum" or "all". A change that names them is never provisional. Default:
     /// as in the keyspace's contract.
@@ -182,6 +189,7 @@ pub struct ReadStream {
 /// A position in a partition.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(untagged, expecting = "from must be an offset, \"earliest\", \"latest\" or \"time:MS\"")]
+#[schemars(inline)]
 pub enum Position {
     /// An offset, such as `next` of the previous page.
     Offset(u64),
@@ -206,6 +214,7 @@ pub struct Append {
 /// A record to append.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(inline)]
 pub struct Record {
     /// The key. Records with the same key go to the same partition, and keep their order.
     pub key: Option<String>,
@@ -230,6 +239,7 @@ pub struct Lag {
 #[serde(deny_unknown_fields)]
 pub struct Explain {
     /// The receipt from a response.
+    #[schemars(with = "Option<serde_json::Map<String, Value>>")]
     pub receipt: Option<Value>,
     /// An error code, such as NO_QUORUM.
     pub code: Option<String>,

@@ -1,22 +1,11 @@
 //! Access of the tools to the cluster. Each call about keys carries the agent's name.
 
-use std::time::Duration;
-
-use cli_support::{client::CallError, provisional::notices};
+use cli_support::client::CallError;
 use http::HeaderValue;
-use http_body_util::BodyExt;
 use quorate::{
-    Change, Client, Keyspace, WatchRequest,
-    wire::{AttemptError, Event, EventParser, RemoteProblem},
+    Applied, Client, Error, Keyspace,
+    wire::{AttemptError, RemoteProblem},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
-
-use super::tools::text_or_base64;
-
-/// Time within which a node must begin a watch.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client of the cluster that acts for one agent.
 #[derive(Clone)]
@@ -48,83 +37,30 @@ impl Cluster {
     pub fn keys(&self, name: &str) -> Keyspace {
         self.named.keyspace(name)
     }
-
-    /// Watches until something changes or the time is over. Returns the changes and the revision to continue from.
-    pub async fn changes(&self, watch: &WatchRequest, wait: Duration) -> Result<Value, String> {
-        let deadline = Instant::now() + wait;
-        let mut refused = String::new();
-        for endpoint in &self.client.current_endpoints() {
-            let mut body = match watch.open_at(endpoint, BEGIN_TIMEOUT, wait).await {
-                Ok(body) => body,
-                Err(AttemptError::Problem(problem)) => return Err(describe_problem(&problem)),
-                Err(error) => {
-                    refused = format!("{endpoint}: {error}");
-                    continue;
-                }
-            };
-            let (mut parser, mut found, mut next) = (EventParser::default(), Vec::new(), None);
-            while found.is_empty() {
-                let Ok(frame) = timeout_at(deadline, body.frame()).await else { break };
-                let Some(Ok(frame)) = frame else { break };
-                let Ok(data) = frame.into_data() else { continue };
-                if !parser.push(&data) {
-                    return Err("the change is too large for a response".to_owned());
-                }
-                while let Some(event) = parser.next_event() {
-                    match event {
-                        Event::Started { from, .. } => next = Some(from),
-                        Event::Progress { revision } => next = Some(revision + 1),
-                        Event::Changes { revision, data } => {
-                            next = Some(revision + 1);
-                            found
-                                .push(change(&Change::deserialize(data).map_err(|error| error.to_string())?));
-                        }
-                        Event::Problem(problem) => return Err(describe_problem(&problem)),
-                        Event::Unknown => {}
-                    }
-                }
-            }
-            let position = parser.position();
-            let next = next.filter(|_| position.is_none_or(|position| !position.contains(',')));
-            let mut response = json!({"changes": found, "position": position, "next_revision": next});
-            if let Some(state) = parser.degraded().map(notices::of_degraded) {
-                response["warning"] =
-                    format!("changes may be missing until a majority is back: the node is {state}").into();
-            }
-            return Ok(response);
-        }
-        Err(format!("no node serves the watch ({refused}); see which answer with `quorate status`"))
-    }
-}
-
-/// Converts the changes of a revision to the fields that an agent needs.
-fn change(change: &Change) -> Value {
-    let events = change.events.iter().map(|event| {
-        let value = event.now.as_ref().map(|now| text_or_base64(&now.value));
-        json!({"type": event.kind, "key": text_or_base64(&event.key), "value": value})
-    });
-    json!({"revision": change.revision, "events": events.collect::<Value>()})
 }
 
 /// Describes a failed read to the agent.
-pub fn describe_read_error(error: quorate::Error) -> String {
+pub fn describe_read_error(error: Error) -> String {
     describe_error(CallError::of_read(&error))
 }
 
-/// Describes a failed call to the agent, including whether the operation may have been applied.
+/// Describes a failed change, with its outcome and the idempotency key that it had.
+pub fn describe_change_error(error: &Error, idempotency_key: Option<&str>) -> String {
+    let outcome = match (error.applied(), idempotency_key) {
+        (Applied::NotApplied, _) => "no",
+        (Applied::Applied, _) => "yes",
+        (_, Some(_)) => "unknown; call again with the same idempotency_key: the change is applied only once",
+        (_, None) => "unknown; read the key before you call again",
+    };
+    let key = idempotency_key.map(|key| format!(" [idempotency_key: {key}]")).unwrap_or_default();
+    format!("{} [applied: {outcome}]{key}", describe_error(CallError::of_change(error)))
+}
+
+/// Describes the cause of a failed call.
 pub fn describe_error(error: CallError) -> String {
-    let cause = match &error.error {
+    match &error.error {
         AttemptError::Problem(problem) => describe_problem(problem),
         _ => error.to_string(),
-    };
-    match (error.is_change, error.maybe_applied) {
-        (false, _) => cause,
-        (_, true) => {
-            format!(
-                "{cause} [applied: unknown; call again with the same idempotency_key: the change is applied only once]"
-            )
-        }
-        (_, false) => format!("{cause} [applied: no]"),
     }
 }
 

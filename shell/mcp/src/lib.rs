@@ -10,9 +10,14 @@ mod arguments;
 mod budget;
 mod cluster;
 mod flags;
+mod pages;
+mod reads;
+mod schemas;
 mod streams;
 mod tools;
+mod watch;
 mod words;
+mod write;
 
 pub use flags::Mcp;
 

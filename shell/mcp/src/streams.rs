@@ -11,20 +11,18 @@ use serde_json::{Value, json};
 
 use super::{
     arguments::{Append, Lag, ListStreams, Position, ReadStream},
-    tools::{PAGE_MAX, WAIT_MS_MAX, text_or_base64, without_nulls},
+    pages::{PAGE_MAX, Page, text_or_base64, without_nulls},
+    tools::WAIT_MS_MAX,
 };
 
-pub async fn list(keyspace: Keyspace, arguments: &ListStreams) -> Result<Value, Error> {
-    let (streams, next) =
-        shortened(keyspace.streams(arguments.cursor.as_deref()).await?, |stream| &stream.name);
-    let streams = streams.iter().map(|stream| {
+pub async fn list(keyspace: Keyspace, arguments: &ListStreams) -> Result<Page, Error> {
+    Ok(page_of("streams", keyspace.streams(arguments.cursor.as_deref()).await?, |stream| {
         let field = |name| stream.contract.get(name);
         json!({"name": stream.name, "partitions": field("partitions"), "delivery": field("delivery")})
-    });
-    Ok(json!({"streams": streams.collect::<Value>(), "next": next}))
+    }))
 }
 
-pub async fn read(keyspace: Keyspace, arguments: &ReadStream) -> Result<Value, Error> {
+pub async fn read(keyspace: Keyspace, arguments: &ReadStream) -> Result<Page, Error> {
     let from = match &arguments.from {
         None => Start::Earliest,
         Some(Position::Offset(offset)) => Start::Offset(*offset),
@@ -35,12 +33,15 @@ pub async fn read(keyspace: Keyspace, arguments: &ReadStream) -> Result<Value, E
         .fetch(arguments.partition, from)
         .max(arguments.limit.clamp(1, PAGE_MAX));
     let page = fetch.wait(Duration::from_millis(arguments.wait_ms.min(WAIT_MS_MAX))).await?;
-    Ok(json!({
-        "partition": arguments.partition,
-        "records": page.records.iter().map(shown).collect::<Value>(),
-        "next": page.next,
-        "high_watermark": page.high_watermark,
-        "guarantee": page.receipt.delivered,
+    let (partition, records) = (arguments.partition, Vec::from_iter(page.records.iter().map(shown)));
+    Ok(Page::new(records.len(), move |count| {
+        json!({
+            "partition": partition,
+            "records": records[..count],
+            "next": page.records.get(count).map_or(page.next, |record| record.offset),
+            "high_watermark": page.high_watermark,
+            "guarantee": page.receipt.delivered,
+        })
     }))
 }
 
@@ -59,36 +60,38 @@ pub async fn append(keyspace: Keyspace, arguments: &Append, idempotency_key: &st
     }))
 }
 
-pub async fn lag(keyspace: Keyspace, arguments: &Lag) -> Result<Value, Error> {
+pub async fn lag(keyspace: Keyspace, arguments: &Lag) -> Result<Page, Error> {
     let Some(group) = &arguments.group else {
-        let (groups, next) =
-            shortened(keyspace.groups(arguments.cursor.as_deref()).await?, |group| &group.name);
-        return Ok(json!({"groups": groups, "next": next}));
+        return Ok(page_of("groups", keyspace.groups(arguments.cursor.as_deref()).await?, |group| {
+            json!(group)
+        }));
     };
     let mut state = keyspace.group(group).describe().partial().await?;
     state.partitions.sort_by_key(|progress| Reverse(progress.lag));
-    let partitions = state.partitions.iter().take(PAGE_MAX as usize);
-    let mut shown = json!({
-        "lag": state.lag(),
-        "lag_ms": state.lag_ms(),
-        "partitions": partitions.map(|progress| without_nulls(json!(progress))).collect::<Value>(),
-        "partitions_total": state.partitions.len(),
-    });
-    if !state.unavailable.is_empty() {
-        shown["unavailable_total"] = json!(state.unavailable.len());
-        state.unavailable.truncate(PAGE_MAX as usize);
-        shown["unavailable"] = json!(state.unavailable);
-    }
-    Ok(shown)
+    let items = state.partitions.len().max(state.unavailable.len()).min(PAGE_MAX as usize);
+    Ok(Page::new(items, move |count| {
+        let partitions = state.partitions.iter().take(count);
+        let mut shown = json!({
+            "lag": state.lag(),
+            "lag_ms": state.lag_ms(),
+            "partitions": partitions.map(|progress| without_nulls(json!(progress))).collect::<Value>(),
+            "partitions_total": state.partitions.len(),
+        });
+        if !state.unavailable.is_empty() {
+            shown["unavailable_total"] = json!(state.unavailable.len());
+            shown["unavailable"] = json!(Vec::from_iter(state.unavailable.iter().take(count)));
+        }
+        shown
+    }))
 }
 
-/// The items that fit into a tool's page, and the cursor for the other items.
-fn shortened<T>(mut listing: Listing<T>, name: fn(&T) -> &String) -> (Vec<T>, Option<String>) {
-    if listing.items.len() > PAGE_MAX as usize {
-        listing.items.truncate(PAGE_MAX as usize);
-        listing.next = listing.items.last().map(name).cloned();
-    }
-    (listing.items, listing.next)
+/// A listing under the name `field`. The cursor of a shortened page is the `name` of its last item.
+fn page_of<T>(field: &'static str, listing: Listing<T>, show: fn(&T) -> Value) -> Page {
+    let (items, next) = (Vec::from_iter(listing.items.iter().map(show)), json!(listing.next));
+    Page::new(items.len().min(PAGE_MAX as usize), move |count| {
+        let last = items[..count].last().filter(|_| count < items.len());
+        json!({field: items[..count], "next": last.map_or(&next, |last| &last["name"])})
+    })
 }
 
 fn shown(record: &Record) -> Value {

@@ -1,23 +1,12 @@
 //! The tools. Each returns JSON, or an error that says whether the operation was applied.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
-use cli_support::{
-    client::{Call, CallError, SESSION},
-    provisional::{self, notices},
-};
-use http::{HeaderName, HeaderValue};
-use quorate::{
-    Condition, Keyspace, ReadCall, Receipt, WriteCall,
-    api::{
-        binary::Text,
-        pipeline::{FollowRule, Pipeline, PipelineAnswer, PipelineRead},
-    },
-    provisional::State,
-};
+use cli_support::provisional::{self, notices};
+use quorate::{Keyspace, provisional::State};
 use rmcp::{
     ServerHandler,
     handler::server::{router::tool::ToolRouter, wrapper::Parameters},
@@ -25,35 +14,37 @@ use rmcp::{
     tool, tool_handler, tool_router,
 };
 use serde_json::{Value, json};
-use types::phrases::UNKNOWN_PARAMETER;
 
 use super::{
     arguments::{
-        Append, Differences, Explain, Follow, Lag, List, ListStreams, Outcome, Read, ReadMany, ReadStream,
-        Watch, Write,
+        Append, Differences, Explain, Lag, List, ListStreams, Outcome, Read, ReadMany, ReadStream, Watch,
+        Write,
     },
     budget::Budget,
-    cluster::{Cluster, describe_error, describe_read_error},
-    streams, words,
+    cluster::{Cluster, describe_change_error, describe_read_error},
+    pages::{self, Page, RESPONSE_BYTES_MAX, message_bytes, without_nulls},
+    reads, schemas, streams, watch, words, write,
 };
 use crate::Mcp;
 
 const INSTRUCTIONS: &str = "Quorate is a replicated key-value store that states what each response guarantees. Read \
 many keys, and keys that their values name, with one read_many. Do not poll: watch waits for a change. Give every \
-write an idempotency_key of your own if you may have to repeat it, and if_revision if it depends on what you read. A \
+write an idempotency_key of your own if you may have to repeat it, and if_revision if it depends on what you read. \
+Leaderless keyspaces have neither, and only Raft keyspaces, the default, can be watched. A \
 hint in a response says how to use fewer calls. A response with a warning is from a node without a majority: its data \
 may be old, and a provisional write is not done until the tool outcome says so. Streams are ordered logs of \
 records: append adds records, and read_stream reads them or waits for them.";
 /// Longest wait for a change, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 30_000;
-/// Largest number of items on a page.
-pub const PAGE_MAX: u32 = 200;
+/// Largest difference that `outcome` returns whole. It leaves room for the other fields.
+const DIFFERENCE_BYTES_MAX: usize = RESPONSE_BYTES_MAX - 64 * 1024;
 
 /// The tools offered to one agent, with the agent's budget.
 pub struct Tools {
     cluster: Cluster,
     keyspace: String,
     read_only: bool,
+    timeout: Duration,
     budget: Mutex<Budget>,
     started: Instant,
     tool_router: ToolRouter<Tools>,
@@ -65,13 +56,18 @@ type ToolResult = Result<String, String>;
 impl Tools {
     /// Creates the tools with a full budget.
     pub fn new(cluster: Cluster, args: &Mcp) -> Tools {
+        let mut tool_router = Tools::tool_router();
+        for route in tool_router.map.values_mut() {
+            schemas::simplify(Arc::make_mut(&mut route.attr.input_schema));
+        }
         Tools {
             cluster,
             keyspace: args.connection.keyspace.clone(),
             read_only: args.read_only,
+            timeout: args.connection.timeout(),
             budget: Mutex::new(Budget::new(args.calls_per_minute, args.bytes_per_minute)),
             started: Instant::now(),
-            tool_router: Tools::tool_router(),
+            tool_router,
         }
     }
 
@@ -88,32 +84,37 @@ impl Tools {
         if self.read_only {
             return Err("not done: this agent has read-only access".to_owned());
         }
+        self.budget().call(self.now_ms())?;
         Ok(idempotency_key.unwrap_or_else(|| format!("{:032x}", fastrand::u128(..))))
     }
 
-    /// Runs `work` if the budget allows it, and subtracts the length of the response.
-    async fn within_budget(&self, work: impl Future<Output = Result<Value, String>>) -> ToolResult {
-        let now_ms = self.started.elapsed().as_millis() as u64;
-        self.budget.lock().unwrap_or_else(PoisonError::into_inner).call(now_ms)?;
-        let response = work.await.map(|answer| answer.to_string());
-        let length = response.as_ref().map_or_else(String::len, String::len);
-        self.budget.lock().unwrap_or_else(PoisonError::into_inner).answered(length);
-        response
+    /// Subtracts the response to a change, which the agent gets even if other calls have spent the budget.
+    fn end_change(&self, result: Result<Value, String>) -> ToolResult {
+        charged(&mut self.budget(), result.map(|response| response.to_string()))
     }
 
-    /// Sends a pipeline of reads. An eventual read has no session, so it works even if the session cannot be served.
-    async fn pipeline(
-        &self,
-        keyspace: Option<&str>,
-        read: Option<&str>,
-        pipeline: &Pipeline,
-    ) -> Result<PipelineAnswer, String> {
-        let call = self.keys(keyspace).pipeline_json(json!(pipeline).to_string());
-        let call = read.into_iter().fold(call, |call, level| call.parameter("read", level));
-        let session = self.cluster.session().filter(|_| read != Some("eventual"));
-        let call = session.into_iter().fold(call, |call, token| call.header(SESSION, token));
-        Ok(call.send().await.map_err(describe_error)?.into_result())
+    /// Runs a read if the budget allows it. Its page gets the bytes that parallel calls have left by its end.
+    async fn within_budget(&self, work: impl Future<Output = Result<Page, String>>) -> ToolResult {
+        self.budget().call(self.now_ms())?;
+        let page = work.await;
+        let mut budget = self.budget();
+        let room = budget.room(self.now_ms())?;
+        charged(&mut budget, page.and_then(|page| page.cut(room)))
     }
+
+    fn budget(&self) -> MutexGuard<'_, Budget> {
+        self.budget.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
+    }
+}
+
+fn charged(budget: &mut Budget, response: ToolResult) -> ToolResult {
+    let (Ok(text) | Err(text)) = &response;
+    budget.answered(message_bytes(text));
+    response
 }
 
 #[tool_router]
@@ -121,124 +122,41 @@ impl Tools {
     /// Read one key.
     #[tool(annotations(read_only_hint = true))]
     async fn read(&self, Parameters(arguments): Parameters<Read>) -> ToolResult {
-        self.within_budget(async {
-            let pipeline = Pipeline { get: vec![Text(arguments.key.into())], follow: Vec::new() };
-            let answer =
-                self.pipeline(arguments.keyspace.as_deref(), arguments.read.as_deref(), &pipeline).await?;
-            let read =
-                answer.steps.iter().flatten().next().ok_or("the response has no result for the key")?;
-            let mut response = shown(read);
-            response["hint"] = json!(read.receipt.hint);
-            if arguments.receipt {
-                response["receipt"] = json!(read.receipt);
-            }
-            Ok(without_nulls(response))
-        })
-        .await
+        let keyspace = self.keys(arguments.keyspace.as_deref());
+        self.within_budget(reads::one(keyspace, self.cluster.session(), arguments)).await
     }
 
     /// Read many keys, then the keys named in their values, step by step, in one call. If the result is too long
-    /// for one response, left_to_read contains the request for the rest.
+    /// for one response, left_to_read contains the request for the rest. With follow, also_left_to_read may list further
+    /// requests.
     #[tool(annotations(read_only_hint = true))]
     async fn read_many(&self, Parameters(arguments): Parameters<ReadMany>) -> ToolResult {
-        self.within_budget(async {
-            let rule =
-                |Follow { pointer, prefix, suffix, times }| FollowRule { pointer, prefix, suffix, times };
-            let pipeline = Pipeline {
-                get: arguments.keys.into_iter().map(|key| Text(key.into())).collect(),
-                follow: arguments.follow.into_iter().map(rule).collect(),
-            };
-            let answer =
-                self.pipeline(arguments.keyspace.as_deref(), arguments.read.as_deref(), &pipeline).await?;
-            let steps =
-                answer.steps.iter().map(|step| step.iter().map(shown).map(without_nulls).collect::<Value>());
-            let mut response = json!({"steps": steps.collect::<Value>(), "calls_saved": answer.calls_saved});
-            if let Some(next) = &answer.next {
-                response["left_to_read"] = json!({"keys": next.get, "follow": next.follow});
-            }
-            Ok(response)
-        })
-        .await
+        let keyspace = self.keys(arguments.keyspace.as_deref());
+        self.within_budget(reads::many(keyspace, self.cluster.session(), arguments)).await
     }
 
     /// List keys in order, one page at a time, without their values.
     #[tool(annotations(read_only_hint = true))]
     async fn list(&self, Parameters(arguments): Parameters<List>) -> ToolResult {
-        self.within_budget(async {
-            let call = self.keys(arguments.keyspace.as_deref()).list(&arguments.prefix).without_values();
-            let call = arguments.cursor.as_deref().into_iter().fold(call, ReadCall::after);
-            let call = match &arguments.at {
-                Some(position) => call.at(position),
-                None if arguments.cursor.is_none() => call.snapshot(),
-                None => call,
-            };
-            let page = call.limit(arguments.limit.clamp(1, PAGE_MAX)).send().await.map_err(describe_error)?;
-            let keys = page.items.iter().map(|item| {
-                let key = text_or_base64(&item.key);
-                json!({"key": key, "revision": item.mod_revision, "value_bytes": item.value_bytes})
-            });
-            let mut response =
-                json!({"keys": keys.collect::<Value>(), "next": page.next, "position": page.position});
-            if let Some(warning) = notices::of_read(&page.receipt) {
-                response["warning"] = warning.into();
-            }
-            Ok(response)
-        })
-        .await
+        let keyspace = self.keys(arguments.keyspace.as_deref());
+        self.within_budget(reads::list(keyspace, arguments)).await
     }
 
     /// Wait until a key, or any key with a prefix, changes. Use this tool instead of reading a key repeatedly. The
-    /// response contains the changes of one or more revisions, or none if the time is over, and a position, after
-    /// which to continue without a gap.
+    /// response contains the changes of up to 200 revisions, or none if the time is over, and a position, after
+    /// which to continue without a gap. Leaderless and Paxos keyspaces cannot be watched.
     #[tool(annotations(read_only_hint = true))]
     async fn watch(&self, Parameters(arguments): Parameters<Watch>) -> ToolResult {
-        self.within_budget(async {
-            let keyspace = self.keys(arguments.keyspace.as_deref());
-            let watch = match (&arguments.key, &arguments.prefix) {
-                (Some(key), None) => keyspace.watch(key),
-                (None, Some(prefix)) => keyspace.watch_prefix(prefix),
-                _ => return Err("name either a key or a prefix".to_owned()),
-            };
-            let watch = arguments.shard.into_iter().fold(watch, quorate::WatchRequest::shard);
-            let wait = Duration::from_millis(arguments.wait_ms.clamp(1, WAIT_MS_MAX));
-            let after = match (arguments.from_revision, &arguments.after) {
-                (Some(_), Some(_)) => return Err("name either after or from_revision".to_owned()),
-                (Some(from), None) => return self.cluster.changes(&watch.from_revision(from), wait).await,
-                (None, after) => after.as_deref().unwrap_or("now"),
-            };
-            let changes = self.cluster.changes(&watch.clone().after(after), wait).await;
-            // A node of an earlier release knows only the revisions of one shard.
-            let is_earlier = changes.as_ref().is_err_and(|error| error.contains(UNKNOWN_PARAMETER));
-            match after.parse::<u64>() {
-                Ok(revision) if is_earlier => {
-                    self.cluster.changes(&watch.from_revision(revision.saturating_add(1)), wait).await
-                }
-                Err(_) if is_earlier && after == "now" => self.cluster.changes(&watch, wait).await,
-                _ => changes,
-            }
-        })
-        .await
+        let keyspace = self.keys(arguments.keyspace.as_deref());
+        self.within_budget(watch::run(keyspace, &arguments, self.timeout)).await
     }
 
-    /// Set or remove a key. An answered change is durable on a majority of the nodes, unless the response says that it
-    /// is provisional. A change sent several times with the same idempotency_key is applied once.
-    #[tool(annotations(destructive_hint = true, idempotent_hint = true))]
+    /// Set or remove a key. The receipt says how many replicas have the change on disk, and a warning says if it is
+    /// only provisional. A change sent several times with the same idempotency_key is applied once.
+    #[tool(annotations(destructive_hint = true, idempotent_hint = false))]
     async fn write(&self, Parameters(arguments): Parameters<Write>) -> ToolResult {
         let name = self.begin_change(arguments.idempotency_key.clone())?;
-        let (keyspace, key) = (self.keys(arguments.keyspace.as_deref()), &arguments.key);
-        self.within_budget(async {
-            match &arguments.value {
-                Some(value) => {
-                    change(keyspace.put(key, value), &arguments, &name, |put| (put.revision, &put.receipt))
-                        .await
-                }
-                None => {
-                    change(keyspace.delete(key), &arguments, &name, |done| (done.revision, &done.receipt))
-                        .await
-                }
-            }
-        })
-        .await
+        self.end_change(write::run(self.keys(arguments.keyspace.as_deref()), &arguments, &name).await)
     }
 
     /// Look up the outcome of a provisional write, or wait for it. The write is done only if took_effect is true.
@@ -252,13 +170,16 @@ impl Tools {
             let report = keyspace.wait_for_outcome(&arguments.id, wait).await.map_err(describe_read_error)?;
             let outcome = &report.outcome;
             let is_known = outcome.state.has_effect() || outcome.state == State::Refused;
-            Ok(without_nulls(json!({
+            let is_whole = pages::fits(&json!(report.difference).to_string(), DIFFERENCE_BYTES_MAX);
+            let difference = report.difference.as_ref();
+            Ok(Page::whole(without_nulls(json!({
                 "outcome": outcome.state,
                 "took_effect": is_known.then(|| outcome.state.has_effect()),
                 "meaning": provisional::words::outcome(outcome),
                 "revision": outcome.revision,
-                "difference": report.difference,
-            })))
+                "difference": difference.filter(|_| is_whole),
+                "excerpts": difference.filter(|_| !is_whole).map(provisional::words::difference),
+            }))))
         })
         .await
     }
@@ -268,18 +189,25 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn differences(&self, Parameters(arguments): Parameters<Differences>) -> ToolResult {
         self.within_budget(async {
-            let keyspace = self.keys(arguments.keyspace.as_deref());
-            let page =
-                keyspace.differences(arguments.cursor.as_deref()).await.map_err(describe_read_error)?;
-            Ok(without_nulls(json!({
-                "differences": page.differences.iter().map(provisional::words::difference).collect::<Value>(),
-                "next": page.next,
-                "total": page.total,
-                "held": page.held,
-                "pending": page.pending,
-                "absent": page.absent.iter().map(provisional::words::absent).collect::<Value>(),
-                "warning": notices::of_read(&page.receipt),
-            })))
+            let (keyspace, cursor) = (self.keys(arguments.keyspace.as_deref()), arguments.cursor.as_deref());
+            let mut page = keyspace.differences(cursor).await.map_err(describe_read_error)?;
+            loop {
+                let response = without_nulls(json!({
+                    "differences": page.differences.iter().map(provisional::words::difference).collect::<Value>(),
+                    "next": page.next,
+                    "total": page.total,
+                    "held": page.held,
+                    "pending": page.pending,
+                    "absent": page.absent.iter().map(provisional::words::absent).collect::<Value>(),
+                    "warning": notices::of_read(&page.receipt),
+                }));
+                let (room, half) = (self.budget().room(self.now_ms())?, page.differences.len() as u32 / 2);
+                if half == 0 || pages::fits(&response.to_string(), room) {
+                    return Ok(Page::whole(response));
+                }
+                // Only a node can make the cursor of a shorter page.
+                page = keyspace.differences_limited(cursor, half).await.map_err(describe_read_error)?;
+            }
         })
         .await
     }
@@ -304,11 +232,8 @@ impl Tools {
     #[tool(annotations(destructive_hint = false))]
     async fn append(&self, Parameters(arguments): Parameters<Append>) -> ToolResult {
         let name = self.begin_change(arguments.idempotency_key.clone())?;
-        self.within_budget(async {
-            let work = streams::append(self.handle(arguments.keyspace.as_deref()), &arguments, &name);
-            work.await.map_err(|error| describe_change_error(CallError::of_change(&error), &name))
-        })
-        .await
+        let appended = streams::append(self.handle(arguments.keyspace.as_deref()), &arguments, &name).await;
+        self.end_change(appended.map_err(|error| describe_change_error(&error, Some(&name))))
     }
 
     /// Show how far a consumer group is behind, in records and milliseconds: in total, and for the 200 partitions with
@@ -337,68 +262,4 @@ impl ServerHandler for Tools {
             .with_server_info(Implementation::new("quorate", env!("CARGO_PKG_VERSION")))
             .with_instructions(INSTRUCTIONS)
     }
-}
-
-/// Sends the put or deletion of the tool `write` under the idempotency key `name`. `outcome` selects the revision and
-/// the receipt of its result.
-async fn change<T>(
-    call: WriteCall<T>,
-    arguments: &Write,
-    name: &str,
-    outcome: fn(&T) -> (Option<u64>, &Receipt),
-) -> Result<Value, String> {
-    // As a header, the key is validated by the node, whose error states the limits.
-    let quoted = format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""));
-    let quoted = HeaderValue::try_from(quoted).map_err(|_| "an idempotency_key must be printable ASCII")?;
-    let call = call.header(HeaderName::from_static("idempotency-key"), quoted).repeatable();
-    let call = match arguments.if_revision {
-        None => call,
-        Some(0) if arguments.value.is_none() => {
-            return Err("not done: a key that must not exist cannot be removed".to_owned());
-        }
-        Some(0) => call.only_if(Condition::Absent),
-        Some(revision) => call.only_if(Condition::Matches(revision)),
-    };
-    let answer = arguments.ack.iter().fold(call, |call, ack| call.parameter("ack", ack)).send().await;
-    let answer = answer.map_err(|error| describe_change_error(error, name))?;
-    let (revision, receipt) = outcome(&answer);
-    let mut response = json!({
-        "revision": revision, "idempotency_key": name, "done_before": receipt.deduplicated, "receipt": receipt,
-    });
-    if let Some(write) = answer.provisional() {
-        let next_step = "Do not repeat it or report it as done; call outcome with provisional.id.";
-        response["warning"] = format!("PROVISIONAL: {}. {next_step}", notices::of_write(write)).into();
-        response["provisional"] = json!(write);
-    }
-    Ok(response)
-}
-
-fn describe_change_error(error: CallError, idempotency_key: &str) -> String {
-    format!("{} [idempotency_key: {idempotency_key}]", describe_error(error))
-}
-
-/// Converts a read key to the fields that an agent needs.
-fn shown(PipelineRead { item, receipt }: &PipelineRead) -> Value {
-    json!({
-        "key": text_or_base64(&item.key),
-        "exists": item.value.is_some(),
-        "value": item.value.as_deref().map(text_or_base64),
-        "revision": item.value.is_some().then_some(item.mod_revision),
-        "guarantee": receipt.delivered,
-        "at_most_ms_old": receipt.staleness_ms,
-        "warning": notices::of_read(receipt),
-    })
-}
-
-/// Bytes as text, or in base64 if they are not UTF-8.
-pub fn text_or_base64(bytes: &[u8]) -> Value {
-    json!(Text::from(bytes))
-}
-
-/// An object without its null fields.
-pub fn without_nulls(mut object: Value) -> Value {
-    if let Value::Object(fields) = &mut object {
-        fields.retain(|_, value| !value.is_null());
-    }
-    object
 }

@@ -9,6 +9,9 @@ use types::ErrorCode;
 /// # Errors
 /// If the value is not a receipt.
 pub fn receipt(receipt: &Value) -> Result<String, String> {
+    // Some hosts send an object as JSON text.
+    let parsed = receipt.as_str().and_then(|text| text.parse::<Value>().ok());
+    let receipt = parsed.as_ref().unwrap_or(receipt);
     let Receipt {
         keyspace,
         delivered,
@@ -48,7 +51,9 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
     if acks.durable > 0 {
         said.push(format!("The write was on the disks of {} of {} replicas.", acks.durable, acks.of));
     } else if revision.is_none() && shards.is_none() {
-        said.push("It was not committed yet at the time of the response.".to_owned());
+        said.push(
+            "It has no revision: the keyspace has none, or the write was not committed yet.".to_owned(),
+        );
     }
     if let Some(revision) = revision {
         said.push(format!("It is of revision {revision} of keyspace {keyspace:?}."));
@@ -67,7 +72,7 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
     if let Some(numbers) = shard_numbers {
         said.push(format!("It took effect at one instant in the shards {numbers:?}."));
     } else if let Some(shards) = shards {
-        said.push(format!("It combines {shards} shards, which were read at different times."));
+        said.push(format!("It combines {shards} shards, each with revisions of its own."));
     }
     if let Some(siblings) = siblings.filter(|siblings| *siblings > 1) {
         said.push(format!("The key has {siblings} concurrent values, which a writer should resolve."));
@@ -78,7 +83,10 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
             "It depends on the leader's lease, and so on clocks that differ in speed by at most {drift}%."
         ));
     }
-    said.push(format!("Node {served_by} decided it, as {role} in term {term}."));
+    said.push(match term {
+        0 => format!("Node {served_by} answered it."),
+        _ => format!("Node {served_by} decided it, as {role} in term {term}."),
+    });
     said.extend(hint.map(|hint| format!("Advice: {hint}")));
     Ok(said.join(" "))
 }

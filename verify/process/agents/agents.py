@@ -37,9 +37,12 @@ def agents(options, scratch, _dice):
         cluster.cli("stream", "create", "tasks")
         cluster.cli("stream", "reset", "workers", "tasks", "--to", "earliest")
         cluster.create_keyspace("wide", {"shards": shards})
+        leaderless = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
+        cluster.admin("PUT", "/v1/keyspaces/notes", leaderless)
         command = [os.path.join(folder, "bin", "python"), os.path.join(HERE, "with_python.py"), options.binary]
         endpoints = ",".join(cluster.endpoints(cluster.data_nodes or cluster.founders))
-        said = run([*command, endpoints, str(shards)], os.environ | cluster.client_environment())
+        pids = ",".join(str(cluster.pids[node]) for node in cluster.data_nodes or cluster.founders)
+        said = run([*command, endpoints, str(shards), pids], os.environ | cluster.client_environment())
         ledger = json.loads(cluster.cli("ledger", "--json"))
         known = {client["client"] for node in ledger["nodes"] for client in node["clients"]}
         assert "trial" in known, ledger

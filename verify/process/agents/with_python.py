@@ -1,22 +1,29 @@
 """An agent's client, with the protocol's own library (`mcp`, PyPI). It starts `quorate mcp` and calls every tool.
 
-usage: with_python.py BINARY ENDPOINTS SHARDS
+usage: with_python.py BINARY ENDPOINTS SHARDS PIDS
 
-The keyspace `wide` has SHARDS shards. The environment has the login.
+The keyspace `wide` has SHARDS shards, and `notes` is leaderless. PIDS are the processes of the endpoints.
+The environment has the login.
 """
 
 import asyncio
+import contextlib
 import itertools
 import json
 import os
 import re
+import signal
 import sys
+from collections.abc import Iterator
+from typing import Any
 
 from mcp import ClientSession, StdioServerParameters
 from mcp.client.stdio import stdio_client
 
 CALLS_PER_MINUTE = 60
-BINARY, ENDPOINTS, SHARDS = sys.argv[1:]
+BYTES_PER_MINUTE = 50_000
+TICKETS = [f"ticket/{number:0100}" for number in range(50)]
+BINARY, ENDPOINTS, SHARDS, PIDS = sys.argv[1:]
 
 
 def server(*flags):
@@ -106,6 +113,95 @@ async def streams(session):
     assert why.startswith("STREAM_NOT_FOUND") and "[applied: no]" in why, why
 
 
+async def schemas(session: ClientSession) -> None:
+    for tool in (await session.list_tools()).tools:
+        schema = tool.model_dump(by_alias=True)["inputSchema"]
+        assert not re.search(r'"(\$ref|format|null)"', json.dumps(schema)), schema
+        assert all("type" in argument or "anyOf" in argument for argument in schema["properties"].values()), schema
+    receipt = (await call(session, "read", key="price", receipt=True))["receipt"]
+    assert "(linearizable)" in (await session.call_tool("explain", {"receipt": json.dumps(receipt)})).content[0].text
+
+
+async def leaderless(session: ClientSession) -> None:
+    note = {"keyspace": "notes", "key": "note"}
+    assert (await call(session, "write", value="1", **note))["idempotency_key"] is None
+    _, why = await call(session, "write", value="2", idempotency_key="own", **note)
+    assert "[applied: no]" in why, why
+    for _ in range(12):
+        read = await call(session, "read", **note)
+    assert read["value"] == "1" and "watch" not in read["hint"], read
+    assert (await call(session, "watch", **note))[1].startswith("INVALID_ARGUMENT")
+
+
+async def pages_of_changes(session: ClientSession) -> None:
+    tickets = {"keyspace": "wide", "prefix": "ticket/"}
+    position, seen, calls = (await call(session, "list", **tickets))["position"], [], 0
+    for key in TICKETS:
+        await call(session, "write", keyspace="wide", key=key, value="x" * 2_000)
+    while (told := await call(session, "watch", after=position, wait_ms=1, **tickets))["changes"]:
+        seen += [change["events"][0]["key"] for change in told["changes"]]
+        position, calls = told["position"], calls + 1
+    assert sorted(seen) == TICKETS and calls <= 10 and "warning" not in told, (calls, told)
+
+
+async def large_values(session: ClientSession) -> None:
+    # Each value takes 4 MiB in a message, and a node reads only four at once.
+    request, seen = {"keys": [f"large/{number}" for number in range(5)]}, []
+    for key in request["keys"]:
+        await call(session, "write", key=key, value='"' * 2**20)
+    while request:
+        read = await call(session, "read_many", **request)
+        assert isinstance(read, dict), read
+        assert len(json.dumps(json.dumps(read))) < 10 * 2**20
+        seen += [item["key"][-1] for item in read["steps"][0]]
+        request = read.get("left_to_read")
+    assert seen == list("01234"), seen
+
+
+async def parallel_reads(session: ClientSession) -> None:
+    answers = await asyncio.gather(*(call(session, "read_many", keyspace="wide", keys=TICKETS[:10]) for _ in range(30)))
+    pages = [answer for answer in answers if isinstance(answer, dict)]
+    assert BYTES_PER_MINUTE * 0.8 < len(json.dumps(pages)) < BYTES_PER_MINUTE * 1.5, len(json.dumps(pages))
+    for page in pages:
+        assert [item["key"] for item in page["steps"][0]] + page.get("left_to_read", {}).get("keys", []) == TICKETS[:10]
+
+
+async def shortened_list(session: ClientSession) -> None:
+    tickets = {"keyspace": "wide", "prefix": "ticket/", "descending": True, "limit": 200}
+    first = await call(session, "list", **tickets)
+    second = await call(session, "list", cursor=first["next"], **tickets)
+    assert first["next"] and [item["key"] for item in first["keys"] + second["keys"]] == TICKETS[::-1], (first, second)
+
+
+@contextlib.contextmanager
+def paused(pids: list[str]) -> Iterator[None]:
+    try:
+        for pid in pids:
+            os.kill(int(pid), signal.SIGSTOP)
+        yield
+    finally:
+        for pid in pids:
+            os.kill(int(pid), signal.SIGCONT)
+
+
+async def hung_nodes(session: ClientSession) -> None:
+    """Nodes hang while a watch waits. The results must be the same if they hang before it has begun."""
+
+    async def begin() -> asyncio.Task[Any]:
+        position = (await call(session, "list", prefix="job"))["position"]
+        waiting = asyncio.create_task(call(session, "watch", prefix="job", after=position, wait_ms=6_000))
+        await call(session, "watch", key="job", wait_ms=200)
+        return waiting
+
+    waiting = await begin()
+    with paused(PIDS.split(",")[:1]):
+        await call(session, "write", key="job", value="done")
+        assert (await waiting)["changes"], waiting
+    waiting = await begin()
+    with paused(PIDS.split(",")):
+        assert {"warning", "refused"} & set(await waiting), waiting
+
+
 async def bytes_of_records(session):
     assert (await call(session, "read_stream", stream="tasks"))["next"] == 2
     _, why = await call(session, "append", stream="tasks", records=[{"value": "more"}])
@@ -131,8 +227,12 @@ async def main():
     for flags, checks in [
         ([], [tools, write_and_read, read_what_is_named, watch, hints, shards_and_session, streams]),
         (["--bytes-per-minute", "10"], [bytes_of_records]),
+        (["--bytes-per-minute", "1GiB", "--timeout-ms", "30s"], [schemas, leaderless, pages_of_changes, large_values]),
+        (["--bytes-per-minute", str(BYTES_PER_MINUTE)], [parallel_reads]),
+        (["--bytes-per-minute", "6000"], [shortened_list]),
         (few, [budget]),
         (["--read-only"], [only_reads]),
+        (["--timeout-ms", "10s"], [hung_nodes]),
     ]:
         async with (
             stdio_client(server(*flags)) as (reads, writes),
