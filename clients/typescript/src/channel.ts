@@ -1,17 +1,18 @@
 // The way from a keyspace's handles to the transport.
 
 import { segment } from './encoding.js';
-import type { Query, ReadOptions, Reply, Request, WriteOptions } from './request.js';
+import type { Origin, Query, Queue, ReadOptions, Reply, Request, WriteOptions } from './request.js';
 import type { Transport } from './transport.js';
 
 /** Sends requests whose paths are relative to one keyspace, and adds the fence to every write. */
-export class Channel {
+export class Channel implements Origin {
   readonly path: string;
 
   constructor(
     readonly transport: Transport,
     readonly keyspace: string,
     readonly fence?: string,
+    readonly queue?: Queue,
   ) {
     this.path = `/v1/keyspaces/${segment(keyspace)}`;
   }
@@ -20,14 +21,15 @@ export class Channel {
     return new Channel(this.transport, this.keyspace, fence);
   }
 
-  send<T>(request: Request, options: ReadOptions & WriteOptions = {}): Promise<Reply<T>> {
-    const isRead = request.kind === 'read';
-    const query = { ...(isRead ? { read: options.read } : { ack: options.ack }), ...request.query };
-    const headers = { ...request.headers, 'quorate-fence': isRead ? undefined : this.fence };
-    return this.transport.call({ ...request, path: this.path + request.path, query, headers }, options);
+  withQueue(queue: Queue): Channel {
+    return new Channel(this.transport, this.keyspace, this.fence, queue);
   }
 
-  get<T>(path: string, query: Query, options?: ReadOptions): Promise<Reply<T>> {
-    return this.send({ method: 'GET', path, kind: 'read', query }, options);
+  send<T>(request: Request, options: ReadOptions & WriteOptions = {}): Promise<Reply<T>> {
+    return this.transport.call(this, request, options);
+  }
+
+  get<T>(path: string, query: Query, options?: ReadOptions, more?: Pick<Request, 'key' | 'takes'>): Promise<Reply<T>> {
+    return this.send({ method: 'GET', path, kind: 'read', query, key: more?.key, takes: more?.takes }, options);
   }
 }

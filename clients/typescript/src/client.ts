@@ -1,18 +1,28 @@
 // The entry point: endpoints, a login, and handles for keyspaces.
 
 import { Channel } from './channel.js';
+import type { Fetch } from './connector.js';
 import { toBase64, writeJson } from './encoding.js';
 import { hasCode, invalid, notApplied } from './errors.js';
+import { type Access, Credentials } from './exchange.js';
 import { Keyspace } from './keyspace.js';
-import { Nodes } from './policy.js';
+import type { WireNodes } from './nodes.js';
+import { checkOptions } from './options.js';
+import { RetryBudget } from './policy.js';
 import { type CallOptions, printable } from './request.js';
-import { duration } from './scope.js';
+import { duration, sleep } from './scope.js';
 import type { Session } from './session.js';
-import { type Fetch, Transport } from './transport.js';
+import { connectorFor } from './sockets.js';
+import { Transport } from './transport.js';
+
+const FOLLOW_MS_MIN = 100;
 
 export interface ClientOptions {
   /** Time for a call with all its attempts. The default is 10 s. */
   timeoutMs?: number;
+  /** The retry budget: retries for every 100 calls, and further retries in a burst. Both are 20 by default. */
+  retryPercent?: number;
+  retryBurst?: number;
   /** An API token. */
   token?: string;
   user?: string;
@@ -21,19 +31,35 @@ export interface ClientOptions {
   fetch?: Fetch;
 }
 
+export type Login = Pick<ClientOptions, 'token' | 'user' | 'password' | 'fetch'>;
+
 /** The settings of a keyspace or stream that differ from their defaults, under their names in the manual. */
 export type Contract = Readonly<Record<string, unknown>>;
 
 /** A client of one cluster. Share it in the whole process. */
 export class Client {
   readonly #transport: Transport;
+  #isFollowing = false;
 
-  /** Takes the addresses of all nodes, as a list or separated by commas. This sends no request. */
-  constructor(endpoints: string | readonly string[], options: ClientOptions = {}) {
-    const nodes = new Nodes([...new Set([endpoints].flat().join(',').split(',').map(baseUrl))]);
+  /**
+   * Takes the addresses of all nodes, as a list or separated by commas. This sends no request. `renew` is called before
+   * requests, about once a second, and returns a new login and `fetch` if they have changed.
+   */
+  constructor(endpoints: string | readonly string[], options: ClientOptions = {}, renew?: () => Login | undefined) {
+    checkOptions(options);
+    const urls = [...new Set([endpoints].flat().join(',').split(',').map(baseUrl))];
     const timeoutMs = duration('timeoutMs', options.timeoutMs ?? 10_000);
-    const send = options.fetch ?? ((url, init) => fetch(url, init));
-    this.#transport = new Transport(nodes, timeoutMs, send, authorization(options));
+    const credentials = new Credentials(accessOf(options), () => {
+      try {
+        const login = renew?.();
+        return login && accessOf(login);
+      } catch {
+        // A file may be half written, and the last login may still work.
+        return undefined;
+      }
+    });
+    const budget = new RetryBudget(options.retryPercent, options.retryBurst);
+    this.#transport = new Transport(urls, timeoutMs, budget, credentials);
   }
 
   /** The session, which every request carries and every response advances. */
@@ -46,10 +72,23 @@ export class Client {
     return new Keyspace(new Channel(this.#transport, name));
   }
 
-  /** Creates a keyspace unless it exists. It fails with `CONFLICT` if the keyspace has another contract. */
+  /**
+   * Creates a keyspace unless it exists. It fails with `CONFLICT` if the keyspace has another contract. A new balanced
+   * keyspace gets `hash = slots`, unless the contract names a hash.
+   */
   async createKeyspace(name: string, contract: Contract = {}, options?: CallOptions): Promise<Keyspace> {
     const channel = new Channel(this.#transport, name);
-    await channel.send({ method: 'PUT', path: '', kind: 'idempotent', body: writeJson(contract) }, options);
+    const deadline = performance.now() + (options?.timeoutMs ?? this.#transport.timeoutMs);
+    const create = (settings: Contract, options?: CallOptions) =>
+      channel.send({ method: 'PUT', path: '', kind: 'idempotent', body: writeJson(settings) }, options);
+    const addsHash = contract?.placement === 'balanced' && contract.hash === undefined;
+    try {
+      await create(addsHash ? { ...contract, hash: 'slots' } : contract, options);
+    } catch (error) {
+      // The keyspace may exist with the other hash, or its settings may exclude slots.
+      if (!addsHash || !hasCode(error, 'CONFLICT', 'INVALID_ARGUMENT') || !error.problem.status) throw error;
+      await create(contract, { ...options, timeoutMs: Math.max(0, deadline - performance.now()) });
+    }
     return new Keyspace(channel);
   }
 
@@ -60,6 +99,30 @@ export class Client {
     } catch (error) {
       if (!hasCode(error, 'KEYSPACE_NOT_FOUND')) throw error;
     }
+  }
+
+  /**
+   * Reads the cluster's nodes, and adds the voters and data nodes to the endpoints. Calls then bypass a proxy. These
+   * addresses get the login, and use TLS if any named endpoint does. Nodes that have left are dropped.
+   */
+  async refreshNodes(options?: CallOptions): Promise<void> {
+    const request = { method: 'GET', path: '/nodes', kind: 'read' } as const;
+    const origin = { keyspace: '', path: '/v1' };
+    const { json } = await this.#transport.call<WireNodes>(origin, request, { ...options, read: 'strong' });
+    if (!json.nodes) throw notApplied('UNSUPPORTED_VERSION', 'the response lists no nodes', 'check the endpoints');
+    this.#transport.nodes.follow(json);
+  }
+
+  /** Calls `refreshNodes` now, and then at this interval until `close`. A failed refresh keeps the known nodes. */
+  async followNodes(everyMs = 10_000): Promise<void> {
+    const pauseMs = Math.max(FOLLOW_MS_MIN, duration('everyMs', everyMs));
+    if (this.#isFollowing) return;
+    this.#isFollowing = true;
+    const refresh = () => this.refreshNodes().catch(() => {});
+    await refresh();
+    void (async () => {
+      while (await sleep(pauseMs, this.#transport.lifetime)) await refresh();
+    })();
   }
 
   /** Ends all calls, watches, mirrors and renewals. Leases and locks that were not released then expire. */
@@ -77,7 +140,12 @@ function baseUrl(endpoint: string): string {
   return url.origin + url.pathname.replace(/\/$/, '');
 }
 
-function authorization({ token, user, password }: ClientOptions): string | undefined {
+function accessOf(login: Login): Access {
+  if (login.fetch && typeof login.fetch !== 'function') throw invalid('fetch is no function', 'pass a function');
+  return { authorization: authorization(login), connector: connectorFor(login.fetch) };
+}
+
+function authorization({ token, user, password }: Login): string | undefined {
   if (user === undefined && password === undefined) {
     return token === undefined ? undefined : `Bearer ${printable('the token', token)}`;
   }

@@ -2,6 +2,7 @@
 
 import type { Channel } from './channel.js';
 import { randomHex, segment, type WireInteger, writeJson } from './encoding.js';
+import { checkOptions } from './options.js';
 import { ATTEMPT_MS, PATIENCE_MS } from './policy.js';
 import type { Receipt } from './receipt.js';
 import { decodeRecord, type StreamRecord, type WireRecord } from './records.js';
@@ -51,6 +52,7 @@ interface WireDelivery {
 /** A member of a group, which processes one delivery at a time. Concurrent loops need a consumer each. */
 export class Consumer {
   readonly member: string;
+  readonly keyspaceName: string;
   readonly #path: string;
 
   /** Use `Keyspace.consumer`. */
@@ -58,6 +60,8 @@ export class Consumer {
     private readonly channel: Channel,
     private readonly options: ConsumerOptions,
   ) {
+    checkOptions(options);
+    this.keyspaceName = channel.keyspace;
     this.member = options.member ?? randomHex(16);
     this.#path = `/groups/${segment(options.group)}`;
   }

@@ -1,5 +1,6 @@
 // Elections: one leader at a time, with a fenced handle and a value that others can observe.
 
+import { isEndOfWait } from './call.js';
 import type { Channel } from './channel.js';
 import { type Bytes, fromBase64, segment, toBase64, writeJson } from './encoding.js';
 import { type Content, withContent } from './items.js';
@@ -8,7 +9,6 @@ import { acquire, heldByAnother, Lock, type LockOptions, type WireLock } from '.
 import { ATTEMPT_MS, PATIENCE_MS } from './policy.js';
 import type { Receipt } from './receipt.js';
 import type { CallOptions, Query, Reply } from './request.js';
-import { isEndOfWait } from './transport.js';
 
 export interface Leader extends Content {
   token: bigint;
@@ -19,9 +19,9 @@ export interface Leader extends Content {
 export class Leadership extends Lock {
   /** Replaces the published value. It fails with `FENCED` once the leadership is lost. */
   async proclaim(value: Bytes, options?: CallOptions): Promise<Receipt> {
-    const { channel, path, lease, token } = this.grant;
+    const { channel, name: key, path, lease, token } = this.grant;
     const body = writeJson({ lease: lease.id, token, value_base64: toBase64(value) });
-    return (await channel.send({ method: 'PUT', path, kind: 'write', body }, options)).receipt;
+    return (await channel.send({ method: 'PUT', path, key, kind: 'write', body }, options)).receipt;
   }
 }
 
@@ -46,7 +46,7 @@ export class Election {
   }
 
   async leader(options?: CallOptions): Promise<Leader | undefined> {
-    return decodeLeader(await this.channel.get(this.#path, { read: 'strong' }, options));
+    return decodeLeader(await this.channel.get(this.#path, {}, { ...options, read: 'strong' }, { key: this.name }));
   }
 
   /** Yields the present leader, and then the leader after each change. A slow loop skips to the newest state. */

@@ -12,6 +12,7 @@ export type WireInteger = number | string;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const LONE_SURROGATE = /\p{Surrogate}/u;
+const PRINTABLE = /^[ -~]*$/;
 const ESCAPE_BASE = 0xdc00;
 
 /** Returns the bytes of a text, or a copy of bytes. It reverses the escapes in keys that are not UTF-8. */
@@ -39,8 +40,14 @@ export function toText(bytes: Uint8Array): string {
   }
 }
 
+/** Returns the one text that stands for a key's bytes. */
+export function keyText(key: Bytes): string {
+  return typeof key === 'string' && PRINTABLE.test(key) ? key : toText(toBytes(key));
+}
+
 /** Returns one character for each byte. Such strings are equal and ordered as the keys of a keyspace are. */
 export function toBinary(value: Bytes): string {
+  if (typeof value === 'string' && PRINTABLE.test(value)) return value;
   const bytes = toBytes(value);
   let binary = '';
   for (let at = 0; at < bytes.length; at += 8192) binary += String.fromCharCode(...bytes.subarray(at, at + 8192));
@@ -78,6 +85,12 @@ export function segment(name: Bytes): string {
 export function exact(value: Integer): bigint {
   if (typeof value === 'bigint' || Number.isSafeInteger(value)) return BigInt(value);
   throw invalid(`${value} is not a safe integer`, 'pass a bigint');
+}
+
+export function int64(value: Integer): bigint {
+  const number = exact(value);
+  if (BigInt.asIntN(64, number) === number) return number;
+  throw invalid(`${value} exceeds 64 bits`, 'use a number from -2^63 to 2^63 - 1');
 }
 
 export function randomHex(bytes: number): string {

@@ -55,6 +55,9 @@ export interface Problem {
   cause?: unknown;
 }
 
+/** A process can load both builds of the package, whose errors share this mark. */
+const MARK = Symbol.for('quorate.error');
+
 /** The error of every call. Check `applied` first. */
 export class QuorateError extends Error {
   override readonly name = 'QuorateError';
@@ -73,6 +76,13 @@ export class QuorateError extends Error {
     return { ...this.problem, currentRevision: this.problem.currentRevision?.toString(), cause: undefined };
   }
 }
+
+Object.defineProperty(QuorateError.prototype, MARK, { value: true });
+Object.defineProperty(QuorateError, Symbol.hasInstance, {
+  value(this: typeof QuorateError, value: object) {
+    return this === QuorateError ? MARK in Object(value) : Object.prototype.isPrototypeOf.call(this.prototype, value);
+  },
+});
 
 /** Returns whether a thrown value is a `QuorateError` with one of these codes. */
 export function hasCode<C extends Code>(error: unknown, ...codes: C[]): error is QuorateError & { code: C } {
@@ -97,10 +107,10 @@ export function amended(error: QuorateError, changes: Partial<Problem>): Quorate
 }
 
 /** Returns the error for an aborted signal. */
-export function aborted({ reason }: AbortSignal): QuorateError {
+export function aborted({ reason }: { reason: unknown }): QuorateError {
   if (reason instanceof QuorateError)
     return notApplied(reason.code as Code, reason.problem.detail, reason.problem.nextStep);
-  return reason?.name === 'TimeoutError'
+  return Object(reason).name === 'TimeoutError'
     ? notApplied('DEADLINE_EXCEEDED', 'the time limit has passed', 'check the nodes with quorate status', reason)
     : notApplied('CANCELLED', 'the call was aborted', 'call again with another signal', reason);
 }

@@ -1,10 +1,14 @@
 // The server-sent events of a watch, continued from node to node without a gap or a repetition.
 
 import type { Channel } from './channel.js';
+import { readAll } from './connector.js';
+import { toText } from './encoding.js';
 import { amended, isTemporary, notApplied, QuorateError } from './errors.js';
+import { type Access, exchange } from './exchange.js';
+import type { Failures, Node } from './nodes.js';
 import { ATTEMPT_MS, backoffMs } from './policy.js';
-import { connectionError, decodeProblem, type Query } from './request.js';
-import { Scope, sleep, throwIfAborted } from './scope.js';
+import { connectionError, decodeProblem, type Query, queryString } from './request.js';
+import { type Parent, Scope, sleep, throwIfAborted } from './scope.js';
 
 /** Longest silence of a working connection. A node sends something every 5 s. */
 const SILENCE_MS_MAX = 15_000;
@@ -38,6 +42,8 @@ export class EventParser {
 export class Feed {
   /** Whether the present node serves without a majority, and so receives no changes. */
   isDegraded = false;
+  /** The last failure of a node. */
+  failure: unknown;
   #connection: Scope | undefined;
 
   constructor(
@@ -52,56 +58,69 @@ export class Feed {
   }
 
   /** Yields events until an error is permanent, or no node has worked for `patienceMs`. */
-  async *events(patienceMs: number, signal?: AbortSignal): AsyncGenerator<ServerEvent, never> {
-    const { nodes, lifetime } = this.channel.transport;
-    const scope = new Scope(signal, lifetime.signal);
+  async *events(patienceMs: number, signal: Parent): AsyncGenerator<ServerEvent, never> {
+    const { nodes, lifetime, credentials } = this.channel.transport;
+    const scope = new Scope(signal, lifetime);
     // The feed leaves each degraded node once, since another node may have a majority.
-    const left = new Set<string>();
+    const left = new Set<Node>();
+    const tried: Failures = new Map();
     let [failures, workedAt] = [0, performance.now()];
     try {
       for (;;) {
-        throwIfAborted(scope.signal);
-        const endpoint = nodes.pick();
+        throwIfAborted(scope);
+        const [node, access] = [nodes.pick(tried), credentials.current];
+        let isSilent = true;
         try {
-          for await (const event of this.#eventsOf(endpoint, scope.signal)) {
+          for await (const event of this.#eventsOf(node, access, scope)) {
+            isSilent = false;
             this.position = event.id ?? this.position;
             if (event.event !== 'progress') this.isDegraded = event.event === 'degraded';
-            if (event.event === 'changes' || event.event === 'restored') left.clear();
+            if (event.event === 'changes' || event.event === 'restored') {
+              left.clear();
+              tried.clear();
+            }
             yield event;
             failures = 0;
             workedAt = Infinity;
-            if (this.isDegraded && !left.has(endpoint) && nodes.endpoints.length > 1) break;
+            if (this.isDegraded && !left.has(node) && nodes.count > 1) break;
           }
-          left.add(endpoint);
+          left.add(node);
+          nodes.avoid(node, false, tried);
         } catch (error) {
-          throwIfAborted(scope.signal);
+          isSilent &&= (error as QuorateError).problem.status === undefined;
+          if (isTemporary(error) && (isSilent || !scope.aborted)) nodes.avoid(node, isSilent, tried);
+          throwIfAborted(scope);
+          if (credentials.isOutdated(access, error)) continue;
+          this.failure = error;
           workedAt = Math.min(workedAt, performance.now());
-          const isHopeless = ++failures >= nodes.endpoints.length && performance.now() - workedAt >= patienceMs;
+          const isHopeless = ++failures >= nodes.count && performance.now() - workedAt >= patienceMs;
           if (!isTemporary(error) || isHopeless) throw error;
         }
-        nodes.avoid(endpoint);
-        await sleep(backoffMs(failures), scope.signal);
+        await sleep(backoffMs(failures), scope);
       }
     } finally {
       scope.end();
     }
   }
 
-  async *#eventsOf(endpoint: string, signal: AbortSignal): AsyncGenerator<ServerEvent, never> {
-    const connection = new Scope(signal).limit(2 * ATTEMPT_MS);
+  async *#eventsOf(node: Node, access: Access, scope: Scope): AsyncGenerator<ServerEvent, never> {
+    const { endpoint } = node;
+    const connection = new Scope(scope).limit(2 * ATTEMPT_MS);
     this.#connection = connection;
     try {
-      const [path, query] = [`${this.channel.path}/watch`, { ...this.keys, after: this.position }];
-      const request = { method: 'GET', path, kind: 'read', query } as const;
-      const response = await this.channel.transport.open(endpoint, request, connection.signal);
-      if (!response.ok || !response.body) throw decodeProblem(response, await response.text());
-      const [reader, parser] = [response.body.getReader(), new EventParser()];
+      const target = `${this.channel.path}/watch${queryString(this.keys, { after: this.position })}`;
+      const outgoing = { endpoint, target, method: 'GET', headers: {} };
+      const response = await exchange(node, outgoing, access, this.channel.transport.session, connection);
+      if (response.status !== 200) throw decodeProblem(response, toText(await readAll(response)));
+      node.isSilent = false;
+      const parser = new EventParser();
       for (;;) {
         connection.limit(SILENCE_MS_MAX);
-        const { done, value } = await reader.read();
+        const value = await response.read();
         // The time that the program spends on an event is no silence of the node.
         connection.limit(Infinity);
-        if (done) throw notApplied('UNAVAILABLE', `${endpoint} ended the watch`, 'watch again after the last position');
+        if (!value)
+          throw notApplied('UNAVAILABLE', `${endpoint} ended the watch`, 'watch again after the last position');
         for (const event of parser.push(value)) {
           if (event.event === 'error') throw decodeProblem(response, event.data ?? '');
           yield event;
@@ -109,7 +128,7 @@ export class Feed {
         }
       }
     } catch (error) {
-      const failure = error instanceof QuorateError ? error : connectionError(endpoint, error, connection.signal);
+      const failure = error instanceof QuorateError ? error : connectionError(endpoint, error, connection);
       throw amended(failure, { applied: 'not_applied' });
     } finally {
       connection.end();

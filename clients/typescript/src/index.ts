@@ -1,6 +1,7 @@
-// The client for Quorate's HTTP API. This entry point uses only web standards.
+// The client for Quorate's HTTP API. This entry point needs only web standards.
 
-export { Client, type ClientOptions, type Contract } from './client.js';
+export { Client, type ClientOptions, type Contract, type Login } from './client.js';
+export type { Fetch } from './connector.js';
 export type { Consumer, ConsumerOptions, Delivery } from './consumer.js';
 export type { Election, Leader, Leadership } from './election.js';
 export { type Bytes, type Integer, toBytes } from './encoding.js';
@@ -13,11 +14,12 @@ export type { Mirror, MirrorOptions } from './mirror.js';
 export type { Guarantee, Receipt } from './receipt.js';
 export type { NewRecord, RecordPosition, StreamRecord } from './records.js';
 export type { CallOptions, ConditionalOptions, ReadOptions, WriteOptions } from './request.js';
+export type { RangeOptions, Transaction } from './run.js';
 export type { Session } from './session.js';
 export type { Appended, RecordOptions, RecordPage, Stream, StreamInfo } from './stream.js';
 export type { BranchResult, OperationResult, Transacted } from './transact.js';
-export type { Transaction, TransactionOptions } from './transaction.js';
-export type { Fetch } from './transport.js';
+export type { TransactionOptions } from './transaction.js';
+export { tupleKey } from './tuple.js';
 export * as txn from './txn.js';
 export type { Counter, Field, MapValue, Result, ScoreOptions, SetValue, Siblings, SortedSet } from './values.js';
 export type { Change, KeyEvent, Watch, WatchOptions } from './watch.js';

@@ -3,25 +3,32 @@
 import type { Channel } from './channel.js';
 import { Consumer, type ConsumerOptions } from './consumer.js';
 import { Election } from './election.js';
-import { type Bytes, exact, type Integer, segment, toBytes, toText, type WireInteger } from './encoding.js';
+import { type Bytes, exact, type Integer, keyText, segment, toBytes, type WireInteger } from './encoding.js';
 import { hasCode } from './errors.js';
 import { decodeItem, type Entry, type Item, type WireItem, withContent } from './items.js';
 import { Lease, type LeaseOptions } from './lease.js';
 import { acquire, heldByAnother, Lock, type LockOptions } from './lock.js';
 import { Mirror, type MirrorOptions } from './mirror.js';
+import { EXPIRY_OPTIONS, encodeExpiry } from './options.js';
 import type { Receipt } from './receipt.js';
 import { type ConditionalOptions, condition, printable, type ReadOptions, type WriteOptions } from './request.js';
+import type { Transaction } from './run.js';
 import { Stream } from './stream.js';
 import { type Transacted, transact } from './transact.js';
-import { runTransaction, type Transaction, type TransactionOptions } from './transaction.js';
+import { FunctionCall, type TransactionOptions } from './transaction.js';
 import type { Branches, Expiry } from './txn.js';
 import { Counter, MapValue, SetValue, Siblings, SortedSet } from './values.js';
 import { Watch, type WatchOptions } from './watch.js';
 
+const KEY_OPTIONS = ['ifRevision', ...EXPIRY_OPTIONS];
+const LIST_OPTIONS = ['start', 'end', 'at', 'descending'];
+
 export interface ListOptions extends ReadOptions {
-  /** The first key, and the key after the last. Use them with an empty prefix. */
+  /** The lowest key, and the key after the highest, in both directions. */
   start?: Bytes;
   end?: Bytes;
+  /** Begins at the highest key. */
+  descending?: boolean;
   /** Keys on a page. The default is 1000. */
   limit?: number;
   /** Leaves the values empty. */
@@ -67,10 +74,13 @@ export class Keyspace {
 
   /** Reads a key, now or at a past `revision`. A missing key is no error: check `exists`. */
   async get(key: Bytes, options: ReadOptions & { revision?: Integer } = {}): Promise<Entry> {
-    const name = toText(toBytes(key));
+    const name = keyText(key);
     const revision = options.revision === undefined ? undefined : exact(options.revision);
     try {
-      const { headers, body, receipt } = await this.#channel.get(`/keys/${segment(key)}`, { revision }, options);
+      const { headers, body, receipt } = await this.#channel.get(`/keys/${segment(key)}`, { revision }, options, {
+        key,
+        takes: ['revision'],
+      });
       const number = (field: string) => BigInt(headers.get(`quorate-${field}`) ?? 0);
       const revisions = { createRevision: number('create-revision'), modRevision: number('mod-revision') };
       return withContent({ exists: true, key: name, ...revisions, version: number('version'), receipt }, body);
@@ -81,14 +91,23 @@ export class Keyspace {
     }
   }
 
+  /** Returns the time at which a key ends, by the cluster's clocks. A missing or lasting key has none. */
+  async expiry(key: Bytes, options?: ReadOptions): Promise<Date | undefined> {
+    try {
+      type Wire = { expires_ms: WireInteger | null };
+      const { json } = await this.#channel.get<Wire>(`/values/${segment(key)}`, { part: 'expiry' }, options, { key });
+      return json.expires_ms === null ? undefined : new Date(Number(json.expires_ms));
+    } catch (error) {
+      if (hasCode(error, 'KEY_NOT_FOUND')) return undefined;
+      throw error;
+    }
+  }
+
   /** Sets a key to exactly these bytes. */
   async put(key: Bytes, value: Bytes, options: ConditionalOptions & Expiry = {}): Promise<Written> {
-    const [path, query] = [
-      `/keys/${segment(key)}`,
-      { ttl_ms: options.ttlMs && Math.ceil(options.ttlMs), lease: options.lease },
-    ];
+    const [path, query, body] = [`/keys/${segment(key)}`, encodeExpiry(options), toBytes(value)];
     const { json, receipt } = await this.#channel.send<{ revision: WireInteger | null }>(
-      { method: 'PUT', path, kind: 'write', query, headers: condition(options), body: toBytes(value) },
+      { method: 'PUT', path, kind: 'write', query, headers: condition(options), body, key, takes: KEY_OPTIONS },
       options,
     );
     return { revision: BigInt(json.revision ?? 0), receipt };
@@ -97,7 +116,14 @@ export class Keyspace {
   /** Removes a key. A missing key is no error. */
   async delete(key: Bytes, options: ConditionalOptions = {}): Promise<Written & { existed: boolean | undefined }> {
     const { json, receipt } = await this.#channel.send<{ revision: WireInteger | null; existed?: boolean }>(
-      { method: 'DELETE', path: `/keys/${segment(key)}`, kind: 'write', headers: condition(options) },
+      {
+        method: 'DELETE',
+        path: `/keys/${segment(key)}`,
+        kind: 'write',
+        headers: condition(options),
+        key,
+        takes: KEY_OPTIONS,
+      },
       options,
     );
     return { revision: BigInt(json.revision ?? 0), existed: json.existed, receipt };
@@ -107,9 +133,17 @@ export class Keyspace {
   async list(prefix: Bytes, options: ListOptions = {}): Promise<Page> {
     const { start, end, limit = 1000, keysOnly, cursor, at, snapshot = true } = options;
     const range = { prefix: toBytes(prefix).length > 0 ? prefix : undefined, start, end };
-    const query = { ...range, limit, values: !keysOnly, cursor, at, snapshot };
+    const query = {
+      ...range,
+      limit,
+      values: !keysOnly,
+      cursor,
+      at,
+      snapshot,
+      descending: options.descending || undefined,
+    };
     type Wire = { items: WireItem[]; next: string | null; position?: string };
-    const { json, receipt } = await this.#channel.get<Wire>('/keys', query, options);
+    const { json, receipt } = await this.#channel.get<Wire>('/keys', query, options, { takes: LIST_OPTIONS });
     return { items: json.items.map(decodeItem), next: json.next ?? undefined, position: json.position, receipt };
   }
 
@@ -137,8 +171,14 @@ export class Keyspace {
    * Runs a function, and commits its writes if none of its reads has changed. After a conflict the function runs again,
    * so it must have no other effects. It never runs again after an unknown outcome.
    */
-  transaction<T>(body: (tx: Transaction) => T | Promise<T>, options: TransactionOptions = {}): Promise<T> {
-    return runTransaction(this, this.#channel, body, options);
+  async transaction<T>(body: (tx: Transaction) => T | Promise<T>, options: TransactionOptions = {}): Promise<T> {
+    const { turns } = this.#channel.transport;
+    const keyspaceOf = (channel: Channel) => new Keyspace(channel);
+    try {
+      return await new FunctionCall(keyspaceOf, this.#channel, turns.enter(this.name), body, options).result();
+    } finally {
+      turns.leave(this.name);
+    }
   }
 
   /** Watches a key or a prefix. The watch has every change after this promise resolves, or `after` a position. */

@@ -3,6 +3,7 @@
 import type { Channel } from './channel.js';
 import { writeJson } from './encoding.js';
 import { hasCode, isTemporary, notApplied, type QuorateError } from './errors.js';
+import { checkOptions } from './options.js';
 import { ATTEMPT_MS, ATTEMPT_MS_MIN } from './policy.js';
 import type { Receipt } from './receipt.js';
 import type { CallOptions } from './request.js';
@@ -16,6 +17,8 @@ export interface LeaseOptions extends CallOptions {
   ttlMs?: number;
   /** A key in whose shard the lease is kept. The keys of that shard are the cheapest to bind. */
   beside?: string;
+  /** A repeated call with this key returns the same lease. */
+  idempotencyKey?: string;
 }
 
 export function lost(detail: string): QuorateError {
@@ -33,18 +36,22 @@ export class Lease {
     readonly ttlMs: number,
     readonly receipt: Receipt,
   ) {
-    this.#scope = new Scope(channel.transport.lifetime.signal);
+    this.#scope = new Scope(channel.transport.lifetime);
   }
 
   /** Use `Keyspace.lease`. */
-  static async grant(channel: Channel, { ttlMs = 10_000, beside, signal, timeoutMs }: LeaseOptions): Promise<Lease> {
+  static async grant(channel: Channel, options: LeaseOptions): Promise<Lease> {
+    checkOptions(options, 'write', ['ttlMs']);
+    const { ttlMs = 10_000, beside, signal, idempotencyKey, timeoutMs = channel.transport.timeoutMs } = options;
     const [sentAt, body] = [performance.now(), writeJson({ ttl_ms: duration('ttlMs', ttlMs), beside })];
     const request = { method: 'POST', path: '/leases', kind: 'write', body } as const;
-    const { json, receipt } = await channel.send<{ id: string }>(request, { signal, timeoutMs });
+    const { json, receipt } = await channel.send<{ id: string }>(request, { signal, timeoutMs, idempotencyKey });
     const lease = new Lease(channel.withFence(undefined), json.id, ttlMs, receipt);
     try {
       // Any attempt may have started the lease's time, so a slow grant leaves little time that is certain.
-      if (performance.now() - sentAt > ttlMs / 3) await lease.#renew({ signal, timeoutMs });
+      const tookMs = performance.now() - sentAt;
+      const isOld = tookMs > ttlMs / 3 || (idempotencyKey !== undefined && receipt.deduplicated);
+      if (isOld) await lease.#renew({ signal, timeoutMs: Math.max(0, timeoutMs - tookMs) });
       else lease.#extend(sentAt, ttlMs);
     } catch (error) {
       lease.abandon(error);

@@ -1,24 +1,29 @@
 // Locks with fencing tokens. An election is a lock whose holder publishes a value.
 
+import { isEndOfWait } from './call.js';
 import type { Channel } from './channel.js';
 import { segment, type WireInteger, writeJson } from './encoding.js';
 import { amended, hasCode, isTemporary, notApplied, QuorateError } from './errors.js';
 import type { Keyspace } from './keyspace.js';
 import { Lease, lost } from './lease.js';
+import { checkOptions } from './options.js';
 import { ATTEMPT_MS, backoffMs } from './policy.js';
 import type { Receipt } from './receipt.js';
 import { duration, Scope, sleep, throwIfAborted } from './scope.js';
-import { isEndOfWait } from './transport.js';
 
 /** Time that a node first gets for taking a free lock. It doubles while the lock has no other holder. */
 const FIRST_TRY_MS = 125;
 const CHECK_MS_MAX = 1000;
+/** Time for which an aborted call waits until it has left the queue. The revocation then continues in the background. */
+const LEAVE_MS = 100;
 
 export interface LockOptions {
   /** Time for which the lock outlives this process. The default is 10 s. */
   ttlMs?: number;
   /** Time to wait for other holders: by default 60 s in `lock`, 0 in `tryLock`, and without a limit in `campaign`. */
   waitMs?: number;
+  /** Time for the requests besides `waitMs`, instead of the client's. */
+  timeoutMs?: number;
   /** Ends the wait. It does not release an acquired lock. */
   signal?: AbortSignal;
 }
@@ -26,6 +31,7 @@ export interface LockOptions {
 /** A place in a lock's queue. */
 interface Candidate {
   channel: Channel;
+  name: string;
   path: string;
   lease: Lease;
 }
@@ -107,16 +113,20 @@ export async function acquire(
   channel: Channel,
   name: string,
   valueBase64: string | undefined,
-  { ttlMs, waitMs = 0, signal }: LockOptions,
+  options: LockOptions,
 ): Promise<Grant | undefined> {
+  checkOptions(options, 'write', ['ttlMs']);
+  const { ttlMs, waitMs = 0, signal, timeoutMs = channel.transport.timeoutMs } = options;
   const path = `/${valueBase64 === undefined ? 'locks' : 'elections'}/${segment(name)}`;
   const until = performance.now() + duration('waitMs', waitMs);
+  const deadline = until + duration('timeoutMs', timeoutMs);
+  const remainingTime = () => new Scope(signal).limit(deadline - performance.now());
   for (let failures = 1; ; failures++) {
     let lease: Lease | undefined;
     let grant: Grant | undefined;
     try {
-      lease = await Lease.grant(channel, { ttlMs, beside: name, signal });
-      grant = await waitInQueue({ channel, path, lease }, valueBase64, until, signal);
+      lease = await Lease.grant(channel, { ttlMs, beside: name, signal, timeoutMs });
+      grant = await waitInQueue({ channel, name, path, lease }, valueBase64, until, remainingTime());
       return grant;
     } catch (error) {
       throwIfAborted(signal);
@@ -126,30 +136,44 @@ export async function acquire(
       if (!mayPass) throw error;
       if (performance.now() >= until) throw amended(error, { idempotencyKey: undefined, nextStep: 'ask again' });
     } finally {
-      // If the revocation fails, the place in the queue expires.
-      if (!grant) await lease?.revoke({ timeoutMs: ATTEMPT_MS }).catch(() => {});
+      if (lease && !grant) await leaveQueue(lease, remainingTime());
     }
     await sleep(backoffMs(failures), signal);
   }
+}
+
+/** If the revocation fails, the place in the queue expires. */
+async function leaveQueue(lease: Lease, scope: Scope): Promise<void> {
+  const revoked = new Scope();
+  lease.revoke({ timeoutMs: ATTEMPT_MS }).then(revoked.end, revoked.end);
+  scope.onEnd(() => revoked.limit(LEAVE_MS));
+  await revoked.ended();
+  scope.end();
 }
 
 async function waitInQueue(
   candidate: Candidate,
   valueBase64: string | undefined,
   until: number,
-  caller?: AbortSignal,
+  scope: Scope,
 ): Promise<Grant | undefined> {
-  const { channel, path, lease } = candidate;
+  const { channel, name: key, path, lease } = candidate;
   const body = writeJson({ lease: lease.id, keep_place: true, value_base64: valueBase64 });
-  const scope = new Scope(caller, lease.signal).limit(
-    Math.max(0, until - performance.now()) + channel.transport.timeoutMs,
-  );
-  const { signal } = scope;
+  const { signal } = new Scope(scope, lease.signal);
   try {
     for (let tryMs = FIRST_TRY_MS; ; ) {
       const waitMs = Math.min(ATTEMPT_MS, Math.max(tryMs, until - performance.now()));
       try {
-        const request = { method: 'POST', path, kind: 'idempotent', body, waitMs, blocks: true, exempt: true } as const;
+        const request = {
+          method: 'POST',
+          path,
+          key,
+          kind: 'idempotent',
+          body,
+          waitMs,
+          blocks: true,
+          exempt: true,
+        } as const;
         const { json, receipt } = await channel.send<{ token: WireInteger; fence: string }>(request, { signal });
         return { ...candidate, token: BigInt(json.token), fence: json.fence, receipt };
       } catch (error) {
@@ -172,7 +196,7 @@ async function waitInQueue(
   }
 }
 
-async function holderOf({ channel, path }: Candidate, signal: AbortSignal): Promise<WireLock['holder']> {
-  const request = { method: 'GET', path, kind: 'read', exempt: true } as const;
+async function holderOf({ channel, name: key, path }: Candidate, signal: AbortSignal): Promise<WireLock['holder']> {
+  const request = { method: 'GET', path, key, kind: 'read', exempt: true } as const;
   return (await channel.send<WireLock>(request, { read: 'strong', signal })).json.holder;
 }

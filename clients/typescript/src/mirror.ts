@@ -1,12 +1,13 @@
 // A local copy of a prefix, which a list and a watch keep current.
 
 import type { Channel } from './channel.js';
-import { type Bytes, toBytes, toText } from './encoding.js';
-import { aborted, invalid, notApplied, QuorateError } from './errors.js';
+import { type Bytes, keyText, toBytes } from './encoding.js';
+import { aborted, invalid, isTemporary, notApplied, QuorateError } from './errors.js';
 import { Feed } from './feed.js';
 import type { Item } from './items.js';
 import type { Keyspace, Page } from './keyspace.js';
-import { ATTEMPT_MS, PATIENCE_MS } from './policy.js';
+import { checkOptions } from './options.js';
+import { ATTEMPT_MS, backoffMs, PATIENCE_MS } from './policy.js';
 import type { CallOptions } from './request.js';
 import { duration, Scope, sleep } from './scope.js';
 import { decodeChange } from './watch.js';
@@ -17,6 +18,8 @@ const RELOAD_PAUSE_MS = 1000;
 export interface MirrorOptions {
   /** Time between the strong reads that bound the staleness. The default is 1 s. */
   refreshMs?: number;
+  /** Limits the first load. By default, it begins again after temporary errors for 60 s. */
+  timeoutMs?: number;
   /** Ends the first load. Only `close` ends the mirror. */
   signal?: AbortSignal;
 }
@@ -45,15 +48,16 @@ export class Mirror implements Iterable<Item> {
     private readonly channel: Channel,
     private readonly prefix: Uint8Array,
   ) {
-    this.#scope = new Scope(channel.transport.lifetime.signal);
+    this.#scope = new Scope(channel.transport.lifetime);
   }
 
   /** Use `Keyspace.mirror`. */
   static async start(keyspace: Keyspace, channel: Channel, prefix: Bytes, options: MirrorOptions): Promise<Mirror> {
+    checkOptions(options, 'read');
     const refreshMs = duration('refreshMs', options.refreshMs ?? 1000);
     const mirror = new Mirror(keyspace, channel, toBytes(prefix));
     try {
-      await mirror.#load(options.signal);
+      await mirror.#loadFirst(options);
     } catch (error) {
       mirror.close();
       throw error;
@@ -65,7 +69,7 @@ export class Mirror implements Iterable<Item> {
 
   /** Looks up a whole key, including the prefix. Callers share the item, and must not change its bytes. */
   get(key: Bytes): Item | undefined {
-    return this.#items.get(toText(toBytes(key)));
+    return this.#items.get(keyText(key));
   }
 
   /** Iterates over the present keys, in no particular order. */
@@ -106,6 +110,24 @@ export class Mirror implements Iterable<Item> {
 
   close(): void {
     this.#scope.end(notApplied('CANCELLED', 'the mirror is closed', 'create a new mirror'));
+  }
+
+  async #loadFirst({ signal, timeoutMs }: MirrorOptions): Promise<void> {
+    const limitMs = duration('timeoutMs', timeoutMs ?? Infinity);
+    const until = performance.now() + (timeoutMs ?? PATIENCE_MS);
+    const scope = new Scope(signal, this.#scope).limit(limitMs);
+    try {
+      for (let failures = 1; ; failures++) {
+        try {
+          return await this.#load(scope.signal);
+        } catch (error) {
+          if (!isTemporary(error) || performance.now() >= until) throw error;
+          if (!(await sleep(backoffMs(failures), scope))) throw scope.isCancelled ? aborted(scope) : error;
+        }
+      }
+    } finally {
+      scope.end();
+    }
   }
 
   async #load(signal?: AbortSignal): Promise<void> {

@@ -1,16 +1,16 @@
 // The parts that need Node.js: settings from the environment, and private certificates.
 
-import { X509Certificate } from 'node:crypto';
-import { readFileSync } from 'node:fs';
-import type { IncomingMessage } from 'node:http';
+import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { readFileSync, statSync } from 'node:fs';
 import { Agent, request } from 'node:https';
+import { resolve } from 'node:path';
 import { createSecureContext } from 'node:tls';
+import { isDeepStrictEqual } from 'node:util';
 import { Client, type ClientOptions } from './client.js';
+import { type Connector, type Fetch, type Outgoing, RUNTIME } from './connector.js';
 import { invalid } from './errors.js';
-import type { Fetch } from './transport.js';
-
-/** Shorter than the time after which a node closes an idle connection. */
-const IDLE_MS = 5000;
+import { Scope } from './scope.js';
+import { CONNECTOR, connectorFor, socketConnector } from './sockets.js';
 
 /** Texts in PEM form. */
 export interface TlsOptions {
@@ -23,42 +23,109 @@ export interface TlsOptions {
 
 /**
  * Creates a client from `QUORATE_ENDPOINTS`, `QUORATE_TOKEN_FILE`, `QUORATE_USER`, `QUORATE_PASSWORD_FILE`,
- * `QUORATE_TLS_CA`, `QUORATE_TLS_CERT` and `QUORATE_TLS_KEY`. The default endpoint is that of `quorate dev`.
+ * `QUORATE_TLS_CA`, `QUORATE_TLS_CERT` and `QUORATE_TLS_KEY`. The default endpoint is that of `quorate dev`. The
+ * client uses a renewed file within a second.
  */
 export function clientFromEnv(
   options: ClientOptions = {},
   env: Record<string, string | undefined> = process.env,
 ): Client {
-  const file = (name: string) => (env[name] ? readText(name, env[name]) : undefined);
-  const tls = { ca: file('QUORATE_TLS_CA'), cert: file('QUORATE_TLS_CERT'), key: file('QUORATE_TLS_KEY') };
-  const hasTls = Object.values(tls).some((text) => text !== undefined);
+  const [token, password, ca, cert, key] = ['TOKEN_FILE', 'PASSWORD_FILE', 'TLS_CA', 'TLS_CERT', 'TLS_KEY'].map(
+    (name) => readerOf(`QUORATE_${name}`, env[`QUORATE_${name}`]),
+  );
+  const login = new Renewable(
+    () => ({
+      token: token?.()?.trim().split('\n')[0]?.trim(),
+      password: password?.()?.split('\n')[0],
+    }),
+    (texts) => texts,
+  );
+  const tls = new Renewable(
+    () => ({ ca: ca?.(), cert: cert?.(), key: key?.() }),
+    (texts) => (Object.values(texts).some((text) => text !== undefined) ? tlsFetch(texts) : undefined),
+  );
   const addresses = (env.QUORATE_ENDPOINTS || '127.0.0.1:7400').split(',');
-  const endpoints = addresses.map((each) => (hasTls && !each.includes('://') ? `https://${each.trim()}` : each));
-  return new Client(endpoints, {
-    token: file('QUORATE_TOKEN_FILE')?.split('\n')[0]?.trim(),
-    user: env.QUORATE_USER || undefined,
-    password: file('QUORATE_PASSWORD_FILE')?.split('\n')[0],
-    fetch: hasTls ? tlsFetch(tls) : undefined,
-    ...options,
-  });
+  const endpoints = addresses.map((each) => (tls.value && !each.includes('://') ? `https://${each.trim()}` : each));
+  const fixed = { user: env.QUORATE_USER || undefined, ...options };
+  const settings = () => ({ ...login.value, fetch: tls.value, ...fixed });
+  return new Client(endpoints, settings(), () =>
+    [login.renew(), tls.renew()].includes(true) ? settings() : undefined,
+  );
 }
 
-/** Returns a `fetch` for `ClientOptions` that uses these certificates, which the global `fetch` cannot do. */
+/** A value that is built from files. */
+class Renewable<Texts extends object, T> {
+  value: T;
+  #texts: Texts;
+
+  constructor(
+    private readonly read: () => Texts,
+    private readonly build: (texts: Texts) => T,
+  ) {
+    this.#texts = read();
+    this.value = build(this.#texts);
+  }
+
+  /** Returns whether the value has changed. It stays while a file is missing, empty, or does not match the others. */
+  renew(): boolean {
+    try {
+      const texts = this.read();
+      if (isDeepStrictEqual(texts, this.#texts) || Object.values(texts).includes('')) return false;
+      this.value = this.build(texts);
+      this.#texts = texts;
+      return true;
+    } catch {
+      return false;
+    }
+  }
+}
+
+/** Returns a `fetch` for `ClientOptions` that uses these certificates. It needs less CPU time than the global `fetch`. */
 export function tlsFetch(tls: TlsOptions): Fetch {
-  const agent = new Agent({ secureContext: secureContext(tls), keepAlive: true, timeout: IDLE_MS });
-  return async (url, init) => {
+  const [context, { ca, cert, key }] = [secureContext(tls), tls];
+  const secure = socketConnector(
+    { Agent, request },
+    RUNTIME === 'node' ? { secureContext: context } : { ca, cert, key },
+  );
+  const plain = connectorFor();
+  const connector: Connector = (outgoing, scope) =>
+    (outgoing.endpoint.startsWith('https:') ? secure : plain)(outgoing, scope);
+  // The client takes the connector. Only a program's wrapper calls this function.
+  const send: Fetch = async (url, init) => {
     if (!url.startsWith('https:')) return fetch(url, init);
-    const { method, body, signal } = init;
-    signal?.throwIfAborted();
-    const incoming = await new Promise<IncomingMessage>((resolve, reject) => {
-      const outgoing = request(url, { agent, method, headers: Object.fromEntries(new Headers(init.headers)) }, resolve);
-      const abort = () => outgoing.destroy();
-      signal?.addEventListener('abort', abort);
-      outgoing.on('close', () => signal?.removeEventListener('abort', abort));
-      outgoing.on('error', reject).end(body);
+    const [outgoing, scope] = [await outgoingOf(url, init), new Scope(init.signal ?? undefined)];
+    const fail = (error: unknown) => {
+      scope.end();
+      throw error;
+    };
+    const { status, allHeaders, read } = await secure(outgoing, scope).catch(fail);
+    const body = new ReadableStream({
+      async pull(controller) {
+        const piece = await read().catch(fail);
+        if (piece) return controller.enqueue(piece);
+        controller.close();
+        scope.end();
+      },
+      cancel: scope.end,
     });
-    const headers = Object.entries(incoming.headers).map(([name, value]) => [name, String(value)]);
-    return new Response(incoming, { status: incoming.statusCode, headers });
+    const headers = Object.entries(allHeaders).map(([name, value]) => [name, String(value)]);
+    return new Response(body, { status, headers });
+  };
+  return Object.assign(send, { [CONNECTOR]: connector });
+}
+
+async function outgoingOf(
+  url: string,
+  { method = 'GET', headers, body, keepalive, duplex }: RequestInit,
+): Promise<Outgoing> {
+  const { origin, pathname, search } = new URL(url);
+  return {
+    endpoint: origin,
+    target: pathname + search,
+    method,
+    headers: Object.fromEntries(new Headers(headers)),
+    body: body ? new Uint8Array(await new Response(body).arrayBuffer()) : undefined,
+    write: keepalive === false || duplex ? 'bare' : undefined,
   };
 }
 
@@ -67,10 +134,21 @@ function secureContext({ ca, cert, key }: TlsOptions) {
     if ((cert === undefined) !== (key === undefined)) throw new Error('a certificate and its key belong together');
     // Node.js ignores an authority that it cannot parse.
     if (ca !== undefined) new X509Certificate(ca);
+    // Deno would notice a mismatch only in each connection.
+    if (cert && key && !new X509Certificate(cert).checkPrivateKey(createPrivateKey(key))) {
+      throw new Error('the key belongs to another certificate');
+    }
     return createSecureContext({ ca, cert, key });
   } catch (error) {
     throw invalid(`the certificates cannot be used: ${error}`, 'give certificates and an unencrypted key in PEM form');
   }
+}
+
+function readerOf(variable: string, path: string | undefined): (() => string) | undefined {
+  if (!path) return undefined;
+  const [absolute, first] = [resolve(path), readText(variable, path)];
+  // A second read of a pipe could block.
+  return statSync(absolute).isFile() ? () => readText(variable, absolute) : () => first;
 }
 
 /** Reads UTF-8, or UTF-16 with a byte order mark, with any line ending. */

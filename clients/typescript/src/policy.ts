@@ -1,6 +1,7 @@
-// Rules for retries: at which node, after which pause, and how many.
+// Rules for retries: after which pause, and how many. Limits on concurrent calls.
 
-import { type Applied, aborted, type Problem } from './errors.js';
+import { aborted, invalid, type Problem } from './errors.js';
+import type { Request } from './request.js';
 import { Scope } from './scope.js';
 
 /** Longest first wait for one node. A node reports a missing majority after 2.5 s. */
@@ -9,50 +10,34 @@ export const ATTEMPT_MS = 3000;
 export const ATTEMPT_MS_MIN = 50;
 /** Time for which an endless iteration looks for a working node. */
 export const PATIENCE_MS = 60_000;
-const AVOID_MS = 5000;
-/** Each running call needs a connection, so further calls wait. */
-const RUNNING_MAX = 256;
-const RETRY_BURST = 20;
-const RETRIES_PER_CALL = 0.2;
+/** Each running call needs a connection, so further calls of a keyspace wait. */
+export const RUNNING_MAX = 256;
 
 /** Returns a random pause, whose range doubles with each failure. */
 export function backoffMs(failures: number): number {
   return Math.random() * Math.min(1000, 25 * 2 ** failures);
 }
 
-/** Keeps to one node until that node fails, and then avoids it for a while. */
-export class Nodes {
-  readonly #avoidedUntil = new Map<string, number>();
-  #current: number;
-
-  constructor(readonly endpoints: readonly string[]) {
-    this.#current = Math.floor(Math.random() * endpoints.length);
-  }
-
-  /** Returns the next node that is not avoided, or else the node whose failure is the oldest. */
-  pick(): string {
-    const now = performance.now();
-    const readyAt = (endpoint: string) => Math.max(now, this.#avoidedUntil.get(endpoint) ?? 0);
-    const order = [...this.endpoints.slice(this.#current), ...this.endpoints.slice(0, this.#current)];
-    const best = order.reduce((best, endpoint) => (readyAt(endpoint) < readyAt(best) ? endpoint : best));
-    this.#current = this.endpoints.indexOf(best);
-    return best;
-  }
-
-  avoid(endpoint: string): void {
-    this.#avoidedUntil.set(endpoint, performance.now() + AVOID_MS);
-  }
-}
-
 /** Limits the retries of all calls, so that they cannot prolong an outage. */
 export class RetryBudget {
-  #tokens = RETRY_BURST;
+  #tokens: number;
   /** A stopping node fails all running calls at once. The reserve pays for their retries, but not for an overload. */
-  #reserve = RUNNING_MAX;
+  #reserve: number;
+
+  constructor(
+    private readonly percent = 20,
+    private readonly burst = 20,
+  ) {
+    if (![percent, burst].every((each) => typeof each === 'number' && each >= 0)) {
+      throw invalid(`retryPercent is ${percent}, and retryBurst is ${burst}`, 'pass numbers that are not negative');
+    }
+    this.#tokens = burst;
+    this.#reserve = percent + burst > 0 ? RUNNING_MAX : 0;
+  }
 
   onCall(): void {
-    if (this.#tokens < RETRY_BURST) this.#tokens += RETRIES_PER_CALL;
-    else this.#reserve = Math.min(RUNNING_MAX, this.#reserve + RETRIES_PER_CALL);
+    if (this.#tokens < Math.max(1, this.burst)) this.#tokens += this.percent / 100;
+    else this.#reserve = Math.min(RUNNING_MAX, this.#reserve + this.percent / 100);
   }
 
   take(isFailover: boolean): boolean {
@@ -63,34 +48,54 @@ export class RetryBudget {
   }
 }
 
-/** Admits `RUNNING_MAX` calls at a time, in their order. */
-export class CallSlots {
-  #free = RUNNING_MAX;
+/** Admits a number of calls at a time, in their order. */
+export class Slots {
   readonly #waiting = new Set<Scope>();
 
-  async acquire(signal: AbortSignal): Promise<void> {
-    if (this.#free > 0) {
-      this.#free--;
-      return;
+  constructor(private free: number) {}
+
+  /** Returns a promise only if the call must wait, which it does until a time or the end of its scope. */
+  acquire(scope: Scope, until: number): Promise<void> | undefined {
+    if (this.free > 0) {
+      this.free--;
+      return undefined;
     }
-    const turn = new Scope(signal);
-    this.#waiting.add(turn);
-    await turn.ended();
-    // `release` removes the waiter that gets its slot.
-    if (this.#waiting.delete(turn)) throw aborted(signal);
+    const wait = new Scope(scope).limit(until - performance.now());
+    this.#waiting.add(wait);
+    return wait.ended().then(() => {
+      // `release` removes the waiter that gets its slot.
+      if (this.#waiting.delete(wait)) throw aborted(wait);
+    });
   }
 
   release(): void {
     const [next] = this.#waiting;
     if (next && this.#waiting.delete(next)) next.end();
-    else this.#free++;
+    else this.free++;
   }
 }
 
-/** Returns whether any attempt applied a write, given the earlier attempts and the latest failure. */
-export function outcomeAfter(earlier: Applied, { receipt, code, applied }: Problem, hasKey: boolean): Applied {
+/** Keeps a value for each keyspace while calls use it. */
+export class PerKeyspace<T> {
+  readonly #entries = new Map<string, { value: T; users: number }>();
+
+  constructor(private readonly create: () => T) {}
+
+  enter(keyspace: string): T {
+    const entry = this.#entries.get(keyspace) ?? { value: this.create(), users: 0 };
+    if (entry.users++ === 0) this.#entries.set(keyspace, entry);
+    return entry.value;
+  }
+
+  leave(keyspace: string): void {
+    const entry = this.#entries.get(keyspace);
+    if (entry && --entry.users === 0) this.#entries.delete(keyspace);
+  }
+}
+
+/** Returns whether the error of a write with an idempotency key also states the outcome of all earlier attempts. */
+export function isDecided({ receipt, code, applied }: Problem, request: Request): boolean {
+  if (applied !== 'not_applied') return applied === 'applied';
   // An error with a receipt was decided in the keyspace's order, where an applied attempt would have left its key.
-  const isDecided = (receipt && !receipt.degraded) || code === 'IDEMPOTENCY_KEY_REUSED';
-  if (isDecided && hasKey && applied === 'not_applied') return applied;
-  return applied === 'applied' || earlier === 'not_applied' ? applied : earlier;
+  return code === 'IDEMPOTENCY_KEY_REUSED' || (receipt !== undefined && !receipt.degraded && !request.query?.remember);
 }

@@ -2,6 +2,7 @@
 
 import { type Bytes, fromBase64, toBase64, toText, type WireInteger } from './encoding.js';
 import { type Content, withContent } from './items.js';
+import { checkOptions } from './options.js';
 
 export interface NewRecord {
   /** Null is a tombstone, which removes the key from a compacted stream. */
@@ -47,6 +48,7 @@ export interface WireRecord {
 
 export function encodeRecord(record: NewRecord | Bytes): object {
   if (typeof record !== 'object' || ArrayBuffer.isView(record)) return encodeValue(record);
+  checkOptions(record);
   return {
     ...encodeValue('isTombstone' in record && record.isTombstone ? null : record.value),
     key_base64: record.key === undefined ? undefined : toBase64(record.key),

@@ -1,8 +1,11 @@
 // Requests and responses as values, with the options that calls share.
 
+import type { Head } from './connector.js';
 import { type Bytes, exact, type Integer, parseJson, percentEncode, type WireInteger } from './encoding.js';
 import { invalid, QuorateError } from './errors.js';
+import type { Slots } from './policy.js';
 import { decodeReceipt, type Receipt, type WireReceipt } from './receipt.js';
+import type { Scope } from './scope.js';
 
 export interface CallOptions {
   /** Ends the call. The error still says whether a write was applied. */
@@ -38,6 +41,10 @@ export interface Request {
   query?: Query;
   headers?: Record<string, string | undefined>;
   body?: Uint8Array | string;
+  /** A key whose shard's leader should get the request. */
+  key?: Bytes;
+  /** The call's special options, for `checkOptions`. */
+  takes?: readonly string[];
   /** Longest first wait for one node, instead of `ATTEMPT_MS`. */
   attemptMs?: number;
   /** Time for which the node may wait for an event. It extends all time limits. */
@@ -48,20 +55,42 @@ export interface Request {
   exempt?: boolean;
 }
 
+/** The properties that all requests of a handle share. */
+export interface Origin {
+  /** Empty for a request about the cluster, whose response has no receipt. */
+  keyspace: string;
+  path: string;
+  fence?: string;
+  queue?: Queue;
+}
+
+/** Replaces the keyspace's queue of calls. A request's time limit begins only after the wait for a slot. */
+export interface Queue {
+  slots: Slots;
+  until: number;
+}
+
 export interface Reply<T> {
   json: T;
   receipt: Receipt;
   /** Start of the successful attempt. */
   sentAt: number;
-  headers: Headers;
+  /** Whether an earlier attempt has an unknown outcome. */
+  followsLostAttempt?: boolean;
+  headers: Head['headers'];
   body: Uint8Array;
 }
 
-export function queryString(query: Query = {}): string {
-  const pairs = Object.entries(query).flatMap(([name, value]) =>
-    value === undefined ? [] : `${name}=${percentEncode(typeof value === 'object' ? value : String(value))}`,
-  );
-  return pairs.length > 0 ? `?${pairs.join('&')}` : '';
+export function queryString(...queries: (Query | undefined)[]): string {
+  let text = '';
+  for (const query of queries) {
+    for (const name in query) {
+      const value = query[name];
+      if (value === undefined) continue;
+      text += `${text ? '&' : '?'}${name}=${percentEncode(typeof value === 'object' ? value : String(value))}`;
+    }
+  }
+  return text;
 }
 
 export function condition({ ifRevision }: ConditionalOptions): Record<string, string> {
@@ -86,7 +115,7 @@ interface WireProblem {
 }
 
 /** Decodes a node's problem details, or the error page of a proxy. */
-export function decodeProblem({ status, headers }: Pick<Response, 'status' | 'headers'>, body: string): QuorateError {
+export function decodeProblem({ status, headers }: Head, body: string): QuorateError {
   try {
     const wire = parseJson<WireProblem>(body);
     if (!wire.code || !wire.applied) throw new TypeError('the body has no code or outcome');
@@ -114,15 +143,18 @@ export function decodeProblem({ status, headers }: Pick<Response, 'status' | 'he
 
 /** Errors of Node.js that precede the request: of the connection, of DNS, and of the node's certificate. */
 const UNSENT = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|UNABLE_TO_|CERT_|ERR_TLS_CERT)|SELF_SIGNED/;
+/** Deno's `fetch` has no codes, and names the failed phase only in a sentence. */
+const UNSENT_IN_DENO = /^error sending request for url \S+ client error \(Connect\)/;
 
 /** Returns the error for a missing response. The outcome is unknown unless the request was certainly not sent. */
-export function connectionError(endpoint: string, cause: unknown, attempt: AbortSignal): QuorateError {
+export function connectionError(endpoint: string, cause: unknown, attempt: Scope): QuorateError {
   const thrown = Object(attempt.aborted ? attempt.reason : cause);
   const { code, syscall, message } = thrown.cause ?? thrown;
+  const isUnsent = syscall === 'connect' || UNSENT.test(code) || UNSENT_IN_DENO.test(message);
   return new QuorateError({
     code: attempt.aborted ? 'DEADLINE_EXCEEDED' : 'UNAVAILABLE',
-    applied: !attempt.aborted && (syscall === 'connect' || UNSENT.test(code)) ? 'not_applied' : 'unknown',
-    detail: `${endpoint}: ${message || code}`,
+    applied: !attempt.aborted && isUnsent ? 'not_applied' : 'unknown',
+    detail: `${endpoint}: ${message || code || 'the request was ended'}`,
     nextStep: 'check the endpoints and the settings of TLS, and the nodes with quorate status',
     cause,
   });

@@ -5,62 +5,104 @@ import { aborted, invalid } from './errors.js';
 /** `setTimeout` fires at once for a longer time. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
-/** All children of a signal share one listener, since Node.js warns of a leak at the eleventh listener. */
-const children = new WeakMap<AbortSignal, Set<Scope>>();
+type Listener = (reason: unknown) => void;
+/** Anything that can end a scope. */
+export type Parent = AbortSignal | Scope | undefined;
 
-function childrenOf(parent: AbortSignal): Set<Scope> {
-  const scopes = children.get(parent) ?? new Set();
+/** All children of a signal share one listener, since Node.js warns of a leak at the eleventh listener. */
+const children = new WeakMap<AbortSignal, Set<Listener>>();
+
+function childrenOf(parent: AbortSignal): Set<Listener> {
+  if (!parent.addEventListener) throw invalid('the signal is no AbortSignal', "pass the controller's signal");
+  const listeners = children.get(parent) ?? new Set();
   if (!children.has(parent)) {
-    children.set(parent, scopes);
+    children.set(parent, listeners);
     parent.addEventListener('abort', () => {
-      for (const scope of scopes) scope.end(parent.reason);
+      for (const listener of listeners) listener(parent.reason);
     });
   }
-  return scopes;
+  return listeners;
 }
 
-/** A signal that aborts with any of its parents, at its time limit, or by `end`. */
+/** A span of work that ends with any of its parents, at its time limit, or by `end`. */
 export class Scope {
-  readonly #controller = new AbortController();
-  readonly signal: AbortSignal = this.#controller.signal;
-  readonly #parents: AbortSignal[];
+  aborted = false;
+  reason: unknown;
+  readonly #listeners = new Set<Listener>();
+  readonly #parents: Set<Listener>[] = [];
+  #controller: AbortController | undefined;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(...parents: (AbortSignal | undefined)[]) {
-    this.#parents = parents.filter((parent) => parent !== undefined);
-    for (const parent of this.#parents) childrenOf(parent).add(this);
-    const ended = this.#parents.find((parent) => parent.aborted);
-    if (ended) this.end(ended.reason);
+  constructor(...parents: Parent[]) {
+    for (const parent of parents) {
+      if (!parent) continue;
+      if (parent.aborted) {
+        this.end(parent.reason);
+        return;
+      }
+      this.#parents.push((parent instanceof Scope ? parent.#listeners : childrenOf(parent)).add(this.end));
+    }
+  }
+
+  /** A signal is created only on demand, since that is among the costliest steps of a call. */
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.aborted && !this.#controller.signal.aborted) this.#controller.abort(this.reason);
+    return this.#controller.signal;
+  }
+
+  /** Whether anything but a time limit has ended the scope. */
+  get isCancelled(): boolean {
+    return this.aborted && Object(this.reason).name !== 'TimeoutError';
   }
 
   /** Replaces the time limit. */
   limit(ms: number, reason = (): unknown => new DOMException('no response in time', 'TimeoutError')): this {
     clearTimeout(this.#timer);
-    if (this.signal.aborted || ms === Infinity) return this;
+    if (this.aborted || ms === Infinity) return this;
     const fire = () => (ms > TIMER_MS_MAX ? this.limit(ms - TIMER_MS_MAX, reason) : this.end(reason()));
     this.#timer = setTimeout(fire, Math.max(0, Math.min(ms, TIMER_MS_MAX)));
     return this;
   }
 
-  end(reason?: unknown): void {
+  readonly end = (reason?: unknown): void => {
+    if (this.aborted) return;
+    this.aborted = true;
+    this.reason = reason;
     clearTimeout(this.#timer);
-    for (const parent of this.#parents) childrenOf(parent).delete(this);
-    this.#controller.abort(reason);
+    for (const siblings of this.#parents) siblings.delete(this.end);
+    this.#controller?.abort(reason);
+    for (const listener of this.#listeners) listener(reason);
+  };
+
+  onEnd(listener: Listener): void {
+    if (this.aborted) listener(this.reason);
+    else this.#listeners.add(listener);
   }
 
-  async ended(): Promise<void> {
-    if (!this.signal.aborted) await new Promise((resolve) => this.signal.addEventListener('abort', resolve));
+  ended(): Promise<unknown> {
+    return new Promise((resolve) => this.onEnd(resolve));
+  }
+
+  /** Returns the work's result, or fails as soon as the scope ends. */
+  race<T>(work: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.onEnd(reject);
+      Promise.resolve(work)
+        .then(resolve, reject)
+        .then(() => this.#listeners.delete(reject));
+    });
   }
 }
 
-/** Waits, and returns false as soon as the signal aborts. */
-export async function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
-  await new Scope(signal).limit(ms).ended();
-  return !signal?.aborted;
+/** Waits, and returns false as soon as the parent ends. */
+export async function sleep(ms: number, parent?: Parent): Promise<boolean> {
+  await new Scope(parent).limit(ms, () => {}).ended();
+  return !parent?.aborted;
 }
 
-export function throwIfAborted(signal?: AbortSignal): void {
-  if (signal?.aborted) throw aborted(signal);
+export function throwIfAborted(parent: Parent): void {
+  if (parent?.aborted) throw aborted(parent);
 }
 
 /** Checks an argument that is a time. */

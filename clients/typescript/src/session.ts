@@ -25,7 +25,7 @@ export class Session {
    * response has changed meanwhile, so the session drops deleted keyspaces. A token without groups replaces nothing.
    */
   follow(sent: string, received: string): void {
-    if (!TOKEN.test(received)) throw invalid('the text is not a session token', "pass another session's token");
+    check(received);
     const replaced = received === '' || received.startsWith(CLOCK) ? '' : sent;
     if (replaced === this.#token) {
       this.#token = received;
@@ -37,6 +37,24 @@ export class Session {
     }
     this.#token = format(merged);
   }
+}
+
+function check(token: string): void {
+  if (!TOKEN.test(token)) throw invalid('the text is not a session token', "pass another session's token");
+}
+
+/** Returns the token that a response has described by its changes to the token `sent`. */
+export function withChanges(sent: string, changes: string): string {
+  check(changes);
+  if (changes === '' || changes.startsWith(CLOCK)) return sent.split(CLOCK)[0] + changes;
+  const parts = parse(sent);
+  const vectors = new Set(Array.from(changes.matchAll(/;(\d+)=/g), ([, group]) => group));
+  for (const name of parts.keys()) if (name === CLOCK || vectors.has(name.split('=')[0])) parts.delete(name);
+  for (const [name, position] of parse(changes)) {
+    if (position === 0n) parts.delete(name);
+    else parts.set(name, position);
+  }
+  return format(parts);
 }
 
 /** Returns the positions under the names `=GROUP`, `GROUP=REPLICA` for leaderless groups, and `CLOCK`. */

@@ -6,7 +6,7 @@ import { invalid } from './errors.js';
 import { decodeItem, decodeVersion, type Item, type WireItem, withContent } from './items.js';
 import type { Receipt } from './receipt.js';
 import { decodePosition, type RecordPosition, type WirePosition } from './records.js';
-import type { WriteOptions } from './request.js';
+import type { ReadOptions, Request, WriteOptions } from './request.js';
 import type { Branches } from './txn.js';
 
 /** The result of one operation, with the fields of its kind. */
@@ -50,24 +50,41 @@ interface WireResult {
   txn?: WireBranch;
 }
 
-export async function transact(channel: Channel, branches: Branches, options?: WriteOptions): Promise<Transacted> {
-  const body = writeJson(encodeBranches(branches));
-  const { json, receipt } = await channel.send<WireBranch>(
-    { method: 'POST', path: '/txn', kind: 'write', body },
-    options,
-  );
+export async function transact(
+  channel: Channel,
+  branches: Branches,
+  options?: ReadOptions & WriteOptions,
+  kind: Request['kind'] = 'write',
+): Promise<Transacted> {
+  const { json, receipt } = await channel.send<WireBranch>(txnRequest(branches, kind), options);
   return { ...decodeBranch(json), receipt };
 }
 
-export function encodeBranches({ when = [], then = [], otherwise = [], ...unknown }: Branches): object {
+/** The request goes to the leader of its first key. */
+export function txnRequest(branches: Branches, kind: Request['kind']): Request {
+  const body = writeJson(encodeBranches(branches));
+  const key = /"key_base64":"([^"]+)"/.exec(body)?.[1];
+  return { method: 'POST', path: '/txn', kind, body, key: key && fromBase64(key) };
+}
+
+export function encodeBranches(branches: Branches): object {
+  if (typeof branches !== 'object' || !branches) {
+    throw invalid('the branches are no object', 'pass { when, then }, or give a function to transaction');
+  }
+  const { when = [], then = [], otherwise = [], ...unknown } = branches;
   // Without this check, misspelled compares would make the writes unconditional.
   const [field] = Object.keys(unknown);
   if (field) throw invalid(`a transaction has no field "${field}"`, 'use when, then and otherwise');
   return {
-    compares: when.map(({ compare }) => compare),
-    then: then.map(({ operation }) => operation),
-    else: otherwise.map(({ operation }) => operation),
+    compares: unwrap(when, 'compare'),
+    then: unwrap(then, 'operation'),
+    else: unwrap(otherwise, 'operation'),
   };
+}
+
+function unwrap<Kind extends string>(parts: readonly Record<Kind, object>[], kind: Kind): object[] {
+  if (Array.isArray(parts) && parts.every((part) => part?.[kind])) return parts.map((part) => part[kind]);
+  throw invalid(`a transaction needs an array of ${kind}s`, 'build each element with a function of txn');
 }
 
 function decodeBranch({ succeeded, responses }: WireBranch): BranchResult {

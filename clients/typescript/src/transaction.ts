@@ -1,246 +1,190 @@
-// A transaction as a function. Its reads become compares, and its writes wait for the commit.
+// A transaction as a function: its runs, its turns and its commit.
 
 import type { Channel } from './channel.js';
-import { type Bytes, fromBinary, toBinary, toBytes, toText, writeJson } from './encoding.js';
+import { fromBinary } from './encoding.js';
 import { aborted, amended, invalid, isTemporary, notApplied, QuorateError } from './errors.js';
-import { type Content, type Lookup, withContent } from './items.js';
 import type { Keyspace } from './keyspace.js';
-import { backoffMs, outcomeAfter } from './policy.js';
-import type { Receipt } from './receipt.js';
-import type { NewRecord } from './records.js';
-import type { CallOptions, ReadOptions, WriteOptions } from './request.js';
+import { checkOptions } from './options.js';
+import { backoffMs, isDecided } from './policy.js';
+import { type CallOptions, printable, type ReadOptions, type Request, type WriteOptions } from './request.js';
+import { Run, type Transaction } from './run.js';
 import { duration, Scope, sleep, throwIfAborted } from './scope.js';
-import { encodeBranches } from './transact.js';
+import { txnRequest } from './transact.js';
+import type { Turn, Turns } from './turns.js';
 import * as txn from './txn.js';
 
-/** The server's limit on the compares of a transaction. */
-const GUARDS_MAX = 1024;
 /** Shortest pause before a commit is sent again, which the retry budget does not limit. */
 const SETTLE_PAUSE_MS = 500;
 /** A repeated commit must outlast a queue for held keys. */
 const SETTLE_ATTEMPT_MS = 10_000;
+const REPEAT_WITH_KEY = 'call again with the same idempotencyKey: the function is applied only once';
 
 export interface TransactionOptions extends CallOptions {
   /** Time after which a conflict or an unknown outcome fails the call. The default is 30 s. */
   retryMs?: number;
+  /**
+   * At most one call with this key commits. A later call applies nothing: it fails with `IDEMPOTENCY_KEY_REUSED`, or
+   * succeeds if its commit is identical.
+   */
+  idempotencyKey?: string;
+  /** A commit has at least `quorum`. */
+  ack?: WriteOptions['ack'];
 }
 
-/** The view of one run of a transaction's function. Reads include the run's own writes. */
-export interface Transaction {
-  get(key: Bytes): Promise<Lookup>;
-  /** Returns all keys with a prefix, in order. A new key under the prefix is a conflict too. */
-  list(prefix: Bytes): Promise<(Content & { key: string })[]>;
-  put(key: Bytes, value: Bytes, expiry?: txn.Expiry): void;
-  delete(key: Bytes): void;
-  append(stream: string, record: NewRecord | Bytes): void;
-}
-
-/** The reads and writes of one run. Keys have the form of `toBinary`. */
-class Run implements Transaction {
-  readonly guards: txn.Compare[] = [];
-  /** The error of a read. It prevents the commit, even if the function catches it. */
-  failedRead: unknown;
-  pendingReads = 0;
-  hasEnded = false;
-  readonly #reads = new Map<string, Uint8Array | undefined>();
-  readonly #listed = new Set<string>();
-  readonly #writes = new Map<string, { value?: Uint8Array; operation: txn.Operation }>();
-  readonly #appends: txn.Operation[] = [];
+/** One call of `Keyspace.transaction`. */
+export class FunctionCall<T> {
+  readonly #until: number;
+  readonly #reading: ReadOptions;
+  readonly #writing: WriteOptions;
+  readonly #takesTurns: boolean;
+  #turn: Turn | undefined;
+  /** Whether a lost commit can still apply. The caller's key does not record a commit that has failed. */
+  #isInDoubt = false;
 
   constructor(
-    private readonly keyspace: Keyspace,
-    private readonly options: ReadOptions,
-  ) {}
-
-  get operations(): txn.Operation[] {
-    return [...Array.from(this.#writes.values(), ({ operation }) => operation), ...this.#appends];
+    private readonly keyspaceOf: (channel: Channel) => Keyspace,
+    private readonly base: Channel,
+    private readonly turns: Turns,
+    private readonly body: (tx: Transaction) => T | Promise<T>,
+    options: TransactionOptions,
+  ) {
+    checkOptions(options, 'write');
+    const { retryMs = 30_000, signal, idempotencyKey, ack } = options;
+    if (typeof body !== 'function') throw invalid('the transaction is no function', 'pass a function, or use transact');
+    if (idempotencyKey !== undefined) printable('idempotencyKey', idempotencyKey);
+    const timeoutMs = duration('timeoutMs', options.timeoutMs ?? base.transport.timeoutMs);
+    this.#until = performance.now() + duration('retryMs', retryMs);
+    this.#takesTurns = retryMs > 0;
+    this.#reading = { signal, timeoutMs, read: 'strong' };
+    this.#writing = { signal, timeoutMs, idempotencyKey, ack: ack === 'none' || ack === 'leader' ? undefined : ack };
   }
 
-  get(key: Bytes): Promise<Lookup> {
-    return this.#reading(async () => {
-      const name = toBinary(key);
-      if (!this.#writes.has(name) && !this.#reads.has(name)) {
-        const entry = await this.keyspace.get(key, this.options);
-        requireStrong(entry.receipt);
-        this.#record(name, entry);
-      }
-      const value = this.#valueOf(name);
-      return value ? withContent({ exists: true }, value) : { exists: false };
-    });
-  }
-
-  list(prefix: Bytes): Promise<(Content & { key: string })[]> {
-    return this.#reading(async () => {
-      const start = toBinary(prefix);
-      if (!this.#listed.has(start)) await this.#load(start);
-      const names = [...new Set([...this.#reads.keys(), ...this.#writes.keys()])];
-      return names.sort().flatMap((name) => {
-        const value = name.startsWith(start) && this.#valueOf(name);
-        return value ? withContent({ key: toText(fromBinary(name)) }, value) : [];
-      });
-    });
-  }
-
-  put(key: Bytes, value: Bytes, expiry?: txn.Expiry): void {
-    this.#requireOpen();
-    this.#writes.set(toBinary(key), { value: toBytes(value), operation: txn.put(key, value, expiry) });
-  }
-
-  delete(key: Bytes): void {
-    this.#requireOpen();
-    this.#writes.set(toBinary(key), { operation: txn.delete(key) });
-  }
-
-  append(stream: string, record: NewRecord | Bytes): void {
-    this.#requireOpen();
-    this.#appends.push(txn.append(stream, record));
-  }
-
-  /** Guards each key, and each gap between keys. One revision cannot guard a range, since shards count separately. */
-  async #load(prefix: string): Promise<void> {
-    let start = prefix || '\0';
-    const guardGap = (end: string) => {
-      if (start !== end) this.#guard(txn.absent({ start: fromBinary(start), end: fromBinary(end) }));
-    };
-    for await (const page of this.keyspace.pages(fromBinary(prefix), { ...this.options, snapshot: false })) {
-      requireStrong(page.receipt);
-      for (const item of page.items) {
-        const name = toBinary(item.key);
-        guardGap(name);
-        this.#record(name, item);
-        start = `${name}\0`;
-      }
-    }
-    guardGap(prefix.replace(/\xff+$/, '').replace(/.$/s, (last) => String.fromCharCode(last.charCodeAt(0) + 1)));
-    this.#listed.add(prefix);
-  }
-
-  /** Keeps only the first read of a key, so that the function sees the value that the guard names. */
-  #record(name: string, { value, modRevision }: { value?: Uint8Array; modRevision: bigint }): void {
-    if (this.#reads.has(name)) return;
-    if (value && modRevision === 0n) throw unguardable('has no revision');
-    this.#guard(txn.unchanged(fromBinary(name), modRevision));
-    this.#reads.set(name, value);
-  }
-
-  #guard(compare: txn.Compare): void {
-    if (this.guards.length === GUARDS_MAX) {
-      throw invalid(
-        `the reads need more than ${GUARDS_MAX} compares`,
-        'read fewer keys: a listed key needs two compares',
-      );
-    }
-    this.guards.push(compare);
-  }
-
-  #valueOf(name: string): Uint8Array | undefined {
-    const write = this.#writes.get(name);
-    return (write ? write.value : this.#reads.get(name))?.slice();
-  }
-
-  async #reading<T>(read: () => Promise<T>): Promise<T> {
-    this.#requireOpen();
-    this.pendingReads++;
+  async result(): Promise<T> {
     try {
-      return await read();
-    } catch (error) {
-      this.failedRead ??= error;
-      throw error;
+      return await this.#repeat();
+    } catch (cause) {
+      if (!this.#isInDoubt) throw cause;
+      const lost = notApplied('UNAVAILABLE', 'a commit got no response, and the next run failed', '', cause);
+      const { idempotencyKey } = this.#writing;
+      const error = cause instanceof QuorateError ? cause : lost;
+      throw amended(error, { applied: 'unknown', idempotencyKey, nextStep: REPEAT_WITH_KEY });
     } finally {
-      this.pendingReads--;
+      this.#endTurn();
     }
   }
 
-  #requireOpen(): void {
-    if (this.hasEnded) throw invalid("the transaction's function has returned", 'await all work inside the function');
+  get #channel(): Channel {
+    const slots = this.#turn ? this.turns.holderSlots : this.turns.otherSlots;
+    return this.base.withQueue({ slots, until: this.#until });
   }
-}
 
-function unguardable(reason: string): QuorateError {
-  return invalid(`a transaction cannot guard a read that ${reason}`, 'use a Raft keyspace with a majority');
-}
-
-function requireStrong({ delivered }: Receipt): void {
-  if (delivered !== 'linearizable') throw unguardable(`is ${delivered}`);
-}
-
-export async function runTransaction<T>(
-  keyspace: Keyspace,
-  channel: Channel,
-  body: (tx: Transaction) => T | Promise<T>,
-  { retryMs = 30_000, signal, timeoutMs }: TransactionOptions,
-): Promise<T> {
-  const until = performance.now() + duration('retryMs', retryMs);
-  const options = { signal, timeoutMs, read: 'strong' } as const;
-  for (let runs = 1; ; runs++) {
-    throwIfAborted(signal);
-    const run = new Run(keyspace, options);
-    const [ending] = await Promise.allSettled([(async () => body(run))()]);
-    run.hasEnded = true;
-    if (run.failedRead) throw run.failedRead;
-    if (ending.status === 'rejected') {
-      // The function may have failed only because it saw half of another transaction.
-      if (await isConsistent(channel, run, options)) throw ending.reason;
-    } else {
-      if (run.pendingReads > 0) throw invalid("the transaction's function returned during a read", 'await every read');
-      const hasWrites = run.operations.length > 0;
-      if (await (hasWrites ? commit(channel, run, options, until) : isConsistent(channel, run, options)))
-        return ending.value;
+  async #repeat(): Promise<T> {
+    const [{ signal }, { lifetime }] = [this.#reading, this.base.transport];
+    for (let runs = 1, failures = 0; ; runs++) {
+      throwIfAborted(signal);
+      const run = new Run(this.keyspaceOf(this.#channel), this.#channel, this.#reading);
+      const [ending] = await Promise.allSettled([(async () => this.body.call(undefined, run))()]);
+      run.hasEnded = true;
+      if (run.failedRead) throw run.failedRead;
+      const verdict = await (ending.status === 'rejected' ? this.#checkFailure(run) : this.#finish(run));
+      if (verdict === 'done') return ending.status === 'rejected' ? Promise.reject(ending.reason) : ending.value;
+      this.#endTurn();
+      const pauseMs = verdict === 'conflict' ? backoffMs(++failures) : 0;
+      if (performance.now() + pauseMs < this.#until) {
+        if (pauseMs > 0) await sleep(pauseMs, signal);
+        this.#turn = await this.turns.take(run.footprint, this.#remainingTime());
+      }
+      throwIfAborted(signal);
+      throwIfAborted(lifetime);
+      const detail = `other writes conflicted with all ${runs} runs`;
+      if (!this.#turn) throw notApplied('CONFLICT', detail, 'call again, or raise retryMs');
     }
-    const pauseMs = backoffMs(runs);
-    if (performance.now() + pauseMs >= until) {
-      throw notApplied(
-        'CONFLICT',
-        `other writes changed the reads of all ${runs} runs`,
-        'call again, or raise retryMs',
-      );
-    }
-    await sleep(pauseMs, signal);
   }
-}
 
-/** Returns whether the reads were all true at one instant. */
-async function isConsistent(channel: Channel, { guards }: Run, options: ReadOptions): Promise<boolean> {
-  if (guards.length <= 1) return true;
-  const body = writeJson(encodeBranches({ when: guards }));
-  const reply = await channel.send<{ succeeded: boolean }>(
-    { method: 'POST', path: '/txn', kind: 'read', body },
-    options,
-  );
-  return reply.json.succeeded;
-}
+  async #finish(run: Run): Promise<'done' | 'conflict' | 'busy'> {
+    if (run.pendingReads > 0) throw invalid("the transaction's function returned during a read", 'await every read');
+    const [when, then] = [[...run.guards, ...run.offsetGuards], run.operations];
+    if (then.length === 0 && !this.#writing.idempotencyKey)
+      return (await this.#isConsistent(run)) ? 'done' : 'conflict';
+    if (this.#turn) {
+      this.turns.update(this.#turn, run.footprint);
+    } else if (this.#takesTurns && when.length > 0 && then.length > 0) {
+      this.#turn = this.turns.tryTake(run.footprint);
+      if (!this.#turn) return 'busy';
+    }
+    if (await this.#commit(this.#request({ when, then }))) return 'done';
+    if (run.offsetGuards.length === 0 || (await this.#holds(run.offsetGuards))) return 'conflict';
+    throw notApplied('CONFLICT', "the group's offset has moved since the delivery", 'poll again');
+  }
 
-/**
- * Commits, and settles an unknown outcome under the commit's key. The caller cannot do that: another run would send
- * another request, which the key does not cover.
- */
-async function commit(channel: Channel, run: Run, options: CallOptions, until: number): Promise<boolean> {
-  const body = writeJson(encodeBranches({ when: run.guards, then: run.operations }));
-  const send = (options: WriteOptions, attemptMs?: number) =>
-    channel
-      .send<{ succeeded: boolean }>({ method: 'POST', path: '/txn', kind: 'write', body, attemptMs }, options)
-      .then(
-        ({ json }) => json.succeeded,
+  /** A function may have failed only because it saw half of another transaction, or the effect of an earlier call. */
+  async #checkFailure(run: Run): Promise<'done' | 'conflict'> {
+    if (!(await this.#isConsistent(run))) return 'conflict';
+    if (this.#writing.idempotencyKey && run.readKey !== undefined) {
+      const never = txn.compare(fromBinary(run.readKey), 'version', 'less', 0);
+      await this.#channel.send(this.#request({ when: [never] }), this.#writing).catch((error) => {
+        throw amended(error, { applied: 'not_applied' });
+      });
+    }
+    return 'done';
+  }
+
+  /** Returns whether the reads were all true at one instant. */
+  async #isConsistent(run: Run): Promise<boolean> {
+    return run.requests <= 1 || this.#holds(run.guards);
+  }
+
+  async #holds(when: txn.Compare[]): Promise<boolean> {
+    const reply = await this.#channel.send<{ succeeded: boolean }>(txnRequest({ when }, 'read'), this.#reading);
+    return reply.json.succeeded;
+  }
+
+  #request(branches: txn.Branches): Request {
+    return { ...txnRequest(branches, 'write'), query: { remember: this.#writing.idempotencyKey && 'success' } };
+  }
+
+  /**
+   * Commits, and settles an unknown outcome under the commit's key. The caller cannot do that with an automatic key:
+   * another run would send another request, which the key does not cover.
+   */
+  async #commit(request: Request): Promise<boolean> {
+    const hasOwnKey = this.#writing.idempotencyKey !== undefined;
+    const send = (options: WriteOptions, attemptMs?: number) =>
+      this.#channel.send<{ succeeded: boolean }>({ ...request, attemptMs }, options).then(
+        ({ json, followsLostAttempt }) => {
+          if (hasOwnKey && followsLostAttempt) this.#isInDoubt = true;
+          return json.succeeded;
+        },
         (error: unknown) => (error instanceof QuorateError ? error : Promise.reject(error)),
       );
-  const first = await send(options);
-  if (typeof first === 'boolean') return first;
-  if (first.applied !== 'unknown') throw first;
-  const { idempotencyKey } = first.problem;
-  const scope = new Scope(options.signal, channel.transport.lifetime.signal).limit(until - performance.now());
-  const { signal } = scope;
-  try {
-    let mayPass = idempotencyKey !== undefined && isTemporary(first);
-    while (mayPass && (await sleep(SETTLE_PAUSE_MS * (1 + Math.random()), signal))) {
-      const result = await send({ ...options, idempotencyKey, signal }, SETTLE_ATTEMPT_MS);
-      if (typeof result === 'boolean') return result;
-      if (outcomeAfter('unknown', result.problem, true) !== 'unknown') throw result;
-      mayPass = isTemporary(result);
+    const first = await send(this.#writing);
+    if (typeof first === 'boolean') return first;
+    if (first.applied !== 'unknown') throw first;
+    this.#isInDoubt = hasOwnKey;
+    const { idempotencyKey } = first.problem;
+    const scope = this.#remainingTime();
+    try {
+      let mayPass = idempotencyKey !== undefined && isTemporary(first);
+      while (mayPass && (await sleep(SETTLE_PAUSE_MS * (1 + Math.random()), scope))) {
+        const result = await send({ ...this.#writing, idempotencyKey, signal: scope.signal }, SETTLE_ATTEMPT_MS);
+        if (typeof result === 'boolean') return result;
+        if (isDecided(result.problem, request)) throw result;
+        mayPass = isTemporary(result);
+      }
+      const nextStep = 'read the keys to learn whether the commit happened';
+      const error = scope.isCancelled ? aborted(scope) : first;
+      throw amended(error, { applied: 'unknown', idempotencyKey: undefined, nextStep });
+    } finally {
+      scope.end();
     }
-    const isCancelled = signal.aborted && signal.reason?.name !== 'TimeoutError';
-    const nextStep = 'read the keys to learn whether the commit happened';
-    throw amended(isCancelled ? aborted(signal) : first, { applied: 'unknown', idempotencyKey: undefined, nextStep });
-  } finally {
-    scope.end();
+  }
+
+  #remainingTime(): Scope {
+    return new Scope(this.#reading.signal, this.base.transport.lifetime).limit(this.#until - performance.now());
+  }
+
+  #endTurn(): void {
+    if (this.#turn) this.turns.end(this.#turn);
+    this.#turn = undefined;
   }
 }

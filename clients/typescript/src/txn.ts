@@ -1,6 +1,7 @@
 // Compares and operations for `Keyspace.transact`.
 
 import { type Bytes, exact, type Integer, toBase64 } from './encoding.js';
+import { checkOptions, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
 import { encodeRecord, type NewRecord } from './records.js';
 import { encodeBranches } from './transact.js';
 
@@ -18,11 +19,7 @@ export interface Branches {
   otherwise?: readonly Operation[];
 }
 
-/** The end of a key's life: after a time, or with the lease of this ID. */
-export interface Expiry {
-  ttlMs?: number;
-  lease?: string;
-}
+export type { Expiry };
 
 /** The keys with a prefix, or the keys from `start` and below `end`. An empty `end` has no limit. */
 export type Range = { prefix: Bytes } | { start: Bytes; end: Bytes };
@@ -37,8 +34,12 @@ export interface GroupPartition {
 }
 
 function encodeKeys(keys: Bytes | Range): object {
-  if (typeof keys !== 'object' || ArrayBuffer.isView(keys)) return { key_base64: toBase64(keys) };
-  if ('prefix' in keys) return { prefix_base64: toBase64(keys.prefix) };
+  if (typeof keys !== 'object' || keys === null || ArrayBuffer.isView(keys)) return { key_base64: toBase64(keys) };
+  if ('prefix' in keys) {
+    checkOptions(keys, 'read');
+    return { prefix_base64: toBase64(keys.prefix) };
+  }
+  checkOptions(keys, 'read', ['start', 'end']);
   return { key_base64: toBase64(keys.start), range_end_base64: toBase64(keys.end) };
 }
 
@@ -75,10 +76,9 @@ export function committedOffset({ group, stream, partition }: GroupPartition, of
   return { compare: { committed_offset: { group, stream, partition }, result: 'equal', value: exact(offset) } };
 }
 
-export function put(key: Bytes, value: Bytes, { ttlMs, lease }: Expiry = {}): Operation {
-  return {
-    operation: { put: { ...encodeKeys(key), value_base64: toBase64(value), ttl_ms: ttlMs && Math.ceil(ttlMs), lease } },
-  };
+export function put(key: Bytes, value: Bytes, expiry: Expiry = {}): Operation {
+  checkOptions(expiry, 'write', EXPIRY_OPTIONS);
+  return { operation: { put: { ...encodeKeys(key), value_base64: toBase64(value), ...encodeExpiry(expiry) } } };
 }
 
 /** Adds to the decimal number in a key. A missing key counts as 0. */

@@ -60,7 +60,7 @@ abstract class TypedValue {
 
   constructor(
     private readonly channel: Channel,
-    key: Bytes,
+    private readonly key: Bytes,
     private readonly kind: string,
   ) {
     this.#path = `/values/${segment(key)}`;
@@ -73,7 +73,15 @@ abstract class TypedValue {
   ): Promise<Result<T>> {
     const body = writeJson({ operations: [operation] });
     const { json, receipt } = await this.channel.send<{ answers: [WireAnswer]; revision: WireInteger | null }>(
-      { method: 'POST', path: this.#path, kind: 'write', headers: condition(options), body },
+      {
+        method: 'POST',
+        path: this.#path,
+        kind: 'write',
+        headers: condition(options),
+        body,
+        key: this.key,
+        takes: ['ifRevision'],
+      },
       options,
     );
     return { value: pick(json.answers[0]), revision: BigInt(json.revision ?? 0), receipt };
@@ -83,7 +91,10 @@ abstract class TypedValue {
   protected async read<W, T>(query: Query, pick: (wire: Partial<W>) => T, options?: ReadOptions): Promise<Result<T>> {
     try {
       type Wire = W & { kind?: string; mod_revision: WireInteger };
-      const { json, receipt } = await this.channel.get<Wire>(this.#path, query, options);
+      const { json, receipt } = await this.channel.get<Wire>(this.#path, query, options, {
+        key: this.key,
+        takes: Object.keys(query),
+      });
       if (json.kind && json.kind !== this.kind) {
         throw invalid(`the keyspace has values = ${json.kind}`, `use a keyspace with values = ${this.kind}`);
       }

@@ -5,8 +5,9 @@ import { type Bytes, fromBase64, parseJson, toText, type WireInteger } from './e
 import { invalid } from './errors.js';
 import { Feed, type ServerEvent } from './feed.js';
 import { decodeVersion, type Item, type NoContent, type WireItem, withContent } from './items.js';
+import { checkOptions } from './options.js';
 import { PATIENCE_MS } from './policy.js';
-import { duration } from './scope.js';
+import { duration, Scope } from './scope.js';
 
 export interface WatchOptions {
   /** One key, or a prefix. The default is all keys. */
@@ -16,6 +17,8 @@ export interface WatchOptions {
   after?: string;
   /** Time for which the watch looks for a working node. The default is 60 s. */
   patienceMs?: number;
+  /** Time for the start of a watch without a position, instead of the client's. */
+  timeoutMs?: number;
   signal?: AbortSignal;
 }
 
@@ -39,14 +42,24 @@ export class Watch implements AsyncIterable<Change> {
 
   /** Use `Keyspace.watch`. */
   static async start(channel: Channel, options: WatchOptions): Promise<Watch> {
+    checkOptions(options, 'read');
     const { key, prefix, after = 'now', patienceMs = PATIENCE_MS, signal } = options;
     if ('after' in options && options.after === undefined) {
       throw invalid('`after` is undefined, as for a page without a position', "list again, or pass 'now'");
     }
     const feed = new Feed(channel, { key, prefix }, after);
-    // The first event fixes the position, so that the writes before the first loop are not missed.
-    if (after === 'now') for await (const _ of feed.events(channel.transport.timeoutMs, signal)) break;
-    return new Watch(feed, duration('patienceMs', patienceMs), signal);
+    const watch = new Watch(feed, duration('patienceMs', patienceMs), signal);
+    const timeoutMs = duration('timeoutMs', options.timeoutMs ?? channel.transport.timeoutMs);
+    const start = new Scope(signal).limit(timeoutMs);
+    try {
+      // The first event fixes the position, so that the writes before the first loop are not missed.
+      if (after === 'now') for await (const _ of feed.events(Infinity, start)) break;
+      return watch;
+    } catch (error) {
+      throw (start.aborted && !signal?.aborted && feed.failure) || error;
+    } finally {
+      start.end();
+    }
   }
 
   /** All changes up to this position were delivered. */

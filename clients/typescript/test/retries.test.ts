@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import { Client, type Fetch, QuorateError } from 'quorate';
 
@@ -96,16 +97,70 @@ test('the budget bounds the retries of an overload', async () => {
   await assert.rejects(keyspace.get('a'), /retry budget is spent/);
 });
 
-test('a refusal after a long wait needs no budget', async () => {
-  let sent = 0;
-  const fetch: Fetch = async () => {
-    // Two rounds of refusals are more than the budget has.
-    if (++sent > 400) return Response.json({ code: 'UNAUTHENTICATED', applied: 'not_applied' }, { status: 401 });
-    await new Promise((resolve) => setTimeout(resolve, 1100));
-    return Response.json({ code: 'UNAVAILABLE', applied: 'not_applied' }, { status: 503 });
-  };
-  const keyspace = new Client('127.0.0.1:1', { fetch }).keyspace();
-  await Promise.all(Array.from({ length: 200 }, () => assert.rejects(keyspace.get('a'), { code: 'UNAUTHENTICATED' })));
+test('a wait that a node asks for needs no budget, which can be set', async () => {
+  const paused = refuse('UNAVAILABLE', { detail: 'a is paused while it gets other shards' });
+  const steps = [paused, refuse('OVERLOADED', { retry_after_ms: 1 }), refuse('NO_QUORUM', { retry_after_ms: 1 })];
+  const fetch: Fetch = async (_, { signal }) => (steps.shift() ?? ok())(signal as AbortSignal);
+  const keyspace = new Client('127.0.0.1:1', { fetch, retryPercent: 0, retryBurst: 0 }).keyspace();
+  await assert.rejects(keyspace.get('a'), /NO_QUORUM.*retry budget is spent/);
+});
+
+test('an invalid argument or an option without effect is refused before any request', async () => {
+  const { keyspace, sent } = scripted(ok());
+  const calls = [
+    keyspace.put('a', '1', { ttl: 5 } as never),
+    keyspace.put('a', '1', { idempotency_key: 'k' } as never),
+    keyspace.put('a', '1', { lease: { id: '1' } } as never),
+    keyspace.put('a', '1', { signal: new AbortController() } as never),
+    keyspace.put('a', '1', { keepTtl: true, ttlMs: 5 }),
+    keyspace.put('a', new Uint8Array(2 ** 24)),
+    keyspace.list('a', { revision: 1 } as never),
+    keyspace.counter('a').increment(1, { ttlMs: 5 } as never),
+    keyspace.transact({}, { ifRevision: 0 } as never),
+    keyspace.transact({ when: [undefined] } as never),
+    keyspace.transaction(() => {}, { idempotencyKey: '' }),
+    keyspace.transaction((tx) => tx.put('a', '1', { ifRevision: 0 } as never)),
+  ];
+  await Promise.all(calls.map((call) => assert.rejects(call, { code: 'INVALID_ARGUMENT', applied: 'not_applied' })));
+  assert.equal(sent.length, 0);
+  const shared = { timeoutMs: 5000, idempotencyKey: 'k', ttlMs: 5, requestId: 7 };
+  await Promise.all([keyspace.get('a', shared), keyspace.put('a', '1', shared)]);
+});
+
+test('no call outlives its time, even if fetch ignores the signal', { timeout: 30_000 }, async () => {
+  const [{ keyspace }, brief] = [scripted(() => new Promise(() => {})), { timeoutMs: 20 }];
+  const calls = [
+    keyspace.get('a', brief),
+    keyspace.watch(brief),
+    keyspace.mirror('', brief),
+    keyspace.tryLock('a', brief),
+  ];
+  await Promise.all(calls.map((call) => assert.rejects(call, { code: 'DEADLINE_EXCEEDED' })));
+});
+
+test('the calls of a paused keyspace leave room for other keyspaces', async () => {
+  const { client, keyspace } = scripted(...Array(256).fill(hang), ok());
+  const stuck = Array.from({ length: 300 }, () => assert.rejects(keyspace.get('a'), { code: 'CANCELLED' }));
+  await client.keyspace('other').get('a');
+  client.close();
+  await Promise.all(stuck);
+});
+
+test("a mirror's start outlasts the retry budget", async () => {
+  const steps = [refuse('NO_QUORUM'), ok({ items: [], position: '1' })];
+  const fetch: Fetch = async (_, { signal }) => (steps.shift() ?? hang)(signal as AbortSignal);
+  (await new Client('127.0.0.1:1', { fetch, retryBurst: 0 }).keyspace().mirror('')).close();
+});
+
+test("a failed commit under the caller's key does not settle a lost attempt", async () => {
+  const { keyspace } = scripted(lose, ok({ succeeded: false }), refuse('FENCED', { receipt }));
+  const call = keyspace.transaction((tx) => tx.put('a', '1'), { idempotencyKey: 'k' });
+  await assert.rejects(call, { code: 'FENCED', applied: 'unknown' });
+});
+
+test('the CommonJS build recognizes the errors of the ES module', async () => {
+  const { hasCode } = createRequire(import.meta.url)('quorate');
+  await assert.rejects(scripted(refuse('FENCED')).keyspace.get('a'), (error) => hasCode(error, 'FENCED'));
 });
 
 test('a password is sent as UTF-8', async () => {

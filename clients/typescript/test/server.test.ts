@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
-import { Client, type Contract, type Keyspace, QuorateError, toBytes, txn } from 'quorate';
+import { Client, type Contract, type Keyspace, QuorateError, type Transaction, toBytes, tupleKey, txn } from 'quorate';
 import { startServer } from 'quorate/testing';
 
 const server = await startServer();
@@ -94,6 +94,42 @@ check("a function's error counts only if its reads were consistent", async (keys
     /await every read/,
   );
 });
+
+check('conflicting functions take turns', async (keyspace) => {
+  let runs = 0;
+  const add = async (tx: Transaction) => {
+    runs++;
+    tx.put('n', String(Number((await tx.get('n')).text ?? 0) + 1));
+  };
+  await Promise.all(Array.from({ length: 60 }, () => keyspace.transaction(add)));
+  assert.equal((await keyspace.get('n')).text, '60');
+  assert.ok(runs <= 150, `${runs} runs`);
+});
+
+check('a function with a key commits once, also if the first call makes it fail', async (keyspace) => {
+  const sell = async (tx: Transaction) => {
+    if ((await tx.get('sold')).exists) throw new Error('sold out');
+    tx.increment('sold');
+  };
+  await keyspace.transaction(sell, { idempotencyKey: 'a', ack: 'all' });
+  await assert.rejects(keyspace.transaction(sell, { idempotencyKey: 'a' }), { code: 'IDEMPOTENCY_KEY_REUSED' });
+  await assert.rejects(keyspace.transaction(sell, { idempotencyKey: 'b' }), /sold out/);
+});
+
+check('a function reads the newest tuples with its own writes, and keeps an expiry', async (keyspace) => {
+  const key = (number: number) => tupleKey('order', number);
+  await keyspace.transact({ then: [-1, 9, 10, 11].map((n) => txn.put(key(n), String(n), { ttlMs })) });
+  const [newest, expiry] = await keyspace.transaction(async (tx) => {
+    tx.delete(key(11));
+    tx.increment(key(10), 5);
+    tx.put(key(9), 'nine', { keepTtl: true });
+    return [await tx.list(tupleKey('order'), { descending: true, limit: 2 }), await tx.expiry(key(9))] as const;
+  });
+  assert.equal(newest.map(({ text }) => text).join(), '15,nine');
+  assert.ok(expiry && (await keyspace.expiry(key(9))));
+});
+
+test('the nodes can be listed', () => server.client.refreshNodes());
 
 check('a watch begins at its call, continues in a later loop, and sees an expiry', async (keyspace) => {
   const watch = await keyspace.watch({ prefix: 'w/' });

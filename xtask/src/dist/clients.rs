@@ -22,7 +22,7 @@ fn wheel(root: &Path, out: &Path, version: &str) -> Result<PathBuf, String> {
 fn npm_package(root: &Path, out: &Path, version: &str) -> Result<PathBuf, String> {
     // A copy has no output of earlier builds.
     let copy = out.join("quorate-typescript");
-    let sources = ["LICENSE", "README.md", "package.json", "tsconfig.json", "src"];
+    let sources = ["LICENSE", "README.md", "package.json", "tsconfig.json", "tsconfig.commonjs.json", "src"];
     copy_files(&root.join("clients/typescript"), &sources, &copy)?;
     output(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).current_dir(&copy))?;
     output(Command::new("npm").args(["pack", "--pack-destination", ".."]).current_dir(&copy))?;

@@ -1,0 +1,51 @@
+// The check that no option is ignored. Types cannot ensure that: they allow further properties in a variable.
+//
+// Programs share one object among calls, so a property is refused only if the caller must expect an effect from it.
+
+import { invalid } from './errors.js';
+
+/** Options that change the result of a write or a read, and that only some calls have. */
+const SPECIAL = {
+  write: ['ifRevision', 'ttlMs', 'lease', 'keepTtl'],
+  read: ['revision', 'at', 'start', 'end', 'descending'],
+};
+const OTHERS = `timeoutMs idempotencyKey retryMs waitMs leaseMs patienceMs refreshMs keysOnly
+  retryPercent retryBurst timestampMs deliverAtMs`;
+
+const stem = (name: string) =>
+  name
+    .replace(/(_m?s|M[sS]|S|_?[sS]econds)$/, '')
+    .replace(/[_-]/g, '')
+    .toLowerCase();
+const BY_STEM = new Map([...SPECIAL.write, ...OTHERS.split(/\s+/)].map((name) => [stem(name), name]));
+
+/** Refuses other spellings of options, such as `ttl`, and the special options that a call of this kind lacks. */
+export function checkOptions(options: object, kind?: keyof typeof SPECIAL, takes: readonly string[] = []): void {
+  if (typeof options !== 'object' || options === null) throw invalid('the options are no object', 'pass an object');
+  for (const [name, value] of Object.entries(options)) {
+    if (value === undefined || value === false) continue;
+    if (kind && SPECIAL[kind].includes(name) && !takes.includes(name)) {
+      throw invalid(`this call has no option ${name}`, 'remove the option, or use a call that has it');
+    }
+    const meant = BY_STEM.get(stem(name));
+    if (meant && name !== 'lease' && !(meant in options)) throw invalid(`there is no option ${name}`, `use ${meant}`);
+  }
+}
+
+/** The end of a key's life: after a time, or with the lease of this ID. */
+export interface Expiry {
+  ttlMs?: number;
+  lease?: string;
+  /** Keeps the key's present expiry or lease, which a put otherwise removes. */
+  keepTtl?: boolean;
+}
+
+export const EXPIRY_OPTIONS = ['ttlMs', 'lease', 'keepTtl'];
+
+export function encodeExpiry({ ttlMs, lease, keepTtl }: Expiry) {
+  if (keepTtl && (ttlMs !== undefined || lease !== undefined)) {
+    throw invalid('keepTtl excludes ttlMs and lease', 'pass only one of them');
+  }
+  if (lease && typeof lease === 'object') throw invalid('the lease is no ID', 'pass lease.id');
+  return { ttl_ms: ttlMs && Math.ceil(ttlMs), lease, keep_ttl: keepTtl || undefined };
+}

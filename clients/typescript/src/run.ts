@@ -1,0 +1,306 @@
+// One run of a transaction's function. Its reads become compares, and its writes wait for the commit.
+
+import type { Channel } from './channel.js';
+import type { Consumer, Delivery } from './consumer.js';
+import { type Bytes, fromBinary, type Integer, int64, toBinary, toBytes, toText } from './encoding.js';
+import { invalid, type QuorateError } from './errors.js';
+import { type Content, decodeItem, type Item, type Lookup, type WireItem, withContent } from './items.js';
+import type { Keyspace } from './keyspace.js';
+import { checkOptions, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
+import type { Receipt } from './receipt.js';
+import type { NewRecord } from './records.js';
+import type { ReadOptions } from './request.js';
+import { transact } from './transact.js';
+import { contains, type Footprint, type Span } from './turns.js';
+import * as txn from './txn.js';
+
+/** The server's limit on the compares of a transaction. */
+const GUARDS_MAX = 1024;
+const PAGE_KEYS = 1000;
+
+export interface RangeOptions {
+  /** The lowest key, and the key after the highest, in both directions. */
+  start?: Bytes;
+  end?: Bytes;
+  /** The most keys to return. Changes beyond the keys that were read are no conflict. */
+  limit?: number;
+  descending?: boolean;
+}
+
+/** The view of one run of a transaction's function. Reads include the run's own writes. */
+export interface Transaction {
+  get(key: Bytes): Promise<Lookup>;
+  /** Reads several keys in one request, and returns a result for each. */
+  getMany(keys: readonly Bytes[]): Promise<Lookup[]>;
+  /** Returns the keys with a prefix, in order. A new key among them is a conflict too. */
+  list(prefix: Bytes, options?: RangeOptions): Promise<(Content & { key: string })[]>;
+  /** Returns the stored expiry, whatever this run has written. */
+  expiry(key: Bytes): Promise<Date | undefined>;
+  put(key: Bytes, value: Bytes, expiry?: Expiry): void;
+  delete(key: Bytes): void;
+  /** Adds to the decimal number in a key, and keeps its expiry. It causes no conflict unless the run reads the key. */
+  increment(key: Bytes, by?: Integer): void;
+  append(stream: string, record: NewRecord | Bytes): void;
+  /** Commits the records with the writes. The call fails with `CONFLICT` if the group's offset has moved. */
+  commitDelivery(consumer: Consumer, delivery: Delivery): void;
+}
+
+type Stored = { value?: Uint8Array; modRevision: bigint };
+/** An increment has `by`, a put has a `value`, and a delete has neither. */
+type Write = { by?: bigint; value?: Uint8Array; expiry?: Expiry };
+
+/** Keys have the form of `toBinary`. */
+export class Run implements Transaction {
+  readonly guards: txn.Compare[] = [];
+  readonly offsetGuards: txn.Compare[] = [];
+  /** The error of a read. It prevents the commit, even if the function catches it. */
+  failedRead: unknown;
+  pendingReads = 0;
+  /** One request shows one instant, but several need a check. */
+  requests = 0;
+  hasEnded = false;
+  readonly #reads = new Map<string, Stored>();
+  readonly #spans: Span[] = [];
+  readonly #writes = new Map<string, Write>();
+  readonly #streamOperations: txn.Operation[] = [];
+  readonly #partitions: string[] = [];
+
+  constructor(
+    private readonly keyspace: Keyspace,
+    private readonly channel: Channel,
+    private readonly options: ReadOptions,
+  ) {}
+
+  get operations(): txn.Operation[] {
+    const writes = Array.from(this.#writes, ([name, { by, value, expiry }]) => {
+      if (by !== undefined) return txn.increment(fromBinary(name), by);
+      return value ? txn.put(fromBinary(name), value, expiry) : txn.delete(fromBinary(name));
+    });
+    return [...writes, ...this.#streamOperations];
+  }
+
+  get footprint(): Footprint {
+    const reads = new Set([...this.#reads.keys(), ...this.#partitions]);
+    return { reads, spans: [...this.#spans], writes: [...this.#writes.keys(), ...this.#partitions] };
+  }
+
+  /** A key that the caller is permitted to read. */
+  get readKey(): string | undefined {
+    return this.#reads.keys().next().value ?? this.#spans[0]?.start;
+  }
+
+  get(key: Bytes): Promise<Lookup> {
+    return this.#reading(async () => {
+      const name = toBinary(key);
+      if (this.#isUnknown(name)) await this.#loadKey(name);
+      return this.#lookup(name);
+    });
+  }
+
+  getMany(keys: readonly Bytes[]): Promise<Lookup[]> {
+    return this.#reading(async () => {
+      if (!Array.isArray(keys)) throw invalid('the keys are no array', 'pass an array');
+      const names = keys.map(toBinary);
+      const unknown = [...new Set(names)].filter((name) => this.#isUnknown(name));
+      if (unknown.length > 0) {
+        const then = unknown.map((name) => txn.get(fromBinary(name)));
+        const { results, receipt } = await transact(this.channel, { then }, this.options, 'read');
+        this.#accept(receipt);
+        for (const [at, name] of unknown.entries()) this.#record(name, results[at]?.item ?? { modRevision: 0n });
+      }
+      return names.map((name) => this.#lookup(name));
+    });
+  }
+
+  list(prefix: Bytes, options: RangeOptions = {}): Promise<(Content & { key: string })[]> {
+    return this.#reading(async () => {
+      // A program may pass this method to `map`, whose second argument is an index.
+      if (typeof options !== 'number') checkOptions(options, 'read', ['start', 'end', 'descending']);
+      const { limit = Infinity, descending = false } = options;
+      if (!(limit >= 1) || Math.floor(limit) !== limit) throw invalid(`limit is ${limit}`, 'pass a positive integer');
+      let span = spanOf(toBinary(prefix), toBinary(options.start ?? ''), toBinary(options.end ?? ''));
+      if (!contains(span, span.start)) return [];
+      const covers = ({ start, end }: Span) => start <= span.start && (!end || (span.end !== '' && span.end <= end));
+      if (!this.#spans.some(covers)) span = await this.#loadSpan(span, limit, descending);
+      const all = new Set([...this.#reads.keys(), ...this.#writes.keys()]);
+      const names = [...all].filter((name) => contains(span, name)).sort();
+      const items = (descending ? names.reverse() : names).flatMap((name) => {
+        const { value } = this.#lookup(name);
+        return value ? withContent({ key: toText(fromBinary(name)) }, value) : [];
+      });
+      return items.slice(0, limit);
+    });
+  }
+
+  expiry(key: Bytes): Promise<Date | undefined> {
+    return this.#reading(async () => {
+      const name = toBinary(key);
+      if (!this.#reads.has(name)) await this.#loadKey(name);
+      if (!this.#reads.get(name)?.value) return undefined;
+      this.requests++;
+      return this.keyspace.expiry(key, this.options);
+    });
+  }
+
+  put(key: Bytes, value: Bytes, options: Expiry = {}): void {
+    this.#requireOpen();
+    checkOptions(options, 'write', EXPIRY_OPTIONS);
+    const { ttl_ms: ttlMs, lease, keep_ttl: keepTtl } = encodeExpiry(options);
+    const earlier = this.#writes.get(toBinary(key));
+    const expiry = keepTtl && earlier ? earlier.expiry : { ttlMs, lease, keepTtl };
+    this.#writes.set(toBinary(key), { value: toBytes(value), expiry });
+  }
+
+  delete(key: Bytes): void {
+    this.#requireOpen();
+    this.#writes.set(toBinary(key), {});
+  }
+
+  increment(key: Bytes, by: Integer = 1): void {
+    this.#requireOpen();
+    // A transaction can change each key only once.
+    const earlier = this.#writes.get(toBinary(key)) ?? { by: 0n, expiry: { keepTtl: true } };
+    const change =
+      earlier.by === undefined ? { value: sum(earlier.value, int64(by)) } : { by: int64(earlier.by + int64(by)) };
+    this.#writes.set(toBinary(key), { ...earlier, ...change });
+  }
+
+  append(stream: string, record: NewRecord | Bytes): void {
+    this.#requireOpen();
+    this.#streamOperations.push(txn.append(stream, record));
+  }
+
+  commitDelivery(consumer: Consumer, delivery: Delivery): void {
+    this.#requireOpen();
+    if (consumer?.keyspaceName !== this.keyspace.name || !delivery) {
+      throw invalid('the delivery is missing, or is of another keyspace', "poll in the transaction's keyspace");
+    }
+    this.offsetGuards.push(txn.committedOffset(delivery, delivery.committed));
+    this.#streamOperations.push(txn.commitOffset(delivery, delivery.next, delivery.streamId));
+    this.#partitions.push(`\0${delivery.group}\0${delivery.stream}\0${delivery.partition}`);
+  }
+
+  async #loadKey(name: string): Promise<void> {
+    const entry = await this.keyspace.get(fromBinary(name), this.options);
+    this.#accept(entry.receipt);
+    this.#record(name, entry);
+  }
+
+  /** Reads and guards enough keys for the limit, and returns the span that they cover. */
+  async #loadSpan(whole: Span, limit: number, descending: boolean): Promise<Span> {
+    const deletes = [...this.#writes].filter(([name, w]) => !w.value && w.by === undefined && contains(whole, name));
+    const count = limit + deletes.length;
+    const { items, digest } = await this.#fetch(whole, count, descending);
+    const last = items[count - 1]?.[0];
+    const span = last === undefined ? whole : { ...whole, ...(descending ? { start: last } : { end: `${last}\0` }) };
+    if (digest) {
+      const range = { key_base64: btoa(span.start), range_end_base64: btoa(span.end) };
+      this.#guard({ compare: { ...range, target: 'digest', result: 'equal', value: digest } });
+      for (const [name, item] of items) if (!this.#reads.has(name)) this.#reads.set(name, item);
+    } else {
+      this.#guardEach(span, descending ? items.reverse() : items);
+    }
+    this.#spans.push(span);
+    return span;
+  }
+
+  async #fetch({ start, end }: Span, count: number, descending: boolean) {
+    const range = { start: fromBinary(start), end: end ? fromBinary(end) : undefined };
+    const items: [string, Item][] = [];
+    let digest: string | undefined = '0';
+    let cursor: string | undefined;
+    do {
+      const limit = Math.min(PAGE_KEYS, count - items.length);
+      const query = { ...range, descending: descending || undefined, limit, cursor, values: true };
+      type Wire = { items: WireItem[]; next: string | null; digest?: string };
+      const page: { json: Wire; receipt: Receipt } = await this.channel.send<Wire>(
+        { method: 'GET', path: '/keys', kind: 'read', query, headers: { 'quorate-digest': digest } },
+        this.options,
+      );
+      this.#accept(page.receipt);
+      for (const item of page.json.items) items.push([atob(item.key_base64), decodeItem(item)]);
+      [digest, cursor] = [page.json.digest, page.json.next ?? undefined];
+      if (!digest && items.length > GUARDS_MAX) throw tooManyGuards();
+    } while (cursor !== undefined && items.length < count);
+    return { items, digest };
+  }
+
+  /** Guards each key, and each gap between keys, in a cluster that has no digests. */
+  #guardEach({ start, end }: Span, items: [string, Item][]): void {
+    const guardGap = (end: string) => {
+      if (start !== end) this.#guard(txn.absent({ start: fromBinary(start), end: fromBinary(end) }));
+    };
+    for (const [name, item] of items) {
+      guardGap(name);
+      this.#record(name, item);
+      start = `${name}\0`;
+    }
+    guardGap(end);
+  }
+
+  /** The function sees only the first read of a key. A different later read makes the commit fail. */
+  #record(name: string, { value, modRevision }: Stored): void {
+    const first = this.#reads.get(name);
+    if (value && modRevision === 0n) throw unguardable('has no revision');
+    if (first?.modRevision !== modRevision) this.#guard(txn.unchanged(fromBinary(name), modRevision));
+    if (!first) this.#reads.set(name, { value, modRevision });
+  }
+
+  #guard(compare: txn.Compare): void {
+    if (this.guards.length === GUARDS_MAX) throw tooManyGuards();
+    this.guards.push(compare);
+  }
+
+  #accept({ delivered }: Receipt): void {
+    this.requests++;
+    if (delivered !== 'linearizable') throw unguardable(`is ${delivered}`);
+  }
+
+  #isUnknown(name: string): boolean {
+    const write = this.#writes.get(name);
+    return !this.#reads.has(name) && (!write || write.by !== undefined);
+  }
+
+  #lookup(name: string): Lookup {
+    const [write, stored] = [this.#writes.get(name), this.#reads.get(name)];
+    const value = write?.by === undefined ? (write ?? stored)?.value?.slice() : sum(stored?.value, write.by);
+    return value ? withContent({ exists: true }, value) : { exists: false };
+  }
+
+  async #reading<T>(read: () => Promise<T>): Promise<T> {
+    this.#requireOpen();
+    this.pendingReads++;
+    try {
+      return await read();
+    } catch (error) {
+      this.failedRead ??= error;
+      throw error;
+    } finally {
+      this.pendingReads--;
+    }
+  }
+
+  #requireOpen(): void {
+    if (this.hasEnded) throw invalid("the transaction's function has returned", 'await all work inside the function');
+  }
+}
+
+function spanOf(prefix: string, start: string, end: string): Span {
+  const after = prefix.replace(/\xff+$/, '').replace(/.$/s, (last) => String.fromCharCode(last.charCodeAt(0) + 1));
+  return { start: (start > prefix ? start : prefix) || '\0', end: !end || (after && after < end) ? after : end };
+}
+
+function sum(value: Uint8Array | undefined, by: bigint): Uint8Array {
+  const text = value ? toText(value) : '0';
+  if (!/^-?\d+$/.test(text)) throw invalid('an incremented key has no decimal integer', 'put a number into the key');
+  return toBytes(String(int64(int64(BigInt(text)) + by)));
+}
+
+function tooManyGuards(): QuorateError {
+  const nextStep = 'read fewer keys, or list them: from cluster version 11 on, a list needs only one compare';
+  return invalid(`the reads need more than ${GUARDS_MAX} compares`, nextStep);
+}
+
+function unguardable(reason: string): QuorateError {
+  return invalid(`a transaction cannot guard a read that ${reason}`, 'use a Raft keyspace with a majority');
+}

@@ -1,0 +1,84 @@
+// The connector over `node:http` and `node:https`. It imports only their types, so that it loads in every runtime.
+
+import type * as http from 'node:http';
+import type { AgentOptions } from 'node:https';
+import { type Connector, type Fetch, fetchConnector, type Incoming, type Outgoing, RUNTIME } from './connector.js';
+import type { Scope } from './scope.js';
+
+/** Shorter than the time after which a node closes an idle connection. */
+const IDLE_MS = 5000;
+/** Unread pieces at which a response pauses. */
+const PIECES_MAX = 16;
+
+/** A `Fetch` with this property offers a cheaper way. Both builds of the package share the symbol. */
+export const CONNECTOR = Symbol.for('quorate.connector');
+
+/** Chooses the connector for the option `fetch`. */
+export function connectorFor(custom?: Fetch & { [CONNECTOR]?: Connector }): Connector {
+  if (custom || RUNTIME !== 'bun') return custom?.[CONNECTOR] ?? fetchConnector(custom);
+  // Bun's `fetch` also queues all requests beyond 256, so polls would delay the renewal of a lease. It serves only
+  // programs that rely on it: those with a proxy, or with a replaced `fetch`.
+  const hasProxy = Object.keys(process.env).some((name) => /^https?_proxy$/i.test(name) && process.env[name]);
+  const plain = socketConnector(process.getBuiltinModule('node:http'));
+  const secure = socketConnector(process.getBuiltinModule('node:https'));
+  const [fetching, native] = [fetchConnector(), 'preconnect' in fetch && fetch];
+  return (outgoing, scope) => {
+    if (hasProxy || fetch !== native) return fetching(outgoing, scope);
+    return (outgoing.endpoint.startsWith('https:') ? secure : plain)(outgoing, scope);
+  };
+}
+
+export function socketConnector(module: Pick<typeof http, 'Agent' | 'request'>, tls: AgentOptions = {}) {
+  const pooled = new module.Agent({ ...tls, keepAlive: true, timeout: IDLE_MS });
+  const unpooled = new module.Agent({ ...tls, keepAlive: false });
+  const repeats = RUNTIME === 'deno' || RUNTIME === 'old-bun';
+  return (outgoing: Outgoing, scope: Scope) =>
+    new Promise<ReturnType<typeof incomingOf>>((resolve, reject) => {
+      if (scope.aborted) return reject(scope.reason);
+      const { method, headers, write } = outgoing;
+      const { hostname, port, pathname } = new URL(outgoing.endpoint);
+      const host = hostname.startsWith('[') ? hostname.slice(1, -1) : hostname;
+      const path = (pathname === '/' ? '' : pathname) + outgoing.target;
+      const agent = repeats && write === 'bare' ? unpooled : pooled;
+      let [response, sockets]: [http.IncomingMessage | undefined, number] = [undefined, 0];
+      const request = module.request({ host, port, path, method, headers, agent }, (message) => {
+        response = message;
+        resolve(incomingOf(message));
+      });
+      if (RUNTIME === 'old-bun') outgoing.mayBeRepeated = true;
+      if (repeats) request.on('socket', () => (outgoing.mayBeRepeated ||= ++sockets > 1));
+      scope.onEnd(() => {
+        if (response?.readableEnded) return;
+        reject(scope.reason);
+        request.destroy();
+        response?.destroy();
+      });
+      request.on('error', reject).end(outgoing.body);
+    });
+}
+
+function incomingOf(message: http.IncomingMessage): Incoming & { allHeaders: http.IncomingHttpHeaders } {
+  const pieces: Uint8Array[] = [];
+  let wake = () => {};
+  const notify = () => wake();
+  message.on('data', (piece) => {
+    if (pieces.push(piece) >= PIECES_MAX) message.pause();
+    wake();
+  });
+  message.on('end', notify).on('error', notify).on('close', notify);
+  return {
+    status: message.statusCode ?? 0,
+    headers: { get: (name) => message.headers[name]?.toString() ?? null },
+    allHeaders: message.headers,
+    async read() {
+      while (pieces.length === 0 && !message.readableEnded) {
+        if (message.destroyed) throw message.errored ?? new Error('the response is incomplete');
+        await new Promise<void>((resolve) => {
+          wake = resolve;
+          message.resume();
+        });
+      }
+      return pieces.shift();
+    },
+  };
+}
