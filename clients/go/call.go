@@ -3,6 +3,7 @@
 package quorate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,34 +29,54 @@ func (r *request) send(ctx context.Context, result any) (reply, error) {
 	if r.err != nil {
 		return reply{}, r.err
 	}
-	ctx, cancel := withDefaultTimeout(ctx, r.timeout+r.wait)
-	defer cancel()
 	ctx, stop := during(ctx, r.client.lifetime)
 	defer stop()
+	deadline, hasDeadline := ctx.Deadline()
+	if !hasDeadline {
+		deadline = time.Now().Add(r.timeout + r.wait)
+	}
 	if !r.isExempt {
-		select {
-		case r.client.slots <- struct{}{}:
-			defer func() { <-r.client.slots }()
-		case <-ctx.Done():
-			return reply{}, contextError(ctx)
+		own := r.client.keyspaceSlots.enter(r.keyspace, func() slots { return make(slots, runningMax) })
+		defer r.client.keyspaceSlots.leave(r.keyspace)
+		until := deadline.Add(-min(keptMax, time.Until(deadline)/10))
+		if r.queue != nil {
+			own, until = r.queue.slots, deadline.Add(max(0, r.queue.until.Sub(deadline)))
+		}
+		for _, each := range []slots{own, r.client.slots} {
+			if err := each.acquire(ctx, until); err != nil {
+				return reply{}, err
+			}
+			defer each.release()
 		}
 	}
+	if r.queue != nil && !hasDeadline {
+		deadline = time.Now().Add(r.timeout)
+	}
+	if r.timeMin > 0 && time.Until(deadline) < r.timeMin {
+		return reply{}, notApplied(ErrDeadlineExceeded, "too little time is left to learn a commit's outcome",
+			"call again, with a later deadline")
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	return r.sendWithKey(ctx, result)
+}
+
+// sendWithKey chooses the idempotency key. An automatic key never makes a write fail that would succeed without it.
+func (r *request) sendWithKey(ctx context.Context, result any) (reply, error) {
 	if !r.needsAutomaticKey() {
 		return r.repeat(ctx, result)
 	}
 	r.key = IdempotencyKey(automaticKeyPrefix + uniqueName())
 	got, err := r.repeat(ctx, result)
-	e := asError(err)
-	if !hasCode(err, ErrInvalidArgument, ErrNoSpace) || e.Applied != NotApplied {
+	if !hasCode(err, ErrInvalidArgument, ErrNoSpace) {
 		return got, err
 	}
-	isRefused, isLeaderless := e.refusesKey()
-	if !isRefused {
-		return got, err
-	}
-	// An automatic key never makes a write fail that would succeed without it.
-	if isLeaderless {
+	switch reason := asError(err).reason(); {
+	case reason == "leaderless_idempotency_key":
+		// Such a keyspace has also refused the attempts whose responses were lost.
 		r.client.leaderlessUntil.Store(r.keyspace, time.Now().Add(leaderlessFor))
+	case reason != "idempotency_key" || r.outcome != NotApplied:
+		return got, err
 	}
 	r.key = ""
 	return r.repeat(ctx, result)
@@ -81,37 +102,42 @@ func (r *request) repeat(ctx context.Context, result any) (reply, error) {
 	if ctx.Err() != nil {
 		return reply{}, contextError(ctx)
 	}
-	nodes, outcome, timeouts := r.client.nodes, NotApplied, 0
+	nodes, tried, timeouts := r.client.nodes, failures{}, 0
+	r.outcome = NotApplied
 	deadline, _ := ctx.Deadline()
 	// A node's refusal explains more than a later attempt that meets a dead node or the deadline.
 	var refusal *Error
 	r.client.budget.onCall()
-	for attempts := 1; ; attempts++ {
-		node, limit := nodes.pick(), time.Until(deadline)
+	for attempts, node := 1, cmp.Or(nodes.leader(r), nodes.pick(tried)); ; attempts, node = attempts+1, nodes.pick(tried) {
+		limit := time.Until(deadline)
 		if r.isRepeatable() {
 			// The limit doubles once every node has exceeded it, so that a slow request can still finish.
-			limit = min(limit, r.attemptLimit<<min(timeouts/len(nodes.endpoints), 5)+r.wait)
+			limit = min(limit, r.attemptLimit<<min(timeouts/nodes.count(), 5)+r.wait)
 		}
-		began := time.Now()
+		r.login = r.client.credentials.current(false)
 		got, e := r.attempt(ctx, node, limit, result)
 		if e == nil {
 			return got, nil
 		}
-		if r.kind != read {
-			outcome = outcomeAfter(outcome, e, r.key != "")
+		if r.kind != read && (r.outcome == NotApplied || r.isDecidedBy(e)) {
+			r.outcome = e.Applied
+		}
+		if e.Applied == NotApplied && ctx.Err() == nil && r.client.credentials.isOutdated(r.login, e) {
+			continue
 		}
 		if r.blocks && isEndOfWait(e) && time.Until(deadline) < attemptMin {
 			// A node responds just before the deadline, and would refuse a further wait at once.
 			<-ctx.Done()
 		}
 		if !IsTemporary(e) || r.blocks && isEndOfWait(e) {
-			return reply{}, r.finalError(e, outcome, attempts)
+			return reply{}, r.finalError(e, attempts)
 		}
-		if errors.Is(ctx.Err(), context.Canceled) {
-			return reply{}, r.finalError(contextError(ctx), outcome, attempts)
+		isCancelled := errors.Is(ctx.Err(), context.Canceled)
+		if isBlameless := e.Code == ErrOverloaded || e.isReshard() || isCancelled && r.wait > 0; !isBlameless {
+			nodes.avoid(node, e.Status == 0, tried)
 		}
-		if e.Code != ErrOverloaded {
-			nodes.avoid(node)
+		if isCancelled {
+			return reply{}, r.finalError(contextError(ctx), attempts)
 		}
 		if e.Code == ErrDeadlineExceeded {
 			timeouts++
@@ -119,44 +145,60 @@ func (r *request) repeat(ctx context.Context, result any) (reply, error) {
 		if e.Status != 0 && e.Code != ErrDeadlineExceeded {
 			refusal = e
 		}
-		pause, ok := r.nextPause(e, outcome, attempts, time.Since(began), time.Until(deadline))
+		pause, ok := r.nextPause(e, attempts, time.Until(deadline)-attemptMin)
 		if !ok {
-			return reply{}, r.finalError(e.explainedBy(refusal), outcome, attempts)
+			return reply{}, r.finalError(e.explainedBy(refusal), attempts)
 		}
 		if !sleep(ctx, pause) {
-			return reply{}, r.finalError(contextError(ctx), outcome, attempts)
+			return reply{}, r.finalError(contextError(ctx), attempts)
 		}
-		if outcome == Unknown {
+		if r.outcome == Unknown {
 			// A repeated poll must not count as a failed delivery.
 			r.header.Set("Quorate-Repeated", "true")
 		}
 	}
 }
 
+// isDecidedBy returns whether an error also states the outcome of all earlier attempts.
+func (r *request) isDecidedBy(e *Error) bool {
+	// An error with a receipt was decided in the keyspace's order, where an applied attempt would have left its key.
+	isOrdered := e.Receipt != nil && e.Receipt.Degraded == nil && !r.query.Has("remember")
+	return e.Applied == Applied || r.key != "" && e.Applied == NotApplied && (isOrdered || e.Code == ErrIdempotencyKeyReused)
+}
+
 // nextPause returns the pause after a temporary error, or false if no further attempt is allowed.
-func (r *request) nextPause(e *Error, outcome Outcome, attempts int, took, left time.Duration) (time.Duration, bool) {
-	if !r.isRepeatable() && outcome != NotApplied {
+func (r *request) nextPause(e *Error, attempts int, left time.Duration) (time.Duration, bool) {
+	pause, hasTriedAll := backoff(attempts), attempts >= r.client.nodes.count()
+	after := func(asked time.Duration) time.Duration {
+		if e.Code == ErrOverloaded || hasTriedAll {
+			return pause + asked
+		}
+		return pause
+	}
+	estimate := time.Duration(e.RetryAfterMs) * time.Millisecond
+	asked := cmp.Or(estimate, e.retryAfter)
+	switch isRefusal := e.Applied == NotApplied && (e.Code == ErrUnavailable || e.Code == ErrOverloaded); {
+	case !r.isRepeatable() && r.outcome != NotApplied:
 		return 0, false
-	}
-	hasTriedAll := attempts >= len(r.client.nodes.endpoints)
-	if e.Status == 0 && e.Applied == NotApplied && !hasTriedAll {
+	case e.Status == 0 && e.Applied == NotApplied && !hasTriedAll:
 		// A request that reached no node has caused no load, so the next node gets it at once.
-		return 0, left > attemptMin
+		return 0, left > 0
+	case e.isReshard():
+		pause = min(pause, max(lastAttempt, left-lastAttempt))
+		return pause, left > pause
+	case isRefusal && asked > 0 && left > after(asked):
+		return after(asked), true
 	}
-	pause := backoff(attempts)
-	if e.Code == ErrOverloaded || hasTriedAll {
-		pause += time.Duration(e.RetryAfterMs) * time.Millisecond
-	}
+	// A header alone is no estimate, so a call with less time may pay for an earlier attempt.
 	isFailover := e.Code == ErrUnavailable || e.Code == ErrNotLeader
-	hasWaited := e.Code == ErrUnavailable && e.Status != 0 && e.Applied == NotApplied && took >= longWait
-	return pause, left > pause+attemptMin && (r.isExempt || hasWaited || r.client.budget.take(isFailover))
+	return after(estimate), left > after(estimate) && (r.isExempt || r.client.budget.take(isFailover))
 }
 
 // finalError adds the outcome of all attempts to the error that ends a call.
-func (r *request) finalError(e *Error, outcome Outcome, attempts int) *Error {
-	e.Applied, e.Attempts, e.IdempotencyKey = outcome, attempts, r.key
+func (r *request) finalError(e *Error, attempts int) *Error {
+	e.Applied, e.Attempts, e.IdempotencyKey = r.outcome, attempts, r.key
 	switch {
-	case outcome != Unknown || e.Code == ErrProvisional:
+	case r.outcome != Unknown || e.Code == ErrProvisional:
 	case strings.HasPrefix(string(r.key), automaticKeyPrefix):
 		e.NextStep = fmt.Sprintf("repeat the call within ten minutes with IdempotencyKey(%q)", r.key)
 	case r.key != "":

@@ -123,7 +123,7 @@ func TestOutcomes(t *testing.T) {
 
 func TestFailedConnectionHasNoEffect(t *testing.T) {
 	k, _ := scripted(t, ok("{}"))
-	k.client.connections.DialContext = func(context.Context, string, string) (net.Conn, error) { return nil, io.EOF }
+	k.client.credentials.first.DialContext = func(context.Context, string, string) (net.Conn, error) { return nil, io.EOF }
 	k.client.budget = retryBudget{}
 	_, err := k.Put(background, "a", nil)
 	if expect(t, err, ErrUnavailable, NotApplied); asError(err).Attempts != 3 {
@@ -168,17 +168,13 @@ func TestKeysAndFencesAreNeverDropped(t *testing.T) {
 	expect(t, err, ErrInvalidArgument, NotApplied)
 }
 
-func TestLongWaitIsRetriedWithoutBudget(t *testing.T) {
-	atOnce := refuse(ErrUnavailable, "")
-	late := func(w http.ResponseWriter, r *http.Request) {
-		time.Sleep(longWait)
-		atOnce(w, r)
-	}
-	k, requests := scripted(t, late, atOnce)
+func TestRequestedWaitNeedsNoBudget(t *testing.T) {
+	paused := refuse(ErrUnavailable, `,"detail":"a is paused while it gets other shards"`)
+	k, requests := scripted(t, paused, refuse(ErrOverloaded, `,"retry_after_ms":1`), refuse(ErrNoQuorum, `,"retry_after_ms":1`))
 	k.client.budget = retryBudget{}
 	_, err := k.Get(background, "a")
-	if expect(t, err, ErrUnavailable, NotApplied); len(requests()) != 2 {
-		t.Fatal(len(requests()), "requests")
+	if expect(t, err, ErrNoQuorum, NotApplied); len(requests()) != 3 || requests()[0].Host != requests()[2].Host {
+		t.Fatal(requests())
 	}
 }
 
@@ -325,4 +321,56 @@ func TestSyncNamesTheMirrorsFailure(t *testing.T) {
 	if expect(t, err, ErrNoQuorum, NotApplied); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatal(err)
 	}
+}
+
+func TestInvalidArgumentsSendNothing(t *testing.T) {
+	k, requests := scripted(t, ok("{}"))
+	errorOf := func(_ any, err error) error { return err }
+	for _, err := range []error{
+		errorOf(k.Put(background, "a", nil, KeepTTL, TTL(time.Hour))),
+		errorOf(k.Put(background, "a", make([]byte, 1<<21))),
+		errorOf(k.Get(background, "a", nil)),
+		errorOf(k.Consumer(ConsumerOptions{}).Commit(background, nil)),
+		errorOf(TupleKey(1.5)),
+		errorOf(TupleKey(uint64(1 << 63))),
+		k.TransactionOnce(background, "", putOne),
+	} {
+		expect(t, err, ErrInvalidArgument, NotApplied)
+	}
+	if len(requests()) > 0 {
+		t.Fatal(requests())
+	}
+}
+
+func putOne(tx *Tx) error {
+	tx.Put("a", nil)
+	return nil
+}
+
+// movableDeadline lets time pass without a sleep.
+type movableDeadline struct {
+	context.Context
+	at time.Time
+}
+
+func (m *movableDeadline) Deadline() (time.Time, bool) { return m.at, true }
+
+func TestCommitNeedsTimeForItsOutcome(t *testing.T) {
+	k, _ := scripted(t, ok(`{"succeeded":true}`))
+	ctx := &movableDeadline{background, time.Now().Add(time.Minute)}
+	expect(t, k.Transaction(ctx, func(tx *Tx) error {
+		ctx.at = time.Now().Add(time.Second)
+		return putOne(tx)
+	}), ErrDeadlineExceeded, NotApplied)
+}
+
+func TestFailedCommitUnderOwnKeySettlesNothing(t *testing.T) {
+	k, _ := scripted(t, lose, ok(`{"succeeded":false}`), refuse(ErrFenced, `,"receipt":{}`))
+	expect(t, k.TransactionOnce(background, "k", putOne), ErrFenced, Unknown)
+}
+
+func TestMirrorsStartOutlastsTheBudget(t *testing.T) {
+	k, _ := scripted(t, refuse(ErrNoQuorum, ""), ok(`{"position":"1"}`), hang)
+	k.client.budget = retryBudget{}
+	must(k.Mirror(background, MirrorOptions{})).Close()
 }

@@ -14,11 +14,13 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -34,6 +36,10 @@ type Config struct {
 	TLS *tls.Config
 	// WrapTransport can add tracing or metrics to each attempt. The result must not repeat requests.
 	WrapTransport func(http.RoundTripper) http.RoundTripper
+	// RetryBudget is 20 percent and a burst of 20 by default.
+	RetryBudget *RetryBudget
+
+	files credentialFiles
 }
 
 // Contract has the settings of a keyspace or stream that differ from their defaults, under their names in the manual.
@@ -41,13 +47,16 @@ type Contract map[string]any
 
 // Client is a client of one cluster. Share it in the whole process.
 type Client struct {
-	timeout       time.Duration
-	authorization string
-	connections   *http.Transport
-	transport     http.RoundTripper
-	nodes         *nodes
-	budget        retryBudget
-	slots         chan struct{}
+	timeout     time.Duration
+	credentials *credentials
+	transport   http.RoundTripper
+	nodes       *nodes
+	budget      retryBudget
+	// A paused keyspace can take only half of the slots.
+	slots         slots
+	keyspaceSlots perKeyspace[slots]
+	turns         perKeyspace[*turns]
+	isFollowing   atomic.Bool
 	session       Session
 	// leaderlessUntil maps a keyspace's name to the time until which its writes get no automatic key.
 	leaderlessUntil sync.Map
@@ -61,26 +70,33 @@ func New(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	authorization, err := config.authorization()
-	if err != nil {
+	if err := checkTime("Timeout", config.Timeout); err != nil {
 		return nil, err
+	}
+	budget := *cmp.Or(config.RetryBudget, &RetryBudget{Percent: 20, Burst: 20})
+	if min(budget.Percent, budget.Burst) < 0 {
+		return nil, invalid("RetryBudget has a negative number", "pass 0 or more")
 	}
 	connections := &http.Transport{
 		DialContext:         (&net.Dialer{Timeout: firstAttempt}).DialContext,
 		TLSClientConfig:     config.TLS.Clone(),
 		TLSHandshakeTimeout: 2 * firstAttempt,
-		MaxIdleConnsPerHost: runningMax,
+		MaxIdleConnsPerHost: 2 * runningMax,
 		// A node closes an idle connection after 10 s.
 		IdleConnTimeout: 5 * time.Second,
 	}
 	c := &Client{
-		timeout:       cmp.Or(config.Timeout, 10*time.Second),
-		authorization: authorization,
-		connections:   connections,
-		transport:     connections,
-		nodes:         newNodes(endpoints),
-		budget:        retryBudget{tokens: retryBurst, reserve: runningMax},
-		slots:         make(chan struct{}, runningMax),
+		timeout:   cmp.Or(config.Timeout, 10*time.Second),
+		transport: connections,
+		budget:    retryBudget{RetryBudget: budget, tokens: float64(budget.Burst)},
+		slots:     make(slots, 2*runningMax),
+	}
+	c.nodes = newNodes(endpoints, c.probe)
+	if budget != (RetryBudget{}) {
+		c.budget.reserve = runningMax
+	}
+	if c.credentials, err = newCredentials(config, connections); err != nil {
+		return nil, err
 	}
 	if config.WrapTransport != nil {
 		c.transport = config.WrapTransport(connections)
@@ -92,7 +108,7 @@ func New(config Config) (*Client, error) {
 // Close ends all calls, watches, mirrors and renewals. Leases and locks that were not released then expire.
 func (c *Client) Close() {
 	c.end(notApplied(ErrCancelled, "the client is closed", "create a new client"))
-	c.connections.CloseIdleConnections()
+	c.credentials.connections().CloseIdleConnections()
 }
 
 // Session returns the session, which every request carries and every response advances.
@@ -101,9 +117,20 @@ func (c *Client) Session() *Session { return &c.session }
 // Keyspace returns a handle. It sends no request.
 func (c *Client) Keyspace(name string) *Keyspace { return &Keyspace{client: c, name: name} }
 
-// CreateKeyspace creates a keyspace unless it exists. It fails with [ErrConflict] if that has another contract.
+// CreateKeyspace creates a keyspace unless it exists. It fails with [ErrConflict] if that has another contract. A new
+// balanced keyspace gets hash = slots, unless the contract names a hash.
 func (c *Client) CreateKeyspace(ctx context.Context, name string, contract Contract) (*Keyspace, error) {
+	ctx, cancel := withDefaultTimeout(ctx, c.timeout)
+	defer cancel()
 	keyspace := c.Keyspace(name)
+	if _, hasHash := contract["hash"]; !hasHash && fmt.Sprint(contract["placement"]) == "balanced" {
+		slotted := maps.Clone(contract)
+		slotted["hash"] = "slots"
+		// The keyspace may exist with the other hash, or its settings may exclude slots.
+		if created, err := c.CreateKeyspace(ctx, name, slotted); !hasCode(err, ErrConflict, ErrInvalidArgument) {
+			return created, err
+		}
+	}
 	if _, err := keyspace.request(idempotent, "PUT").json(contract).send(ctx, nil); err != nil {
 		return nil, err
 	}

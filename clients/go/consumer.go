@@ -99,6 +99,9 @@ func (c *Consumer) poll(ctx context.Context, wait, timeout time.Duration) (*Deli
 
 // Commit commits the records. It fails with [ErrFenced] if they went to another member.
 func (c *Consumer) Commit(ctx context.Context, d *Delivery) (Receipt, error) {
+	if d == nil {
+		return Receipt{}, nilDelivery()
+	}
 	return c.settle(ctx, d, object{"next": d.Next})
 }
 
@@ -115,16 +118,27 @@ func (c *Consumer) Renew(ctx context.Context, d *Delivery) (Receipt, error) {
 // Transact applies Then and commits the records in one transaction, so that their effect happens exactly once. If it
 // has not Succeeded, or its outcome is unknown, poll again. Else also runs if only the offset has moved.
 func (c *Consumer) Transact(ctx context.Context, d *Delivery, txn Txn, options ...WriteOption) (Transacted, error) {
-	at := object{"group": c.options.Group, "stream": c.options.Stream, "partition": d.Partition}
-	commit := maps.Clone(at)
-	commit["next"], commit["stream_id"] = d.Next, d.streamID
-	unmoved := Compare{object{"committed_offset": at, "result": Equal, "value": d.Committed}}
-	txn.When = append(slices.Clip(txn.When), unmoved)
-	txn.Then = append(slices.Clip(txn.Then), Op{object{"commit_offset": commit}})
+	if d == nil {
+		return Transacted{}, nilDelivery()
+	}
+	unmoved, commit := c.commitParts(d)
+	txn.When, txn.Then = append(slices.Clip(txn.When), unmoved), append(slices.Clip(txn.Then), commit)
 	return c.keyspace.Transact(ctx, txn, options...)
 }
 
+func (c *Consumer) commitParts(d *Delivery) (unmoved Compare, commit Op) {
+	at := object{"group": c.options.Group, "stream": c.options.Stream, "partition": d.Partition}
+	next := maps.Clone(at)
+	next["next"], next["stream_id"] = d.Next, d.streamID
+	return Compare{object{"committed_offset": at, "result": Equal, "value": d.Committed}}, Op{object{"commit_offset": next}}
+}
+
+func nilDelivery() error { return invalid("the delivery is nil", "check the result of Poll") }
+
 func (c *Consumer) settle(ctx context.Context, d *Delivery, body object) (Receipt, error) {
+	if d == nil {
+		return Receipt{}, nilDelivery()
+	}
 	body["stream"], body["partition"], body["token"] = c.options.Stream, d.Partition, d.token
 	return c.keyspace.request(idempotent, "POST", "groups", c.options.Group, "commit").json(body).receipt(ctx)
 }

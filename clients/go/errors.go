@@ -10,7 +10,9 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 )
 
 // Code is the kind of an [Error], for [errors.Is].
@@ -91,6 +93,8 @@ type Error struct {
 	// Reason is the cause within the code, such as "several_shards". Nodes before 0.6.0 send none.
 	Reason string `json:"reason,omitempty"`
 	cause  error
+	// retryAfter is the header Retry-After.
+	retryAfter time.Duration
 }
 
 func (e *Error) Error() string {
@@ -123,6 +127,14 @@ func (e *Error) explainedBy(earlier *Error) *Error {
 		explained.cause = context.DeadlineExceeded
 	}
 	return &explained
+}
+
+// timeoutExplainedBy is like explainedBy, but keeps a cancellation.
+func (e *Error) timeoutExplainedBy(earlier *Error) *Error {
+	if e.Code != ErrDeadlineExceeded {
+		return e
+	}
+	return e.explainedBy(earlier)
 }
 
 // IsTemporary returns whether another node, or a later attempt, may succeed.
@@ -182,15 +194,23 @@ func decodeProblem(response *http.Response, body []byte) *Error {
 	}
 	e.Status = cmp.Or(e.Status, status)
 	e.Reason = response.Header.Get("Quorate-Reason")
+	seconds, _ := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 16)
+	e.retryAfter = time.Duration(seconds) * time.Second
 	return e
 }
 
-// refusesKey reports whether the request may succeed without its idempotency key, and whether its keyspace accepts no
-// keys at all. Nodes before 0.6.0 say so only in a sentence.
-func (e *Error) refusesKey() (isRefused, isLeaderless bool) {
-	if e.Reason == "" {
-		return strings.Contains(e.Detail, "idempotency key"), strings.Contains(e.Detail, "replication = leaderless")
+// reason also knows the sentences of nodes before 0.6.0, which send no reason.
+func (e *Error) reason() string {
+	says := func(phrase string) bool { return e.Reason == "" && strings.Contains(e.Detail, phrase) }
+	switch {
+	case says("is paused while it gets other shards") || says("got other shards while the request waited"):
+		return "reshard"
+	case says("idempotency key") && says("replication = leaderless"):
+		return "leaderless_idempotency_key"
+	case says("idempotency key"):
+		return "idempotency_key"
 	}
-	isLeaderless = e.Reason == "leaderless_idempotency_key"
-	return isLeaderless || e.Reason == "idempotency_key", isLeaderless
+	return e.Reason
 }
+
+func (e *Error) isReshard() bool { return e.Code == ErrUnavailable && e.reason() == "reshard" }

@@ -8,20 +8,26 @@ import (
 	"context"
 	"iter"
 	"strconv"
+	"time"
 )
+
+const pageKeys = 1000
 
 // Keyspace is a handle for one keyspace.
 type Keyspace struct {
 	client *Client
 	name   string
 	fence  *string
+	queue  *queue
 }
 
 // Name returns the keyspace's name.
 func (k *Keyspace) Name() string { return k.name }
 
 // Fenced returns a handle whose writes fail with [ErrFenced] once the lock with this fence is lost.
-func (k *Keyspace) Fenced(fence string) *Keyspace { return &Keyspace{k.client, k.name, &fence} }
+func (k *Keyspace) Fenced(fence string) *Keyspace {
+	return &Keyspace{k.client, k.name, &fence, k.queue}
+}
 
 func (k *Keyspace) unfenced() *Keyspace { return k.client.Keyspace(k.name) }
 
@@ -74,6 +80,21 @@ func (k *Keyspace) Get(ctx context.Context, key string, options ...GetOption) (E
 	return Entry{item, true, got.receipt}, err
 }
 
+// Expiry returns the time at which a key ends, by the cluster's clocks. It is zero for a missing or lasting key.
+func (k *Keyspace) Expiry(ctx context.Context, key string, level ...Level) (time.Time, error) {
+	var wire struct {
+		ExpiresMs *int64 `json:"expires_ms"`
+	}
+	_, err := with(k.request(read, "GET", "values", key).param("part", "expiry"), level).send(ctx, &wire)
+	if err != nil && !hasCode(err, ErrKeyNotFound) {
+		return time.Time{}, err
+	}
+	if wire.ExpiresMs == nil {
+		return time.Time{}, nil
+	}
+	return time.UnixMilli(*wire.ExpiresMs), nil
+}
+
 func receiptOfAbsence(err error) (Receipt, bool) {
 	if e := asError(err); e != nil && e.Code == ErrKeyNotFound && e.Receipt != nil {
 		return *e.Receipt, true
@@ -93,6 +114,7 @@ func (k *Keyspace) Put(ctx context.Context, key string, value []byte, options ..
 	r := with(k.request(write, "PUT", "keys", key), options)
 	// An abandoned attempt can still read the body after this call has returned.
 	r.body = bytes.Clone(value)
+	r.limitBody(valueBytesMax).reject(checkExpiry(options))
 	var written Written
 	_, err := r.send(ctx, &written)
 	return written, err
@@ -118,7 +140,7 @@ type Position string
 // ListOptions selects keys. The zero value selects all keys.
 type ListOptions struct {
 	Prefix string
-	// Start is the first key, and End is the key after the last. Use them instead of Prefix.
+	// Start is the lowest key, and End is the key after the highest, in both directions.
 	Start, End string
 	// Limit is the number of keys on a page. The default is 1000.
 	Limit    int
@@ -130,6 +152,8 @@ type ListOptions struct {
 	At Position
 	// By default, a strong list's position is one instant also for later pages. That can pause writes briefly.
 	NoSnapshot bool
+	// Descending begins at the highest key.
+	Descending bool
 }
 
 // Page has keys in their order.
@@ -144,17 +168,29 @@ type Page struct {
 
 // List returns one page of keys. [Keyspace.Scan] returns all keys.
 func (k *Keyspace) List(ctx context.Context, o ListOptions) (Page, error) {
-	r := k.request(read, "GET", "keys").param("limit", cmp.Or(o.Limit, 1000)).param("values", !o.KeysOnly)
+	page, _, err := k.list(ctx, o, "")
+	return page, err
+}
+
+// list also continues a digest of the earlier pages, unless that is empty, or the cluster has no digests.
+func (k *Keyspace) list(ctx context.Context, o ListOptions, digest string) (Page, string, error) {
+	r := k.request(read, "GET", "keys").param("limit", cmp.Or(o.Limit, pageKeys)).param("values", !o.KeysOnly)
 	r.optional("prefix", o.Prefix).optional("start", o.Start).optional("end", o.End)
 	r.optional("read", string(o.Read)).optional("cursor", o.Cursor).optional("at", string(o.At))
 	r.param("snapshot", !o.NoSnapshot)
+	if o.Descending {
+		r.param("descending", true)
+	}
+	if digest != "" {
+		r.header.Set("Quorate-Digest", digest)
+	}
 	var wire struct {
-		Items    []wireItem
-		Next     string
-		Position Position
+		Items        []wireItem
+		Next, Digest string
+		Position     Position
 	}
 	got, err := r.send(ctx, &wire)
-	return Page{convert(wire.Items, wireItem.decode), wire.Next, wire.Position, got.receipt}, err
+	return Page{convert(wire.Items, wireItem.decode), wire.Next, wire.Position, got.receipt}, wire.Digest, err
 }
 
 // Pages yields all pages, at the first page's position. It ends with [ErrCompacted] if that history is removed.

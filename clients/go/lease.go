@@ -32,6 +32,8 @@ type Lease struct {
 
 // Lease grants a lease, and renews it until it is revoked or lost. The context covers only the grant.
 func (k *Keyspace) Lease(ctx context.Context, options LeaseOptions) (*Lease, error) {
+	ctx, cancel := withDefaultTimeout(ctx, k.client.timeout)
+	defer cancel()
 	l := &Lease{keyspace: k.unfenced(), ttl: cmp.Or(options.TTL, 10*time.Second)}
 	sentAt, grant := time.Now(), object{"ttl_ms": l.ttl.Milliseconds()}
 	if options.Beside != "" {

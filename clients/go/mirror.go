@@ -50,13 +50,22 @@ type probe struct {
 	position Position
 }
 
-// Mirror loads keys, and keeps them current until [Mirror.Close]. The context covers only the first load.
+// Mirror loads keys, and keeps them current until [Mirror.Close]. The context covers only the first load, which begins
+// again after temporary errors for 60 s.
 func (k *Keyspace) Mirror(ctx context.Context, options MirrorOptions) (*Mirror, error) {
-	if options.Refresh < 0 {
-		return nil, invalid("Refresh is negative", "pass a positive time, or 0 for the default")
+	if err := checkTime("Refresh", options.Refresh); err != nil {
+		return nil, err
 	}
 	m := &Mirror{keyspace: k, prefix: options.Prefix, confirmed: make(chan struct{})}
+	began := time.Now()
 	watch, err := m.load(ctx)
+	for loads := 1; IsTemporary(err) && time.Since(began) < patience; loads++ {
+		if sleep(ctx, backoff(loads)) {
+			watch, err = m.load(ctx)
+			continue
+		}
+		return nil, contextError(ctx).timeoutExplainedBy(asError(err))
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -128,11 +137,7 @@ func (m *Mirror) Sync(ctx context.Context) error {
 		select {
 		case <-confirmed:
 		case <-ctx.Done():
-			e := contextError(ctx)
-			if e.Code == ErrDeadlineExceeded {
-				return e.explainedBy(asError(m.Err()))
-			}
-			return e
+			return contextError(ctx).timeoutExplainedBy(asError(m.Err()))
 		}
 	}
 }

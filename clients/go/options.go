@@ -33,7 +33,7 @@ type WriteOption interface {
 	forWrite()
 }
 
-// Expiry is a [TTL] or a [LeaseID].
+// Expiry is a [TTL], a [LeaseID] or [KeepTTL].
 type Expiry interface {
 	PutOption
 	addTo(put object)
@@ -115,9 +115,42 @@ func (id LeaseID) apply(r *request) { r.param("lease", id) }
 func (id LeaseID) addTo(put object) { put["lease"] = id }
 func (LeaseID) forPut()             {}
 
+// KeepTTL keeps the key's present expiry or lease, which a put otherwise removes.
+var KeepTTL Expiry = keepTTL{}
+
+type keepTTL struct{}
+
+func (keepTTL) apply(r *request) { r.param("keep_ttl", true) }
+func (keepTTL) addTo(put object) { put["keep_ttl"] = true }
+func (keepTTL) forPut()          {}
+
+func checkExpiry[O option](options []O) error {
+	var keeps, sets bool
+	for _, o := range options {
+		switch any(o).(type) {
+		case nil:
+			return nilOption()
+		case keepTTL:
+			keeps = true
+		case TTL, LeaseID:
+			sets = true
+		}
+	}
+	if keeps && sets {
+		return invalid("KeepTTL excludes a TTL and a lease", "pass only one of them")
+	}
+	return nil
+}
+
+func nilOption() error { return invalid("an option is nil", "omit the option") }
+
 func with[O option](r *request, options []O) *request {
 	for _, o := range options {
-		o.apply(r)
+		if any(o) == nil {
+			r.reject(nilOption())
+		} else {
+			o.apply(r)
+		}
 	}
 	return r
 }

@@ -1,4 +1,4 @@
-// Rules for retries: at which node, after which pause, and how many.
+// Rules for retries: after which pause, and how many. Limits on concurrent calls.
 
 package quorate
 
@@ -14,15 +14,14 @@ const (
 	firstAttempt = 3 * time.Second
 	// attemptMin is above the 40 ms up to which nodes refuse a time limit.
 	attemptMin = 50 * time.Millisecond
-	// longWait is the time after which a node's refusal as unavailable, as in a reshard, is retried without the budget.
-	longWait = time.Second
+	// lastAttempt is the time that the last attempt during a reshard gets.
+	lastAttempt = 250 * time.Millisecond
 	// patience is the time for which an endless iteration looks for a working node.
 	patience = time.Minute
-	avoidFor = 5 * time.Second
-	// runningMax limits the concurrent calls, each of which needs a connection. Further calls wait.
-	runningMax     = 256
-	retryBurst     = 20
-	retriesPerCall = 0.2
+	// runningMax limits a keyspace's concurrent calls, each of which needs a connection. Further calls wait.
+	runningMax = 256
+	// keptMax limits the tenth of its time that a queued call keeps. A last-moment attempt only wastes a node's work.
+	keptMax = time.Second
 )
 
 // backoff returns a random pause, whose range doubles with each failure.
@@ -63,40 +62,77 @@ func withDefaultTimeout(ctx context.Context, timeout time.Duration) (context.Con
 	return context.WithTimeout(ctx, timeout)
 }
 
-// nodes keeps to one node until that node fails, and then avoids it for a while.
-type nodes struct {
-	endpoints    []string
-	mu           sync.Mutex
-	current      int
-	avoidedUntil []time.Time
-}
-
-func newNodes(endpoints []string) *nodes {
-	return &nodes{endpoints: endpoints, current: rand.N(len(endpoints)), avoidedUntil: make([]time.Time, len(endpoints))}
-}
-
-// pick returns the next node that is not avoided, or else the node whose failure is the oldest.
-func (n *nodes) pick() int {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	first, now := n.current, time.Now()
-	for step := range n.endpoints {
-		node := (first + step) % len(n.endpoints)
-		if best := n.avoidedUntil[n.current]; best.After(now) && n.avoidedUntil[node].Before(best) {
-			n.current = node
-		}
+func checkTime(name string, d time.Duration) error {
+	if d < 0 {
+		return invalid(name+" is negative", "pass a positive time, or 0 for the default")
 	}
-	return n.current
+	return nil
 }
 
-func (n *nodes) avoid(node int) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.avoidedUntil[node] = time.Now().Add(avoidFor)
+// slots admits a number of calls at a time, in their order.
+type slots chan struct{}
+
+func (s slots) acquire(ctx context.Context, until time.Time) error {
+	select {
+	case s <- struct{}{}:
+		return nil
+	default:
+	}
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	select {
+	case s <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return contextError(ctx)
+	}
 }
 
-// retryBudget limits the retries of all calls, so that they cannot prolong an outage.
+func (s slots) release() { <-s }
+
+// queue replaces the keyspace's slots. The client's timeout begins only after the wait for a slot.
+type queue struct {
+	slots slots
+	until time.Time
+}
+
+// perKeyspace keeps a value for each keyspace while calls use it.
+type perKeyspace[T any] struct {
+	mu     sync.Mutex
+	values map[string]T
+	users  map[string]int
+}
+
+func (p *perKeyspace[T]) enter(keyspace string, create func() T) T {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.users == nil {
+		p.values, p.users = map[string]T{}, map[string]int{}
+	}
+	if p.users[keyspace]++; p.users[keyspace] == 1 {
+		p.values[keyspace] = create()
+	}
+	return p.values[keyspace]
+}
+
+func (p *perKeyspace[T]) leave(keyspace string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.users[keyspace]--; p.users[keyspace] == 0 {
+		delete(p.users, keyspace)
+		delete(p.values, keyspace)
+	}
+}
+
+// RetryBudget limits the retries of all calls, so that they cannot prolong an outage. A wait that a node asks for is
+// free.
+type RetryBudget struct {
+	// Percent is the number of retries for every 100 calls, and Burst the number of further retries.
+	Percent, Burst int
+}
+
 type retryBudget struct {
+	RetryBudget
 	mu     sync.Mutex
 	tokens float64
 	// A stopping node fails all running calls at once. The reserve pays for their retries, but not for an overload.
@@ -106,10 +142,10 @@ type retryBudget struct {
 func (b *retryBudget) onCall() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.tokens < retryBurst {
-		b.tokens += retriesPerCall
+	if b.tokens < float64(max(1, b.Burst)) {
+		b.tokens += float64(b.Percent) / 100
 	} else {
-		b.reserve = min(runningMax, b.reserve+retriesPerCall)
+		b.reserve = min(runningMax, b.reserve+float64(b.Percent)/100)
 	}
 }
 
@@ -125,14 +161,4 @@ func (b *retryBudget) take(isFailover bool) bool {
 		return false
 	}
 	return true
-}
-
-// outcomeAfter returns whether any attempt applied a write, given the earlier attempts and the latest failure.
-func outcomeAfter(earlier Outcome, e *Error, hasKey bool) Outcome {
-	// An error with a receipt was decided in the keyspace's order, where an applied attempt would have left its key.
-	isDecided := e.Receipt != nil && e.Receipt.Degraded == nil || e.Code == ErrIdempotencyKeyReused
-	if isDecided && hasKey && e.Applied == NotApplied || e.Applied == Applied || earlier == NotApplied {
-		return e.Applied
-	}
-	return earlier
 }

@@ -8,16 +8,23 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
+)
+
+// A node closes the connection during a much longer request, which would look like a lost response.
+const (
+	valueBytesMax    = 3 << 19
+	documentBytesMax = 6 << 20
+	addressBytesMax  = 1 << 16
 )
 
 type object = map[string]any
@@ -40,6 +47,14 @@ type request struct {
 	header                 http.Header
 	body                   []byte
 	key                    IdempotencyKey
+	login                  login
+	queue                  *queue
+	// routingKey is a key whose shard's leader should get the request.
+	routingKey string
+	// outcome covers the failed attempts of the last send.
+	outcome Outcome
+	// timeMin is the time before the deadline in which the request does not begin.
+	timeMin time.Duration
 	// timeout applies if the context has no deadline.
 	timeout time.Duration
 	// attemptLimit is the longest first wait for one node.
@@ -62,11 +77,19 @@ type reply struct {
 	sentAt time.Time
 }
 
+func (c *Client) request(kind requestKind, method, path string) *request {
+	return &request{
+		client: c, kind: kind, method: method, path: path,
+		query: url.Values{}, header: http.Header{}, timeout: c.timeout, attemptLimit: firstAttempt,
+	}
+}
+
 // request begins a request for a path below the keyspace. A write gets the handle's fence.
 func (k *Keyspace) request(kind requestKind, method string, segments ...string) *request {
-	r := &request{
-		client: k.client, kind: kind, keyspace: k.name, method: method, path: "/v1/keyspaces",
-		query: url.Values{}, header: http.Header{}, timeout: k.client.timeout, attemptLimit: firstAttempt,
+	r := k.client.request(kind, method, "/v1/keyspaces")
+	r.keyspace, r.queue = k.name, k.queue
+	if len(segments) == 2 && slices.Contains([]string{"keys", "values", "locks", "elections"}, segments[0]) {
+		r.routingKey = segments[1]
 	}
 	for _, name := range append([]string{k.name}, segments...) {
 		switch name {
@@ -108,6 +131,14 @@ func (r *request) json(document object) *request {
 	if r.body, err = json.Marshal(document); err != nil {
 		r.reject(invalid("an argument cannot be sent: "+err.Error(), "pass a value that JSON can represent"))
 	}
+	return r.limitBody(documentBytesMax)
+}
+
+func (r *request) limitBody(bytesMax int) *request {
+	if len(r.body) > bytesMax {
+		detail := fmt.Sprintf("the body of %d bytes exceeds the limit of %d", len(r.body), bytesMax)
+		r.reject(invalid(detail, "split it over several calls"))
+	}
 	return r
 }
 
@@ -123,13 +154,16 @@ func (r *request) waiting(wait time.Duration) *request {
 }
 
 // open sends the request with the login and the session, and returns once the response's headers have arrived.
-func (r *request) open(ctx context.Context, node int) (*http.Response, *Error) {
+func (r *request) open(ctx context.Context, node *node) (*http.Response, *Error) {
 	var isConnecting, wasConnected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { isConnecting.Store(true) },
 		GotConn: func(httptrace.GotConnInfo) { wasConnected.Store(true) },
 	})
-	address := strings.TrimSuffix(r.client.nodes.endpoints[node]+r.path+"?"+r.query.Encode(), "?")
+	address := strings.TrimSuffix(node.endpoint+r.path+"?"+r.query.Encode(), "?")
+	if len(address) > addressBytesMax {
+		return nil, invalid("a key or name is too long", "use at most 4 KiB")
+	}
 	outgoing, err := http.NewRequestWithContext(ctx, r.method, address, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, invalid(err.Error(), "check the endpoints")
@@ -139,13 +173,11 @@ func (r *request) open(ctx context.Context, node int) (*http.Response, *Error) {
 		// Under the canonical spelling, net/http would repeat the request itself, and hide an unknown outcome.
 		outgoing.Header["idempotency-key"] = []string{strconv.Quote(string(r.key))}
 	}
-	if r.client.authorization != "" {
-		outgoing.Header.Set("Authorization", r.client.authorization)
+	if r.login.authorization != "" {
+		outgoing.Header.Set("Authorization", r.login.authorization)
 	}
 	sent := r.client.session.Token()
-	if sent != "" {
-		outgoing.Header.Set("Quorate-Session", sent)
-	}
+	isSplit := writeSession(outgoing.Header, sent, time.Now().Unix() >= node.wholeSessionUntil.Load())
 	response, err := r.client.transport.RoundTrip(outgoing)
 	if err != nil {
 		failure := r.connectionError(ctx, node, err)
@@ -154,15 +186,25 @@ func (r *request) open(ctx context.Context, node int) (*http.Response, *Error) {
 		}
 		return nil, failure
 	}
-	if r.client.session.follow(sent, response.Header.Get("Quorate-Session")) != nil {
+	if isSplit && response.StatusCode == http.StatusBadRequest && response.Header.Get("Quorate-Reason") == "" {
+		// A node before 0.6.0 has refused the pieces.
 		response.Body.Close()
-		return nil, undecodable(errors.New("the session token is malformed"), Unknown)
+		node.wholeSessionUntil.Store(time.Now().Add(wholeSessionFor).Unix())
+		return r.open(ctx, node)
+	}
+	if err := readSession(response, sent); err != nil {
+		response.Body.Close()
+		return nil, r.connectionError(ctx, node, err)
+	}
+	if r.client.session.follow(sent, response.Header.Get(sessionHeader)) != nil {
+		response.Body.Close()
+		return nil, undecodable(errMalformedSession, Unknown)
 	}
 	return response, nil
 }
 
 // attempt asks one node, and decodes a successful response into result, unless that is nil.
-func (r *request) attempt(ctx context.Context, node int, limit time.Duration, result any) (reply, *Error) {
+func (r *request) attempt(ctx context.Context, node *node, limit time.Duration, result any) (reply, *Error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if r.blocks {
@@ -179,12 +221,16 @@ func (r *request) attempt(ctx context.Context, node int, limit time.Duration, re
 	if err != nil {
 		return reply{}, r.connectionError(ctx, node, err)
 	}
+	r.client.nodes.learn(node, r.keyspace, response)
 	if response.StatusCode >= 300 {
 		return reply{}, decodeProblem(response, body)
 	}
 	got := reply{header: response.Header, body: body, sentAt: sentAt}
 	var accepted struct{ Provisional struct{ ID string } }
-	err = json.Unmarshal([]byte(response.Header.Get("Quorate-Receipt")), &got.receipt)
+	if r.keyspace != "" {
+		err = json.Unmarshal([]byte(response.Header.Get("Quorate-Receipt")), &got.receipt)
+		got.receipt.Session = cmp.Or(got.receipt.Session, response.Header.Get(sessionHeader))
+	}
 	if err == nil && response.StatusCode == http.StatusAccepted {
 		err = json.Unmarshal(body, &accepted)
 	}
@@ -204,13 +250,13 @@ func (r *request) attempt(ctx context.Context, node int, limit time.Duration, re
 	return got, nil
 }
 
-func (r *request) connectionError(ctx context.Context, node int, cause error) *Error {
+func (r *request) connectionError(ctx context.Context, node *node, cause error) *Error {
 	code, reason := ErrUnavailable, cause.Error()
 	if ctx.Err() != nil {
 		code, reason, cause = ErrDeadlineExceeded, "no response in time", nil
 	}
 	return &Error{
-		Code: code, Applied: Unknown, Detail: r.client.nodes.endpoints[node] + ": " + reason, cause: cause,
+		Code: code, Applied: Unknown, Detail: node.endpoint + ": " + reason, cause: cause,
 		NextStep: "check the endpoints and the settings of TLS, and the nodes with quorate status",
 	}
 }

@@ -153,6 +153,59 @@ func TestFunctionErrorNeedsConsistentReads(t *testing.T) {
 	equal(t, must(k.Get(ctx, "c")).Exists, false)
 }
 
+func TestConflictingFunctionsTakeTurns(t *testing.T) {
+	k, done := sharded(t), make(chan error)
+	var runs atomic.Int64
+	for range 60 {
+		go func() {
+			done <- k.Transaction(ctx, func(tx *quorate.Tx) error {
+				runs.Add(1)
+				value, _, err := tx.Get("n")
+				tx.Put("n", append(value, 'x'))
+				return err
+			})
+		}()
+	}
+	for range 60 {
+		is(t, <-done, nil)
+	}
+	equal(t, len(must(k.Get(ctx, "n")).Value), 60)
+	equal(t, max(runs.Load(), 150), 150)
+}
+
+func TestFunctionWithKeyCommitsOnce(t *testing.T) {
+	k, soldOut := sharded(t), errors.New("sold out")
+	sell := func(tx *quorate.Tx) error {
+		if _, exists, _ := tx.Get("sold"); exists {
+			return soldOut
+		}
+		tx.Increment("sold", 1)
+		return nil
+	}
+	is(t, k.TransactionOnce(ctx, "a", sell), nil)
+	is(t, k.TransactionOnce(ctx, "a", sell), quorate.ErrIdempotencyKeyReused)
+	is(t, k.TransactionOnce(ctx, "b", sell), soldOut)
+}
+
+func TestFunctionReadsNewestTuplesAndKeepsExpiry(t *testing.T) {
+	k, key := sharded(t), func(n int) string { return must(quorate.TupleKey("order", n)) }
+	for _, n := range []int{-1, 9, 10, 11} {
+		must(k.Put(ctx, key(n), fmt.Append(nil, n), quorate.TTL(time.Hour)))
+	}
+	is(t, k.Transaction(ctx, func(tx *quorate.Tx) error {
+		tx.Delete(key(11))
+		tx.Increment(key(10), 5)
+		tx.Put(key(9), []byte("nine"), quorate.KeepTTL)
+		newest := must(tx.ListRange(quorate.RangeOptions{Prefix: "order#", Descending: true, Limit: 2}))
+		equal(t, fmt.Sprintf("%s", newest), "[{order#!b10# 15} {order#!a9# nine}]")
+		equal(t, must(tx.Expiry(key(9))).IsZero(), false)
+		return nil
+	}), nil)
+	equal(t, must(k.Expiry(ctx, key(9))).IsZero(), false)
+}
+
+func TestNodesCanBeListed(t *testing.T) { is(t, server.Client.RefreshNodes(ctx), nil) }
+
 func TestWatchBeginsAtItsCallAndSeesExpiry(t *testing.T) {
 	k := sharded(t)
 	watch := must(k.Watch(ctx, quorate.WatchOptions{Prefix: "w/"}))

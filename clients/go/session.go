@@ -3,14 +3,30 @@
 package quorate
 
 import (
+	"bufio"
 	"cmp"
+	"errors"
 	"fmt"
+	"io"
 	"maps"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 )
+
+const (
+	sessionHeader = "Quorate-Session"
+	changesHeader = "Quorate-Session-Changes"
+	// Proxies commonly accept 8 KiB in one header, so a longer session is sent in pieces.
+	sessionBytesMax = 7000
+	pieceBytes      = 3900
+	wholeSessionFor = time.Minute
+)
+
+var errMalformedSession = errors.New("the session token is malformed")
 
 // Session is the state that a client has seen. A causal read at any node includes this state.
 type Session struct {
@@ -58,11 +74,60 @@ func (s *Session) follow(sent, received string) error {
 	return nil
 }
 
+// writeSession sets a request's headers, and returns whether the token is in pieces.
+func writeSession(header http.Header, token string, maySplit bool) bool {
+	header.Set(changesHeader, "true")
+	name, isSplit := sessionHeader, maySplit && len(token) > sessionBytesMax
+	for number := 2; isSplit && len(token) > pieceBytes; number++ {
+		header.Set(name, token[:pieceBytes]+"+")
+		name, token = fmt.Sprintf("%s-%d", sessionHeader, number), token[pieceBytes:]
+	}
+	if token != "" {
+		header.Set(name, token)
+	}
+	return isSplit
+}
+
+// readSession restores the whole token in a response that has only its changes: in a header, or before the body.
+func readSession(response *http.Response, sent string) error {
+	if response.Header[changesHeader] == nil {
+		return nil
+	}
+	text := response.Header.Get(changesHeader)
+	if text == "body" {
+		body := bufio.NewReader(response.Body)
+		line, err := body.ReadString('\n')
+		if err != nil {
+			return err
+		}
+		text = strings.Trim(line, ":\n")
+		response.Body = struct {
+			io.Reader
+			io.Closer
+		}{body, response.Body}
+	}
+	state, ok := parseSession(text)
+	if !ok {
+		return errMalformedSession
+	}
+	before, _ := parseSession(sent)
+	for part, position := range before.positions {
+		if _, isNamed := state.positions[part]; !isNamed && !slices.Contains(state.vectors, part.leaderlessGroup) {
+			state.positions[part] = position
+		}
+	}
+	maps.DeleteFunc(state.positions, func(_ sessionPart, position uint64) bool { return position == 0 })
+	response.Header.Set(sessionHeader, state.String())
+	return nil
+}
+
 // sessionPart names a group, or a replica within a leaderless group. No leaderless group has the number 0.
 type sessionPart struct{ leaderlessGroup, name uint64 }
 
 type sessionState struct {
 	positions map[sessionPart]uint64
+	// vectors has the leaderless groups, also those without positions.
+	vectors []uint64
 	// clock has the milliseconds and the counter of a hybrid timestamp.
 	clock [2]uint64
 }
@@ -81,6 +146,9 @@ func parseSession(token string) (sessionState, bool) {
 	for _, section := range strings.Split("0="+groups, ";") {
 		digits, pairs, _ := strings.Cut(section, "=")
 		group := number(digits)
+		if group != 0 {
+			state.vectors = append(state.vectors, group)
+		}
 		if pairs == "" {
 			continue
 		}

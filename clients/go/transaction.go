@@ -1,26 +1,22 @@
-// A transaction as a function. Its reads become compares, and its writes wait for the commit.
+// A transaction as a function: its runs, its turns and its commit.
 
 package quorate
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 )
 
 const (
-	// guardsMax is the server's limit on the compares of a transaction.
-	guardsMax = 1024
 	// retryFor limits the runs of a function whose context has no deadline.
 	retryFor = 30 * time.Second
+	// commitTimeMax limits the quarter of a context's time that is kept for learning the commit's outcome.
+	commitTimeMax = 2 * time.Second
 	// settlePause is the shortest pause before a commit is sent again, which the retry budget does not limit.
 	settlePause = 500 * time.Millisecond
 	// settleAttempt lets a repeated commit outlast a queue for held keys.
@@ -30,171 +26,102 @@ const (
 // Transaction runs a function, and commits its writes if none of its reads has changed. After a conflict the function
 // runs again, so it must have no other effects. It never runs again after an unknown outcome.
 //
-// If the function or one of its reads fails, nothing is written. Conflicts end the call with [ErrConflict] at the
-// context's deadline, or else after 30 s. A commit with an unknown outcome is sent again for as long.
+// If the function or one of its reads fails, nothing is written. Conflicts end the call with [ErrConflict] near the
+// context's deadline, or else after 30 s. A commit with an unknown outcome is sent again for as long. No commit begins
+// in the last quarter of the context's time, or in the last 2 s if that is shorter.
 func (k *Keyspace) Transaction(ctx context.Context, body func(*Tx) error) error {
-	until, ok := ctx.Deadline()
-	if !ok {
-		until = time.Now().Add(retryFor)
-	}
-	for runs := 1; ctx.Err() == nil; runs++ {
-		tx := &Tx{ctx: ctx, keyspace: k, values: map[string]txValue{}, listed: map[string]bool{}, writes: map[string]Op{}}
-		began := time.Now()
-		if isConflict, err := tx.run(body, until); !isConflict {
-			return err
-		}
-		pause := backoff(runs)
-		// A commit that meets the deadline would have an unknown outcome.
-		if time.Until(until) < pause+attemptMin+2*time.Since(began) {
-			detail := fmt.Sprintf("other writes changed the reads of all %d runs", runs)
-			return notApplied(ErrConflict, detail, "call again, with a later deadline")
-		}
-		sleep(ctx, pause)
-	}
-	return contextError(ctx)
+	return k.runFunction(ctx, "", body)
 }
 
-// Tx is the view of one run of a transaction's function. Reads include the run's own writes. After the function has
-// returned, a read fails, and a write panics.
-type Tx struct {
-	ctx      context.Context
-	keyspace *Keyspace
-
-	mu sync.Mutex
-	// values has the run's last write of each key, or else its first read, which a guard names.
-	values  map[string]txValue
-	listed  map[string]bool
-	guards  []Compare
-	writes  map[string]Op
-	appends []Op
-	// err is the failure of a read. It prevents the commit, even if the function ignores it.
-	err      error
-	hasEnded bool
-}
-
-type txValue struct {
-	value  []byte
-	exists bool
-}
-
-// KeyValue is a key as a transaction's function sees it.
-type KeyValue struct {
-	Key   string
-	Value []byte
-}
-
-// Get reads a key.
-func (tx *Tx) Get(key string) (value []byte, exists bool, err error) {
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	if _, ok := tx.values[key]; !ok && tx.err == nil {
-		tx.err = tx.loadKey(key)
-	}
-	if tx.err != nil {
-		return nil, false, tx.err
-	}
-	return bytes.Clone(tx.values[key].value), tx.values[key].exists, nil
-}
-
-// List returns all keys with a prefix, in order. A new key under the prefix is a conflict too.
-func (tx *Tx) List(prefix string) ([]KeyValue, error) {
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	if !tx.listed[prefix] && tx.err == nil {
-		tx.listed[prefix], tx.err = true, tx.loadPrefix(prefix)
-	}
-	if tx.err != nil {
-		return nil, tx.err
-	}
-	var found []KeyValue
-	for _, key := range slices.Sorted(maps.Keys(tx.values)) {
-		if v := tx.values[key]; v.exists && strings.HasPrefix(key, prefix) {
-			found = append(found, KeyValue{key, bytes.Clone(v.value)})
-		}
-	}
-	return found, nil
-}
-
-// Put sets a key at the commit.
-func (tx *Tx) Put(key string, value []byte, expiry ...Expiry) {
-	tx.buffer(func() {
-		tx.values[key], tx.writes[key] = txValue{bytes.Clone(value), true}, OpPut(key, value, expiry...)
-	})
-}
-
-// Delete removes a key at the commit.
-func (tx *Tx) Delete(key string) {
-	tx.buffer(func() { tx.values[key], tx.writes[key] = txValue{}, OpDelete(key) })
-}
-
-// Append appends a record at the commit.
-func (tx *Tx) Append(stream string, record NewRecord) {
-	tx.buffer(func() { tx.appends = append(tx.appends, OpAppend(stream, record)) })
-}
-
-func (tx *Tx) buffer(change func()) {
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	if tx.hasEnded {
-		panic(tx.err)
-	}
-	change()
-}
-
-func (tx *Tx) loadKey(key string) error {
-	entry, err := tx.keyspace.Get(tx.ctx, key, Strong)
-	if err != nil {
+// TransactionOnce is a [Keyspace.Transaction] of which at most one call with this key commits. A later call applies
+// nothing: it fails with [ErrIdempotencyKeyReused], or succeeds if its commit is identical.
+func (k *Keyspace) TransactionOnce(ctx context.Context, key IdempotencyKey, body func(*Tx) error) error {
+	if err := checkPrintable("the idempotency key", string(key)); err != nil {
 		return err
 	}
-	return cmp.Or(requireStrong(entry.Receipt), tx.record(entry.Item, entry.Exists))
+	return k.runFunction(ctx, key, body)
 }
 
-// loadPrefix guards each key, and each gap between keys. One revision cannot guard a range, since shards count
-// separately.
-func (tx *Tx) loadPrefix(prefix string) error {
-	rest := Prefix(prefix)
-	for page, err := range tx.keyspace.Pages(tx.ctx, ListOptions{Prefix: prefix, Read: Strong, NoSnapshot: true}) {
-		if err := cmp.Or(err, requireStrong(page.Receipt)); err != nil {
+type functionCall struct {
+	ctx  context.Context
+	base *Keyspace
+	key  IdempotencyKey
+	// until ends all retries. The last commit begins commitTime before it.
+	until      time.Time
+	commitTime time.Duration
+	turns      *turns
+	turn       *turn
+	// isInDoubt means that a lost commit can still apply. The caller's key does not record a commit that has failed.
+	isInDoubt bool
+}
+
+// verdict says whether a function must run again, and why.
+type verdict int
+
+const (
+	finished verdict = iota
+	conflicted
+	lacksTurn
+)
+
+func (k *Keyspace) runFunction(ctx context.Context, key IdempotencyKey, body func(*Tx) error) error {
+	if body == nil {
+		return invalid("the transaction's function is nil", "pass a function")
+	}
+	f := &functionCall{ctx: ctx, base: k, key: key, until: time.Now().Add(retryFor)}
+	if deadline, ok := ctx.Deadline(); ok {
+		f.until, f.commitTime = deadline, min(commitTimeMax, time.Until(deadline)/4)
+	}
+	f.turns = k.client.turns.enter(k.name, newTurns)
+	defer k.client.turns.leave(k.name)
+	defer f.endTurn()
+	err := f.repeat(body)
+	if err == nil || !f.isInDoubt {
+		return err
+	}
+	e := *cmp.Or(asError(err), &Error{Code: ErrUnavailable, Detail: "after a commit without a response: " + err.Error()})
+	e.Applied, e.IdempotencyKey = Unknown, key
+	e.NextStep = "call again with the same idempotency key: the function is applied only once"
+	return &e
+}
+
+func (f *functionCall) repeat(body func(*Tx) error) error {
+	for runs, conflicts := 1, 0; f.ctx.Err() == nil; runs++ {
+		tx := &Tx{ctx: f.ctx, keyspace: f.keyspace(), reads: map[string]Item{}, writes: map[string]txWrite{}}
+		began := time.Now()
+		next, err := f.run(tx, body)
+		if next == finished {
 			return err
 		}
-		for _, item := range page.Items {
-			if item.Key != rest.Start {
-				err = tx.guard(Absent(Range{rest.Start, item.Key}))
-			}
-			if err := cmp.Or(err, tx.record(item, true)); err != nil {
-				return err
-			}
-			rest.Start = item.Key + "\x00"
+		f.endTurn()
+		var pause time.Duration
+		if next == conflicted {
+			conflicts++
+			pause = backoff(conflicts)
+		}
+		// The next run needs time too, but has a shorter queue for its requests.
+		wait, stop := f.limited(f.until.Add(-f.commitTime - min(f.commitTime, attemptMin+2*time.Since(began))))
+		if sleep(wait, pause) {
+			f.turn = f.turns.take(wait, tx.footprint())
+		}
+		if errors.Is(wait.Err(), context.Canceled) {
+			err = contextError(wait)
+		} else if f.turn == nil {
+			detail := fmt.Sprintf("other writes conflicted with all %d runs", runs)
+			err = notApplied(ErrConflict, detail, "call again, with a later deadline")
+		}
+		if stop(); err != nil {
+			return err
 		}
 	}
-	return tx.guard(Absent(rest))
+	return contextError(f.ctx)
 }
 
-func (tx *Tx) record(item Item, exists bool) error {
-	if _, ok := tx.values[item.Key]; ok {
-		return nil
-	}
-	if exists && item.ModRevision == 0 {
-		return unguardable("has no revision")
-	}
-	tx.values[item.Key] = txValue{item.Value, exists}
-	return tx.guard(Unchanged(item.Key, item.ModRevision))
-}
-
-func (tx *Tx) guard(compare Compare) error {
-	if len(tx.guards) == guardsMax {
-		return invalid(fmt.Sprintf("the reads need more than %d compares", guardsMax),
-			"read fewer keys: a listed key needs two compares")
-	}
-	tx.guards = append(tx.guards, compare)
-	return nil
-}
-
-func (tx *Tx) run(body func(*Tx) error, until time.Time) (isConflict bool, err error) {
+func (f *functionCall) run(tx *Tx, body func(*Tx) error) (next verdict, err error) {
 	returned := errors.New("the function panicked")
 	defer func() {
 		// Like an error, a panic counts only if the reads were consistent.
-		if isConflict, err = tx.finish(returned, until); isConflict {
+		if next, err = f.finish(tx, returned); next != finished {
 			_ = recover()
 		}
 	}()
@@ -203,52 +130,80 @@ func (tx *Tx) run(body func(*Tx) error, until time.Time) (isConflict bool, err e
 }
 
 // finish ends a run whose function returned this error.
-func (tx *Tx) finish(returned error, until time.Time) (isConflict bool, err error) {
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	failedRead := tx.err
-	tx.hasEnded, tx.err = true, invalid("the transaction's function has returned", "finish all work inside the function")
-	if failedRead != nil {
-		if errors.Is(returned, failedRead) {
-			return false, returned
+func (f *functionCall) finish(tx *Tx, returned error) (verdict, error) {
+	if failure := tx.end(); failure != nil {
+		if errors.Is(returned, failure) {
+			return finished, returned
 		}
-		return false, failedRead
+		return finished, failure
 	}
-	ops := convert(slices.Sorted(maps.Keys(tx.writes)), func(key string) Op { return tx.writes[key] })
-	if ops = append(ops, tx.appends...); returned == nil && len(ops) > 0 {
-		return tx.commit(Txn{When: tx.guards, Then: ops}, until)
+	txn := Txn{When: slices.Concat(tx.guards, tx.offsetGuards), Then: tx.ops()}
+	if returned != nil || len(txn.Then) == 0 && f.key == "" {
+		return f.check(tx, returned)
 	}
-	if len(tx.guards) <= 1 {
-		return false, returned
+	if f.turn != nil {
+		f.turns.update(f.turn, tx.footprint())
+	} else if len(txn.When) > 0 && len(txn.Then) > 0 {
+		if f.turn = f.turns.tryTake(tx.footprint()); f.turn == nil {
+			return lacksTurn, nil
+		}
 	}
-	// The function's result or error counts only if it did not see half of another transaction.
-	var wire wireBranch
-	r := tx.keyspace.request(read, "POST", "txn").param("read", Strong).json(Txn{When: tx.guards}.encode())
-	_, err = r.send(tx.ctx, &wire)
-	return err == nil && !wire.Succeeded, cmp.Or(err, returned)
+	if succeeded, err := f.commit(txn); succeeded || err != nil {
+		return finished, err
+	}
+	if isUnmoved, err := f.holds(tx.offsetGuards); !isUnmoved {
+		return finished, cmp.Or[error](err, notApplied(ErrConflict, "the group's offset has moved since the delivery", "poll again"))
+	}
+	return conflicted, nil
 }
 
-// commit settles an unknown outcome under the commit's key. The caller cannot do that: another run would send another
-// request, which the key does not cover.
-func (tx *Tx) commit(txn Txn, until time.Time) (isConflict bool, err error) {
-	done, err := tx.keyspace.Transact(tx.ctx, txn)
+// check ends a run without a commit. Its result or error counts only if the function saw neither half of another
+// transaction, nor the effect of an earlier call with its key.
+func (f *functionCall) check(tx *Tx, returned error) (verdict, error) {
+	if tx.requests > 1 {
+		if isConsistent, err := f.holds(tx.guards); err != nil {
+			return finished, err
+		} else if !isConsistent {
+			return conflicted, nil
+		}
+	}
+	if f.key != "" && len(tx.guards) > 0 {
+		never := CompareNumber(keyOf(tx.guards[0].wire), TargetVersion, Less, 0)
+		if _, err := f.request(Txn{When: []Compare{never}}).send(f.ctx, nil); err != nil {
+			asError(err).Applied = NotApplied
+			return finished, err
+		}
+	}
+	return finished, returned
+}
+
+func (f *functionCall) holds(compares []Compare) (bool, error) {
+	if len(compares) == 0 {
+		return true, nil
+	}
+	var wire wireBranch
+	_, err := f.keyspace().txnRequest(read, Txn{When: compares}).send(f.ctx, &wire)
+	return wire.Succeeded && err == nil, err
+}
+
+// commit settles an unknown outcome under the commit's key. The caller cannot do that with an automatic key: another
+// run would send another request, which the key does not cover.
+func (f *functionCall) commit(txn Txn) (succeeded bool, err error) {
+	var wire wireBranch
+	r := f.request(txn)
+	r.timeMin = f.commitTime
+	_, err = r.send(f.ctx, &wire)
+	f.isInDoubt = f.isInDoubt || f.key != "" && r.outcome == Unknown
 	first := asError(err)
 	if first == nil || first.Applied != Unknown {
-		return err == nil && !done.Succeeded, err
+		return wire.Succeeded, err
 	}
-	ctx, cancel := context.WithDeadline(tx.ctx, until)
-	defer cancel()
-	ctx, stop := during(ctx, tx.keyspace.client.lifetime)
+	ctx, stop := f.limited(f.until)
 	defer stop()
-	for first.IdempotencyKey != "" && IsTemporary(err) && sleep(ctx, settlePause+rand.N(settlePause)) {
-		var wire wireBranch
-		r := tx.keyspace.request(write, "POST", "txn").json(txn.encode())
-		r.key, r.attemptLimit = first.IdempotencyKey, settleAttempt
-		if _, err = r.send(ctx, &wire); err == nil {
-			return !wire.Succeeded, nil
-		}
-		if outcomeAfter(Unknown, asError(err), true) != Unknown {
-			return false, err
+	r.timeMin, r.attemptLimit = 0, settleAttempt
+	for r.key != "" && IsTemporary(err) && sleep(ctx, settlePause+rand.N(settlePause)) {
+		if _, err = r.send(ctx, &wire); err == nil || r.isDecidedBy(asError(err)) {
+			return wire.Succeeded, err
 		}
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
@@ -258,13 +213,36 @@ func (tx *Tx) commit(txn Txn, until time.Time) (isConflict bool, err error) {
 	return false, first
 }
 
-func unguardable(reason string) error {
-	return invalid("a transaction cannot guard a read that "+reason, "use a Raft keyspace with a majority")
+func (f *functionCall) request(txn Txn) *request {
+	r := f.keyspace().txnRequest(write, txn)
+	if r.key = f.key; f.key != "" {
+		r.param("remember", "success")
+	}
+	return r
 }
 
-func requireStrong(receipt Receipt) error {
-	if receipt.Delivered != linearizable {
-		return unguardable("is " + receipt.Delivered)
+func (f *functionCall) keyspace() *Keyspace {
+	k := *f.base
+	k.queue = &queue{f.turns.otherSlots, f.until}
+	if f.turn != nil {
+		k.queue.slots = f.turns.holderSlots
 	}
-	return nil
+	return &k
+}
+
+// limited returns a context that ends at this time, with the call, or with the client.
+func (f *functionCall) limited(until time.Time) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithDeadline(f.ctx, until)
+	ctx, stop := during(ctx, f.base.client.lifetime)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+func (f *functionCall) endTurn() {
+	if f.turn != nil {
+		f.turns.end(f.turn)
+		f.turn = nil
+	}
 }

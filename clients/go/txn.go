@@ -5,6 +5,7 @@ package quorate
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"math"
 )
 
@@ -44,6 +45,13 @@ const (
 
 // Range has the keys from Start and below End. An empty End has no limit.
 type Range struct{ Start, End string }
+
+func (r Range) contains(key string) bool { return r.Start <= key && (r.End == "" || key < r.End) }
+
+// within returns the intersection of two ranges.
+func (r Range) within(other Range) Range {
+	return Range{max(r.Start, other.Start), cmp.Or(min(r.End, other.End), r.End, other.End)}
+}
 
 // Prefix returns the range of the keys with a prefix.
 func Prefix(prefix string) Range {
@@ -173,8 +181,31 @@ type Transacted struct {
 // Transact runs a transaction. A failed compare is no error: check Succeeded.
 func (k *Keyspace) Transact(ctx context.Context, txn Txn, options ...WriteOption) (Transacted, error) {
 	var wire wireBranch
-	got, err := with(k.request(write, "POST", "txn"), options).json(txn.encode()).send(ctx, &wire)
+	got, err := with(k.txnRequest(write, txn), options).send(ctx, &wire)
 	return Transacted{wire.decode(), got.receipt}, err
+}
+
+// txnRequest returns a request for the leader of the transaction's first key.
+func (k *Keyspace) txnRequest(kind requestKind, txn Txn) *request {
+	r := k.request(kind, "POST", "txn").json(txn.encode())
+	if kind == read {
+		r.param("read", Strong)
+	}
+	for i := 0; i < len(txn.When) && r.routingKey == ""; i++ {
+		r.routingKey = keyOf(txn.When[i].wire)
+	}
+	for i := 0; i < len(txn.Then) && r.routingKey == ""; i++ {
+		for _, fields := range txn.Then[i].wire {
+			r.routingKey = keyOf(fields.(object))
+		}
+	}
+	return r
+}
+
+func keyOf(fields object) string {
+	encoded, _ := fields["key_base64"].(string)
+	key, _ := base64.StdEncoding.DecodeString(encoded)
+	return string(key)
 }
 
 type wireBranch struct {

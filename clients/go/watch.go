@@ -57,6 +57,8 @@ func (k *Keyspace) Watch(ctx context.Context, options WatchOptions) (*Watch, err
 	options.After = cmp.Or(options.After, positionNow)
 	w := &Watch{keyspace: k, options: options}
 	if options.After == positionNow {
+		ctx, cancel := withDefaultTimeout(ctx, k.client.timeout)
+		defer cancel()
 		// The first event fixes the position, so that the writes before the first loop are not missed.
 		if err := w.follow(ctx, k.client.timeout, func(Change) bool { return false }); err != nil {
 			return nil, err
@@ -93,27 +95,33 @@ func (w *Watch) leaveNode() {
 func (w *Watch) follow(ctx context.Context, patience time.Duration, accept func(Change) bool) error {
 	ctx, stop := during(ctx, w.keyspace.client.lifetime)
 	defer stop()
-	nodes := w.keyspace.client.nodes
+	nodes, credentials, tried := w.keyspace.client.nodes, w.keyspace.client.credentials, failures{}
+	// refusal explains why a watch could not start in time.
+	var refusal *Error
 	// The watch leaves each degraded node once, since another node may have a majority.
-	left := map[int]bool{}
+	left := map[*node]bool{}
 	failures, workedAt := 0, time.Now()
 	for ctx.Err() == nil {
-		node, hasWorked, isDone := nodes.pick(), false, false
-		err := w.receive(ctx, node, func(kind string, change Change) bool {
+		node, login, hasWorked, isDone := nodes.pick(tried), credentials.current(false), false, false
+		err := w.receive(ctx, node, login, func(kind string, change Change) bool {
 			w.options.After = change.Position
 			if kind != "progress" {
 				w.isDegraded.Store(kind == "degraded")
 			}
 			if kind == "changes" || kind == "restored" {
 				clear(left)
+				clear(tried)
 			}
 			hasWorked, isDone = true, !accept(change)
-			return !isDone && (kind != "degraded" || left[node] || len(nodes.endpoints) == 1)
+			return !isDone && (kind != "degraded" || left[node] || nodes.count() == 1)
 		})
 		if hasWorked {
 			failures, workedAt = 0, time.Now()
 		}
 		failures++
+		if isSilent := err != nil && !hasWorked && err.Status == 0; err != nil && IsTemporary(err) && (isSilent || ctx.Err() == nil) {
+			nodes.avoid(node, isSilent, tried)
+		}
 		switch {
 		case isDone:
 			return nil
@@ -121,19 +129,24 @@ func (w *Watch) follow(ctx context.Context, patience time.Duration, accept func(
 			continue
 		case err == nil:
 			left[node] = true
-		case !IsTemporary(err) || failures >= len(nodes.endpoints) && time.Since(workedAt) >= patience:
+			nodes.avoid(node, false, tried)
+		case credentials.isOutdated(login, err):
+			continue
+		case !IsTemporary(err) || failures >= nodes.count() && time.Since(workedAt) >= patience:
 			err.Applied = NotApplied
 			return err
+		case w.options.After == positionNow:
+			refusal, err.Applied = err, NotApplied
 		}
-		nodes.avoid(node)
 		sleep(ctx, backoff(failures))
 	}
-	return contextError(ctx)
+	return contextError(ctx).timeoutExplainedBy(refusal)
 }
 
 // receive passes on the complete events of one connection. It returns nil once accept returns false.
-func (w *Watch) receive(ctx context.Context, node int, accept func(kind string, change Change) bool) *Error {
+func (w *Watch) receive(ctx context.Context, node *node, login login, accept func(kind string, change Change) bool) *Error {
 	r := w.keyspace.request(read, "GET", "watch").param("after", w.options.After)
+	r.login = login
 	if r.optional("key", w.options.Key).optional("prefix", w.options.Prefix); r.err != nil {
 		return asError(r.err)
 	}
