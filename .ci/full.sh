@@ -333,6 +333,18 @@ step_planted_clients() {
     step_four_clients --planted
 }
 
+step bun_and_deno works 20 "the clients' scenarios under Bun and Deno" \
+    release programs python-client typescript-client npm javascript-runtimes
+step_bun_and_deno() {
+    step_four_clients --languages bun deno
+}
+
+step javascript_runtimes works 15 "the TypeScript client: repeated requests, renewed files, Jest and CPU time" \
+    release typescript-client npm javascript-runtimes openssl
+step_javascript_runtimes() {
+    process javascript_runtimes/runtimes
+}
+
 step platform waits 15 "certificates and their renewal, quotas, memory.high, the unit, S3's listings" \
     release cc etcd mount openssl redis-server systemd-analyze
 step_platform() {

@@ -7,6 +7,14 @@ from pathlib import Path
 import programs
 
 CLIENTS = Path(__file__).resolve().parents[2] / "clients"
+# The need `javascript-runtimes` installs these programs.
+JAVASCRIPT_TOOLS = Path(__file__).resolve().parent / "javascript_runtimes/node_modules/.bin"
+RUNTIMES = {
+    "node": ["node"],
+    "bun": ["env", "DO_NOT_TRACK=1", str(JAVASCRIPT_TOOLS / "bun"), "--no-install"],
+    # The package's launcher would leave its child behind after a kill.
+    "deno": ["env", "DENO_NO_UPDATE_CHECK=1", str(JAVASCRIPT_TOOLS.parent / "deno/deno"), "run", "--allow-all"],
+}
 
 
 def copy(language: str, scratch: str, clients: Path = CLIENTS, examples: Path = CLIENTS) -> Path:

@@ -24,10 +24,28 @@ type command struct {
 	Fenced, Sync bool
 	TTLMs        time.Duration `json:"ttl_ms"`
 	WaitMs       time.Duration `json:"wait_ms"`
+	TimeoutMs    time.Duration `json:"timeout_ms"`
+
+	Keyspace        string
+	Limit, Accounts int
+	Descending      bool
+	KeepTTL         bool                   `json:"keep_ttl"`
+	IdempotencyKey  quorate.IdempotencyKey `json:"idempotency_key"`
+	Contract        quorate.Contract
+	Parts           []struct{ Text, Int string }
+	Steps           []step
+}
+
+type step struct {
+	Do, Key, Value string
+	Keys           []string
+	By             int64
+	quorate.RangeOptions
 }
 
 var (
 	ctx        = context.Background()
+	client     *quorate.Client
 	keyspace   *quorate.Keyspace
 	held       quorate.Leadership
 	mirror     *quorate.Mirror
@@ -57,12 +75,63 @@ func text(value []byte, exists bool) any {
 
 func number(value []byte) int64 { return must(strconv.ParseInt(cmp.Or(string(value), "0"), 10, 64)) }
 
-func countRuns(body func(*quorate.Tx) error) (runs int) {
-	check(keyspace.Transaction(ctx, func(tx *quorate.Tx) error {
+func (c command) countRuns(body func(*quorate.Tx) error) (runs int) {
+	counted := func(tx *quorate.Tx) error {
 		runs++
 		return body(tx)
-	}))
+	}
+	if c.IdempotencyKey == "" {
+		check(keyspace.Transaction(ctx, counted))
+	} else {
+		check(keyspace.TransactionOnce(ctx, c.IdempotencyKey, counted))
+	}
 	return runs
+}
+
+func each[A any](elements []A, f func(A) any) []any {
+	results := []any{}
+	for _, element := range elements {
+		results = append(results, f(element))
+	}
+	return results
+}
+
+// successes makes all calls at once.
+func (c command) successes(call func(number int) error) (count int) {
+	done := make(chan error)
+	for number := range c.Count {
+		go func() { done <- call(number) }()
+	}
+	for range c.Count {
+		if <-done == nil {
+			count++
+		}
+	}
+	return count
+}
+
+func (c command) reads(tx *quorate.Tx) (reads []any) {
+	for _, s := range c.Steps {
+		switch s.Do {
+		case "get":
+			value, exists, err := tx.Get(s.Key)
+			reads = append(reads, text(must(value, err), exists))
+		case "get_many":
+			reads = append(reads, each(must(tx.GetMany(s.Keys...)), func(l quorate.Lookup) any { return text(l.Value, l.Exists) }))
+		case "list":
+			items := must(tx.ListRange(s.RangeOptions))
+			reads = append(reads, each(items, func(i quorate.KeyValue) any { return []string{i.Key, string(i.Value)} }))
+		case "put":
+			tx.Put(s.Key, []byte(s.Value))
+		case "delete":
+			tx.Delete(s.Key)
+		case "increment":
+			tx.Increment(s.Key, s.By)
+		default:
+			log.Fatal("unknown step ", s.Do)
+		}
+	}
+	return reads
 }
 
 func (c command) transfer(tx *quorate.Tx) error {
@@ -89,6 +158,16 @@ func (c command) consume() int {
 	if delivery == nil {
 		return 0
 	}
+	if c.Op == "consume_function" {
+		check(keyspace.Transaction(ctx, func(tx *quorate.Tx) error {
+			for _, record := range delivery.Records {
+				tx.Increment("seen/"+string(record.Value), 1)
+			}
+			tx.CommitDelivery(consumer, delivery)
+			return nil
+		}))
+		return len(delivery.Records)
+	}
 	var txn quorate.Txn
 	for _, record := range delivery.Records {
 		name := string(record.Value)
@@ -102,6 +181,7 @@ func (c command) consume() int {
 
 func (c command) run() any {
 	value, ttl, wait := []byte(c.Value), c.TTLMs*time.Millisecond, c.WaitMs*time.Millisecond
+	keyspace = client.Keyspace(cmp.Or(c.Keyspace, os.Args[1]))
 	switch c.Op {
 	case "put":
 		handle, options := keyspace, []quorate.PutOption{}
@@ -111,8 +191,34 @@ func (c command) run() any {
 		if ttl > 0 {
 			options = append(options, quorate.TTL(ttl))
 		}
+		if c.KeepTTL {
+			options = append(options, quorate.KeepTTL)
+		}
 		must(handle.Put(ctx, c.Key, value, options...))
+	case "puts":
+		return c.successes(func(n int) error {
+			_, err := keyspace.Put(ctx, fmt.Sprint(c.Prefix, n), []byte("1"))
+			return err
+		})
+	case "expiry":
+		if expiry := must(keyspace.Expiry(ctx, c.Key)); !expiry.IsZero() {
+			return expiry.UnixMilli()
+		}
+	case "tuple":
+		return must(quorate.TupleKey(each(c.Parts, func(part struct{ Text, Int string }) any {
+			if part.Int != "" {
+				return number([]byte(part.Int))
+			}
+			return part.Text
+		})...))
+	case "list":
+		page := must(keyspace.List(ctx, quorate.ListOptions{Prefix: c.Prefix, Limit: c.Limit, Descending: c.Descending}))
+		return each(page.Items, func(item quorate.Item) any { return item.Key })
+	case "create":
+		must(client.CreateKeyspace(ctx, c.Name, c.Contract))
 	case "get":
+		ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.TimeoutMs, 10_000)*time.Millisecond)
+		defer cancel()
 		entry := must(keyspace.Get(ctx, c.Key, c.Read))
 		return text(entry.Value, entry.Exists)
 	case "scan":
@@ -134,12 +240,30 @@ func (c command) run() any {
 			return string(item.Value)
 		}
 	case "transfer":
-		return countRuns(c.transfer)
+		return c.countRuns(c.transfer)
+	case "burst":
+		account := func(n int) string { return fmt.Sprint(c.Prefix, n%c.Accounts) }
+		return c.successes(func(n int) error {
+			return keyspace.Transaction(ctx, command{From: account(n), To: account(n + 1), Amount: 1}.transfer)
+		})
+	case "function":
+		var reads []any
+		runs := c.countRuns(func(tx *quorate.Tx) error {
+			reads = c.reads(tx)
+			return nil
+		})
+		return map[string]any{"runs": runs, "reads": reads}
+	case "rewrite":
+		check(keyspace.Transaction(ctx, func(tx *quorate.Tx) error {
+			_, _, err := tx.Get(c.Key)
+			tx.Put(c.Key, value, quorate.KeepTTL)
+			return err
+		}))
 	case "total":
-		return countRuns(c.total)
+		return c.countRuns(c.total)
 	case "append":
 		must(keyspace.Stream(c.Stream).Append(ctx, []quorate.NewRecord{{Value: value}}))
-	case "consume":
+	case "consume", "consume_function":
 		return c.consume()
 	case "lock":
 		held.Lock = must(keyspace.TryLock(ctx, c.Name, quorate.LockOptions{TTL: ttl, Wait: wait}))
@@ -172,6 +296,12 @@ func (c command) run() any {
 		watch := must(keyspace.Watch(ctx, quorate.WatchOptions{Prefix: c.Prefix, After: page.Position}))
 		nextChange, stopWatch = iter.Pull2(watch.Changes(ctx))
 		events = nil
+	case "watches":
+		page := must(keyspace.List(ctx, quorate.ListOptions{Prefix: c.Prefix}))
+		for range c.Count {
+			watch := must(keyspace.Watch(ctx, quorate.WatchOptions{Prefix: c.Prefix, After: page.Position}))
+			go watch.Changes(ctx)(func(quorate.Change, error) bool { return true })
+		}
 	case "changes":
 		for len(events) < c.Count {
 			change, err, _ := nextChange()
@@ -217,7 +347,7 @@ func (c command) answer() (reply map[string]any) {
 }
 
 func main() {
-	keyspace = must(quorate.FromEnv()).Keyspace(os.Args[1])
+	client = must(quorate.FromEnv())
 	for commands := json.NewDecoder(os.Stdin); commands.More(); {
 		var c command
 		check(commands.Decode(&c))

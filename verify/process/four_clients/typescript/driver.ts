@@ -10,16 +10,20 @@ import {
   type Mirror,
   QuorateError,
   type ReadOptions,
+  type RangeOptions,
+  type Transaction,
+  tupleKey,
   txn,
   type Watch,
 } from 'quorate';
 import { clientFromEnv } from 'quorate/node';
 
 type Texts = 'key' | 'value' | 'expected' | 'prefix' | 'by' | 'from' | 'to' | 'into' | 'stream' | 'group' | 'name';
-type Command = Record<Texts | 'op' | 'until', string> &
-  Record<'ttl_ms' | 'wait_ms' | 'amount' | 'count', number> &
-  Record<'fenced' | 'sync', boolean> &
-  ReadOptions;
+type Command = Record<Texts | 'op' | 'until' | 'keyspace' | 'idempotency_key', string> &
+  Record<'ttl_ms' | 'wait_ms' | 'amount' | 'count' | 'limit' | 'accounts' | 'timeout_ms', number> &
+  Record<'fenced' | 'sync' | 'keep_ttl' | 'descending', boolean> &
+  ReadOptions & { steps: Step[]; parts: { text: string; int?: string }[]; contract: Record<string, unknown> };
+type Step = Record<'do' | 'key' | 'value' | 'prefix', string> & RangeOptions & { keys: string[]; by: number };
 
 const client = clientFromEnv();
 const keyspace = client.keyspace(process.argv[2]);
@@ -33,11 +37,47 @@ async function* eventsOf(watch: Watch): AsyncGenerator<KeyEvent> {
   for await (const change of watch) yield* change.events;
 }
 
+const named = (name = keyspace.name) => client.keyspace(name);
+
+async function move(tx: Transaction, from: string, to: string, amount: number): Promise<void> {
+  const [source, target] = [await tx.get(from), await tx.get(to)];
+  tx.put(from, String(BigInt(source.text ?? 0) - BigInt(amount)));
+  tx.put(to, String(BigInt(target.text ?? 0) + BigInt(amount)));
+}
+
+async function successes(length: number, call: (number: number) => Promise<unknown>): Promise<number> {
+  const endings = await Promise.allSettled(Array.from({ length }, (_, number) => call(number)));
+  return endings.filter(({ status }) => status === 'fulfilled').length;
+}
+
+async function readsOf(tx: Transaction, steps: Step[]): Promise<unknown[]> {
+  const reads = [];
+  for (const step of steps) {
+    if (step.do === 'get') reads.push((await tx.get(step.key)).text);
+    else if (step.do === 'get_many') reads.push((await tx.getMany(step.keys)).map(({ text }) => text));
+    else if (step.do === 'list') reads.push((await tx.list(step.prefix, step)).map(({ key, text }) => [key, text]));
+    else if (step.do === 'put') tx.put(step.key, step.value);
+    else if (step.do === 'delete') tx.delete(step.key);
+    else if (step.do === 'increment') tx.increment(step.key, step.by);
+    else throw new Error(`unknown step ${step.do}`);
+  }
+  return reads;
+}
+
 const operations: Record<string, (command: Command) => Promise<unknown>> = {
-  async put({ key, value, ttl_ms, fenced }) {
-    await (fenced ? lock.keyspace : keyspace).put(key, value, { ttlMs: ttl_ms });
+  async put({ keyspace, key, value, ttl_ms, keep_ttl, fenced }) {
+    await (fenced ? lock.keyspace : named(keyspace)).put(key, value, { ttlMs: ttl_ms, keepTtl: keep_ttl });
   },
-  get: async ({ key, read }) => (await keyspace.get(key, { read })).text,
+  puts: ({ keyspace, prefix, count }) => successes(count, (number) => named(keyspace).put(prefix + number, '1')),
+  get: async ({ keyspace, key, read, timeout_ms }) =>
+    (await named(keyspace).get(key, { read, timeoutMs: timeout_ms })).text,
+  expiry: async ({ key }) => (await keyspace.expiry(key))?.getTime(),
+  tuple: async ({ parts }) => tupleKey(...parts.map(({ text, int }) => (int ? BigInt(int) : text))),
+  list: async ({ prefix, limit, descending }) =>
+    (await keyspace.list(prefix, { limit, descending })).items.map(({ key }) => key),
+  async create({ name, contract }) {
+    await client.createKeyspace(name, contract);
+  },
   async scan({ prefix }) {
     const items = [];
     for await (const item of keyspace.scan(prefix)) items.push(item);
@@ -50,15 +90,20 @@ const operations: Record<string, (command: Command) => Promise<unknown>> = {
     const branches = { when: [txn.holds(key, expected)], then: [txn.put(key, value)], otherwise: [txn.get(key)] };
     return (await keyspace.transact(branches)).results[0]?.item?.text;
   },
-  transfer({ from, to, amount }) {
+  transfer({ from, to, amount, idempotency_key: idempotencyKey }) {
     let runs = 0;
-    return keyspace.transaction(async (tx) => {
-      const [source, target] = [await tx.get(from), await tx.get(to)];
-      tx.put(from, String(BigInt(source.text ?? 0) - BigInt(amount)));
-      tx.put(to, String(BigInt(target.text ?? 0) + BigInt(amount)));
-      return ++runs;
-    });
+    return keyspace.transaction((tx) => move(tx, from, to, amount).then(() => ++runs), { idempotencyKey });
   },
+  burst({ prefix, accounts, count }) {
+    const account = (number: number) => prefix + (number % accounts);
+    return successes(count, (n) => keyspace.transaction((tx) => move(tx, account(n), account(n + 1), 1)));
+  },
+  function({ steps }) {
+    let runs = 0;
+    return keyspace.transaction(async (tx) => ({ runs: ++runs, reads: await readsOf(tx, steps) }));
+  },
+  rewrite: ({ key, value }) =>
+    keyspace.transaction((tx) => tx.get(key).then(() => tx.put(key, value, { keepTtl: true }))),
   total({ prefix, into }) {
     let runs = 0;
     return keyspace.transaction(async (tx) => {
@@ -75,6 +120,16 @@ const operations: Record<string, (command: Command) => Promise<unknown>> = {
     if (!delivery) return 0;
     const then = delivery.records.flatMap(({ text }) => [txn.increment(`seen/${text}`), txn.put(`last/${text}`, text)]);
     return (await consumer.transact(delivery, { then })).succeeded ? delivery.records.length : 0;
+  },
+  async consume_function({ stream, group }) {
+    const consumer = keyspace.consumer({ group, stream, member: 'driver' });
+    const delivery = await consumer.poll({ waitMs: 0 });
+    if (!delivery) return 0;
+    return keyspace.transaction((tx) => {
+      for (const { text } of delivery.records) tx.increment(`seen/${text}`);
+      tx.commitDelivery(consumer, delivery);
+      return delivery.records.length;
+    });
   },
   async lock({ name, ttl_ms, wait_ms }) {
     lock = await keyspace.lock(name, { ttlMs: ttl_ms, waitMs: wait_ms });
@@ -96,6 +151,10 @@ const operations: Record<string, (command: Command) => Promise<unknown>> = {
   async watch({ prefix }) {
     await events?.return(undefined);
     events = eventsOf(await keyspace.watch({ prefix, after: (await keyspace.list(prefix)).position }));
+  },
+  async watches({ prefix, count }) {
+    const after = (await keyspace.list(prefix)).position;
+    void successes(count, async () => eventsOf(await keyspace.watch({ prefix, after })).next());
   },
   async changes({ count }) {
     const seen: KeyEvent[] = [];
