@@ -12,6 +12,8 @@ import { type Parent, Scope, sleep, throwIfAborted } from './scope.js';
 
 /** Longest silence of a working connection. A node sends something every 5 s. */
 const SILENCE_MS_MAX = 15_000;
+/** Longest time for which a watch without a response holds up the next watch. */
+const OPENING_MS_MAX = 100;
 
 export interface ServerEvent {
   event?: string;
@@ -59,7 +61,7 @@ export class Feed {
 
   /** Yields events until an error is permanent, or no node has worked for `patienceMs`. */
   async *events(patienceMs: number, signal: Parent): AsyncGenerator<ServerEvent, never> {
-    const { nodes, lifetime, credentials } = this.channel.transport;
+    const { nodes, lifetime, credentials, openings } = this.channel.transport;
     const scope = new Scope(signal, lifetime);
     // The feed leaves each degraded node once, since another node may have a majority.
     const left = new Set<Node>();
@@ -68,10 +70,13 @@ export class Feed {
     try {
       for (;;) {
         throwIfAborted(scope);
+        await openings.acquire(scope, Infinity);
+        const opening = new Scope(scope).limit(OPENING_MS_MAX, () => {});
+        opening.onEnd(() => openings.release());
         const [node, access] = [nodes.pick(tried), credentials.current];
         let isSilent = true;
         try {
-          for await (const event of this.#eventsOf(node, access, scope)) {
+          for await (const event of this.#eventsOf(node, access, scope, opening)) {
             isSilent = false;
             this.position = event.id ?? this.position;
             if (event.event !== 'progress') this.isDegraded = event.event === 'degraded';
@@ -103,7 +108,7 @@ export class Feed {
     }
   }
 
-  async *#eventsOf(node: Node, access: Access, scope: Scope): AsyncGenerator<ServerEvent, never> {
+  async *#eventsOf(node: Node, access: Access, scope: Scope, opening: Scope): AsyncGenerator<ServerEvent, never> {
     const { endpoint } = node;
     const connection = new Scope(scope).limit(2 * ATTEMPT_MS);
     this.#connection = connection;
@@ -111,6 +116,7 @@ export class Feed {
       const target = `${this.channel.path}/watch${queryString(this.keys, { after: this.position })}`;
       const outgoing = { endpoint, target, method: 'GET', headers: {} };
       const response = await exchange(node, outgoing, access, this.channel.transport.session, connection);
+      opening.end();
       if (response.status !== 200) throw decodeProblem(response, toText(await readAll(response)));
       node.isSilent = false;
       const parser = new EventParser();
@@ -131,6 +137,7 @@ export class Feed {
       const failure = error instanceof QuorateError ? error : connectionError(endpoint, error, connection);
       throw amended(failure, { applied: 'not_applied' });
     } finally {
+      opening.end();
       connection.end();
     }
   }

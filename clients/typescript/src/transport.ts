@@ -10,6 +10,7 @@ import { duration, Scope } from './scope.js';
 import { Session } from './session.js';
 import { Turns } from './turns.js';
 
+const OPENING_MAX = 16;
 const PROBE_MS = 1000;
 /** A queued call keeps a tenth of its time, up to this much, since a last-moment attempt only wastes a node's work. */
 const KEPT_MS_MAX = 1000;
@@ -20,6 +21,8 @@ export class Transport {
   readonly lifetime = new Scope();
   readonly nodes: Nodes;
   readonly turns = new PerKeyspace(() => new Turns());
+  /** Watches connect a few at a time. Hundreds at once would delay all other calls, and take their idle connections. */
+  readonly openings = new Slots(OPENING_MAX);
   /** For each keyspace, the time until which its writes get no automatic key. */
   readonly leaderlessUntil = new Map<string, number>();
   /** A paused keyspace can take only half of the client's slots. */
