@@ -110,7 +110,8 @@ class Proxies:
                     self.requests.append(connection.request)
                     if self._refuses_watches and "/watch?" in connection.request:
                         break
-                    if "/txn" in connection.request and (interfere := self.before_commit):
+                    is_commit = "/txn" in connection.request and "read=" not in connection.request
+                    if is_commit and (interfere := self.before_commit):
                         self.before_commit = None
                         interfere()
                     time.sleep(self.delay_s)
