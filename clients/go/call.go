@@ -40,7 +40,15 @@ func (r *request) send(ctx context.Context, result any) (reply, error) {
 		defer r.client.keyspaceSlots.leave(r.keyspace)
 		until := deadline.Add(-min(keptMax, time.Until(deadline)/10))
 		if r.queue != nil {
-			own, until = r.queue.slots, deadline.Add(max(0, r.queue.until.Sub(deadline)))
+			own, until = r.queue.turns.requests, deadline.Add(max(0, r.queue.until.Sub(deadline)))
+		}
+		if r.queue != nil && !r.queue.hasBegun {
+			taken, err := r.queue.turns.admitNewcomer(ctx, r, until)
+			if err != nil {
+				return reply{}, err
+			}
+			defer taken.release()
+			r.queue.hasBegun = true
 		}
 		for _, each := range []slots{own, r.client.slots} {
 			if err := each.acquire(ctx, until); err != nil {

@@ -90,10 +90,11 @@ func (s slots) acquire(ctx context.Context, until time.Time) error {
 
 func (s slots) release() { <-s }
 
-// queue replaces the keyspace's slots. The client's timeout begins only after the wait for a slot.
+// queue belongs to one call of a function. The client's timeout begins only after the wait for a slot.
 type queue struct {
-	slots slots
-	until time.Time
+	turns    *turns
+	until    time.Time
+	hasBegun bool
 }
 
 // perKeyspace keeps a value for each keyspace while calls use it.

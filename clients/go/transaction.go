@@ -43,9 +43,9 @@ func (k *Keyspace) TransactionOnce(ctx context.Context, key IdempotencyKey, body
 }
 
 type functionCall struct {
-	ctx  context.Context
-	base *Keyspace
-	key  IdempotencyKey
+	ctx      context.Context
+	keyspace *Keyspace
+	key      IdempotencyKey
 	// until ends all retries. The last commit begins commitTime before it.
 	until      time.Time
 	commitTime time.Duration
@@ -68,11 +68,12 @@ func (k *Keyspace) runFunction(ctx context.Context, key IdempotencyKey, body fun
 	if body == nil {
 		return invalid("the transaction's function is nil", "pass a function")
 	}
-	f := &functionCall{ctx: ctx, base: k, key: key, until: time.Now().Add(retryFor)}
+	f := &functionCall{ctx: ctx, key: key, until: time.Now().Add(retryFor)}
 	if deadline, ok := ctx.Deadline(); ok {
 		f.until, f.commitTime = deadline, min(commitTimeMax, time.Until(deadline)/4)
 	}
 	f.turns = k.client.turns.enter(k.name, newTurns)
+	f.keyspace = &Keyspace{k.client, k.name, k.fence, &queue{turns: f.turns, until: f.until}}
 	defer k.client.turns.leave(k.name)
 	defer f.endTurn()
 	err := f.repeat(body)
@@ -87,7 +88,7 @@ func (k *Keyspace) runFunction(ctx context.Context, key IdempotencyKey, body fun
 
 func (f *functionCall) repeat(body func(*Tx) error) error {
 	for runs, conflicts := 1, 0; f.ctx.Err() == nil; runs++ {
-		tx := &Tx{ctx: f.ctx, keyspace: f.keyspace(), reads: map[string]Item{}, writes: map[string]txWrite{}}
+		tx := &Tx{ctx: f.ctx, keyspace: f.keyspace, reads: map[string]Item{}, writes: map[string]txWrite{}}
 		began := time.Now()
 		next, err := f.run(tx, body)
 		if next == finished {
@@ -182,7 +183,7 @@ func (f *functionCall) holds(compares []Compare) (bool, error) {
 		return true, nil
 	}
 	var wire wireBranch
-	_, err := f.keyspace().txnRequest(read, Txn{When: compares}).send(f.ctx, &wire)
+	_, err := f.keyspace.txnRequest(read, Txn{When: compares}).send(f.ctx, &wire)
 	return wire.Succeeded && err == nil, err
 }
 
@@ -214,26 +215,17 @@ func (f *functionCall) commit(txn Txn) (succeeded bool, err error) {
 }
 
 func (f *functionCall) request(txn Txn) *request {
-	r := f.keyspace().txnRequest(write, txn)
+	r := f.keyspace.txnRequest(write, txn)
 	if r.key = f.key; f.key != "" {
 		r.param("remember", "success")
 	}
 	return r
 }
 
-func (f *functionCall) keyspace() *Keyspace {
-	k := *f.base
-	k.queue = &queue{f.turns.otherSlots, f.until}
-	if f.turn != nil {
-		k.queue.slots = f.turns.holderSlots
-	}
-	return &k
-}
-
 // limited returns a context that ends at this time, with the call, or with the client.
 func (f *functionCall) limited(until time.Time) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithDeadline(f.ctx, until)
-	ctx, stop := during(ctx, f.base.client.lifetime)
+	ctx, stop := during(ctx, f.keyspace.client.lifetime)
 	return ctx, func() {
 		stop()
 		cancel()

@@ -16,6 +16,7 @@ const (
 	// turnMax is the longest time for which a turn blocks others, since a function may be slow, or wait for another.
 	turnMax             = 2 * time.Second
 	functionRequestsMax = 32
+	contendedMax        = 2
 )
 
 // footprint has the keys that a run has read, in order, and the keys that it has written.
@@ -48,10 +49,10 @@ func (t *turn) conflicts(other *turn) bool {
 
 type turnSet = map[*turn]bool
 
-// holderIndex has the holders for each key.
-type holderIndex map[string]turnSet
+// turnIndex has the turns for each key.
+type turnIndex map[string]turnSet
 
-func (x holderIndex) enter(keys []string, t *turn) {
+func (x turnIndex) enter(keys []string, t *turn) {
 	for _, key := range keys {
 		if x[key] == nil {
 			x[key] = turnSet{}
@@ -60,7 +61,7 @@ func (x holderIndex) enter(keys []string, t *turn) {
 	}
 }
 
-func (x holderIndex) leave(keys []string, t *turn) {
+func (x turnIndex) leave(keys []string, t *turn) {
 	for _, key := range keys {
 		if delete(x[key], t); len(x[key]) == 0 {
 			delete(x, key)
@@ -68,7 +69,7 @@ func (x holderIndex) leave(keys []string, t *turn) {
 	}
 }
 
-func (x holderIndex) any(keys []string) *turn {
+func (x turnIndex) any(keys []string) *turn {
 	for _, key := range keys {
 		for t := range x[key] {
 			return t
@@ -79,21 +80,39 @@ func (x holderIndex) any(keys []string) *turn {
 
 // turns belongs to one keyspace. A turn is free if it conflicts with no holder, nor with the oldest waiter.
 type turns struct {
-	// Holders have their own queue of requests, so that a crowd of first runs cannot delay them.
-	holderSlots, otherSlots slots
+	// Every request of a function needs a slot of requests.
+	requests, newcomers, contended slots
 
 	mu               sync.Mutex
 	holders, listers turnSet
-	readers, writers holderIndex
+	readers, writers turnIndex
+	waitingWriters   turnIndex
 	waiters          list.List
 	count            int
 }
 
 func newTurns() *turns {
 	return &turns{
-		holderSlots: make(slots, functionRequestsMax), otherSlots: make(slots, functionRequestsMax),
-		holders: turnSet{}, listers: turnSet{}, readers: holderIndex{}, writers: holderIndex{},
+		requests: make(slots, functionRequestsMax), newcomers: make(slots, functionRequestsMax),
+		contended: make(slots, contendedMax), waitingWriters: turnIndex{},
+		holders: turnSet{}, listers: turnSet{}, readers: turnIndex{}, writers: turnIndex{},
 	}
+}
+
+// admitNewcomer takes a further slot for a call's first request, so that a crowd of new calls cannot delay the calls
+// that have begun. Few such requests read a key that a waiter writes, since their runs will probably be repeated.
+func (s *turns) admitNewcomer(ctx context.Context, r *request, until time.Time) (slots, error) {
+	if err := s.newcomers.acquire(ctx, until); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	isContended := r.kind == read && s.waitingWriters[r.routingKey] != nil
+	s.mu.Unlock()
+	if !isContended {
+		return s.newcomers, nil
+	}
+	s.newcomers.release()
+	return s.contended, s.contended.acquire(ctx, until)
 }
 
 // tryTake returns nil unless the turn is free.
@@ -114,6 +133,7 @@ func (s *turns) take(ctx context.Context, f footprint) *turn {
 	s.count++
 	t := &turn{footprint: f, number: s.count, granted: make(chan struct{})}
 	t.place = s.waiters.PushBack(t)
+	s.waitingWriters.enter(t.writes, t)
 	s.admit(t)
 	s.mu.Unlock()
 	select {
@@ -198,6 +218,7 @@ func (s *turns) enter(t *turn) {
 func (s *turns) leave(t *turn) {
 	if t.place != nil {
 		s.waiters.Remove(t.place)
+		s.waitingWriters.leave(t.writes, t)
 		t.place = nil
 	}
 	delete(s.holders, t)

@@ -3,9 +3,9 @@
 import type { Head } from './connector.js';
 import { type Bytes, exact, type Integer, parseJson, percentEncode, type WireInteger } from './encoding.js';
 import { invalid, QuorateError } from './errors.js';
-import type { Slots } from './policy.js';
 import { decodeReceipt, type Receipt, type WireReceipt } from './receipt.js';
 import type { Scope } from './scope.js';
+import type { Turns } from './turns.js';
 
 export interface CallOptions {
   /** Ends the call. The error still says whether a write was applied. */
@@ -64,10 +64,11 @@ export interface Origin {
   queue?: Queue;
 }
 
-/** Replaces the keyspace's queue of calls. A request's time limit begins only after the wait for a slot. */
+/** The queue of one call of a function. A request's time limit begins only after the wait for a slot. */
 export interface Queue {
-  slots: Slots;
+  turns: Turns;
   until: number;
+  hasBegun: boolean;
 }
 
 export interface Reply<T> {

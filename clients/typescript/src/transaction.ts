@@ -33,6 +33,7 @@ export interface TransactionOptions extends CallOptions {
 
 /** One call of `Keyspace.transaction`. */
 export class FunctionCall<T> {
+  readonly #channel: Channel;
   readonly #until: number;
   readonly #reading: ReadOptions;
   readonly #writing: WriteOptions;
@@ -43,7 +44,7 @@ export class FunctionCall<T> {
 
   constructor(
     private readonly keyspaceOf: (channel: Channel) => Keyspace,
-    private readonly base: Channel,
+    base: Channel,
     private readonly turns: Turns,
     private readonly body: (tx: Transaction) => T | Promise<T>,
     options: TransactionOptions,
@@ -54,6 +55,7 @@ export class FunctionCall<T> {
     if (idempotencyKey !== undefined) printable('idempotencyKey', idempotencyKey);
     const timeoutMs = duration('timeoutMs', options.timeoutMs ?? base.transport.timeoutMs);
     this.#until = performance.now() + duration('retryMs', retryMs);
+    this.#channel = base.withQueue({ turns, until: this.#until, hasBegun: false });
     this.#takesTurns = retryMs > 0;
     this.#reading = { signal, timeoutMs, read: 'strong' };
     this.#writing = { signal, timeoutMs, idempotencyKey, ack: ack === 'none' || ack === 'leader' ? undefined : ack };
@@ -73,13 +75,8 @@ export class FunctionCall<T> {
     }
   }
 
-  get #channel(): Channel {
-    const slots = this.#turn ? this.turns.holderSlots : this.turns.otherSlots;
-    return this.base.withQueue({ slots, until: this.#until });
-  }
-
   async #repeat(): Promise<T> {
-    const [{ signal }, { lifetime }] = [this.#reading, this.base.transport];
+    const [{ signal }, { lifetime }] = [this.#reading, this.#channel.transport];
     for (let runs = 1, failures = 0; ; runs++) {
       throwIfAborted(signal);
       const run = new Run(this.keyspaceOf(this.#channel), this.#channel, this.#reading);
@@ -180,7 +177,7 @@ export class FunctionCall<T> {
   }
 
   #remainingTime(): Scope {
-    return new Scope(this.#reading.signal, this.base.transport.lifetime).limit(this.#until - performance.now());
+    return new Scope(this.#reading.signal, this.#channel.transport.lifetime).limit(this.#until - performance.now());
   }
 
   #endTurn(): void {

@@ -1,6 +1,7 @@
 // The state that all handles of one client share, and the admission of calls.
 
 import { Call } from './call.js';
+import { toBinary } from './encoding.js';
 import type { Credentials } from './exchange.js';
 import { type Node, Nodes } from './nodes.js';
 import { checkOptions } from './options.js';
@@ -47,7 +48,12 @@ export class Transport {
     const ofKeyspace = this.#keyspaceSlots.enter(keyspace);
     const held = [];
     try {
-      for (const slots of request.exempt || request.waitMs ? [] : [queue?.slots ?? ofKeyspace, this.#slots]) {
+      if (queue && !queue.hasBegun) {
+        const readKeys = request.kind === 'read' && request.key ? [toBinary(request.key)] : [];
+        held.push(await queue.turns.admitNewcomer(readKeys, scope, until));
+        queue.hasBegun = true;
+      }
+      for (const slots of request.exempt || request.waitMs ? [] : [queue?.turns.requests ?? ofKeyspace, this.#slots]) {
         const wait = slots.acquire(scope, until);
         if (wait) await wait;
         held.push(slots);

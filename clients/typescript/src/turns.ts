@@ -7,6 +7,7 @@ import type { Scope } from './scope.js';
 /** Longest time for which a turn blocks others, since a function may be slow, or may wait for another function. */
 const TURN_MS_MAX = 2000;
 const REQUESTS_MAX = 32;
+const CONTENDED_MAX = 2;
 
 /** The keys from `start` and below `end`, in the form of `toBinary`. An empty `end` has no limit. */
 export interface Span {
@@ -38,7 +39,7 @@ export interface Turn {
   lapse?: ReturnType<typeof setTimeout>;
 }
 
-/** The holders for each key. */
+/** The turns for each key. */
 class Index extends Map<string, Set<Turn>> {
   enter(keys: Iterable<string>, turn: Turn): void {
     for (const key of keys) this.set(key, (this.get(key) ?? new Set<Turn>()).add(turn));
@@ -56,9 +57,11 @@ class Index extends Map<string, Set<Turn>> {
 
 /** The turns of one keyspace. A turn is free if it conflicts with no holder, nor with the oldest waiter. */
 export class Turns {
-  /** Holders have their own queue of requests, so that a crowd of first runs cannot delay them. */
-  readonly holderSlots = new Slots(REQUESTS_MAX);
-  readonly otherSlots = new Slots(REQUESTS_MAX);
+  /** Every request of a function needs one of these slots. */
+  readonly requests = new Slots(REQUESTS_MAX);
+  readonly #newcomers = new Slots(REQUESTS_MAX);
+  readonly #contended = new Slots(CONTENDED_MAX);
+  readonly #waitingWriters = new Index();
   readonly #holders = new Set<Turn>();
   readonly #listers = new Set<Turn>();
   readonly #readers = new Index();
@@ -66,6 +69,18 @@ export class Turns {
   readonly #waiters = new Set<Turn>();
   #oldest: Turn | undefined;
   #count = 0;
+
+  /**
+   * Takes a further slot for a call's first request, so that a crowd of new calls cannot delay the calls that have
+   * begun. Few such requests read a key that a waiter writes, since their runs will probably be repeated.
+   */
+  async admitNewcomer(readKeys: string[], scope: Scope, until: number): Promise<Slots> {
+    await this.#newcomers.acquire(scope, until);
+    if (!this.#waitingWriters.any(readKeys)) return this.#newcomers;
+    this.#newcomers.release();
+    await this.#contended.acquire(scope, until);
+    return this.#contended;
+  }
 
   tryTake(footprint: Footprint): Turn | undefined {
     const turn = { footprint, number: this.#count++, blocked: [] };
@@ -78,6 +93,7 @@ export class Turns {
   async take(footprint: Footprint, wait: Scope): Promise<Turn | undefined> {
     const turn = { footprint, number: this.#count++, blocked: [], wait };
     this.#waiters.add(turn);
+    this.#waitingWriters.enter(footprint.writes, turn);
     this.#oldest ??= turn;
     this.#admit(turn);
     await wait.ended();
@@ -130,7 +146,8 @@ export class Turns {
   }
 
   #leave(turn: Turn): void {
-    if (this.#waiters.delete(turn) && turn === this.#oldest) [this.#oldest] = this.#waiters;
+    if (this.#waiters.delete(turn)) this.#waitingWriters.leave(turn.footprint.writes, turn);
+    if (turn === this.#oldest) [this.#oldest] = this.#waiters;
     if (!this.#holders.delete(turn)) return;
     this.#listers.delete(turn);
     this.#readers.leave(turn.footprint.reads, turn);

@@ -103,7 +103,9 @@ func (c command) successes(call func(number int) error) (count int) {
 		go func() { done <- call(number) }()
 	}
 	for range c.Count {
-		if <-done == nil {
+		if err := <-done; err != nil {
+			log.Print(err)
+		} else {
 			count++
 		}
 	}

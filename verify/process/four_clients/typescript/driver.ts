@@ -47,6 +47,7 @@ async function move(tx: Transaction, from: string, to: string, amount: number): 
 
 async function successes(length: number, call: (number: number) => Promise<unknown>): Promise<number> {
   const endings = await Promise.allSettled(Array.from({ length }, (_, number) => call(number)));
+  for (const ending of endings) if (ending.status === 'rejected') console.error(ending.reason.message);
   return endings.filter(({ status }) => status === 'fulfilled').length;
 }
 
