@@ -17,16 +17,17 @@ fn records(batch: &Bytes) -> Vec<Record> {
 fn message_set(data: &[u8]) {
     let (length, checksum) = (data.len() as u32 + 4, crc32fast::hash(data));
     let set = [&[0; 8][..], &length.to_be_bytes(), &checksum.to_be_bytes(), data].concat();
-    let Ok(batch) = from_message_set(&set.into(), 1).and_then(|batch| verify(&batch, &BatchRules::default()))
+    let Ok(batch) =
+        from_message_set(&set.into(), 1, usize::MAX).and_then(|batch| verify(&batch, &BatchRules::default()))
     else {
         return;
     };
     let set = MessageFormat::WithTimestamps.message_set(std::slice::from_ref(&batch), 0, |_| true).unwrap();
-    assert_eq!(records(&from_message_set(&set.into(), 1).unwrap()), records(&batch));
+    assert_eq!(records(&from_message_set(&set.into(), 1, usize::MAX).unwrap()), records(&batch));
 }
 
 fuzz_target!(|data: &[u8]| {
-    _ = from_message_set(&Bytes::copy_from_slice(data), 1);
+    _ = from_message_set(&Bytes::copy_from_slice(data), 1, usize::MAX);
     message_set(data);
     // The comparison below holds all records in memory.
     let rules = BatchRules { records_bytes_max: UNPACKED_BYTES_MAX, ..BatchRules::default() };

@@ -1,4 +1,5 @@
-//! Reads any bytes as a program, its result, its log entry, and a reply. Decoded input survives a round trip.
+//! Reads any bytes as a program, its result, its log entry, a reply, and libraries of functions.
+//! Decoded input survives a round trip.
 #![no_main]
 
 use bytes::Bytes;
@@ -34,6 +35,10 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         }
     }
     std::hint::black_box(origin_in(input));
+    let texts = redis::Libraries::texts_in(&redis::seal_payload(input)).unwrap_or_default();
+    for text in texts.iter().map(|text| &text[..]).chain([input]) {
+        std::hint::black_box(lua::load_library(text).is_ok());
+    }
     if let Ok(command @ Command::Program(entry)) = &decode_command(input) {
         let encoded = encode_command(command);
         assert_eq!(decode_command(&encoded).as_ref(), Ok(command));

@@ -14,7 +14,8 @@ const SETUP: &str = "set a 1 px 5;rpush l a b a;hset h a 1;sadd s a b;zadd z 1 a
 const WORDS: &str = "a b g h l s x z 0 1 2 -1 -2 9223372036854775807 -9223372036854775808 inf (1 [a - + * $ > ~ 1-1 1-* \
     18446744073709551615-18446744073709551615 left right before count rank maxlen minid limit block streams group create \
     setid destroy delconsumer stream groups consumers entriesread idle force min nx px byscore bylex rev withscores \
-    replace absttl idletime freq";
+    replace absttl idletime freq by get store alpha desc # * *->a km frommember fromlonlat byradius bybox any withcoord \
+    storedist 85 180 1600000";
 
 struct EmptyStore;
 

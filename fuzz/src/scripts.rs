@@ -16,8 +16,14 @@ thread_local! {
 pub fn run(text: &'static str, arguments: &[&[u8]]) -> Option<Reply> {
     let script = Script { sha: lua::sha1(text.as_bytes()), text: text.into() };
     let arguments: Vec<_> = arguments.iter().map(|bytes| Bytes::copy_from_slice(bytes)).collect();
-    let call =
-        ScriptCall { script: &script, keys: &[], arguments: &arguments, seed: 7, protocol: Protocol::Two };
+    let call = ScriptCall {
+        script: &script,
+        function: None,
+        keys: &[],
+        arguments: &arguments,
+        seed: 7,
+        protocol: Protocol::Two,
+    };
     let reply = ENGINE.with_borrow_mut(|engine| engine.run(call, &mut |_, _| Ok(Reply::Null))).ok()?;
     assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
     Some(reply)

@@ -76,7 +76,7 @@ const NAMES: &[(Place, &[&str], Treatment)] = &[
     (Place::Meta, &["replaced/"], OWN_NODES),
     (Place::Meta, &["scripts/"], OWN_CACHE),
     (Place::Fact, &["redis-scripts-flushed"], OWN_CACHE),
-    (Place::Fact, &["access", "etcd/", "kafka/users"], BackedUp),
+    (Place::Fact, &["access", "etcd/", "kafka/users", "redis-functions"], BackedUp),
     (Place::Fact, &["redis-events"], OfOldCluster("it is a setting of the servers, as in Redis")),
     (Place::Fact, &["upgrade/"], OWN_NODES),
     (Place::Fact, &["keyspaces/deleted"], Rebuilt),

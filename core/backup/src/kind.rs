@@ -126,6 +126,8 @@ kinds! {
     Pages = 31 in Redis,
     /// [`crate::redis_records::RedisKey`]s, after all pages.
     RedisKeys = 32 in Redis,
+    /// One [`crate::redis_records::Functions`].
+    Functions = 33 in Cluster,
 }
 
 /// Consecutive sections that a restore may send concurrently.
@@ -164,6 +166,7 @@ impl Kind {
     pub fn cluster_version(self) -> u32 {
         match self {
             Kind::Pages | Kind::RedisKeys => Feature::Pages.since(),
+            Kind::Functions => Feature::FourthRedisCommands.since(),
             _ if self.format() > 1 => Feature::CompleteRestores.since(),
             _ => versions::FIRST,
         }

@@ -1,4 +1,4 @@
-//! The records of Redis' paged collections and expiries.
+//! The records of Redis' paged collections, expiries and functions.
 
 use prost::Message;
 use types::limits::PAGE_BYTES_MAX;
@@ -32,6 +32,17 @@ pub struct RedisKey {
     /// Time until the key's deadline, in milliseconds.
     #[prost(uint64, optional, tag = "3")]
     pub remaining_ms: Option<u64>,
+}
+
+/// The cluster's libraries of functions.
+#[derive(Clone, PartialEq, Message)]
+pub struct Functions {
+    /// The libraries in the format of `redis::Libraries`.
+    #[prost(bytes = "vec", tag = "1")]
+    pub value: Vec<u8>,
+    /// Number of functions.
+    #[prost(uint64, tag = "2")]
+    pub functions: u64,
 }
 
 /// Totals of a shard's pages and of its keys with pages or deadlines.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 
-use crate::{Kind, Section, SectionBuilder, SectionError};
+use crate::{Kind, Section, SectionBuilder, SectionError, redis_records::Functions};
 
 /// Most records of a section of pending writes. Each write is a log entry of its own in a restore.
 pub const PENDING_PER_SECTION: usize = 256;
@@ -204,13 +204,15 @@ impl StateCounts {
     }
 }
 
-/// Totals of the sections of kinds 27 to 29.
+/// Totals of the sections of the whole cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterCounts {
     /// Items of the list of lost writes.
     pub lost_writes: u64,
     /// Users of the Kafka API's own scheme.
     pub kafka_users: u64,
+    /// Functions of the Redis API.
+    pub functions: u64,
     /// The cluster's users.
     pub users: u64,
     /// Roles.
@@ -230,6 +232,7 @@ impl ClusterCounts {
         let counted = match section.kind() {
             Kind::LostWrites => each(section, |LostWrite { .. }| self.lost_writes += 1),
             Kind::KafkaUsers => section.record().map(|KafkaUsers { users, .. }| self.kafka_users = users),
+            Kind::Functions => section.record().map(|Functions { functions, .. }| self.functions = functions),
             Kind::Access => {
                 section.record().map(|Access { users, roles, protections, is_enforced, .. }| {
                     *self = ClusterCounts { users, roles, protections, is_enforced, ..*self };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use stream::{Overview, RuleLimits, limits::BATCH_BYTES_MAX};
+use stream::{Overview, RuleLimits};
 
 use crate::{
     Topics,
@@ -20,9 +20,7 @@ pub fn topic_warnings(topics: &Topics, limits: RuleLimits) -> Vec<String> {
     let (mut count, mut partitions) = (0, 0);
     for topic in topics.iter() {
         let contract = &topic.contract;
-        if contract.batch_bytes_max == BATCH_BYTES_MAX as u64
-            && contract.hint::<usize>(MESSAGE_BYTES) > Some(BATCH_BYTES_MAX)
-        {
+        if contract.message_bytes_max() > limits.batch_bytes {
             oversized.push(topic.name.as_str());
         }
         without_effect(contract).for_each(|setting| ignored.entry(setting).or_default().push(&topic.name));
@@ -31,8 +29,11 @@ pub fn topic_warnings(topics: &Topics, limits: RuleLimits) -> Vec<String> {
     let mut warnings = Vec::new();
     if !oversized.is_empty() {
         warnings.push(format!(
-            "{MESSAGE_BYTES} of {} exceeds the server's limit, so batches above {BATCH_BYTES_MAX} bytes are refused; \
-             send smaller records, and lower the setting", named(&oversized)));
+            "{MESSAGE_BYTES} of {} exceeds the server's limit, so batches above {} bytes are refused; \
+             send smaller records, and lower the setting",
+            named(&oversized),
+            limits.batch_bytes
+        ));
     }
     warnings.extend(
         ignored.iter().map(|(setting, names)| {

@@ -195,6 +195,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
                 RuleSet::First => None,
                 RuleSet::Second => Some(2),
                 RuleSet::Third => Some(3),
+                RuleSet::Fourth => Some(4),
             },
             mark_ms: *mark_ms,
             deleted_keys_max: limits.deleted_keys(),
@@ -327,6 +328,7 @@ fn decode_rules(number: Option<u32>) -> Result<RuleSet, DecodeError> {
         None => Ok(RuleSet::First),
         Some(2) => Ok(RuleSet::Second),
         Some(3) => Ok(RuleSet::Third),
+        Some(4) => Ok(RuleSet::Fourth),
         Some(number) => Err(malformed(format!("no rules of streams have number {number}"))),
     }
 }

@@ -102,6 +102,11 @@ impl Command {
             }
             Command::Program(_) => Feature::RedisPrograms,
             Command::Step { .. } | Command::Lease(LeaseCommand::Guest(_)) => Feature::AcrossShards,
+            Command::Restore { restore: crate::Restore::Pages(pages), .. }
+                if pages.iter().any(|restored| restored.page.number >= crate::program::FIRST_PART_PAGE) =>
+            {
+                Feature::LargeValues
+            }
             Command::Restore { restore: crate::Restore::Pages(_) | crate::Restore::Keys(_), .. }
             | Command::ReclaimPages { .. } => Feature::Pages,
             Command::CompactBefore { .. } => Feature::CompactBefore,

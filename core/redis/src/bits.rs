@@ -3,20 +3,16 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use types::limits::VALUE_BYTES_MAX;
 
-use crate::{
-    Answer, Expiry, Failure, Reply, Value, View, arguments::is, number::whole, request::number,
-    strings::TOO_LONG,
-};
+use crate::{Answer, Expiry, Failure, Reply, Value, View, arguments::is, number::whole, request::number};
 
 /// Most bytes that `BITOP` combines, with each source as long as the longest.
 const COMBINED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// `GETBIT key offset`
 pub(super) fn getbit(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
-    let offset = checked_offset(number(&arguments[2]))?;
-    Ok(Reply::yes(bit(&view.string(&arguments[1])?.unwrap_or_default(), offset)))
+    let field = Field { offset: checked_offset(number(&arguments[2]))?, width: 1, is_signed: false };
+    field.get(view, &arguments[1])
 }
 
 /// `SETBIT key offset 0|1`
@@ -31,7 +27,10 @@ pub(super) fn setbit(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`
 pub(super) fn bitcount(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
-    let Some(value) = view.string(&arguments[1])? else { return Ok(Reply::Int(0)) };
+    let length = view.string_length(&arguments[1])?;
+    if !view.exists(&arguments[1]) {
+        return Ok(Reply::Int(0));
+    }
     let (start, end) = match &arguments[2..] {
         [] => (0, -1),
         [start, end] | [start, end, _] => (whole(start)?, whole(end)?),
@@ -40,9 +39,11 @@ pub(super) fn bitcount(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     if start < 0 && start > end {
         return Ok(Reply::Int(0));
     }
-    view.charge_bytes(value.len())?;
-    let masks = masks(bit_range(&value, start, end, unit_bits(arguments.get(4))?));
-    Ok(Reply::Int(masks.map(|(index, mask)| i64::from((value[index] & mask).count_ones())).sum()))
+    let range = bit_range(length, start, end, unit_bits(arguments.get(4))?);
+    let bytes = bytes_of(view, &arguments[1], &range)?;
+    Ok(Reply::Int(
+        masks(range).zip(&bytes[..]).map(|((_, mask), byte)| i64::from((byte & mask).count_ones())).sum(),
+    ))
 }
 
 /// `BITPOS key 0|1 [start [end [BYTE | BIT]]]`
@@ -50,16 +51,19 @@ pub(super) fn bitpos(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let wanted @ (0 | 1) = whole(&arguments[2])? else {
         return Err(Failure::known("ERR The bit argument must be 1 or 0."));
     };
-    let Some(value) = view.string(&arguments[1])? else { return Ok(Reply::Int(-wanted)) };
+    let length = view.string_length(&arguments[1])?;
+    if !view.exists(&arguments[1]) {
+        return Ok(Reply::Int(-wanted));
+    }
     if arguments.len() > 6 {
         return Err(Failure::SYNTAX);
     }
     let index = |position: usize| arguments.get(position).map(|text| whole(text)).transpose();
     let (start, unit_bits, end) = (index(3)?, unit_bits(arguments.get(5))?, index(4)?);
-    let range = bit_range(&value, start.unwrap_or(0), end.unwrap_or(-1), unit_bits);
-    view.charge_bytes(value.len())?;
-    let found = masks(range.clone()).find_map(|(index, mask)| {
-        let matches = mask & if wanted == 1 { value[index] } else { !value[index] };
+    let range = bit_range(length, start.unwrap_or(0), end.unwrap_or(-1), unit_bits);
+    let bytes = bytes_of(view, &arguments[1], &range)?;
+    let found = masks(range.clone()).zip(&bytes[..]).find_map(|((index, mask), &byte)| {
+        let matches = mask & if wanted == 1 { byte } else { !byte };
         (matches != 0).then(|| 8 * index + matches.leading_zeros() as usize)
     });
     let beyond = (wanted == 0 && end.is_none() && !range.is_empty()).then_some(range.end);
@@ -124,8 +128,12 @@ pub(super) fn bitfield(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     }
     let written = steps.iter().filter(|(_, operation, _)| *operation != Operation::Get);
     let Some(end) = written.map(|(field, ..)| field.bits().end).max() else {
-        let value = view.string(&arguments[1])?.unwrap_or_default();
-        return Ok(Reply::Array(steps.iter().map(|(field, ..)| Reply::Int(field.read(&value))).collect()));
+        view.string_length(&arguments[1])?;
+        return steps
+            .iter()
+            .map(|(field, ..)| field.get(view, &arguments[1]))
+            .collect::<Result<_, _>>()
+            .map(Reply::Array);
     };
     if is(&arguments[0], "bitfield_ro") {
         return Err(Failure::known("ERR BITFIELD_RO only supports the GET subcommand"));
@@ -191,6 +199,19 @@ impl Field {
         self.offset..self.offset + u64::from(self.width)
     }
 
+    /// The bytes that the field touches, and the field within them.
+    fn in_bytes(self) -> (Range<usize>, Field) {
+        (
+            (self.offset / 8) as usize..self.bits().end.div_ceil(8) as usize,
+            Field { offset: self.offset % 8, ..self },
+        )
+    }
+
+    fn get(self, view: &mut View<'_>, key: &Bytes) -> Answer {
+        let (bytes, field) = self.in_bytes();
+        Ok(Reply::Int(field.read(&view.substring(key, bytes)?)))
+    }
+
     fn read(self, value: &[u8]) -> i64 {
         let sign = -i64::from(self.is_signed && bit(value, self.offset));
         self.bits().fold(sign, |number, offset| (number << 1) | i64::from(bit(value, offset)))
@@ -221,36 +242,35 @@ impl Field {
     }
 }
 
-/// Extends a string to this number of bits, and runs the steps on a copy of the bytes that they span. An unchanged
-/// string is not written.
+/// Extends a string to this number of bits, and runs the steps. An unchanged string is not written.
 fn edit(
     view: &mut View<'_>,
     key: &Bytes,
     bits: u64,
     steps: &[(Field, Operation, Overflow)],
 ) -> Result<Vec<Reply>, Failure> {
-    let before = view.string(key)?.unwrap_or_default();
-    let length = before.len().max(bits.div_ceil(8) as usize);
-    if length > VALUE_BYTES_MAX {
-        return Err(TOO_LONG);
+    let length = bits.div_ceil(8) as usize;
+    if view.string_length(key)? < length {
+        view.patch(key, length - 1, &[0])?;
     }
-    let spans = || steps.iter().map(|(field, ..)| field.bits());
-    let start = spans().map(|bits| (bits.start / 8) as usize).min().unwrap_or(0);
-    let end = spans().map(|bits| bits.end.div_ceil(8) as usize).max().unwrap_or(0).min(length);
-    view.charge_bytes(end - start)?;
-    let old = before.get(start..end.min(before.len())).unwrap_or_default();
-    let mut part = old.to_vec();
-    part.resize(end - start, 0);
-    let apply = |&(field, operation, rule): &(Field, Operation, Overflow)| {
-        Field { offset: field.offset - 8 * start as u64, ..field }.apply(&mut part, operation, rule)
+    let run = |&(field, operation, rule): &(Field, Operation, Overflow)| {
+        let (bytes, field) = field.in_bytes();
+        // A copy, since a shared string cannot change in place.
+        let old = view.substring(key, bytes.clone())?.to_vec();
+        let mut new = old.clone();
+        let reply = field.apply(&mut new, operation, rule);
+        if new != old {
+            view.patch(key, bytes.start, &new)?;
+        }
+        Ok(reply)
     };
-    let replies = steps.iter().map(apply).collect();
-    if part != old {
-        // A shared string cannot change in place.
-        drop(before);
-        view.patch(key, start, &part)?;
-    }
-    Ok(replies)
+    steps.iter().map(run).collect()
+}
+
+/// The bytes that have these bits of a string.
+fn bytes_of(view: &mut View<'_>, key: &Bytes, bits: &Range<usize>) -> Result<Bytes, Failure> {
+    let bytes = view.substring(key, bits.start / 8..bits.end.div_ceil(8))?;
+    view.charge_bytes(bytes.len()).map(|()| bytes)
 }
 
 fn bit(value: &[u8], offset: u64) -> bool {
@@ -272,8 +292,8 @@ fn unit_bits(unit: Option<&Bytes>) -> Result<usize, Failure> {
 }
 
 /// The bits from one index to another. A negative index counts from the end, and stops at the first unit.
-fn bit_range(value: &[u8], start: i64, end: i64, unit_bits: usize) -> Range<usize> {
-    let units = (8 * value.len() / unit_bits) as i64;
+fn bit_range(length: usize, start: i64, end: i64, unit_bits: usize) -> Range<usize> {
+    let units = (8 * length / unit_bits) as i64;
     let from_start = |index: i64| if index < 0 { (index + units).max(0) } else { index };
     let (start, end) = (from_start(start), from_start(end).min(units - 1));
     if start > end { 0..0 } else { start as usize * unit_bits..(end as usize + 1) * unit_bits }

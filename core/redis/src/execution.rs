@@ -47,8 +47,8 @@ impl KeyspaceSetup {
     pub fn choose(&self, grouping: Grouping, commands: &[ParsedCommand]) -> (Execution, usize) {
         let fits_program =
             |one: &ParsedCommand| self.has_programs() && one.command.since <= self.cluster_version;
-        let needs_lease =
-            |one: &ParsedCommand| self.expires_by_leases && one.command.sets_expiry && one.decides();
+        let grants_leases = self.expires_by_leases && !commands.iter().any(ParsedCommand::has_large_value);
+        let needs_lease = |one: &ParsedCommand| grants_leases && one.command.sets_expiry && one.decides();
         let prefers_program = |part: &[ParsedCommand]| {
             self.has_programs() && part.iter().all(|one| fits_program(one) && !needs_lease(one))
         };

@@ -63,8 +63,8 @@ pub struct Moment {
 pub fn plan(kind: Kind, command: &Command, arguments: &[Bytes], moment: Moment) -> Result<Plan, Failure> {
     if command.needs_program {
         return Err(Failure::new(format!(
-            "ERR quorate: {} is not supported here: lists, streams, scripts and blocking commands need a leader; \
-             use a keyspace with replication = raft",
+            "ERR quorate: {} is not supported here: lists, streams, SORT, geo, scripts and blocking commands need a \
+             leader; use a keyspace with replication = raft",
             command.name.to_uppercase()
         )));
     }

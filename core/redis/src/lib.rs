@@ -15,6 +15,8 @@ mod dump;
 mod events;
 mod execution;
 mod failure;
+mod functions;
+mod geo;
 pub mod glob;
 mod hashes;
 mod hyperloglog;
@@ -30,6 +32,7 @@ mod reply;
 mod reply_reader;
 mod request;
 mod sets;
+mod sort;
 mod sorted_sets;
 mod streams;
 mod strings;
@@ -45,12 +48,13 @@ pub use dump::payload::seal_payload;
 pub use events::{Event, EventClasses};
 pub use execution::{Execution, Fallback, Grouping, KeyspaceSetup};
 pub use failure::{Failure, refused};
+pub use functions::{Function, Libraries, Library, OnConflict};
 pub use needs::{all_keys, channel_need, pattern_need};
 pub use number::shortest;
 pub use program::{
-    AbsentKeys, Context, Database, KeyUsage, Program, ProgramLimits, ProgramOutcome, ProgramResult,
-    Publication, Script, ScriptCall, ScriptCommands, ScriptContext, ScriptRights, Scripts, Stopped,
-    TimeSource, UsageDetail, Wait, run,
+    AbsentKeys, Context, Database, FunctionCall, KeyUsage, Program, ProgramLimits, ProgramOutcome,
+    ProgramResult, Publication, Script, ScriptCall, ScriptCommands, ScriptContext, ScriptRights, Scripts,
+    Stopped, TimeSource, UsageDetail, Wait, run,
 };
 pub use reading::{KEYS_MAX, KeyRead, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, reading, rows, unchanged};
 pub use refused::{unknown_command, why_refused};
@@ -61,7 +65,7 @@ pub use request::{
 };
 pub use tree::exercise_pages;
 pub use value::is_head;
-pub use view::{Changes, Expiry, KeySnapshot, View, encoded_bytes, reported_ms};
+pub use view::{Changes, Expiry, KeySnapshot, View, can_exist, encoded_bytes, reported_ms};
 
 use value::Value;
 

@@ -44,6 +44,13 @@ impl Command {
                 .map(|action| Need::AnyOf(action, keyspace.into(), NameKind::Keys))
                 .into(),
             Server::Script => vec![Need::AnyOf(Action::Read, keyspace.into(), NameKind::Keys)],
+            // Anybody may see the names of functions. A change needs `root`, which the gateway checks.
+            Server::Function => {
+                let has_code = ["dump", "load", "restore", "withcode"]
+                    .iter()
+                    .any(|word| arguments.iter().any(|given| is(given, word)));
+                Vec::from_iter(has_code.then(|| Need::AnyOf(Action::Read, keyspace.into(), NameKind::Keys)))
+            }
             Server::SlowLog if is(&arguments[1], "reset") => vec![Need::Cluster(Action::Operate)],
             Server::SlowLog => vec![Need::Cluster(Action::Monitor)],
             // A client needs the nodes' addresses before any other command.
@@ -59,7 +66,6 @@ impl Command {
             | Server::Command
             | Server::Config
             | Server::Discard
-            | Server::Function
             | Server::Hello
             | Server::Multi
             | Server::PUnsubscribe
@@ -87,6 +93,9 @@ impl Command {
                 needs.push(Need::key(Action::Write, keyspace, key));
             }
             needs.push(Need::key(Action::Read, keyspace, key));
+        }
+        for prefix in self.read_prefixes(arguments) {
+            needs.push(Need::keys(Action::Read, keyspace, Span::Prefix(prefix.into())));
         }
         needs
     }

@@ -10,14 +10,8 @@ const QUOTED_BYTES_MAX: usize = 128;
 /// Unsupported commands in lower case, each with the reason. Commands after Redis 7.0 are not listed: clients probe
 /// for `WAITAOF`, and continue only after `ERR unknown command`.
 const REFUSED: &[(&str, &str)] = &[
-    ("fcall fcall_ro", "functions are not supported; use EVAL or EVALSHA"),
-    (
-        "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
-         georadiusbymember_ro geosearch geosearchstore",
-        "geospatial indexes are not supported",
-    ),
-    ("migrate", "a node connects to no other server; use DUMP and RESTORE"),
-    ("sort sort_ro lcs", "read the values, and sort or compare them in the client or in a script"),
+    ("migrate restore-asking", "a node connects to no other server; use DUMP and RESTORE"),
+    ("lcs", "read the values, and compare them in the client or in a script"),
     ("move swapdb", "databases are separate keyspaces, and no command moves keys between them"),
     (
         "bgrewriteaof bgsave lastsave save",

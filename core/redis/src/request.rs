@@ -4,7 +4,7 @@
 //! received bytes only, never for an announced length.
 
 use bytes::{Buf, Bytes, BytesMut};
-use types::limits::{PROGRAM_BYTES_MAX, VALUE_BYTES_MAX};
+use types::limits::{PROGRAM_BYTES_MAX, REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// Free space in the buffer for received data.
 const ROOM_BYTES: usize = 8 * 1024;
@@ -12,7 +12,7 @@ const ROOM_BYTES: usize = 8 * 1024;
 /// as it lives.
 const KEPT_BYTES: usize = 64 * 1024;
 /// Longest argument, in bytes. It exceeds the longest value, so that the keyspace itself reports its limit.
-pub const ARGUMENT_BYTES_MAX: usize = VALUE_BYTES_MAX + 512 * 1024;
+pub const ARGUMENT_BYTES_MAX: usize = REDIS_VALUE_BYTES_MAX + 512 * 1024;
 /// Largest total size of a request's arguments, in bytes.
 pub const REQUEST_BYTES_MAX: usize = PROGRAM_BYTES_MAX;
 /// Most arguments of a request, including the command's name, as in Redis.
@@ -39,8 +39,8 @@ pub enum ProtocolError {
     /// An argument exceeds [`ARGUMENT_BYTES_MAX`], or all together exceed [`REQUEST_BYTES_MAX`]. The whole request
     /// was read and discarded, so the next one can follow.
     #[error(
-        "not carried out: the command has {bytes} bytes of arguments; the limits are {ARGUMENT_BYTES_MAX} for one, and \
-         {REQUEST_BYTES_MAX} for all"
+        "not carried out: the command has {bytes} bytes of arguments; the limits are {REDIS_VALUE_BYTES_MAX} for a \
+         value, {ARGUMENT_BYTES_MAX} for one argument, and {REQUEST_BYTES_MAX} for all"
     )]
     TooLarge {
         /// Total size of the arguments.
@@ -93,6 +93,11 @@ impl Requests {
     /// Whether a part of the next request has arrived.
     pub fn has_begun(&self) -> bool {
         self.missing > 0 || !self.buffer.is_empty()
+    }
+
+    /// Whether an argument is arriving that exceeds the value of a row.
+    pub fn awaits_large_value(&self) -> bool {
+        !self.skips && self.length.is_some_and(|length| length > VALUE_BYTES_MAX)
     }
 
     /// Size of the incomplete request.

@@ -10,10 +10,6 @@ use super::{
     view::{Expiry, View},
 };
 
-pub(super) const TOO_LONG: Failure = Failure::known(
-    "ERR string exceeds maximum allowed size (proto-max-bulk-len): a value of this store has at most 1572864 bytes",
-);
-
 /// `GET key`
 pub(super) fn get(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     Ok(Reply::maybe(view.string(&arguments[1])?))
@@ -157,11 +153,10 @@ pub(super) fn strlen(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
 /// `GETRANGE key start end`
 pub(super) fn getrange(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (start, end) = (whole(&arguments[2])?, whole(&arguments[3])?);
-    let value = view.string(&arguments[1])?.unwrap_or_default();
+    let length = view.string_length(&arguments[1])?;
     // As in Redis, an end before the first byte counts as the first byte, unless the start is after it.
-    let end =
-        if start < 0 && start > end { return Ok(Reply::text("")) } else { end.max(-(value.len() as i64)) };
-    Ok(Reply::Bulk(span(start, end, value.len()).map_or(Bytes::new(), |span| value.slice(span))))
+    let end = if start < 0 && start > end { return Ok(Reply::text("")) } else { end.max(-(length as i64)) };
+    view.substring(&arguments[1], span(start, end, length).unwrap_or_default()).map(Reply::Bulk)
 }
 
 /// `SETRANGE key offset value`

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use keyspace::program::Journal;
+use types::limits::REDIS_VALUE_BYTES_MAX;
 
 use crate::{MARK, whole::Whole};
 
@@ -16,7 +17,7 @@ pub(crate) const WHOLE_HEADER_BYTES: usize = MARK.len() + 1;
 pub(crate) const RAW: u8 = b'r';
 const HEAD: u8 = b'p';
 
-/// A type of Redis other than strings, with its letter.
+/// A type of Redis that can have pages, with its letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum CollectionKind {
@@ -25,6 +26,8 @@ pub(crate) enum CollectionKind {
     SortedSet = b'z',
     List = b'l',
     Stream = b'x',
+    /// A string that exceeds the value of a row. Its members are its bytes.
+    String = RAW,
 }
 
 impl CollectionKind {
@@ -34,7 +37,7 @@ impl CollectionKind {
     }
 
     pub(crate) fn of_letter(letter: u8) -> Option<CollectionKind> {
-        let all = [Self::Hash, Self::Set, Self::SortedSet, Self::List, Self::Stream];
+        let all = [Self::Hash, Self::Set, Self::SortedSet, Self::List, Self::Stream, Self::String];
         all.into_iter().find(|kind| kind.letter() == letter)
     }
 }
@@ -79,7 +82,8 @@ impl Value {
         let journal = Journal::in_head(stored);
         let (count, _) = rest.split_first_chunk().filter(|(_, rest)| rest.is_empty() || journal.is_some())?;
         let (kind, count) = (CollectionKind::of_letter(*letter)?, u64::from_le_bytes(*count));
-        Some(Value::Paged(Head { kind, count, collection, journal }))
+        let is_valid = kind != CollectionKind::String || count <= REDIS_VALUE_BYTES_MAX as u64;
+        is_valid.then_some(Value::Paged(Head { kind, count, collection, journal }))
     }
 
     /// The bytes of the key's row.
@@ -124,6 +128,7 @@ impl Value {
             CollectionKind::SortedSet => "zset",
             CollectionKind::List => "list",
             CollectionKind::Stream => "stream",
+            CollectionKind::String => "string",
         }
     }
 

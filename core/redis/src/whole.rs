@@ -174,7 +174,7 @@ fn spans(kind: CollectionKind, encoded: &[u8]) -> Option<Vec<MemberSpan>> {
             CollectionKind::Hash => prefixed(name.end)?,
             CollectionKind::SortedSet => score(name.end)?,
             CollectionKind::Set => name.end..name.end,
-            CollectionKind::List | CollectionKind::Stream => return None,
+            CollectionKind::List | CollectionKind::Stream | CollectionKind::String => return None,
         };
         at = value.end;
         spans.push(MemberSpan { name, value });

@@ -19,12 +19,18 @@ pub const PARTITIONS_MAX: u64 = 65_536;
 pub const TOMBSTONE_RETENTION_S_MAX: u64 = 1_000 * YEAR_S;
 /// Largest encoded size of a contract's hints, in bytes.
 pub const HINTS_BYTES_MAX: usize = 8_192;
-/// Largest batch that a contract can allow, in bytes.
+/// Highest `batch_bytes_max` of a contract.
 pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Largest encoded command, in bytes. A command is one log entry.
 pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX + 256 * 1024;
 /// Largest encoded step of a restore, in bytes. A block may end with a batch that filled a whole command.
 pub const RESTORE_BYTES_MAX: usize = COMMAND_BYTES_MAX + 256 * 1024;
+/// Largest batch that a topic's `max.message.bytes` can allow a Kafka producer, in bytes: a value of 7 MiB, with its key
+/// and headers.
+pub const LARGE_BATCH_BYTES_MAX: usize = 7 * 1024 * 1024 + 64 * 1024;
+/// Largest encoded command that appends, compacts or restores such a batch, in bytes.
+pub const LARGE_COMMAND_BYTES_MAX: usize = LARGE_BATCH_BYTES_MAX + 512 * 1024;
+const _: () = assert!(LARGE_COMMAND_BYTES_MAX < types::limits::FRAME_BYTES_MAX);
 /// Most records of one append. Their offsets must fit into the outcome that an idempotency key keeps.
 pub const APPEND_RECORDS_MAX: usize = 256;
 /// Most bytes of one fetch, unless its first batch is larger.

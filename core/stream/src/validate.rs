@@ -110,8 +110,9 @@ impl Contract {
 impl Command {
     /// Checks the limits.
     pub fn validate(&self) -> Validation {
-        let is_restore = matches!(self.change, Change::Restore { .. });
-        size(encoded_bytes(self), if is_restore { RESTORE_BYTES_MAX } else { COMMAND_BYTES_MAX })?;
+        let has_batches =
+            matches!(self.change, Change::Produce { .. } | Change::Rewrite { .. } | Change::Restore { .. });
+        size(encoded_bytes(self), if has_batches { LARGE_COMMAND_BYTES_MAX } else { COMMAND_BYTES_MAX })?;
         match &self.change {
             Change::Create { stream, contract } | Change::Alter { stream, contract, .. } => {
                 validate_name(stream).and(contract.validate())

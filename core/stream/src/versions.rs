@@ -4,8 +4,10 @@ use types::{ClusterVersion, Feature};
 
 use crate::{
     Change, Command, Contract, MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, Query, TxnPart, TxnStep,
+    encoded_bytes,
     limits::{
-        OPEN_TRANSACTIONS_MAX, PARTITIONS_MAX, STREAMS_MAX, TRANSACTION_MS_MAX, TRANSACTION_PARTS_MAX, YEAR_S,
+        BATCH_BYTES_MAX, COMMAND_BYTES_MAX, LARGE_BATCH_BYTES_MAX, OPEN_TRANSACTIONS_MAX, PARTITIONS_MAX,
+        RESTORE_BYTES_MAX, STREAMS_MAX, TRANSACTION_MS_MAX, TRANSACTION_PARTS_MAX, YEAR_S,
     },
 };
 
@@ -21,6 +23,8 @@ pub enum RuleSet {
     /// A spread stream has every feature. With several shards, the sender chooses the partition of each record.
     /// Limits are higher, the list of streams has a journal, and a recreated stream returns to its shards.
     Third,
+    /// A Kafka batch may exceed the highest `batch_bytes_max`. A reset discards the offsets of open transactions.
+    Fourth,
 }
 
 /// The limits of a keyspace that differ between the sets of rules.
@@ -40,12 +44,16 @@ pub struct RuleLimits {
     pub transaction_parts: u64,
     /// Most open transactions of a partition.
     pub open_transactions: u64,
+    /// Largest batch of a Kafka producer, in bytes.
+    pub batch_bytes: u64,
 }
 
 impl RuleSet {
     /// The rules for the new entries of a cluster at this version.
     pub fn of_cluster(version: u32) -> RuleSet {
-        if version.has(Feature::ThirdStreamRules) {
+        if version.has(Feature::FourthStreamRules) {
+            RuleSet::Fourth
+        } else if version.has(Feature::ThirdStreamRules) {
             RuleSet::Third
         } else if version.has(Feature::SecondStreamRules) {
             RuleSet::Second
@@ -66,6 +74,7 @@ impl RuleSet {
                 transaction_ms: 15 * 60 * 1_000,
                 transaction_parts: TRANSACTION_PARTS_MAX,
                 open_transactions: 1_024,
+                batch_bytes: BATCH_BYTES_MAX as u64,
             },
             RuleSet::Third => RuleLimits {
                 streams: STREAMS_MAX,
@@ -77,12 +86,25 @@ impl RuleSet {
                 transaction_ms: TRANSACTION_MS_MAX,
                 transaction_parts: TRANSACTION_PARTS_MAX,
                 open_transactions: OPEN_TRANSACTIONS_MAX,
+                batch_bytes: BATCH_BYTES_MAX as u64,
             },
+            RuleSet::Fourth => {
+                RuleLimits { batch_bytes: LARGE_BATCH_BYTES_MAX as u64, ..RuleSet::Third.limits() }
+            }
         }
     }
 }
 
 impl Contract {
+    /// The size that the topic allows a Kafka producer's batch. The server's limit holds beside it. A
+    /// `max.message.bytes` above the highest `batch_bytes_max` is only in the hints.
+    pub fn message_bytes_max(&self) -> u64 {
+        if self.batch_bytes_max < BATCH_BYTES_MAX as u64 {
+            return self.batch_bytes_max;
+        }
+        self.batch_bytes_max.max(self.hint("max.message.bytes").unwrap_or(0))
+    }
+
     /// Kafka's name of a setting that releases before cluster version 7 would ignore or reject with this value.
     pub fn setting_of_second_rules(&self) -> Option<&'static str> {
         let settings = [
@@ -99,6 +121,12 @@ impl Command {
     /// The first cluster version whose releases can all carry out the command.
     pub fn cluster_version(&self) -> u32 {
         match &self.change {
+            Change::Produce { .. } | Change::Rewrite { .. } if encoded_bytes(self) > COMMAND_BYTES_MAX => {
+                Feature::FourthStreamRules.since()
+            }
+            Change::Restore { .. } if encoded_bytes(self) > RESTORE_BYTES_MAX => {
+                Feature::FourthStreamRules.since()
+            }
             Change::Create { contract, .. } | Change::Alter { contract, .. }
                 if contract.setting_of_second_rules().is_some() =>
             {

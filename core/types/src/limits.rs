@@ -54,6 +54,8 @@ pub const PROGRAM_BYTES_MAX: usize = 7_936 * 1024;
 const _: () = assert!(PROGRAM_BYTES_MAX < FRAME_BYTES_MAX);
 /// Largest page of a Redis collection, in bytes. A page is the value of a row.
 pub const PAGE_BYTES_MAX: usize = VALUE_BYTES_MAX;
+/// Largest string, list element or hash value of the Redis API, in bytes. It takes several pages, and one log entry.
+pub const REDIS_VALUE_BYTES_MAX: usize = 7 * 1024 * 1024;
 /// Most bytes of previous values that one revision sends to its watchers. Further ones are omitted, and can be read
 /// at the revision before.
 pub const WATCH_PREV_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -236,7 +238,7 @@ pub struct Limits {
     /// checkpoint lets the node free old log segments. This limit matters when clients overwrite the same key
     /// repeatedly: the log then grows, but the memtable stays too small to trigger a checkpoint.
     pub log_bytes_per_checkpoint: u64,
-    /// Size of a segment file of the write-ahead log, in bytes.
+    /// Size of a segment file of the write-ahead log, in bytes. A server uses at least 8 MiB.
     pub segment_bytes: u64,
     /// Size of the page cache for the state file, which stores the node's keys and values, in bytes.
     pub store_cache_bytes: usize,

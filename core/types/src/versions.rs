@@ -152,6 +152,10 @@ features! {
     11 FunctionCommits: "digests of ranges, and idempotency keys that only a success uses up",
         else "a transaction function needs two compares for each listed key, and rejects an idempotency key";
     11 KeyExpiry: "reads of a Raft key's expiry, and puts that keep it", else "rejected";
+    11 LargeValues: "Redis strings, list elements and hash values of 7 MiB", else "they have at most 1.5 MiB";
+    11 FourthStreamRules: "a fourth set of rules for streams",
+        else "a Kafka batch has at most 4 MiB, and a transaction's commit undoes a reset of its offsets";
+    11 FourthRedisCommands: "Redis API: `SORT`, geo commands and functions", else "rejected";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

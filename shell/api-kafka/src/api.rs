@@ -169,7 +169,7 @@ impl KafkaApi {
         &self.shared.metrics
     }
 
-    fn limits(&self) -> RuleLimits {
+    pub(crate) fn limits(&self) -> RuleLimits {
         RuleSet::of_cluster(self.cluster_version()).limits()
     }
 

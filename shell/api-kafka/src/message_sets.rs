@@ -20,12 +20,12 @@ pub(super) const PRODUCES_BATCHES_FROM: i16 = 3;
 /// Most reads of one request. Each further read continues after batches that had no message.
 const READS_MAX: usize = 64;
 
-/// Converts a producer's message set to a batch that fits into a log entry.
-pub(super) fn to_batch(set: &Bytes) -> Result<Bytes, Failure> {
+/// Converts a producer's message set to a batch within the topic's limit.
+pub(super) fn to_batch(set: &Bytes, limit: u64) -> Result<Bytes, Failure> {
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-    let batch = batch::from_message_set(set, now_ms)?;
-    if batch.len() > BATCH_BYTES_MAX {
-        return Err(Refusal::TooLarge { bytes: batch.len() as u64, limit: BATCH_BYTES_MAX as u64 }.into());
+    let batch = batch::from_message_set(set, now_ms, limit as usize)?;
+    if batch.len() > BATCH_BYTES_MAX.max(limit as usize) {
+        return Err(Refusal::TooLarge { bytes: batch.len() as u64, limit }.into());
     }
     Ok(batch)
 }

@@ -58,8 +58,8 @@ struct UncheckedBatch {
     at: Partition,
     bytes: Bytes,
     rules: BatchRules,
-    /// Whether the request's version also allows a message set.
-    may_be_message_set: bool,
+    /// The topic's limit, if the request's version also allows a message set.
+    message_set_limit: Option<u64>,
 }
 
 /// Queues the batches of consecutive requests of one version, and returns the future of their results.
@@ -98,13 +98,17 @@ pub(super) async fn submit(
         }
     }
 
+    let server_limit = kafka_api.limits().batch_bytes;
     Ok(async move {
         let mut shards = BTreeMap::<u32, VecDeque<Result<BatchPosition, Failure>>>::new();
         for (shard, count, outcome) in entries {
             let outcomes = shards.entry(shard).or_default();
             match outcome.await {
                 Ok(ChangeResult::Produced(each)) if each.len() == count => {
-                    outcomes.extend(each.into_iter().map(|outcome| outcome.map_err(explained)));
+                    outcomes.extend(
+                        each.into_iter()
+                            .map(|outcome| outcome.map_err(|refusal| explained(refusal, server_limit))),
+                    );
                 }
                 other => outcomes
                     .extend(iter::repeat_n(Err(other.err().unwrap_or_else(|| unexpected().into())), count)),
@@ -223,6 +227,7 @@ async fn admit(
 ) -> Vec<Result<UncheckedBatch, Failure>> {
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
     let (keyspace, settings) = (kafka_api.keyspace(), kafka_api.settings());
+    let server_limit = kafka_api.limits().batch_bytes;
     let (mut leaders, mut batches) = (Leaders::new(keyspace), Vec::new());
     for (call, request) in requests {
         for topic in &request.topics {
@@ -242,16 +247,18 @@ async fn admit(
                     }
                     let stream = stream.clone()?;
                     let (leader, contract) = (leaders.of(stream, part.index).await?, &stream.contract);
-                    if part.records.len() > BATCH_BYTES_MAX {
-                        let (bytes, limit) = (part.records.len() as u64, contract.batch_bytes_max);
-                        return Err(explained(Refusal::TooLarge { bytes, limit }));
+                    let (bytes, limit) =
+                        (part.records.len() as u64, contract.message_bytes_max().min(server_limit));
+                    if bytes > limit.max(BATCH_BYTES_MAX as u64) {
+                        return Err(explained(Refusal::TooLarge { bytes, limit }, server_limit));
                     }
                     Ok(UncheckedBatch {
                         to: (leader.shard(), leader.term()),
                         at: Partition::new(&topic.name, part.index.cast_unsigned()),
                         bytes: part.records.clone(),
                         rules: settings.batch_rules(contract, wall_ms),
-                        may_be_message_set: call.version() < message_sets::PRODUCES_BATCHES_FROM,
+                        message_set_limit: (call.version() < message_sets::PRODUCES_BATCHES_FROM)
+                            .then_some(limit),
                     })
                 };
                 batches.push(admitted.await);
@@ -262,9 +269,9 @@ async fn admit(
 }
 
 /// The failure for a refused batch, which names the setting at fault as Kafka does.
-fn explained(refusal: Refusal) -> Failure {
+fn explained(refusal: Refusal, server_limit: u64) -> Failure {
     let Refusal::TooLarge { bytes, limit } = refusal else { return refusal.into() };
-    Code::MESSAGE_TOO_LARGE.because(if limit < BATCH_BYTES_MAX as u64 {
+    Code::MESSAGE_TOO_LARGE.because(if limit < server_limit {
         format!(
             "the batch has {bytes} bytes, and the topic's max.message.bytes is {limit}; send smaller batches"
         )
@@ -289,13 +296,14 @@ async fn check(
         .sum();
     let deadline = Instant::now() + TIME_LIMIT;
     let mut names_left = NAMED_RECORDS_MAX;
-    let mut verify = move |UncheckedBatch { to, at, bytes, rules, may_be_message_set }| {
+    let mut verify = move |UncheckedBatch { to, at, bytes, rules, message_set_limit }| {
         if Instant::now() > deadline {
             return Err(
                 Code::REQUEST_TIMED_OUT.because("the batch was not checked in time, and not appended; retry")
             );
         }
-        let bytes = if may_be_message_set { message_sets::to_batch(&bytes)? } else { bytes };
+        let bytes =
+            if let Some(limit) = message_set_limit { message_sets::to_batch(&bytes, limit)? } else { bytes };
         let mut verified = batch::verify(&bytes, &rules);
         if let Err(BatchError::Records(invalid)) = &mut verified {
             invalid.truncate(1 + names_left);
@@ -340,12 +348,14 @@ async fn enlist(kafka_api: &KafkaApi, batches: &mut [Result<(ShardTerm, Batch), 
     }
 }
 
-/// Divides batches among log entries, in order.
+/// Divides batches among log entries, in order. A batch that exceeds the usual command has an entry of its own.
 fn split(batches: Vec<Batch>) -> Vec<Vec<Batch>> {
     let (mut entries, mut entry, mut entry_bytes) = (Vec::new(), Vec::new(), 0);
     for (at, records) in batches {
         let bytes = at.stream.len() + records.len() + OVERHEAD_BYTES;
-        if entry_bytes + bytes > COMMAND_BYTES_MAX - OVERHEAD_BYTES || entry.len() as u64 == PARTITIONS_MAX {
+        if entry_bytes + bytes > COMMAND_BYTES_MAX - OVERHEAD_BYTES && !entry.is_empty()
+            || entry.len() as u64 == PARTITIONS_MAX
+        {
             entries.push(mem::take(&mut entry));
             entry_bytes = 0;
         }

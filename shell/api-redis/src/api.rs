@@ -22,6 +22,7 @@ use super::{
     cluster::{Masters, Sentinel},
     connection::ReadAheadMemory,
     cursors::Cursors,
+    functions::FunctionCache,
     key_counts::KeyCounts,
     optimistic::Expiries,
     scripts::ScriptCache,
@@ -33,6 +34,8 @@ use super::{
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(7);
 /// Most scripts that are compiled at once, since each compilation may use a script's whole memory.
 const COMPILATIONS_MAX: usize = 2;
+/// Most connections that receive or store a large value at once. The others wait, with their values in their sockets.
+const UPLOADS_MAX: usize = 16;
 
 /// Settings of the Redis API.
 #[derive(Debug)]
@@ -55,6 +58,8 @@ pub struct RedisOptions {
     pub reported_version: Option<String>,
     /// The master's name, if the plain port answers as a sentinel.
     pub sentinel: Option<String>,
+    /// Whether the plain port calls itself a replica while Sentinel names another master.
+    pub has_sentinel_roles: bool,
 }
 
 /// A keyspace, with the session of the client that uses it.
@@ -96,6 +101,8 @@ pub(crate) struct SharedState {
     divides_pipelines: bool,
     scripts: Mutex<ScriptCache>,
     compilations: Semaphore,
+    functions: FunctionCache,
+    uploads: Arc<Semaphore>,
     clients: Arc<Clients>,
     reported_version: Option<String>,
     stats: Stats,
@@ -126,10 +133,12 @@ impl SharedState {
             has_outage_prefix,
             divides_pipelines,
             sentinel,
+            has_sentinel_roles,
             reported_version,
         } = options;
-        let sentinel =
-            sentinel.map(|name| Sentinel::new(name, gateway.clone(), channels.clone(), may_degrade));
+        let sentinel = sentinel.map(|name| {
+            Sentinel::new(name, gateway.clone(), channels.clone(), may_degrade, has_sentinel_roles)
+        });
         let cursors = Cursors::new(gateway.node_id());
         SharedState {
             feeds: Feeds::new(gateway.node_id(), &databases, creates_databases, channels.clone()),
@@ -147,6 +156,8 @@ impl SharedState {
             divides_pipelines,
             scripts: Mutex::default(),
             compilations: Semaphore::new(COMPILATIONS_MAX),
+            functions: FunctionCache::default(),
+            uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
             clients: Arc::default(),
             reported_version,
             stats: Stats::new(),
@@ -297,6 +308,14 @@ impl RedisApi {
 
     pub(super) fn compilations(&self) -> &Semaphore {
         &self.shared.compilations
+    }
+
+    pub(super) fn function_cache(&self) -> &FunctionCache {
+        &self.shared.functions
+    }
+
+    pub(super) fn uploads(&self) -> &Arc<Semaphore> {
+        &self.shared.uploads
     }
 
     pub(super) fn places(&self) -> &Places {

@@ -1,6 +1,6 @@
 //! The connections of this node, and the command `CLIENT`.
 //!
-//! A user sees and unblocks only the user's own connections. `root` reaches all connections.
+//! A user sees, unblocks and kills only the user's own connections. `root` reaches all connections.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use std::{
 use access::Need;
 use bytes::Bytes;
 use redis::{Answer, Failure, Protocol, Reply};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::{
     RedisApi,
@@ -25,7 +25,7 @@ use super::{
 
 /// Longest name of a client or its library, in bytes.
 const NAME_BYTES_MAX: usize = 256;
-const SUBCOMMANDS: [&str; 15] = [
+const SUBCOMMANDS: [&str; 17] = [
     "CACHING",
     "CAPA",
     "GETNAME",
@@ -33,9 +33,11 @@ const SUBCOMMANDS: [&str; 15] = [
     "HELP",
     "ID",
     "INFO",
+    "KILL",
     "LIST",
     "NO-EVICT",
     "NO-TOUCH",
+    "REPLY",
     "SETINFO",
     "SETNAME",
     "TRACKING",
@@ -56,6 +58,9 @@ struct Client {
     address: SocketAddr,
     began: Instant,
     details: Mutex<ClientDetails>,
+    is_killed: watch::Sender<bool>,
+    /// The address of the port.
+    local_address: SocketAddr,
 }
 
 /// The state of a connection that other connections can see.
@@ -108,9 +113,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Clients {
-    pub(super) fn add(self: &Arc<Clients>, address: SocketAddr) -> ClientEntry {
+    pub(super) fn add(self: &Arc<Clients>, address: SocketAddr, local_address: SocketAddr) -> ClientEntry {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let client = Arc::new(Client { id, address, began: Instant::now(), details: Mutex::default() });
+        let client = Arc::new(Client {
+            id,
+            address,
+            began: Instant::now(),
+            details: Mutex::default(),
+            is_killed: watch::Sender::default(),
+            local_address,
+        });
         lock(&self.by_id).insert(id, client.clone());
         ClientEntry { all: self.clone(), client }
     }
@@ -154,7 +166,7 @@ impl ClientDetails {
 
 impl Client {
     /// The line of `CLIENT LIST`. Parsers expect all fields of Redis, so those of its buffers are there, and 0.
-    fn line(&self, api: &RedisApi) -> String {
+    fn line(&self) -> String {
         let details = lock(&self.details);
         let (command, active) = details.last_command.unwrap_or(("NULL", self.began));
         let flags =
@@ -169,7 +181,7 @@ impl Client {
              lib-name={} lib-ver={} user={}\n",
             self.id,
             self.address,
-            api.address(),
+            self.local_address,
             String::from_utf8_lossy(&details.name),
             self.began.elapsed().as_secs(),
             active.elapsed().as_secs(),
@@ -238,7 +250,7 @@ impl ClientEntry {
                 }
                 Ok(Reply::OK)
             }
-            (b"info", []) => Ok(Reply::text(self.client.line(api))),
+            (b"info", []) => Ok(Reply::text(self.client.line())),
             (b"list", filter) => self.list(api, filter),
             (b"unblock", [id]) => self.unblock(api, id, b"timeout"),
             (b"unblock", [id, way]) => self.unblock(api, id, way),
@@ -254,7 +266,7 @@ impl ClientEntry {
         }
     }
 
-    /// Whether this connection's user may see and unblock a connection. Anonymous clients are strangers to each other.
+    /// Whether this connection's user may see, unblock and kill a connection. Anonymous clients are strangers to each other.
     fn reaches(&self, api: &RedisApi, other: &Client) -> bool {
         other.id == self.id()
             || api.may(&Need::Root)
@@ -281,21 +293,66 @@ impl ClientEntry {
         true
     }
 
-    /// `CLIENT LIST [TYPE type | ID id ...]`
-    fn list(&self, api: &RedisApi, filter: &[Bytes]) -> Answer {
+    fn reached(&self, api: &RedisApi) -> Vec<Arc<Client>> {
         let mut clients: Vec<_> = lock(&self.all.by_id).values().cloned().collect();
         clients.retain(|client| self.reaches(api, client));
+        clients
+    }
+
+    pub(super) fn is_killed(&self) -> bool {
+        *self.client.is_killed.borrow()
+    }
+
+    /// Completes once `CLIENT KILL` has selected this connection.
+    pub(super) async fn killed(&self) {
+        // The sender lives as long as this entry.
+        let _ = self.client.is_killed.subscribe().wait_for(|is_killed| *is_killed).await;
+    }
+
+    /// `CLIENT KILL address`, and `CLIENT KILL filter value ...`
+    pub(super) fn kill(&self, api: &RedisApi, filters: &[Bytes]) -> Answer {
+        let (mut clients, is_old_form) = (self.reached(api), filters.len() == 1);
+        let mut skips_own = !is_old_form;
+        for filter in filters.chunks(2) {
+            match (filter[0].to_ascii_lowercase().as_slice(), filter) {
+                (_, [address]) if is_old_form => {
+                    clients.retain(|client| *address == client.address.to_string())
+                }
+                (b"addr", [_, address]) => clients.retain(|client| *address == client.address.to_string()),
+                (b"laddr", [_, address]) => {
+                    clients.retain(|client| *address == client.local_address.to_string())
+                }
+                (b"id", [_, id]) => {
+                    let id = parse_id(id)
+                        .filter(|id| *id > 0)
+                        .ok_or(Failure::known("ERR client-id should be greater than 0"))?;
+                    clients.retain(|client| client.id == id);
+                }
+                (b"type", [_, kind]) => keep_type(&mut clients, kind)?,
+                (b"user", [_, user]) => clients.retain(|client| *user == lock(&client.details).user),
+                (b"skipme", [_, choice]) if choice.eq_ignore_ascii_case(b"yes") => skips_own = true,
+                (b"skipme", [_, choice]) if choice.eq_ignore_ascii_case(b"no") => skips_own = false,
+                _ => return Err(Failure::SYNTAX),
+            }
+        }
+        clients.retain(|client| !skips_own || client.id != self.id());
+        for client in &clients {
+            client.is_killed.send_replace(true);
+            lock(&self.all.by_id).remove(&client.id);
+        }
+        match (is_old_form, clients.len()) {
+            (true, 0) => Err(Failure::known("ERR No such client")),
+            (true, _) => Ok(Reply::OK),
+            (false, count) => Ok(Reply::count(count)),
+        }
+    }
+
+    /// `CLIENT LIST [TYPE type | ID id ...]`
+    fn list(&self, api: &RedisApi, filter: &[Bytes]) -> Answer {
+        let mut clients = self.reached(api);
         match filter {
             [] => {}
-            [option, kind] if option.eq_ignore_ascii_case(b"type") => match kind
-                .to_ascii_lowercase()
-                .as_slice()
-            {
-                b"normal" => clients.retain(|client| !lock(&client.details).is_subscriber()),
-                b"pubsub" => clients.retain(|client| lock(&client.details).is_subscriber()),
-                b"master" | b"replica" | b"slave" => clients.clear(),
-                _ => return Err(Failure::new(format!("ERR Unknown client type '{}'", kind.escape_ascii()))),
-            },
+            [option, kind] if option.eq_ignore_ascii_case(b"type") => keep_type(&mut clients, kind)?,
             [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
                 let ids: Option<Vec<u64>> = ids.iter().map(|id| parse_id(id)).collect();
                 let mut ids = ids.ok_or(Failure::known("ERR Invalid client ID"))?;
@@ -304,7 +361,7 @@ impl ClientEntry {
             }
             _ => return Err(Failure::SYNTAX),
         }
-        Ok(Reply::text(clients.iter().map(|client| client.line(api)).collect::<String>()))
+        Ok(Reply::text(clients.iter().map(|client| client.line()).collect::<String>()))
     }
 
     /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
@@ -320,6 +377,16 @@ impl ClientEntry {
         let sender = client.and_then(|client| lock(&client.details).unblock.take());
         Ok(Reply::yes(sender.is_some_and(|sender| sender.send(way).is_ok())))
     }
+}
+
+fn keep_type(clients: &mut Vec<Arc<Client>>, kind: &[u8]) -> Result<(), Failure> {
+    match kind.to_ascii_lowercase().as_slice() {
+        b"normal" => clients.retain(|client| !lock(&client.details).is_subscriber()),
+        b"pubsub" => clients.retain(|client| lock(&client.details).is_subscriber()),
+        b"master" | b"replica" | b"slave" => clients.clear(),
+        _ => return Err(Failure::new(format!("ERR Unknown client type '{}'", kind.escape_ascii()))),
+    }
+    Ok(())
 }
 
 /// The RESP3 message that invalidates a list of keys, or all keys for null.

@@ -85,7 +85,7 @@ impl RedisApi {
         session: &SessionToken,
     ) -> Result<(), Problem> {
         let deadline = Instant::now() + TIME_LIMIT;
-        let keys: BTreeSet<_> = parsed.keys().cloned().collect();
+        let keys: BTreeSet<_> = parsed.possible_keys().cloned().collect();
         for key in keys {
             let get = Op::Query(Query::Get { key: key.to_vec() });
             if self.ask_degradable(keyspace, get, session, deadline).await?.receipt.pending.is_none() {
@@ -103,7 +103,7 @@ impl RedisApi {
         parsed: &ParsedCommand,
         session: &SessionToken,
     ) -> Result<Option<CommandResults>, Problem> {
-        let keys: BTreeSet<_> = parsed.keys().cloned().collect();
+        let keys: BTreeSet<_> = parsed.possible_keys().cloned().collect();
         self.check_count(keys.len(), false)?;
         let (deadline, mut session) = (Instant::now() + TIME_LIMIT, session.clone());
         let (mut view, mut bytes, mut weakest) =
@@ -159,7 +159,9 @@ impl RedisApi {
 /// The command of a write that may become provisional.
 fn provisional_command(parsed: &ParsedCommand) -> Option<Command> {
     match (parsed.command.name, &parsed.arguments[..]) {
-        ("del" | "unlink", [_, key]) => Some(Command::Delete { key: key.to_vec(), expect: Expect::Anything }),
+        ("del" | "unlink", [_, key]) if redis::can_exist(key) => {
+            Some(Command::Delete { key: key.to_vec(), expect: Expect::Anything })
+        }
         _ => plain_put(parsed),
     }
 }

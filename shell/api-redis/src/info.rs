@@ -104,18 +104,10 @@ pub(super) async fn config(api: &RedisApi, keyspace: &str, arguments: &[Bytes]) 
     Ok(Reply::Map(found.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect()))
 }
 
-/// `FUNCTION subcommand`: there are no functions to list or to remove.
-pub(super) fn function(arguments: &[Bytes]) -> Answer {
-    match arguments[1].to_ascii_lowercase().as_slice() {
-        b"flush" => Ok(Reply::OK),
-        b"list" => Ok(Reply::Array(vec![])),
-        _ => Err(Failure::known("ERR quorate: FUNCTION is not supported; use SCRIPT LOAD and EVALSHA")),
-    }
-}
-
 /// The fields of `INFO memory`. The data is on disk, so the sizes are those of the whole process.
 fn memory(api: &RedisApi) -> Vec<(&'static str, String)> {
     let (scripts, script_bytes) = api.cached_script_counts();
+    let libraries = api.local_libraries();
     let bytes = resident_bytes().unwrap_or(0);
     let peak_bytes = peak_bytes().unwrap_or(0).max(bytes);
     let human = |bytes: u64| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
@@ -128,8 +120,8 @@ fn memory(api: &RedisApi) -> Vec<(&'static str, String)> {
         ("used_memory_peak_human", human(peak_bytes)),
         ("used_memory_scripts", script_bytes.to_string()),
         ("number_of_cached_scripts", scripts.to_string()),
-        ("number_of_functions", "0".to_owned()),
-        ("number_of_libraries", "0".to_owned()),
+        ("number_of_functions", libraries.function_count().to_string()),
+        ("number_of_libraries", libraries.all().len().to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory_human", "0B".to_owned()),
         ("maxmemory_policy", "noeviction".to_owned()),
@@ -211,14 +203,6 @@ impl RedisApi {
                     ("aof_rewrite_in_progress", "0".to_owned()),
                 ],
             ),
-            (
-                "Replication",
-                vec![
-                    ("role", "master".to_owned()),
-                    ("connected_slaves", "0".to_owned()),
-                    ("master_repl_offset", "0".to_owned()),
-                ],
-            ),
             ("Cluster", vec![("cluster_enabled", u8::from(self.masters().is_some()).to_string())]),
         ];
         for (name, fields) in sections {
@@ -227,6 +211,9 @@ impl RedisApi {
                 text.extend(fields.iter().map(|(field, value)| format!("{field}:{value}\r\n")));
                 text += "\r\n";
             }
+        }
+        if is_wanted("Replication") {
+            text += &self.role().await.info_section();
         }
         if everything || named.iter().any(|section| section == b"commandstats") {
             text += &self.stats().commands_section();

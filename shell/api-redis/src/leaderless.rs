@@ -8,7 +8,7 @@ use gateway::unexpected;
 use keyspace::{Outcome, Query, QueryAnswer};
 use node::{Op, ReplyBody};
 use redis::{
-    Answer, Failure, KeySnapshot, ParsedCommand, Reply,
+    Answer, Failure, KeySnapshot, ParsedCommand, Reply, can_exist,
     leaderless::{Answers, Moment, Plan, answer, content, part, plan, shown_content},
 };
 use tokio::time::Instant;
@@ -56,7 +56,8 @@ impl RedisApi {
             let planned = plan(contract.values, one.command, &one.arguments, moment);
             let (parts, answers): (Vec<Op>, _) = match planned {
                 Ok(Plan::Read | Plan::Time) => (reads(contract, one).collect(), None),
-                Ok(Plan::Change(changes, answers)) => {
+                Ok(Plan::Change(mut changes, answers)) => {
+                    drop_misses(one, &mut changes, moment.now_ms);
                     (changes.into_iter().map(Op::Command).collect(), Some(answers))
                 }
                 Err(failure) => {
@@ -168,6 +169,18 @@ impl RedisApi {
     }
 }
 
+/// Drops the changes of keys that cannot exist, unless the command would create such a key.
+fn drop_misses(parsed: &ParsedCommand, changes: &mut Vec<keyspace::Command>, now_ms: u64) {
+    let Some(run) = parsed.on_preloaded().filter(|_| !parsed.keys().all(|key| can_exist(key))) else {
+        return;
+    };
+    let mut empty = KeySnapshot::new(now_ms, 0);
+    if empty.run(run, &parsed.arguments).is_ok() && empty.into_changes().is_empty() {
+        // Only a deletion has several keys.
+        changes.retain(|change| matches!(change, keyspace::Command::Delete { key, .. } if can_exist(key)));
+    }
+}
+
 /// Size of the value that a query has returned whole.
 fn value_bytes(answer: &ReplyBody) -> usize {
     match answer {
@@ -182,7 +195,7 @@ fn reads<'a>(contract: &Contract, parsed: &'a ParsedCommand) -> impl Iterator<It
         true => Some(Part::Expiry),
         false => part(contract.values, parsed.command, &parsed.arguments),
     };
-    parsed.command.keys_of(&parsed.arguments).map(move |key| {
+    parsed.possible_keys().map(move |key| {
         let key = key.to_vec();
         Op::Query(match part.clone() {
             Some(part) => Query::Value { key, part },
@@ -218,7 +231,7 @@ fn read(
     answers: Vec<Result<ReplyBody, Problem>>,
 ) -> Answer {
     let mut view = KeySnapshot::new(api.now_ms(), getrandom::u64().unwrap_or_default());
-    for (key, answer) in parsed.command.keys_of(&parsed.arguments).zip(answers) {
+    for (key, answer) in parsed.possible_keys().zip(answers) {
         match answer.map_err(|problem| Failure::from(&problem))? {
             ReplyBody::Answer(QueryAnswer::Get { row, .. }) => {
                 let held = row.map(|row| content(contract.values, row.value.into())).transpose()?;

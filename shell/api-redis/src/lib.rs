@@ -14,6 +14,7 @@ mod connection;
 mod cursors;
 mod databases;
 mod degraded;
+mod functions;
 mod info;
 mod key_counts;
 mod leaderless;

@@ -12,7 +12,7 @@ use redis::{
     refused,
 };
 use tokio::time::Instant;
-use types::{ErrorCode, Problem, Reason, Receipt, Sharding};
+use types::{ErrorCode, Problem, Reason, Receipt, Sharding, limits::VALUE_BYTES_MAX};
 
 use super::{
     RedisApi,
@@ -86,7 +86,7 @@ impl RedisApi {
         {
             return self.put(session, put, one).await;
         }
-        match self.send_program(session, program(commands, protocol), None).await? {
+        match self.send_program(session, &|| program(commands, protocol), None).await? {
             (RedisAnswer::Ran(result), receipt) if (1..=commands.len()).contains(&result.replies.len()) => {
                 Ok(self.deliver(commands, result, receipt))
             }
@@ -102,10 +102,13 @@ impl RedisApi {
         commands: &[ParsedCommand],
         watched: &WatchedKeys,
     ) -> Result<Option<CommandResults>, Problem> {
-        let absent = watched.absent.clone();
-        let watched = watched.revisions.iter().map(|(key, revision)| (key.clone(), *revision)).collect();
-        let program = Program { is_atomic: true, watched, absent, ..program(commands, protocol) };
-        match self.send_program(session, program, None).await? {
+        let program = || Program {
+            is_atomic: true,
+            watched: watched.revisions.iter().map(|(key, revision)| (key.clone(), *revision)).collect(),
+            absent: watched.absent.clone(),
+            ..program(commands, protocol)
+        };
+        match self.send_program(session, &program, None).await? {
             (RedisAnswer::Ran(result), _) if result.watch_failed => Ok(None),
             (RedisAnswer::Ran(result), receipt) if result.replies.len() == commands.len() => {
                 Ok(Some(self.deliver(commands, result, receipt)))
@@ -114,10 +117,31 @@ impl RedisApi {
         }
     }
 
+    /// Sends a program, and sends it again with room for a value that it has [deferred](Program::defers_large_values).
     pub(super) async fn send_program(
         &self,
         session: KeyspaceSession<'_>,
+        program: &(dyn Fn() -> Program + Sync),
+        ticket: Option<Ticket>,
+    ) -> Result<(RedisAnswer, Receipt), Problem> {
+        let mut value_bytes = 0;
+        loop {
+            match self.send_with_room(session, program(), value_bytes, ticket).await? {
+                (RedisAnswer::Ran(ProgramResult { deferred_bytes: Some(bytes), .. }), _)
+                    if value_bytes == 0 =>
+                {
+                    value_bytes = bytes as usize
+                }
+                answered => return Ok(answered),
+            }
+        }
+    }
+
+    async fn send_with_room(
+        &self,
+        session: KeyspaceSession<'_>,
         mut program: Program,
+        value_bytes: usize,
         ticket: Option<Ticket>,
     ) -> Result<(RedisAnswer, Receipt), Problem> {
         let mut tracked = None;
@@ -129,6 +153,8 @@ impl RedisApi {
             }
         }
         let bytes = if program.may_write() || !program.scripts.is_empty() { program.bytes() } else { 0 };
+        let bytes = bytes.max(value_bytes);
+        program.defers_large_values = bytes <= VALUE_BYTES_MAX;
         let time_limit =
             if !program.may_take_long() && bytes <= SHORT_BYTES_MAX { TIME_LIMIT } else { LONG_TIME_LIMIT };
         let (op, deadline) = (Op::Redis(RedisOp::Run { program, ticket }), Instant::now() + time_limit);
@@ -210,8 +236,13 @@ where
 /// The put for `SET key value`. Unlike a program, a put can be acknowledged early or become provisional.
 pub(super) fn plain_put(parsed: &ParsedCommand) -> Option<Command> {
     let ("set", [_, key, value]) = (parsed.command.name, &parsed.arguments[..]) else { return None };
-    let value = Content::String(value.clone()).into_value().to_vec();
-    Some(Command::Put { key: key.to_vec(), value, expect: Expect::Anything, lease: None })
+    let value = Content::String(value.clone()).into_value();
+    (value.len() <= VALUE_BYTES_MAX).then(|| Command::Put {
+        key: key.to_vec(),
+        value: value.to_vec(),
+        expect: Expect::Anything,
+        lease: None,
+    })
 }
 
 fn program(commands: &[ParsedCommand], protocol: Protocol) -> Program {
@@ -225,8 +256,7 @@ fn program(commands: &[ParsedCommand], protocol: Protocol) -> Program {
 
 /// The leading commands whose first keys are in the same shard. A command without a key belongs to the first shard.
 fn in_one_shard(commands: &[ParsedCommand], sharding: Sharding) -> &[ParsedCommand] {
-    let shard =
-        |one: &ParsedCommand| one.keys().find(|key| !key.is_empty()).map_or(0, |key| sharding.shard_of(key));
+    let shard = |one: &ParsedCommand| one.possible_keys().next().map_or(0, |key| sharding.shard_of(key));
     commands
         .chunk_by(|one, next| sharding.shards <= 1 || shard(one) == shard(next))
         .next()

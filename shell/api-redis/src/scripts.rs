@@ -31,7 +31,7 @@ const EXISTS_MAX: usize = 4_096;
 /// Longest wait until this node has applied its own `SCRIPT FLUSH`.
 const FLUSH_WAIT: Duration = Duration::from_secs(1);
 
-const TURNED_OFF: Failure = Failure::known(
+pub(super) const TURNED_OFF: Failure = Failure::known(
     "ERR quorate: not carried out: this node's configuration has `scripts = false` in the table [redis]; use WATCH and \
      MULTI, or ask an administrator to allow scripts",
 );
@@ -90,6 +90,7 @@ impl RedisApi {
         &self,
         keyspace: &str,
         parsed: &mut ParsedCommand,
+        arrived: Instant,
     ) -> Result<(), Failure> {
         if !self.allows_scripts() {
             return Err(TURNED_OFF);
@@ -98,6 +99,9 @@ impl RedisApi {
             return Err(SHARDED);
         }
         parsed.database = Some(self.database_of(keyspace));
+        if parsed.command.is_function_call() {
+            return Box::pin(self.attach_library(parsed, arrived)).await;
+        }
         let by_hash = match parsed.command.name {
             "eval" => "evalsha",
             "eval_ro" => "evalsha_ro",
@@ -191,12 +195,20 @@ impl RedisApi {
         }
         // A copy, since the original would keep the whole received buffer in memory.
         let script = Script { sha: script.sha.clone(), text: Bytes::copy_from_slice(&script.text) };
+        let checked = self.compile(move || lua::check(&script.text).map(|()| script)).await?;
+        self.cached_scripts().insert(checked);
+        Ok(())
+    }
+
+    /// Runs Lua's compiler outside the runtime.
+    pub(super) async fn compile<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
         let _turn = self.compilations().acquire().await;
-        let checked = spawn_blocking(move || lua::check(&script.text).map(|()| script)).await;
         let stopping =
             Failure::known("LOADING UNAVAILABLE not carried out: the node is stopping; use another node");
-        self.cached_scripts().insert(checked.unwrap_or(Err(stopping))?);
-        Ok(())
+        spawn_blocking(work).await.unwrap_or(Err(stopping))
     }
 
     /// Number and size of the scripts in this node's memory.

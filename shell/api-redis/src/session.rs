@@ -45,6 +45,8 @@ pub(super) struct Session {
     pub(super) listener: Listener,
     guard: SubscriptionGuard,
     pub(super) ends: bool,
+    /// Number of the coming replies that `CLIENT REPLY` omits.
+    pub(super) omitted_replies: u64,
 }
 
 /// The session token of a client whose last receipt is this one.
@@ -56,7 +58,7 @@ fn token_of(receipt: &Option<Receipt>) -> &SessionToken {
 impl Session {
     /// The session of a client that has not logged in.
     pub(super) fn new(api: RedisApi, client: SocketAddr) -> Session {
-        let entry = Arc::new(api.clients().add(client));
+        let entry = Arc::new(api.clients().add(client, api.address()));
         Session::with_entry(api, entry)
     }
 
@@ -75,6 +77,7 @@ impl Session {
             entry,
             guard: SubscriptionGuard::default(),
             ends: false,
+            omitted_replies: 0,
             api,
         }
     }
@@ -132,6 +135,10 @@ impl Session {
 
     /// See [`RedisApi::route`].
     pub(super) fn route(&self, command: &Command, arguments: &[Bytes]) -> Result<(), Failure> {
+        // A client that gets no reply cannot follow a redirection.
+        if self.omitted_replies > 0 {
+            return Ok(());
+        }
         let earlier_key =
             || self.transaction.any_key().filter(|_| self.transaction.is_open() || command.name == "watch");
         self.api.route(self.keyspace(), command, arguments, earlier_key)
@@ -152,6 +159,10 @@ impl Session {
     /// Whether the client must [log in](Session::admit) before this command.
     pub(super) fn needs_login(&self, command: &Command) -> bool {
         !self.login.is_admitted() && !is_open_to_all(command)
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.login.is_admitted()
     }
 
     /// Logs in a client that has sent no credential.
@@ -190,7 +201,7 @@ impl Session {
         arguments: &[Bytes],
     ) -> Answer {
         // Commands that walk through the keys count each page.
-        if matches!(command.name, "acl" | "flushall" | "flushdb" | "script" | "wait" | "watch") {
+        if matches!(command.name, "acl" | "flushall" | "flushdb" | "function" | "script" | "wait" | "watch") {
             self.api.pace().await?;
         }
         let mut needs = command.needs(self.keyspace(), arguments);
@@ -291,7 +302,7 @@ impl Session {
             ServerCommand::FlushAll | ServerCommand::FlushDb => {
                 self.api.flush(&[session.keyspace], session.token).await
             }
-            ServerCommand::Function => info::function(arguments),
+            ServerCommand::Function => Box::pin(self.api.function(session.keyspace, arguments)).await,
             ServerCommand::Hello => self.hello(&arguments[1..]).await,
             ServerCommand::Info => self.api.info(session, arguments).await,
             ServerCommand::Keys => self.api.keys(session, &arguments[1]).await,
@@ -322,9 +333,7 @@ impl Session {
                 *self = Session::with_entry(api, self.entry.clone());
                 Ok(Reply::Simple("RESET"))
             }
-            ServerCommand::Role => {
-                Ok(Reply::Array(vec![Reply::text("master"), Reply::Int(0), Reply::Array(vec![])]))
-            }
+            ServerCommand::Role => Ok(self.api.role().await.reply()),
             ServerCommand::SSubscribe => self.subscribe(SubscriptionKind::Sharded, command, arguments),
             ServerCommand::SUnsubscribe => self.listener.remove(SubscriptionKind::Sharded, &arguments[1..]),
             ServerCommand::Scan => self.api.scan(session, self.entry.id(), arguments).await,
@@ -344,6 +353,17 @@ impl Session {
                 self.transaction.watch(&self.api, &keyspace, &arguments[1..], session).await
             }
         }
+    }
+
+    /// `CLIENT REPLY ON|OFF|SKIP`. The mode already applies to this command's reply.
+    pub(super) fn set_reply_mode(&mut self, mode: &[u8]) -> Answer {
+        self.omitted_replies = match mode.to_ascii_lowercase().as_slice() {
+            b"on" => 0,
+            b"off" => u64::MAX,
+            b"skip" => self.omitted_replies.max(2),
+            _ => return Err(Failure::SYNTAX),
+        };
+        Ok(Reply::OK)
     }
 
     fn subscribe(&mut self, by: SubscriptionKind, command: &Command, arguments: &[Bytes]) -> Answer {
@@ -411,7 +431,7 @@ impl Session {
             ("proto", Reply::Int(if protocol == Protocol::Three { 3 } else { 2 })),
             ("id", Reply::Int(self.entry.id() as i64)),
             ("mode", Reply::text(self.api.mode())),
-            ("role", Reply::text("master")),
+            ("role", Reply::text(self.api.role().await.name())),
             ("modules", Reply::Array(vec![])),
         ];
         Ok(Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into()))

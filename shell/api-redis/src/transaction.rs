@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, mem};
 
 use bytes::Bytes;
 use node::Options;
-use redis::{AbsentKeys, Answer, Failure, KEYS_MAX, KeyRead, ParsedCommand, Protocol, Reply};
+use redis::{AbsentKeys, Answer, Failure, KEYS_MAX, KeyRead, ParsedCommand, Protocol, Reply, can_exist};
 use tokio::time::Instant;
 use types::{Feature, Problem, SessionToken, limits::PROGRAM_BYTES_MAX};
 
@@ -58,6 +58,8 @@ pub(super) struct Plan {
     pub(super) database: Option<u32>,
     /// Whether `AUTH` or `HELLO` changes the connection.
     pub(super) logs_in: bool,
+    /// Whether `FUNCTION` may change the libraries.
+    pub(super) has_function_command: bool,
 }
 
 #[derive(Debug, Default)]
@@ -76,7 +78,7 @@ impl Transaction {
     pub(super) fn any_key(&self) -> Option<&Bytes> {
         let queued = self.queue.iter().flat_map(|queue| queue.batch.commands().iter().rev());
         let queued = queued.filter(|parsed| parsed.command.in_program().is_some());
-        self.watched.revisions.keys().chain(queued.flat_map(ParsedCommand::keys)).find(|key| !key.is_empty())
+        self.watched.revisions.keys().chain(queued.flat_map(ParsedCommand::keys)).find(|key| can_exist(key))
     }
 
     /// `MULTI`.
@@ -150,6 +152,10 @@ let fits = queue.batch.has_room(&parsed, &limits);
         }
         if self.watched.revisions.len() + keys.len() > WATCHED_MAX {
             return Err(Failure::new(format!("ERR quorate: at most {WATCHED_MAX} keys can be watched")));
+        }
+        let keys = Vec::from_iter(keys.iter().filter(|key| can_exist(key)).cloned());
+        if keys.is_empty() {
+            return Ok(Reply::OK);
         }
         let wanted: Vec<KeyRead> =
             keys.iter().map(|key| KeyRead { key: key.clone(), value: false }).collect();

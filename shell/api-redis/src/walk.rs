@@ -10,14 +10,14 @@ use keyspace::{
 };
 use node::{Op, Options, ReplyBody};
 use redis::{
-    Answer, Content, Failure, OLD_CHANGED_KEYS_MAX, ParsedCommand, Protocol, Reply, all_keys, find, glob,
-    is_head,
+    Answer, Content, Failure, OLD_CHANGED_KEYS_MAX, ParsedCommand, Program, Protocol, Reply, all_keys, find,
+    glob, is_head,
 };
 use tokio::time::Instant;
 use types::{
     ErrorCode, Feature, Problem, SessionToken,
     contract::{Read, Replication},
-    limits::{COUNT_KEYS_MAX, RANGE_ITEMS_MAX},
+    limits::{COUNT_KEYS_MAX, KEY_BYTES_MAX, RANGE_ITEMS_MAX},
 };
 
 use super::{
@@ -46,9 +46,26 @@ struct Page {
     revision: Option<u64>,
 }
 
+/// The keys that can match a pattern. A longer prefix than any key would be no valid bound.
+fn range_of(pattern: &[u8]) -> KeyRange {
+    let prefix = glob::prefix(pattern);
+    prefix_range(&prefix[..prefix.len().min(KEY_BYTES_MAX)])
+}
+
 impl RedisApi {
     /// The shards that a listing reads in turn. `None` stands for all shards at once.
-    async fn listed_shards(&self, keyspace: &str, led_within: Duration) -> Result<Vec<Option<u32>>, Failure> {
+    async fn listed_shards(
+        &self,
+        keyspace: &str,
+        pattern: &[u8],
+        led_within: Duration,
+    ) -> Result<Vec<Option<u32>>, Failure> {
+        // Some clients send such a pattern only to the last master that they knew for its tag.
+        if self.masters().is_some()
+            && let Some(shard) = range_of(pattern).tagged_shard(self.slot_sharding(keyspace)?)
+        {
+            return Ok(vec![Some(shard)]);
+        }
         let own = self.own_shards(keyspace, led_within).await?;
         Ok(own.map_or(vec![None], |shards| shards.into_iter().map(Some).collect()))
     }
@@ -72,8 +89,8 @@ impl RedisApi {
     /// `KEYS pattern`: all matching keys. With one shard, they are those of one revision.
     pub(super) async fn keys(&self, session: KeyspaceSession<'_>, pattern: &[u8]) -> Answer {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for shard in self.listed_shards(session.keyspace, Duration::ZERO).await? {
-            let mut range = prefix_range(glob::prefix(pattern));
+        for shard in self.listed_shards(session.keyspace, pattern, Duration::ZERO).await? {
+            let mut range = range_of(pattern);
             let mut revision = None;
             loop {
                 let page = self.page(session, shard, &range, RANGE_ITEMS_MAX, true, revision).await?;
@@ -123,9 +140,9 @@ impl RedisApi {
         if kind.is_some() && self.leaderless_contract(session.keyspace).is_some() {
             return Err(Failure::known("ERR quorate: all keys of a leaderless keyspace have the same type"));
         }
-        let mut range = prefix_range(glob::prefix(pattern));
+        let mut range = range_of(pattern);
         let ScanPosition { mut shards, mut finished, next_key } = if cursor == 0 {
-            let shards = self.listed_shards(session.keyspace, SCAN_FORMER_SHARDS_FOR).await?;
+            let shards = self.listed_shards(session.keyspace, pattern, SCAN_FORMER_SHARDS_FOR).await?;
             ScanPosition { shards, finished: Vec::new(), next_key: Vec::new() }
         } else {
             let next = self.cursors().find(self.user_name(), session.keyspace, cursor);
@@ -153,7 +170,7 @@ impl RedisApi {
         }
         if shards.is_empty() && shard.is_some() && self.masters().is_some() {
             // The client may count all slots as scanned that this node has now.
-            shards = self.listed_shards(session.keyspace, SCAN_FORMER_SHARDS_FOR).await?;
+            shards = self.listed_shards(session.keyspace, pattern, SCAN_FORMER_SHARDS_FOR).await?;
             shards.retain(|shard| !finished.contains(shard));
         }
         self.cursors().mark_used(self.user_name(), cursor);
@@ -349,8 +366,10 @@ impl RedisApi {
         // A weaker read could lack keys from before the command.
         let read = is_raft.then_some(Read::Strong);
         let options = Options { session: session.clone(), shard, read, ..Options::default() };
-        // With several shards, a transaction must name each of its keys.
-        let names_keys = self.setup(keyspace).contract.shards > 1;
+        // Only a program can note that its deletions have no events. It must name each of its keys, as must a
+        // transaction with several shards.
+        let is_noted = is_raft && self.event_classes().is_on();
+        let names_keys = is_noted || self.setup(keyspace).contract.shards > 1;
         let limit = if names_keys && !self.is_new() { OLD_CHANGED_KEYS_MAX as u32 } else { RANGE_ITEMS_MAX };
         let (mut rest, mut first_revision) = (Some(Vec::new()), None);
         while let Some(start) = rest {
@@ -379,6 +398,17 @@ impl RedisApi {
             let some = items.iter().take_while(fits).count().max(1);
             rest = items.get(some).map(|item| item.key.clone()).or(next);
             let Some(last) = items.get(some - 1) else { continue };
+            if is_noted {
+                let keys = || items[..some].iter().map(|item| Bytes::from(item.key.clone()));
+                let program = || Program {
+                    commands: vec![["del".into()].into_iter().chain(keys()).collect()],
+                    is_part_of_flush: true,
+                    ..Program::default()
+                };
+                self.send_program(KeyspaceSession { keyspace, token: session }, &program, None).await?;
+                *has_deleted = true;
+                continue;
+            }
             let range =
                 KeyRange { start: items[0].key.clone(), end: Some([last.key.as_slice(), &[0]].concat()) };
             let then = match names_keys {

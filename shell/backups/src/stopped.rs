@@ -56,6 +56,8 @@ pub fn export_shard(
 /// If the node's state is damaged, or `emit` fails.
 pub fn export_cluster(state: &StoppedState, emit: Emit<'_>) -> Result<(), ExportError> {
     let rows = state.rows();
-    let sections = cluster::sections(&lost_writes::list(&rows)?, SavedUsers::of(&facts::all(&rows)?)?)?;
+    let facts = facts::all(&rows)?;
+    let libraries = gateway::functions::libraries_among(&facts)?;
+    let sections = cluster::sections(&lost_writes::list(&rows)?, SavedUsers::of(&facts)?, &libraries)?;
     sections.into_iter().try_for_each(emit)
 }

@@ -18,6 +18,7 @@ pub mod connections;
 mod copy_lists;
 pub mod credentials;
 pub mod descriptors;
+pub mod functions;
 mod gate;
 mod handle;
 pub mod idle;

@@ -81,7 +81,9 @@ impl State {
         commands: &mut ScriptCommands<'_>,
         work: &mut u64,
     ) -> Result<Reply, Stopped> {
-        let source = match Source::parse(&call.script.text) {
+        let text = &call.script.text;
+        let source = match call.function.map_or_else(|| Source::parse(text), |_| Ok(Source::of_library(text)))
+        {
             Ok(source) => source,
             Err(failure) => return Ok(failure.into()),
         };

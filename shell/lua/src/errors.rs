@@ -6,12 +6,12 @@
 use std::fmt::{self, Display};
 
 use mlua::{Error, Result, Value};
-use redis::Reply;
+use redis::{Reply, ScriptCall};
 
 use crate::{
     arguments::type_name,
     budget::{Vm, stop_failure},
-    source::CHUNK_NAME,
+    source::{LIBRARY_CHUNK, SCRIPT_CHUNK},
 };
 
 /// Maximum length of an error's text in a reply.
@@ -41,20 +41,24 @@ pub(crate) fn error_text(bytes: &[u8]) -> String {
 }
 
 impl Vm<'_> {
-    fn line_at(self, level: usize) -> Option<usize> {
+    fn place_at(self, level: usize) -> Option<(&'static str, usize)> {
         self.lua.inspect_stack(level, |call| {
-            call.current_line().filter(|_| call.source().source.as_deref() == Some(CHUNK_NAME))
+            let source = call.source().source;
+            [SCRIPT_CHUNK, LIBRARY_CHUNK]
+                .into_iter()
+                .find(|chunk| source.as_deref() == Some(chunk))
+                .zip(call.current_line())
         })?
     }
 
-    /// The line that the script runs. A tail call of a Lua function leaves no line.
-    pub(crate) fn line(self) -> Option<usize> {
-        (1..=LEVELS_MAX).find_map(|level| self.line_at(level))
+    /// The chunk and the line that the script runs. A tail call of a Lua function leaves no line.
+    pub(crate) fn place(self) -> Option<(&'static str, usize)> {
+        (1..=LEVELS_MAX).find_map(|level| self.place_at(level))
     }
 
     /// An error of a library function, with the position of its caller.
     pub(crate) fn error(self, text: impl Display) -> Error {
-        Error::runtime(format!("{}{text}", position(self.line_at(1))))
+        Error::runtime(format!("{}{text}", position(self.place_at(1))))
     }
 
     /// Returns the value that a script sees for an error. Fails if the error stops the script.
@@ -70,7 +74,7 @@ impl Vm<'_> {
                 // A position in `sandbox.lua` means nothing to the script's author.
                 let inner = text.strip_prefix(b"sandbox:");
                 match inner.and_then(|rest| rest.splitn(2, |byte| *byte == b' ').nth(1)) {
-                    Some(text) => self.string(&[position(self.line()).as_bytes(), text].concat()),
+                    Some(text) => self.string(&[position(self.place()).as_bytes(), text].concat()),
                     None => Ok(error),
                 }
             }
@@ -94,9 +98,9 @@ impl Vm<'_> {
         }
     }
 
-    /// The reply of a script that ended with an error.
-    pub(crate) fn error_reply(self, error: Value, sha: &[u8], line: Option<usize>) -> Result<Reply> {
-        let text = match self.caught(error)? {
+    /// The text of the error with which a script has ended.
+    pub(crate) fn text_of_error(self, error: Value) -> Result<String> {
+        Ok(match self.caught(error)? {
             Value::Table(table) => match self.lua.coerce_string(table.raw_get("err")?)? {
                 Some(text) => error_text(&text.as_bytes()),
                 None => "ERR unknown error".to_owned(),
@@ -106,12 +110,25 @@ impl Vm<'_> {
                 Some(text) => format!("ERR {}", error_text(&text.as_bytes())),
                 None => format!("ERR {}", type_name(&other)),
             },
-        };
+        })
+    }
+
+    /// The reply of a script or function that ended with an error.
+    pub(crate) fn error_reply(
+        self,
+        error: Value,
+        call: &ScriptCall<'_>,
+        line: Option<usize>,
+    ) -> Result<Reply> {
+        let text = self.text_of_error(error)?;
+        let (name, chunk) = call
+            .function
+            .map_or((&call.script.sha[..], SCRIPT_CHUNK), |function| (function.name, LIBRARY_CHUNK));
         let line = line.map_or("?".to_owned(), |line| line.to_string());
-        Ok(Reply::Error(format!("{text} script: {}, on {CHUNK_NAME}:{line}.", sha.escape_ascii()).into()))
+        Ok(Reply::Error(format!("{text} script: {}, on {chunk}:{line}.", name.escape_ascii()).into()))
     }
 }
 
-fn position(line: Option<usize>) -> String {
-    line.map(|line| format!("{}:{line}: ", &CHUNK_NAME[1..])).unwrap_or_default()
+fn position(place: Option<(&str, usize)>) -> String {
+    place.map(|(chunk, line)| format!("{}:{line}: ", &chunk[1..])).unwrap_or_default()
 }

@@ -8,6 +8,7 @@ mod budget;
 mod commands;
 mod engine;
 mod errors;
+mod functions;
 mod libraries;
 mod number;
 mod replies;
@@ -16,6 +17,7 @@ mod source;
 
 pub use budget::Limits;
 pub use engine::Engine;
+pub use functions::load_library;
 pub use source::{check, sha1};
 
 /// Maximum nesting of tables in replies, JSON and MessagePack, and of the choices in a pattern. It bounds the use of

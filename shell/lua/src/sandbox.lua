@@ -1,4 +1,4 @@
--- Builds the globals of scripts, and returns them with the function that runs a script.
+-- Builds the globals of scripts, and returns them with the functions that run a script and a library.
 --
 -- Scripts see only the names that are listed here. Each table that outlives a run is behind a read-only proxy. Lua's
 -- hook does not run inside C functions, so the guards below charge the work of those that can take long.
@@ -30,10 +30,11 @@ end
 -- The hook's period follows the memory. The collector runs whole cycles, and each cycle finalizes one sentinel.
 
 collectgarbage("setstepmul", 0)
+local is_running = false
 local newproxy, prototype = newproxy, newproxy(true)
 getmetatable(prototype).__gc = function()
   newproxy(prototype)
-  if rawget(globals, "KEYS") then request_check() end
+  if is_running then request_check() end
 end
 newproxy(prototype)
 
@@ -268,15 +269,73 @@ local function locate(problem)
   return (select(2, pcall(located, problem)))
 end
 
-local function enter(script, keys, arguments, call, protected_call)
-  globals.KEYS, globals.ARGV, redis.call, redis.pcall, failed_line = keys, arguments, call, protected_call, nil
+local function run(script)
+  is_running, failed_line = true, nil
   local succeeded, result = xpcall(script, locate)
-  globals.KEYS, globals.ARGV = false, false
+  is_running = false
+  globals.KEYS, globals.ARGV, redis.call, redis.pcall, redis.register_function = nil
   return succeeded, result, failed_line
+end
+
+local function enter(script, keys, arguments, call, protected_call, is_function)
+  redis.call, redis.pcall = call, protected_call
+  if is_function then return run(function() return (script(keys, arguments)) end) end
+  globals.KEYS, globals.ARGV = keys, arguments
+  return run(script)
+end
+
+-- Libraries of functions
+
+local FIELD_TYPES = { function_name = "string", description = "string", callback = "function", flags = "table" }
+local FLAGS = {
+  ["no-writes"] = true, ["allow-oom"] = true, ["allow-stale"] = true, ["no-cluster"] = true,
+  ["allow-cross-slot-keys"] = true,
+}
+
+local function demand(holds, text)
+  if not holds then error(text, 0) end
+end
+
+-- Returns the fields of a function, and each of its flags as a further field.
+local function registration(...)
+  local count, given, callback = select("#", ...), ...
+  if count == 2 then
+    demand(type(given) == "string", "first argument to redis.register_function must be a string")
+    demand(type(callback) == "function", "second argument to redis.register_function must be a function")
+    return { function_name = given, callback = callback }
+  end
+  demand(count == 1 and type(given) == "table", "wrong number of arguments to redis.register_function")
+  local fields = {}
+  for name, value in next, given do
+    name = type(name) == "string" and lower(name)
+    demand(FIELD_TYPES[name], "unknown argument given to redis.register_function")
+    if type(value) ~= FIELD_TYPES[name] then
+      error(name .. " argument given to redis.register_function must be a " .. FIELD_TYPES[name], 0)
+    end
+    fields[name] = value
+  end
+  for _, flag in globals.ipairs(fields.flags or {}) do
+    demand(type(flag) == "string" and FLAGS[lower(flag)], "unknown flag given")
+    fields[lower(flag)] = true
+  end
+  demand(fields.function_name, "redis.register_function must get a function name argument")
+  demand(fields.callback, "redis.register_function must get a callback argument")
+  return fields
+end
+
+local function register(library)
+  local functions = {}
+  function redis.register_function(...)
+    local fields = registration(...)
+    demand(not functions[fields.function_name], "Function already exists in the library")
+    functions[fields.function_name] = fields
+  end
+  local succeeded, problem = run(library)
+  return succeeded, succeeded and functions or problem
 end
 
 -- mlua searches the state's own globals for the names in the traceback of each error, which would take long.
 local own = _G
 for name in next, own do own[name] = nil end
 
-return globals._G, enter
+return globals._G, enter, register

@@ -7,8 +7,9 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::errors::error_text;
 
-/// Name of every script in Lua's messages.
-pub(crate) const CHUNK_NAME: &str = "@user_script";
+/// Names of every script, and of every library of functions, in Lua's messages.
+pub(crate) const SCRIPT_CHUNK: &str = "@user_script";
+pub(crate) const LIBRARY_CHUNK: &str = "@user_function";
 /// Maximum length of a script. The compiler cannot be interrupted.
 const TEXT_BYTES_MAX: usize = 512 << 10;
 /// Maximum number of the words that extend a list of jumps. The compiler's time is quadratic in such a list.
@@ -23,25 +24,27 @@ pub fn sha1(text: &[u8]) -> Bytes {
 
 /// Checks that a script compiles, without running it.
 pub fn check(text: &[u8]) -> Result<(), Failure> {
-    let lua =
-        Lua::new_with(StdLib::NONE, LuaOptions::new()).map_err(|error| not_compiled(&error.to_string()))?;
+    let lua = Lua::new_with(StdLib::NONE, LuaOptions::new())
+        .map_err(|error| not_compiled(SCRIPT_CHUNK, &error.to_string()))?;
     Source::parse(text)?.compile(&lua).map(drop)
 }
 
-fn not_compiled(reason: &str) -> Failure {
-    Failure::new(format!("ERR Error compiling script (new function): {}", error_text(reason.as_bytes())))
+fn not_compiled(chunk: &str, reason: &str) -> Failure {
+    let subject = if chunk == LIBRARY_CHUNK { "function" } else { "script (new function)" };
+    Failure::new(format!("ERR Error compiling {subject}: {}", error_text(reason.as_bytes())))
 }
 
 /// A script whose line `#!lua flags=…` has been read.
 pub(crate) struct Source<'a> {
     code: &'a [u8],
+    chunk: &'static str,
     pub(crate) is_read_only: bool,
 }
 
 impl Source<'_> {
     pub(crate) fn parse(text: &[u8]) -> Result<Source<'_>, Failure> {
         if !text.starts_with(b"#!") {
-            return Ok(Source { code: text, is_read_only: false });
+            return Ok(Source { code: text, chunk: SCRIPT_CHUNK, is_read_only: false });
         }
         let invalid = |what: &str, word: &[u8]| Failure::new(format!("ERR {what}: {}", error_text(word)));
         // The code keeps the line break, so that its lines keep their numbers.
@@ -63,10 +66,20 @@ impl Source<'_> {
                 }
             }
         }
-        Ok(Source { code, is_read_only })
+        Ok(Source { code, chunk: SCRIPT_CHUNK, is_read_only })
+    }
+
+    /// The code after a library's first line.
+    pub(crate) fn of_library(text: &[u8]) -> Source<'_> {
+        Source {
+            code: &text[memchr::memchr(b'\n', text).unwrap_or(text.len())..],
+            chunk: LIBRARY_CHUNK,
+            is_read_only: false,
+        }
     }
 
     pub(crate) fn compile(&self, lua: &Lua) -> Result<Function, Failure> {
+        let not_compiled = |reason: &str| not_compiled(self.chunk, reason);
         let within = |count: usize, limit: usize, what: &str| {
             if count <= limit {
                 return Ok(());
@@ -79,7 +92,7 @@ impl Source<'_> {
         within(jumps, JUMPS_MAX, "of the words 'and', 'or', 'elseif' and 'break'")?;
         // The parser of Lua 5.1.5 does not protect the chunk's name from the collector (CVE-2025-49844).
         lua.gc_stop();
-        let compiled = lua.load(self.code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text).into_function();
+        let compiled = lua.load(self.code).set_name(self.chunk).set_mode(ChunkMode::Text).into_function();
         lua.gc_restart();
         compiled.map_err(|error| match error {
             Error::SyntaxError { message, .. } => not_compiled(&message),

@@ -12,6 +12,8 @@ use super::{ConfigError, value};
 
 /// Part of a segment that is reserved for votes and commits when the disk is full.
 const ENTRY_RESERVE_BYTES_MAX: u64 = 1024 * 1024;
+/// Smallest segment that a node creates. It holds the largest entry, whatever the setting of the leader is.
+const CREATED_SEGMENT_BYTES_MIN: u64 = types::limits::FRAME_BYTES_MAX as u64;
 const MEMORY_RESERVE_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
 const MOVE_BYTES_PER_S_MIN: u64 = 64 * 1024;
 /// Lowest rate of the scrub: two reads per second.
@@ -78,7 +80,7 @@ impl LimitsConfig {
             log_bytes_per_checkpoint: self
                 .log_bytes_per_checkpoint
                 .unwrap_or(default.log_bytes_per_checkpoint),
-            segment_bytes: self.segment_bytes.unwrap_or(default.segment_bytes),
+            segment_bytes: self.segment_bytes.unwrap_or(default.segment_bytes).max(CREATED_SEGMENT_BYTES_MIN),
             store_cache_bytes: self.store_cache_bytes.unwrap_or(default.store_cache_bytes),
             disk_free_bytes_min: self.disk_free_bytes_min.unwrap_or(default.disk_free_bytes_min),
             idempotency_keys_max: self.idempotency_keys_max.unwrap_or(default.idempotency_keys_max),
@@ -119,10 +121,10 @@ impl LimitsConfig {
             return Err(value("limits.lanes", format!("must be from 1 to {LANES_MAX}")));
         }
         let limits = self.limits();
-        // The largest entry, with its overhead, must fit into a segment beside the reserve.
+        // Earlier releases created segments from this size on.
         let segment_bytes_min = SEGMENT_BYTES_MIN.max(4 * (KEY_BYTES_MAX + VALUE_BYTES_MAX) as u64);
         let segments = segment_bytes_min..=SEGMENT_BYTES_MAX;
-        if !limits.segment_bytes.is_multiple_of(4096) || !segments.contains(&limits.segment_bytes) {
+        if self.segment_bytes.is_some_and(|bytes| !bytes.is_multiple_of(4096) || !segments.contains(&bytes)) {
             let (least, most) = (segments.start(), segments.end());
             let reason = format!("must be a multiple of 4096 from {least} to {most}");
             return Err(value("limits.segment_bytes", reason));

@@ -36,6 +36,10 @@ pub struct RedisDoor {
     pub sentinel: Option<String>,
     /// `host:port` at which clients of Sentinel reach `listen`. Its default is like that of `cluster_announce`.
     pub sentinel_announce: Option<String>,
+    /// Whether `ROLE`, `INFO` and `HELLO` call this node a replica while Sentinel names another master, for clients
+    /// that demand a single master. The node still accepts writes. The setting needs `sentinel`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sentinel_roles: bool,
     /// Maps each Redis database number to a keyspace. Without it, database 0 is the keyspace `default`, and the first
     /// write to a database from 1 to 15 creates the keyspace `redis-N`.
     pub databases: Option<BTreeMap<String, String>>,
@@ -109,6 +113,7 @@ impl RedisDoor {
             cluster_parallel: false,
             sentinel: None,
             sentinel_announce: None,
+            sentinel_roles: false,
             databases: None,
             password_file: None,
             login_required: false,
@@ -128,6 +133,12 @@ impl RedisDoor {
             return Err(value(
                 "redis.reported_version",
                 format!("{version:?} is not three numbers, such as \"7.4.0\""),
+            ));
+        }
+        if self.sentinel_roles && self.sentinel.is_none() {
+            return Err(value(
+                "redis.sentinel_roles",
+                "also name the master, as in sentinel = \"mymaster\"".to_owned(),
             ));
         }
         // A node may learn its peer address only from its data directory.

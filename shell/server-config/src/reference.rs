@@ -130,6 +130,7 @@ fn defaults(name: &str) -> BTreeMap<String, Value> {
             table.remove("listen");
             table.insert("cluster_optional".to_owned(), false.into());
             table.insert("cluster_parallel".to_owned(), false.into());
+            table.insert("sentinel_roles".to_owned(), false.into());
             table.insert("login_required".to_owned(), false.into());
             table.insert("provisional".to_owned(), false.into());
             table.insert("scripts".to_owned(), true.into());

@@ -48,6 +48,7 @@ const REDIS: &[&str] = &[
     "cluster_parallel",
     "sentinel",
     "sentinel_announce",
+    "sentinel_roles",
     "databases",
     "password_file",
     "login_required",

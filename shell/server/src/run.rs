@@ -164,6 +164,7 @@ async fn serve(
             expires_by_leases: redis.expiry_leases,
             has_outage_prefix: redis.loading_prefix,
             divides_pipelines: redis.cluster_parallel,
+            has_sentinel_roles: redis.sentinel_roles,
             reported_version: redis.reported_version.clone(),
             sentinel: redis.sentinel.clone(),
         };

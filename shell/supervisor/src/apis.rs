@@ -12,6 +12,7 @@ pub struct Apis {
     allowed_hosts: Vec<String>,
     redis_databases: Vec<(u32, String)>,
     redis_sentinel: Option<String>,
+    redis_sentinel_roles: bool,
     redis_cluster_parallel: bool,
     kafka: KafkaDoor,
 }
@@ -25,6 +26,7 @@ impl Apis {
         allowed_hosts: Vec<String>,
         redis_databases: Vec<(u32, String)>,
         redis_sentinel: Option<String>,
+        redis_sentinel_roles: bool,
         redis_cluster_parallel: bool,
         kafka_settings: &[String],
     ) -> Result<Apis, Failure> {
@@ -32,7 +34,14 @@ impl Apis {
             Failure::usage(format!("--kafka: {reason}"))
                 .next("docs/reference/configuration.md lists the keys of [kafka]")
         })?;
-        Ok(Apis { allowed_hosts, redis_databases, redis_sentinel, redis_cluster_parallel, kafka })
+        Ok(Apis {
+            allowed_hosts,
+            redis_databases,
+            redis_sentinel,
+            redis_sentinel_roles,
+            redis_cluster_parallel,
+            kafka,
+        })
     }
 
     /// Enables all APIs of a node.
@@ -52,6 +61,7 @@ impl Apis {
         redis.cluster_optional = true;
         redis.cluster_parallel = self.redis_cluster_parallel;
         redis.sentinel.clone_from(&self.redis_sentinel);
+        redis.sentinel_roles = self.redis_sentinel_roles;
         config.redis = Some(redis);
         config.kafka =
             ports.kafka(node).map(|listen| KafkaDoor { listen: listen.to_string(), ..self.kafka.clone() });

@@ -120,7 +120,7 @@ const TOMBSTONE_RETENTION: Effect = Effect::Mapped {
     },
 };
 
-/// The server's own limit holds beside the topic's, as a broker's limit for requests does in Kafka.
+/// [`Contract::message_bytes_max`] reads a higher value from the hints.
 const BATCH_BYTES: Effect = Effect::Mapped {
     takes: "bytes",
     get: |contract, _| contract.batch_bytes_max.to_string(),

@@ -21,8 +21,8 @@ pub(crate) use deadline_leases::{
 pub(crate) use journal::reclaim_journals;
 pub use journal::{Journal, JournalAppend, has_journal};
 pub use rows::{
-    DueKey, Totals, dropped, due_keys, first_deadline, next_collection, page, record, record_beyond_value,
-    totals, visit_page_sizes, visit_pages, visit_records,
+    DueKey, Totals, dropped, due_keys, first_deadline, has_page, next_collection, page, record,
+    record_beyond_value, totals, visit_page_sizes, visit_pages, visit_records,
 };
 pub(crate) use rows::{has_had_records, has_records};
 pub(crate) use run::run;
@@ -34,6 +34,9 @@ use types::{LeaseId, NodeId};
 
 /// Most pages that a leader removes with one [`crate::Command::ReclaimPages`].
 pub const RECLAIM_PAGES_MAX: u32 = 1_024;
+
+/// The lowest number of a page that holds a part of a value of [`types::Feature::LargeValues`].
+pub const FIRST_PART_PAGE: u64 = 1 << 62;
 
 /// The time at which a key expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -140,6 +140,11 @@ pub fn page(rows: &dyn ReadRows, group: GroupId, page: PageId) -> Result<Option<
     Ok(rows.get(group, &page_key(page))?.map(|row| row.value.into()))
 }
 
+/// Whether a page exists.
+pub fn has_page(rows: &dyn ReadRows, group: GroupId, page: PageId) -> Result<bool, StoreError> {
+    Ok(rows.meta(group, &page_key(page))?.is_some())
+}
+
 /// The counts of a shard, from one row.
 pub fn totals(rows: &dyn ReadRows, group: GroupId) -> Result<Totals, StoreError> {
     let Some(row) = rows.get(group, &totals_key())? else { return Ok(Totals::default()) };

@@ -34,6 +34,9 @@ pub const SCRIPTS_FLUSHED_FACT: &str = "redis-scripts-flushed";
 /// Name of the fact with the value of `notify-keyspace-events`.
 pub const EVENTS_FACT: &str = "redis-events";
 
+/// Name of the fact with the [`redis::Libraries`].
+pub const FUNCTIONS_FACT: &str = "redis-functions";
+
 /// Creates script engines.
 #[derive(Clone)]
 pub struct ScriptsFactory(Arc<dyn Fn(u64) -> Box<dyn Scripts> + Send + Sync>);
@@ -199,7 +202,10 @@ fn common_shard(
     keys: impl IntoIterator<Item: AsRef<[u8]>>,
     sharding: Sharding,
 ) -> Result<Placement, Problem> {
-    let mut of_keys = keys.into_iter().map(|key| sharding.shard_of(key.as_ref()));
+    let mut of_keys = keys
+        .into_iter()
+        .filter(|key| redis::can_exist(key.as_ref()))
+        .map(|key| sharding.shard_of(key.as_ref()));
     let first = of_keys.next().unwrap_or(0);
     let Some(other) = of_keys.find(|shard| *shard != first) else { return Ok(Placement::One(first)) };
     Err(Problem::not_applied(

@@ -120,6 +120,9 @@ impl Collection {
 
 /// Copies all pages of a collection, and returns the value of the copy.
 pub(crate) fn copy(view: &mut View<'_>, head: Head) -> Result<Value, Failure> {
+    if head.kind == CollectionKind::String {
+        return view.read_string(head, 0..head.count as usize).map(Value::String);
+    }
     let source = Collection::of(head);
     if head.journal.is_some() {
         Step::SortMember.charge(view, head.count)?;
@@ -143,6 +146,9 @@ pub(crate) fn copy(view: &mut View<'_>, head: Head) -> Result<Value, Failure> {
 /// The size of a collection's members, estimated from the first items of its first tree.
 pub(crate) fn estimate_bytes(view: &mut View<'_>, head: Head) -> Result<usize, Failure> {
     const SAMPLES: u64 = 5;
+    if head.kind == CollectionKind::String {
+        return Ok(head.count as usize);
+    }
     let items = Collection::of(head).tree(0).range(view, 0..SAMPLES, false)?;
     let bytes: usize = items.iter().map(|item| item.name.len() + item.value.len()).sum();
     Ok(bytes.saturating_mul(head.count as usize) / items.len().max(1))
@@ -151,16 +157,16 @@ pub(crate) fn estimate_bytes(view: &mut View<'_>, head: Head) -> Result<usize, F
 impl Pages for View<'_> {
     fn read(&mut self, id: PageId) -> Result<Option<Bytes>, Failure> {
         Step::SearchPage.charge(self, 1)?;
-        self.page(id)
+        self.tree_page(id)
     }
 
     fn write(&mut self, id: PageId, bytes: Bytes) -> Result<(), Failure> {
-        self.put_page(id, bytes);
+        self.put_tree_page(id, bytes)?;
         Step::RewritePage.charge(self, 1)
     }
 
     fn delete(&mut self, id: PageId) -> Result<(), Failure> {
-        self.delete_page(id);
+        self.delete_tree_page(id)?;
         self.check()
     }
 

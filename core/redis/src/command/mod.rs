@@ -9,7 +9,7 @@ use types::{Feature, Problem, versions};
 pub use parsed::ParsedCommand;
 pub use table::COMMANDS;
 
-use crate::{Answer, Failure, Reply, View, program::script, request::number, streams};
+use crate::{Answer, Failure, Reply, View, geo, program::script, request::number, sort, streams};
 
 /// A command on the keys that it names.
 pub type Run = fn(&mut View<'_>, &[Bytes]) -> Answer;
@@ -128,6 +128,17 @@ impl Command {
         Command::data(name, -2, keys, run).of("hyperloglog").since(Feature::ThirdRedisCommands)
     }
 
+    const fn geo(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
+        Command::data(name, arity, keys, run).of("geo").only_in_programs().since(Feature::FourthRedisCommands)
+    }
+
+    const fn sort(name: &'static str) -> Command {
+        Command::data(name, -2, (1, 1, 1), sort::sort)
+            .of("generic")
+            .only_in_programs()
+            .since(Feature::FourthRedisCommands)
+    }
+
     const fn script(name: &'static str) -> Command {
         Command::data(name, -3, NONE, script::nested).of("scripting").counted_at(2).only_in_programs()
     }
@@ -242,14 +253,29 @@ impl Command {
                 let count = number(count).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
                 &rest[..count.min(rest.len())]
             }
-            Some([_, ..]) if self.has_movable_keys() => streams::read_keys(arguments),
+            Some([_, ..]) if self.has_movable_keys() => match self.group {
+                "stream" => streams::read_keys(arguments),
+                "geo" => geo::destination(arguments),
+                _ => sort::destination(arguments),
+            },
             _ => &[],
         }
     }
 
     /// Whether the positions of some keys depend on other arguments.
     pub(crate) fn has_movable_keys(&self) -> bool {
-        self.counted_at > 0 || (self.blocks && self.group == "stream")
+        let has_store_option = self.destination == Some(1) && self.keys.1 == 1;
+        self.counted_at > 0 || has_store_option || (self.blocks && self.group == "stream")
+    }
+
+    /// The prefixes of the keys that it reads without naming them.
+    pub(crate) fn read_prefixes<'a>(&self, arguments: &'a [Bytes]) -> Vec<&'a [u8]> {
+        if matches!(self.name, "sort" | "sort_ro") { sort::read_prefixes(arguments) } else { Vec::new() }
+    }
+
+    /// Whether it is `FCALL` or `FCALL_RO`.
+    pub fn is_function_call(&self) -> bool {
+        matches!(self.name, "fcall" | "fcall_ro")
     }
 
     /// Whether it is `PUBLISH` or `SPUBLISH`. Clients route the latter by its channel, which is no key.
@@ -257,7 +283,7 @@ impl Command {
         matches!(self.kind, Kind::Server(ServerCommand::Publish | ServerCommand::SPublish))
     }
 
-    /// Whether it is `EVAL` or one of its variants.
+    /// Whether it is `EVAL`, `FCALL` or one of their variants.
     pub fn is_script(&self) -> bool {
         self.needs_program && self.group == "scripting"
     }

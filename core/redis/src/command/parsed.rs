@@ -2,6 +2,7 @@
 
 use access::Need;
 use bytes::Bytes;
+use types::limits::VALUE_BYTES_MAX;
 
 use crate::{Command, Database, Kind, Reply, Run, Script, ServerCommand};
 
@@ -27,6 +28,16 @@ impl ParsedCommand {
     /// Size of the arguments in bytes.
     pub fn bytes(&self) -> usize {
         self.arguments.iter().map(Bytes::len).sum()
+    }
+
+    /// Whether an argument exceeds the value of a row, so that only a program can store it.
+    pub fn has_large_value(&self) -> bool {
+        self.arguments.iter().any(|argument| argument.len() > VALUE_BYTES_MAX)
+    }
+
+    /// The keys that [can exist](crate::can_exist), possibly with repetitions.
+    pub fn possible_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.keys().filter(|key| crate::can_exist(key))
     }
 
     /// The keys, possibly with repetitions.

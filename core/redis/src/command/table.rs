@@ -3,7 +3,7 @@
 use types::Feature;
 
 use super::{Command, NONE, ServerCommand, echo, ping};
-use crate::{bits, dump, hashes, hyperloglog, keys, lists, sets, sorted_sets, streams, strings};
+use crate::{bits, dump, geo, hashes, hyperloglog, keys, lists, sets, sorted_sets, streams, strings};
 
 /// One key, the first argument.
 const ONE: (i32, i32, i32) = (1, 1, 1);
@@ -63,6 +63,8 @@ pub const COMMANDS: &[Command] = &[
     Command::data("expire", -3, ONE, keys::expire).of("generic").sets_expiry().asks_times().no_values(),
     Command::data("expireat", -3, ONE, keys::expireat).of("generic").sets_expiry().asks_times().no_values(),
     Command::data("expiretime", 2, ONE, keys::expiretime).of("generic").asks_times().no_values(),
+    Command::script("fcall").writes().since(Feature::FourthRedisCommands),
+    Command::script("fcall_ro").since(Feature::FourthRedisCommands),
     Command::server_command("flushall", -1, "server", ServerCommand::FlushAll)
         .writes()
         .since(Feature::ThirdRedisCommands),
@@ -70,6 +72,16 @@ pub const COMMANDS: &[Command] = &[
         .writes()
         .since(Feature::ThirdRedisCommands),
     Command::server_command("function", -2, "scripting", ServerCommand::Function),
+    Command::geo("geoadd", -5, ONE, geo::geoadd).writes(),
+    Command::geo("geodist", -4, ONE, geo::geodist),
+    Command::geo("geohash", -2, ONE, geo::geohash),
+    Command::geo("geopos", -2, ONE, geo::geopos),
+    Command::geo("georadius", -6, ONE, geo::search).stores(1),
+    Command::geo("georadius_ro", -6, ONE, geo::search),
+    Command::geo("georadiusbymember", -5, ONE, geo::search).stores(1),
+    Command::geo("georadiusbymember_ro", -5, ONE, geo::search),
+    Command::geo("geosearch", -7, ONE, geo::search),
+    Command::geo("geosearchstore", -8, TWO, geo::search).stores(0),
     Command::data("get", 2, ONE, strings::get),
     Command::bitmap("getbit", 3, ONE, bits::getbit),
     Command::data("getdel", 2, ONE, strings::getdel).writes(),
@@ -175,6 +187,8 @@ pub const COMMANDS: &[Command] = &[
     Command::data("smembers", 2, ONE, sets::smembers).of("set"),
     Command::data("smismember", -3, ONE, sets::smismember).of("set"),
     Command::data("smove", 4, TWO, sets::smove).of("set").writes(),
+    Command::sort("sort").stores(1),
+    Command::sort("sort_ro"),
     Command::data("spop", -2, ONE, sets::spop).of("set").writes(),
     Command::server_command("spublish", 3, "pubsub", ServerCommand::SPublish)
         .names(ONE)

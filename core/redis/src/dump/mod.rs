@@ -21,7 +21,7 @@ use crate::{
     lists,
     number::whole,
     streams,
-    value::{CollectionKind, RAW},
+    value::CollectionKind,
 };
 use payload::{MALFORMED, PayloadReader, PayloadWriter, require};
 
@@ -30,16 +30,13 @@ pub(super) fn dump(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (key, mut out) = (&arguments[1], PayloadWriter::default());
     let kind = match view.value(key)? {
         None => return Ok(Reply::Null),
-        Some(Value::String(string)) => {
-            out.number(RAW.into());
-            out.text(&string);
-            return out.finish().map(Reply::Bulk);
-        }
+        Some(Value::String(_)) => CollectionKind::String,
         Some(Value::Whole(whole)) => whole.kind,
         Some(Value::Paged(head)) => head.kind,
     };
     out.number(kind.letter().into());
     match kind {
+        CollectionKind::String => out.text(&view.string(key)?.unwrap_or_default()),
         CollectionKind::List => lists::dump(view, key, &mut out)?,
         CollectionKind::Stream => streams::dump(view, key, &mut out)?,
         _ => {
@@ -68,7 +65,7 @@ pub(super) fn restore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let letter = u8::try_from(fields.number()?).map_err(|_| MALFORMED)?;
     view.remove(key);
     match CollectionKind::of_letter(letter) {
-        None if letter == RAW => view.update(key, Value::String(fields.text()?)),
+        Some(CollectionKind::String) => view.update(key, Value::String(fields.text()?)),
         None => return Err(MALFORMED),
         Some(CollectionKind::List) => lists::restore(view, key, &mut fields)?,
         Some(CollectionKind::Stream) => streams::restore(view, key, &mut fields)?,

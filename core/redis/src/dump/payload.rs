@@ -5,9 +5,14 @@
 
 use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint};
+use types::limits::VALUE_BYTES_MAX;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{ARGUMENT_BYTES_MAX, Failure};
+use crate::Failure;
+
+/// Bytes of a payload beside its longest value, or beside the value of a row. Many short members grow in pages, and
+/// would exceed the log entry of their `RESTORE`.
+const FURTHER_BYTES_MAX: usize = 512 * 1024;
 
 const START: &[u8] = b"QDMP\x01";
 
@@ -28,24 +33,29 @@ pub fn seal_payload(fields: &[u8]) -> Bytes {
 
 /// The fields of a new payload.
 #[derive(Default)]
-pub(crate) struct PayloadWriter(Vec<u8>);
+pub(crate) struct PayloadWriter {
+    fields: Vec<u8>,
+    longest_text: usize,
+}
 
 impl PayloadWriter {
     pub fn number(&mut self, number: u64) {
-        encode_varint(number, &mut self.0);
+        encode_varint(number, &mut self.fields);
     }
 
     pub fn text(&mut self, text: &[u8]) {
         self.number(text.len() as u64);
-        self.0.extend_from_slice(text);
+        self.fields.extend_from_slice(text);
+        self.longest_text = self.longest_text.max(text.len());
     }
 
     /// Refuses a payload that no client could send back. A client that moves a key would otherwise lose it.
-    pub(super) fn finish(self) -> Result<Bytes, Failure> {
-        let payload = seal_payload(&self.0);
-        if payload.len() > ARGUMENT_BYTES_MAX {
+    pub(crate) fn finish(self) -> Result<Bytes, Failure> {
+        let payload = seal_payload(&self.fields);
+        let limit = self.longest_text.max(VALUE_BYTES_MAX) + FURTHER_BYTES_MAX;
+        if payload.len() > limit {
             return Err(Failure::new(format!(
-                "ERR quorate: the payload has {} bytes, and RESTORE takes at most {ARGUMENT_BYTES_MAX}; \
+                "ERR quorate: the payload has {} bytes, and RESTORE takes at most {limit}; \
                  copy the members in parts",
                 payload.len()
             )));
@@ -58,7 +68,7 @@ impl PayloadWriter {
 pub(crate) struct PayloadReader(Bytes);
 
 impl PayloadReader {
-    pub(super) fn open(payload: &Bytes) -> Result<PayloadReader, Failure> {
+    pub(crate) fn open(payload: &Bytes) -> Result<PayloadReader, Failure> {
         let (fields, checksum) =
             payload.strip_prefix(START).ok_or(FOREIGN)?.split_last_chunk().ok_or(WRONG_CHECKSUM)?;
         let end = START.len() + fields.len();
@@ -83,7 +93,7 @@ impl PayloadReader {
         Ok(self.0.split_to(length as usize))
     }
 
-    pub(super) fn finish(self) -> Result<(), Failure> {
+    pub(crate) fn finish(self) -> Result<(), Failure> {
         require(self.0.is_empty())
     }
 }

@@ -30,11 +30,12 @@ pub(crate) fn visit(
     emit: &mut dyn FnMut(u8, &'static str, &Bytes),
 ) {
     let class = match command.group {
+        _ if command.name == "sort" => b'l',
         "generic" => b'g',
         "hash" => b'h',
         "list" => b'l',
         "set" => b's',
-        "sorted-set" => b'z',
+        "geo" | "sorted-set" => b'z',
         "stream" => b't',
         _ => b'$',
     };
@@ -93,6 +94,9 @@ fn name_of(command: &Command, arguments: &[Bytes], written: &WrittenKey) -> Opti
         "getex" if has(2, "persist") => "persist",
         "expireat" | "getex" | "pexpire" | "pexpireat" => "expire",
         "copy" => "copy_to",
+        "sort" => "sortstore",
+        "geoadd" => "zadd",
+        "georadius" | "georadiusbymember" => "georadiusstore",
         "hmset" | "hsetnx" => "hset",
         "lpushx" => "lpush",
         "rpushx" => "rpush",

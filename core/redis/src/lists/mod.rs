@@ -71,11 +71,31 @@ impl List {
     }
 }
 
+/// The elements of an existing list at those positions that it has.
+pub(crate) fn elements(
+    view: &mut View<'_>,
+    key: &Bytes,
+    positions: Range<u64>,
+) -> Result<Vec<Bytes>, Failure> {
+    let items = List::open(view, key)?.ok_or(DAMAGED)?.tree().range(view, positions, false)?;
+    Ok(items.into_iter().map(|item| item.value).collect())
+}
+
+/// Replaces any value and expiry of a key by a list. No elements delete the key.
+pub(crate) fn store(view: &mut View<'_>, key: &Bytes, elements: &[Bytes]) -> Result<(), Failure> {
+    // The elements can repeat one long value.
+    view.count_joined(elements.iter().map(Bytes::len).sum())?;
+    view.remove(key);
+    let mut list = List::open_or_create(view, key)?;
+    list.insert(view, 0, elements)?;
+    list.save(view, key)
+}
+
 /// Adds the elements of an existing list to a payload.
 pub(crate) fn dump(view: &mut View<'_>, key: &Bytes, out: &mut PayloadWriter) -> Result<(), Failure> {
-    let items = List::open(view, key)?.ok_or(DAMAGED)?.tree().range(view, 0..u64::MAX, false)?;
+    let items = elements(view, key, 0..u64::MAX)?;
     out.number(items.len() as u64);
-    items.iter().for_each(|item| out.text(&item.value));
+    items.iter().for_each(|item| out.text(item));
     Ok(())
 }
 

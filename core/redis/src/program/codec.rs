@@ -31,6 +31,10 @@ struct ProgramBody {
     /// Absent without a usage, and true for a usage with keys.
     #[prost(bool, optional, tag = "8")]
     usage: Option<bool>,
+    #[prost(bool, tag = "9")]
+    defers_large_values: bool,
+    #[prost(bool, tag = "10")]
+    is_part_of_flush: bool,
 }
 
 #[derive(Message)]
@@ -77,6 +81,8 @@ struct ResultBody {
     wait: Option<Wait>,
     #[prost(message, optional, tag = "5")]
     usage: Option<KeyUsage>,
+    #[prost(uint64, optional, tag = "6")]
+    deferred_bytes: Option<u64>,
     #[prost(string, repeated, tag = "15")]
     denied: Vec<String>,
 }
@@ -88,8 +94,19 @@ fn convert<A, B>(items: Vec<A>, one: impl Fn(A) -> B) -> Vec<B> {
 impl Program {
     /// The bytes that a node forwards.
     pub fn encode(&self) -> Vec<u8> {
-        let Program { commands, database, is_atomic, watched, absent, protocol, scripts, rights, usage } =
-            self.clone();
+        let Program {
+            commands,
+            database,
+            is_atomic,
+            watched,
+            absent,
+            protocol,
+            scripts,
+            rights,
+            usage,
+            defers_large_values,
+            is_part_of_flush,
+        } = self.clone();
         let commands = convert(commands, |arguments| CommandBody { arguments });
         let watched = convert(watched, |(key, revision)| WatchBody { key, revision });
         let rights = rights.map(|ScriptRights { read, write, publish }| {
@@ -98,8 +115,20 @@ impl Program {
         });
         let usage = (usage != UsageDetail::Nothing).then_some(usage == UsageDetail::Keys);
         let is_resp3 = protocol == Protocol::Three;
-        ProgramBody { commands, database, is_atomic, watched, absent, is_resp3, scripts, rights, usage }
-            .encode_to_vec()
+        ProgramBody {
+            commands,
+            database,
+            is_atomic,
+            watched,
+            absent,
+            is_resp3,
+            scripts,
+            rights,
+            usage,
+            defers_large_values,
+            is_part_of_flush,
+        }
+        .encode_to_vec()
     }
 
     /// Reads the bytes of [`Program::encode`].
@@ -107,8 +136,19 @@ impl Program {
     /// # Errors
     /// If the bytes are not a program.
     pub fn decode(bytes: Bytes) -> Result<Program, DecodeError> {
-        let ProgramBody { commands, database, is_atomic, watched, absent, is_resp3, scripts, rights, usage } =
-            Message::decode(bytes)?;
+        let ProgramBody {
+            commands,
+            database,
+            is_atomic,
+            watched,
+            absent,
+            is_resp3,
+            scripts,
+            rights,
+            usage,
+            defers_large_values,
+            is_part_of_flush,
+        } = Message::decode(bytes)?;
         let commands = convert(commands, |command| command.arguments);
         let watched = convert(watched, |watch| (watch.key, watch.revision));
         let rights = rights.map(|RightsBody { read, write, publish }| {
@@ -121,15 +161,28 @@ impl Program {
             Some(true) => UsageDetail::Keys,
         };
         let protocol = if is_resp3 { Protocol::Three } else { Protocol::Two };
-        Ok(Program { commands, database, is_atomic, watched, absent, protocol, scripts, rights, usage })
+        Ok(Program {
+            commands,
+            database,
+            is_atomic,
+            watched,
+            absent,
+            protocol,
+            scripts,
+            rights,
+            usage,
+            defers_large_values,
+            is_part_of_flush,
+        })
     }
 }
 
 impl ProgramResult {
     /// The bytes that a leader sends or logs.
     pub fn encode(&self) -> Vec<u8> {
-        let ProgramResult { replies, published, watch_failed, wait, denied, usage } = self.clone();
-        ResultBody { replies, published, watch_failed, wait, denied, usage }.encode_to_vec()
+        let ProgramResult { replies, published, watch_failed, wait, denied, usage, deferred_bytes } =
+            self.clone();
+        ResultBody { replies, published, watch_failed, wait, denied, usage, deferred_bytes }.encode_to_vec()
     }
 
     /// Reads the bytes of [`ProgramResult::encode`].
@@ -137,7 +190,8 @@ impl ProgramResult {
     /// # Errors
     /// If the bytes are not a result.
     pub fn decode(bytes: Bytes) -> Result<ProgramResult, DecodeError> {
-        let ResultBody { replies, published, watch_failed, wait, denied, usage } = Message::decode(bytes)?;
-        Ok(ProgramResult { replies, published, watch_failed, wait, denied, usage })
+        let ResultBody { replies, published, watch_failed, wait, denied, usage, deferred_bytes } =
+            Message::decode(bytes)?;
+        Ok(ProgramResult { replies, published, watch_failed, wait, denied, usage, deferred_bytes })
     }
 }

@@ -35,12 +35,17 @@ pub fn run(
 ) -> Result<ProgramOutcome, StoreError> {
     let mut view = View::of(context);
     view.observed = Observations::new(context.events, program.usage);
+    (view.observed.is_part_of_flush, view.defers_large_values) =
+        (program.is_part_of_flush, program.defers_large_values);
     let ran = run_all(&mut view, context, program, scripts);
     let needs_more_time = matches!(ran, Err(Fault::TrialEnded));
     let transient_keys = if ran.is_ok() { view.transient_keys() } else { Vec::new() };
     let (result, changes) = match ran {
         Ok((result, changes)) => (Ok(result), changes),
         Err(Fault::Store(error)) => return Err(error),
+        Err(Fault::Deferred(bytes)) => {
+            (Ok(ProgramResult { deferred_bytes: Some(bytes), ..ProgramResult::default() }), Vec::new())
+        }
         Err(Fault::Refused(problem)) => (Err(problem), Vec::new()),
         Err(fault @ Fault::TrialEnded) => (Err(too_large(fault.failure().to_string())), Vec::new()),
         Err(Fault::Stopped(failure)) => {
@@ -86,7 +91,7 @@ fn run_all(
         match view.take_fault() {
             Ok(()) => replies.push(reply.encoded(program.protocol)),
             Err(fault) if program.is_atomic || matches!(fault, Fault::Store(_)) => return Err(fault),
-            Err(Fault::TrialEnded) if position == 0 => return Err(Fault::TrialEnded),
+            Err(fault @ (Fault::TrialEnded | Fault::Deferred(_))) if position == 0 => return Err(fault),
             // The sender may have another way to run the command.
             Err(Fault::Refused(problem))
                 if position == 0
@@ -111,7 +116,18 @@ fn run_all(
     let published = std::mem::take(&mut view.published);
     let denied = std::mem::take(&mut view.denied);
     let usage = view.observed.take_usage(&changes);
-    Ok((ProgramResult { replies, published, watch_failed, wait: view.wait.take(), denied, usage }, changes))
+    Ok((
+        ProgramResult {
+            replies,
+            published,
+            watch_failed,
+            wait: view.wait.take(),
+            denied,
+            usage,
+            deferred_bytes: None,
+        },
+        changes,
+    ))
 }
 
 fn run_one(
@@ -137,9 +153,6 @@ fn run_one(
             view.refuse(too_large(format!("the command names {keys} keys, and the limit is {limit}")))
         );
     }
-    // The view checks every other key when it loads the key.
-    if let Some(empty) = command.keys_of(arguments).find(|key| key.is_empty()) {
-        view.check_key(empty).map_err(|problem| view.refuse(problem))?;
-    }
+
     view.run_command(start, command, command.in_program().ok_or(UNKNOWN)?, arguments)
 }

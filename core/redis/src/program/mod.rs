@@ -24,12 +24,12 @@ use types::{
 pub use database::Database;
 pub use execute::run;
 pub use rights::ScriptRights;
-pub use script::{Script, ScriptCall, ScriptCommands, ScriptContext, Scripts, Stopped};
+pub use script::{FunctionCall, Script, ScriptCall, ScriptCommands, ScriptContext, Scripts, Stopped};
 pub use usage::{KeyUsage, UsageDetail};
 pub use wait::Wait;
 pub use watch::AbsentKeys;
 
-use crate::{Command, EventClasses, Protocol, find, view::too_large};
+use crate::{Command, EventClasses, Protocol, can_exist, find, view::too_large};
 
 /// Most keys that commands find within a trial. The estimate of their work leaves out the time of the store.
 const TRIAL_KEYS_MAX: usize = 10_000;
@@ -57,6 +57,11 @@ pub struct Program {
     pub database: Option<Database>,
     /// The requested parts of [`ProgramResult::usage`].
     pub usage: UsageDetail,
+    /// Whether the program stops before it reads more than a row's value of one string or member. The sender then waits for
+    /// room, so that many clients cannot fill the memory or a link with such values.
+    pub defers_large_values: bool,
+    /// Whether the commands are a step of a flush, which has no keyspace notifications.
+    pub is_part_of_flush: bool,
 }
 
 /// A message for a channel.
@@ -101,6 +106,8 @@ pub struct ProgramResult {
     pub denied: Vec<String>,
     /// The use of keys, if it was requested. A leader of release 0.4.0 reports none.
     pub usage: Option<KeyUsage>,
+    /// The size of a [deferred](Program::defers_large_values) value. No command has run then.
+    pub deferred_bytes: Option<u64>,
 }
 
 /// The state and time in which a program runs.
@@ -151,6 +158,8 @@ pub struct ProgramLimits {
     pub changes: usize,
     /// Largest encoded size of the changes.
     pub entry_bytes: usize,
+    /// The cluster's version, which limits the size of new values.
+    pub cluster_version: u32,
 }
 
 impl ProgramLimits {
@@ -161,6 +170,7 @@ impl ProgramLimits {
             is_trial: false,
             changes: PROGRAM_CHANGES_MAX,
             entry_bytes: PROGRAM_BYTES_MAX,
+            cluster_version: types::versions::NEWEST,
         }
     }
 }
@@ -205,13 +215,15 @@ impl Program {
     /// The keys that the program names or watches, possibly with repetitions. Scripts may use further keys.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let named = self.known_commands().flat_map(|(command, arguments)| command.keys_of(arguments));
-        named.chain(self.watched.iter().map(|(key, _)| key)).filter(|key| !key.is_empty())
+        named.chain(self.watched.iter().map(|(key, _)| key)).filter(|key| can_exist(key))
     }
 
     /// Whether the program uses only its [`Program::keys`]. A script, or a command such as `KEYS`, may use any key.
     pub fn names_all_keys(&self) -> bool {
         self.scripts.is_empty()
-            && self.known_commands().all(|(command, arguments)| command.keys_of(arguments).next().is_some())
+            && self.known_commands().all(|(command, arguments)| {
+                command.keys_of(arguments).next().is_some() && command.read_prefixes(arguments).is_empty()
+            })
     }
 
     /// Whether the commands that must run together name so many keys that a trial is in vain.

@@ -1,10 +1,10 @@
-//! `EVAL` and its variants, and the commands that a script calls. The interpreter is behind [`Scripts`].
+//! `EVAL`, `FCALL` and their variants, and the commands that a script calls. The interpreter is behind [`Scripts`].
 
 use bytes::Bytes;
 
 use super::Program;
 use crate::{
-    Answer, Command, Failure, Protocol, Reply, View, find,
+    Answer, Command, Failure, Protocol, Reply, View, can_exist, find,
     number::whole,
     view::{Caller, Fault, Savepoint},
     why_refused,
@@ -23,11 +23,29 @@ pub struct Script {
     pub text: Bytes,
 }
 
+impl Script {
+    /// The argument by which `FCALL` names a function of this library in a program.
+    pub fn qualify(&self, function: &str) -> Bytes {
+        [&self.sha[..], function.as_bytes()].concat().into()
+    }
+}
+
+/// The function that a run calls, after its library has registered it.
+#[derive(Clone, Copy, Debug)]
+pub struct FunctionCall<'a> {
+    /// The name as it is registered.
+    pub name: &'a [u8],
+    /// Whether the function must have the flag `no-writes`.
+    pub is_read_only: bool,
+}
+
 /// One run of a script.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptCall<'a> {
     /// The script.
     pub script: &'a Script,
+    /// The function, if the script is a library.
+    pub function: Option<FunctionCall<'a>>,
     /// The table `KEYS`.
     pub keys: &'a [Bytes],
     /// The table `ARGV`.
@@ -70,7 +88,7 @@ pub(crate) fn nested(_: &mut View<'_>, _: &[Bytes]) -> Answer {
     Err(NOT_IN_SCRIPT)
 }
 
-/// `EVAL text numkeys key ... argument ...`, `EVALSHA hash ...`, and their `_RO` forms
+/// `EVAL text numkeys key ... argument ...`, `EVALSHA hash ...`, `FCALL function ...`, and their `_RO` forms
 pub(super) fn eval(
     view: &mut View<'_>,
     program: &Program,
@@ -79,11 +97,19 @@ pub(super) fn eval(
     command: &Command,
     arguments: &[Bytes],
 ) -> Answer {
+    let (mut name, mut function) = (&arguments[1][..], None);
+    if command.is_function_call() {
+        let library = program.scripts.iter().find(|library| name.starts_with(&library.sha));
+        let sha = &library.ok_or(Failure::known("ERR Function not found"))?.sha;
+        whole(&arguments[2]).map_err(|_| Failure::known("ERR Bad number of keys provided"))?;
+        function = Some(FunctionCall { name: &name[sha.len()..], is_read_only: !command.writes });
+        name = sha;
+    }
     let count = usize::try_from(whole(&arguments[2])?);
     let count = count.map_err(|_| Failure::known("ERR Number of keys can't be negative"))?;
     let too_many = Failure::known("ERR Number of keys can't be greater than number of args");
     let (keys, rest) = arguments[3..].split_at_checked(count).ok_or(too_many)?;
-    let (name, is_hash) = (&arguments[1], command.name.starts_with("evalsha"));
+    let is_hash = function.is_some() || command.name.starts_with("evalsha");
     let is_named =
         |script: &&Script| if is_hash { script.sha.eq_ignore_ascii_case(name) } else { script.text == name };
     let script = program.scripts.iter().find(is_named);
@@ -93,7 +119,14 @@ pub(super) fn eval(
         "ERR quorate: scripts are turned off on the keyspace's leader; set [redis] scripts = true on every node",
     ))?;
     view.caller = Caller::Script;
-    let call = ScriptCall { script, keys, arguments: rest, seed: view.random(), protocol: program.protocol };
+    let call = ScriptCall {
+        script,
+        function,
+        keys,
+        arguments: rest,
+        seed: view.random(),
+        protocol: program.protocol,
+    };
     let outcome = engine.run(call, &mut |called, protocol| {
         view.protocol = protocol;
         let reply = call_command(view, program, start, command.writes, *cluster_version, &called)
@@ -135,8 +168,17 @@ fn call_command(
         rights.check(command, arguments, &mut view.denied)?;
     }
     program.check_flush(view, command)?;
+    let mut invalid = None;
     for key in command.keys_of(arguments).filter(|key| !key.is_empty()) {
-        view.check_key(key).map_err(|problem| Failure::from(&problem))?;
+        match view.check_key(key) {
+            Err(problem) if can_exist(key) => return Err(Failure::from(&problem)),
+            checked => invalid = invalid.or(checked.err()),
+        }
     }
-    view.run_command(start, command, run, arguments)
+    let answer = view.run_command(start, command, run, arguments);
+    // A script can catch the refusal to create such a key.
+    if let Some(problem) = invalid {
+        view.pardon(&problem);
+    }
+    answer
 }

@@ -26,12 +26,12 @@ use super::{
 const NOT_A_FLOAT: Failure = Failure::known("ERR value is not a valid float");
 const NOT_A_NUMBER: Failure = Failure::known("ERR resulting score is not a number (NaN)");
 
-fn open<'k>(view: &mut View<'_>, key: &'k Bytes) -> Result<Members<'k>, Failure> {
+pub(crate) fn open<'k>(view: &mut View<'_>, key: &'k Bytes) -> Result<Members<'k>, Failure> {
     Members::open(view, key, CollectionKind::SortedSet)
 }
 
 /// Replaces a key by a sorted set, and replies with its size.
-fn store(view: &mut View<'_>, key: &Bytes, members: Vec<Scored>) -> Answer {
+pub(crate) fn store(view: &mut View<'_>, key: &Bytes, members: Vec<Scored>) -> Answer {
     let count = members.len();
     let members = members.into_iter().map(|(name, score)| (name, score_value(score))).collect();
     Members::store(view, key, CollectionKind::SortedSet, members)?;
@@ -49,7 +49,7 @@ fn shown(members: Vec<Scored>, with_scores: bool) -> Reply {
 }
 
 /// Parses a score. Negative zero becomes zero.
-fn score(text: &[u8]) -> Result<f64, Failure> {
+pub(crate) fn score(text: &[u8]) -> Result<f64, Failure> {
     fraction(text).map(|score| score + 0.0).ok_or(NOT_A_FLOAT)
 }
 

@@ -16,6 +16,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use keyspace::program::PageId;
+use types::limits::{PAGE_BYTES_MAX, REDIS_VALUE_BYTES_MAX};
 
 pub(crate) use cursor::Cursor;
 pub use memory::exercise_pages;
@@ -31,8 +32,8 @@ const TOO_MANY: Failure = Failure::known(
     "ERR not carried out: a collection has at most 4294967295 members; spread them over several keys",
 );
 
-/// Most bytes in the name and value of an item: the longest page, less its level and the framing of one cell.
-const ITEM_BYTES_MAX: usize = types::limits::PAGE_BYTES_MAX - 16;
+/// Most bytes in the name of an item: the longest row, less the level and the framing of one cell.
+const NAME_BYTES_MAX: usize = PAGE_BYTES_MAX - 16;
 
 /// The page that holds the first unused page number of a collection. Lower numbers are never allocated.
 pub(crate) const COUNTER_PAGE: u64 = 7;
@@ -252,10 +253,10 @@ fn check_capacity(root: &Page, added: u64) -> Result<(), Failure> {
 fn cells_of(items: &[Item]) -> Result<Vec<u8>, Failure> {
     let mut cells = Vec::new();
     for item in items {
-        let bytes = item.name.len() + item.value.len();
-        if bytes > ITEM_BYTES_MAX {
+        let sizes = [(item.name.len(), NAME_BYTES_MAX), (item.value.len(), REDIS_VALUE_BYTES_MAX)];
+        if let Some((bytes, limit)) = sizes.into_iter().find(|(bytes, limit)| bytes > limit) {
             return Err(Failure::new(format!(
-                "ERR not carried out: a member has {bytes} bytes, and the limit is {ITEM_BYTES_MAX}; store it in parts"
+                "ERR not carried out: a member has {bytes} bytes, and the limit is {limit}; store it in parts"
             )));
         }
         put_cell(&mut cells, item.key(), &item.value);

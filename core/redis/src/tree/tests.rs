@@ -202,10 +202,10 @@ fn scattered_removals_merge_pages() {
 #[test]
 fn limits_are_enforced() {
     let (pages, name) = (&mut no_pages(), Bytes::from(vec![0; 20_000]));
-    let item = |bytes| Item { number: 1, name: name.clone(), ..element(1, bytes - name.len()) };
-    assert!(TREE.put(pages, &item(ITEM_BYTES_MAX + 1)).is_err());
-    TREE.put(pages, &item(ITEM_BYTES_MAX)).unwrap();
-    assert_eq!(pages.pages.values().map(Bytes::len).max(), Some(types::limits::PAGE_BYTES_MAX));
+    let item = |bytes| Item { number: 1, name: name.clone(), ..element(1, bytes) };
+    assert!(TREE.put(pages, &item(REDIS_VALUE_BYTES_MAX + 1)).is_err());
+    TREE.put(pages, &item(REDIS_VALUE_BYTES_MAX)).unwrap();
+    assert!(TREE.put(pages, &Item { name: vec![0; NAME_BYTES_MAX + 1].into(), ..item(0) }).is_err());
     pages.pages.insert(TREE.page_id(0), Bytes::from_static(b"\x03\x14\xff\xff\xff\xff\x08"));
     assert_eq!(TREE.insert(pages, 0, &[Item::default()]), Err(TOO_MANY));
 }

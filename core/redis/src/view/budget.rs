@@ -41,6 +41,8 @@ pub(crate) enum Fault {
     Stopped(Failure),
     /// The program needs more time than its trial has.
     TrialEnded,
+    /// The sender must first make room for a value of this size.
+    Deferred(u64),
 }
 
 impl Fault {
@@ -50,7 +52,9 @@ impl Fault {
             Fault::Store(error) => Failure::new(format!("ERR quorate: {error}")),
             Fault::Refused(problem) => problem.into(),
             Fault::Stopped(failure) => failure.clone(),
-            Fault::TrialEnded => Failure::known("ERR quorate: the command needs more time"),
+            Fault::TrialEnded | Fault::Deferred(_) => {
+                Failure::known("ERR quorate: the command needs more time")
+            }
         }
     }
 }
@@ -63,6 +67,8 @@ pub(super) struct Budget {
     /// The work at the last check of the memory.
     checked_ns: u64,
     read_bytes: u64,
+    /// Size of the copies that the running command has joined from parts.
+    pub joined_bytes: u64,
     published_bytes: usize,
     /// An upper bound of the size of the changes, with the values that they move to the history.
     pub written_bytes: usize,
@@ -163,10 +169,26 @@ impl View<'_> {
 
     pub(super) fn count_read(&mut self, bytes: usize) -> Result<(), Failure> {
         self.budget.read_bytes += bytes as u64;
-        if self.budget.read_bytes > READ_BYTES_MAX {
+        self.limit_reads(self.budget.read_bytes);
+        self.charge_bytes(bytes)
+    }
+
+    /// Counts a copy of loaded bytes. A command can name one string many times.
+    pub(crate) fn count_joined(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.budget.joined_bytes += bytes as u64;
+        self.limit_reads(self.budget.joined_bytes);
+        self.charge_bytes(bytes / 4)
+    }
+
+    fn limit_reads(&mut self, bytes: u64) {
+        if bytes > READ_BYTES_MAX {
             self.refuse(too_large(format!("the values have more than {READ_BYTES_MAX} bytes together")));
         }
-        self.charge_bytes(bytes)
+    }
+
+    /// Turns this refusal into an ordinary error of its command, if it is the fault.
+    pub(crate) fn pardon(&mut self, problem: &Problem) {
+        self.budget.fault.take_if(|fault| matches!(fault, Fault::Refused(own) if own == problem));
     }
 
     /// Records a fault unless there is an earlier one, and returns the error of the first.

@@ -52,6 +52,7 @@ impl View<'_> {
     pub(crate) fn attempt(&mut self, outer: Savepoint, run: Run, arguments: &[Bytes]) -> Answer {
         let start = self.savepoint();
         self.budget.command_began = Some(self.work());
+        self.budget.joined_bytes = 0;
         let answer = run(self, arguments);
         self.budget.command_began = None;
         let answer = self.check().and(answer);

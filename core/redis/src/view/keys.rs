@@ -1,11 +1,16 @@
 //! Reads and changes of keys. A key whose deadline has passed is deleted when it is loaded.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use keyspace::{
     Query,
     program::{KeyRecord, record},
 };
-use types::{ErrorCode, LeaseId, Problem, limits::VALUE_BYTES_MAX};
+use types::{
+    ErrorCode, LeaseId, Problem,
+    limits::{KEY_BYTES_MAX, REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX, is_reserved_key},
+};
 
 use super::{
     Expiry, View,
@@ -14,11 +19,23 @@ use super::{
     journal::SavedSlot,
     too_large,
 };
-use crate::{Context, Failure, Value, collection::Step, is_head, tree::DAMAGED, value::Head};
+use crate::{
+    Context, Failure, Value,
+    collection::Step,
+    is_head,
+    tree::DAMAGED,
+    value::{CollectionKind, Head},
+};
 
 /// Estimated time to handle a key, without the store's time. That time counts only in scripts: other commands name
 /// their keys, and may name [`crate::KEYS_MAX`] of them.
 pub(super) const KEY_NS: u64 = 1_000;
+
+/// Whether the store can hold a key. Any other key is missing for reads and deletions, and belongs to no shard.
+#[inline]
+pub fn can_exist(key: &[u8]) -> bool {
+    (1..=KEY_BYTES_MAX).contains(&key.len()) && !is_reserved_key(key)
+}
 
 /// An existing key.
 #[derive(Clone, Debug)]
@@ -128,6 +145,32 @@ impl View<'_> {
         match self.value(key)? {
             None => Ok(None),
             Some(Value::String(string)) => Ok(Some(string)),
+            Some(Value::Paged(head @ Head { kind: CollectionKind::String, count, .. })) => {
+                self.read_string(head, 0..count as usize).map(Some)
+            }
+            Some(_) => Err(Failure::WRONG_TYPE),
+        }
+    }
+
+    /// The bytes of a range that the string in a key has.
+    pub(crate) fn substring(&mut self, key: &Bytes, bytes: Range<usize>) -> Result<Bytes, Failure> {
+        let within = |length: usize| bytes.start.min(length)..bytes.end.min(length);
+        match self.value(key)? {
+            None => Ok(Bytes::new()),
+            Some(Value::String(string)) => Ok(string.slice(within(string.len()))),
+            Some(Value::Paged(head @ Head { kind: CollectionKind::String, count, .. })) => {
+                self.read_string(head, within(count as usize))
+            }
+            Some(_) => Err(Failure::WRONG_TYPE),
+        }
+    }
+
+    /// The length of the string in a key; 0 for a missing key.
+    pub(crate) fn string_length(&mut self, key: &Bytes) -> Result<usize, Failure> {
+        match self.value(key)? {
+            None => Ok(0),
+            Some(Value::String(string)) => Ok(string.len()),
+            Some(Value::Paged(Head { kind: CollectionKind::String, count, .. })) => Ok(count as usize),
             Some(_) => Err(Failure::WRONG_TYPE),
         }
     }
@@ -136,8 +179,18 @@ impl View<'_> {
     pub(crate) fn set(&mut self, key: &Bytes, value: Value, expiry: Expiry) {
         let bytes = value.stored_bytes();
         if bytes > VALUE_BYTES_MAX && self.context.is_some() {
+            if let Value::String(string) = &value
+                && string.len() <= REDIS_VALUE_BYTES_MAX
+                && self.has_large_values()
+            {
+                if let Ok(head) = self.new_string(string) {
+                    self.set(key, Value::Paged(head), expiry);
+                }
+                return;
+            }
             self.refuse(too_large(format!(
-                "the value has {bytes} bytes, and the limit is {VALUE_BYTES_MAX}"
+                "the value has {bytes} bytes, and the limit is {}",
+                self.value_limit()
             )));
         }
         // A whole collection is encoded once, after the last command.
@@ -201,10 +254,10 @@ impl View<'_> {
         Some(slot)
     }
 
-    /// The slot of a key. The empty key, which scripts pass for an unused argument, is always missing.
+    /// The slot of a key. A key that cannot exist has none.
     fn load(&mut self, key: &Bytes, with_value: bool) -> Result<Option<&KeySlot>, Failure> {
         if let Some(context) = self.context
-            && !key.is_empty()
+            && can_exist(key)
             && !self.keys.contains_key(key)
         {
             self.spend(key.len() as u64 + if self.is_in_script() { LOAD_NS } else { KEY_NS });

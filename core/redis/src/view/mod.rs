@@ -12,6 +12,7 @@ mod edits;
 mod expiry;
 mod journal;
 mod keys;
+mod large;
 mod listing;
 mod observations;
 mod pages;
@@ -27,6 +28,7 @@ pub(crate) use budget::{Fault, too_large};
 pub use changes::encoded_bytes;
 pub use expiry::{Expiry, reported_ms};
 pub(crate) use journal::Savepoint;
+pub use keys::can_exist;
 pub(crate) use observations::Observations;
 pub(crate) use pages::Storage;
 pub use snapshot::{Changes, KeySnapshot};
@@ -63,6 +65,8 @@ pub struct View<'a> {
     dice: u64,
     pub(crate) caller: Caller,
     pub(crate) protocol: Protocol,
+    /// See [`crate::Program::defers_large_values`].
+    pub(crate) defers_large_values: bool,
     /// Channels and messages to publish after the commit.
     pub(crate) published: Vec<Publication>,
     pub(crate) observed: Observations,

@@ -22,6 +22,8 @@ pub(crate) struct Observations {
     written: Vec<WrittenKey>,
     /// A further event of the next key that the running command writes.
     pub side_event: Option<&'static str>,
+    /// See [`crate::Program::is_part_of_flush`].
+    pub is_part_of_flush: bool,
     detail: UsageDetail,
     usage: KeyUsage,
     read: BTreeSet<Bytes>,
@@ -84,7 +86,8 @@ impl View<'_> {
         if self.observed.classes.is_on() {
             self.observed.side_event = None;
             let written = mem::take(&mut self.observed.written);
-            if answer.is_ok() {
+            let is_flush = self.observed.is_part_of_flush || matches!(command.name, "flushall" | "flushdb");
+            if answer.is_ok() && !is_flush {
                 self.add_events(command, arguments, written);
             }
         }
@@ -92,6 +95,14 @@ impl View<'_> {
             self.add_reads(command, arguments, &answer);
         }
         answer
+    }
+
+    /// Counts the store's time for a key that a command reads without naming it, and tracks the key.
+    pub(crate) fn note_unnamed(&mut self, key: &Bytes) {
+        self.spend(super::budget::LOAD_NS);
+        if self.observed.detail == UsageDetail::Keys && super::can_exist(key) {
+            self.observed.read.insert(key.clone());
+        }
     }
 
     fn has_loaded(&self, key: &Bytes) -> bool {
@@ -129,7 +140,7 @@ impl View<'_> {
                 if command.writes { !matches!(answer, Ok(Reply::Null)) } else { self.has_loaded(key) };
             self.observed.usage.hits += u32::from(is_hit);
             self.observed.usage.misses += u32::from(!is_hit);
-            if self.observed.detail == UsageDetail::Keys && !command.writes {
+            if self.observed.detail == UsageDetail::Keys && !command.writes && super::can_exist(key) {
                 self.observed.read.insert(key.clone());
             }
         }

@@ -24,6 +24,8 @@ pub(super) struct PageSlot {
     pub is_loaded: bool,
     pub stored: Option<Bytes>,
     pub now: Option<Bytes>,
+    /// The joined parts of a [long leaf](super::large), once they were needed.
+    pub leaf: Option<Bytes>,
     /// The journal's epoch at the last change; 0 for an unchanged page.
     pub epoch: u64,
 }
@@ -111,7 +113,7 @@ impl<'a> View<'a> {
         if slot.epoch != self.journal.epoch {
             self.journal.saved.push(SavedSlot::Page(id, slot.clone()));
         }
-        slot.now = now;
+        (slot.now, slot.leaf) = (now, None);
         if std::mem::replace(&mut slot.epoch, self.journal.epoch) == 0 {
             self.spend(APPLY_NS);
         }

@@ -10,7 +10,7 @@ use super::{
     journal::SavedSlot,
     keys::{KEY_NS, KeySlot},
 };
-use crate::{Failure, Value, strings::TOO_LONG, value::WHOLE_HEADER_BYTES};
+use crate::{Failure, Value, value::WHOLE_HEADER_BYTES};
 
 /// The means to undo a change in place.
 #[derive(Debug)]
@@ -32,13 +32,21 @@ impl KeySlot {
 }
 
 impl View<'_> {
-    /// Overwrites a string from an offset on, fills a gap with zeros, and returns the new length. It must be the last
-    /// step of its command.
+    /// Overwrites a string from an offset on, fills a gap with zeros, and returns the new length. Only a fault may
+    /// fail its command afterwards.
     pub(crate) fn patch(&mut self, key: &Bytes, at: usize, part: &[u8]) -> Result<usize, Failure> {
         let (old_length, end) = (self.string_length(key)?, at.saturating_add(part.len()));
         let length = old_length.max(end);
+        self.check_length(length)?;
         if length > VALUE_BYTES_MAX {
-            return Err(TOO_LONG);
+            let head = match self.value(key)? {
+                Some(Value::Paged(head)) => head,
+                Some(Value::String(string)) => self.new_string(&string)?,
+                _ => self.new_string(&[])?,
+            };
+            let head = self.write_string(head, at, part)?;
+            self.update(key, Value::Paged(head));
+            return Ok(length);
         }
         let is_in_script = self.is_in_script();
         // Only a fault can follow, which undoes the whole script. A script that has saved the key thus needs no
@@ -65,11 +73,6 @@ impl View<'_> {
             self.update(key, Value::String(string));
         }
         Ok(length)
-    }
-
-    /// The length of the string in a key; 0 for a missing key.
-    pub(crate) fn string_length(&mut self, key: &Bytes) -> Result<usize, Failure> {
-        Ok(self.string(key)?.map_or(0, |string| string.len()))
     }
 }
 

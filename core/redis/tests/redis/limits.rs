@@ -1,7 +1,7 @@
 //! The largest commands that run, and the rollback of larger ones.
 
 use redis::{KEYS_MAX, ProgramLimits};
-use types::limits::VALUE_BYTES_MAX;
+use types::limits::{REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
 
 use crate::shard::{Shard, pipeline, repeated, transaction};
 
@@ -20,12 +20,12 @@ fn a_command_beyond_a_limit_has_no_effect() {
     shard.limits.entry_bytes = 5 << 20;
     assert_eq!(shard.send(format!("set a {value}")), "+OK");
     for command in [
-        format!("mset b 1 c {value}v"),
+        format!("mset b 1 c {}", "v".repeat(REDIS_VALUE_BYTES_MAX + 1)),
         format!("mset b 1 {} 1", "k".repeat(5_000)),
         repeated("mset", 4, |n| format!("{n} {value}")),
         repeated("mget", 100, |_| "a".into()),
         repeated("blpop", 1_026, |n| n.to_string()),
-        "del a ".into(),
+        "rename a ".into(),
     ] {
         assert!(shard.send(&command).starts_with("-INVALID_ARGUMENT not carried out"));
         assert!(shard.changes.is_empty());

@@ -7,6 +7,7 @@ mod events;
 mod execution;
 mod expiry;
 mod journals;
+mod large_values;
 mod limits;
 mod programs;
 mod queues;

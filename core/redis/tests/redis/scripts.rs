@@ -62,11 +62,11 @@ fn invalid_calls_are_refused() {
         (0..99).map(|n| format!("k{n}")).find(|key| Sharding::xxh3(2).shard_of(key.as_bytes()) == 1).unwrap();
     for (program, error) in [
         (script(format!("set {elsewhere} v")), "is in shard 1"),
-        (script(b"get \xff\xff\xff\xff\xff\xff\xff\xffj"), "reserved"),
+        (script(b"incr \xff\xff\xff\xff\xff\xff\xff\xffj"), "reserved"),
         (script("set  v"), "the key has 0 bytes"),
         (script("evalsha s 0"), "not allowed from script"),
         (script("info"), "not allowed from script"),
-        (script("geoadd a b"), "geospatial"),
+        (script("lcs a b"), "compare them"),
         (script("get"), "Wrong number of args"),
         (Program { commands: pipeline("evalsha_ro S 0").commands, ..script("del a") }, "read-only scripts"),
         (pipeline("evalsha s 0"), "NOSCRIPT"),

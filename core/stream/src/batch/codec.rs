@@ -31,7 +31,7 @@ pub enum Codec {
     Zstd = 4,
 }
 
-/// The work that a compressor spends. Snappy and LZ4 have only one level.
+/// The work that a compressor spends. Snappy and LZ4 have only one level, and use larger blocks instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effort {
     Usual,
@@ -64,14 +64,19 @@ impl Codec {
                 let (mut encoder, mut plain) = (snap::raw::Encoder::new(), BoundedBuffer::default());
                 write(&mut plain)?;
                 packed.write_all(SNAPPY_JAVA)?;
-                for block in plain.0.chunks(SNAPPY_BLOCK_BYTES) {
+                for block in plain.0.chunks(if effort == Effort::Usual {
+                    SNAPPY_BLOCK_BYTES
+                } else {
+                    2 * SNAPPY_BLOCK_BYTES
+                }) {
                     let block = encoder.compress_vec(block)?;
                     packed.write_all(&(block.len() as u32).to_be_bytes())?;
                     packed.write_all(&block)?;
                 }
             }
             Codec::Lz4 => {
-                let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
+                let size = if effort == Effort::Usual { BlockSize::Max64KB } else { BlockSize::Max4MB };
+                let frame = FrameInfo::new().block_size(size);
                 let mut encoder = FrameEncoder::with_frame_info(frame, &mut packed);
                 write(&mut encoder)?;
                 encoder.finish()?;

@@ -10,6 +10,7 @@ use super::codec::Unpacker;
 use super::header::{APPEND_TIME, CODEC, MAGIC, MAGIC_AT};
 use super::{
     BatchError, Codec, HEADER_BYTES, Header, RecordReader, RecordRef, UNPACKED_BYTES_MAX, encode, repack,
+    repack_within,
 };
 use crate::NewRecord;
 
@@ -30,7 +31,10 @@ pub enum MessageFormat {
 
 /// Converts a producer's message set to a batch with the same codec. Messages without a timestamp get `now_ms`. A batch
 /// is returned as it is. The result still has to be [verified](super::verify).
-pub fn from_message_set(set: &Bytes, now_ms: u64) -> Result<Bytes, BatchError> {
+///
+/// The producer may have compressed better than the server usually does. A stronger compressor then keeps a set of at
+/// most `bytes_max` bytes within that limit.
+pub fn from_message_set(set: &Bytes, now_ms: u64, bytes_max: usize) -> Result<Bytes, BatchError> {
     if set.get(MAGIC_AT).is_none_or(|format| *format >= MAGIC) {
         return Ok(set.clone());
     }
@@ -67,10 +71,17 @@ pub fn from_message_set(set: &Bytes, now_ms: u64) -> Result<Bytes, BatchError> {
     let plain = Bytes::from(encode(&Vec::from_iter(&records), now_ms));
     let batch = repack(&plain, codec, |_| true)?;
     // The memory for a request is reserved by its size. Records are shorter than messages, so batches rarely grow.
-    if batch.len() > 2 * set.len() + HEADER_BYTES {
-        return Err(BatchError::Invalid("its size would more than double in format 2"));
+    let reserved = 2 * set.len() + HEADER_BYTES;
+    let wanted =
+        if set.len() <= bytes_max && codec != Codec::None { reserved.min(bytes_max) } else { reserved };
+    if batch.len() <= wanted {
+        return Ok(batch.into());
     }
-    Ok(batch.into())
+    match repack_within(&batch, wanted, |_| true) {
+        Ok(smaller) => Ok(smaller.into()),
+        Err(_) if batch.len() <= reserved => Ok(batch.into()),
+        Err(_) => Err(BatchError::Invalid("its size would more than double in format 2")),
+    }
 }
 
 struct Message {
@@ -221,14 +232,14 @@ mod tests {
     #[test]
     fn records_survive_both_conversions() {
         let batch = encode(&records().each_ref(), 0);
-        assert_eq!(from_message_set(&set_of(WithTimestamps, &records()), 9).unwrap(), batch);
-        assert_eq!(from_message_set(&batch.clone().into(), 9).unwrap(), batch);
+        assert_eq!(from_message_set(&set_of(WithTimestamps, &records()), 9, usize::MAX).unwrap(), batch);
+        assert_eq!(from_message_set(&batch.clone().into(), 9, usize::MAX).unwrap(), batch);
         let untimed = records().map(|record| NewRecord { timestamp_ms: None, ..record });
         assert_eq!(
-            from_message_set(&set_of(WithoutTimestamps, &records()), 9).unwrap(),
+            from_message_set(&set_of(WithoutTimestamps, &records()), 9, usize::MAX).unwrap(),
             encode(&untimed.each_ref(), 9)
         );
-        let packed = from_message_set(&snappy(&set_of(WithTimestamps, &records())), 9).unwrap();
+        let packed = from_message_set(&snappy(&set_of(WithTimestamps, &records())), 9, usize::MAX).unwrap();
         assert_eq!(Header::parse(&packed).unwrap().codec(), Ok(Codec::Snappy));
         assert_eq!(
             WithTimestamps.message_set(&[packed], 0, |_| true).unwrap(),
@@ -262,7 +273,7 @@ mod tests {
         ];
         for (number, (set, code)) in cases.into_iter().enumerate() {
             assert_eq!(
-                from_message_set(&set, 0).map_err(|error| error.kafka_code()),
+                from_message_set(&set, 0, usize::MAX).map_err(|error| error.kafka_code()),
                 Err(code),
                 "case {number}"
             );

@@ -126,10 +126,11 @@ pub fn repack_within(
     keep: impl Fn(&RecordRef<'_>) -> bool,
 ) -> Result<Vec<u8>, BatchError> {
     let own = Header::parse(batch)?.codec()?;
+    let blocks = matches!(own, Codec::Snappy | Codec::Lz4).then_some((own, Effort::High));
     // Every client reads gzip, so it precedes a change to Zstandard.
     let gzip = (own != Codec::Zstd).then_some((Codec::Gzip, Effort::Highest));
     let zstd = [Effort::High, Effort::Highest].map(|effort| (Codec::Zstd, effort));
-    let mut compressors = [(own, Effort::Usual)].into_iter().chain(gzip).chain(zstd);
+    let mut compressors = [(own, Effort::Usual)].into_iter().chain(blocks).chain(gzip).chain(zstd);
     compressors
         .find_map(|compressor| {
             repack_with(batch, compressor, &keep).ok().filter(|new| new.len() <= bytes_max)

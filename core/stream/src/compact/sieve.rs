@@ -8,10 +8,12 @@ use bytes::Bytes;
 use super::keys::Keys;
 use crate::batch::{self, BatchError, RecordReader, RecordRef};
 use crate::consume::scan::StoredBatch;
-use crate::limits::COMMAND_BYTES_MAX;
+use crate::limits::{COMMAND_BYTES_MAX, LARGE_BATCH_BYTES_MAX};
 
 /// Largest batch that fits into a command, beside the name of its stream.
 const REPACKED_BYTES_MAX: usize = COMMAND_BYTES_MAX - 1024;
+/// The same for a batch that was larger before, which proves that the cluster has large commands.
+const LARGE_REPACKED_BYTES_MAX: usize = LARGE_BATCH_BYTES_MAX + 256 * 1024;
 
 /// The effect that a rewrite would have on a segment.
 #[derive(Clone, Copy, Default)]
@@ -61,13 +63,16 @@ impl Sieve {
 
     /// The batch without its removed records; `None` if nothing is kept.
     pub(super) fn sift(&mut self, batch: &StoredBatch) -> Result<Option<Bytes>, BatchError> {
+        let bytes_max = if batch.bytes.len() > REPACKED_BYTES_MAX {
+            LARGE_REPACKED_BYTES_MAX
+        } else {
+            REPACKED_BYTES_MAX
+        };
         Ok(match self.count(batch)? {
             0 => None,
             // A copy, since a slice would keep its whole fetch in memory.
             all if all == batch.header.records => Some(Bytes::copy_from_slice(&batch.bytes)),
-            _ => Some(
-                batch::repack_within(&batch.bytes, REPACKED_BYTES_MAX, |record| self.keeps(record))?.into(),
-            ),
+            _ => Some(batch::repack_within(&batch.bytes, bytes_max, |record| self.keeps(record))?.into()),
         })
     }
 

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     ChangeResult, Cleanup, Commit, CommittedOffset, Delivery, GroupSummary, OffsetCompare, Partition,
-    Refusal, Relation, Stream,
+    Refusal, Relation, RuleSet, Stream,
     limits::{GROUP_EMPTY_MS, GROUP_IDLE_MS},
 };
 
@@ -169,6 +169,10 @@ impl Machine<'_> {
         let (stream, log) = self.rows.committable(group, &at, offset.next, limit)?;
         require(reset || stream.contract.delivery != Delivery::ExactlyOnce, Refusal::NeedsTransaction)?;
         let mut progress = self.use_group(group, &stream, log.place)?;
+        if reset && self.rules >= RuleSet::Fourth {
+            // As in Kafka, the later write wins.
+            progress.staged.clear();
+        }
         self.set_offset(&stream, &mut progress, offset)?;
         self.save_progress(progress);
         Ok(())

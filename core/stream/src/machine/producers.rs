@@ -142,7 +142,7 @@ impl Machine<'_> {
         last: &mut Option<Sender>,
     ) -> Step<BatchPosition> {
         let (stream, mut log) = self.rows.partition(at)?;
-        check_size(batch.len(), stream.contract.batch_bytes_max)?;
+        check_size(batch.len(), stream.contract.message_bytes_max().min(self.rules.limits().batch_bytes))?;
         let header = header_of(&batch)?;
         if header.is_control() {
             return Err(Refusal::Invalid("a producer cannot send a control batch".to_owned()).into());

@@ -106,6 +106,12 @@ impl Session {
                 Ok(Reply::OK)
             }
             (b"tracking", [_, ..]) => Err(Failure::SYNTAX),
+            (b"reply", [mode]) => self.set_reply_mode(mode),
+            (b"kill", filters @ [_, ..]) => {
+                let answer = self.entry.kill(&self.api, filters);
+                self.ends |= self.entry.is_killed();
+                answer
+            }
             (b"caching", [choice]) => self.caching(choice),
             (b"getredir", []) => Ok(Reply::Int(self.entry.details().redirect())),
             (b"trackinginfo", []) => Ok(self.tracking_info()),

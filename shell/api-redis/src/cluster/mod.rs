@@ -6,6 +6,7 @@
 mod command;
 mod masters;
 mod pipeline;
+mod role;
 mod sentinel;
 mod slot_map;
 
@@ -34,7 +35,7 @@ impl RedisApi {
         let Some(masters) = self.masters().filter(|_| uses_database(command)) else { return Ok(()) };
         let sharding = self.slot_sharding(keyspace)?;
         // Libraries pass the empty key to a script for a key that it will not use.
-        let mut keys = command.keys_of(arguments).filter(|key| !key.is_empty());
+        let mut keys = command.keys_of(arguments).filter(|key| redis::can_exist(key));
         let Some(first) = keys.next() else { return Ok(()) };
         let (shard, earlier_key) = (sharding.shard_of(first), earlier_key());
         if keys.chain(earlier_key).any(|key| sharding.shard_of(key) != shard) {

@@ -102,7 +102,7 @@ fn only_shard(command: &ParsedCommand, sharding: Sharding) -> Option<u32> {
     if sharding.shards == 1 {
         return Some(0);
     }
-    let mut shards = command.keys().filter(|key| !key.is_empty()).map(|key| sharding.shard_of(key));
+    let mut shards = command.possible_keys().map(|key| sharding.shard_of(key));
     shards.next().filter(|first| shards.all(|shard| shard == *first))
 }
 

@@ -13,7 +13,10 @@ use redis::{Answer, Failure, Reply};
 use tokio::{sync::Notify, time::sleep};
 use types::{Feature, contract::Replication};
 
-use super::masters::{Master, Masters};
+use super::{
+    masters::{Master, Masters},
+    role::Role,
+};
 use crate::{Channels, RedisApi, databases::check_serving};
 
 const SWITCH_CHANNEL: &str = "+switch-master";
@@ -37,6 +40,8 @@ pub(crate) struct Sentinel {
     gateway: Gateway,
     channels: Arc<Channels>,
     may_degrade: bool,
+    /// Whether the nodes other than the master call themselves replicas.
+    has_roles: bool,
     /// Set once the node runs.
     nodes: OnceLock<Masters>,
     choice: Mutex<Option<MasterChoice>>,
@@ -49,10 +54,11 @@ impl Sentinel {
         gateway: Gateway,
         channels: Arc<Channels>,
         may_degrade: bool,
+        has_roles: bool,
     ) -> Sentinel {
         channels.reserve(&ADDRESS_CHANNELS);
         let (nodes, choice, cut_off) = Default::default();
-        Sentinel { name, gateway, channels, may_degrade, nodes, choice, cut_off }
+        Sentinel { name, gateway, channels, may_degrade, has_roles, nodes, choice, cut_off }
     }
 
     /// Follows the other nodes and the leader, until the future is dropped.
@@ -114,6 +120,21 @@ impl Sentinel {
 }
 
 impl RedisApi {
+    /// The role of the client's port.
+    pub(crate) async fn role(&self) -> Role {
+        let sentinel = self.sentinel().filter(|sentinel| sentinel.has_roles);
+        let Some((sentinel, nodes)) = sentinel.and_then(|sentinel| Some((sentinel, sentinel.nodes.get()?)))
+        else {
+            return Role::default();
+        };
+        Box::pin(nodes.await_peers()).await;
+        let (MasterChoice { master, is_cut_off }, own) = (sentinel.refresh(nodes), self.gateway().node_id());
+        if master.node != own {
+            return Role { master: Some(Master { is_up: !is_cut_off, ..master }), replicas: Vec::new() };
+        }
+        Role { master: None, replicas: nodes.list().into_iter().filter(|other| other.node != own).collect() }
+    }
+
     /// `SENTINEL subcommand ...`
     pub(crate) async fn sentinel_command(&self, arguments: &[Bytes]) -> Answer {
         // Tools detect a sentinel by the absence of Redis' error.
@@ -129,16 +150,28 @@ impl RedisApi {
         let (MasterChoice { master, is_cut_off }, own) = (sentinel.refresh(nodes), self.gateway().node_id());
         let others = Vec::from_iter(nodes.known().into_iter().filter(|other| other.node != own));
         let show_master = || {
-            let numbers = [("num-slaves", 0), ("num-other-sentinels", others.len()), ("quorum", 1)];
+            let numbers =
+                [("num-slaves", others.len()), ("num-other-sentinels", others.len()), ("quorum", 1)];
             self.show_instance(
                 &sentinel.name,
                 "master",
                 &Master { is_up: !is_cut_off, ..master.clone() },
-                &numbers,
+                &numbers.map(|(field, number)| (field, number.to_string())),
             )
         };
         let show_other =
             |other: &Master| self.show_instance(&self.master_id(other.node), "sentinel", other, &[]);
+        let show_replica = |node: Master| {
+            let node = Master { is_up: node.is_up && !(is_cut_off && node.node == own), ..node };
+            let fields = [
+                ("master-link-status", if node.is_up { "ok" } else { "err" }.to_owned()),
+                ("master-host", master.host.clone()),
+                ("master-port", master.port.to_string()),
+                ("slave-priority", "100".to_owned()),
+                ("slave-repl-offset", "0".to_owned()),
+            ];
+            self.show_instance(&format!("{}:{}", node.host, node.port), "slave", &node, &fields)
+        };
         let is_known = arguments.get(2).is_some_and(|name| *name == sentinel.name);
         match (arguments[1].to_ascii_lowercase().as_slice(), &arguments[2..]) {
             (b"myid", []) => Ok(Reply::text(self.master_id(own))),
@@ -147,16 +180,32 @@ impl RedisApi {
             (b"get-master-addr-by-name", [_]) => {
                 Ok(Reply::Array(vec![Reply::text(master.host.clone()), Reply::text(master.port.to_string())]))
             }
-            (b"master" | b"replicas" | b"slaves" | b"sentinels", [_]) if !is_known => {
+            (b"ckquorum" | b"master" | b"replicas" | b"slaves" | b"sentinels", [_]) if !is_known => {
                 Err(Failure::known("ERR No such master with that name"))
             }
             (b"master", [_]) => Ok(show_master()),
-            // Clients reject a replica whose `ROLE` is `master`, as that of each node is.
-            (b"replicas" | b"slaves", [_]) => Ok(Reply::Array(Vec::new())),
+            (b"replicas" | b"slaves", [_]) => Ok(Reply::Array(
+                nodes
+                    .known()
+                    .into_iter()
+                    .filter(|other| other.node != master.node)
+                    .map(show_replica)
+                    .collect(),
+            )),
+            (b"ckquorum", [_])
+                if self.gateway().view().is_ok_and(|view| !view.is_leaderless(nodes.keyspace())) =>
+            {
+                Ok(Reply::Status(
+                    format!("OK {} usable Sentinels. A majority is connected", nodes.list().len()).into(),
+                ))
+            }
+            (b"ckquorum", [_]) => {
+                Err(Failure::known("NOQUORUM this node knows no leader; see `quorate status`"))
+            }
             (b"sentinels", [_]) => Ok(Reply::Array(others.iter().map(show_other).collect())),
             _ => Err(Failure::known(
                 "ERR quorate: SENTINEL has MASTERS and MYID, and with the master's name GET-MASTER-ADDR-BY-NAME, \
-                 MASTER, REPLICAS, SLAVES and SENTINELS; the cluster fails over by itself",
+                 MASTER, REPLICAS, SLAVES, SENTINELS and CKQUORUM; the cluster fails over by itself",
             )),
         }
     }
@@ -166,7 +215,7 @@ impl RedisApi {
         name: &str,
         role: &str,
         node: &Master,
-        numbers: &[(&'static str, usize)],
+        further: &[(&'static str, String)],
     ) -> Reply {
         let texts = [
             ("name", name.to_owned()),
@@ -175,8 +224,7 @@ impl RedisApi {
             ("runid", self.master_id(node.node)),
             ("flags", if node.is_up { role.to_owned() } else { format!("s_down,{role},disconnected") }),
         ];
-        let fields =
-            texts.into_iter().chain(numbers.iter().map(|(field, number)| (*field, number.to_string())));
+        let fields = texts.into_iter().chain(further.iter().cloned());
         Reply::Map(fields.map(|(field, value)| (Reply::text(field), Reply::text(value))).collect())
     }
 }

@@ -120,13 +120,14 @@ impl Connection {
 
     /// Runs the command, and adds its reply unless the command must wait.
     async fn attempt(&mut self, arguments: Vec<Bytes>, ticket: Option<Ticket>) -> Option<(Wait, Ticket)> {
-        let program = Program {
-            commands: vec![arguments],
-            protocol: self.session.protocol,
+        let protocol = self.session.protocol;
+        let program = || Program {
+            commands: vec![arguments.clone()],
+            protocol,
             usage: UsageDetail::Counts,
             ..Program::default()
         };
-        let answer = self.session.api.send_program(self.session.in_keyspace(), program, ticket).await;
+        let answer = self.session.api.send_program(self.session.in_keyspace(), &program, ticket).await;
         let answer = answer.map(|(answer, receipt)| {
             self.session.keep(Some(receipt));
             answer

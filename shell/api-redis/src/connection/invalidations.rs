@@ -112,7 +112,7 @@ impl Connection {
         let Some(outlet) = self.outlet() else { return };
         let contents = outlet.tracker.take(&outlet.api);
         self.session.ends |= contents.is_none();
-        self.reply(outlet.route(contents.unwrap_or_else(|| vec![Reply::Null])));
+        self.push(outlet.route(contents.unwrap_or_else(|| vec![Reply::Null])));
     }
 
     /// Notes the arrival of a command, and returns whether it is `CLIENT`.

@@ -8,7 +8,7 @@ mod invalidations;
 mod read_ahead;
 mod replies;
 
-use std::{future::pending, io, net::SocketAddr, pin::pin, time::Duration};
+use std::{future::pending, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -29,6 +29,7 @@ pub(super) use read_ahead::ReadAheadMemory;
 use super::{
     RedisApi,
     batch::{Batch, TOGETHER, failed},
+    clients::ClientEntry,
     session::Session,
 };
 use blocking::Waiter;
@@ -64,11 +65,14 @@ pub(super) async fn serve(
         has_queued_tracking: false,
         may_use_all_keys: None,
         room: None,
+        upload: None,
+        scripts_arrived: None,
         begun: None,
     };
-    let mut stop = closing_signal(connection.session.api.clone(), stopped);
+    let mut stop = closing_signal(connection.session.api.clone(), connection.session.entry.clone(), stopped);
     loop {
         while without_delay(connection.outlet(), &mut stream, pin!(connection.answer())).await? {
+            connection.upload = None;
             match connection.waiter.take() {
                 Some(waiter) => {
                     if !Box::pin(connection.finish_blocking(*waiter, &mut stream, &mut stop)).await? {
@@ -88,6 +92,14 @@ pub(super) async fn serve(
             }
             return Ok(());
         }
+        if connection.upload.is_none() && connection.requests.awaits_large_value() {
+            tokio::select! {
+                biased;
+                _ = stop.next() => return Ok(()),
+                () = Box::pin(connection.await_upload()) => {}
+            }
+        }
+        connection.scripts_arrived = None;
         let arrived = connection.arrived();
         let interruption = tokio::select! {
             // Bytes that have arrived come before the time limit, which may have passed while replies were sent.
@@ -109,13 +121,17 @@ pub(super) async fn serve(
     }
 }
 
-/// Signals that the server stops, or that Sentinel's clients must leave this node.
-fn closing_signal(api: RedisApi, mut stopped: Stopped) -> Seldom<()> {
+/// Signals that the server stops, that the client is killed, or that Sentinel's clients must leave this node.
+fn closing_signal(api: RedisApi, entry: Arc<ClientEntry>, mut stopped: Stopped) -> Seldom<()> {
     Seldom::new(futures_util::stream::once(async move {
-        let Some(sentinel) = api.sentinel() else { return stopped.wait().await };
+        let cut_off = async {
+            let Some(sentinel) = api.sentinel() else { return pending().await };
+            sentinel.until_cut_off().await;
+        };
         tokio::select! {
             () = stopped.wait() => {}
-            () = sentinel.until_cut_off() => {}
+            () = entry.killed() => {}
+            () = cut_off => {}
         }
     }))
 }
@@ -142,6 +158,10 @@ struct Connection {
     has_queued_tracking: bool,
     /// Memory reservation of an incomplete request. All connections and the HTTP API share the limit.
     room: Option<OwnedSemaphorePermit>,
+    /// The turn of a request with a large value.
+    upload: Option<OwnedSemaphorePermit>,
+    /// A time after the arrival of the buffered requests, and after this client's last change of functions.
+    scripts_arrived: Option<Instant>,
     /// Arrival time of the first byte of an incomplete request.
     begun: Option<Instant>,
 }
@@ -208,11 +228,13 @@ impl Connection {
                 // TLS buffers a part of the data until the flush.
                 stream.flush().await
             };
+            let entry = self.session.entry.clone();
             let is_subscribed = self.session.listener.count() > 0;
             tokio::select! {
                 biased;
                 written = write => written?,
                 _ = self.session.interrupted() => return Err(io::ErrorKind::ConnectionAborted.into()),
+                () = entry.killed() => return Err(io::ErrorKind::ConnectionAborted.into()),
                 // The block makes a timer only if the write has to wait.
                 () = async { sleep(REPLIES_TIMEOUT).await }, if !is_subscribed => {
                     return Err(io::ErrorKind::TimedOut.into());
@@ -244,14 +266,25 @@ impl Connection {
         match self.session.listener.mailbox.take(bytes_max) {
             Some(mut messages) => {
                 self.session.api.keep_readable(&mut messages);
-                messages.into_iter().for_each(|(message, _)| self.reply(message));
+                messages.into_iter().for_each(|(message, _)| self.push(message));
             }
             None => self.session.ends = true,
         }
     }
 
+    /// Waits for the turn of a large value. A client without a login gets none, so that it cannot delay other clients.
+    async fn await_upload(&mut self) {
+        if self.session.is_admitted() || self.room.is_none() && self.session.admit().await.is_ok() {
+            self.upload = self.session.api.uploads().clone().acquire_owned().await.ok();
+            self.begun = Some(Instant::now());
+        }
+    }
+
     /// Reserves memory for the received part of the next request.
     fn wait_for_more(&mut self) {
+        if self.begun.is_none() {
+            self.upload = None;
+        }
         if self.requests.has_begun() {
             self.begun.get_or_insert_with(Instant::now);
         } else {
@@ -354,7 +387,7 @@ impl Connection {
                 let (api, keyspace) = (&self.session.api, self.session.keyspace_of_queue());
                 let mut parsed = ParsedCommand::new(command, arguments);
                 let is_permitted = matches!(command.kind, Kind::Data(_)) && api.may_use_all_keys(keyspace);
-                match prepare(api, keyspace, &mut parsed, is_permitted).await {
+                match prepare(api, keyspace, &mut parsed, is_permitted, &mut self.scripts_arrived).await {
                     Ok(()) => self.session.plan(&parsed).await.map(|()| parsed),
                     Err(failure) => Err(failure),
                 }
@@ -374,6 +407,7 @@ impl Connection {
         let reply = self.session.does(command, server_command, arguments).await.unwrap_or_else(Reply::from);
         self.session.api.stats().count_call(command, began.elapsed(), &reply);
         self.session.update_entry();
+        self.scripts_arrived = None;
         if let ServerCommand::Unsubscribe | ServerCommand::PUnsubscribe | ServerCommand::SUnsubscribe =
             server_command
         {
@@ -388,7 +422,7 @@ impl Connection {
     async fn gather(&mut self, mut parsed: ParsedCommand) {
         let (api, keyspace) = (&self.session.api, self.session.keyspace());
         let is_permitted = *self.may_use_all_keys.get_or_insert_with(|| api.may_use_all_keys(keyspace));
-        let prepared = prepare(api, keyspace, &mut parsed, is_permitted).await;
+        let prepared = prepare(api, keyspace, &mut parsed, is_permitted, &mut self.scripts_arrived).await;
         let may_block = parsed.command.may_block(&parsed.arguments);
         let has_room = self.together.has_room(&parsed, &TOGETHER)
             || api.has_room_in_shards(keyspace, &self.together, &parsed);
@@ -438,9 +472,21 @@ impl Connection {
         }
     }
 
+    /// Adds the reply to one command. As in Redis, `CLIENT REPLY` omits no confirmation of a subscription.
     fn reply(&mut self, reply: Reply) {
         self.session.api.stats().count_reply(&reply);
-        self.replies.push(reply, self.session.protocol);
+        if self.session.omitted_replies > 0 {
+            self.session.omitted_replies -= 1;
+            let first = if let Reply::Several(all) = &reply { all.first() } else { Some(&reply) };
+            if !matches!(first, Some(Reply::Push(_))) {
+                return;
+            }
+        }
+        self.push(reply);
+    }
+
+    fn push(&mut self, message: Reply) {
+        self.replies.push(message, self.session.protocol);
     }
 }
 
@@ -450,6 +496,7 @@ async fn prepare(
     keyspace: &str,
     parsed: &mut ParsedCommand,
     is_permitted: bool,
+    arrived: &mut Option<Instant>,
 ) -> Result<(), Failure> {
     if !parsed.is_local() && !parsed.is_publish() {
         api.pace().await?;
@@ -458,7 +505,7 @@ async fn prepare(
         api.permit(&parsed.needs(keyspace)).await.map_err(|problem| Failure::from(&problem))?;
     }
     if parsed.command.is_script() {
-        api.attach_script(keyspace, parsed).await?;
+        api.attach_script(keyspace, parsed, *arrived.get_or_insert_with(Instant::now)).await?;
     }
     Ok(())
 }

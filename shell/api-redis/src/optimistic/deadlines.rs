@@ -44,7 +44,8 @@ impl RedisApi {
             let watched =
                 part.iter().filter(|_| uses_times).map(|&(key, revision)| (key.clone(), revision)).collect();
             let program = Program { commands, is_atomic: true, watched, ..Program::default() };
-            let (RedisAnswer::Ran(result), _) = self.send_program(session, program, None).await? else {
+            let (RedisAnswer::Ran(result), _) = self.send_program(session, &|| program.clone(), None).await?
+            else {
                 return Err(unexpected());
             };
             if result.watch_failed {

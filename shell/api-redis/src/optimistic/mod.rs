@@ -98,7 +98,7 @@ impl RedisApi {
         let deadline = Instant::now() + TIME_LIMIT;
         let mut keys: BTreeMap<&Bytes, bool> = watched.revisions.keys().map(|key| (key, false)).collect();
         for parsed in commands.iter().filter(|parsed| parsed.command.reads(&parsed.arguments)) {
-            for key in parsed.keys() {
+            for key in parsed.possible_keys() {
                 *keys.entry(key).or_default() |= parsed.command.reads_values;
             }
         }

@@ -41,6 +41,17 @@ impl Session {
             (Kind::Server(ServerCommand::Script), [what, text]) if what.eq_ignore_ascii_case(b"load") => {
                 Box::pin(self.api.expect_script(text)).await;
             }
+            (Kind::Server(ServerCommand::Client), [what, ..]) if what.eq_ignore_ascii_case(b"reply") => {
+                return Err(Failure::known(
+                    "ERR quorate: EXEC has one reply; send CLIENT REPLY before MULTI",
+                ));
+            }
+            (Kind::Server(ServerCommand::Function), _) => self.transaction.plan.has_function_command = true,
+            _ if self.transaction.plan.has_function_command && parsed.command.is_function_call() => {
+                return Err(Failure::known(
+                    "ERR quorate: FUNCTION runs after the calls of its transaction; send it before MULTI",
+                ));
+            }
             _ if self.transaction.plan.logs_in && parsed.command.in_program().is_some() => {
                 return Err(Failure::known(
                     "ERR quorate: a transaction has one user and one protocol; send AUTH and HELLO before MULTI",

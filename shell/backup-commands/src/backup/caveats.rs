@@ -19,7 +19,8 @@ pub const HIDDEN_KEYSPACE: &str = "hidden_keyspace";
 /// The kind of omission for shards.
 pub const SHARD: &str = "shard";
 /// The data outside of keyspaces, for messages.
-pub const CLUSTER_STATE_NOUNS: &str = "the cluster's users, roles, protections, Kafka users and lost writes";
+pub const CLUSTER_STATE_NOUNS: &str =
+    "the cluster's users, roles, protections, Kafka users, Redis functions and lost writes";
 
 /// An omission whose items were not counted. `keyspace` is empty for data of the whole cluster.
 pub fn uncounted(keyspace: &str, kind: &str) -> Omission {

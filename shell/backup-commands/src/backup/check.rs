@@ -165,6 +165,7 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
         let cluster = json!({
             "users": cluster.users, "roles": cluster.roles, "protections": cluster.protections,
             "kafka_users": cluster.kafka_users, "lost_writes": cluster.lost_writes, "is_enforced": cluster.is_enforced,
+            "functions": cluster.functions,
         });
         let event = json!({
             "event": "verified", "format": format, "wall_ms": start.wall_ms, "release": start.release,
@@ -189,7 +190,7 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
     };
     say!("\n{} is {extent}, written by release {}: {keys}, {streams}, {size}", input.name, start.release);
     let states = || contents.keyspaces.iter().flat_map(|keyspace| &keyspace.shards).map(|shard| shard.state);
-    let others: [(u64, &str); 9] = [
+    let others: [(u64, &str); 10] = [
         (states().map(|state| state.reservations).sum(), "reservation"),
         (states().map(|state| state.pending_writes).sum(), "pending write"),
         (states().map(|state| state.differences).sum(), "difference"),
@@ -199,6 +200,7 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
         (cluster.roles, "role"),
         (cluster.protections, "protection"),
         (cluster.kafka_users, "Kafka user"),
+        (cluster.functions, "Redis function"),
     ];
     let others = others.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun));
     if let Some(list) = others.reduce(|list, next| format!("{list}, {next}")) {

@@ -462,7 +462,9 @@ impl<'a> Transfer<'a> {
     /// Sends the sections of the whole cluster. The users are last, since they may end the caller's credential.
     async fn send_cluster_state(&mut self, mut sections: Vec<(Kind, Bytes)>) -> Result<(), Failure> {
         sections.sort_by_key(|(kind, _)| *kind == Kind::Access);
-        sections.retain(|(kind, _)| *kind == Kind::LostWrites || !self.users.keeps_users);
+        sections.retain(|(kind, _)| {
+            matches!(kind, Kind::LostWrites | Kind::Functions) || !self.users.keeps_users
+        });
         for (kind, bytes) in sections {
             let earlier_changes = self.changes.lines().len();
             let Some(skipped) = self.target.cluster_section(kind, bytes, self.changes).await? else {

@@ -1,14 +1,19 @@
-//! The state of the whole cluster: its users, and the list of lost writes.
+//! The state of the whole cluster: its users, Redis' functions, and the list of lost writes.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use access::{Action, Need, Record};
 use backup::{
     Kind, Origin, Section, SectionBuilder,
+    redis_records::Functions,
     state_records::{Access, KafkaUsers, LostWrite},
 };
 use futures_util::future::BoxFuture;
-use gateway::{NodeHandle, RestoredUsers, SavedUsers, unexpected};
+use gateway::{
+    NodeHandle, RestoredUsers, SavedUsers,
+    functions::{Libraries, OnConflict, libraries_among},
+    unexpected,
+};
 use node::{
     Fact, META_NAME, Op, Options, ReplyBody, Request,
     lost_writes::{LostAnswer, LostItem, LostOp},
@@ -26,10 +31,13 @@ pub fn export_cluster(
 ) -> BoxFuture<'_, Result<Vec<Section>, Problem>> {
     Box::pin(async move {
         let users = node.users_for_backup(is_eventual).await?;
+        let libraries =
+            if is_eventual { libraries_among(&node.facts().borrow())? } else { node.libraries().await?.0 };
         let read = if is_eventual { Read::Eventual } else { Read::Strong };
         sections(
             &lost_items(&node.under(vec![Need::Cluster(Action::Backup)]), read, time_limit).await?,
             users,
+            &libraries,
         )
     })
 }
@@ -37,6 +45,7 @@ pub fn export_cluster(
 pub(crate) fn sections(
     lost: &[LostItem],
     SavedUsers { kafka, record }: SavedUsers,
+    libraries: &Libraries,
 ) -> Result<Vec<Section>, Problem> {
     let mut filling = SectionBuilder::new(Kind::LostWrites);
     let mut sections: Vec<Section> = lost
@@ -48,15 +57,19 @@ pub(crate) fn sections(
         let saved = KafkaUsers { value: users.encode(), users: users.names().count() as u64 };
         sections.push(Section::of(Kind::KafkaUsers, &saved));
     }
-    let Some(record) = record else { return Ok(sections) };
-    let saved = Access {
-        value: record.encode()?,
-        users: record.users.len() as u64,
-        roles: record.roles.len() as u64,
-        protections: record.protected.len() as u64,
-        is_enforced: record.is_enforced,
-    };
-    sections.push(Section::of(Kind::Access, &saved));
+    if let Some(record) = record {
+        let saved = Access {
+            value: record.encode()?,
+            users: record.users.len() as u64,
+            roles: record.roles.len() as u64,
+            protections: record.protected.len() as u64,
+            is_enforced: record.is_enforced,
+        };
+        sections.push(Section::of(Kind::Access, &saved));
+    }
+    if let functions @ 1.. = libraries.function_count() as u64 {
+        sections.push(Section::of(Kind::Functions, &Functions { value: libraries.to_bytes(), functions }));
+    }
     Ok(sections)
 }
 
@@ -103,6 +116,7 @@ pub fn restore_cluster<'a>(
     Box::pin(async move {
         let (records, RestoredUsers { kept, changes }) = match section.kind() {
             Kind::LostWrites => (restore_lost(node, section, time_limit).await?, RestoredUsers::default()),
+            Kind::Functions => return restore_functions(node, section, replace).await,
             Kind::KafkaUsers => {
                 let KafkaUsers { value, .. } = section.record().map_err(damaged)?;
                 (1, node.restore_kafka_users(&value, replace).await?)
@@ -117,6 +131,32 @@ pub fn restore_cluster<'a>(
         let skipped: Vec<String> = kept.into_iter().map(str::to_owned).collect();
         Ok(SectionReport { records: if skipped.is_empty() { records } else { 0 }, skipped, changes })
     })
+}
+
+/// Adds the libraries of a backup. The cluster keeps a different library of the same name, unless `replace` is set.
+async fn restore_functions(
+    node: &NodeHandle,
+    section: &Section,
+    replace: bool,
+) -> Result<SectionReport, Problem> {
+    node.check(&[Need::Root]).await?;
+    let Functions { value, .. } = section.record().map_err(damaged)?;
+    let saved =
+        Libraries::from_bytes(&value).ok_or_else(|| inconsistent("the functions are damaged".to_owned()))?;
+    let on_conflict = if replace { OnConflict::Replace } else { OnConflict::RefuseOther };
+    let (own, _) = node.libraries().await?;
+    let mut report = SectionReport { records: 0, skipped: Vec::new(), changes: Vec::new() };
+    for library in saved.all().iter().filter(|library| !own.all().contains(library)) {
+        let (name, add) =
+            (&library.name, |all: Libraries| all.with(std::slice::from_ref(library), on_conflict));
+        match node.change_libraries("restore functions", &add).await? {
+            Ok(()) => report.changes.push(format!("Redis library {name} is loaded")),
+            Err(failure) => report.skipped.push(format!(
+                "Redis library {name} ({failure}); pass --replace, or delete the library in its way"
+            )),
+        }
+    }
+    Ok(SectionReport { records: (saved.all().len() - report.skipped.len()) as u64, ..report })
 }
 
 /// Lists the lost writes of a backup, except those that the cluster still lists itself.

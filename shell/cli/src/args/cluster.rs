@@ -51,6 +51,9 @@ pub struct Dev {
     /// Let the Redis ports also answer as sentinels, for a master of this name
     #[arg(long, value_name = "NAME")]
     pub redis_sentinel: Option<String>,
+    /// Let the other Redis ports call themselves replicas of that master; they still accept writes
+    #[arg(long, requires = "redis_sentinel")]
+    pub redis_sentinel_roles: bool,
     /// Let the Redis Cluster ports run a pipeline's shards at the same time, without an order across shards
     #[arg(long)]
     pub redis_cluster_parallel: bool,

@@ -34,6 +34,7 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
         args.allowed_hosts,
         args.redis_databases,
         args.redis_sentinel,
+        args.redis_sentinel_roles,
         args.redis_cluster_parallel,
         &args.kafka,
     )?;

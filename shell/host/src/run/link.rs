@@ -9,7 +9,7 @@ use std::{
 };
 
 use node::{
-    Input, NodeStatus, ReadProof, Reply, Request,
+    Input, NodeStatus, Op, ReadProof, Reply, Request,
     backup::{ShardView, ViewOutcome},
     key_sizes::SizeScan,
     shared_keep_alives,
@@ -132,10 +132,19 @@ impl NodeLink {
         &self,
         request: Box<Request>,
         key: QueueKey,
-        bytes: usize,
+        mut bytes: usize,
         deadline: Instant,
         times: &mut RequestTimes,
     ) -> Result<Reply, Problem> {
+        // A program's reply can be far larger than a row, so its read needs the room on every path.
+        let _program_room = match (&request.op, bytes) {
+            (Op::Redis(_), 1..) => Some(
+                self.flight
+                    .enter(std::mem::take(&mut bytes), deadline.saturating_duration_since(Instant::now()))
+                    .await?,
+            ),
+            _ => None,
+        };
         let carrier = match self.share(&request) {
             Some(Role::Carrier(carrier)) => Some(carrier),
             Some(Role::Sharer(share)) => return self.await_share(request, share, key, deadline, times).await,

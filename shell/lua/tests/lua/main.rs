@@ -20,8 +20,14 @@ fn run_with(
     commands: &mut ScriptCommands<'_>,
 ) -> Result<Reply, Stopped> {
     let script = Script { sha: lua::sha1(text.as_bytes()), text: text.to_owned().into() };
-    let call =
-        ScriptCall { script: &script, keys: &["key".into()], arguments, seed: 7, protocol: Protocol::Two };
+    let call = ScriptCall {
+        script: &script,
+        function: None,
+        keys: &["key".into()],
+        arguments,
+        seed: 7,
+        protocol: Protocol::Two,
+    };
     engine.run(call, commands)
 }
 

@@ -78,7 +78,7 @@ async fn a_malformed_request_ends_the_connection() {
     assert_eq!(garbage, "+OK|-ERR Protocol error: expected '$', got '!'|");
     let long = door.said(&[b"*2\r\n$3\r\nGET\r\n$999999999999\r\n"]).await;
     assert_eq!(long, "-ERR Protocol error: invalid bulk length|");
-    assert_eq!(door.said(&[b"FCALL x 0\r\nQUIT\r\n"]).await.split(':').next(), Some("-ERR quorate"));
+    assert_eq!(door.said(&[b"LCS a b\r\nQUIT\r\n"]).await.split(':').next(), Some("-ERR quorate"));
     door.node.stop().await;
 }
 
@@ -170,10 +170,10 @@ async fn published_messages_precede_the_reply_to_unsubscribe() {
 async fn a_command_that_is_too_large_is_refused_by_itself() {
     let door = Door::open(None).await;
     let large =
-        [b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n".to_vec(), vec![b'x'; 5_000_000], b"\r\n".to_vec()]
+        [b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$9000000\r\n".to_vec(), vec![b'x'; 9_000_000], b"\r\n".to_vec()]
             .concat();
     let said = door.said(&[&large, b"PING\r\nMULTI\r\n", &large, b"EXEC\r\nGET a\r\nQUIT\r\n"]).await;
-    let why = "-ERR quorate: not carried out: the command has 5000004 bytes of arguments; the limits are 2097152 for one, and 8126464 for all|";
+    let why = "-ERR quorate: not carried out: the command has 9000004 bytes of arguments; the limits are 7340032 for a value, 7864320 for one argument, and 8126464 for all|";
     let aborted = "-EXECABORT Transaction discarded because of previous errors.|";
     assert_eq!(said, format!("{why}+PONG|+OK|{why}{aborted}$-1|+OK|"));
     door.node.stop().await;

@@ -6,6 +6,7 @@
 
 pub mod args;
 mod databases;
+mod functions;
 mod guards;
 mod identity;
 mod old_values;
@@ -123,7 +124,8 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
     } else {
         migration.refuse_occupied().await?;
     }
-    migration.name_server_state(about.get("number_of_functions").is_some_and(|count| count != "0")).await?;
+    migration.name_server_state().await?;
+    migration.copy_functions(about.get("number_of_functions").is_some_and(|count| count != "0")).await?;
     let (keys, has_writers) =
         migration.copy_and_compare().await.map_err(|failure| migration.undo.explain(failure))?;
     migration.finish(keys, has_writers)

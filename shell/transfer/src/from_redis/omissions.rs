@@ -15,20 +15,13 @@ use super::{
 use crate::migrate::report::some_names;
 
 impl Migration {
-    /// Names functions, users and indexes. Only functions at the URL's server fail a run.
-    pub(super) async fn name_server_state(&mut self, named_has_functions: bool) -> Result<(), Failure> {
-        let mut functions = 0;
+    /// Names users and indexes.
+    pub(super) async fn name_server_state(&mut self) -> Result<(), Failure> {
         self.database = self.only_database.unwrap_or(0);
         for (server, start) in self.source.servers.iter_mut().zip(&self.source.starts) {
             // An index needs no keys, so no pass may visit its database.
             let _ = server.select(self.database).await?;
-            match start.number("number_of_functions") {
-                Some(count) => functions = functions.max(count),
-                None => match optional_list(server, &["FUNCTION", "LIST"]).await? {
-                    Some(libraries) if libraries.is_empty() => {}
-                    _ => self.report.warn("Redis may have functions, which are not copied"),
-                },
-            }
+
             // A user who may not list the users is one of several.
             if optional_list(server, &["ACL", "USERS"]).await?.is_none_or(|users| users.len() > 1) {
                 self.report.warn("Redis' users are not copied; create them again");
@@ -37,12 +30,6 @@ impl Migration {
                 self.report
                     .warn("INFO has no count of writes, so writes during the comparison go unreported");
             }
-        }
-        let reason = format!("{functions} functions, which are not supported");
-        if named_has_functions && self.prefix.is_empty() {
-            self.leave_out(None, &reason);
-        } else if functions > 0 {
-            self.report.warn(format!("Redis has {reason}"));
         }
         self.name_indexes().await
     }
@@ -124,7 +111,10 @@ impl Migration {
 }
 
 /// The reply of a command that lists something; empty if the server lacks the command, and `None` if it is forbidden.
-async fn optional_list(server: &mut Server, command: &[&'static str]) -> Result<Option<Vec<Reply>>, Failure> {
+pub(super) async fn optional_list(
+    server: &mut Server,
+    command: &[&'static str],
+) -> Result<Option<Vec<Reply>>, Failure> {
     Ok(match server.probe(command.iter().copied().map(Bytes::from).collect()).await? {
         Ok(list) => items(list).ok(),
         Err(reason) => reason.starts_with("ERR ").then(Vec::new),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cli_support::failure::Failure;
 use redis::{Reply, shortest};
-use types::limits::VALUE_BYTES_MAX;
+use types::limits::REDIS_VALUE_BYTES_MAX;
 
 use super::{
     server::{Server, Words, all_words, error, items, parsed, tuple, word, words},
@@ -89,7 +89,7 @@ impl KeyStart {
         let (from, count) = (from.to_string(), count.to_string());
         match self.kind.as_str() {
             // One byte more than a value may have.
-            "string" => words!["GETRANGE", key, "0", VALUE_BYTES_MAX.to_string()],
+            "string" => words!["GETRANGE", key, "0", REDIS_VALUE_BYTES_MAX.to_string()],
             "hash" => words!["HSCAN", key, from, "COUNT", count],
             "set" => words!["SSCAN", key, from, "COUNT", count],
             "list" => words!["LRANGE", key, from, last],
@@ -192,8 +192,8 @@ fn by_member(mut pairs: Vec<Words>) -> Vec<Words> {
 
 fn string(key: &Bytes, value: Bytes) -> Result<Vec<Words>, ReadError> {
     match &value[..] {
-        long if long.len() > VALUE_BYTES_MAX => {
-            Err(ReadError::Unsupported(format!("the string has more than {VALUE_BYTES_MAX} bytes")))
+        long if long.len() > REDIS_VALUE_BYTES_MAX => {
+            Err(ReadError::Unsupported(format!("the string has more than {REDIS_VALUE_BYTES_MAX} bytes")))
         }
         _ => Ok(vec![vec!["SET".into(), key.clone(), value]]),
     }

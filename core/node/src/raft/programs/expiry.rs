@@ -22,6 +22,10 @@ use crate::{
 
 /// Most keys that one entry expires.
 const EXPIRED_KEYS_MAX: usize = 1_000;
+/// Most entries that remove dropped pages together, and the size of a shard's pages that adds such an entry. One entry
+/// removes fewer bytes than the replacement of a large string drops.
+const RECLAIMS_MAX: u64 = 8;
+const BYTES_PER_RECLAIM: u64 = 32 * 1024 * 1024;
 
 /// Progress of a leader's deletions in its term.
 #[derive(Debug, Default)]
@@ -87,12 +91,18 @@ impl Group {
         if totals.deadlines > 0 {
             self.expire_keys(context, clock_ms)?;
         }
-        let reclaim = || vec![encode_command(&Command::ReclaimPages { pages_max: RECLAIM_PAGES_MAX }).into()];
+        let steps = totals.dropped.min(1 + totals.page_bytes / BYTES_PER_RECLAIM).min(RECLAIMS_MAX);
+        let reclaim = || {
+            vec![
+                Bytes::from(encode_command(&Command::ReclaimPages { pages_max: RECLAIM_PAGES_MAX }));
+                steps as usize
+            ]
+        };
         if totals.dropped > 0
             && let Ok(proposed) = self.raft.propose(reclaim())
         {
             types::mark!("dropped_pages_removed");
-            self.programs.cleanup.proposed_index = proposed.first_index;
+            self.programs.cleanup.proposed_index = proposed.first_index + steps - 1;
         }
         Ok(())
     }

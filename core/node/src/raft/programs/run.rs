@@ -14,7 +14,7 @@ use redis::{Context, Program, ProgramLimits, ProgramOutcome, ProgramResult};
 use storage::{ReadRows, StoreError};
 use types::{
     ClusterVersion, Feature, LogPosition, Phase, Problem, SessionToken,
-    limits::{OLD_PROGRAM_CHANGES_MAX, PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX},
+    limits::{OLD_PROGRAM_CHANGES_MAX, PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX, REDIS_VALUE_BYTES_MAX},
 };
 
 use super::{
@@ -39,13 +39,13 @@ use crate::{
 };
 
 /// Longest result that an entry holds: enough for the longest element of a queue.
-const LOGGED_RESULT_BYTES_MAX: usize = 2 * 1024 * 1024;
+const LOGGED_RESULT_BYTES_MAX: usize = REDIS_VALUE_BYTES_MAX + 64 * 1024;
 /// Estimated work of applying one change to the pending rows, and later to the store.
 const CHANGE_US: u64 = 8;
 /// Fewest changes of an entry that reaches the pending rows only if later work needs it there. A hot key's next program
 /// arrives after the store has applied the entry.
 const DEFERRED_CHANGES_MIN: usize = 32;
-/// Size of the changes that fits into the smallest segment of a server's log.
+/// Size of the changes that fits into the smallest segment of the log, in releases before cluster version 11.
 const ENTRY_BYTES_MIN: usize = 5 * 1024 * 1024;
 
 /// The programs that have run in one turn.
@@ -187,7 +187,10 @@ impl RaftGroups {
         group.programs.counts.scripts += run.scripts;
         group.programs.counts.scripts_stopped += run.scripts_stopped;
         group.programs.counts.whole_bytes_written += run.outcome.whole_bytes;
-        group.programs.waiters.remove(ticket);
+        // A deferred command comes again at once, and keeps its place meanwhile.
+        if !run.outcome.result.as_ref().is_ok_and(|result| result.deferred_bytes.is_some()) {
+            group.programs.waiters.remove(ticket);
+        }
         let ProgramOutcome { result, mut changes, transient_keys, .. } = run.outcome;
         let mut result = match result {
             Ok(result) => result,
@@ -374,11 +377,20 @@ fn without_running(result: ProgramResult) -> ProgramRun {
 pub(super) fn limits_of(context: &EngineContext<'_>, work_us: u64) -> ProgramLimits {
     let is_new = context.cluster_version.has(Feature::LargePrograms);
     let changes = if is_new { PROGRAM_CHANGES_MAX } else { OLD_PROGRAM_CHANGES_MAX };
-    ProgramLimits { work_us, is_trial: false, changes, entry_bytes: entry_bytes_max(context) }
+    ProgramLimits {
+        work_us,
+        is_trial: false,
+        changes,
+        entry_bytes: entry_bytes_max(context),
+        cluster_version: context.cluster_version,
+    }
 }
 
 /// Largest size of an entry's changes and result. The entry must fit into a frame, and into a segment of the log.
 fn entry_bytes_max(context: &EngineContext<'_>) -> usize {
+    if context.cluster_version.has(Feature::LargeValues) {
+        return PROGRAM_BYTES_MAX;
+    }
     (context.config.limits.segment_bytes as usize / 2).clamp(ENTRY_BYTES_MIN, PROGRAM_BYTES_MAX)
 }
 

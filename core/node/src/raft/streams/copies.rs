@@ -33,7 +33,7 @@ const LACKING_MS: u64 = 100;
 /// Requests to each peer after which a block is given up.
 const ROUNDS: usize = 3;
 /// Largest block that a peer may request: more than a full block and the largest batch, and less than a frame.
-const BLOCK_BYTES_MAX: u32 = 6 * 1024 * 1024;
+const BLOCK_BYTES_MAX: u32 = stream::limits::LARGE_COMMAND_BYTES_MAX as u32;
 
 /// Blocks that this replica needs.
 #[derive(Debug, Default)]

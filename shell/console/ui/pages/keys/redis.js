@@ -19,6 +19,7 @@ const TYPES = {
   z: { name: 'sorted set', nouns: ['member'], columns: ['Member', 'Score'] },
   l: { name: 'list', nouns: ['element'], columns: ['Index', 'Element'], isPaged: true },
   x: { name: 'stream', nouns: ['entry', 'entries'], columns: ['ID', 'Fields'], isPaged: true },
+  r: { name: 'string', nouns: ['byte'], columns: [], isPaged: true },
 };
 
 /** Returns null if the encoding is cut short. @param {Uint8Array} bytes @param {string[]} columns */
@@ -94,6 +95,9 @@ export async function collectionView(store, key, bytes, pages, pageRows) {
     return { isHead, content: [title(all.length), h('div', listed(rows), bar)] };
   }
   const count = new DataView(bytes.buffer, bytes.byteOffset).getBigUint64(HEADER_BYTES + 1, true);
+  if (!columns.length) {
+    return { isHead, content: [title(Number(count)), notice('info', 'Only Redis clients read such a long string.')] };
+  }
   const members = store.revision
     ? notice('info', 'Old revisions of this collection keep only its type and size.')
     : await readPage(store, key, pages.cursor, pageRows).then(

@@ -108,6 +108,10 @@ impl Encoder<'_> {
     /// `None` for a table that is encoded as an object, such as the empty table.
     fn array_length(&self, table: &Table) -> Result<Option<usize>> {
         let Keys { count, highest: Some(highest @ 1..) } = Keys::of(self.vm, table)? else { return Ok(None) };
+        // Redis keeps the length in a C `int`, and takes its overflow for the sign of an object.
+        if i32::try_from(highest).is_err() {
+            return Ok(None);
+        }
         let Options { sparse_ratio, sparse_safe, converts_sparse, .. } = self.options;
         if sparse_ratio == 0 || highest <= sparse_safe.max(count.saturating_mul(sparse_ratio)) {
             Ok(Some(highest))

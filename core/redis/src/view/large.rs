@@ -1,0 +1,182 @@
+//! Strings and leaves that exceed the value of a row. Their bytes are in *parts*, which are further pages.
+//!
+//! A string's head has its length, and the bytes that its parts lack are zeros. In the place of a long leaf is a
+//! *stub* with the number of its parts.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use keyspace::program::{FIRST_PART_PAGE, PageId, has_page};
+use types::{
+    ClusterVersion, Feature,
+    limits::{PAGE_BYTES_MAX, REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX},
+};
+
+use super::{Fault, View};
+use crate::{
+    Context, Failure,
+    tree::DAMAGED,
+    value::{CollectionKind, Head},
+};
+
+/// Bytes in a part of a string. Each replica rewrites a part for the change of one bit.
+const STRING_PART_BYTES: usize = 16_000;
+/// Bytes in a part of a leaf, which is only written whole.
+const LEAF_PART_BYTES: usize = 256_000;
+/// The first byte of a stub. No page of a tree has this level.
+const STUB: u8 = 0xff;
+
+fn string_part(head: Head, index: usize) -> PageId {
+    PageId { collection: head.collection, number: FIRST_PART_PAGE + index as u64 }
+}
+
+fn leaf_part(leaf: PageId, index: u8) -> PageId {
+    PageId { number: FIRST_PART_PAGE | (leaf.number << u8::BITS) | u64::from(index), ..leaf }
+}
+
+/// The number of parts that a page of a tree stands for.
+fn parts_of(page: Option<&[u8]>) -> u8 {
+    if let Some(&[STUB, parts]) = page { parts } else { 0 }
+}
+
+/// Each part of a string that has bytes of a range, with the position of these bytes in the part.
+fn pieces(bytes: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>)> {
+    (bytes.start / STRING_PART_BYTES..bytes.end.div_ceil(STRING_PART_BYTES)).map(move |index| {
+        let start = index * STRING_PART_BYTES;
+        (index, bytes.start.saturating_sub(start)..STRING_PART_BYTES.min(bytes.end - start))
+    })
+}
+
+impl View<'_> {
+    pub(super) fn has_large_values(&self) -> bool {
+        self.context.is_some_and(|context| context.limits.cluster_version.has(Feature::LargeValues))
+    }
+
+    /// The limit of a value, for an error.
+    pub(super) fn value_limit(&self) -> String {
+        match self.context {
+            _ if self.has_large_values() => format!("{REDIS_VALUE_BYTES_MAX} bytes"),
+            Some(_) => format!("{VALUE_BYTES_MAX} bytes until `quorate upgrade finalize`"),
+            None => format!("{VALUE_BYTES_MAX} bytes"),
+        }
+    }
+
+    /// Refuses to extend a string to this length.
+    pub(crate) fn check_length(&self, length: usize) -> Result<(), Failure> {
+        if length <= VALUE_BYTES_MAX || length <= REDIS_VALUE_BYTES_MAX && self.has_large_values() {
+            return Ok(());
+        }
+        Err(Failure::new(format!(
+            "ERR string exceeds maximum allowed size (proto-max-bulk-len): a value of this store has at most {}",
+            self.value_limit()
+        )))
+    }
+
+    /// A new string with pages, which belongs to no key yet.
+    pub(super) fn new_string(&mut self, string: &[u8]) -> Result<Head, Failure> {
+        let head = Head {
+            kind: CollectionKind::String,
+            count: 0,
+            collection: self.new_collection()?,
+            journal: None,
+        };
+        self.write_string(head, 0, string)
+    }
+
+    /// Bytes within the length of a string with pages.
+    pub(crate) fn read_string(&mut self, head: Head, bytes: Range<usize>) -> Result<Bytes, Failure> {
+        let mut string = self.buffer_for(bytes.len())?;
+        for (index, within) in pieces(bytes) {
+            let (part, end) =
+                (self.page(string_part(head, index))?.unwrap_or_default(), string.len() + within.len());
+            string.extend_from_slice(part.get(within.start..within.end.min(part.len())).unwrap_or_default());
+            string.resize(end, 0);
+        }
+        Ok(string.into())
+    }
+
+    /// Overwrites a string with pages from an offset on, and returns its new head.
+    pub(super) fn write_string(&mut self, head: Head, at: usize, mut bytes: &[u8]) -> Result<Head, Failure> {
+        let end = at + bytes.len();
+        for (index, within) in pieces(at..end) {
+            let (id, (new, rest)) = (string_part(head, index), bytes.split_at(within.len()));
+            let old = self.page(id)?.unwrap_or_default();
+            let mut part = vec![0; old.len().max(within.end)];
+            part[..old.len()].copy_from_slice(&old);
+            part[within].copy_from_slice(new);
+            self.put_page(id, part.into());
+            bytes = rest;
+        }
+        Ok(Head { count: head.count.max(end as u64), ..head })
+    }
+
+    /// A page of a tree, with the bytes of all its parts.
+    pub(crate) fn tree_page(&mut self, id: PageId) -> Result<Option<Bytes>, Failure> {
+        let page = self.page(id)?;
+        let parts @ 1.. = parts_of(page.as_deref()) else { return Ok(page) };
+        if let Some(leaf) = self.pages.get(&id).and_then(|slot| slot.leaf.clone()) {
+            return Ok(Some(leaf));
+        }
+        let mut leaf = self.buffer_for(usize::from(parts) * LEAF_PART_BYTES)?;
+        for index in 0..parts {
+            leaf.extend_from_slice(&self.page(leaf_part(id, index))?.ok_or(DAMAGED)?);
+        }
+        Ok(Some(self.pages.entry(id).or_default().leaf.insert(leaf.into()).clone()))
+    }
+
+    /// Writes a page of a tree. The page must be new, or have been read.
+    pub(crate) fn put_tree_page(&mut self, id: PageId, page: Bytes) -> Result<(), Failure> {
+        let old_parts = parts_of(self.pages.get(&id).and_then(|slot| slot.now.as_deref()));
+        if page.len() <= PAGE_BYTES_MAX {
+            self.delete_parts(id, 0..old_parts);
+            self.put_page(id, page);
+            return Ok(());
+        }
+        let parts = u8::try_from(page.len().div_ceil(LEAF_PART_BYTES)).map_err(|_| DAMAGED)?;
+        if !self.has_large_values() {
+            return Err(Failure::new(format!(
+                "ERR not carried out: a member needs {} bytes, and the limit is {}; store it in parts",
+                page.len(),
+                self.value_limit()
+            )));
+        }
+        // A new neighbour splits off, and leaves the long leaf as it was.
+        if self.pages.get(&id).is_some_and(|slot| slot.leaf.as_ref() == Some(&page)) {
+            return self.charge_bytes(page.len() / 4);
+        }
+        for (index, part) in (0..parts).zip(page.chunks(LEAF_PART_BYTES)) {
+            self.put_page(leaf_part(id, index), page.slice_ref(part));
+        }
+        self.delete_parts(id, parts..old_parts);
+        self.put_page(id, Bytes::copy_from_slice(&[STUB, parts]));
+        self.check()?;
+        self.pages.entry(id).or_default().leaf = Some(page);
+        Ok(())
+    }
+
+    /// Removes a page of a tree with its parts. Only a stub is read.
+    pub(crate) fn delete_tree_page(&mut self, id: PageId) -> Result<(), Failure> {
+        let Context { rows, group, .. } = self.shard()?;
+        if !self.pages.get(&id).is_some_and(|slot| slot.is_loaded)
+            && self.stored(has_page(rows, group, leaf_part(id, 0)))?
+        {
+            self.page(id)?;
+        }
+        self.delete_parts(id, 0..parts_of(self.pages.get(&id).and_then(|slot| slot.now.as_deref())));
+        self.delete_page(id);
+        Ok(())
+    }
+
+    fn delete_parts(&mut self, leaf: PageId, indexes: Range<u8>) {
+        indexes.for_each(|index| self.delete_page(leaf_part(leaf, index)));
+    }
+
+    /// Memory for joining parts.
+    fn buffer_for(&mut self, bytes: usize) -> Result<Vec<u8>, Failure> {
+        if bytes > VALUE_BYTES_MAX && self.defers_large_values {
+            return Err(self.fail(Fault::Deferred(bytes as u64)));
+        }
+        self.count_joined(bytes)?;
+        Ok(Vec::with_capacity(bytes))
+    }
+}
