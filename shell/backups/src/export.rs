@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use backup::{Kind, LocalCopy, Origin, Section, SectionBuilder, Shard, Users};
+use futures_util::future::LocalBoxFuture;
 use node::backup::ShardView;
 use prost::Message;
 use storage::{ReadRows, StoreError};
@@ -54,19 +55,25 @@ impl From<StoreError> for ExportError {
 }
 
 /// The source of the facts that a checkpoint cannot confirm: times of leases, and decisions of Paxos.
-pub(crate) enum Authority {
+pub enum Authority<'a> {
     /// The cluster.
-    Majority(Box<Majority>),
+    Majority(Majority<'a>),
     /// The running node's own copy.
     Running,
     /// A stopped node's own copy.
-    Stopped { unconfirmed_entries: u64 },
+    Stopped {
+        /// Number of its entries that it does not know to be committed.
+        unconfirmed_entries: u64,
+    },
 }
 
 /// The export of one shard.
-pub(crate) struct ShardExport<'a> {
+pub struct ShardExport<'a> {
+    /// The keyspace's name.
     pub keyspace: &'a str,
+    /// The shard's number.
     pub shard: u32,
+    /// The shard's data.
     pub view: &'a ShardView,
     /// The format whose kinds of sections the receiver reads.
     pub format: u32,
@@ -76,7 +83,9 @@ pub(crate) struct ShardExport<'a> {
     pub users: Option<Vec<u8>>,
     /// Digests of the closed segments that the receiver has.
     pub known: &'a BTreeSet<[u8; 16]>,
-    pub authority: Authority,
+    /// The source of the remaining facts.
+    pub authority: Authority<'a>,
+    /// The keyspace's cluster and protections.
     pub origin: Origin,
     /// The ID of the view's cut, if it has one.
     pub cut: Option<u64>,
@@ -129,9 +138,13 @@ fn readable_by(contract: Contract, release: ReleaseNumber) -> Contract {
     Contract { replicas: seen.replicas.filter(|_| seen.placement == contract.placement), ..seen }
 }
 
-impl ShardExport<'_> {
-    /// Emits all sections of the shard. The call blocks.
-    pub(crate) fn run(mut self, emit: Emit<'_>) -> Result<(), ExportError> {
+impl<'a> ShardExport<'a> {
+    /// Emits all sections of the shard. The future blocks on the disk, and waits only for a majority.
+    pub fn run(self, emit: Emit<'a>) -> LocalBoxFuture<'a, Result<(), ExportError>> {
+        Box::pin(self.emit_sections(emit))
+    }
+
+    async fn emit_sections(mut self, emit: Emit<'_>) -> Result<(), ExportError> {
         let replication = self.view.contract.replication;
         let is_raft = replication == Replication::Raft;
         emit(Section::of(Kind::Shard, &self.head()?))?;
@@ -141,7 +154,7 @@ impl ShardExport<'_> {
         if is_raft {
             leases::export(&self, emit)?;
         }
-        let mut sum = keys::export(&self, emit)?;
+        let mut sum = keys::export(&self, emit).await?;
         if is_raft {
             if self.format > 1 {
                 redis::export(self.view, &mut sum, emit)?;
@@ -151,7 +164,7 @@ impl ShardExport<'_> {
                 streams::export(self.view, self.known, emit)?;
                 provisional::export(self.view, emit)?;
             }
-            leases::export_times(&self, emit)?;
+            leases::export_times(&self, emit).await?;
         } else if replication == Replication::Leaderless && self.format > 1 {
             leaderless::export_superseded(self.view, emit)?;
         }

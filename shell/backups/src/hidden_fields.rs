@@ -1,10 +1,11 @@
 //! An older `quorate restore` creates a keyspace without the contract's fields that are hidden from its release. The
 //! node takes these fields from the head of a shard, before the first keys arrive.
 
-use node::{CatalogOp, ContractChange, KeyspaceInfo, PlacerOp};
+use node::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, PlacerOp, TopologyOp};
 use types::{Contract, ErrorCode, Problem, contract::ReleaseNumber};
 
 use crate::{
+    calls::unexpected,
     plan::{StreamNames, placement, unalterable},
     restore::Target,
     state::streams,
@@ -22,7 +23,12 @@ pub(crate) async fn restore(
     if whole == old {
         return Ok(Vec::new());
     }
-    let topology = target.node.show_nodes(false, target.time_left()).await?.0.topology;
+    let CatalogAnswer::Topology(nodes) =
+        target.catalog("", CatalogOp::Topology(Box::new(TopologyOp::Show))).await?
+    else {
+        return Err(unexpected());
+    };
+    let topology = nodes.topology;
     let mut altered = Contract { placement: old.placement, ..whole };
     let wanted = match whole.is_placed() && !old.is_placed() {
         true => placement::on_hosts(
@@ -32,7 +38,7 @@ pub(crate) async fn restore(
         false => Contract { replicas: found.fixed_replicas, ..altered },
     };
     wanted.admit(topology.size_for(&wanted), target.node.cluster_version())?;
-    let change = |op| target.node.catalog(target.scope(), op);
+    let change = |op| target.catalog(&target.keyspace, op);
     let (mut is_placed, mut is_deleted, mut missing) = (wanted.is_placed(), false, Vec::new());
     if let Some((field, _)) = old.refuses_change(&altered) {
         match delete_empty(target, found, field).await {
@@ -74,11 +80,11 @@ pub(crate) async fn restore(
 /// Deletes a keyspace whose `field` cannot be changed, unless it has data.
 async fn delete_empty(target: &Target<'_>, found: &KeyspaceInfo, field: &str) -> Result<(), Problem> {
     if target.holds_keys(found).await?
-        || streams::names(target, &found.contract).await? != StreamNames::default()
+        || streams::stream_names(target, &found.contract).await? != StreamNames::default()
     {
         return Err(unalterable(&target.keyspace, field, "it has keys, streams or consumer groups"));
     }
-    match target.node.catalog(target.scope(), CatalogOp::Delete { version: Some(found.version) }).await {
+    match target.catalog(&target.keyspace, CatalogOp::Delete { version: Some(found.version) }).await {
         Err(problem) if problem.code == ErrorCode::InvalidArgument => {
             Err(unalterable(&target.keyspace, field, &problem.message))
         }

@@ -1,7 +1,12 @@
-//! A node's part in backups: it exports its state as the sections of a backup file, and restores such sections.
+//! A node's part in backups: it exports a shard as the sections of a backup file, and restores such sections.
 //!
+//! The crate reaches the node and the time only through [`NodeCalls`], so the server and the simulator run the same code.
 //! The entry points return boxed futures, so their code is compiled here and not in the callers.
 
+#[cfg(all(feature = "planted", not(debug_assertions)))]
+compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
+
+mod calls;
 mod export;
 mod hidden_fields;
 mod majority;
@@ -10,15 +15,11 @@ pub mod offsets;
 pub mod plan;
 mod rebuilt;
 mod restore;
-mod running;
 mod state;
-pub mod stopped;
 pub mod withheld;
 
-pub use export::{Emit, ExportError};
-pub use restore::{Target, restore_shard};
-pub use running::{CLIENT_PAUSE_MAX, SectionStream, ShardRequest, export_shard};
-pub use state::{
-    cluster::{export_cluster, restore_cluster},
-    provisional::export_pending,
-};
+pub use calls::{Call, NodeCalls, WriteCount};
+pub use export::{Authority, Emit, ExportError, ShardExport};
+pub use majority::Majority;
+pub use restore::{Target, all, damaged, inconsistent, invalid, look_up_all, restore_shard};
+pub use state::{provisional::pending_write, redis::check_first_format, streams::stream_names};

@@ -3,15 +3,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::try_join_all;
-use gateway::NodeHandle;
 use keyspace::{LeaseAnswer, LeaseQuery, Query, QueryAnswer};
 use node::{Op, Options, Reply, ReplyBody, Request};
 use storage::Row;
-use tokio::{
-    runtime::Handle,
-    time::{Instant, sleep},
-};
 use types::{ErrorCode, LeaseId, Problem, Reason, SessionToken, contract::Read};
+
+use crate::calls::NodeCalls;
 
 /// Concurrent requests to the cluster.
 pub(super) const AT_ONCE: usize = 64;
@@ -28,23 +25,31 @@ const FINAL_ERRORS: [ErrorCode; 5] = [
 ];
 
 /// A shard, as a majority of the nodes has it.
-pub(super) struct Majority {
-    pub node: NodeHandle,
-    pub keyspace: String,
+#[derive(Clone, Copy)]
+pub struct Majority<'a> {
+    /// The node that asks.
+    pub node: &'a dyn NodeCalls,
+    /// The keyspace's name.
+    pub keyspace: &'a str,
+    /// The shard's number.
     pub shard: u32,
-    pub runtime: Handle,
 }
 
-impl Majority {
+/// Whether the planted bug acts.
+pub(crate) fn waits_for_other_shards() -> bool {
+    types::has_bug!(types::Planted::BackupWaitsForOtherShard.is_planted())
+}
+
+impl Majority<'_> {
     /// A session that has seen everything that a Raft shard acknowledged before this call.
-    pub(super) async fn session(&self, deadline: Instant) -> Result<SessionToken, Problem> {
+    pub async fn session(&self, time_limit: Duration) -> Result<SessionToken, Problem> {
         let query = LeaseQuery::List { shard: self.shard, after: None, limit: 1 };
-        Ok(self.ask(Query::Lease(query), deadline).await?.receipt.session)
+        Ok(self.ask(Query::Lease(query), self.node.now() + time_limit).await?.receipt.session)
     }
 
-    /// The remaining time of each lease; 0 for a lease that has ended. A lease with a held key is omitted. The call blocks.
-    pub(super) fn remaining_ms(&self, ids: &[LeaseId]) -> Result<BTreeMap<LeaseId, u64>, Problem> {
-        let deadline = Instant::now() + ASK_AGAIN_FOR;
+    /// The remaining time of each lease; 0 for a lease that has ended. A lease with a held key is omitted.
+    pub(super) async fn remaining_ms(&self, ids: &[LeaseId]) -> Result<BTreeMap<LeaseId, u64>, Problem> {
+        let deadline = self.node.now() + ASK_AGAIN_FOR;
         let times = ids.iter().map(|&id| async move {
             match self.ask(Query::Lease(LeaseQuery::Show { id }), deadline).await.map(|reply| reply.body) {
                 Ok(ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease {
@@ -56,14 +61,14 @@ impl Majority {
                 Err(problem) => Err(problem),
             }
         });
-        Ok(self.runtime.block_on(try_join_all(times))?.into_iter().flatten().collect())
+        Ok(try_join_all(times).await?.into_iter().flatten().collect())
     }
 
-    /// The newest row of each key. The call blocks.
-    pub(super) fn decided(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Row>>, Problem> {
-        let deadline = Instant::now() + ASK_AGAIN_FOR;
+    /// The newest row of each key.
+    pub(super) async fn decided(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Row>>, Problem> {
+        let deadline = self.node.now() + ASK_AGAIN_FOR;
         let reads = keys.iter().map(|key| self.ask(Query::Get { key: key.clone() }, deadline));
-        let replies = self.runtime.block_on(try_join_all(reads))?;
+        let replies = try_join_all(reads).await?;
         let row = |reply: Reply| match reply.body {
             ReplyBody::Answer(QueryAnswer::Get { row, .. }) => row,
             _ => None,
@@ -71,18 +76,20 @@ impl Majority {
         Ok(replies.into_iter().map(row).collect())
     }
 
-    async fn ask(&self, query: Query, deadline: Instant) -> Result<Reply, Problem> {
+    async fn ask(&self, query: Query, deadline: Duration) -> Result<Reply, Problem> {
         loop {
-            let options = Options { read: Some(Read::Strong), shard: Some(self.shard), ..Options::default() };
-            let request = Request { keyspace: self.keyspace.clone(), op: Op::Query(query.clone()), options };
-            let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-            match self.node.request(request, ASK_TIMEOUT.min(left)).await {
+            let shard = (!waits_for_other_shards()).then_some(self.shard);
+            let options = Options { read: Some(Read::Strong), shard, ..Options::default() };
+            let request =
+                Request { keyspace: self.keyspace.to_owned(), op: Op::Query(query.clone()), options };
+            let left = deadline.saturating_sub(self.node.now()).max(Duration::from_millis(1));
+            match self.node.request(request, ASK_TIMEOUT.min(left), None).await {
                 Err(problem)
                     if !FINAL_ERRORS.contains(&problem.code)
-                        && problem.reason != Reason::Held
-                        && Instant::now() < deadline =>
+                        && (problem.reason != Reason::Held || waits_for_other_shards())
+                        && self.node.now() < deadline =>
                 {
-                    sleep(Duration::from_millis(problem.retry_after_ms.unwrap_or(100))).await;
+                    self.node.sleep(Duration::from_millis(problem.retry_after_ms.unwrap_or(100))).await;
                 }
                 answered => return answered,
             }

@@ -8,13 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup::stream_records::OffsetRecord;
-use gateway::{Scope, unexpected};
 use node::{Fact, FactOp};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 use types::{ErrorCode, Problem};
 
-use crate::restore::Target;
+use crate::{calls::unexpected, restore::Target};
 
 const NOTES: &str = "notes";
 /// Size at which a page of offsets is complete.
@@ -154,7 +153,6 @@ impl Target<'_> {
     }
 
     async fn record(&self, name: &str, op: FactOp) -> Result<Fact, Problem> {
-        let scope = Scope::new(format!("{}/{name}", self.mark_name()), self.time_left());
-        Ok(self.as_admin().fact(scope, op).await?.0)
+        self.as_admin().fact(&format!("{}/{name}", self.mark_name()), op).await
     }
 }

@@ -12,12 +12,12 @@ use backup::{
     KeyspaceContent, Kind, Section, SectionBuilder,
     stream_records::{OffsetRecord, PartitionRecord, StreamRecord},
 };
-use gateway::unexpected;
 use serde_json::Value;
 use stream::{Answer, Query, RestoreStep, shard_of};
 use types::Problem;
 
 use crate::{
+    calls::unexpected,
     notes::RestoreNotes,
     restore::{Target, all, look_up_all},
     state::streams::{apply, query, restored_id, streams_of},

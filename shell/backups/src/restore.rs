@@ -6,21 +6,19 @@
 
 use std::time::Duration;
 
-use access::Need;
 use backup::{Kind, Section, SectionError, Shard, Subject, Users};
 use futures_util::{StreamExt, TryStreamExt, future::BoxFuture};
-use gateway::{NodeHandle, Scope, unexpected};
 use keyspace::{Command, LeaseOutcome, Outcome, Query, QueryAnswer, Restore};
-use node::{Fact, FactOp, KeyspaceInfo, Options};
+use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Options};
 use quorate_api::backup::SectionReport;
-use tokio::time::{Instant, sleep};
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem,
-    contract::{Ack, Read, ReleaseNumber, Replication},
+    contract::{Read, ReleaseNumber, Replication},
     shard::client_name,
 };
 
 use crate::{
+    calls::{NodeCalls, WriteCount, unexpected},
     hidden_fields, offsets,
     plan::saved_contract,
     state::{idempotency, keys, leaderless, leases, paxos, provisional, redis, streams},
@@ -34,10 +32,10 @@ const LOOKUPS_AT_ONCE: usize = 32;
 const HISTORY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Destination of a section.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Target<'a> {
     /// The node, with the caller's permissions.
-    pub node: &'a NodeHandle,
+    pub node: &'a dyn NodeCalls,
     /// The keyspace's name in this cluster.
     pub keyspace: String,
     /// The shard's number.
@@ -50,21 +48,27 @@ pub struct Target<'a> {
     pub strict_release: Option<ReleaseNumber>,
     /// Whether shard 0 is known to have been read before the other shards, as `quorate backup` reads it.
     pub is_read_in_order: bool,
-    /// The deadline for the whole section.
-    pub deadline: Instant,
+    /// The deadline for the whole section, by [`NodeCalls::now`].
+    pub deadline: Duration,
+    /// Whether requests need only the permission for a restore.
+    pub is_admin: bool,
+    /// The writes so far.
+    pub writes: WriteCount,
 }
 
 /// Restores the records of a section.
 ///
 /// # Errors
 /// If the records are invalid here, or the keyspace has other keys. It is safe to send the section again.
+/// After any write of the section, the outcome is unknown.
 pub fn restore_shard<'a>(
     target: &'a Target<'a>,
     section: Section,
 ) -> BoxFuture<'a, Result<SectionReport, Problem>> {
     Box::pin(async move {
         let mut report = SectionReport::default();
-        report.records = take(target, section, &mut report).await?;
+        report.records =
+            take(target, section, &mut report).await.map_err(|problem| target.writes.of_section(problem))?;
         Ok(report)
     })
 }
@@ -90,13 +94,7 @@ async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -
     match section.kind().subject() {
         Subject::EtcdUsers => {
             let Users { value } = section.record().map_err(damaged)?;
-            let restoring = target.node.restore_etcd_users(
-                client_name(&target.keyspace),
-                &value,
-                target.replace,
-                target.time_left(),
-            );
-            report.changes = restoring.await?;
+            report.changes = target.node.restore_etcd_users(target, &value).await?;
             Ok(1)
         }
         Subject::Keys => keys::restore(target, &info, section, skipped).await,
@@ -136,14 +134,7 @@ async fn take_head(
     // A head that a client has made itself has no contract.
     let text = Some(head.whole_contract.as_ref().unwrap_or(&head.contract)).filter(|text| !text.is_empty());
     let saved = text.map(|text| saved_contract(&target.keyspace, text)).transpose()?;
-    if target.replace {
-        target.node.check_unprotected(&target.keyspace, None).await?;
-    }
-    // The gate audits only the restore of a Raft shard by itself.
-    if !is_raft {
-        let what = format!("restore shard {} of keyspace {}", target.shard, target.keyspace);
-        target.node.check_admin(&[target.need()], &what).await?;
-    }
+    target.node.admit_restore(target, is_raft).await?;
     target.begin(info).await?;
     if let (Some(saved), Some(release), Some(_)) = (saved, target.strict_release, &head.whole_contract) {
         skipped.extend(Box::pin(hidden_fields::restore(target, info, saved, release)).await?);
@@ -172,7 +163,7 @@ async fn take_head(
 
 /// Runs lookups concurrently, and returns their results in order. A repeated request begins its lookups again, so all
 /// must fit into one deadline.
-pub(crate) async fn look_up_all<T>(
+pub async fn look_up_all<T>(
     lookups: Vec<impl Future<Output = Result<T, Problem>>>,
 ) -> Result<Vec<T>, Problem> {
     futures_util::stream::iter(lookups).buffered(LOOKUPS_AT_ONCE).try_collect().await
@@ -186,33 +177,53 @@ pub(crate) fn misplaced() -> Problem {
     invalid("a section of this kind belongs to no keyspace".to_owned())
 }
 
-pub(crate) fn all<M: prost::Message + Default>(section: &Section) -> Result<Vec<M>, Problem> {
+/// Decodes the records of a section.
+pub fn all<M: prost::Message + Default>(section: &Section) -> Result<Vec<M>, Problem> {
     section.records().collect::<Result<_, _>>().map_err(damaged)
 }
 
-pub(crate) fn damaged(error: SectionError) -> Problem {
+/// The error for a section that cannot be decoded.
+pub fn damaged(error: SectionError) -> Problem {
     invalid(error.to_string())
 }
 
-pub(crate) fn invalid(message: String) -> Problem {
+/// The error for a section that does not fit its destination.
+pub fn invalid(message: String) -> Problem {
     let next_step = "check the file with `quorate restore --dry-run FILE`";
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
-pub(crate) fn inconsistent(message: String) -> Problem {
+/// The error for records that contradict each other.
+pub fn inconsistent(message: String) -> Problem {
     let next_step = "the backup is inconsistent; restore another backup with --replace";
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
-impl Target<'_> {
-    /// The permission for a restore.
-    pub(crate) fn need(&self) -> Need<'static> {
-        Need::Admin(client_name(&self.keyspace).to_owned().into())
+impl<'a> Target<'a> {
+    /// The first shard of a keyspace, for a restore that replaces nothing.
+    pub fn new(
+        node: &'a dyn NodeCalls,
+        keyspace: String,
+        backup: String,
+        time_limit: Duration,
+    ) -> Target<'a> {
+        Target {
+            node,
+            keyspace,
+            shard: 0,
+            backup,
+            replace: false,
+            strict_release: None,
+            is_read_in_order: false,
+            deadline: node.now() + time_limit,
+            is_admin: false,
+            writes: WriteCount::default(),
+        }
     }
 
-    /// The node, for requests that need only the permission for a restore.
-    pub(crate) fn as_admin(&self) -> NodeHandle {
-        self.node.under(vec![self.need()])
+    /// The same destination, for requests that need only the permission for a restore.
+    pub(crate) fn as_admin(&self) -> Target<'a> {
+        Target { is_admin: true, ..self.clone() }
     }
 
     /// Whether the cluster has the steps for data from other shards.
@@ -220,22 +231,13 @@ impl Target<'_> {
         self.node.cluster_version().has(Feature::Reshard)
     }
 
-    pub(crate) fn time_left(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+    /// The time limit of the next request.
+    pub fn time_left(&self) -> Duration {
+        self.deadline.saturating_sub(self.node.now()).max(Duration::from_millis(1))
     }
 
-    pub(crate) fn scope(&self) -> Scope {
-        Scope::new(&self.keyspace, self.time_left())
-    }
-
-    pub(crate) fn reading(&self, read: Read) -> Scope {
-        self.scope().with(Options { read: Some(read), ..Options::default() })
-    }
-
-    pub(crate) async fn command(&self, command: Command) -> Result<Outcome, Problem> {
-        let shard = matches!(command, Command::Stream(_)).then_some(self.shard);
-        let options = Options { ack: Some(Ack::Quorum), shard, ..Options::default() };
-        Ok(self.node.command(self.scope().with(options), command).await?.0)
+    pub(crate) fn has_time(&self) -> bool {
+        self.node.now() < self.deadline
     }
 
     /// Restores a step with `count` records, and returns that number.
@@ -259,13 +261,17 @@ impl Target<'_> {
         }
     }
 
-    pub(crate) async fn info(&self) -> Result<KeyspaceInfo, Problem> {
-        Ok(self.node.keyspace(self.scope()).await?.0)
+    /// Reads the keyspace's entry in the list of keyspaces.
+    pub async fn info(&self) -> Result<KeyspaceInfo, Problem> {
+        match self.catalog(&self.keyspace, CatalogOp::Show).await? {
+            CatalogAnswer::Shown(keyspace) => Ok(keyspace),
+            _ => Err(unexpected()),
+        }
     }
 
     /// Reads or writes the fact that marks the keyspace's restore as running.
     pub(crate) async fn mark(&self, op: FactOp) -> Result<Fact, Problem> {
-        Ok(self.node.fact(Scope::new(self.mark_name(), self.time_left()), op).await?.0)
+        self.fact(&self.mark_name(), op).await
     }
 
     pub(crate) fn mark_name(&self) -> String {
@@ -295,7 +301,7 @@ impl Target<'_> {
     }
 
     /// Fails if the keyspace has keys, unless this backup's restore is running. Returns the keyspace's mark.
-    pub(crate) async fn check_own_keys(&self, info: &KeyspaceInfo) -> Result<Fact, Problem> {
+    pub async fn check_own_keys(&self, info: &KeyspaceInfo) -> Result<Fact, Problem> {
         let known = self.mark(FactOp::Get).await?;
         if known.value != self.mark_value(info) && self.holds_keys(info).await? {
             return Err(Problem::not_applied(
@@ -311,7 +317,7 @@ impl Target<'_> {
         let value = self.mark_value(info);
         // The local copy is cheap to read, and suffices if it has the record. If it does not, it may be stale, so the
         // meta group is asked.
-        if self.node.facts().borrow().get(&self.mark_name()).is_some_and(|fact| fact.value == value) {
+        if self.node.knows_fact(&self.mark_name(), &value) {
             return Ok(());
         }
         if self.mark(FactOp::Get).await?.value == value {
@@ -332,7 +338,7 @@ impl Target<'_> {
     /// may exist from before.
     async fn begin_shard(&self, revision: u64) -> Result<(), Problem> {
         let replaces = self.replace && self.node.cluster_version().has(Feature::IdempotencyTime);
-        while Instant::now() < self.deadline {
+        while self.has_time() {
             let command =
                 Command::Restore { shard: self.shard, restore: Restore::Begin { revision, replaces } };
             match self.command(command).await? {
@@ -344,7 +350,7 @@ impl Target<'_> {
                     }
                     let compact = Command::Compact { revision, shard: Some(self.shard) };
                     self.command(compact).await?;
-                    sleep(HISTORY_PAUSE).await;
+                    self.node.sleep(HISTORY_PAUSE).await;
                 }
                 _ => return Err(unexpected()),
             }
@@ -376,26 +382,17 @@ impl Target<'_> {
         self.clear_records(known.revision).await.map(|()| moves)
     }
 
-    pub(crate) async fn holds_keys(&self, info: &KeyspaceInfo) -> Result<bool, Problem> {
+    /// Whether the keyspace has any key.
+    pub async fn holds_keys(&self, info: &KeyspaceInfo) -> Result<bool, Problem> {
         let read = match info.contract.replication {
             Replication::Raft => Read::Strong,
             Replication::Leaderless => Read::Eventual,
             // The keys of a Paxos keyspace cannot be listed. Every node that was present when they were written has
             // them.
-            Replication::Paxos => {
-                let status = self.as_admin().status().await?;
-                let replicas: Result<Vec<_>, _> =
-                    self.node.replicas(&status, &self.keyspace).await.into_iter().collect();
-                return Ok(replicas?.iter().any(|replica| replica.keys > 0));
-            }
+            Replication::Paxos => return self.node.counts_keys(self).await,
         };
-        let query = Query::Range {
-            range: keyspace::KeyRange::default(),
-            limit: 1,
-            keys_only: true,
-            descending: false,
-        };
-        match self.node.query(self.reading(read), query).await?.0 {
+        let query = Query::Range { range: keyspace::KeyRange::default(), limit: 1, keys_only: true, descending: false };
+        match self.query(query, Options { read: Some(read), ..Options::default() }).await? {
             QueryAnswer::Range { items, next, .. } => Ok(!items.is_empty() || next.is_some()),
             _ => Err(unexpected()),
         }

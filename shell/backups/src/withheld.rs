@@ -16,7 +16,6 @@ use backup::{
     Kind, Section, SectionBuilder,
     state_records::{PendingWrite, ProvisionalEnd, Reservation},
 };
-use gateway::unexpected;
 use keyspace::{
     Command,
     provisional::{
@@ -24,17 +23,17 @@ use keyspace::{
     },
 };
 use node::{
-    Options,
+    Op, Options, Reply, ReplyBody,
     degrade::{Lookup, LookupAnswer},
 };
-use tokio::time::{Instant, sleep};
 use types::{
     ErrorCode, GroupId, NodeId, Problem, SessionToken,
     clock::{Dot, Hlc},
-    contract::{Ack, Reconcile},
+    contract::Reconcile,
 };
 
 use crate::{
+    calls::unexpected,
     restore::{Target, damaged, inconsistent},
     state::provisional::run,
 };
@@ -128,9 +127,9 @@ pub(crate) async fn withhold(
     // This step has no effect. Its entry follows those of all earlier sections.
     let barrier =
         Command::Provisional(ProvisionalCommand::Restore { shard, step: RestoreStep::Writers(Vec::new()) });
-    let durable = target.scope().with(Options { ack: Some(Ack::Quorum), ..Options::default() });
+
     let group = target.info().await?.group.shard(shard);
-    let index = target.node.command(durable, barrier).await?.1.session.seen(group);
+    let index = target.commit(barrier).await?.receipt.session.seen(group);
     let local_copy = notes.local_copies.get(&shard).copied();
     let mut dot = Dot { actor: target.node.unique_wall_us(), counter: 0 };
     for node in notes.holders {
@@ -168,11 +167,16 @@ async fn page_after(
     from: &[u8],
 ) -> Result<ReservationPage, Problem> {
     // A session would not suffice: after a short wait, a replica answers from its older state.
-    while Instant::now() < target.deadline {
+    while target.has_time() {
         let lookup = Lookup::ReservationsOf { shard: target.shard, node, from: from.to_vec() };
-        match target.as_admin().look_up(target.scope(), lookup).await? {
-            (_, receipt) if receipt.session.seen(group) < index => sleep(LAG_PAUSE).await,
-            (LookupAnswer::ReservationsOf(page), _) => return Ok(page),
+        let Reply { body: ReplyBody::Lookup(answer), receipt } =
+            target.as_admin().request(&target.keyspace, Op::Provisional(lookup), Options::default()).await?
+        else {
+            return Err(unexpected());
+        };
+        match *answer {
+            _ if receipt.session.seen(group) < index => target.node.sleep(LAG_PAUSE).await,
+            LookupAnswer::ReservationsOf(page) => return Ok(page),
             _ => return Err(unexpected()),
         }
     }

@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, fmt::Display, path::Path, sync::Arc};
 
 use backup::Section;
-use backups::{Emit, ExportError, stopped};
+use backup_service::stopped;
+use backups::{Emit, ExportError};
 use host::disk::ReadOnlyDir;
 use node::{KeyspaceInfo, recovery::StoppedState};
 use storage::OverlayFiles;

@@ -194,7 +194,15 @@ pub fn search(bug: Planted) -> Search {
         | Planted::SequencesStayBehind
         | Planted::FrozenShardReads
         | Planted::TokenFalls
-        | Planted::CancelAfterSwitch => Outcomes("across_reshard_failovers"),
+        | Planted::CancelAfterSwitch => Outcomes("swarm_reshards"),
+        Planted::RestoreKeepsTransaction
+        | Planted::HalfSectionNotApplied
+        | Planted::RecoveryIgnoresLostReshard
+        | Planted::ReshardHidesLostWrites
+        | Planted::RefusedWaiterStays => Outcomes("swarm"),
+        Planted::BackupWaitsForOtherShard | Planted::RecoveredCopyStaysPaused => {
+            Breach(Promise::Liveness, "swarm")
+        }
         Planted::OutboxOvertakes => Outcomes("across_streams_failovers"),
         Planted::EndOvertakesGuest => Breach(Promise::Liveness, "across_streams_late"),
         Planted::TrimOvertakesReset | Planted::BatchWithoutJoin => Outcomes("across_streams_late"),
@@ -295,10 +303,11 @@ pub struct Detection {
 pub fn options(like: Planted, bug: Option<Planted>, left_out: OmittedInvariants) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
-        let folder = ["across", "degrade", "placement", "redis", "spread", "streams", "threads", "topology"]
-            .into_iter()
-            .find(|folder| name.starts_with(folder))
-            .unwrap_or("fast");
+        let folder =
+            ["across", "degrade", "placement", "redis", "spread", "streams", "swarm", "threads", "topology"]
+                .into_iter()
+                .find(|folder| name.starts_with(folder))
+                .unwrap_or("fast");
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("scenarios/{folder}/{name}.toml"))
     };
     let scenarios = looks.scenario().map(|name| Constraints::load(&file(name)).map(Arc::new)).transpose()?;

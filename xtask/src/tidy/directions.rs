@@ -9,7 +9,7 @@ use super::SourceFile;
 /// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
 /// is its only way to the node. Each API also has only its own protocol. The node and its host know no users. No part
 /// of a server depends on the console, so a changed page rebuilds little. None can reach the lab's faults.
-const ALLOWED: [(&str, &[&str]); 27] = [
+const ALLOWED: [(&str, &[&str]); 28] = [
     ("error-pages", &[]),
     ("quorate-console", &[]),
     ("planner", &[]),
@@ -21,10 +21,14 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     ("lua", &["redis"]),
     ("host", &["node"]),
     ("gateway", &["access", "etcd", "redis", "node", "host"]),
-    ("backups", &["access", "node", "gateway"]),
-    ("api-http", &["access", "node", "gateway", "backups", "planner", "survey", "error-pages"]),
+    ("backups", &["node"]),
+    ("backup-service", &["access", "node", "gateway", "backups"]),
+    (
+        "api-http",
+        &["access", "node", "gateway", "backups", "backup-service", "planner", "survey", "error-pages"],
+    ),
     ("server-config", &["node", "host", "gateway"]),
-    ("offline", &["node", "host", "backups"]),
+    ("offline", &["node", "host", "backups", "backup-service"]),
     ("api-etcd", &["access", "node", "gateway", "etcd"]),
     ("api-redis", &["access", "node", "gateway", "redis", "lua"]),
     ("api-kafka", &["access", "node", "gateway", "server-config"]),

@@ -480,6 +480,20 @@ catalogue! {
     TokenFalls,
     /// A cancellation thaws the old shards without its compare-and-set, also after the switch has begun.
     CancelAfterSwitch,
+    /// A producer continues its Kafka transaction after a restore has removed the first records.
+    RestoreKeepsTransaction,
+    /// A section of a restore ends `not_applied` after some of its steps took effect.
+    HalfSectionNotApplied,
+    /// The backup of a shard waits for the held keys of its leases, and for their keys in other shards.
+    BackupWaitsForOtherShard,
+    /// A recovery does not open a resharded shard whose copy it has lost.
+    RecoveredCopyStaysPaused,
+    /// A recovery jumps no further than a reshard that its survivors have missed.
+    RecoveryIgnoresLostReshard,
+    /// The old shards of a reshard count as a deleted keyspace, whose lost writes are not listed.
+    ReshardHidesLostWrites,
+    /// A request for a lock ends `not_applied` although its place could not be removed.
+    RefusedWaiterStays,
 }
 
 thread_local! {

@@ -48,5 +48,5 @@ async fn check(
         let step = "send the schema RestoreContents of GET /v1/openapi.json";
         HttpProblem::invalid(format!("the list of contents is invalid: {error}"), step)
     })?;
-    Ok(Json(backups::plan::check_restore(&node, &contents, backup, replace, deadline).await?))
+    Ok(Json(backup_service::check_restore(&node, &contents, backup, replace, deadline).await?))
 }

@@ -64,7 +64,7 @@ async fn read(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let is_eventual = is_eventual(&mut query)?;
     query.end("read")?;
     let node = state.accepted_node()?;
-    Ok(response(&backups::export_cluster(&node, is_eventual, time_limit).await?))
+    Ok(response(&backup_service::export_cluster(&node, is_eventual, time_limit).await?))
 }
 
 /// `GET /v1/keyspaces/{keyspace}/backup/pending`.
@@ -74,7 +74,7 @@ async fn read_pending(state: RequestState, uri: Uri, headers: HeaderMap) -> Resu
     let shard = query.shard()?;
     query.end("shard")?;
     let node = state.accepted_node()?;
-    Ok(response(&backups::export_pending(&node, &keyspace, shard, time_limit).await?))
+    Ok(response(&backup_service::export_pending(&node, &keyspace, shard, time_limit).await?))
 }
 
 fn response(sections: &[Section]) -> Response {
@@ -97,5 +97,5 @@ async fn restore(
     let node = state.node()?;
     node.check(&[Need::Root]).await?;
     let body = body::read(&state, &headers, body, Instant::now() + time_limit, CONTENT_BYTES_MAX).await?;
-    Ok(Json(backups::restore_cluster(&node, &one_section(&body.bytes)?, replace, time_limit).await?))
+    Ok(Json(backup_service::restore_cluster(&node, &one_section(&body.bytes)?, replace, time_limit).await?))
 }

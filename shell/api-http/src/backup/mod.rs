@@ -16,7 +16,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use backup::{CONTENT_BYTES_MAX, FORMAT, Kind, Section, Sections, stream_records::DIGEST_BYTES};
-use backups::{ShardRequest, Target};
+use backup_service::{ServerCalls, ShardRequest};
+use backups::Target;
 use quorate_api::backup::{KNOWN_SEGMENTS_MAX, SectionReport};
 use serde_json::json;
 use tokio::time::Instant;
@@ -167,11 +168,11 @@ async fn read_increment(
         known,
         fork,
     };
-    let stream = backups::export_shard(&node, request, deadline, place).await?;
+    let stream = backup_service::export_shard(&node, request, deadline, place).await?;
     let body = Body::from_stream(ReceiverStream::new(stream));
     Ok((
         [(header::CONTENT_TYPE, "application/octet-stream")],
-        Extension(LongPause(backups::CLIENT_PAUSE_MAX)),
+        Extension(LongPause(backup_service::CLIENT_PAUSE_MAX)),
         body,
     )
         .into_response())
@@ -235,8 +236,14 @@ async fn restore(
         ),
         None => (node, keyspace),
     };
-    let target =
-        Target { node: &node, keyspace, shard, backup, replace, strict_release, is_read_in_order, deadline };
+    let node = ServerCalls::new(node);
+    let target = Target {
+        shard,
+        replace,
+        strict_release,
+        is_read_in_order,
+        ..node.target(keyspace, backup, deadline)
+    };
     Ok(Json(backups::restore_shard(&target, section).await?))
 }
 

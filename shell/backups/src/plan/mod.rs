@@ -5,7 +5,6 @@
 //!
 //! The rules do no I/O. A node gathers their facts itself, and the command line does so for a node up to release 0.4.0.
 
-mod on_node;
 pub(crate) mod placement;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +24,6 @@ use types::{
 };
 
 pub use node::catalog::reshard::check_movable;
-pub use on_node::check_restore;
 
 /// Most names of streams or groups in a message.
 const NAMES_SHOWN: usize = 20;
@@ -268,7 +266,8 @@ impl ClusterFacts {
     }
 }
 
-fn check_names(contents: &RestoreContents) -> Result<(), Problem> {
+/// Checks the names of the listed keyspaces.
+pub fn check_names(contents: &RestoreContents) -> Result<(), Problem> {
     let mut names = BTreeSet::new();
     for SavedKeyspace { name, .. } in &contents.keyspaces {
         check_name(name).map_err(unchanged)?;
@@ -377,6 +376,7 @@ fn refusal(message: String, next_step: impl Into<String>) -> Problem {
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
-fn unchanged(problem: Problem) -> Problem {
+/// Adds to an error that the restore has not begun.
+pub fn unchanged(problem: Problem) -> Problem {
     Problem { message: format!("nothing was changed: {}", problem.message), ..problem }
 }

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Emits the keys, and returns their totals.
-pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<ShardEnd, ExportError> {
+pub(crate) async fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<ShardEnd, ExportError> {
     let (view, mut sum) = (export.view, ShardEnd::default());
     let mut records = Records::new(Kind::Rows, emit);
     let mut push = |row: Row| {
@@ -41,7 +41,7 @@ pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<ShardEn
                 push(Row { key: key.to_vec(), value: value.to_vec(), ..Row::default() })
             })?;
         }
-        Replication::Paxos => paxos::visit(export, &mut push)?,
+        Replication::Paxos => paxos::visit(export, &mut push).await?,
     }
     records.finish().map(|()| sum)
 }

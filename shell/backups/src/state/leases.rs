@@ -11,7 +11,7 @@ use types::{LeaseId, Problem};
 use super::redis;
 use crate::{
     export::{Authority, Emit, ExportError, Records, ShardExport},
-    majority::AT_ONCE,
+    majority::{AT_ONCE, waits_for_other_shards},
     restore::{Target, all, inconsistent},
 };
 
@@ -32,7 +32,7 @@ pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), Exp
 
 /// Only the leader knows the remaining times of leases. Without it, a lease gets the time until its recorded end,
 /// as from a new leader. So does a lease with a held key, for which the leader would wait.
-pub(crate) fn export_times(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), ExportError> {
+pub(crate) async fn export_times(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), ExportError> {
     let mut records = Records::new(Kind::Times, emit);
     let (rows, group) = (&export.view.rows, export.view.group);
     redis::visit_leased(export, &mut |_, lease| {
@@ -58,12 +58,13 @@ pub(crate) fn export_times(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(
             for &id in &ids {
                 let show = Query::Lease(LeaseQuery::Show { id });
                 if !commits.has_holds()
+                    || waits_for_other_shards()
                     || commits.holders(&Footprint::of_query(rows, group, &show)?).is_empty()
                 {
                     free.push(id);
                 }
             }
-            let exact = majority.remaining_ms(&free)?;
+            let exact = majority.remaining_ms(&free).await?;
             times = ids.iter().zip(times).map(|(id, recorded)| *exact.get(id).unwrap_or(&recorded)).collect();
         }
         let is_wanted = ids
@@ -89,7 +90,7 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: &Section)
     let (step, guests) = Restore::of_leases(target.shard, &leases);
     target.restore(step).await?;
     if let Some(guests) = guests {
-        Target { node: &target.as_admin(), ..target.clone() }.command(guests).await?;
+        target.as_admin().command(guests).await?;
     }
     Ok(leases.len() as u64)
 }

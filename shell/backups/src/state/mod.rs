@@ -1,6 +1,5 @@
 //! One file for each kind of state, with its export and its restore.
 
-pub(crate) mod cluster;
 pub(crate) mod idempotency;
 pub(crate) mod keys;
 pub(crate) mod leaderless;

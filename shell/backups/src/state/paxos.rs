@@ -14,7 +14,10 @@ use crate::{
 };
 
 /// Visits the keys of a Paxos shard that exist, until `visit` returns false.
-pub(crate) fn visit(export: &ShardExport<'_>, visit: &mut dyn FnMut(Row) -> bool) -> Result<(), ExportError> {
+pub(crate) async fn visit(
+    export: &ShardExport<'_>,
+    visit: &mut dyn FnMut(Row) -> bool,
+) -> Result<(), ExportError> {
     let mut next = Some(Vec::new());
     while let Some(from) = next {
         let mut keys = Vec::new();
@@ -23,7 +26,7 @@ pub(crate) fn visit(export: &ShardExport<'_>, visit: &mut dyn FnMut(Row) -> bool
             keys.len() < AT_ONCE
         })?;
         let rows = match &export.authority {
-            Authority::Majority(majority) => majority.decided(&keys)?,
+            Authority::Majority(majority) => majority.decided(&keys).await?,
             _ => keys.iter().map(|key| export.view.accepted(key)).collect::<Result<Vec<_>, _>>()?,
         };
         if !keys.into_iter().zip(rows).all(|(key, row)| row.is_none_or(|row| visit(row_of(key, row)))) {

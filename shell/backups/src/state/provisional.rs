@@ -1,13 +1,10 @@
 //! Provisional writes, with their outcomes and reservations.
 
-use std::time::Duration;
-
 use backup::{
     Kind, Section, SectionBuilder,
     state_records::{Decision, PendingWrite, PendingWrites, ProvisionalStart, Reservation, Writer},
 };
-use futures_util::future::{BoxFuture, try_join_all};
-use gateway::{NodeHandle, Scope, unexpected};
+use futures_util::future::try_join_all;
 use keyspace::{
     Command, DecodeError, Outcome,
     provisional::{
@@ -16,7 +13,7 @@ use keyspace::{
 };
 use node::{
     backup::ShardView,
-    degrade::{Lookup, LookupAnswer, stored_disk, stored_writes},
+    degrade::{stored_disk, stored_writes},
 };
 use types::{
     Contract, NodeId, Problem,
@@ -24,6 +21,7 @@ use types::{
 };
 
 use crate::{
+    calls::unexpected,
     export::{Emit, ExportError, emit_all},
     restore::{Target, all, damaged, inconsistent, misplaced},
     withheld,
@@ -80,31 +78,8 @@ fn export_reservations(records: Records<'_>, emit: Emit<'_>) -> Result<(), Expor
     filling.finish().map_or(Ok(()), emit)
 }
 
-/// The sections with the writes of a shard that are pending on this node.
-pub fn export_pending<'a>(
-    node: &'a NodeHandle,
-    keyspace: &'a str,
-    shard: u32,
-    time_limit: Duration,
-) -> BoxFuture<'a, Result<Vec<Section>, Problem>> {
-    Box::pin(async move {
-        let (mut pending, mut after) = (PendingWrites::default(), None);
-        loop {
-            let (answer, _) =
-                node.look_up(Scope::new(keyspace, time_limit), Lookup::Pending { shard, after }).await?;
-            let LookupAnswer::Pending { writes, more, disk } = answer else { return Err(unexpected()) };
-            writes.iter().for_each(|write| pending.push(pending_write(write)));
-            after = writes.last().filter(|_| more).map(|write| write.id);
-            if after.is_none() {
-                pending.disks.extend(disk);
-                return Ok(pending.into_sections());
-            }
-        }
-    })
-}
-
 /// The record of a write without an outcome.
-fn pending_write(write: &Write) -> PendingWrite {
+pub fn pending_write(write: &Write) -> PendingWrite {
     let dot = write.id.dot;
     PendingWrite { time: write.time.0, writer: dot.actor, number: dot.counter, write: write.encode() }
 }

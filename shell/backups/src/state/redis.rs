@@ -91,7 +91,7 @@ pub(crate) async fn restore(
 }
 
 /// Rejects a backup in format 1 that could not be restored completely.
-pub(crate) fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
+pub fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
     let totals = program::totals(&view.rows, view.group)?;
     let mut is_whole = Ok(true);
     program::visit_records(&view.rows, view.group, &[], &mut |_, record| {

@@ -7,11 +7,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use backup::{Kind, Section};
 use futures_util::future::join_all;
-use gateway::unexpected;
-use keyspace::{Command, Outcome};
+use keyspace::{Command, Outcome, QueryAnswer};
 use node::{Options, backup::ShardView};
 use stream::{Answer, BlockRun, Change, ChangeResult, Query, Refusal, RestoreStep, Stream};
-use tokio::time::{Instant, sleep};
 use types::{
     Contract, ErrorCode, Problem,
     contract::{Read, Replication},
@@ -19,6 +17,7 @@ use types::{
 
 use super::transactions;
 use crate::{
+    calls::unexpected,
     export::{Emit, ExportError},
     offsets,
     plan::StreamNames,
@@ -97,7 +96,7 @@ async fn restore_stream(target: &Target<'_>, saved: &Stream, keeps_id: bool) -> 
 /// Makes the restored streams of a Raft keyspace visible, if the backup has any.
 /// Shard 0 lists the streams, so it is last. Returns a sentence for each offset that was moved back.
 pub(crate) async fn finish(target: &Target<'_>, shards: u32) -> Result<Vec<String>, Problem> {
-    let first = &Target { node: &target.as_admin(), shard: 0, ..target.clone() };
+    let first = &Target { shard: 0, ..target.as_admin() };
     if is_restoring(first).await? {
         transactions::abort_open(first).await?;
     }
@@ -127,7 +126,7 @@ pub(crate) async fn restored_id(target: &Target<'_>, id: u64) -> Result<u64, Pro
 async fn finish_shard(target: &Target<'_>) -> Result<(), Problem> {
     loop {
         match apply(target, RestoreStep::Finish).await {
-            Ok(Ok(ChangeResult::Unfinished)) if Instant::now() < target.deadline => {}
+            Ok(Ok(ChangeResult::Unfinished)) if target.has_time() => {}
             Ok(Ok(ChangeResult::Unfinished)) => {
                 let message = "the deadline passed while the restored streams were made visible";
                 return Err(Problem::unknown(ErrorCode::DeadlineExceeded, message, "send the section again"));
@@ -147,10 +146,10 @@ async fn finish_shard(target: &Target<'_>) -> Result<(), Problem> {
 /// again.
 async fn restore_blocks(target: &Target<'_>, runs: &[BlockRun]) -> Result<(), Problem> {
     let Some(first) = runs.first() else { return Ok(()) };
-    while Instant::now() < target.deadline {
+    while target.has_time() {
         let Some(restored) = restored_bytes(target, first).await?.filter(|bytes| *bytes >= first.position)
         else {
-            sleep(TURN_PAUSE).await;
+            target.node.sleep(TURN_PAUSE).await;
             continue;
         };
         let mut sending = Vec::new();
@@ -186,11 +185,14 @@ async fn restored_bytes(target: &Target<'_>, run: &BlockRun) -> Result<Option<u6
 
 pub(crate) async fn query(target: &Target<'_>, shard: u32, query: Query) -> Result<Answer, Problem> {
     let options = Options { shard: Some(shard), read: Some(Read::Strong), ..Options::default() };
-    Ok(target.as_admin().query_streams(target.scope().with(options), query).await?.0?)
+    match target.as_admin().query(keyspace::Query::Stream(query), options).await? {
+        QueryAnswer::Stream { result, .. } => Ok(result?),
+        _ => Err(unexpected()),
+    }
 }
 
 /// The names in a keyspace with this contract. There are none if the keyspace cannot have streams.
-pub(crate) async fn names(target: &Target<'_>, contract: &Contract) -> Result<StreamNames, Problem> {
+pub async fn stream_names(target: &Target<'_>, contract: &Contract) -> Result<StreamNames, Problem> {
     if contract.replication != Replication::Raft {
         return Ok(StreamNames::default());
     }

@@ -1,17 +1,19 @@
 //! Kafka transactions in a restore. A producer that keeps running must not commit what is left of its transaction.
 
 use backup::stream_records::{ProducerEpoch, ProducerRecord};
-use gateway::{Scope, unexpected};
 use keyspace::Command;
 use node::{CatalogAnswer, CatalogOp, catalog::ReshardOp};
 use stream::{Answer, Change, Query, TransactionInfo, TransactionState, Transactional};
 use types::{ClusterVersion, Feature, Problem, shard::split_successor};
 
 use super::streams::query;
-use crate::restore::Target;
+use crate::{calls::unexpected, restore::Target};
 
 /// Prepares saved producers for their restore.
 pub(super) async fn interrupt(target: &Target<'_>, records: &mut [ProducerRecord]) -> Result<(), Problem> {
+    types::planted!(if types::Planted::RestoreKeepsTransaction.is_planted() {
+        return Ok(());
+    });
     let interrupt = if is_reshard(target).await? { abort } else { forget };
     records.iter_mut().for_each(interrupt);
     Ok(())
@@ -20,8 +22,7 @@ pub(super) async fn interrupt(target: &Target<'_>, records: &mut [ProducerRecord
 /// Whether the records are from a paused keyspace, so that no producer is ahead of them.
 async fn is_reshard(target: &Target<'_>) -> Result<bool, Problem> {
     let Some((keyspace, _)) = split_successor(&target.keyspace) else { return Ok(false) };
-    let scope = Scope::new(keyspace, target.time_left());
-    match target.as_admin().catalog(scope, CatalogOp::Reshard(ReshardOp::Show)).await?.0 {
+    match target.as_admin().catalog(keyspace, CatalogOp::Reshard(ReshardOp::Show)).await? {
         CatalogAnswer::Reshard(facts) => Ok(matches!(facts.successor, Some((_, false)))),
         _ => Err(unexpected()),
     }
@@ -51,7 +52,7 @@ fn forget(record: &mut ProducerRecord) {
 /// Aborts the transactions that are open in the keyspace, since a restored stream may replace some of their records.
 pub(super) async fn abort_open(first_shard: &Target<'_>) -> Result<(), Problem> {
     let (mut after, mut has_more) = (None, first_shard.node.cluster_version().has(Feature::StreamInspection));
-    while has_more {
+    while has_more && !types::has_bug!(types::Planted::RestoreKeepsTransaction.is_planted()) {
         let Answer::Transactions { transactions, more } =
             query(first_shard, 0, Query::Transactions { after }).await?
         else {

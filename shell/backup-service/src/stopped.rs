@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use backup::FORMAT;
+use backups::{Authority, Emit, ExportError, ShardExport};
+use futures_util::FutureExt;
 use gateway::SavedUsers;
 use node::{
     catalog::facts,
@@ -11,10 +13,7 @@ use node::{
 };
 use types::ClusterId;
 
-use crate::{
-    export::{Authority, Emit, ExportError, ShardExport},
-    state::cluster,
-};
+use crate::cluster;
 
 /// Emits the sections of a shard. The batches of the segments with the `known` digests are left out.
 ///
@@ -48,6 +47,8 @@ pub fn export_shard(
         cut: None,
     }
     .run(emit)
+    .now_or_never()
+    .expect("a stopped node asks no majority")
 }
 
 /// Emits the sections of the whole cluster.

@@ -3,8 +3,13 @@
 use std::collections::BTreeMap;
 
 use access::{Action, Need, Protected};
+use backups::{
+    Target, look_up_all,
+    plan::{ClusterFacts, check_names, unchanged},
+    stream_names,
+};
 use futures_util::future::BoxFuture;
-use gateway::{NodeHandle, unexpected};
+use gateway::{NodeHandle, Scope, unexpected};
 use node::{CatalogAnswer, CatalogOp, catalog::reshard::already_running};
 use quorate_api::{
     access::Protection,
@@ -13,11 +18,7 @@ use quorate_api::{
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, shard::split_successor};
 
-use super::{ClusterFacts, check_names, unchanged};
-use crate::{
-    restore::{Target, look_up_all},
-    state::streams,
-};
+use crate::calls::{ServerCalls, need_of};
 
 /// Accepts or refuses the restore of the backup with this ID. The call changes nothing.
 ///
@@ -32,28 +33,20 @@ pub fn check_restore<'a>(
 ) -> BoxFuture<'a, Result<RestorePlan, Problem>> {
     Box::pin(async move {
         check_names(contents)?;
-        let cluster = Target {
-            node,
-            keyspace: String::new(),
-            shard: 0,
-            backup,
-            replace,
-            strict_release: None,
-            is_read_in_order: false,
-            deadline,
-        };
-        let (mut facts, mut existing) = (facts_of(&cluster).await?, Vec::new());
+        let calls = ServerCalls::new(node.clone());
+        let cluster = Target { replace, ..calls.target(String::new(), backup, deadline) };
+        let (mut facts, mut existing) = (facts_of(node, &cluster).await?, Vec::new());
         let known = node.contracts();
         for saved in &contents.keyspaces {
             let target = Target { keyspace: saved.name.clone(), ..cluster.clone() };
-            node.check(&[target.need()]).await.map_err(unchanged)?;
+            node.check(&[need_of(&saved.name)]).await.map_err(unchanged)?;
             if known.keys().filter_map(|name| split_successor(name)).any(|(name, _)| name == saved.name) {
                 return Err(unchanged(already_running(&saved.name)));
             }
             existing.extend(facts.contracts.get(&saved.name).map(|contract| (target, *contract)));
         }
         let lookups: Vec<_> =
-            existing.iter().map(|(target, contract)| streams::names(target, contract)).collect();
+            existing.iter().map(|(target, contract)| stream_names(target, contract)).collect();
         let names = look_up_all(lookups).await.map_err(unchanged)?;
         facts.names = existing.iter().map(|(target, _)| target.keyspace.clone()).zip(names).collect();
         let plan = facts.plan(contents, replace)?;
@@ -94,9 +87,10 @@ async fn check_keys(target: &Target<'_>) -> Result<(), Problem> {
     }
 }
 
-async fn facts_of(cluster: &Target<'_>) -> Result<ClusterFacts, Problem> {
-    let node = cluster.node;
-    let (CatalogAnswer::Listed(keyspaces), _) = node.catalog(cluster.scope(), CatalogOp::List).await? else {
+async fn facts_of(node: &NodeHandle, cluster: &Target<'_>) -> Result<ClusterFacts, Problem> {
+    let (CatalogAnswer::Listed(keyspaces), _) =
+        node.catalog(Scope::new("", cluster.time_left()), CatalogOp::List).await?
+    else {
         return Err(unexpected());
     };
     let topology = node.show_nodes(false, cluster.time_left()).await?.0.topology;

@@ -1,4 +1,4 @@
-//! Sends the [export](super::export) of a shard to a client, from a checkpoint or a cut, while the node keeps working.
+//! Sends the [export](ShardExport) of a shard to a client, from a checkpoint or a cut, while the node keeps working.
 //!
 //! Unless the client asks for the node's own copy, the checkpoint of a Raft shard has everything that was acknowledged
 //! before the request. The checkpoint and its segment files are released when the client stops reading.
@@ -6,13 +6,16 @@
 use std::{collections::BTreeSet, io, time::Duration};
 
 use access::Need;
-use backup::{Abort, Kind, Section};
+use backup::{Abort, Kind, Section, state_records::PendingWrites};
+use backups::{Authority, ExportError, Majority, ShardExport, check_first_format, pending_write};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use gateway::NodeHandle;
+use gateway::{NodeHandle, Scope, unexpected};
+use node::degrade::{Lookup, LookupAnswer};
 use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, mpsc},
+    task::block_in_place,
     time::Instant,
 };
 use types::{
@@ -20,11 +23,7 @@ use types::{
     contract::{ReleaseNumber, Replication},
 };
 
-use crate::{
-    export::{Authority, ExportError, ShardExport},
-    majority::Majority,
-    state::{cluster::origin, redis},
-};
+use crate::{calls::ServerCalls, cluster::origin};
 
 /// Sections that wait for the client to receive them. A section of batches has several megabytes.
 const SECTIONS_WAITING_MAX: usize = 2;
@@ -79,11 +78,11 @@ async fn stream(
         request;
     let needs = [Need::Copy(keyspace.clone().into())];
     let (node, runtime) = (node.under(needs.to_vec()), Handle::current());
-    let majority =
-        Majority { node: node.clone(), keyspace: keyspace.clone(), shard, runtime: runtime.clone() };
+    let calls = ServerCalls::new(node.clone());
     let is_raft = node.contract(&keyspace).is_none_or(|contract| contract.replication == Replication::Raft);
     let session = if is_raft && !is_eventual && fork.is_none() {
-        majority.session(deadline).await?
+        let time_limit = deadline.saturating_duration_since(Instant::now());
+        Majority { node: &calls, keyspace: &keyspace, shard }.session(time_limit).await?
     } else {
         SessionToken::default()
     };
@@ -93,7 +92,7 @@ async fn stream(
     };
     if format == 1
         && view.contract.replication == Replication::Raft
-        && let Err(ExportError::Failed(problem)) = redis::check_first_format(&view)
+        && let Err(ExportError::Failed(problem)) = check_first_format(&view)
     {
         return Err(problem);
     }
@@ -107,13 +106,14 @@ async fn stream(
             "retry in a moment, or use another node",
         ));
     }
-    let authority = if is_eventual { Authority::Running } else { Authority::Majority(Box::new(majority)) };
     let origin = origin(cluster, &node.facts().borrow(), &keyspace)?;
     let (to, stream) = mpsc::channel(SECTIONS_WAITING_MAX);
     tokio::task::spawn_blocking(move || {
         let send = |item: io::Result<Bytes>| {
             runtime.block_on(to.send_timeout(item, CLIENT_PAUSE_MAX)).map_err(|_| ExportError::Disconnected)
         };
+        let majority = Majority { node: &calls, keyspace: &keyspace, shard };
+        let authority = if is_eventual { Authority::Running } else { Authority::Majority(majority) };
         let export = ShardExport {
             keyspace: &keyspace,
             shard,
@@ -126,11 +126,13 @@ async fn stream(
             origin,
             cut: fork.map(|(cut, _)| cut),
         };
-        let exported = export.run(&mut |section| {
-            // A long backup ends with its permission.
-            runtime.block_on(node.check(&needs))?;
-            send(Ok(section.encode().into()))
-        });
+        let exported = runtime.block_on(export.run(&mut |section| {
+            block_in_place(|| {
+                // A long backup ends with its permission.
+                runtime.block_on(node.check(&needs))?;
+                send(Ok(section.encode().into()))
+            })
+        }));
         drop((view, place));
         if let Err(ExportError::Failed(Problem { message, .. })) = exported {
             // Log filters of earlier releases name this target.
@@ -145,4 +147,27 @@ async fn stream(
         }
     });
     Ok(stream)
+}
+
+/// The sections with the writes of a shard that are pending on this node.
+pub fn export_pending<'a>(
+    node: &'a NodeHandle,
+    keyspace: &'a str,
+    shard: u32,
+    time_limit: Duration,
+) -> BoxFuture<'a, Result<Vec<Section>, Problem>> {
+    Box::pin(async move {
+        let (mut pending, mut after) = (PendingWrites::default(), None);
+        loop {
+            let (answer, _) =
+                node.look_up(Scope::new(keyspace, time_limit), Lookup::Pending { shard, after }).await?;
+            let LookupAnswer::Pending { writes, more, disk } = answer else { return Err(unexpected()) };
+            writes.iter().for_each(|write| pending.push(pending_write(write)));
+            after = writes.last().filter(|_| more).map(|write| write.id);
+            if after.is_none() {
+                pending.disks.extend(disk);
+                return Ok(pending.into_sections());
+            }
+        }
+    })
 }

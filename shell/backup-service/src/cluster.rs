@@ -8,6 +8,7 @@ use backup::{
     redis_records::Functions,
     state_records::{Access, KafkaUsers, LostWrite},
 };
+use backups::{all, damaged, inconsistent, invalid};
 use futures_util::future::BoxFuture;
 use gateway::{
     NodeHandle, RestoredUsers, SavedUsers,
@@ -19,9 +20,7 @@ use node::{
     lost_writes::{LostAnswer, LostItem, LostOp},
 };
 use quorate_api::backup::SectionReport;
-use types::{ClusterId, Problem, contract::Read, limits::TXN_OPS_MAX};
-
-use crate::restore::{all, damaged, inconsistent, invalid};
+use types::{Applied, ClusterId, Problem, contract::Read, limits::TXN_OPS_MAX};
 
 /// The sections of the whole cluster. With `is_eventual`, they are from the node's own copy.
 pub fn export_cluster(
@@ -168,9 +167,12 @@ async fn restore_lost(node: &NodeHandle, section: &Section, time_limit: Duration
     let mut items: Vec<LostItem> = all(section)?.into_iter().map(decode).collect::<Result<_, _>>()?;
     let (count, own) = (items.len() as u64, lost_items(node, Read::Strong, time_limit).await?);
     items.retain(|item| !own.contains(item));
-    for some in items.chunks(TXN_OPS_MAX) {
+    for (sent, some) in items.chunks(TXN_OPS_MAX).enumerate() {
         let op = Op::Lost(LostOp::Restore { items: some.to_vec() });
-        node.request(Request::new(META_NAME, op), time_limit).await?;
+        let result = node.request(Request::new(META_NAME, op), time_limit).await;
+        result.map_err(
+            |problem| if sent == 0 { problem } else { Problem { applied: Applied::Unknown, ..problem } },
+        )?;
     }
     Ok(count)
 }
