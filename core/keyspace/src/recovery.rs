@@ -3,7 +3,11 @@
 
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows};
 use stream::{Change, Gaps, Machine};
-use types::{Entry, GroupId, LeaseId, LogPosition, limits::RESERVED_KEY_PREFIX};
+use types::{
+    Entry, GroupId, LeaseId, LogPosition,
+    lease::{CHOSEN_LEASES_END, LEASE_ID_MAX},
+    limits::{RESERVED_KEY_PREFIX, SHARDS_MAX},
+};
 
 use crate::{
     ApplyError, Command, Effect, LeaseCommand, LeaseOutcome, Outcome,
@@ -106,6 +110,22 @@ pub fn jump(
         )?;
     }
     (state.applied_index, state.applied_term) = (index, term);
+    rows.set_state(group, state);
+    Ok(())
+}
+
+/// Gives new leases higher IDs than the shards of a lost reshard have assigned, however many these shards were.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn skip_lease_ids(rows: &mut dyn WriteRows, group: GroupId, jump: &Jump) -> Result<(), StoreError> {
+    let ids_of = |entries: u64| entries.saturating_mul(SHARDS_MAX.into());
+    let first =
+        CHOSEN_LEASES_END.saturating_add(ids_of(jump.revision)).max(restore::lease_floor(rows, group)?);
+    let floor =
+        first.saturating_add(ids_of(jump.position.index)).min(CHOSEN_LEASES_END.midpoint(LEASE_ID_MAX));
+    let mut state = rows.state(group);
+    restore::raise_lease_floor(rows, group, &mut state, floor)?;
     rows.set_state(group, state);
     Ok(())
 }

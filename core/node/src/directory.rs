@@ -291,6 +291,7 @@ impl Directory {
     /// Whether reshards have moved the data of a keyspace's former group into its present shards.
     pub fn has_moved(&self, name: &str, former: GroupId) -> bool {
         self.get(name).and_then(|own| own.lineage?.origin).is_some_and(|origin| origin <= former.0)
+            && !types::has_bug!(types::Planted::ReshardHidesLostWrites.is_planted())
     }
 
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Keyspace> {

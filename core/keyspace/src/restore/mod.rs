@@ -375,7 +375,7 @@ fn end(rows: &mut dyn WriteRows, group: GroupId, state: &mut GroupState) -> Resu
     records::delete(rows, group, state, &begun_key()).map(|_| true)
 }
 
-fn raise_lease_floor(
+pub(crate) fn raise_lease_floor(
     rows: &mut dyn WriteRows,
     group: GroupId,
     state: &mut GroupState,

@@ -39,7 +39,7 @@ use crate::{
 
 /// Distance from the old shards' terms to the first term of the new shards. Kafka's clients ignore a leader with a lower
 /// epoch, and the old shards keep electing until the switch.
-const TERMS_SKIPPED: u64 = 10_000;
+pub(crate) const TERMS_SKIPPED: u64 = 10_000;
 /// Time for Kafka's open transactions to end before the freeze, in milliseconds. The copy aborts the others.
 const TRANSACTIONS_WAIT_MS: u64 = 10_000;
 /// Interval at which a phase repeats its question, in milliseconds.

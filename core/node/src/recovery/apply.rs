@@ -185,8 +185,18 @@ impl Survivor<'_> {
                     .filter(|own| own.first_term.is_some() && split_successor(&own.name).is_none())
                     .map(|_| group.create_revision()),
             };
+            types::planted!(let jump = Jump {
+                reshard: jump.reshard.filter(|_| !types::Planted::RecoveredCopyStaysPaused.is_planted()),
+                ..jump
+            });
             keyspace::recovery::jump(store, group, &jump, unproven)
                 .map_err(|error| replay::fatal(group, store.state(group).applied_index + 1, error))?;
+            if keyspace.is_some()
+                && !self.plan.raft_groups[&GroupId::META].has_quorum
+                && inspect::cluster_version(store)?.has(Feature::Reshard)
+            {
+                keyspace::recovery::skip_lease_ids(store, group, &jump)?;
+            }
             learners.extend(
                 self.goal(group).replicas().map(|(member, _)| member).filter(|member| *member != voter),
             );

@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use keyspace::restore::REVISIONS_SKIPPED;
 use serde::{Deserialize, Serialize};
 use types::{
     GroupId, NodeId, Replica, Topology,
@@ -14,12 +15,15 @@ use types::{
 };
 
 use super::{FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, placed, risks};
-use crate::directory::META_NAME;
+use crate::{catalog::reshard::TERMS_SKIPPED, directory::META_NAME};
 
-/// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery.
-const JUMP: u64 = 1_000_000_000;
-/// Ratio of that distance to the distance by which terms and replica IDs jump.
-const JUMP_PER_TERM: u64 = 1_000_000;
+/// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery. It covers nine reshards or
+/// restores that only the lost nodes knew.
+const JUMP: u64 = 10 * REVISIONS_SKIPPED;
+/// Ratio of that distance to the distance by which terms jump. It is the same as in a reshard.
+const JUMP_PER_TERM: u64 = REVISIONS_SKIPPED / TERMS_SKIPPED;
+/// Ratio of that distance to the distance by which replica IDs and node numbers jump.
+const JUMP_PER_REPLICA: u64 = JUMP / 1_000;
 /// Most times that the distance is doubled, so that terms still fit Kafka's leader epochs.
 const DOUBLINGS_MAX: usize = 10;
 /// Highest number in an inspection, so that no jump overflows.
@@ -301,6 +305,9 @@ fn jump(inspections: &[Inspection], undone: usize, _request: &PlanRequest) -> u6
     types::planted!(if _request.planted == Some(types::Planted::RecoveryReusesNumbers) {
         return 1;
     });
+    types::planted!(if _request.planted == Some(types::Planted::RecoveryIgnoresLostReshard) {
+        return REVISIONS_SKIPPED;
+    });
     let recoveries =
         |found: &Inspection| found.topology.stages.iter().filter(|stage| stage.is_recovery).count();
     JUMP << (inspections.iter().map(recoveries).max().unwrap_or(0) + undone).min(DOUBLINGS_MAX)
@@ -450,7 +457,7 @@ impl<'a> Planner<'a> {
                 };
                 let replicas =
                     self.inspections.iter().filter_map(|found| placed::replica_of(found, known, group));
-                let jump = self.jump.div_ceil(JUMP_PER_TERM) as u32;
+                let jump = self.jump.div_ceil(JUMP_PER_REPLICA) as u32;
                 after.insert(group, placed::placement(before, replicas.collect(), plan.source, wanted, jump));
             }
         }
@@ -490,8 +497,8 @@ impl<'a> Planner<'a> {
             };
         }
         after.invitations.clear();
-        after.next_replica.0 += self.jump.div_ceil(JUMP_PER_TERM);
-        after.next_node = before.unused_node().0 + self.jump.div_ceil(JUMP_PER_TERM);
+        after.next_replica.0 += self.jump.div_ceil(JUMP_PER_REPLICA);
+        after.next_node = before.unused_node().0 + self.jump.div_ceil(JUMP_PER_REPLICA);
         let stage = Stage { from_revision: Some(revision), replicas: after.goal_voters(), is_recovery: true };
         after.stages.extend(std::iter::repeat_n(stage, 1 + undone));
         after.is_moving = true;

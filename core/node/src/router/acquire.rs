@@ -170,6 +170,9 @@ impl Contender {
             }
             // The turn has come meanwhile, or the lease has ended.
             Ok(_) => self.await_turn(token).await.ok(),
+            Err(_) if types::has_bug!(types::Planted::RefusedWaiterStays.is_planted()) => {
+                return Err(problem);
+            }
             Err(_) => None,
         };
         last.ok_or(Problem { applied: Applied::Unknown, ..problem })

@@ -8,7 +8,7 @@ use node::{
     Acquire, CatalogOp, KeyspaceInfo, LockLease, Op, ReplyBody,
     catalog::{ReshardOp, SuccessorContract},
 };
-use types::{Applied, LeaseId, Limits, NodeId, Sharding, shard::split_successor};
+use types::{Applied, GroupId, LeaseId, Limits, NodeId, Sharding, shard::split_successor};
 
 use super::{
     keyspaces::{call, created},
@@ -106,4 +106,19 @@ fn a_waiter_that_a_pause_interrupts_leaves_no_place_or_says_so() {
             matches!(shown, ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock { holder: None, .. })));
         assert_eq!(is_free, applied == Applied::NotApplied);
     }
+}
+
+#[test]
+fn numbers_grow_after_a_recovery_that_loses_a_whole_reshard() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let at = cluster.elect();
+    let (leader, _) = cluster.machines[&at].node.leader_of(GroupId::META).unwrap();
+    let survivor = (0..3).map(NodeId).find(|node| ![at, leader].contains(node)).unwrap();
+    cluster.deaf = Some((survivor, GroupId::META));
+    Reshard::freeze(&mut cluster, at, 1).switch(&mut cluster);
+    let before = cluster.call(at, put("k", "1")).unwrap().receipt;
+    recover(&mut cluster, &[survivor]);
+    call(&mut cluster, survivor, "default", phase(ReshardOp::Cancel { number: None })).unwrap();
+    let after = cluster.call(survivor, put("k", "2")).unwrap().receipt;
+    assert!(after.revision > before.revision && after.term > before.term, "{before:?} {after:?}");
 }

@@ -22,7 +22,7 @@ use crate::{GroupSummary, Producer, Stream, batch};
 /// follows, in 4 bytes, little-endian.
 pub const EMPTIED_MEMBERSHIP: u8 = 3;
 /// Ratio of the jump of offsets to the jump of generations, which have only 31 bits.
-const OFFSETS_PER_GENERATION: u64 = 1_000;
+const OFFSETS_PER_GENERATION: u64 = 10_000;
 
 pub(super) fn emptied_membership(generation: i32) -> Bytes {
     [&[EMPTIED_MEMBERSHIP][..], &generation.to_le_bytes()].concat().into()
