@@ -5,7 +5,7 @@ use super::SourceFile;
 const TABLE: &str = "verify/scenario/src/swarm/exclusions.rs";
 const MISSING_ROW: &str = "obstacle: Obstacle::Missing";
 /// The present number of such rows. Never raise it.
-const MISSING_ROWS: usize = 7;
+const MISSING_ROWS: usize = 5;
 
 /// Compares the table with the recorded number.
 pub fn check(files: &[SourceFile]) -> Option<String> {

@@ -27,23 +27,10 @@ pub struct Exclusion {
     pub reason: &'static str,
 }
 
-const WORKLOADS: &[Feature] = &[
-    Registers,
-    Transactions,
-    Sessions,
-    Locks,
-    Watches,
-    EarlyAcks,
-    Streams,
-    Redis,
-    Counters,
-    Keyspaces,
-    Paxos,
-    Leaderless,
-    Increments,
-    Degrade,
-    Transfers,
-];
+/// The workloads without a client in the shared keyspace.
+pub const SEPARATE: &[Feature] = &[Keyspaces, Paxos, Leaderless, Increments, Degrade];
+/// The features under which not every machine is a founder with every shard.
+pub const CHANGES: &[Feature] = &[Joins, Removals, LostNodes, Recovery, Balanced];
 
 /// All exclusions.
 pub const EXCLUSIONS: &[Exclusion] = &[
@@ -63,32 +50,27 @@ pub const EXCLUSIONS: &[Exclusion] = &[
         reason: "These settings need a leader.",
     },
     Exclusion {
-        sides: [&[LeaderAck, EarlyWrites], &[Quota]],
+        sides: [&[LeaderAck, EarlyWrites, EarlyAcks], &[Quota]],
         obstacle: Obstacle::Refused,
         reason: "Only the commit decides whether a write fits the quota.",
     },
     Exclusion {
-        sides: [&[EarlyWrites], &[ForgetfulDisks]],
+        sides: [&[EarlyWrites, EarlyAcks], &[ForgetfulDisks]],
         obstacle: Obstacle::OutsideGuarantees(&["lost_writes_stay_listed"]),
         reason: "disks keep what they have synced",
     },
     Exclusion {
-        sides: [&[PartialBackup, Restore, Rewind], Feature::ALL],
+        sides: [&[DamagedSegments, Paxos], &[ForgetfulDisks]],
         obstacle: Obstacle::Missing { shares_cluster: false },
-        reason: "The simulator does not run `shell/backups` and the commands above it.",
+        reason: "The simulator cannot tell whether a forgotten block or promise was still needed.",
     },
     Exclusion {
-        sides: [&[DamagedSegments], Feature::ALL],
-        obstacle: Obstacle::Missing { shares_cluster: false },
-        reason: "These faults and their checkers assume that a peer with an intact copy stays reachable.",
-    },
-    Exclusion {
-        sides: [WORKLOADS, &[Recovery]],
+        sides: [&[Keyspaces, Paxos, Leaderless, Increments, Degrade, Bursts], &[Recovery]],
         obstacle: Obstacle::Missing { shares_cluster: false },
         reason: "The checkers of these workloads know no eras.",
     },
     Exclusion {
-        sides: [&[ForgetfulDisks, Upgrade, EditedNodes], &[Joins, Removals, LostNodes, Recovery, Balanced]],
+        sides: [&[ForgetfulDisks, DamagedSegments, EditedNodes], CHANGES],
         obstacle: Obstacle::Missing { shares_cluster: false },
         reason: "These faults assume that every machine is a founder with every shard.",
     },
@@ -98,13 +80,8 @@ pub const EXCLUSIONS: &[Exclusion] = &[
         reason: "The checkers do not know which writes only the lost disk had.",
     },
     Exclusion {
-        sides: [&[Paxos], &[ForgetfulDisks]],
-        obstacle: Obstacle::Missing { shares_cluster: false },
-        reason: "The simulator cannot tell when an acceptor that forgot its promises may return.",
-    },
-    Exclusion {
         sides: [
-            WORKLOADS,
+            SEPARATE,
             &[
                 Payments,
                 Holders,
@@ -120,6 +97,17 @@ pub const EXCLUSIONS: &[Exclusion] = &[
                 Quota,
                 Reshard,
                 BackupCut,
+                PartialBackup,
+                Restore,
+                Rewind,
+                Registers,
+                Transactions,
+                Sessions,
+                Locks,
+                Watches,
+                EarlyAcks,
+                Streams,
+                Redis,
                 Counters,
                 Keyspaces,
                 Paxos,

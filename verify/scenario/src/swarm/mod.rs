@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
-pub use exclusions::{EXCLUSIONS, Exclusion, Obstacle};
+pub use exclusions::{CHANGES, EXCLUSIONS, Exclusion, Obstacle, SEPARATE};
 pub use features::{Class, Feature};
 
 /// Chances of a class of faults, in a thousand. Most seeds get few features, since one feature can suppress another.
@@ -30,9 +30,13 @@ impl Swarm {
         let is_drawn = |feature: &Feature| {
             let per_mille = match (feature, feature.class()) {
                 (Feature::LastingOutage, _) => 500,
-                (Feature::Reshard | Feature::Recovery, _) | (_, Class::Shared) => 250 + density,
-                // These workloads are many, and take the most time.
-                (_, Class::Workload(_)) | (Feature::Bursts | Feature::EditedNodes, _) => density / 5,
+                (Feature::Reshard | Feature::Restore | Feature::Recovery, _) | (_, Class::Shared) => {
+                    200 + density
+                }
+                (Feature::HeldKeys | Feature::PartialBackup, _) => 100 + density,
+                // These need further keyspaces, which take the most time.
+                (Feature::Bursts | Feature::EditedNodes | Feature::DamagedSegments, _) => density / 5,
+                _ if SEPARATE.contains(feature) => density / 5,
                 _ => density,
             };
             !self.exact && number_of(feature.name()) % 1_000 < per_mille

@@ -10,7 +10,7 @@ impl World {
     pub(crate) fn check_copy(&mut self, from: NodeId, group: GroupId, to: NodeId) -> Result<(), Violation> {
         let is_calm = self.in_chaos()
             && self.plan.faults == [Fault::MoveShard]
-            && self.plan.swarm.is_none()
+            && self.shop.outage.borrow().is_none()
             && self.plan.network.loss_per_mille + self.plan.network.corrupt_per_mille == 0;
         let Some(process) = self.hosts[from.0 as usize].process.as_ref().filter(|_| is_calm) else {
             return Ok(());

@@ -84,6 +84,7 @@ impl Effects {
             Command::Txn(txn) => Tenure::left(txn).is_some() || Tenure::kept(txn).is_some(),
             Command::StreamTxn { .. }
             | Command::Step { .. }
+            | Command::Rewind(_)
             | Command::Lease(keyspace::LeaseCommand::Guest(_))
             | Command::Restore { .. } => false,
             _ => true,
@@ -102,9 +103,13 @@ impl Effects {
         Ok(())
     }
 
-    /// Returns the number of existing leases in the groups whose logs were replayed to the end.
-    pub fn leases(&self) -> usize {
-        self.groups.values().filter(|model| !model.ends_early).map(|model| model.tenure.leases()).sum()
+    /// Returns the number of existing leases in the existing groups whose logs were replayed to the end.
+    pub fn leases(&self, exists: impl Fn(GroupId) -> bool) -> usize {
+        self.groups
+            .iter()
+            .filter(|(group, model)| !model.ends_early && exists(**group))
+            .map(|(_, model)| model.tenure.leases())
+            .sum()
     }
 
     /// Checks the revision of a node that has applied a group's entries up to `index`.

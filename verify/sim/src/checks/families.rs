@@ -57,6 +57,11 @@ families! {
         /// token or term repeats. A frozen shard serves nothing, and a switch and its cancellation never both succeed
         /// (`clients/shared`).
         reshards_lose_nothing | frozen_shards_are_closed,
+        /// A restored keyspace has exactly the backup's keys. Its clients lose only the writes since the backup began, and
+        /// their tokens keep rising (`clients/shared/restore.rs`).
+        restores_return_to_the_backup,
+        /// A rewind gives each key its earlier value, unless the key has changed since the differences were read.
+        rewinds_skip_changed_keys,
     }
     sessions {
         /// A causal read of a group reflects every revision of that group that the session has observed. A session has

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use node::lost_writes::{LostItem, LostWrite};
 use storage::StoreError;
-use types::{GroupId, versions};
+use types::{GroupId, shard::split_successor, versions};
 
 use crate::{
     checks::{
@@ -17,7 +17,7 @@ use crate::{
         World,
         event::Event,
         failure::Violation,
-        plan::{CONFIGURED, KEYSPACES, MS, PLAIN, SHARDED, SHARDS},
+        plan::{CONFIGURED, KEYSPACES, MS, PLAIN, SHARDED},
     },
 };
 
@@ -100,8 +100,9 @@ impl World {
                 self.stage = Stage::Settling { by_us };
                 (by_us, String::new())
             }
-            Stage::Settling { by_us } if self.oracle.effects.leases() > 0 => {
-                let left = self.oracle.effects.leases();
+            Stage::Settling { by_us }
+                if let left @ 1.. = self.oracle.effects.leases(|group| self.runs(group)) =>
+            {
                 if self.now_us > by_us {
                     let message = format!("{left} leases that nobody renews have not ended");
                     Err(Violation::liveness("dead_leases_end", message)).unless_left_out()?;
@@ -140,6 +141,13 @@ impl World {
         }
         self.queue.push(self.now_us + LOOK_EVERY_US, Event::Converge);
         Ok(())
+    }
+
+    fn runs(&self, group: GroupId) -> bool {
+        self.hosts
+            .iter()
+            .filter_map(|host| host.process.as_ref())
+            .any(|process| process.node.raft(group).is_some())
     }
 
     fn begin_reading(&mut self, by_us: u64) {
@@ -197,7 +205,10 @@ impl World {
             }
             let Some(process) = &host.process else { return Err(format!("node {} is down", host.id)) };
             let version = process.node.cluster_version();
-            if version != versions::NEWEST {
+            // A member that is lost for good never reports the newer release.
+            let is_held_back =
+                self.plan.swarm.is_some() && !self.changes_nodes() && self.hosts.iter().any(|it| it.gone);
+            if version != versions::NEWEST && !is_held_back {
                 return Err(format!("node {} is at cluster version {version}", host.id));
             }
             let heard = process.node.peers_heard(self.now(host.id));
@@ -235,27 +246,11 @@ impl World {
             if let Some(item) = listed.iter().find(gone) {
                 return Err(format!("node {} lists {item:?} of a deleted keyspace", host.id));
             }
-            let briefs = self.oracle.briefs.settled(host, &process.node)?;
-            let usual = if self.plan.has_usual_keyspaces() {
-                KEYSPACES.len() + SHARDS as usize
-            } else {
-                1 + self.plan.configured()
-            };
-            let spread = if self.plan.streams && self.plan.stream_shards > 1 {
-                self.plan.stream_shards as usize
-            } else {
-                0
-            };
-            if known.len()
-                != usual
-                    + spread
-                    + self.plan.bank_shards.unwrap_or(0) as usize
-                    + briefs
-                    + self.shared_groups().len()
-                    + self.degraders.groups()
-                    + self.plan.idle_shards() as usize
+            self.oracle.briefs.settled(host, &process.node)?;
+            let keyspaces = process.node.known_keyspaces().map_err(|error| error.to_string())?;
+            if let Some(hidden) = keyspaces.iter().find(|keyspace| split_successor(&keyspace.name).is_some())
             {
-                return Err(format!("node {} knows {known:?}", host.id));
+                return Err(format!("node {} still knows {hidden:?}", host.id));
             }
         }
         Ok(())

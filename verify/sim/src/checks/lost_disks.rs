@@ -66,7 +66,7 @@ impl World {
     }
 
     /// Returns the members that still have their bound disks.
-    fn intact_members(&self) -> Vec<NodeId> {
+    pub(super) fn intact_members(&self) -> Vec<NodeId> {
         let membership = &self.oracle.membership;
         let disks = self.hosts.iter().filter(|host| !host.gone && host.rot.is_none()).map(|host| host.own());
         let intact = disks.filter(|disk| !membership.destroyed_us.contains_key(&disk.id));

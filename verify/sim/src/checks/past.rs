@@ -206,6 +206,11 @@ impl Line {
         (key, before, after)
     }
 
+    /// Returns all keys that clients have ever written.
+    pub fn keys(&self) -> BTreeSet<&[u8]> {
+        self.changes.values().flatten().map(|(key, ..)| &key[..]).collect()
+    }
+
     /// Returns the newest rows.
     pub fn rows(&self) -> &dyn ReadRows {
         &self.rows

@@ -5,48 +5,43 @@
 //! meanwhile, and must exit.
 //!
 //! The clients of a swarm continue in a new [era](crate::swarm::eras). Other clients stop with the loss, and the operator
-//! reads and writes every key instead.
+//! writes each Paxos key, whose clients know no eras.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
-use keyspace::{Command, Expect, Outcome, Query, QueryAnswer, TxnOutcome, TxnResult};
+use keyspace::{Command, Expect, Outcome};
 use node::{
     Op, ReplyBody, Request,
     recovery::{self, GroupPlan, Plan, PlanRequest, RecoveryError, StoppedNode},
 };
-use storage::{Files, Identity, Row, Store, StoreOptions};
+use storage::{Files, Identity, ReadRows, Row, Store, StoreOptions};
 use types::{
     GroupId, LogPosition, Members, NodeId, Replica,
     topology::{NodeState, PlacedReplica, ReplicaState},
 };
 
 use crate::{
-    checks::{bank, healed::Stage, invariants::CheckOutcome},
-    clients::{bank::touch_accounts, paxos, sessions::place},
+    checks::{healed::Stage, invariants::CheckOutcome},
+    clients::paxos,
     faults::{End, topology::Attempt},
     world::{
         World,
         event::Queue,
         failure::Violation,
-        plan::{KEYSPACES, MS, PLAIN, PROGRESS_US},
+        plan::{MS, PROGRESS_US},
     },
 };
 
 /// The result that a request after the recovery must have.
 #[derive(Clone, Debug)]
 pub(super) enum Expectation {
-    /// A read finds this row, or a row above the revision `used`. That row has the same value if the plan renumbers
-    /// entries, and any value if the source has entries that were never committed.
-    Row { row: Option<Row>, used: u64, is_renumbered: bool, has_uncommitted: bool },
     /// A write gets a higher revision than this one.
     RevisionAbove(u64),
     /// A read of a set finds these marks, unless their loss was accepted and listed.
     Marks(Vec<String>),
-    /// A transaction writes all accounts of the bank. Their total is 0 if no committed entry was lost.
-    Accounts { is_whole: bool },
 }
 
 /// The remaining checks after a recovery.
@@ -76,7 +71,10 @@ impl World {
         if !self.may_destroy() {
             return Ok(());
         }
-        let survivors = self.draw_survivors();
+        let survivors = match self.operators.straggler.take() {
+            Some((node, _)) => self.intact_members().into_iter().filter(|member| *member == node).collect(),
+            None => self.draw_survivors(),
+        };
         self.recover_from(survivors)
     }
 
@@ -100,10 +98,15 @@ impl World {
         for (group, planned) in &plan.raft_groups {
             self.check_plan(*group, planned, &self.sources(*group, &plan)).unless_left_out()?;
         }
-        let (requests, kept) = (self.requests_after(&plan), self.kept_state(&plan));
+        let has_paxos = plan.keyspaces.iter().any(|keyspace| keyspace.name == paxos::NAME);
+        let (requests, kept) =
+            (if has_paxos { self.paxos_writes() } else { VecDeque::new() }, self.kept_state(&plan));
+        let indexes =
+            plan.raft_groups.iter().map(|(group, it)| (*group, self.kept_index(*group, it))).collect();
         for node in machines {
             if survivors.contains(&node) {
                 self.apply_plan(node, &plan)?;
+                self.check_rows(node, &plan, &indexes).unless_left_out()?;
             } else {
                 self.take_away(node);
             }
@@ -233,44 +236,39 @@ impl World {
         )))
     }
 
-    /// Returns a read of every key, and then writes, each with its expected result.
-    fn requests_after(&self, plan: &Plan) -> VecDeque<(Request, Expectation)> {
-        let mut requests = VecDeque::new();
-        for (number, name) in KEYSPACES.into_iter().enumerate().take(PLAIN) {
-            let Some(first) = self.oracle.catalog.group(name) else { continue };
-            for key in self.clients.keys() {
-                let group = first.shard(place(self.plan.sharding(), number, &key).1);
-                let Some((planned, line)) = plan.raft_groups.get(&group).zip(self.oracle.past.of(group))
-                else {
-                    continue;
-                };
-                let kept = self.kept_index(group, planned);
-                let revision = line.revision_after(kept).unwrap_or(0);
-                let row = line.at(key.as_bytes(), revision).cloned();
-                let (used, has_uncommitted) = (line.revision(), kept < planned.last_index);
-                let is_renumbered = !planned.has_quorum && planned.unconfirmed_entries > 0;
-                requests.push_back((put(name, &key), Expectation::RevisionAbove(used)));
-                let read = Request::new(name, Op::Query(Query::Get { key: key.into_bytes() }));
-                requests.push_front((read, Expectation::Row { row, used, is_renumbered, has_uncommitted }));
+    /// Compares the keys of a recovered source with their past at the `kept` indexes. Only a renumbered or uncommitted entry
+    /// may change a key, and gives it an unused revision.
+    fn check_rows(
+        &mut self,
+        node: NodeId,
+        plan: &Plan,
+        kept: &BTreeMap<GroupId, u64>,
+    ) -> Result<(), Violation> {
+        let store = self.open_disk(node)?.store;
+        for (&group, planned) in plan.raft_groups.iter().filter(|(_, it)| it.source.node == node) {
+            let Some(line) = self.oracle.past.of(group).filter(|_| group != GroupId::META) else { continue };
+            let Some(revision) = line.revision_after(kept[&group]) else { continue };
+            let is_renumbered = !planned.has_quorum && planned.unconfirmed_entries > 0;
+            for key in line.keys() {
+                let whole = |row| keyspace::with_whole_value(&store, group, key, row);
+                let found = store.get(group, key).and_then(|row| row.map(whole).transpose());
+                let found = found.map_err(|error| Violation::crash("store_works", error.to_string()))?;
+                let due = line.at(key, revision);
+                let is_later = found.as_ref().is_none_or(|found| found.mod_revision > line.revision());
+                // A lease ends if its ID may have been assigned twice.
+                let is_same =
+                    |due: &Row| found.as_ref().map_or(due.lease.is_some(), |found| found.value == due.value);
+                let may_change =
+                    kept[&group] < planned.last_index || is_renumbered && due.is_some_and(is_same);
+                if found.as_ref() != due && !(is_later && may_change) {
+                    return Err(untrue(format!(
+                        "group {group}: {} is {found:?}, not {due:?}",
+                        key.escape_ascii()
+                    )));
+                }
             }
         }
-        if plan.keyspaces.iter().any(|keyspace| keyspace.name == paxos::NAME) {
-            requests.extend(self.paxos_writes());
-        }
-        requests.extend(self.bank_write(plan));
-        requests
-    }
-
-    /// Returns a transaction that waits for every part on the bank's accounts that the recovery has left.
-    fn bank_write(&self, plan: &Plan) -> Option<(Request, Expectation)> {
-        let sharding = self.bank.as_ref()?.borrow().sharding;
-        plan.keyspaces.iter().find(|keyspace| keyspace.name == bank::KEYSPACE)?;
-        let is_whole = self.oracle.all_committed().into_iter().all(|(group, committed)| {
-            plan.raft_groups.get(&group).is_some_and(|planned| self.kept_index(group, planned) == committed)
-        });
-        let mut request = Request::new(bank::KEYSPACE, touch_accounts(sharding, &self.plan).into());
-        request.options.may_cross = true;
-        Some((request, Expectation::Accounts { is_whole }))
+        Ok(())
     }
 
     /// Returns a write of each Paxos key, which must get a new revision.
@@ -392,30 +390,10 @@ impl World {
 impl Expectation {
     fn is_met_by(&self, body: &ReplyBody) -> bool {
         match (self, body) {
-            (
-                Expectation::Row { row, used, is_renumbered, has_uncommitted },
-                ReplyBody::Answer(QueryAnswer::Get { row: found, .. }),
-            ) => {
-                let is_later = found.as_ref().is_none_or(|found| found.mod_revision > *used);
-                let is_same = found.as_ref().map(|found| &found.value) == row.as_ref().map(|row| &row.value);
-                found == row || is_later && (*has_uncommitted || *is_renumbered && is_same)
-            }
             (Expectation::RevisionAbove(used), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
                 revision > used
             }
-            (
-                Expectation::Accounts { is_whole },
-                ReplyBody::Outcome(Outcome::Across { txn: TxnOutcome::Done { results, .. }, .. }),
-            ) => {
-                let balance = |result: &TxnResult| {
-                    if let TxnResult::Increment { value, .. } = result { *value } else { 0 }
-                };
-                !is_whole || results.iter().map(balance).sum::<i64>() == 0
-            }
-            (
-                Expectation::RevisionAbove(_) | Expectation::Accounts { .. },
-                ReplyBody::Outcome(Outcome::OverQuota { .. }),
-            ) => true,
+
             _ => false,
         }
     }

@@ -295,9 +295,8 @@ impl TransientKeyspaces {
         Err(broken("a_new_keyspace_is_empty", message))
     }
 
-    /// Checks a node after all faults are healed. Returns the number of its keyspaces that come and go, or a text
-    /// that names remains of deleted keyspaces.
-    pub fn settled(&self, host: &Host, state: &Node) -> Result<usize, String> {
+    /// Checks a node after all faults are healed. The error names remains of deleted keyspaces.
+    pub fn settled(&self, host: &Host, state: &Node) -> Result<(), String> {
         let known = state.known_keyspaces().map_err(|error| error.to_string())?;
         let living = known.iter().filter(|keyspace| NAMES.contains(&keyspace.name.as_str()));
         let living: BTreeSet<GroupId> = living.map(|keyspace| keyspace.group).collect();
@@ -311,7 +310,7 @@ impl TransientKeyspaces {
         if let Some(group) = state.stored_groups().into_iter().find(|group| !runs.contains(group)) {
             return Err(format!("node {} has rows of group {group}, which does not run", host.id));
         }
-        Ok(living.len())
+        Ok(())
     }
 }
 

@@ -1,5 +1,6 @@
 //! A byte of an old segment that rots on one replica after another, and the checks of the scrub that must find it.
 
+use scenario::Fault;
 use storage::Files;
 use types::NodeId;
 
@@ -68,7 +69,9 @@ impl World {
 
     /// Checks at a node's tick that its rotten byte has not waited too long.
     pub(crate) fn check_cold_rot(&mut self, node: NodeId) -> Result<(), Violation> {
-        let waits = self.is_rotten() && self.hosts.iter().all(|host| host.process.is_some());
+        // The other faults of a swarm can keep the node from its disk or from its peers.
+        let is_disturbed = self.plan.swarm.is_some() && self.in_chaos();
+        let waits = !is_disturbed && self.is_rotten() && self.hosts.iter().all(|host| host.process.is_some());
         let Some(rot) = self.injector.cold_rot.as_mut().filter(|rot| waits && rot.node == node) else {
             return Ok(());
         };
@@ -81,7 +84,9 @@ impl World {
 
     /// Checks a node's report of a damaged file.
     pub(crate) fn check_reported_damage(&self, node: NodeId, file: &str) -> Result<(), Violation> {
-        if self.injector.rotted.contains(&(node, file.to_owned())) {
+        let is_hit = self.hosts[node.0 as usize].has_damaged_segments
+            && self.plan.faults.contains(&Fault::SegmentDamage);
+        if is_hit && file.starts_with("seg-") || self.injector.rotted.contains(&(node, file.to_owned())) {
             return Ok(());
         }
         Err(Violation::safety("scrub_reports_only_damage", format!("node {node} reports {file}")))

@@ -228,6 +228,7 @@ impl World {
     /// Ends all faults, and starts the stopped nodes.
     pub(crate) fn repair_everything(&mut self) {
         self.network.heal();
+        self.operators.straggler = None;
         if self.plan.swarm.is_some() {
             self.injector.under_way.clear();
         }

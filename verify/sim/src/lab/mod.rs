@@ -356,7 +356,7 @@ fn quiet(nodes: u64) -> Plan {
         stream_shards: 1,
         streams_across: false,
         bank_shards: None,
-        reshards: Vec::new(),
+
         swarm: None,
         redis: false,
         long_program_us_max: 2_000,

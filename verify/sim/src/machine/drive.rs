@@ -14,13 +14,12 @@ use crate::{
     },
     clients::{
         degrade::DegradeClients, increments::IncrementClients, leaderless::LeaderlessClients,
-        paxos::PaxosClients, procedure::Procedures, shared, streams::StreamClients,
+        paxos::PaxosClients, procedure::Procedures, streams::StreamClients,
     },
     machine::{
         network::{Frame, LostDirection},
         process::{JobDone, LogResult, StopReason, StoreJob, store_stop},
     },
-    swarm::plan::SHARED_SHARDS,
     world::{
         World,
         event::{Event, ProcessEvent},
@@ -194,12 +193,6 @@ impl World {
         let lanes = self.plan.threads.then_some(&mut self.dice as &mut dyn Lanes);
         let active = (self.plan.idle_shards() > 0).then(|| process.node.active_groups());
         process.node.poll_on(now, lanes, &mut outputs).map_err(fatal)?;
-        // The shared keyspace's values repeat, and its clients check their own effects.
-        if let Some(first) =
-            self.plan.swarm.as_ref().and_then(|_| process.node.known_keyspace_group(shared::KEYSPACE))
-        {
-            (0..SHARED_SHARDS).for_each(|shard| self.oracle.effects.ignore(first.shard(shard)));
-        }
         let groups = self.oracle.groups_to_check(&process.node, active, &outputs);
         // The checks must know the entries applied and committed in this poll before they see its responses.
         let troubles = self.hosts[node.0 as usize].troubles.clone();
@@ -310,6 +303,10 @@ impl World {
                 self.on_reply(node, token, result).map_err(StopReason::Broken)?
             }
             Output::Watch { token, event } if self.book.owns(token) => self.book.on_watch(token, event),
+            Output::Watch { token, event } if Procedures::owns(token) => {
+                self.note(format_args!("node {node} tells watch {token}: {event:?}"));
+                self.procedures.on_watch(token, event);
+            }
             Output::Watch { token, event } => {
                 self.on_watch_event(node, token, &event).map_err(StopReason::Broken)?;
             }

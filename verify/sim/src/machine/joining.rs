@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use node::Mismatch;
 use storage::MemFiles;
-use types::{NodeId, ReplicaId, Topology};
+use types::{NodeId, ReplicaId, Topology, versions};
 
 use crate::{
     checks::invariants::CheckOutcome,
     faults::End,
-    machine::{host::FormerDisk, rosters::Labels},
+    machine::{host::FormerDisk, releases::Release, rosters::Labels},
     world::{World, failure::Violation, plan::MS},
 };
 
@@ -94,6 +94,7 @@ impl World {
         }
         (host.files, host.labels, host.roster, host.rot) = (MemFiles::new(), Labels::default(), None, None);
         (host.replica, host.is_drained) = (ReplicaId::UNADMITTED, false);
+        host.release = Release::new(versions::NEWEST);
         host.interrupted.clear();
         host.troubles.clear();
     }

@@ -7,7 +7,7 @@
 
 use keyspace::entry::decode_entry;
 use storage::Format;
-use types::{GroupId, NodeId, WriteBatch, versions};
+use types::{GroupId, NodeId, WriteBatch, topology::NodeState, versions};
 
 use crate::{
     faults::End,
@@ -129,7 +129,10 @@ impl World {
 
     fn raised(&mut self, version: u32) -> Result<(), Violation> {
         self.version = version;
-        let unasked = self.hosts.iter().find(|host| host.release.newest_ever < version);
+        let topology = self.oracle.membership.newest();
+        let is_member =
+            |node| topology.nodes.get(&node).is_some_and(|record| record.state != NodeState::Lost);
+        let unasked = self.hosts.iter().find(|host| is_member(host.id) && host.release.newest_ever < version);
         match unasked {
             Some(host) => {
                 Err(broken(format!("version {version}, and node {} has {:?}", host.id, host.release)))

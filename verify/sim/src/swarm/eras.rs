@@ -1,7 +1,10 @@
 //! Eras of the shared keyspace. A reshard begins an era in new groups, and keeps everything. A recovery begins an era in
-//! the same groups, and keeps each log up to a position. The clients continue through both.
+//! the same groups, and keeps each log up to a position. A restore keeps its backup. The clients continue through all.
+
+use std::ops::Range;
 
 use node::{KeyspaceInfo, recovery::Plan};
+use scenario::swarm::Feature;
 use types::GroupId;
 
 use crate::{
@@ -10,10 +13,10 @@ use crate::{
     world::{World, failure::Violation},
 };
 
-/// The state that a recovery has kept. All times are virtual, in microseconds.
+/// The state that a recovery or a restore has kept. All times are virtual, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeptState {
-    /// The time of the recovery.
+    /// The time of the recovery, or the end of the restore.
     pub at_us: u64,
     /// The first commit of an entry that is lost or has new numbers, or else `at_us`. Earlier responses stay true.
     pub certain_until_us: u64,
@@ -21,6 +24,13 @@ pub(crate) struct KeptState {
     pub is_whole: bool,
     /// Whether the plan names a risk for the keyspace.
     pub has_risks: bool,
+}
+
+impl KeptState {
+    /// Whether a write with these times of its request and its response may be lost.
+    pub fn may_have_lost(&self, times_us: &Range<u64>) -> bool {
+        !self.is_whole && times_us.start <= self.at_us && times_us.end >= self.certain_until_us
+    }
 }
 
 impl World {
@@ -90,7 +100,7 @@ impl World {
             }
         }
         self.oracle.effects = Effects::default();
-        self.shop.on_recovery(kept);
+        self.shop.on_recovery(kept, self.plan.has(Feature::Rewind));
         self.observe_features(None);
         Ok(())
     }

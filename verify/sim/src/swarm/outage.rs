@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use scenario::swarm::Feature;
+use scenario::{Fault, swarm::Feature};
 use types::{GroupId, Members, NodeId, Sharding};
 
 use crate::{
@@ -43,9 +43,10 @@ pub(crate) struct HealthyPart {
 }
 
 impl World {
-    /// Whether the outage keeps a node from starting.
+    /// Whether the outage, or the wait for a recovery, keeps a node from starting.
     pub(crate) fn stays_down(&self, node: NodeId) -> bool {
         self.shop.outage.borrow().as_ref().is_some_and(|it| it.are_down && it.victims.contains(&node))
+            || self.operators.straggler.is_some_and(|(it, _)| it == node)
     }
 
     /// Cuts the victims' links. Each turn repeats this, since the end of an earlier fault unblocks links.
@@ -71,6 +72,9 @@ impl World {
             self.queue.push(self.now_us + TURN_US, Event::SwarmTurn { is_regular });
         }
         self.observe_features(None);
+        if self.operators.straggler.is_some_and(|(_, until_us)| self.now_us > until_us) {
+            self.operators.doom = Some(Fault::MajorityLoss);
+        }
         let Some(age_us) = self.outage_age_us() else { return };
         if self.shop.outage.borrow().is_none() {
             let home = self.deciding_shard();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use scenario::{
     Fault, Placement, Scenario, Span,
-    swarm::{Class, EXCLUSIONS, Feature, Obstacle, Swarm},
+    swarm::{Class, EXCLUSIONS, Feature, Obstacle, SEPARATE, Swarm},
 };
 use types::{
     Contract,
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Number of shards with which the shared keyspace begins, if it has several.
-pub(crate) const SHARED_SHARDS: u32 = 3;
+const SHARED_SHARDS: u32 = 3;
 
 /// The features of a world. Each choice has its own random numbers, so the removal of a feature changes no other.
 #[derive(Clone, Debug)]
@@ -42,7 +42,9 @@ pub(crate) fn with_setting(base: Contract, feature: Feature) -> Contract {
     match feature {
         Feature::HeldKeys => Contract { shards: SHARED_SHARDS, ..base },
         Feature::Slots => Contract { hash: KeyHash::Slots, ..base },
-        Feature::LeaderAck | Feature::EarlyWrites => Contract { ack: Ack::Leader, ..base },
+        Feature::LeaderAck | Feature::EarlyWrites | Feature::EarlyAcks => {
+            Contract { ack: Ack::Leader, ..base }
+        }
         Feature::LeaseReads => Contract { lease_reads: true, ..base },
         Feature::Quota => Contract { quota_bytes: Some(1 << 20), ..base },
         Feature::Balanced => Contract { placement: contract::Placement::Balanced, replicas: Some(3), ..base },
@@ -81,7 +83,8 @@ impl SwarmPlan {
         let has = |feature| self.features.contains(&feature);
         let kind =
             |feature: &Feature| if let Class::Workload(kind) = feature.class() { Some(kind) } else { None };
-        workload.kinds = Some(self.features.iter().filter_map(kind).collect());
+        workload.kinds =
+            Some(self.features.iter().filter(|it| self.has_own_keyspace(**it)).filter_map(kind).collect());
         faults.kinds = Some(self.features.iter().flat_map(|feature| self.faults_of(*feature)).collect());
         *placement = has(Feature::Balanced).then(|| Placement {
             replicas: Some(vec![3]),
@@ -112,6 +115,16 @@ impl SwarmPlan {
         scenario
     }
 
+    /// Whether a workload's clients in other keyspaces run. Their checkers know no eras, and they take the most time.
+    fn has_own_keyspace(&self, feature: Feature) -> bool {
+        let is_demanded_by = |other: &Feature| {
+            let is_drawn = !other.faults().is_empty() || self.dice(&format!("own {other}")).chance(120);
+            is_drawn && other.with_needs().contains(&feature)
+        };
+        SEPARATE.contains(&feature)
+            || !self.features.contains(&Feature::Recovery) && self.features.iter().any(is_demanded_by)
+    }
+
     fn faults_of(&self, feature: Feature) -> impl Iterator<Item = Fault> {
         let is_drawn =
             move |fault: &Fault| *fault == feature.faults()[0] || self.dice(fault.name()).chance(400);
@@ -124,9 +137,7 @@ impl SwarmPlan {
         plan.limits.pending_requests_max = plan.limits.pending_requests_max.max(256);
         plan.limits.log_cache_bytes_max = plan.limits.log_cache_bytes_max.max(16 * 1024);
         plan.swarm = Some(self);
-        if plan.has(Feature::Reshard) {
-            plan.reshards = vec![1, 2, 3, 4];
-        }
+
         if plan.has(Feature::LastingOutage) {
             plan.chaos_us += OUTAGE_US;
         }

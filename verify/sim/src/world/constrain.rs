@@ -5,7 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use scenario::{Fault, Kind, Scenario, Span, swarm::Swarm};
+use scenario::{
+    Fault, Kind, Scenario, Span,
+    swarm::{CHANGES, Class, Exclusion, Feature, Swarm},
+};
 
 use crate::{
     checks::invariants::OmittedInvariants,
@@ -70,7 +73,7 @@ impl Constraints {
         }
         let left_out = OmittedInvariants::all_but(&scenario.checkers.names)
             .map_err(|error| wrong(format!("checkers.names: {error}")))?;
-        fits(&scenario).and_then(|()| fits_changing_nodes(&scenario)).map_err(wrong)?;
+        fits(&scenario).and_then(|()| has_no_excluded_pair(&scenario)).map_err(wrong)?;
         scenario.swarm.iter().try_for_each(Swarm::check).map_err(wrong)?;
         placement_plan::fits(&scenario).map_err(wrong)?;
         Ok(Constraints { scenario, file: None, left_out })
@@ -245,11 +248,7 @@ impl Constraints {
             // The ledger must see each entry at its commit.
             plan.limits.log_cache_bytes_max = plan.limits.log_cache_bytes_max.max(16 * KIB);
         }
-        if let Some(first) = plan.bank_shards.take_if(|_| self.scenario.workload.reshards == Some(true)) {
-            let others = self.scenario.workload.shards.iter().flatten().map(|shards| *shards as u32);
-            plan.reshards = [1, first].into_iter().chain(others).collect();
-            plan.limits.caps_idempotency_keys = false;
-        }
+
         plan.redis = wanted(Kind::Redis);
         if plan.redis && dice.chance(400) {
             plan.long_program_us_max = dice.pick(&[50, 400]) * MS;
@@ -275,7 +274,7 @@ impl Cut {
         plan.idle.extend(&self.idle);
         plan.streams &= !plan.idle.contains(&Kind::Streams);
         plan.bank_shards.take_if(|_| plan.idle.contains(&Kind::Transfers));
-        plan.reshards.retain(|_| plan.swarm.is_some() || !plan.idle.contains(&Kind::Transfers));
+
         plan.redis &= !plan.idle.contains(&Kind::Redis);
         plan.transactions &= !plan.idle.contains(&Kind::Transactions);
         if plan.idle.contains(&Kind::Locks) {
@@ -312,31 +311,34 @@ fn within(dice: &mut Dice, span: Option<Span>, unit: u64, place: &mut u64) {
     }
 }
 
-/// Checks that a scenario whose nodes change has nothing that assumes fixed nodes.
-fn fits_changing_nodes(scenario: &Scenario) -> Result<(), String> {
-    let faults = || scenario.faults.kinds.iter().flatten().copied();
-    let change = faults().find(|fault| kinds::changes_nodes(*fault)).map(Fault::name);
-    let Some(change) = change.or(scenario.placement.as_ref().map(|_| "placement")) else { return Ok(()) };
-    let needs_fixed_nodes = |fault: &Fault| {
-        kinds::may_forget(*fault) || matches!(fault, Fault::Release | Fault::EditedList | Fault::ForeignRow)
+/// Checks the changes of nodes and placements against the swarm's exclusions.
+fn has_no_excluded_pair(scenario: &Scenario) -> Result<(), String> {
+    let is_named = |feature: &Feature| match feature.class() {
+        Class::Faults(faults) => scenario.faults.kinds.iter().flatten().any(|fault| faults.contains(fault)),
+        Class::Workload(kind) => scenario.workload.kinds.iter().flatten().any(|named| *named == kind),
+        _ => *feature == Feature::Balanced && scenario.placement.is_some(),
     };
-    if let Some(fault) = faults().find(needs_fixed_nodes) {
-        return Err(format!("faults.kinds: \"{fault}\" needs fixed nodes, and \"{change}\" changes them"));
+    let named = || Feature::ALL.iter().copied().filter(is_named);
+    for change in named().filter(|it| CHANGES.contains(it)) {
+        let needs_fixed_nodes =
+            |other: &Feature| [Feature::ForgetfulDisks, Feature::EditedNodes].contains(other);
+        // Outside a swarm, the clients end with a recovery, and a damaged segment has a fault of its own.
+        for other in named().filter(|other| {
+            needs_fixed_nodes(other) || change == Feature::LostNodes && other.faults().is_empty()
+        }) {
+            if let Some(row) = Exclusion::separating(change, other) {
+                return Err(format!("{other} cannot run beside {change}. {}", row.reason));
+            }
+        }
+        if scenario.workload.probe.is_some()
+            || scenario.cluster.nodes.iter().flatten().any(|nodes| *nodes > FOUNDERS_MAX)
+        {
+            return Err(format!(
+                "{change} allows no workload.probe, and {FOUNDERS_MAX} at most in cluster.nodes"
+            ));
+        }
     }
-    if scenario.workload.probe.is_some() {
-        return Err(format!("workload.probe needs fixed nodes, and \"{change}\" changes them"));
-    }
-    if scenario.cluster.nodes.iter().flatten().any(|nodes| *nodes > FOUNDERS_MAX) {
-        return Err(format!(
-            "cluster.nodes: a cluster whose nodes change begins with {FOUNDERS_MAX} at most"
-        ));
-    }
-    let loses_disk = |fault: &Fault| matches!(fault, Fault::RemoveLostNode | Fault::ReplaceDisk);
-    let is_leaderless = |kind: &Kind| matches!(kind, Kind::Leaderless | Kind::Increments);
-    match faults().find(loses_disk).filter(|_| scenario.workload.kinds.iter().flatten().any(is_leaderless)) {
-        Some(fault) => Err(format!("faults.kinds: \"{fault}\" loses writes that leaderless clients rely on")),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Checks that the scenario can be simulated and does not contradict itself.
@@ -344,6 +346,9 @@ fn fits(scenario: &Scenario) -> Result<(), String> {
     let Scenario { cluster, workload, disk, timeline, .. } = scenario;
     if !timeline.is_empty() {
         return Err("timeline: the simulator only draws faults; use `quorate chaos run`".into());
+    }
+    if workload.reshards.is_some() {
+        return Err("workload.reshards: use a swarm with the feature \"reshard\"".into());
     }
     if workload.side_by_side {
         return Err(

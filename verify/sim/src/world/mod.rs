@@ -167,6 +167,7 @@ impl World {
         counts.add("effects_checked", self.oracle.effects.checked);
         counts.add("leases_expired", self.oracle.lifetimes.expired() as u64);
         counts.add("reshards_switched", self.shop.switches.get());
+        counts.add("backups_restored", self.shop.restored_us.get().is_some().into());
         counts.pairs.0.extend(self.shop.overlaps.pairs.take().into_iter().map(|pair| (pair, 1)));
         let faults = std::mem::take(&mut self.injector.happened);
         Outcome {

@@ -182,8 +182,7 @@ pub struct Plan {
     pub streams_across: bool,
     /// Number of shards of the bank, if the world has its clients. Only a scenario can demand them.
     pub bank_shards: Option<u32>,
-    /// The numbers of shards between which a keyspace changes; empty without its clients. Only a scenario can demand them.
-    pub reshards: Vec<u32>,
+
     /// Whether further clients send Redis programs. Only a scenario can demand them.
     pub redis: bool,
     /// Longest time of a program that runs in a job. A large entry takes a tenth of it.
@@ -268,20 +267,13 @@ impl Plan {
                 [Kind::Degrade, Kind::Streams, Kind::Redis, Kind::Transfers, Kind::Paxos, Kind::Increments];
             return Kind::ALL.iter().any(|kind| !others.contains(kind) && !self.idle.contains(kind));
         }
-        (self.degraders == 0
-            && !self.streams
-            && !self.redis
-            && self.bank_shards.is_none()
-            && self.reshards.is_empty())
+        (self.degraders == 0 && !self.streams && !self.redis && self.bank_shards.is_none())
             || self.idle.len() + 1 < Kind::ALL.len()
     }
 
     /// Whether a checker or a fault follows the steps of transactions across shards.
     pub fn has_steps(&self) -> bool {
-        self.swarm.is_some()
-            || self.bank_shards.is_some()
-            || !self.reshards.is_empty()
-            || self.faults.contains(&Fault::BetweenSteps)
+        self.swarm.is_some() || self.bank_shards.is_some() || self.faults.contains(&Fault::BetweenSteps)
     }
 
     /// Returns the keyspace of the streams. Their clients create it if it has several shards.
@@ -382,7 +374,7 @@ impl Plan {
             stream_shards: 1,
             streams_across: false,
             bank_shards: None,
-            reshards: Vec::new(),
+
             redis: false,
             long_program_us_max: 2 * MS,
             keys: dice.between(1, 6),

@@ -57,10 +57,8 @@ fn swarm_tables() -> Tables {
         tables.add_row(table.into(), ["feature", "meaning"], &[format!("`{feature}`")], feature.about());
     }
     for row in EXCLUSIONS {
-        let names = |side: &[Feature]| match side == Feature::ALL {
-            true => "any feature".to_owned(),
-            false => Vec::from_iter(side.iter().map(|feature| format!("`{feature}`"))).join(", "),
-        };
+        let names =
+            |side: &[Feature]| Vec::from_iter(side.iter().map(|feature| format!("`{feature}`"))).join(", ");
         let reason = match row.obstacle {
             Obstacle::Refused => format!("**Refused.** {}", row.reason),
             Obstacle::OutsideGuarantees(omitted) => {

@@ -44,7 +44,7 @@ fn keys(prefix: &str, sharding: Sharding, per_shard: u64) -> Vec<Vec<u8>> {
 }
 
 /// Returns a transaction that writes every account without changing its balance.
-pub(crate) fn touch_accounts(sharding: Sharding, plan: &Plan) -> Txn {
+fn touch_accounts(sharding: Sharding, plan: &Plan) -> Txn {
     let then = keys(ACCOUNTS, sharding, plan.keys).into_iter().map(|key| TxnOp::Increment { key, by: 0 });
     Txn { then: then.collect(), ..Txn::default() }
 }

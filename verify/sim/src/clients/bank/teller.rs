@@ -94,7 +94,9 @@ impl Teller {
     }
 
     fn is_calm(&self) -> bool {
-        self.setup.plan.faults.is_empty() && self.setup.plan.swarm.is_none() && self.setup.is_open.get()
+        self.setup.plan.faults.is_empty()
+            && !self.setup.plan.has(scenario::swarm::Feature::LastingOutage)
+            && self.setup.is_open.get()
     }
 
     /// Sends a request to any node. Some deadlines fall between the steps of a commit.

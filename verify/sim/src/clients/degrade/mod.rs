@@ -120,11 +120,6 @@ impl DegradeClients {
         (TOKENS_FROM..2 * TOKENS_FROM).contains(&token)
     }
 
-    /// Returns the number of the keyspace's groups.
-    pub fn groups(&self) -> usize {
-        if self.life == KeyspaceStage::Created { self.contract.shards as usize } else { 0 }
-    }
-
     /// Whether a client waits for a response, or has requests left to send.
     pub fn are_busy(&self, now_us: u64) -> bool {
         let last = if self.delete_us.is_some() { KeyspaceStage::Deleted } else { KeyspaceStage::Created };

@@ -4,10 +4,13 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
     fmt,
+    future::poll_fn,
+    pin::pin,
     rc::Rc,
+    task::Poll,
 };
 
-use node::{Node, Reply, Request};
+use node::{Input, Node, Reply, Request, WatchEvent};
 use types::{NodeId, Now, Problem};
 
 use super::{next_turn, pool::TOKENS_FROM};
@@ -49,6 +52,12 @@ pub(super) struct ClientContext {
     pub awaits_moves: bool,
     /// New requests, with their tokens.
     pub calls: Vec<(u64, Call)>,
+    /// New inputs without a response, each with its node.
+    pub inputs: Vec<(NodeId, Input)>,
+    /// Events of watches that no client has taken, by token.
+    pub events: BTreeMap<u64, Vec<WatchEvent>>,
+    /// The boot of each machine's running process.
+    pub boots: Vec<Option<u64>>,
     /// Responses that no client has taken, by token.
     pub responses: BTreeMap<u64, Result<Reply, Problem>>,
     /// The time at which the client wants its next turn.
@@ -67,6 +76,9 @@ impl ClientContext {
             is_alone: false,
             awaits_moves: false,
             calls: Vec::new(),
+            inputs: Vec::new(),
+            events: BTreeMap::new(),
+            boots: Vec::new(),
             responses: BTreeMap::new(),
             wake_us: None,
             violation: None,
@@ -167,7 +179,7 @@ impl Client {
 
     /// Sends a request, and returns its token.
     pub fn send(&self, request: Request, timeout_ms: u64) -> u64 {
-        let token = TOKENS_FROM + self.unique();
+        let token = self.token();
         self.shared.borrow_mut().calls.push((token, Call { node: self.node.get(), request, timeout_ms }));
         token
     }
@@ -199,7 +211,47 @@ impl Client {
         }
     }
 
-    fn take(&self, token: u64) -> Option<Result<Reply, Problem>> {
+    /// Returns a new token for a request or a watch.
+    pub fn token(&self) -> u64 {
+        TOKENS_FROM + self.unique()
+    }
+
+    /// Returns the boot of the node's process, if one runs.
+    pub fn boot(&self) -> Option<u64> {
+        self.shared.borrow().boots[self.node.get().0 as usize]
+    }
+
+    /// Passes an input to a node after this turn, unless the node is down or paused.
+    pub fn tell(&self, node: NodeId, input: Input) {
+        self.shared.borrow_mut().inputs.push((node, input));
+    }
+
+    pub fn take_events(&self, token: u64) -> Vec<WatchEvent> {
+        self.shared.borrow_mut().events.remove(&token).unwrap_or_default()
+    }
+
+    /// Waits for any response, or until a time.
+    pub async fn wait(&self, until_us: Option<u64>) {
+        self.shared.borrow_mut().wake_us = until_us;
+        next_turn().await;
+    }
+
+    /// Gives some work up at a time.
+    pub async fn within<T>(&self, until_us: u64, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            if self.now_us() >= until_us {
+                return Poll::Ready(None);
+            }
+            let polled = work.as_mut().poll(context).map(Some);
+            self.shared.borrow_mut().wake_us.get_or_insert(until_us);
+            polled
+        })
+        .await
+    }
+
+    /// Takes a response that has arrived.
+    pub fn take(&self, token: u64) -> Option<Result<Reply, Problem>> {
         self.shared.borrow_mut().responses.remove(&token)
     }
 }

@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
 };
 
-use node::{Input, Reply};
+use node::{Input, Reply, WatchEvent};
 use scenario::Kind;
 use types::{Applied, ErrorCode, NodeId, Problem};
 
@@ -90,6 +90,11 @@ impl Procedures {
         })
     }
 
+    /// Keeps an event for the client of its watch.
+    pub fn on_watch(&self, token: u64, event: WatchEvent) {
+        self.shared.borrow_mut().events.entry(token).or_default().push(event);
+    }
+
     /// Whether a client has not finished.
     pub fn are_busy(&self) -> bool {
         !self.running.is_empty()
@@ -125,6 +130,7 @@ impl World {
             let mut shared = self.procedures.shared.borrow_mut();
             (shared.now_us, shared.nodes) = (self.now_us, self.remaining_nodes());
             (shared.healed_us, shared.awaits_moves) = (self.plan.healed_us(), self.awaits_moves());
+            shared.boots = self.hosts.iter().map(|host| host.process.as_ref().map(|_| host.boot)).collect();
             shared.is_alone =
                 self.procedures.running.values().all(|(other, _)| *other != kind) && !self.awaits_moves();
         }
@@ -147,7 +153,14 @@ impl World {
             self.queue.push(self.now_us + delay_us, Event::Request { node: call.node, token });
             self.procedures.pending.insert(token, PendingCall { call, client, boot: None });
         }
-        shared.violation.take().map_or(Ok(()), Err)
+        let (inputs, violation) = (std::mem::take(&mut shared.inputs), shared.violation.take());
+        drop(shared);
+        for (node, input) in inputs {
+            if self.is_awake(node) {
+                self.input_or_stop(node, input)?;
+            }
+        }
+        violation.map_or(Ok(()), Err)
     }
 
     /// Whether a request is from a client of a swarm's shared keyspace.

@@ -158,7 +158,7 @@ pub(crate) fn program(text: &str) -> Program {
 }
 
 /// Returns the call of a script. `arguments` begins with the number of keys.
-pub(super) fn script(text: &'static str, arguments: &str) -> Program {
+pub(crate) fn script(text: &'static str, arguments: &str) -> Program {
     let sha = lua::sha1(text.as_bytes());
     let call = program(&format!("EVALSHA {} {arguments}", String::from_utf8_lossy(&sha)));
     Program { scripts: vec![Script { sha, text: text.into() }], ..call }

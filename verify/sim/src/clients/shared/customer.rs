@@ -20,13 +20,15 @@ use crate::{
 /// Factor by which clients pause longer in a lasting outage, which saves most of its cost.
 const OUTAGE_SLOWDOWN: u64 = 8;
 
-/// A client of the shop. It works in rounds, and a recovery *cuts* the round that is running.
+/// A client of the shop. It works in rounds, and a recovery or a restore *cuts* the round that is running.
 pub(super) struct Customer {
     base: Client,
     pub shop: Rc<Shop>,
     pub plan: Plan,
-    /// Whether the present round began after the recovery.
-    knows_recovery: Cell<bool>,
+    /// An operator stays connected in a restore, and keeps its node until a request fails.
+    pub is_operator: bool,
+    /// The number of eras that had begun before the present round.
+    era: Cell<usize>,
 }
 
 impl Deref for Customer {
@@ -39,16 +41,20 @@ impl Deref for Customer {
 
 impl Customer {
     pub fn new(base: Client, shop: Rc<Shop>, plan: Plan) -> Customer {
-        Customer { base, shop, plan, knows_recovery: Cell::new(false) }
+        Customer { base, shop, plan, is_operator: false, era: Cell::new(0) }
     }
 
     pub fn is_cut(&self) -> bool {
-        self.shop.recovery.get().is_some() && !self.knows_recovery.get()
+        self.era() < self.shop.eras.borrow().len()
+    }
+
+    pub fn era(&self) -> usize {
+        self.era.get()
     }
 
     /// Continues in the present era.
     pub fn follow_era(&self) {
-        self.knows_recovery.set(self.shop.recovery.get().is_some());
+        self.era.set(self.shop.eras.borrow().len());
     }
 
     /// Begins a round once the shop is open. Returns whether the faults continue.
@@ -60,23 +66,25 @@ impl Customer {
         self.in_chaos()
     }
 
-    /// Checks a fact that only a recovery within the round may change.
+    /// Checks a fact that only a new era within the round may change.
     pub fn expect(&self, holds: bool, message: impl FnOnce() -> String) {
         self.expect_always(holds || self.is_cut(), message);
     }
 
     /// Checks a fact that holds across all eras.
     pub fn expect_always(&self, holds: bool, message: impl FnOnce() -> String) {
-        self.require(match self.shop.recovery.get() {
-            _ if holds => Ok(()),
-            None => Err(Violation::safety("reshards_lose_nothing", message())),
-            Some(kept) => {
-                Err(Violation::safety("recovery_loses_only_what_it_says", format!("{}; {kept:?}", message())))
-            }
-        });
+        if holds {
+            return;
+        }
+        let message = format!("{}; eras: {:?}", message(), self.shop.eras.borrow());
+        self.require(Err(match self.shop.recovery.get() {
+            Some(_) => Violation::safety("recovery_loses_only_what_it_says", message),
+            None if self.shop.eras.borrow().is_empty() => Violation::safety("reshards_lose_nothing", message),
+            None => Violation::safety("restores_return_to_the_backup", message),
+        }));
     }
 
-    /// Ends a round at a response that only a recovery can explain.
+    /// Ends a round at a response that only a new era can explain.
     pub fn unexpected<T>(&self, what: &str, body: &ReplyBody) -> Option<T> {
         self.expect(false, || format!("{what} got {body:?}"));
         None
@@ -97,15 +105,23 @@ impl Customer {
         if self.plan.has(Feature::LeaderAck) && !matches!(request.op, Op::Catalog(_)) {
             request.options.ack = Some(Ack::Quorum);
         }
+        while self.shop.is_disconnected.get() && !self.is_operator {
+            self.pause(50 * MS).await;
+        }
+        let _connection = self.shop.connections.clone();
         self.call(request).await
     }
 
     /// Sends a request to any nodes until it has a result that a client library would not retry.
     pub async fn insist(&self, request: &Request) -> Result<Reply, Problem> {
         use ErrorCode::{Conflict, IdempotencyKeyReused, InvalidArgument, KeyspaceNotFound, LeaseNotFound};
-        loop {
+        if !self.is_operator {
             self.choose_node();
-            let is_young = request.keyspace == KEYSPACE && self.now_us() < self.shop.young_until_us.get();
+        }
+        loop {
+            let is_young = request.keyspace == KEYSPACE
+                && !matches!(request.op, Op::Catalog(_))
+                && self.now_us() < self.shop.young_until_us.get();
             match self.attempt(request.clone()).await {
                 Ok(Reply {
                     body: ReplyBody::Outcome(Outcome::Stream { result: Err(stream::Refusal::OtherShard), .. }),
@@ -119,9 +135,15 @@ impl Customer {
                     ) => {}
                 result => return result,
             }
-            let factor = if self.shop.outage.borrow().is_some() { OUTAGE_SLOWDOWN / 2 } else { 1 };
-            self.pause(factor * (20 * MS + self.below(100 * MS))).await;
+            self.back_off().await;
+            self.choose_node();
         }
+    }
+
+    /// Pauses before a retry.
+    pub async fn back_off(&self) {
+        let factor = if self.shop.outage.borrow().is_some() { OUTAGE_SLOWDOWN / 2 } else { 1 };
+        self.pause(factor * (20 * MS + self.below(100 * MS))).await;
     }
 
     /// Like [`Customer::insist`], for a request that must succeed unless the round is cut.

@@ -7,13 +7,12 @@ use node::{
 use scenario::swarm::Feature;
 use types::{Applied, contract::Ack};
 
-use super::{Customer, KEYSPACE, request, users::put};
+use super::{Customer, KEYSPACE, request};
 use crate::world::{
     failure::Violation,
     plan::{MS, SECOND},
 };
 
-const PREFIX: &str = "early/";
 /// Time after the faults within which former leaders have reported their writes.
 const REPORTED_WITHIN_US: u64 = 10 * SECOND;
 
@@ -32,37 +31,43 @@ pub(super) async fn lost_items(client: &Customer) -> Option<Vec<LostItem>> {
     Some(items)
 }
 
-pub(super) async fn run(client: Customer) -> Option<()> {
+/// With `early_acks`, some writes have `ack = none`, which promises nothing unless the write is refused.
+pub(super) async fn run(client: Customer, feature: Feature) -> Option<()> {
     let (mut acknowledged, mut refused) = (Vec::new(), Vec::new());
     while client.begin_round().await {
-        let open = client.enter(Feature::EarlyWrites);
+        let open = (client.enter(feature), client.shop.connections.clone());
         // Only the leader's own node reaches a leader that is cut off.
         let sent = [(); 3].map(|()| {
-            let key = format!("{PREFIX}{}", client.unique());
-            let mut write = request(Op::Command(put(key.clone(), None)));
+            let key = format!("{feature}/{}", client.unique());
+            let mut write = request(Op::Command(client.put(key.clone(), None)));
             write.options.ack = (!client.plan.has(Feature::LeaderAck)).then_some(Ack::Leader);
+            let is_promised = feature == Feature::EarlyWrites || client.chance(500);
+            if !is_promised {
+                write.options.ack = Some(Ack::None);
+            }
             client.choose_node();
-            (key, client.now_us(), client.send(write, 200))
+            (key, is_promised, client.now_us(), client.send(write, 200))
         });
-        for (key, sent_us, token) in sent {
+        for (key, is_promised, sent_us, token) in sent {
             match client.response(token).await {
-                Ok(_) => acknowledged.push((key, sent_us)),
+                Ok(_) if is_promised => acknowledged.push((key, sent_us)),
                 Err(problem) if problem.applied == Applied::NotApplied => {
                     refused.push((key, sent_us..client.now_us()))
                 }
-                Err(_) => {}
+                _ => {}
             }
         }
         drop(open);
         client.think().await;
     }
     // A lost node may have been the only one with an earlier write. The recovery's own item stands for these writes.
-    acknowledged.retain(|(_, sent_us)| client.shop.recovery.get().is_none_or(|kept| *sent_us > kept.at_us));
+    // A restore of one keyspace does not bring its list back.
+    acknowledged.retain(|(_, sent_us)| client.shop.eras.borrow().iter().all(|kept| *sent_us > kept.at_us));
     refused.retain(|(_, times_us)| !client.shop.may_have_lost(times_us));
     client.until_moves_end().await;
     let until_us = client.now_us() + REPORTED_WITHIN_US;
     loop {
-        let (stored, listed) = (client.list(PREFIX).await?, lost_items(&client).await?);
+        let (stored, listed) = (client.list(feature.name()).await?, lost_items(&client).await?);
         let is_stored = |key: &String| stored.iter().any(|item| item.key == key.as_bytes());
         let found = refused.iter().find(|(key, _)| is_stored(key));
         client.expect(found.is_none(), || format!("{found:?} was not applied, and exists"));

@@ -6,7 +6,7 @@ use keyspace::Outcome;
 use node::{Op, ReplyBody};
 use scenario::swarm::Feature;
 use stream::{
-    Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Transactional,
+    Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Producer, Transactional,
     batch::{self, Header, RecordReader},
 };
 
@@ -29,11 +29,11 @@ struct CommitRequest {
 }
 
 pub(super) async fn run(client: Customer) -> Option<()> {
-    let mut transactions = BTreeMap::new();
+    let (mut transactions, mut session) = (BTreeMap::new(), None);
     loop {
         // The last transaction shows that the healed cluster commits.
         let (is_last, number) = (!client.begin_round().await, client.unique());
-        let commit = transact(&client, number).await;
+        let commit = transact(&client, &mut session, number).await;
         let is_committed = commit.as_ref().is_some_and(|commit| commit.is_acknowledged);
         transactions.insert(number as i64, commit);
         if is_last && is_committed {
@@ -49,13 +49,14 @@ pub(super) async fn run(client: Customer) -> Option<()> {
         let count = records.iter().filter(|record| **record == number).count();
         let is_right = match &commit {
             None => count == 0,
-            Some(commit) if client.shop.may_have_lost(&commit.times_us) => count <= 2,
+            Some(commit) if client.shop.may_have_split(&commit.times_us) => count <= 2,
+            Some(commit) if client.shop.may_have_lost(&commit.times_us) => count == 0 || count == 2,
             Some(commit) => count == 2 || count == 0 && !commit.is_acknowledged,
         };
         if !is_right {
             let message = format!(
                 "transaction {number} with {commit:?} has {count} of 2 records; {:?}",
-                client.shop.recovery.get()
+                client.shop.eras.borrow()
             );
             client.require(Err(Violation::safety("stream_committed", message)));
         }
@@ -71,35 +72,50 @@ async fn ask(client: &Customer, asked: Change) -> Option<ChangeResult> {
     }
 }
 
-/// Runs a transaction in a new epoch of the producer, which ends the previous transaction.
-async fn transact(client: &Customer, number: u64) -> Option<CommitRequest> {
-    let init = Change::InitTransactions { id: ID.into(), timeout_ms: TIMEOUT_MS, current: None };
-    let ChangeResult::Producer(producer) = ask(client, init).await? else { return None };
+/// A producer's epoch, with its next sequence number in each partition.
+type ProducerSession = (Producer, [i32; PARTITIONS]);
+
+/// Runs a transaction. After a refusal, the next transaction has a new epoch, which ends this transaction.
+async fn transact(
+    client: &Customer,
+    session: &mut Option<ProducerSession>,
+    number: u64,
+) -> Option<CommitRequest> {
+    if session.is_none() {
+        let init = Change::InitTransactions { id: ID.into(), timeout_ms: TIMEOUT_MS, current: None };
+        let ChangeResult::Producer(producer) = ask(client, init).await? else { return None };
+        *session = Some((producer, [0; PARTITIONS]));
+    }
+    let (producer, mut sequences) = session.take()?;
     let by = Transactional { id: ID.into(), producer, connection: number };
     let partitions = [number, number + 1].map(|at| Partition::new(STREAM, (at % PARTITIONS as u64) as u32));
-    ask(client, Change::Join { by: by.clone(), partitions: partitions.to_vec() }).await?;
-    let _open = client.enter(Feature::KafkaTransactions);
+    let mut _open = None;
     for at in partitions {
+        ask(client, Change::Join { by: by.clone(), partitions: vec![at.clone()] }).await?;
+        _open = Some(client.enter(Feature::KafkaTransactions));
+        let sequence = &mut sequences[at.partition as usize];
         ask(client, Change::Enlist { producer, partitions: vec![at.clone()], joins: false }).await?;
         let record = NewRecord { value: Some(number.to_string().into()), ..NewRecord::default() };
-        let batches = vec![(at, batch::encode_from(producer, 0, true, &[&record], 1).into())];
+        let batches = vec![(at, batch::encode_from(producer, *sequence, true, &[&record], 1).into())];
         let ChangeResult::Produced(mut results) =
             ask(client, Change::Produce { batches, joins: false }).await?
         else {
             return None;
         };
         results.pop()?.ok()?;
+        *sequence += 1;
         client.pause(client.below(client.plan.think_us)).await;
     }
     let (commit, sent_us) = (client.chance(800), client.now_us());
     let is_acknowledged = ask(client, Change::End { by, commit, bumps: false }).await.is_some();
+    *session = is_acknowledged.then_some((producer, sequences));
     let until_us = if is_acknowledged { client.now_us() } else { u64::MAX };
     commit.then_some(CommitRequest { is_acknowledged, times_us: sent_us..until_us })
 }
 
 /// Returns the numbers in a partition's committed records, once it has no open transaction. The reader follows Kafka's
 /// consumers: it skips a producer's batches from the start of an aborted transaction to the next marker.
-async fn read_committed(client: &Customer, at: Partition) -> Option<Vec<i64>> {
+pub(super) async fn read_committed(client: &Customer, at: Partition) -> Option<Vec<i64>> {
     let (mut numbers, mut offset) = (Vec::new(), 0);
     loop {
         let parts = vec![FetchPart { at: at.clone(), offset, max_bytes: 1 << 20 }];

@@ -4,7 +4,7 @@ use keyspace::Outcome;
 use node::ReplyBody;
 use scenario::swarm::Feature;
 
-use super::{Customer, once, users::put};
+use super::{Customer, once};
 use crate::world::plan::MS;
 
 const PREFIX: &str = "expiring/";
@@ -15,7 +15,7 @@ pub(super) async fn run(client: Customer) -> Option<()> {
         abandon_lease(&client).await;
         client.think().await;
     }
-    while client.sum(PREFIX).await? > 0 {
+    while !client.list(PREFIX).await?.is_empty() {
         client.pause(300 * MS).await;
     }
     Some(())
@@ -28,12 +28,13 @@ async fn abandon_lease(client: &Customer) -> Option<()> {
     let (prefix, _granted) = (format!("{PREFIX}{id}/"), client.enter(Feature::ExpiringLeases));
     let mut is_alive = true;
     for number in 0..2 {
-        let result = client.insist(&once(client.unique(), put(format!("{prefix}{number}"), Some(id)))).await;
+        let result =
+            client.insist(&once(client.unique(), client.put(format!("{prefix}{number}"), Some(id)))).await;
         is_alive &= result.is_ok_and(|reply| matches!(reply.body, ReplyBody::Outcome(Outcome::Put { .. })));
     }
     while is_alive {
         client.think().await;
-        let keys = client.sum(&prefix).await?;
+        let keys = client.list(&prefix).await?.len();
         client.expect(keys != 1, || format!("lease {id} has one of its two keys"));
         is_alive = keys > 0;
     }

@@ -5,11 +5,14 @@ use keyspace::{
     TxnOp, TxnOutcome,
 };
 use node::{Op, RedisAnswer, ReplyBody, Request};
-use types::Sharding;
+use scenario::swarm::Feature;
+use types::{Problem, Sharding};
 
 use super::{
-    Customer, operator, redis, request,
-    users::{ACCOUNTS, LOCK, hold_once, put},
+    Customer,
+    backup::{self, Source},
+    once, operator, redis, request,
+    users::{ACCOUNTS, LOCK, hold_once},
 };
 use crate::{
     swarm::outage::HealthyPart,
@@ -23,13 +26,13 @@ use crate::{
 const MARGIN_US: u64 = 5 * SECOND / 2;
 
 /// Returns a key of a shard that no other client uses.
-fn key_in(sharding: Sharding, shard: u32, name: &str) -> String {
+pub(super) fn key_in(sharding: Sharding, shard: u32, name: &str) -> String {
     let mut keys = (0..u32::MAX).map(|number| format!("probe/{name}{number}"));
     keys.find(|key| sharding.shard_of(key.as_bytes()) == shard).expect("every shard has keys")
 }
 
 /// Returns a transaction that writes keys without changing their numbers.
-fn touch(keys: impl Iterator<Item = String>) -> Request {
+pub(super) fn touch(keys: impl Iterator<Item = String>) -> Request {
     let then = keys.map(|key| TxnOp::Increment { key: key.into_bytes(), by: 0 }).collect();
     request(Op::Command(Command::Txn(Txn { then, ..Txn::default() })))
 }
@@ -54,22 +57,31 @@ async fn demand(
     request: Request,
     is_wanted: fn(&ReplyBody) -> bool,
 ) -> Option<ReplyBody> {
+    let attempt = async || match client.attempt(request.clone()).await.map(|reply| reply.body) {
+        Ok(body) if is_wanted(&body) => Ok(body),
+        result => Err(format!("{:?} gets {result:?}", request.op)),
+    };
+    repeat(client, shards, attempt).await
+}
+
+async fn repeat<T>(
+    client: &Customer,
+    shards: &[u32],
+    attempt: impl AsyncFn() -> Result<T, String>,
+) -> Option<T> {
     let mut failure = None;
     loop {
         let healthy =
             healthy_part(client).filter(|it| shards.iter().all(|shard| it.shards.contains(shard)))?;
         if client.now_us() + MARGIN_US > client.healed_us() {
-            let message = format!(
-                "{:?} needs the shards {shards:?} of {healthy:?}, and gets {:?}",
-                request.op, failure?
-            );
+            let message = format!("{}, and needs only the shards {shards:?} of {healthy:?}", failure?);
             client.require(Err(Violation::liveness("healthy_shards_serve", message)));
             return None;
         }
         client.node.set(client.pick(&healthy.nodes));
-        match client.attempt(request.clone()).await.map(|reply| reply.body) {
-            Ok(body) if is_wanted(&body) => return Some(body),
-            result => failure = Some(result),
+        match attempt().await {
+            Ok(done) => return Some(done),
+            Err(result) => failure = Some(result),
         }
         client.pause(200 * MS).await;
     }
@@ -98,11 +110,24 @@ async fn use_healthy_shards(client: &Customer) -> Option<()> {
         let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) = body else {
             return client.unexpected("a grant", &body);
         };
-        demand(client, &[shard], request(Op::Command(put(key, Some(id)))), is_outcome).await?;
+        demand(client, &[shard], once(client.unique(), client.put(key, Some(id))), is_outcome).await?;
     }
     demand(client, &shards, touch(shards.iter().map(|shard| key_in(sharding, *shard, "txn"))), is_committed)
         .await?;
     for shard in shards {
+        if client.plan.has(Feature::PartialBackup) {
+            let _running = client.enter(Feature::PartialBackup);
+            let describe = |problem: Problem| format!("a backup gets {problem}");
+            let attempt = async || {
+                let until_us = client.healed_us() - MARGIN_US;
+                client
+                    .within(until_us, backup::export(client, shard, Source::Majority))
+                    .await
+                    .ok_or("a backup waits")?
+                    .map_err(describe)
+            };
+            repeat(client, &[shard], attempt).await?;
+        }
         let get = request(Op::Query(Query::Get { key: key_in(sharding, shard, "leased").into() }));
         demand(client, &[shard], get, |it| {
             matches!(it, ReplyBody::Answer(QueryAnswer::Get { row: None, .. }))
@@ -120,8 +145,8 @@ pub(super) async fn probe_healed(client: &Customer) -> Option<()> {
     let body =
         client.obtain(&touch(keys.chain((0..5).map(|account| format!("{ACCOUNTS}{account}"))))).await?.body;
     client.expect(is_committed(&body), || format!("a transaction over all shards got {body:?}"));
-    client.check_total(client.sum(ACCOUNTS).await?);
-    hold_once(client).await?;
+    client.audit().await?;
+    hold_once(client, None).await?;
     let lock = Query::Lease(LeaseQuery::Lock { name: LOCK.to_vec(), wait: LockWait::No });
     match client.obtain(&request(Op::Query(lock))).await?.body {
         ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock { holder: None, waiters: 0, .. })) => Some(()),

@@ -1,7 +1,9 @@
 //! The shop: one keyspace that many workloads share, each under its own prefix. Its clients ignore the shards, retry as
 //! libraries do, and continue through [eras](crate::swarm::eras).
 
-mod copy;
+mod backup;
+mod consumer;
+mod counting;
 mod customer;
 mod early;
 mod kafka;
@@ -10,11 +12,16 @@ mod liveness;
 mod operator;
 mod redis;
 mod reshard;
+mod restore;
+mod rewind;
+mod server;
+mod transfer;
 mod users;
+mod watcher;
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     ops::Range,
     rc::Rc,
 };
@@ -25,7 +32,11 @@ use scenario::swarm::Feature;
 use types::{GroupId, LeaseId};
 
 use crate::{
-    swarm::{eras::KeptState, outage::LastingOutage, overlaps::Overlaps},
+    swarm::{
+        eras::KeptState,
+        outage::LastingOutage,
+        overlaps::{Overlaps, Presence},
+    },
     world::World,
 };
 use customer::Customer;
@@ -43,6 +54,18 @@ pub(crate) struct Shop {
     pub is_regrowing: Cell<bool>,
     /// A world has at most one recovery.
     pub recovery: Cell<Option<KeptState>>,
+    /// The recovery and the restores, in the order of their beginnings.
+    eras: RefCell<Vec<KeptState>>,
+    /// The time at which the last restore has ended.
+    pub restored_us: Cell<Option<u64>>,
+    /// Whether a restore runs, or must be repeated.
+    pub is_restoring: Cell<bool>,
+    /// Whether only the operator reaches the cluster.
+    is_disconnected: Cell<bool>,
+    /// Each open request of a client has a clone.
+    connections: Rc<()>,
+    /// The reshard that has begun, and may not have ended.
+    reshard: RefCell<Option<Presence>>,
     pub outage: RefCell<Option<LastingOutage>>,
     /// Whether the probes of the outage have ended.
     pub is_probed: Cell<bool>,
@@ -57,35 +80,74 @@ pub(crate) struct Shop {
     young_until_us: Cell<u64>,
     /// The acknowledged requests with idempotency keys, their outcomes, and the times of these.
     acknowledged: RefCell<Vec<(Request, ReplyBody, u64)>>,
-    /// The total of the accounts after a recovery that may have lost half a payment, once it has been read.
-    recovered_total: Cell<Option<i64>>,
+    /// The total that the accounts must have.
+    total: Cell<i64>,
+    /// Whether a recovery may have changed that total, and no client has read it since.
+    is_total_unknown: Cell<bool>,
+    /// The last time at which a rewind has changed an account.
+    rewound_us: Cell<u64>,
     /// Each lease of a holder, with the [`generation`] of its shard.
     leases: RefCell<BTreeMap<LeaseId, u64>>,
-    /// The leases that their holders have revoked.
-    revoked: RefCell<BTreeSet<LeaseId>>,
+    /// The leases that their holders have revoked, each with the time of the response.
+    revoked: RefCell<BTreeMap<LeaseId, u64>>,
     /// The lock's last token, and whether its holder still has the lock.
     lock: Cell<(u64, bool)>,
 }
 
 impl Shop {
     /// Forgets the facts that a recovery has made uncertain.
-    pub fn on_recovery(&self, kept: KeptState) {
+    pub fn on_recovery(&self, kept: KeptState, has_rewinds: bool) {
         self.recovery.set(Some(kept));
         self.is_regrowing.set(true);
+        // The recovery may apply a rewind that was never committed.
+        self.is_total_unknown.set(!kept.is_whole || has_rewinds);
+        if self.is_restoring.get() || self.restored_us.get() >= Some(kept.certain_until_us) {
+            self.is_restoring.set(true);
+            self.is_disconnected.set(true);
+        }
+        self.begin_era(kept);
+    }
+
+    /// Begins the era of a backup that began at this time. Writes are uncertain until the restore has ended.
+    fn begin_restore(&self, saved_us: u64) {
+        self.is_restoring.set(true);
+        self.begin_era(KeptState {
+            at_us: u64::MAX,
+            certain_until_us: saved_us,
+            is_whole: false,
+            has_risks: false,
+        });
+    }
+
+    fn end_restore(&self, now_us: u64, total: i64) {
+        self.eras.borrow_mut().iter_mut().for_each(|era| era.at_us = era.at_us.min(now_us));
+        self.restored_us.set(Some(now_us));
+        self.total.set(total);
+        for flag in [&self.is_total_unknown, &self.is_restoring, &self.is_disconnected] {
+            flag.set(false);
+        }
+    }
+
+    fn begin_era(&self, kept: KeptState) {
+        self.eras.borrow_mut().push(kept);
         self.is_open.set(false);
         self.acknowledged.borrow_mut().retain(|(.., at_us)| *at_us < kept.certain_until_us);
         self.lock.set((self.lock.get().0, false));
     }
 
-    /// Whether a recovery may have lost a write with these times of its request and its response.
+    /// Whether an era may have lost a write with these times of its request and its response.
     fn may_have_lost(&self, times_us: &Range<u64>) -> bool {
-        let is_hit = |kept: KeptState| times_us.start <= kept.at_us && times_us.end >= kept.certain_until_us;
-        self.recovery.get().is_some_and(|kept| !kept.is_whole && is_hit(kept))
+        self.eras.borrow().iter().any(|era| era.may_have_lost(times_us))
+    }
+
+    /// Whether a recovery may have lost such a write in only some of its shards. A restore keeps transactions whole.
+    fn may_have_split(&self, times_us: &Range<u64>) -> bool {
+        self.recovery.get().is_some_and(|kept| kept.may_have_lost(times_us))
     }
 
     /// Whether a recovery may have lost the keyspace or its streams.
     fn may_have_lost_all(&self) -> bool {
-        self.may_have_lost(&(0..self.opened_us.get().unwrap_or(u64::MAX)))
+        self.may_have_split(&(0..self.opened_us.get().unwrap_or(u64::MAX)))
     }
 }
 
@@ -110,40 +172,48 @@ fn generation(reply: &Reply) -> u64 {
 impl World {
     /// Creates the clients, if the plan has them.
     pub(crate) fn spawn_shared_clients(&mut self) {
-        if self.plan.swarm.is_some() {
-            self.spawn_customer("operator", operator::run);
-        } else if self.plan.reshards.is_empty() {
-            return;
-        } else {
-            self.spawn_customer("operator", reshard::run_continually);
-        }
-        self.spawn_feature(Feature::Producer, 0, users::produce);
+        self.spawn_customer("operator", operator::run);
         for number in 0..2 {
             self.spawn_feature(Feature::Payments, number, users::pay);
-            self.spawn_feature(Feature::Holders, number, users::hold);
+            for feature in [Feature::Holders, Feature::Locks] {
+                self.spawn_feature(feature, number, move |client| users::hold(client, feature));
+            }
         }
-        if self.plan.swarm.is_some() {
-            self.spawn_feature(Feature::ExpiringLeases, 0, leases::run);
-            self.spawn_feature(Feature::KafkaTransactions, 0, kafka::run);
-            self.spawn_feature(Feature::RedisList, 0, redis::run);
-            self.spawn_feature(Feature::EarlyWrites, 0, early::run);
-            self.spawn_feature(Feature::BackupCut, 0, operator::take_cuts);
-            self.spawn_feature(Feature::LastingOutage, 0, liveness::probe_outage);
+        for feature in counting::FEATURES {
+            self.spawn_feature(feature, 0, move |client| counting::run(client, feature));
         }
+        for feature in [Feature::EarlyWrites, Feature::EarlyAcks] {
+            self.spawn_feature(feature, 0, move |client| early::run(client, feature));
+        }
+        self.spawn_feature(Feature::Producer, 0, users::produce);
+        self.spawn_feature(Feature::ExpiringLeases, 0, leases::run);
+        self.spawn_feature(Feature::KafkaTransactions, 0, kafka::run);
+        self.spawn_feature(Feature::RedisList, 0, redis::run);
+        self.spawn_feature(Feature::Redis, 1, redis::expire);
+        self.spawn_feature(Feature::Watches, 0, watcher::run);
+        self.spawn_feature(Feature::Streams, 0, consumer::run);
+        self.spawn_feature(Feature::BackupCut, 0, backup::take_cuts);
+        self.spawn_feature(Feature::PartialBackup, 0, backup::take_partial);
+        self.spawn_feature(Feature::Rewind, 0, rewind::run);
+        self.spawn_feature(Feature::LastingOutage, 0, liveness::probe_outage);
     }
 
-    /// Creates a feature's client, unless the world is of a swarm and lacks the feature.
-    fn spawn_feature<F: Future + 'static>(&mut self, feature: Feature, number: u32, run: fn(Customer) -> F) {
-        if self.plan.swarm.is_none() || self.plan.has(feature) {
+    fn spawn_feature<F: Future + 'static>(
+        &mut self,
+        feature: Feature,
+        number: u32,
+        run: impl FnOnce(Customer) -> F + 'static,
+    ) {
+        if self.plan.has(feature) {
             self.spawn_customer(&format!("{feature} {number}"), run);
         }
     }
 
-    fn spawn_customer<F: Future + 'static>(&mut self, name: &str, run: fn(Customer) -> F) {
+    fn spawn_customer<F: Future + 'static>(&mut self, name: &str, run: impl FnOnce(Customer) -> F + 'static) {
+        let Some(dice) = self.plan.swarm.as_ref().map(|swarm| swarm.dice(name)) else { return };
         let (shop, plan) = (self.shop.clone(), self.plan.clone());
-        let dice = plan.swarm.as_ref().map(|swarm| Rc::new(RefCell::new(swarm.dice(name))));
         self.procedures.spawn(None, move |mut base| async move {
-            base.dice = dice.unwrap_or(base.dice);
+            base.dice = Rc::new(RefCell::new(dice));
             run(Customer::new(base, shop, plan)).await;
         });
     }

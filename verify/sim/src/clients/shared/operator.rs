@@ -1,21 +1,18 @@
-//! The operator of a swarm's shop: opens it in each era, reshards it, takes cuts, and requests refused pairs.
+//! The operator of a swarm's shop: opens it in each era, reshards and restores it, and requests refused pairs.
 
-use keyspace::prefix_range;
 use node::{
     CatalogAnswer, CatalogOp, KeyspaceInfo, Op, ReplyBody, Request,
     catalog::{ReshardOp, SuccessorContract},
-    cuts::{BackupOp, CutReply},
     lost_writes::LostItem,
 };
 use scenario::swarm::{EXCLUSIONS, Feature, Obstacle};
-use storage::ReadRows;
-use stream::Change;
+use stream::{Change, Delivery};
 use types::{Applied, Contract, ErrorCode, Sharding};
 
 use super::{
-    Customer, KEYSPACE, early, kafka, liveness, request,
-    reshard::{self, phase},
-    users::{self, ACCOUNTS, PARTITIONS, change, number_in},
+    Customer, consumer, early, kafka, liveness, request, reshard,
+    restore::RestoreJob,
+    users::{self, PARTITIONS, change},
 };
 use crate::{
     swarm::plan::with_setting,
@@ -25,26 +22,36 @@ use crate::{
     },
 };
 
-pub(super) async fn run(client: Customer) -> Option<()> {
-    let mut due_us = client.below(3 * SECOND);
+pub(super) async fn run(mut client: Customer) -> Option<()> {
+    client.is_operator = true;
+    client.choose_node();
+    let (mut reshard_us, restore_us) = (client.below(3 * SECOND), 2 * SECOND + client.below(4 * SECOND));
+    let mut restore = None::<RestoreJob>;
     while client.in_chaos() || !client.shop.is_open.get() {
-        if !client.shop.is_open.get() {
+        let is_due = |feature, due_us| {
+            client.plan.has(feature) && client.now_us() > due_us && client.shop.outage.borrow().is_none()
+        };
+        if let Some(job) = restore.as_ref().filter(|_| client.shop.is_restoring.get()) {
+            job.run(&client).await;
+        } else if !client.shop.is_open.get() {
             client.follow_era();
             open(&client).await?;
-        } else if client.plan.has(Feature::Reshard)
-            && client.now_us() > due_us
-            && client.shop.outage.borrow().is_none()
-        {
-            client.shop.is_resharding.set(true);
+        } else if restore.is_none() && is_due(Feature::Restore, restore_us) {
+            client.choose_node();
+            restore = RestoreJob::prepare(&client).await;
+            match &restore {
+                Some(job) => job.run(&client).await,
+                None => reshard::cancel_any(&client).await,
+            }
+        } else if is_due(Feature::Reshard, reshard_us) {
             reshard::run_once(&client).await;
-            client.obtain(&phase(ReshardOp::Cancel { number: None })).await;
-            client.shop.is_resharding.set(false);
-            due_us = client.now_us() + client.below(5 * SECOND);
+            reshard::cancel_any(&client).await;
+            reshard_us = client.now_us() + client.below(5 * SECOND);
         }
         client.pause(50 * MS).await;
     }
     // A request that timed out may have begun a reshard after its cancellation.
-    client.obtain(&phase(ReshardOp::Cancel { number: None })).await?;
+    reshard::cancel_any(&client).await;
     client.until_alone().await;
     for _ in 0..5 {
         client.repeat_any().await;
@@ -70,38 +77,52 @@ pub(super) async fn show(client: &Customer) -> Option<KeyspaceInfo> {
     }
 }
 
-pub(super) async fn create_stream(client: &Customer, name: &str) {
-    let contract =
+/// Creates the keyspace unless it exists. A recovered cluster may still have too few nodes for that.
+pub(super) async fn create(client: &Customer, contract: Contract) -> KeyspaceInfo {
+    loop {
+        let shown = client.insist(&request(Op::Catalog(CatalogOp::Show))).await.map(|reply| reply.body);
+        if let Ok(ReplyBody::Catalog(CatalogAnswer::Shown(keyspace))) = shown {
+            client.shop.young_until_us.set(client.now_us() + 2 * SECOND);
+            return keyspace;
+        }
+        if client.insist(&request(Op::Catalog(CatalogOp::Create(contract)))).await.is_err() {
+            client.pause(200 * MS).await;
+        }
+    }
+}
+
+async fn create_stream(client: &Customer, name: &str) {
+    let mut contract =
         Box::new(stream::Contract { partitions: PARTITIONS as u32, ..stream::Contract::default() });
+    if name == consumer::STREAM {
+        contract.delivery = Delivery::ExactlyOnce;
+    }
     client.obtain(&change(Change::Create { stream: name.to_owned(), contract })).await;
 }
 
-/// Creates the keyspace and its streams. After a recovery, repeats the commands that it may have lost.
+/// Creates the keyspace and its streams. In a later era, repeats the commands that the era may have lost.
 async fn open(client: &Customer) -> Option<()> {
     let (shop, contract) = (&client.shop, client.plan.swarm.as_ref()?.contract());
     // The answer also shows that the cluster has the version for reshards.
-    client.obtain(&phase(ReshardOp::Cancel { number: None })).await?;
+    reshard::cancel_any(client).await;
     if shop.opened_us.get().is_none() || shop.may_have_lost_all() {
-        // A recovered cluster may still have too few nodes.
-        while client.insist(&request(Op::Catalog(CatalogOp::Show))).await.is_err()
-            && client.insist(&request(Op::Catalog(CatalogOp::Create(contract)))).await.is_err()
-        {
-            client.pause(200 * MS).await;
-        }
-        shop.young_until_us.set(client.now_us() + 2 * SECOND);
-        for (feature, stream) in
-            [(Feature::Producer, users::STREAM), (Feature::KafkaTransactions, kafka::STREAM)]
-        {
+        create(client, contract).await;
+        for (feature, stream) in [
+            (Feature::Producer, users::STREAM),
+            (Feature::KafkaTransactions, kafka::STREAM),
+            (Feature::Streams, consumer::STREAM),
+        ] {
             if client.plan.has(feature) {
                 create_stream(client, stream).await;
             }
         }
     }
-    for id in shop.revoked.take() {
+    let revoked = shop.revoked.borrow().clone();
+    for (id, _) in revoked.into_iter().filter(|(_, at_us)| shop.may_have_lost(&(0..*at_us))) {
         client.revoke(id).await;
     }
     shop.opened_us.update(|first| first.or(Some(client.now_us())));
-    shop.is_open.set(true);
+    shop.is_open.set(!client.is_cut());
     Some(())
 }
 
@@ -127,44 +148,4 @@ async fn request_refused_pair(client: &Customer) {
         )));
     }
     drop(client.insist(&catalog(CatalogOp::Delete { version: None })).await);
-}
-
-/// Takes the cuts of backups. The accounts of each cut must add up.
-pub(super) async fn take_cuts(client: Customer) {
-    while client.begin_round().await {
-        if let Some(total) = total_of_cut(&client).await.filter(|_| !client.is_cut()) {
-            client.check_total(total);
-        }
-        client.think().await;
-        client.think().await;
-    }
-}
-
-async fn total_of_cut(client: &Customer) -> Option<i64> {
-    let (cut, _paused) = (client.unique(), client.enter(Feature::BackupCut));
-    client.choose_node();
-    let body = client.call(request(Op::Backup(BackupOp::Fork { cut }))).await.ok()?.body;
-    let ReplyBody::Cut(CutReply::Forked { nodes, indexes }) = body else {
-        return client.unexpected("a cut", &body);
-    };
-    let mut sums = Vec::new();
-    for (shard, (node, index)) in (0..).zip(nodes.iter().zip(indexes)) {
-        client.node.set(*node);
-        let sum = client.inspect(move |node, _| {
-            // A restart loses a fork.
-            let view = node.forked_shard(KEYSPACE, shard, cut, index).ok()?;
-            let (range, mut sum) = (prefix_range(ACCOUNTS.as_bytes()), 0);
-            let scanned = view.rows.scan(view.group, &range.start, range.end.as_deref(), &mut |_, row| {
-                sum += number_in(&row.value).unwrap_or(0);
-                true
-            });
-            scanned.ok().map(|()| sum)
-        });
-        sums.push(sum.await.flatten());
-    }
-    for node in nodes {
-        client.node.set(node);
-        client.send(request(Op::Backup(BackupOp::Release { cut })), 100);
-    }
-    sums.into_iter().sum()
 }

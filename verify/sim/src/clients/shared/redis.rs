@@ -6,9 +6,13 @@ use scenario::swarm::Feature;
 use types::Applied;
 
 use super::{Customer, request, users::ACCOUNTS};
-use crate::clients::redis::client::{op, program};
+use crate::{
+    clients::redis::client::{op, program},
+    world::plan::MS,
+};
 
 const LIST: &str = "redis/list";
+const TTL_MS: u64 = 1_000;
 
 pub(super) fn command(text: &str) -> Request {
     request(op(program(text)))
@@ -57,5 +61,29 @@ pub(super) async fn run(client: Customer) -> Option<()> {
             format!("the push of {element:.8} in {times_us:?} us was {applied:?}, and is at {places:?}")
         });
     }
+    Some(())
+}
+
+/// Sets keys that expire. Each stays for its time to live, and all are gone in the end.
+pub(super) async fn expire(client: Customer) -> Option<()> {
+    while client.begin_round().await {
+        await_expiry(&client).await;
+    }
+    while !client.list("redis/brief").await?.is_empty() {
+        client.pause(300 * MS).await;
+    }
+    Some(())
+}
+
+async fn await_expiry(client: &Customer) -> Option<()> {
+    // Clocks may run slightly fast.
+    let (key, promised_us) =
+        (format!("redis/brief{}", client.unique()), client.now_us() + TTL_MS * MS * 98 / 100);
+    parse(client, &client.obtain(&command(&format!("SET {key} 1 PX {TTL_MS}"))).await?)?;
+    let _deadline = client.enter(Feature::Redis);
+    while parse(client, &client.obtain(&command(&format!("GET {key}"))).await?)? != Resp::Nil {
+        client.think().await;
+    }
+    client.expect(client.now_us() >= promised_us, || format!("{key} has expired before {promised_us} us"));
     Some(())
 }

@@ -6,9 +6,14 @@ use node::{
     catalog::{ReshardOp, SuccessorContract},
 };
 use scenario::swarm::Feature;
-use types::{Contract, ErrorCode, Problem, Sharding, contract::KeyHash, shard::split_successor};
+use types::{Problem, Sharding, contract::KeyHash, shard::split_successor};
 
-use super::{Customer, KEYSPACE, copy, operator::create_stream, request, users::STREAM};
+use super::{
+    Customer, KEYSPACE,
+    backup::{self, Backup, Source},
+    request,
+    transfer::Transfer,
+};
 use crate::world::{failure::Violation, plan::MS};
 
 /// Time limit of a phase, which may include an election.
@@ -23,42 +28,48 @@ fn answer(result: Result<Reply, Problem>) -> Option<CatalogAnswer> {
     Some(answer)
 }
 
-/// Runs one reshard after another, in a scenario with `workload.reshards`.
-pub(super) async fn run_continually(client: Customer) {
-    let catalog = |op| Request::new(KEYSPACE, Op::Catalog(op));
-    // The answer shows that the cluster has the version for reshards.
-    client.obtain(&phase(ReshardOp::Show)).await;
-    client.obtain(&catalog(CatalogOp::Create(Contract::default()))).await;
-    create_stream(&client, STREAM).await;
-    client.shop.is_open.set(true);
-    while client.in_chaos() {
-        run_once(&client).await;
-        client.think().await;
-    }
+/// Ends any reshard, so that the keyspace serves.
+pub(super) async fn cancel_any(client: &Customer) {
     client.obtain(&phase(ReshardOp::Cancel { number: None })).await;
-    client.until_alone().await;
-    for _ in 0..10 {
-        client.repeat_any().await;
+    client.shop.reshard.take();
+    client.shop.is_resharding.set(false);
+}
+
+/// Tries to create hidden shards. Returns their name and their number.
+pub(super) async fn begin(client: &Customer, contract: SuccessorContract) -> Option<(String, u64)> {
+    client.choose_node();
+    let begun = client.response(client.send(phase(ReshardOp::Begin(contract)), PHASE_MS)).await;
+    let CatalogAnswer::Created { keyspace, .. } = answer(begun)? else { return None };
+    let (_, number) = split_successor(&keyspace.name)?;
+    Some((keyspace.name, number))
+}
+
+/// Saves each shard from any replica that has reached its last index and revision.
+async fn save(client: &Customer, shards: &[(u64, u64)]) -> Option<Backup> {
+    let mut saved = Backup::default();
+    for (shard, &(index, revision)) in (0..).zip(shards) {
+        while !client.is_cut() {
+            let copy = backup::export(client, shard, Source::Own).await.unwrap_or_default();
+            let head = copy.heads().find(|head| head.index >= index && head.revision >= revision);
+            if let Some(head) = head {
+                client.expect(head.revision == revision, || format!("{head:?} froze at revision {revision}"));
+                saved.0.extend(copy.0);
+                break;
+            }
+            client.back_off().await;
+            client.choose_node();
+        }
     }
-    // The checks of a healed cluster expect a fixed number of groups.
-    let delete = catalog(CatalogOp::Delete { version: None });
-    while client.insist(&delete).await.is_err_and(|problem| problem.code != ErrorCode::KeyspaceNotFound) {
-        client.obtain(&phase(ReshardOp::Cancel { number: None })).await;
-    }
+    Some(saved).filter(|_| !client.is_cut())
 }
 
 /// Runs the command once. It stops at a failure, and leaves the rest to the next run.
 pub(super) async fn run_once(client: &Customer) -> Option<()> {
-    let to = Sharding {
-        shards: client.pick(&client.plan.reshards),
-        hash: client.pick(&[KeyHash::Xxh3, KeyHash::Slots]),
-    };
-    client.choose_node();
-    let begun =
-        client.response(client.send(phase(ReshardOp::Begin(SuccessorContract::Moved(to))), PHASE_MS)).await;
-    let CatalogAnswer::Created { keyspace: successor, .. } = answer(begun)? else { return None };
-    let _begun = client.enter(Feature::Reshard);
-    let (_, number) = split_successor(&successor.name)?;
+    let to =
+        Sharding { shards: client.pick(&[1, 2, 3, 4]), hash: client.pick(&[KeyHash::Xxh3, KeyHash::Slots]) };
+    client.shop.is_resharding.set(true);
+    let (successor, number) = begin(client, SuccessorContract::Moved(to)).await?;
+    client.shop.reshard.replace(Some(client.enter(Feature::Reshard)));
     let CatalogAnswer::Frozen(shards) = answer(client.insist(&phase(ReshardOp::Freeze { number })).await)?
     else {
         return None;
@@ -77,9 +88,12 @@ pub(super) async fn run_once(client: &Customer) -> Option<()> {
         (phase(ReshardOp::Switch { number }), phase(ReshardOp::Cancel { number: Some(number) }));
     match client.below(10) {
         0 => return None,
-        1 => return answer(client.insist(&cancel).await).map(drop),
-        _ => copy::run(client, &shards, &successor).await?,
+        1 => return answer(client.insist(&cancel).await).map(|_| drop(client.shop.reshard.take())),
+        _ => {
+            Transfer::new(client, &successor, false).send_all(&save(client, &shards).await?.moved(to)).await?
+        }
     }
+    let _ending = client.shop.reshard.take();
     if client.chance(600) {
         return answer(client.insist(&switch).await).map(|_| client.shop.switches.update(|count| count + 1));
     }

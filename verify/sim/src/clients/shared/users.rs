@@ -1,14 +1,19 @@
 //! Payments, holders of one lock, and an idempotent Kafka producer.
 
+use std::ops::Range;
+
 use keyspace::{
-    Command, Expect, Fence, LeaseCommand, LeaseOutcome, Outcome, Query, QueryAnswer, Txn, TxnOp, prefix_range,
+    Command, Expect, Fence, LeaseCommand, LeaseOutcome, Outcome, Query, QueryAnswer, Txn, TxnOp,
+    lease::{lock_key, stored_lock_name},
+    prefix_range,
 };
 use node::{Acquire, LockLease, Op, Reply, ReplyBody, Request};
 use scenario::swarm::Feature;
 use stream::{Change, ChangeResult, NewRecord, Partition, batch};
-use types::{LeaseId, contract::Read};
+use types::{Applied, LeaseId, contract::Read};
 
-use super::{Customer, generation, once, request};
+use super::{Customer, generation, once, operator, request};
+use crate::world::failure::Violation;
 
 pub(super) const ACCOUNTS: &str = "a/";
 pub(super) const LOCK: &[u8] = b"till";
@@ -16,10 +21,6 @@ pub(super) const LOCK: &[u8] = b"till";
 const TTL_MS: u64 = 3_600_000;
 pub(super) const STREAM: &str = "orders";
 pub(super) const PARTITIONS: usize = 3;
-
-pub(super) fn put(key: String, lease: Option<LeaseId>) -> Command {
-    Command::Put { key: key.into_bytes(), value: b"1".to_vec(), expect: Expect::Anything, lease }
-}
 
 pub(super) fn change(change: Change) -> Request {
     request(Op::Command(Command::Stream(change.into())))
@@ -30,8 +31,18 @@ pub(super) fn number_in(value: &[u8]) -> Option<i64> {
 }
 
 impl Customer {
+    /// Returns a put of a value that no other request has.
+    pub(super) fn put(&self, key: String, lease: Option<LeaseId>) -> Command {
+        Command::Put {
+            key: key.into_bytes(),
+            value: self.unique().to_string().into(),
+            expect: Expect::Anything,
+            lease,
+        }
+    }
+
     /// Reads a number in the session of a response. A missing key counts as 0.
-    async fn read_after(&self, key: &str, earlier: Option<&Reply>) -> Option<i64> {
+    pub(super) async fn read_after(&self, key: &str, earlier: Option<&Reply>) -> Option<i64> {
         let mut get = request(Op::Query(Query::Get { key: key.into() }));
         if let Some(earlier) = earlier {
             (get.options.read, get.options.session) =
@@ -61,20 +72,23 @@ impl Customer {
         }
     }
 
-    /// Returns the sum of the numbers under a prefix.
-    pub(super) async fn sum(&self, prefix: &str) -> Option<i64> {
-        let items = self.list(prefix).await?;
+    /// Lists the accounts, and checks their total.
+    pub(super) async fn audit(&self) -> Option<()> {
+        let (sent_us, items) = (self.now_us(), self.list(ACCOUNTS).await?);
         let sum: Option<i64> = items.iter().map(|item| number_in(&item.row.value)).sum();
         self.expect_always(sum.is_some(), || format!("{items:?} are not all numbers"));
-        sum
+        sum.map(|sum| self.check_total(sum, sent_us))
     }
 
-    /// Checks the total of the accounts. Only the loss of a committed entry may change it.
-    pub(super) fn check_total(&self, total: i64) {
-        if self.shop.recovery.get().is_some_and(|kept| !kept.is_whole) {
-            self.shop.recovered_total.update(|known| known.or(Some(total)));
+    /// Checks a total whose read began at this time. Only a rewind, or the loss of a committed entry, may change it.
+    pub(super) fn check_total(&self, total: i64, sent_us: u64) {
+        if self.is_cut() || self.shop.rewound_us.get() >= sent_us {
+            return;
         }
-        let due = self.shop.recovered_total.get().unwrap_or(0);
+        if self.shop.is_total_unknown.take() {
+            self.shop.total.set(total);
+        }
+        let due = self.shop.total.get();
         self.expect_always(total == due, || format!("the accounts add up to {total}, not {due}"));
     }
 
@@ -107,28 +121,35 @@ impl Customer {
         }
     }
 
-    /// Revokes a lease that may have ended.
+    /// Revokes a lease that may have ended. The operator repeats this if an era brings the lease back.
     pub(super) async fn revoke(&self, id: LeaseId) {
+        self.shop.revoked.borrow_mut().insert(id, u64::MAX);
         drop(self.insist(&request(Op::Command(Command::Lease(LeaseCommand::Revoke { id })))).await);
+        self.shop.revoked.borrow_mut().insert(id, self.now_us());
     }
 }
 
 /// Moves money, and counts its own payments in a key.
 pub(super) async fn pay(client: Customer) -> Option<()> {
-    let (counter, mut paid_us) = (format!("count/{}", client.unique()), Vec::new());
+    let (counter, mut paid_us, mut most) = (format!("count/{}", client.unique()), Vec::new(), 0);
     client.begin_round().await;
     loop {
         let is_last = pay_once(&client, &counter, &mut paid_us).await;
         if client.is_cut() {
-            client.begin_round().await;
-            let found = client.read_after(&counter, None).await? as usize;
-            let least = paid_us.iter().filter(|at_us| !client.shop.may_have_lost(&(0..**at_us))).count();
+            let mut found = None;
+            while client.is_cut() {
+                client.begin_round().await;
+                found = client.read_after(&counter, None).await;
+            }
+            let found = found? as usize;
+            let least = paid_us.iter().filter(|times_us| !client.shop.may_have_lost(times_us)).count();
             // The cut payment may have no response, or may have been repeated after half of it was lost.
-            let most = paid_us.len() + usize::from(is_last.is_none() || least < paid_us.len());
+            most = most.max(paid_us.len() + usize::from(is_last.is_none() || least < paid_us.len()));
             client.expect((least..=most).contains(&found), || {
                 format!("{counter} is {found}, not {least} to {most}")
             });
-            paid_us.resize(found, 0);
+            paid_us.retain(|times_us| !client.shop.may_have_lost(times_us));
+            paid_us.resize(found, 0..client.now_us());
         } else if is_last? {
             return Some(());
         }
@@ -136,7 +157,7 @@ pub(super) async fn pay(client: Customer) -> Option<()> {
 }
 
 /// Returns whether the payment was checked after the faults.
-async fn pay_once(client: &Customer, counter: &str, paid_us: &mut Vec<u64>) -> Option<bool> {
+async fn pay_once(client: &Customer, counter: &str, paid_us: &mut Vec<Range<u64>>) -> Option<bool> {
     let account = client.below(5);
     let changes = [
         (counter.to_owned(), 1),
@@ -146,13 +167,13 @@ async fn pay_once(client: &Customer, counter: &str, paid_us: &mut Vec<u64>) -> O
     let then = changes.map(|(key, by)| TxnOp::Increment { key: key.into_bytes(), by }).into();
     let number = client.unique();
     let payment = once(number, Command::Txn(Txn { then, ..Txn::default() }));
-    let open = client.enter(Feature::Payments);
+    let (sent_us, open) = (client.now_us(), client.enter(Feature::Payments));
     let reply = client.obtain(&payment).await?;
     drop(open);
     client.acknowledge(payment, &reply);
-    paid_us.push(client.now_us());
+    paid_us.push(sent_us..client.now_us());
     // Another shard accepts the same key for another command.
-    let rival = once(number, put(format!("note/{}", client.below(4)), None));
+    let rival = once(number, client.put(format!("note/{}", client.below(4)), None));
     if client.chance(300)
         && let Ok(reply) = client.insist(&rival).await
     {
@@ -165,18 +186,19 @@ async fn pay_once(client: &Customer, counter: &str, paid_us: &mut Vec<u64>) -> O
         client.repeat_any().await;
         return Some(false);
     }
-    client.check_total(client.sum(ACCOUNTS).await?);
+    client.audit().await?;
     Some(!client.in_chaos())
 }
 
-pub(super) async fn hold(client: Customer) {
+pub(super) async fn hold(client: Customer, feature: Feature) {
     while client.begin_round().await {
-        hold_once(&client).await;
+        hold_once(&client, Some(feature)).await;
     }
 }
 
-/// Takes the lock under a new lease, writes a leased key under its fence, and revokes the lease.
-pub(super) async fn hold_once(client: &Customer) -> Option<()> {
+/// Takes the lock under a new lease, writes a leased key under its fence, and revokes the lease. A client
+/// of the feature `locks` gives up at its deadline.
+pub(super) async fn hold_once(client: &Customer, feature: Option<Feature>) -> Option<()> {
     let (id, granted) = client.grant(TTL_MS).await?;
     // A repeated grant may be answered by later shards than those that assigned its ID.
     let is_below =
@@ -185,18 +207,46 @@ pub(super) async fn hold_once(client: &Customer) -> Option<()> {
     client.expect_always(is_new && (!is_below || granted.receipt.deduplicated), || {
         format!("earlier shards may have assigned lease {id}")
     });
-    if hold_under(client, id).await.is_none() {
+    if hold_under(client, id, feature).await.is_none() {
         client.revoke(id).await;
+        client.think().await;
     }
     Some(())
 }
 
-async fn hold_under(client: &Customer, id: LeaseId) -> Option<()> {
+/// Requests the lock once. A request that ends `not_applied` must leave no place in the queue.
+async fn try_acquire(client: &Customer, acquire: Request, id: LeaseId) -> Option<Reply> {
+    let problem = match client.attempt(acquire).await {
+        Err(problem) if problem.applied == Applied::NotApplied => problem,
+        result => return result.ok(),
+    };
+    loop {
+        let keyspace = operator::show(client).await?;
+        let key = lock_key(&stored_lock_name(LOCK, keyspace.contract.sharding()), id);
+        let reply =
+            client.obtain(&request(Op::Query(Query::Get { key }))).await.filter(|_| !client.is_cut())?;
+        let ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }) = &reply.body else { return None };
+        // After a reshard, the place's old key stays until its lease ends.
+        if generation(&reply) == keyspace.group.create_revision() {
+            let message = format!("lease {id} has the place {row:?} after: {problem}");
+            client.require(Err(Violation::safety("refused_writes_never_happen", message)));
+            return None;
+        }
+    }
+}
+
+async fn hold_under(client: &Customer, id: LeaseId, feature: Option<Feature>) -> Option<()> {
     let key = format!("session/{id}");
-    client.obtain(&once(client.unique(), put(key.clone(), Some(id)))).await?;
-    let _queued = client.plan.has(Feature::Holders).then(|| client.enter(Feature::Holders));
-    let acquire = Acquire { name: LOCK.to_vec(), under: LockLease::Lease(id), value: None, keep_place: true };
-    let acquired = client.obtain(&request(Op::Acquire(acquire))).await?.body;
+    client.obtain(&once(client.unique(), client.put(key.clone(), Some(id)))).await?;
+    let (_queued, keep_place) = (feature.map(|it| client.enter(it)), feature != Some(Feature::Locks));
+    let acquire = request(Op::Acquire(Acquire {
+        name: LOCK.to_vec(),
+        under: LockLease::Lease(id),
+        value: None,
+        keep_place,
+    }));
+    let acquired =
+        if keep_place { client.obtain(&acquire).await } else { try_acquire(client, acquire, id).await }?.body;
     let ReplyBody::Acquired(lock) = acquired else { return client.unexpected(&key, &acquired) };
     // A recovery may have lost the lease of a cut round, whose lock then ends at any time.
     let (last, is_held) = client.shop.lock.replace((lock.token, !client.is_cut()));
@@ -205,7 +255,7 @@ async fn hold_under(client: &Customer, id: LeaseId) -> Option<()> {
     });
     client.think().await;
     let is_replaced = client.shop.lock.get().0 > lock.token;
-    let mut fenced = once(client.unique(), put(format!("note/{}", client.below(4)), None));
+    let mut fenced = once(client.unique(), client.put(format!("note/{}", client.below(4)), None));
     fenced.options.fence = Some(Fence { name: LOCK.to_vec(), token: lock.token });
     let reply = client.obtain(&fenced).await?;
     let is_written = matches!(reply.body, ReplyBody::Outcome(Outcome::Put { .. }));
@@ -215,8 +265,9 @@ async fn hold_under(client: &Customer, id: LeaseId) -> Option<()> {
     let has_key = async || Some(client.list(&key).await?.iter().any(|item| item.key == key.as_bytes()));
     client.expect(has_key().await?, || format!("{key} is gone before its lease"));
     client.shop.lock.update(|(token, is_held)| (token, is_held && token != lock.token));
+    client.shop.revoked.borrow_mut().insert(id, u64::MAX);
     let revoked = client.obtain(&once(client.unique(), Command::Lease(LeaseCommand::Revoke { id }))).await?;
-    client.shop.revoked.borrow_mut().insert(id);
+    client.shop.revoked.borrow_mut().insert(id, client.now_us());
     client.expect(!has_key().await?, || format!("{key} has outlived its lease: {:?}", revoked.body));
     Some(())
 }
@@ -234,11 +285,14 @@ struct ProducedLog {
 
 /// Sends batches of one record as the only producer, so that offsets follow the sequence numbers.
 pub(super) async fn produce(client: Customer) {
-    let mut logs = [ProducedLog::default(); PARTITIONS];
+    let (mut logs, mut restored_us) = ([ProducedLog::default(); PARTITIONS], None);
     loop {
         client.begin_round().await;
-        if client.shop.recovery.get().is_some() {
-            let kept = if client.shop.may_have_lost_all() { Default::default() } else { logs };
+        if client.era() > 0 {
+            // Offsets do not jump in a restore, and the topic gets another ID.
+            let is_restored =
+                std::mem::replace(&mut restored_us, client.shop.restored_us.get()) != restored_us;
+            let kept = if is_restored || client.shop.may_have_lost_all() { Default::default() } else { logs };
             logs = kept.map(|log| ProducedLog { next_sequence: 0, has_gap: true, ..log });
         }
         produce_in_era(&client, &mut logs).await;

@@ -39,6 +39,11 @@ impl World {
     pub(super) fn change_nodes(&mut self, kind: Fault) -> bool {
         let steps = match kind {
             Fault::RestartRemoved => return self.restart_removed(),
+            Fault::MajorityLoss | Fault::TwoDisksLost
+                if self.plan.swarm.as_ref().is_some_and(|swarm| swarm.dice("straggler").chance(300)) =>
+            {
+                return self.stop_straggler();
+            }
             Fault::MajorityLoss | Fault::TwoDisksLost => {
                 // The clients of a swarm continue, and need time after the loss.
                 let is_late = match self.plan.swarm {
@@ -86,6 +91,17 @@ impl World {
             kind => unreachable!("{kind} changes no nodes"),
         };
         steps.map(|steps| self.order(steps)).is_some()
+    }
+
+    /// Stops a voter for so long that it can miss a whole reshard or restore. Returns whether that was possible.
+    fn stop_straggler(&mut self) -> bool {
+        if self.operators.straggler.is_some() || self.operators.has_lost_disks || !self.may_destroy() {
+            return false;
+        }
+        let Some(node) = self.any_of(self.unclaimed_members(true)) else { return false };
+        self.operators.straggler = Some((node, self.now_us + self.dice.between(2 * SECOND, 5 * SECOND)));
+        self.end_and_restart(node, End::Power);
+        true
     }
 
     /// Returns the machines that are no part of the cluster, and of no order.

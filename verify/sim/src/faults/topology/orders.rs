@@ -43,6 +43,8 @@ pub(crate) struct Operators {
     orders: Vec<Order>,
     /// The fault that destroys several disks in the next turn.
     pub doom: Option<Fault>,
+    /// A voter that stays down until this time, and is then the only survivor.
+    pub straggler: Option<(NodeId, u64)>,
     /// Whether that fault has happened.
     pub has_lost_disks: bool,
     /// Whether a refusal has made an operator accept a loss of data.
@@ -67,6 +69,7 @@ impl Operators {
             dice,
             orders: Vec::new(),
             doom: None,
+            straggler: None,
             has_lost_disks: false,
             has_accepted_loss: false,
             is_recovery_advised: false,
