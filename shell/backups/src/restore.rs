@@ -391,7 +391,12 @@ impl<'a> Target<'a> {
             // them.
             Replication::Paxos => return self.node.counts_keys(self).await,
         };
-        let query = Query::Range { range: keyspace::KeyRange::default(), limit: 1, keys_only: true, descending: false };
+        let query = Query::Range {
+            range: keyspace::KeyRange::default(),
+            limit: 1,
+            keys_only: true,
+            descending: false,
+        };
         match self.query(query, Options { read: Some(read), ..Options::default() }).await? {
             QueryAnswer::Range { items, next, .. } => Ok(!items.is_empty() || next.is_some()),
             _ => Err(unexpected()),
