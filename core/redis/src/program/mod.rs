@@ -237,7 +237,10 @@ impl Program {
 
     /// Whether the sender must expect the program to run for seconds.
     pub fn may_take_long(&self) -> bool {
-        !self.scripts.is_empty() || self.has_many_keys() || self.may_flush()
+        let mut names = self.commands.iter().filter_map(|command| command.first());
+        let sorts =
+            names.any(|name| name.eq_ignore_ascii_case(b"sort") || name.eq_ignore_ascii_case(b"sort_ro"));
+        sorts || !self.scripts.is_empty() || self.has_many_keys() || self.may_flush()
     }
 
     /// The approximate size of the encoded program.

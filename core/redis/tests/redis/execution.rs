@@ -64,3 +64,12 @@ fn fallbacks_keep_the_codes_of_release_0_3_0() {
     }
     assert_eq!(Fallback::of(&Problem::not_applied(ErrorCode::Conflict, "changed", "retry")), None);
 }
+
+#[test]
+fn a_sort_gets_the_time_of_long_programs() {
+    for (name, is_long) in [("SORT", true), ("sort_ro", true), ("GET", false)] {
+        let program =
+            redis::Program { commands: vec![vec![name.into(), "key".into()]], ..Default::default() };
+        assert_eq!(program.may_take_long(), is_long, "{name}");
+    }
+}
