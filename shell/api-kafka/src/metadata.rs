@@ -277,8 +277,13 @@ impl View {
             .keyspace()
             .query_prechecked(Some(FIRST_SHARD), Query::Transactions { after: None }, Read::Eventual)
             .await;
-        if !matches!(known, Ok(Answer::Transactions { transactions, more: false }) if transactions.is_empty())
-        {
+        let is_needed = match known {
+            Ok(Answer::Transactions { transactions, more }) => {
+                kafka_api.needs_stand_ins(more || !transactions.is_empty())
+            }
+            _ => true,
+        };
+        if is_needed {
             let followers = self.brokers.iter().filter(|broker| Some(*broker) != self.leader.as_ref());
             departed::add_stand_ins(&mut brokers, ids, followers.min_by_key(|broker| broker.node_id));
         }
