@@ -18,6 +18,8 @@ use super::{Call, Close, Response, inspection, interrupted, topics::each};
 pub(super) const BUMPS_FROM: i16 = 5;
 /// The first version of AddPartitionsToTxn that has a list of transactions.
 const BATCHED_FROM: i16 = 4;
+/// The first release of librdkafka that can complete an abort by asking for a new epoch.
+const RENEWS_IN_ABORT_FROM: [u32; 2] = [2, 0];
 
 pub(super) async fn init_producer(call: &Call) -> Result<Response, Close> {
     let (error_code, producer_id, producer_epoch) = outcome(call, init(call, call.decode()?).await);
@@ -185,6 +187,13 @@ async fn complete_abort(
             return Ok(ChangeResult::Producer(producer));
         }
         Err(failure) => interrupted::explains(call, &id, producer, failure).await?,
+        // librdkafka gives the sequence number of a batch without a response to its next batch. If the first batch was
+        // stored, the second would count as its repetition in this epoch, and be missing from a committed transaction.
+        Ok(_)
+            if !bumps && call.librdkafka_release().is_some_and(|release| release >= RENEWS_IN_ABORT_FROM) =>
+        {
+            true
+        }
         Ok(result) => !bumps && *result != ChangeResult::Producer(producer),
     };
     if !needs_epoch {

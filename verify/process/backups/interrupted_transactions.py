@@ -1,6 +1,7 @@
-"""Parts of reshards.py: a Kafka producer keeps running while a restore or a reshard interrupts its transaction."""
+"""Parts of reshards.py: a Kafka producer keeps running while a command or a fault interrupts its transaction."""
 
 import argparse
+import signal
 from collections.abc import Callable
 from random import Random
 
@@ -73,3 +74,27 @@ def resharded_transactions(options: argparse.Namespace, folder: str, _dice: Rand
     with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
         check_interruptions(site, lambda: None, "keyspace reshard default --shards 3")
     return "no half is committed, and each producer continues after an abort"
+
+
+def unanswered_batch(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The library reuses the sequence number of a batch that it aborts without a response."""
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        broker = kafka_of(site)
+        topic = broker.create("ledger", PARTITIONS, {"min.insync.replicas": "3"})
+        producer = broker.transactional("bank", {"request.timeout.ms": 3000})
+        commit_all(producer, topic, b"first")
+        producer.begin_transaction()
+        rdkafka.send(producer, topic, [b"answered"], partition=0)
+        follower = (site.cluster.wait_leader() + 1) % 3
+        site.cluster.signal(follower, signal.SIGSTOP)
+        producer.produce(topic, b"unanswered", partition=0)
+        equal(producer.flush(2), 1)
+        # The batch times out during this call, and the next call purges it.
+        with rdkafka.refused("_TIMED_OUT"):
+            producer.abort_transaction(6)
+        site.cluster.signal(follower, signal.SIGCONT)
+        producer.abort_transaction(WAIT_S)
+        commit_all(producer, topic, b"second")
+        assert b"unanswered" in broker.values(topic, settings={"isolation.level": "read_uncommitted"})
+        equal(broker.values(topic), [b"first", b"second"])
+    return "the transaction after the abort has all its records"

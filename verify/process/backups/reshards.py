@@ -27,7 +27,7 @@ from api_clients import key_path
 from cluster import APIS, wait_until
 from configuration import as_toml
 from consumers import begin_kafka, continue_kafka, kafka_of
-from interrupted_transactions import resharded_transactions, restored_transactions
+from interrupted_transactions import resharded_transactions, restored_transactions, unanswered_batch
 from parts import WAIT_S, equal
 from paused_requests import waiting
 from ports import REDIS_CLUSTER
@@ -354,7 +354,9 @@ if __name__ == "__main__":
         part.__name__: part
         for part in (
             *(state, restored, kafka, cancelled, abandoned, stopped_shard, pins, refusals, obstacles, examples),
-            *(restored_transactions, resharded_transactions, waiting),
+            *(restored_transactions, resharded_transactions, unanswered_batch, waiting),
         )
     }
-    harness.main_of_parts("reshards", __doc__, PARTS, small_only=["stopped_shard", "refusals", "obstacles"])
+    harness.main_of_parts(
+        "reshards", __doc__, PARTS, small_only=["stopped_shard", "refusals", "obstacles", "unanswered_batch"]
+    )
