@@ -7,7 +7,8 @@
 use std::{
     fs, io,
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::Instant,
 };
 
 use super::Node;
@@ -42,6 +43,13 @@ pub async fn link_peers(
     Ok(announced)
 }
 
+/// The kernel's tables of sockets, each with the start and the text of its last reading. A reading takes milliseconds,
+/// so simultaneous connections share it. On a busy machine, the nodes would otherwise dial faster than the relays accept.
+static TABLES: [(&str, Mutex<Option<Reading>>); 2] =
+    [("/proc/net/tcp", Mutex::new(None)), ("/proc/net/tcp6", Mutex::new(None))];
+
+type Reading = (Instant, String);
+
 /// Returns the inode of the socket that connects these addresses.
 fn socket_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
     // The kernel writes an IPv4 address as `0100007F:1F90`. In the table of IPv6 sockets this is the end of the
@@ -51,8 +59,13 @@ fn socket_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
         Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(v4.ip().octets()), v4.port()))
     };
     let (local, remote) = (in_table(local)?, in_table(remote)?);
-    ["/proc/net/tcp", "/proc/net/tcp6"].iter().find_map(|table| {
-        let text = fs::read_to_string(table).ok()?;
+    let asked = Instant::now();
+    TABLES.iter().find_map(|(path, last)| {
+        let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.as_ref().is_none_or(|(began, _)| *began <= asked) {
+            *last = Some((Instant::now(), fs::read_to_string(path).ok()?));
+        }
+        let (_, text) = last.as_ref()?;
         text.lines().skip(1).find_map(|line| {
             let mut fields = line.split_whitespace();
             (fields.nth(1)?.ends_with(&local) && fields.next()?.ends_with(&remote)).then_some(())?;

@@ -114,7 +114,7 @@ impl Link {
         port: u16,
         count: usize,
         target: Target,
-        which: impl Fn(SocketAddr, SocketAddr) -> Option<usize> + Send + 'static,
+        which: impl Fn(SocketAddr, SocketAddr) -> Option<usize> + Send + Sync + 'static,
     ) -> io::Result<Vec<Link>> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .await
@@ -162,23 +162,28 @@ impl Drop for AcceptTask {
 async fn accept(
     listener: TcpListener,
     target: Target,
-    orders_of: impl Fn(SocketAddr) -> Option<watch::Receiver<LinkState>>,
+    orders_of: impl Fn(SocketAddr) -> Option<watch::Receiver<LinkState>> + Send + Sync + 'static,
 ) {
+    let orders_of = Arc::new(orders_of);
     // When this task is dropped, all connections end with it.
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((near, dialer)) => {
-                    if let Some(orders) = orders_of(dialer) {
-                        connections.spawn(serve(near, target.clone(), orders));
-                    }
-                }
-                // No file descriptor is free. Connections that end release theirs.
-                Err(_) => sleep(Duration::from_millis(20)).await,
-            },
-            Some(_) = connections.join_next() => {}
+                    accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                        Ok((near, dialer)) => {
+                            let (orders_of, target) = (Arc::clone(&orders_of), target.clone());
+        connections.spawn(async move {
+        // The search for the dialer can take long, and must not stop the other connections.
+        if let Ok(Some(orders)) = tokio::task::spawn_blocking(move || orders_of(dialer)).await {
+        serve(near, target, orders).await;
         }
+        });
+                        }
+                        // No file descriptor is free. Connections that end release theirs.
+                        Err(_) => sleep(Duration::from_millis(20)).await,
+                    },
+                    Some(_) = connections.join_next() => {}
+                }
     }
 }
 

@@ -134,7 +134,7 @@ impl Network {
         from: &[Place],
         to: Place,
         target: SocketAddr,
-        who: impl Fn(SocketAddr, SocketAddr) -> Option<Place> + Send + 'static,
+        who: impl Fn(SocketAddr, SocketAddr) -> Option<Place> + Send + Sync + 'static,
     ) -> io::Result<SocketAddr> {
         let places = from.to_vec();
         let which = move |dialer, relay| {
