@@ -5,6 +5,7 @@
 //! ends, only its histories and report remain. The verdict is `valid` only if every checker says so.
 //!
 //! A [`LiveRun`] has no scenario: it runs until it is stopped, injects faults on request, and keeps its nodes' data.
+//! A [`SwarmRunner`] draws the clients, the faults and an operator's commands for each of many short runs.
 
 mod built_in;
 mod checkers;
@@ -25,6 +26,7 @@ mod plan;
 mod record;
 mod report;
 mod run;
+mod swarm;
 mod threads;
 mod verdict;
 mod work;
@@ -39,4 +41,5 @@ pub use outcome::Outcome;
 pub use plan::{ClientApi, Links, RunRequest, SkippedPart, Target};
 pub use report::html;
 pub use run::run;
+pub use swarm::{Check, Finding, Pair, PairCount, SeedOutcome, SwarmRequest, SwarmRunner, swarm_features};
 pub use verdict::{Validity, Verdict};

@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use scenario::swarm::Feature;
 
 use super::units;
 
@@ -22,7 +23,9 @@ pub struct ChaosArgs {
 pub enum ChaosCommand {
     /// Run a scenario against a cluster of real processes, and check the clients' histories.
     Run(Box<ChaosRun>),
-    /// List the built-in scenarios, and the faults that scenarios can name.
+    /// Run random mixes of clients, faults and operators' commands, such as reshards and restores.
+    Swarm(Box<ChaosSwarm>),
+    /// List the built-in scenarios, the faults that scenarios can name, and the features of a swarm.
     List,
 }
 
@@ -90,6 +93,65 @@ pub struct ChaosRun {
     /// Stop searching for an order of a key's operations after this many steps; memory grows with them
     #[arg(long, value_name = "STEPS", default_value_t = ::check::BUDGET_DEFAULT)]
     pub budget: u64,
+}
+
+/// `quorate chaos swarm`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  quorate chaos swarm
+  quorate chaos swarm --minutes 60 --pairs
+  quorate chaos swarm --features kafka_transactions,restore --python venv/bin/python
+  quorate chaos swarm --seed 7 --exact --features payments,reshard,crashes --steps
+
+Each seed draws some features, starts its own cluster on 127.0.0.1, and takes about a minute.
+Clients of the HTTP, Kafka and Redis APIs share one keyspace, and continue through the faults and
+commands. `quorate chaos list` describes the features. Features that cannot run are reported as
+skipped. A failed seed keeps its history, logs and data, and the next seed begins.
+
+Exit codes: 0 valid, 1 invalid, 2 a seed could not run, or wrong usage, 3 interrupted (not a pass).")]
+pub struct ChaosSwarm {
+    /// A scenario with the table `swarm`, as the simulator prints it
+    #[arg(value_name = "FILE")]
+    pub scenario: Option<String>,
+    /// Give every seed these features, separated by commas
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_feature)]
+    pub features: Vec<Feature>,
+    /// Draw no further features
+    #[arg(long)]
+    pub exact: bool,
+    /// The first seed; the next seeds count up [default: random, and printed]
+    #[arg(long, value_name = "NUMBER")]
+    pub seed: Option<u64>,
+    /// Number of seeds [default: 5; with --seed 1; with --minutes unlimited]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub seeds: Option<u64>,
+    /// Begin no seed after this many minutes
+    #[arg(long, value_name = "MINUTES", value_parser = parse_minutes)]
+    pub minutes: Option<f64>,
+    /// Print the table of the pairs of features that have overlapped
+    #[arg(long)]
+    pub pairs: bool,
+    /// Print each fault and command on standard error
+    #[arg(long)]
+    pub steps: bool,
+    /// Test the nodes and commands of this program instead of the running one: quorate 0.5.0 or later
+    #[arg(long, value_name = "PATH")]
+    pub server: Option<PathBuf>,
+    /// A Python with the package confluent-kafka, for the Kafka clients [default: python3]
+    #[arg(long, value_name = "PATH")]
+    pub python: Option<PathBuf>,
+    /// Seconds after the last fault in which a request or command must succeed
+    #[arg(long, value_name = "S", default_value_t = 300, value_parser = units::seconds(10..=3_600))]
+    pub patience_s: u64,
+    /// Give the nodes the free ports from this one on; they need up to 28 [default: between 12000 and 32000]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
+    pub first_port: Option<u16>,
+}
+
+fn parse_feature(text: &str) -> Result<Feature, String> {
+    let found = Feature::ALL.iter().copied().find(|feature| feature.name() == text);
+    found.ok_or_else(|| "no feature has this name; `quorate chaos list` shows the features".to_owned())
 }
 
 /// API that clients of Quorate use.

@@ -33,7 +33,7 @@ mod users;
 pub mod value;
 mod watch;
 
-pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun};
+pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun, ChaosSwarm};
 pub use check::Check;
 pub use cli_support::args::*;
 pub use cluster::{Dev, DevAdd, DevCommand, DevRemove, Server};

@@ -7,7 +7,7 @@ use std::{
 };
 
 /// Size of a node's disk, with space for a few segments, for checkpoints and for their copies.
-const SIZE_MIB: u64 = 512;
+pub const DISK_MIB: u64 = 512;
 const FILLER: &str = "filler";
 
 /// A small file system for each node, unmounted when this is dropped.
@@ -21,14 +21,14 @@ impl SmallDisks {
     ///
     /// # Errors
     /// If this machine does not permit it; the text says why.
-    pub fn mount(directories: &[PathBuf]) -> Result<SmallDisks, String> {
+    pub fn mount(directories: &[PathBuf], size_mib: u64) -> Result<SmallDisks, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("only root can mount a small file system".to_owned());
         }
         let mut disks = SmallDisks { mounted: Vec::new() };
         for directory in directories {
             fs::create_dir_all(directory).map_err(|error| error.to_string())?;
-            let size = format!("size={SIZE_MIB}m,mode=0700");
+            let size = format!("size={size_mib}m,mode=0700");
             let output = Command::new("mount")
                 .args(["-t", "tmpfs", "-o", &size, "quorate-chaos"])
                 .arg(directory)

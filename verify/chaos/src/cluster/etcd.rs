@@ -29,10 +29,10 @@ pub async fn start_etcd(
     seed: u64,
     wanted: ClusterNeeds,
 ) -> Result<Cluster, ChaosError> {
-    let (mut network, Addresses { clients, peers, .. }) = network_of(wanted.links, nodes, &[])?;
+    let (mut network, Addresses { clients, peers, .. }) = network_of(wanted, nodes, &[])?;
     let homes: Vec<PathBuf> = (0..nodes).map(|node| dir.join(format!("node-{node}"))).collect();
     let disks = match wanted.disks {
-        true => SmallDisks::mount(&homes),
+        true => SmallDisks::mount(&homes, super::disks::DISK_MIB),
         false => Err("no fault of the scenario fills a disk".to_owned()),
     };
     let no_link = |error: std::io::Error| ChaosError::start(format!("no link can be made: {error}"));

@@ -41,7 +41,13 @@ impl Machines {
     /// Returns the request that invites a machine's node.
     pub fn invitation(&self, node: usize) -> NewNode {
         let own = self.configs[node].members[node].clone();
-        NewNode { peer: own.peer.unwrap_or_default(), http: own.http, etcd: own.etcd, ..NewNode::default() }
+        NewNode {
+            peer: own.peer.unwrap_or_default(),
+            http: own.http,
+            etcd: own.etcd,
+            kafka: own.kafka,
+            ..NewNode::default()
+        }
     }
 
     /// Deletes the data of a stopped node.

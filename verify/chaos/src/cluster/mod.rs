@@ -48,6 +48,19 @@ pub struct ClusterNeeds {
     pub threads: bool,
     /// Number of machines on which further nodes can join.
     pub spares: usize,
+    /// The first port that the nodes try.
+    pub first_port: Option<u16>,
+    /// The settings of a swarm, whose nodes also serve the Kafka API.
+    pub swarm: Option<SwarmNodes>,
+}
+
+/// Settings of the nodes of a swarm.
+#[derive(Clone, Copy, Debug)]
+pub struct SwarmNodes {
+    /// Whether the configuration names the keyspace `default`.
+    pub has_keyspace: bool,
+    /// Time after which the placer replaces the replicas of a silent node.
+    pub repair_after_s: Option<u64>,
 }
 
 /// Addresses of each node.
@@ -59,22 +72,27 @@ struct Addresses {
     peers: Vec<SocketAddr>,
     /// Addresses for clients of a second API, which is etcd's or Redis'.
     second: Vec<SocketAddr>,
+    /// Addresses for clients of the Kafka API; empty outside a swarm.
+    kafka: Vec<SocketAddr>,
 }
 
 /// Creates a network without links, and the addresses of its nodes. No address has one of the ports `taken`.
-fn network_of(links: Links, nodes: usize, taken: &[u16]) -> Result<(Network, Addresses), ChaosError> {
-    let network = match links {
+fn network_of(wanted: ClusterNeeds, nodes: usize, taken: &[u16]) -> Result<(Network, Addresses), ChaosError> {
+    let network = match wanted.links {
         Links::Proxy => Network::default(),
         Links::Namespaces => Network::of_namespaces(nodes).map_err(ChaosError::usage)?,
     };
+    let mut kafka = Vec::new();
     let [clients, peers, second] = match network.namespaces() {
         Some(namespaces) => namespaces.addresses(),
         None => {
-            let addresses = ports::free(3 * nodes, taken)?;
+            let each = if wanted.swarm.is_some() { 4 } else { 3 };
+            let mut addresses = ports::free(each * nodes, wanted.first_port, taken)?;
+            kafka = addresses.split_off(3 * nodes);
             [0, 1, 2].map(|of| addresses[of * nodes..][..nodes].to_vec())
         }
     };
-    Ok((network, Addresses { clients, peers, second }))
+    Ok((network, Addresses { clients, peers, second, kafka }))
 }
 
 /// Wraps the start of a node in `ip netns exec` if the node belongs in a namespace. The command is replaced by the

@@ -8,12 +8,13 @@ use std::{
 };
 
 use host::tls::CertificateAuthority;
-use server_config::{Member, RedisDoor, ServerConfig, TlsFiles};
+use server_config::{KafkaDoor, Member, RedisDoor, ServerConfig, TlsFiles};
 use types::{ClusterId, NodeId};
 
 use super::{
     Addresses, Cluster, ClusterNeeds, FakeClocks, Machines, Membership, Node, ProcessSpec, SmallDisks,
     at_home,
+    disks::DISK_MIB,
     machines::config_path,
     network_of,
     peer_links::{Dialers, link_peers},
@@ -32,6 +33,12 @@ const DISK_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 const WATCHED_ELECTION_TICKS: u64 = 100;
 /// Time without a leader after which such a cluster rejects requests. It exceeds the longest election timeout.
 const WATCHED_NO_QUORUM_AFTER_MS: u64 = 5_000;
+
+/// The nodes of a swarm have little load, so frequent heartbeats would take most of their time.
+const SWARM_TICK_MS: u64 = 60;
+const SWARM_ELECTION_TICKS: u64 = 15;
+/// They also have little data, and a smaller disk fills sooner.
+const SWARM_DISK_DIVISOR: u64 = 4;
 
 /// The place of a cluster on this machine.
 #[derive(Clone, Debug)]
@@ -56,11 +63,11 @@ pub async fn start(
     let nodes = founders + wanted.spares;
     let Site { dir, client_ports } = site;
     let taken = client_ports.as_deref().unwrap_or_default();
-    let (mut network, addresses) = network_of(wanted.links, nodes, taken)?;
+    let (mut network, addresses) = network_of(wanted, nodes, taken)?;
     for (node, port) in taken.iter().enumerate() {
         network.fix_port(Place::Clients, Place::Node(node), *port);
     }
-    let Addresses { clients: http, peers, second } = addresses;
+    let Addresses { clients: http, peers, second, kafka } = addresses;
     let has_etcd = wanted.entrance == ClientApi::Etcd;
     let mut dice = fastrand::Rng::with_seed(seed);
     let mut id = [0; 16];
@@ -69,8 +76,9 @@ pub async fn start(
     let tls = |error: host::tls::TlsError| ChaosError::start(error.to_string());
     let authority = CertificateAuthority::open_or_create(&dir.join("tls")).map_err(tls)?;
     let homes: Vec<PathBuf> = (0..nodes).map(|node| dir.join(format!("node-{node}"))).collect();
+    let scale = if wanted.swarm.is_some() { SWARM_DISK_DIVISOR } else { 1 };
     let disks = match wanted.disks {
-        true => SmallDisks::mount(&homes),
+        true => SmallDisks::mount(&homes, DISK_MIB / scale),
         false => Err("no fault of the scenario fills a disk".to_owned()),
     };
     let clocks = match wanted.clocks {
@@ -81,6 +89,10 @@ pub async fn start(
     let no_link = |error: std::io::Error| ChaosError::start(format!("no link can be made: {error}"));
     let dialers = Dialers::default();
     let announced = link_peers(&mut network, &peers, &dialers).await.map_err(no_link)?;
+    let mut brokers = Vec::new();
+    for (node, listener) in kafka.iter().enumerate() {
+        brokers.push(network.link(Place::Clients, Place::Node(node), *listener).await.map_err(no_link)?);
+    }
     let (mut configs, mut processes) = (Vec::new(), Vec::new());
     let (mut doors, mut redis_doors, mut direct) = (Vec::new(), Vec::new(), Vec::new());
     for node in 0..nodes {
@@ -94,10 +106,19 @@ pub async fn start(
         config.limits.log_cache_bytes_max = Some(LOG_CACHE_BYTES);
         config.limits.log_bytes_per_checkpoint = Some(CHECKPOINT_BYTES);
         config.limits.overlay_bytes = Some(MEMTABLE_BYTES);
-        config.limits.disk_free_bytes_min = Some(DISK_FREE_BYTES_MIN);
+        config.limits.disk_free_bytes_min = Some(DISK_FREE_BYTES_MIN / scale);
         if wanted.threads {
             config.limits.lanes = Some(threads::LANES);
             config.keyspaces = client_pool::keyspaces(true).into_iter().map(str::to_owned).collect();
+        }
+        if let Some(swarm) = wanted.swarm {
+            config.kafka = Some(KafkaDoor { listen: kafka[node].to_string(), ..KafkaDoor::default() });
+            config.timing.tick_ms = Some(SWARM_TICK_MS);
+            config.timing.election_ticks = Some(SWARM_ELECTION_TICKS);
+            config.timing.repair_after_s = swarm.repair_after_s;
+            if !swarm.has_keyspace {
+                config.keyspaces = vec!["unused".to_owned()];
+            }
         }
         if client_ports.is_some() {
             config.timing.election_ticks = Some(WATCHED_ELECTION_TICKS);
@@ -110,7 +131,8 @@ pub async fn start(
             let http = Some(SocketAddr::new(http[member].ip(), port).to_string());
             let peer = Some(peer.to_string());
             let etcd = has_etcd.then(|| second[member].to_string());
-            config.members.push(Member { node: member as u64, peer, http, etcd, kafka: None, zone: None });
+            let kafka = brokers.get(member).map(SocketAddr::to_string);
+            config.members.push(Member { node: member as u64, peer, http, etcd, kafka, zone: None });
         }
         let files = authority.issue(cluster, NodeId(node as u64)).map_err(tls)?;
         config.tls =

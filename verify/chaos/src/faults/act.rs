@@ -109,7 +109,7 @@ impl Injector {
             if !self.rest(wait).await {
                 return;
             }
-            self.one(&planned).await;
+            self.inject(&planned).await;
         }
     }
 
@@ -120,7 +120,8 @@ impl Injector {
         timeout(time, over.wait_for(|over| *over)).await.is_err()
     }
 
-    async fn one(&self, planned: &PlannedFault) {
+    /// Injects a fault now, and returns when it has ended.
+    pub async fn inject(&self, planned: &PlannedFault) {
         let victim = match planned.whom {
             Victim::Node(node) => node,
             Victim::Leader(node) => self.observer.leader().unwrap_or(node),

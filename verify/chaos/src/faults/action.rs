@@ -82,7 +82,7 @@ impl Action {
 
 impl Injector {
     /// Begins an action, and returns when it is in effect. A failure is recorded as a problem.
-    pub(super) async fn begin(&self, action: Action) -> ActiveAction {
+    pub async fn begin(&self, action: Action) -> ActiveAction {
         match action {
             Action::Disturb(links) => ActiveAction::Disturbed(self.cluster.network.apply(links).await),
             Action::Kill(nodes) => self.take_down(nodes, false).await,
@@ -98,7 +98,9 @@ impl Injector {
                 ActiveAction::Shifted(nodes, offset_ms)
             }
             Action::FillDisk(node) => {
-                if let Ok(Err(error)) = self.cluster.disks.as_ref().map(|disks| disks.fill(node)) {
+                let cluster = Arc::clone(&self.cluster);
+                let fill = move || cluster.disks.as_ref().map_or(Ok(()), |disks| disks.fill(node));
+                if let Ok(Err(error)) = tokio::task::spawn_blocking(fill).await {
                     self.problem(format!("the disk of node {node} cannot be filled: {error}"));
                 }
                 ActiveAction::Filled(node)
@@ -107,7 +109,7 @@ impl Injector {
     }
 
     /// Ends an action. Other actions on the same links, processes and clocks stay in effect.
-    pub(super) async fn end(&self, action: ActiveAction) {
+    pub async fn end(&self, action: ActiveAction) {
         match action {
             ActiveAction::Disturbed(id) => self.cluster.network.lift(id).await,
             ActiveAction::Down(nodes) => {

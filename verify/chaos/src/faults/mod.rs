@@ -10,7 +10,8 @@ mod schedule;
 mod timeline;
 
 pub use act::{FaultRecord, Injector};
+pub use action::Action;
 pub use operator::{CHANGE_WITHIN, Operator};
-pub use partitions::pairs;
+pub use partitions::{between, pairs};
 pub use schedule::{Palette, PlannedFault, Victim, draw};
 pub use timeline::{ActiveFault, LiveFault, scenario_text};

@@ -237,7 +237,8 @@ impl LiveRun {
     }
 }
 
-fn timed(clock: Clock, words: &str) -> String {
+/// Returns a line of progress, which begins with the time.
+pub fn timed(clock: Clock, words: &str) -> String {
     format!("{:7.1} s  {words}", clock.elapsed().as_secs_f64())
 }
 
@@ -251,6 +252,7 @@ async fn start_cluster(request: &RunRequest, plan: &RunPlan, site: Site) -> Resu
         redis: plan.kinds.contains(&scenario::Kind::Redis),
         threads: plan.threads,
         spares: plan.palette.nodes - plan.nodes,
+        ..ClusterNeeds::default()
     };
     match &request.target {
         Target::Quorate { binary, entrance } => {

@@ -165,7 +165,7 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     let scenario = &request.scenario;
     if scenario.swarm.is_some() {
         return Err(ChaosError::usage(
-            "swarm: only the simulator draws features; name workload.kinds and faults.kinds",
+            "the scenario has the table [swarm]; run it with `quorate chaos swarm FILE`",
         ));
     }
     let mut dice = fastrand::Rng::with_seed(request.seed ^ 0x7363_656e_6172_696f);

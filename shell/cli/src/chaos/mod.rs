@@ -1,8 +1,12 @@
 //! `quorate chaos`: runs scenarios against real processes, of Quorate or another system.
 
+mod swarm;
+
 use std::{fs, path::Path, process::ExitCode, time::Duration};
 
-use ::chaos::{ChaosError, ClientApi, FAULTS, Links, Outcome, RunRequest, Target, Validity, built_in};
+use ::chaos::{
+    ChaosError, ClientApi, FAULTS, Links, Outcome, RunRequest, Target, Validity, built_in, swarm_features,
+};
 use cli_support::signals::StopSignals;
 use scenario::Scenario;
 use serde_json::{Value, json};
@@ -22,6 +26,7 @@ pub async fn run(command: ChaosCommand, json: bool) -> ExitCode {
     let done = match command {
         ChaosCommand::List => list(json),
         ChaosCommand::Run(args) => run_scenario(&args, json).await,
+        ChaosCommand::Swarm(args) => swarm::run(&args, json).await,
     };
     done.unwrap_or_else(|failure| failure.report(json))
 }
@@ -35,7 +40,11 @@ fn list(json: bool) -> Result<ExitCode, Failure> {
             .collect();
         let faults: Vec<Value> =
             FAULTS.iter().map(|(fault, about)| json!({"name": fault, "about": about})).collect();
-        say!("{}", json!({"scenarios": scenarios, "faults": faults}));
+        let features: Vec<Value> = swarm_features()
+            .iter()
+            .map(|feature| json!({"name": feature.name(), "about": feature.about().trim()}))
+            .collect();
+        say!("{}", json!({"scenarios": scenarios, "faults": faults, "features": features}));
         return Ok(ExitCode::SUCCESS);
     }
     say!("Scenarios, for `quorate chaos run NAME`:");
@@ -45,6 +54,10 @@ fn list(json: bool) -> Result<ExitCode, Failure> {
     say!("\nFaults, for `[faults] kinds` of a scenario of your own:");
     for (fault, about) in FAULTS {
         say!("  {:<18} {about}", fault.name());
+    }
+    say!("\nFeatures, for `quorate chaos swarm --features`:");
+    for feature in swarm_features() {
+        say!("  {feature:<18} {}", feature.about().trim());
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -91,26 +104,32 @@ async fn run_scenario(args: &ChaosRun, json: bool) -> Result<ExitCode, Failure> 
     let outcome = ::chaos::run(request, progress, stops).await;
     stopper.abort();
     teller.await.map_err(|error| Failure::error(error.to_string()))??;
-    let outcome = outcome.map_err(|error| {
-        let next = match &error {
-            ChaosError::Usage { .. } => "see `quorate chaos list` and `quorate chaos run --help`",
-            ChaosError::File { .. } => "check its owner and permissions, and the space there",
-            ChaosError::Start { .. } => "no history was checked; correct the cause, and try again",
-            ChaosError::Interrupted => "run it again",
-        };
-        Failure::usage(error.to_string()).next(next)
-    })?;
+    let outcome = outcome.map_err(|error| failure_of(&error, "run"))?;
     write_report(&report, &::chaos::html(&outcome))?;
     if json {
         say!("{}", as_json(&outcome, &report));
     } else {
         in_words(&outcome, &report)?;
     }
-    Ok(match outcome.word {
+    Ok(exit_code(outcome.word))
+}
+
+fn failure_of(error: &ChaosError, command: &str) -> Failure {
+    let help = format!("see `quorate chaos list` and `quorate chaos {command} --help`");
+    Failure::usage(error.to_string()).next(match error {
+        ChaosError::Usage { .. } => help.as_str(),
+        ChaosError::File { .. } => "check its owner and permissions, and the space there",
+        ChaosError::Start { .. } => "no history was checked; correct the cause, and try again",
+        ChaosError::Interrupted => "run it again",
+    })
+}
+
+fn exit_code(word: Validity) -> ExitCode {
+    match word {
         Validity::Valid => ExitCode::SUCCESS,
         Validity::Invalid => ExitCode::from(INVALID),
         Validity::Unknown => ExitCode::from(UNDECIDED),
-    })
+    }
 }
 
 fn write_report(path: &Path, page: &str) -> Result<(), Failure> {

@@ -1,0 +1,249 @@
+//! The clients of the HTTP and Redis APIs. They keep their locks, leases and pending requests through every command.
+
+use std::time::Duration;
+
+use http::Method;
+use scenario::swarm::Feature;
+use serde_json::{Value, json};
+
+use super::{
+    Check,
+    ledger::{LEASE_MS, NEVER, Period, Write, WriteOutcome, is_rewound},
+    world::{CallError, SHARED, World, number, rest, text},
+};
+use crate::door::RedisConnection;
+
+/// Prefix of the keys that a rewind changes.
+pub const REWOUND: &str = "rewound/";
+/// Prefix of the accounts, whose total is 0.
+pub const ACCOUNTS: &str = "account/";
+pub const LOCK: &str = "lock";
+pub const LIST: &str = "list";
+const ACCOUNT_COUNT: usize = 6;
+/// Usual deadline of a request. Some pauses are shorter, and some are longer.
+const DEADLINE_MS: u64 = 4_000;
+/// Largest factor by which a client extends its deadlines and leases, and the time without success for each step.
+const STRETCH_MAX: u64 = 4;
+const STRETCH_EVERY_MS: u64 = 10_000;
+/// Number of attempts of a payment whose outcome is unknown.
+const ATTEMPTS_MAX: usize = 8;
+
+/// Returns the prefix of a client's parts.
+pub fn prefix_of(client: Feature) -> String {
+    format!("{}{client}/", if is_rewound(client) { REWOUND } else { "" })
+}
+
+pub fn key_of(client: Feature, write: usize, part: usize) -> String {
+    format!("{}{write}.{part}", prefix_of(client))
+}
+
+fn outcome_of(response: &Result<Value, CallError>) -> WriteOutcome {
+    match response {
+        Ok(_) => WriteOutcome::Acknowledged,
+        Err(error) if error.may_apply => WriteOutcome::Unknown,
+        Err(_) => WriteOutcome::Refused,
+    }
+}
+
+impl World {
+    /// Records the start of a write, and returns its number.
+    pub fn begin_write(&self, client: Feature) -> usize {
+        let (mut ledger, during) = (self.ledger.borrow_mut(), Period { from: self.clock.ms(), to: NEVER });
+        ledger.writes.push(Write { client, during, outcome: WriteOutcome::Unknown, is_unsettled: false });
+        ledger.writes.len() - 1
+    }
+
+    /// Records the outcome of an attempt, and returns the outcome of all attempts so far.
+    pub fn end_attempt(&self, write: usize, outcome: WriteOutcome) -> WriteOutcome {
+        let write = &mut self.ledger.borrow_mut().writes[write];
+        let is_early = write.client == Feature::EarlyWrites && outcome == WriteOutcome::Acknowledged;
+        write.is_unsettled |= is_early || outcome == WriteOutcome::Unknown;
+        let is_first = write.during.to == NEVER;
+        if is_first || outcome == WriteOutcome::Acknowledged {
+            write.outcome = outcome;
+        }
+        write.during.to = self.clock.ms();
+        self.was_active(write.client, write.during);
+        write.outcome
+    }
+
+    /// Runs the clients of a feature until the seed ends.
+    pub async fn run_clients(&self, feature: Feature) {
+        let mut dice = self.plan.dice(feature.name());
+        let mut client = || {
+            Client {
+                world: self,
+                feature,
+                dice: dice.fork(),
+                leader: None,
+                redis: RedisConnection::default(),
+            }
+            .run()
+        };
+        match feature {
+            Feature::Producer | Feature::KafkaTransactions => self.run_producer(feature).await,
+            // These clients compete for keys.
+            Feature::Payments | Feature::Holders => _ = tokio::join!(client(), client()),
+            _ => client().await,
+        }
+    }
+}
+
+struct Client<'a> {
+    world: &'a World,
+    feature: Feature,
+    dice: fastrand::Rng,
+    /// The node of the last early acknowledgement. Only a client that stays with a deposed leader loses writes.
+    leader: Option<usize>,
+    redis: RedisConnection,
+}
+
+impl Client<'_> {
+    async fn run(mut self) {
+        while !self.world.is_ending.get() {
+            // The ledger has the failures that matter.
+            match self.feature {
+                Feature::Payments => self.pay().await,
+                Feature::Holders => _ = self.hold_lock().await,
+                Feature::ExpiringLeases => self.abandon_lease().await,
+                Feature::RedisList => self.push().await,
+                Feature::EarlyWrites => self.write_early().await,
+                other => unreachable!("the plan has no client for {other}"),
+            }
+            rest(&mut self.dice, if self.leader.is_some() { 100..400 } else { 200..1_400 }).await;
+        }
+    }
+
+    /// Extends a time while the client has no success, so that a slow machine cannot prevent its progress.
+    fn stretched(&self, ms: u64) -> u64 {
+        let ledger = self.world.ledger.borrow();
+        let is_success =
+            |write: &&Write| (write.client, write.outcome) == (self.feature, WriteOutcome::Acknowledged);
+        let last_ms = ledger.writes.iter().rfind(is_success).map_or(0, |write| write.during.to);
+        ms * STRETCH_MAX.min(1 + (self.world.clock.ms() - last_ms) / STRETCH_EVERY_MS)
+    }
+
+    fn any_node(&mut self) -> usize {
+        self.dice.choice(self.world.cluster.present()).expect("a cluster has nodes")
+    }
+
+    fn any_account(&mut self) -> String {
+        format!("{ACCOUNTS}{}", self.dice.usize(..ACCOUNT_COUNT))
+    }
+
+    async fn send(
+        &mut self,
+        method: Method,
+        path: &str,
+        header: Option<(&str, String)>,
+        body: &Value,
+    ) -> Result<Value, CallError> {
+        let world = self.world;
+        let _shared = world.writers.read().await;
+        let door = world.cluster.doors[self.leader.unwrap_or_else(|| self.any_node())];
+        world
+            .send(door, (method, &format!("{SHARED}/{path}")), header, body, self.stretched(DEADLINE_MS))
+            .await
+    }
+
+    /// Begins a write outside any restore, so that the wait for a restore excuses nothing.
+    async fn begin_write(&self) -> usize {
+        let _shared = self.world.writers.read().await;
+        self.world.begin_write(self.feature)
+    }
+
+    /// Moves an amount. The parts are counters, so they show a second effect.
+    async fn pay(&mut self) {
+        let (write, amount) = (self.begin_write().await, self.dice.i64(1..100));
+        let from = self.dice.usize(..ACCOUNT_COUNT);
+        let to = (from + self.dice.usize(1..ACCOUNT_COUNT)) % ACCOUNT_COUNT;
+        let changes = [
+            (format!("{ACCOUNTS}{from}"), -amount),
+            (format!("{ACCOUNTS}{to}"), amount),
+            (key_of(self.feature, write, 0), 1),
+            (key_of(self.feature, write, 1), 1),
+        ];
+        let body = json!({"then": changes.map(|(key, by)| json!({"increment": {"key": key, "by": by}}))});
+        for _ in 0..ATTEMPTS_MAX {
+            let header = Some(("idempotency-key", format!("payment-{write}")));
+            let response = self.send(Method::POST, "txn", header, &body).await;
+            let outcome = self.world.end_attempt(write, outcome_of(&response));
+            // Some clients repeat a payment as if they had lost its response.
+            if outcome == WriteOutcome::Refused || response.is_ok() && self.dice.u8(..4) > 0 {
+                return;
+            }
+            rest(&mut self.dice, 100..1_500).await;
+        }
+    }
+
+    async fn hold_lock(&mut self) -> Result<(), String> {
+        let (world, path) = (self.world, format!("locks/{LOCK}"));
+        let from = world.clock.ms();
+        let grant =
+            self.send(Method::POST, &path, None, &json!({"ttl_ms": self.stretched(DEADLINE_MS)})).await?;
+        let (token, lease) = (number(&grant, "token")?, text(&grant, "lease")?);
+        world.ledger.borrow_mut().tokens.push((world.since(from), token));
+        rest(&mut self.dice, 0..1_500).await;
+        self.write_fenced(token).await;
+        world.was_active(self.feature, world.since(from));
+
+        let from = world.clock.ms();
+        self.send(Method::DELETE, &format!("{path}?lease={lease}&token={token}"), None, &Value::Null).await?;
+        let outcome = self.write_fenced(token).await;
+        let may_hold_again = world.ledger.borrow().eras.iter().any(|era| era.during.to >= from);
+        if outcome == WriteOutcome::Acknowledged && !may_hold_again {
+            world.report(
+                Check::Fencing,
+                Some(self.feature),
+                format!("the released token {token} still writes"),
+            );
+        }
+        Ok(())
+    }
+
+    async fn write_fenced(&mut self, token: u64) -> WriteOutcome {
+        let (write, fence) = (self.begin_write().await, ("quorate-fence", format!("{LOCK}:{token}")));
+        let path = format!("keys/{}?ack=quorum", key_of(self.feature, write, 0));
+        let response = self.send(Method::PUT, &path, Some(fence), &json!(1)).await;
+        self.world.end_attempt(write, outcome_of(&response))
+    }
+
+    async fn abandon_lease(&mut self) {
+        let (write, from) = (self.begin_write().await, self.world.clock.ms());
+        let Ok(lease) =
+            self.send(Method::POST, "leases", None, &json!({"ttl_ms": self.stretched(LEASE_MS)})).await
+        else {
+            self.world.end_attempt(write, WriteOutcome::Refused);
+            return;
+        };
+        self.world.was_active(self.feature, Period { from, to: from + LEASE_MS });
+        let keys = [0, 1].map(|part| key_of(self.feature, write, part));
+        let puts = keys.map(|key| json!({"put": {"key": key, "value": "1", "lease": lease["id"]}}));
+        let response = self.send(Method::POST, "txn", None, &json!({"then": puts})).await;
+        self.world.end_attempt(write, outcome_of(&response));
+    }
+
+    async fn write_early(&mut self) {
+        let write = self.begin_write().await;
+        let path = format!("keys/{}?ack=leader", key_of(self.feature, write, 0));
+        let response = self.send(Method::PUT, &path, None, &json!(1)).await;
+        self.world.end_attempt(write, outcome_of(&response));
+        let leader = response.ok().and_then(|response| response["receipt"]["served_by"].as_u64());
+        self.leader = leader.map(|node| node as usize).filter(|node| *node < self.world.cluster.size());
+    }
+
+    /// Pushes to the list, behind a command on an account that a payment may hold.
+    async fn push(&mut self) {
+        let world = self.world;
+        let _shared = world.writers.read().await;
+        let (write, door) = (world.begin_write(self.feature), world.cluster.redis_doors[self.any_node()]);
+        let (read, push) = (format!("GET {}", self.any_account()), format!("RPUSH {LIST} {write}.0"));
+        let within = Duration::from_millis(self.stretched(2 * DEADLINE_MS));
+        let outcome = match self.redis.send(door, &[&read, &push], within).await {
+            Ok(_) => WriteOutcome::Acknowledged,
+            Err(error) if error.may_apply => WriteOutcome::Unknown,
+            Err(_) => WriteOutcome::Refused,
+        };
+        world.end_attempt(write, outcome);
+    }
+}

@@ -1,0 +1,152 @@
+//! The Kafka clients: librdkafka in a Python process, so that a real library reacts to the error codes.
+
+use std::{fs::File, io, path::Path, process::Stdio, time::Duration};
+
+use scenario::swarm::Feature;
+use serde::Deserialize;
+use serde_json::json;
+use supervisor::process::last_words;
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    process::Command,
+    time::timeout,
+};
+
+use super::{
+    Check,
+    ledger::{Era, PARTITIONS, WriteOutcome, parts_of},
+    world::{World, rest},
+};
+
+const PROGRAM: &str = include_str!("producer.py");
+/// The features with a producer. Each has a stream with its name.
+pub const PRODUCERS: [Feature; 2] = [Feature::Producer, Feature::KafkaTransactions];
+/// Time without an outcome after which a producer is restarted, if its topic was replaced.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
+
+#[derive(Deserialize)]
+struct Reply {
+    outcome: ReplyKind,
+    error: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ReplyKind {
+    Acknowledged,
+    Refused,
+    /// The library has given up a record, or the whole producer, which is then replaced.
+    Failed,
+}
+
+/// Returns the reason why this interpreter cannot run the producers.
+pub fn obstacle(python: &Path) -> Option<String> {
+    let tried = std::process::Command::new(python).args(["-c", "import confluent_kafka"]).output();
+    let problem = match tried {
+        Ok(output) if output.status.success() => return None,
+        Ok(_) => "lacks confluent-kafka".to_owned(),
+        Err(error) => format!("does not start ({error})"),
+    };
+    Some(format!(
+        "{} {problem}; run `pip install confluent-kafka`, and name its Python with --python",
+        python.display()
+    ))
+}
+
+impl World {
+    /// Runs a producer until the seed ends.
+    pub async fn run_producer(&self, feature: Feature) {
+        let log = self.dir.join(format!("{feature}.log"));
+        let mut dice = self.plan.dice(feature.name());
+        while !self.is_ending.get() {
+            if let Err(error) = self.drive_producer(feature, &log, &mut dice).await {
+                let words = format!("the producer's process failed: {error}: {}", last_words(&log, 0, 3));
+                return self.report(Check::Survives, Some(feature), words);
+            }
+        }
+    }
+
+    /// Whether a command has removed the topics between this time and a stall. librdkafka can then keep a leader with
+    /// a higher epoch, or lose a record and wait for it. The manual therefore asks for a restart of the clients.
+    fn has_replaced_topics(&self, since: u64) -> bool {
+        let stalled = self.clock.ms().saturating_sub(STALLED_AFTER.as_millis() as u64);
+        let replaces = |era: &Era| era.command == Feature::Restore || era.origin.from == 0;
+        self.ledger.borrow().eras.iter().any(|era| replaces(era) && (since..stalled).contains(&era.during.to))
+    }
+
+    /// Runs one process, until the seed ends or the producer needs a restart.
+    async fn drive_producer(&self, feature: Feature, log: &Path, dice: &mut fastrand::Rng) -> io::Result<()> {
+        let machines = self.cluster.machines.as_ref().expect("the nodes are Quorate's");
+        let brokers =
+            Vec::from_iter((0..self.cluster.size()).filter_map(|node| machines.invitation(node).kafka));
+        let is_transactional = feature == Feature::KafkaTransactions;
+        let mut child = Command::new(&self.request.python)
+            .args(["-c", PROGRAM, &brokers.join(","), feature.name()])
+            .arg(if is_transactional { "transactional" } else { "idempotent" })
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(File::options().create(true).append(true).open(log)?)
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()?;
+        let mut input = child.stdin.take().expect("it is piped");
+        let mut replies = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+        let (started, mut has_group_since) = (self.clock.ms(), None);
+        while !self.is_ending.get() {
+            let (write, from) = (self.begin_write(feature), self.clock.ms());
+            // A restore with other shards refuses to delete a group that its backup lacks.
+            let lacks_group = has_group_since.is_none_or(|since| {
+                self.ledger.borrow().eras.iter().any(|era| era.during.to >= since && !era.is_exact)
+            });
+            let records = Vec::from_iter((0..parts_of(feature)).map(|part| {
+                // A transaction is half done for most of its time, so that commands and faults meet that state.
+                let pause_ms =
+                    if is_transactional && part == 0 { dice.u64(..3_000) } else { dice.u64(..200) };
+                json!([format!("{write}.{part}"), part % PARTITIONS, pause_ms])
+            }));
+            let request = json!({
+                "records": records,
+                "sends_offsets": dice.u8(..3) == 0 || lacks_group,
+                "is_impatient": dice.bool(),
+                "commits": dice.u8(..8) > 0,
+            });
+            input.write_all(format!("{request}\n").as_bytes()).await?;
+            let line = loop {
+                match timeout(STALLED_AFTER, replies.next_line()).await {
+                    Ok(line) => break line?.ok_or(io::ErrorKind::UnexpectedEof)?,
+                    Err(_) if self.has_replaced_topics(started) => {
+                        self.tell(&format!("{feature}: write {write} has stalled, so the producer restarts"));
+                        self.restarted_producers.update(|count| count + 1);
+                        self.end_attempt(write, WriteOutcome::Unknown);
+                        return child.kill().await;
+                    }
+                    Err(_) => {}
+                }
+            };
+            let Reply { outcome, error } = serde_json::from_str(&line)?;
+            if !error.is_empty() {
+                self.tell(&format!("{feature}: write {write}: {error}"));
+            }
+            let outcome = match outcome {
+                ReplyKind::Acknowledged => WriteOutcome::Acknowledged,
+                ReplyKind::Refused => WriteOutcome::Refused,
+                ReplyKind::Failed => {
+                    // A restore or recovery can remove the topic, or the sequence numbers.
+                    if is_transactional || !self.ledger.borrow().eras.iter().any(|era| era.affects(feature)) {
+                        self.report(
+                            Check::Survives,
+                            Some(feature),
+                            format!("write {write} failed for good: {error}"),
+                        );
+                    }
+                    WriteOutcome::Unknown
+                }
+            };
+            if self.end_attempt(write, outcome) == WriteOutcome::Acknowledged {
+                has_group_since = Some(from);
+            }
+            rest(dice, if is_transactional { 0..200 } else { 200..1_400 }).await;
+        }
+        Ok(())
+    }
+}
