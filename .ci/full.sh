@@ -282,6 +282,23 @@ step_more_chaos() {
     chaos leaderless 0.5
 }
 
+# `chaos_swarm ARGUMENT...` runs a swarm on the binary under test, and reports skipped features as `chaos` does.
+chaos_swarm() {
+    "$quorate" chaos swarm --seed "$QUORATE_SEED" --python "$venv/python" --pairs "$@" |
+        sed -E '/libfaketime|only root|mount|confluent-kafka/ s/^skipped: /not run: /'
+}
+
+step real_swarm works 45 "ten seeds of the swarm on real processes" release kafka-libraries faketime mount
+step_real_swarm() {
+    chaos_swarm --seeds 10
+}
+
+step swarm_finds works 120 "the swarm on real processes finds the known faults of release 0.5.0" \
+    release releases kafka-libraries
+step_swarm_finds() {
+    process_in_venv swarm_finds --old target/releases/quorate-6f5165ea
+}
+
 step console works 30 "all tests of the console and the lab's page, in Chromium" \
     release markdown "${browser[@]}" faketime
 step_console() {

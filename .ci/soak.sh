@@ -38,6 +38,12 @@ step_long_fuzz() {
     fuzz_s=60 step_fuzz
 }
 
+step long_real_swarm works 90 "an hour of new seeds of the swarm on real processes" \
+    release kafka-libraries faketime mount new-seed
+step_long_real_swarm() {
+    chaos_swarm --minutes 60
+}
+
 step new_faults works 60 "the steps faults, more_chaos, transfers and redis with new seeds" \
     release programs ip faketime mount redis-server redis-cli npm new-seed
 step_new_faults() {
