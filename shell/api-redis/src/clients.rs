@@ -299,6 +299,11 @@ impl ClientEntry {
         clients
     }
 
+    /// Whether the client's library is known to send a pattern with a hash tag to only one master.
+    pub(super) fn asks_one_master(&self) -> bool {
+        self.details().library_name.starts_with(b"jedis")
+    }
+
     pub(super) fn is_killed(&self) -> bool {
         *self.client.is_killed.borrow()
     }

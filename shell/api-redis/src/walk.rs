@@ -23,6 +23,7 @@ use types::{
 use super::{
     RedisApi,
     api::{KeyspaceSession, TIME_LIMIT, request, scope},
+    clients::ClientEntry,
     cursors::ScanPosition,
 };
 
@@ -58,13 +59,19 @@ impl RedisApi {
         &self,
         keyspace: &str,
         pattern: &[u8],
+        client: &ClientEntry,
         led_within: Duration,
     ) -> Result<Vec<Option<u32>>, Failure> {
-        // Some clients send such a pattern only to the last master that they knew for its tag.
+        // Some clients send such a pattern only to the last master that they knew for its tag. Others ask all masters.
         if self.masters().is_some()
             && let Some(shard) = range_of(pattern).tagged_shard(self.slot_sharding(keyspace)?)
         {
-            return Ok(vec![Some(shard)]);
+            let is_listed = client.asks_one_master()
+                || self
+                    .own_shards(keyspace, SCAN_FORMER_SHARDS_FOR)
+                    .await?
+                    .is_some_and(|own| own.contains(&shard));
+            return Ok(Vec::from_iter(is_listed.then_some(Some(shard))));
         }
         let own = self.own_shards(keyspace, led_within).await?;
         Ok(own.map_or(vec![None], |shards| shards.into_iter().map(Some).collect()))
@@ -87,9 +94,14 @@ impl RedisApi {
     }
 
     /// `KEYS pattern`: all matching keys. With one shard, they are those of one revision.
-    pub(super) async fn keys(&self, session: KeyspaceSession<'_>, pattern: &[u8]) -> Answer {
+    pub(super) async fn keys(
+        &self,
+        session: KeyspaceSession<'_>,
+        client: &ClientEntry,
+        pattern: &[u8],
+    ) -> Answer {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for shard in self.listed_shards(session.keyspace, pattern, Duration::ZERO).await? {
+        for shard in self.listed_shards(session.keyspace, pattern, client, Duration::ZERO).await? {
             let mut range = range_of(pattern);
             let mut revision = None;
             loop {
@@ -114,7 +126,7 @@ impl RedisApi {
     pub(super) async fn scan(
         &self,
         session: KeyspaceSession<'_>,
-        client: u64,
+        client: &ClientEntry,
         arguments: &[Bytes],
     ) -> Answer {
         let cursor: Option<u64> = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse().ok());
@@ -142,7 +154,8 @@ impl RedisApi {
         }
         let mut range = range_of(pattern);
         let ScanPosition { mut shards, mut finished, next_key } = if cursor == 0 {
-            let shards = self.listed_shards(session.keyspace, pattern, SCAN_FORMER_SHARDS_FOR).await?;
+            let shards =
+                self.listed_shards(session.keyspace, pattern, client, SCAN_FORMER_SHARDS_FOR).await?;
             ScanPosition { shards, finished: Vec::new(), next_key: Vec::new() }
         } else {
             let next = self.cursors().find(self.user_name(), session.keyspace, cursor);
@@ -170,7 +183,7 @@ impl RedisApi {
         }
         if shards.is_empty() && shard.is_some() && self.masters().is_some() {
             // The client may count all slots as scanned that this node has now.
-            shards = self.listed_shards(session.keyspace, pattern, SCAN_FORMER_SHARDS_FOR).await?;
+            shards = self.listed_shards(session.keyspace, pattern, client, SCAN_FORMER_SHARDS_FOR).await?;
             shards.retain(|shard| !finished.contains(shard));
         }
         self.cursors().mark_used(self.user_name(), cursor);
@@ -178,7 +191,7 @@ impl RedisApi {
         let cursor = if rest.shards.is_empty() {
             0
         } else {
-            self.cursors().begin(self.user_name(), client, session.keyspace, rest)
+            self.cursors().begin(self.user_name(), client.id(), session.keyspace, rest)
         };
         Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
     }

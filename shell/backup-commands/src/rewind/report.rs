@@ -66,7 +66,7 @@ impl SkipReason {
             SkipReason::LeaseEnded => ("lease_ended", "its lease or expiry has ended"),
             SkipReason::ExpiryLost => ("lease_ended", "its Redis expiry cannot be brought back"),
             SkipReason::Reserved => ("reserved", "nodes hold reservations of the counter"),
-            SkipReason::Paged => ("paged", "the members of a paged Redis collection have no history"),
+            SkipReason::Paged => ("paged", "a paged Redis collection or string has no history"),
             SkipReason::Changed => ("changed", "it changed after the differences were shown"),
         }
     }

@@ -27,7 +27,7 @@ fn long_work_is_stopped_and_cannot_catch_that() {
         "local s = ('a'):rep(1e5) for i = 1, 100 do s:upper() end",
         "local t = {} t[1], t[2] = t, t return t",
         "local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)",
-        "cjson.encode_sparse_array(false, 0) return cjson.encode({[1e12] = 1})",
+        "cjson.encode_sparse_array(false, 0) return cjson.encode({[2e9] = 1})",
         "while true do redis.pcall('echo', 1) end",
     ];
     assert_all_contain(Limits { instructions: 100_000, ..LIMITS }, "more than 100000 instructions", &scripts);

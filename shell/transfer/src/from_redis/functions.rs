@@ -12,6 +12,9 @@ use super::{
     streams::field,
 };
 
+const REPLACEMENT_ADVICE: &str =
+    "; Quorate still runs its own code: remove that with FUNCTION DELETE, and repeat with --resume";
+
 impl Migration {
     /// Copies the libraries, unless the run has a prefix. Only those of the URL's server can fail a run.
     pub(super) async fn copy_functions(&mut self, named_has_functions: bool) -> Result<(), Failure> {
@@ -32,9 +35,10 @@ impl Migration {
                 true => self.target.probe(words!["FUNCTION", "LOAD", text]).await?.err(),
                 false => Some("--prefix selects only keys".to_owned()),
             };
-            missing.extend(
-                refusal.map(|reason| format!("the functions of library {}: {reason}", name.escape_ascii())),
-            );
+            missing.extend(refusal.map(|reason| {
+                let advice = if reason.contains("already exists") { REPLACEMENT_ADVICE } else { "" };
+                format!("the functions of library {}: {reason}{advice}", name.escape_ascii())
+            }));
         }
         for reason in missing {
             if named_has_functions && self.prefix.is_empty() {
