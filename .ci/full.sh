@@ -190,7 +190,7 @@ step_etcd_diff() {
 step redis works 20 "random commands on Redis and on Quorate, tools, clients, migration" \
     release redis-server redis-cli npm
 step_redis() {
-    each process redis_clients/{differential,clients,defaults,idioms,migrate}
+    each process redis_clients/{differential,clients,defaults,idioms,migrate,sessions}
 }
 
 migration_sources=(etcd etcdctl etcd-3.5 go-current redis-{cli,py,server,server-6.2,server-8.8} valkey-server-9.1)
@@ -228,6 +228,11 @@ step_queues() {
     process redis_clients/queues
     process redis_clients/other_apis
     chaos redis 0.5
+}
+
+step large_values alone 10 "fifty Redis clients with values of 7 MiB, without an election" release
+step_large_values() {
+    process redis_clients/large_values
 }
 
 step long_work works 30 "BullMQ, RQ and Redis commands at large sizes, without an election" \

@@ -34,6 +34,9 @@ from rows import MARKER, Api, Options, Reply, Row, Shop
 KEYS = {"A": KEY, "B": OTHER_KEY}
 # The dump of the string "v".
 PAYLOAD = b"QDMP\x01r\x01v" + bytes.fromhex("9e2cc4a23b7e3dea")
+LIBRARY = """#!lua name=shop
+redis.register_function{function_name='read', flags={'no-writes'},
+    callback=function(keys) return redis.call('GET', keys[1]) end}"""
 # A script without spaces that reads its key.
 SCRIPT = "return{redis.call('GET',KEYS[1])}"
 SHA = hashlib.sha1(SCRIPT.encode(), usedforsecurity=False).hexdigest()
@@ -42,7 +45,8 @@ SHA = hashlib.sha1(SCRIPT.encode(), usedforsecurity=False).hexdigest()
 def row(sample: str, *needs: Permission, at_cluster_port: bool = False, **options: Unpack[Options]) -> Row:
     """The sample's commands are separated by ` > `. The last command is the call, and the first error counts."""
     commands = [
-        [{**KEYS, "PAYLOAD": PAYLOAD}.get(word, word) for word in command.split()] for command in sample.split(" > ")
+        [{**KEYS, "PAYLOAD": PAYLOAD, "LIBRARY": LIBRARY}.get(word, word) for word in command.split()]
+        for command in sample.split(" > ")
     ]
     if set(KEYS) <= set(sample.split()):
         options["feature"] = "two-keys"
@@ -83,6 +87,8 @@ def prepare(shop: Shop, sample: Row) -> None:
     fill: list[object] = ["SET", 1 if "CR" in sample.call else MARKER]
     if sample.call.startswith(("L", "RP", "BL", "BR")):
         fill = ["RPUSH", *[MARKER] * 9]
+    elif sample.call.startswith("GEO"):
+        fill = ["GEOADD", 1, 1, MARKER, 1, 1, "m"]
     elif sample.call.startswith("PF"):
         fill = ["PFADD", MARKER]
     elif sample.call.startswith("X"):
@@ -98,6 +104,8 @@ def prepare(shop: Shop, sample: Row) -> None:
             connection.all(*(["XGROUP", "CREATE", key, "g", 0] for key in KEYS.values()))
         if sample.call.startswith("EVALSHA"):
             connection.one("SCRIPT", "LOAD", SCRIPT)
+        if sample.call.startswith(("FCALL", "FUNCTION")):
+            connection.one("FUNCTION", "LOAD", "REPLACE", LIBRARY + " -- an earlier text")
 
 
 def calls(shop: Shop) -> set[str]:
@@ -167,6 +175,20 @@ ROWS = [
     row("XREAD STREAMS A B 0 0", *READ_BOTH, reads=True),
     *rows(f"EVAL {SCRIPT} 2 A B, EVALSHA {SHA} 2 A B", *CHANGE_BOTH, reads=True),
     *rows(f"EVAL_RO {SCRIPT} 2 A B, EVALSHA_RO {SHA} 2 A B", *READ_BOTH, reads=True),
+    row("FCALL read 2 A B", *CHANGE_BOTH, reads=True),
+    row("FCALL_RO read 2 A B", *READ_BOTH, reads=True),
+    row("FUNCTION LOAD REPLACE LIBRARY", ROOT, case="that changes a library"),
+    row("FUNCTION DUMP", READ_ANY, case="with the text of a library"),
+    *rows("SORT A ALPHA, SORT_RO A ALPHA, GEOSEARCH A FROMMEMBER m BYRADIUS 1 km", READ_KEY, reads=True),
+    *rows("GEORADIUS A 1 1 1 km, GEORADIUS_RO A 1 1 1 km, GEORADIUSBYMEMBER A m 1 km", READ_KEY, reads=True),
+    *rows("GEORADIUSBYMEMBER_RO A m 1 km, GEODIST A m m, GEOHASH A m, GEOPOS A m", READ_KEY),
+    row("GEOADD A 2 2 n", *CHANGE_KEY),
+    row("GEOSEARCHSTORE A B FROMMEMBER m BYRADIUS 1 km", *STORE),
+    *(
+        row(f"{sample} STORE A", *STORE, case="with `STORE`")
+        for sample in ("SORT B ALPHA", "GEORADIUS B 1 1 1 km", "GEORADIUSBYMEMBER B m 1 km")
+    ),
+    row("SORT shop/missing GET shop/*", READ_PATTERN, case="for each `BY` and `GET`"),
     row("EVAL return 0", READ_ANY, case="without keys"),
     row("SCRIPT LOAD return", READ_ANY, LEASES, case="`LOAD`"),
     row(f"SCRIPT EXISTS {SHA}", READ_ANY, case="`EXISTS`"),

@@ -20,7 +20,7 @@ from parts import WAIT_S, equal
 DATABASES = ("default", "sharded")
 HOUR_MS = 3_600_000
 MEMBERS = 2000
-PAGED = ["empty", "hash", "list", "set", "stream", "zset"]
+PAGED = ["empty", "hash", "list", "long", "set", "stream", "zset"]
 READS = [
     "LRANGE list 0 -1",
     "HGETALL hash",
@@ -32,6 +32,7 @@ READS = [
     "HGETALL small",
     "GET session",
     "GET plain",
+    "GET long",
     "TTL plain",
     "EXISTS deleted",
     "EXISTS later",
@@ -60,6 +61,7 @@ def fill(site: BackupSite, dice: Random, database: int = 0) -> None:
         "XGROUP CREATE empty workers $ MKSTREAM",
         "HSET small field value",
         "SET plain value",
+        f"SET long {dice.randbytes(800_000).hex()}",
         f"SET session ann PX {HOUR_MS}",
         f"PEXPIRE list {HOUR_MS}",
         "DEL deleted",
@@ -84,6 +86,8 @@ def restores(options: argparse.Namespace, folder: str, dice: Random) -> str:
         for database in range(len(DATABASES)):
             fill(old, dice, database)
         saved = contents(old)
+        with contextlib.closing(old.cluster.redis(old.cluster.root)) as connection:
+            connection.one("FUNCTION", "LOAD", "#!lua name=a\nredis.register_function('f', function() return 7 end)")
         old.cli.run("backup running.qbk")
         old.cli.run("backup --to repository")
         for name in DATABASES:
@@ -97,6 +101,7 @@ def restores(options: argparse.Namespace, folder: str, dice: Random) -> str:
         for source in "running.qbk", "--from repository --replace", "stopped.qbk --replace":
             new.cli.run(new.restore_line(source))
             assert contents(new) == saved, f"the keys of {source} differ"
+            equal(send(new, "FCALL f 0", "FUNCTION FLUSH"), [7, "OK"])
             for database in range(len(DATABASES)):
                 for key in "list", "session":
                     has_remaining_time(new, key, since, database)
@@ -108,7 +113,7 @@ def restores(options: argparse.Namespace, folder: str, dice: Random) -> str:
         assert "list" in new.keys("copy"), "the list has expired early"
         wait_until("the restored list expires", lambda: "list" not in new.keys("copy"), WAIT_S)
         new.cluster.wait_same_hash()
-    return "all types and remaining times return from a file, a repository and a stopped node"
+    return "all types, functions and remaining times return from a file, a repository and a stopped node"
 
 
 def interrupted(options: argparse.Namespace, folder: str, dice: Random) -> str:

@@ -1,11 +1,11 @@
 """Transactions of confluent-kafka."""
 
-from confluent_kafka import OFFSET_INVALID, TopicPartition
+from confluent_kafka import OFFSET_INVALID, ConsumerGroupTopicPartitions, TopicPartition
 
 from brokers import Brokers
 from cluster import wait_until
 from parts import WAIT_S, equal
-from rdkafka import checked, numbered, refused, send
+from rdkafka import checked, numbered, refused, result, send
 
 UNCOMMITTED = {"isolation.level": "read_uncommitted"}
 
@@ -77,4 +77,18 @@ def offsets(brokers: Brokers) -> None:
     producer.abort_transaction(WAIT_S)
 
 
-PARTS = [offsets, commit_and_abort, open_transaction, fencing]
+def reset_in_transaction(brokers: Brokers) -> None:
+    """The later write of an offset wins."""
+    kafka = brokers.kafka
+    topic, producer = kafka.create("reset-midway"), kafka.transactional("reset-midway")
+    send(kafka.producer(), topic, numbered(10))
+    with kafka.consumer(topic) as consumer:
+        producer.begin_transaction()
+        producer.send_offsets_to_transaction([TopicPartition(topic, 0, 9)], consumer.consumer_group_metadata(), WAIT_S)
+        reset = ConsumerGroupTopicPartitions(topic, [TopicPartition(topic, 0, 2)])
+        result(kafka.admin.alter_consumer_group_offsets([reset]))
+        producer.commit_transaction(WAIT_S)
+    equal(kafka.committed(topic, topic), 2)
+
+
+PARTS = [offsets, reset_in_transaction, commit_and_abort, open_transaction, fencing]

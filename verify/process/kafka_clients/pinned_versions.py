@@ -3,6 +3,7 @@
 import io
 import time
 from pathlib import Path
+from random import Random
 from typing import Any
 
 from aiokafka.protocol import admin, commit, fetch, offset, produce
@@ -129,6 +130,17 @@ def first_versions(brokers: Brokers) -> None:
         equal(ask(leader, admin.DeleteTopicsRequest_v0([topic], 0)).topic_error_codes, [(topic, 0)])
 
 
+def well_compressed_sets(brokers: Brokers) -> None:
+    values = [Random(1).randbytes(30_000)] * 20
+    pinned = {"api.version.request": False, "broker.version.fallback": "0.9.0", "linger.ms": 1000}
+    for codec in "snappy", "gzip", "lz4":
+        topic = brokers.kafka.create(f"well-compressed-{codec}", config={"max.message.bytes": "450000"})
+        producer = brokers.kafka.producer({**pinned, "compression.type": codec, "enable.idempotence": False})
+        send(producer, topic, [b"first"])
+        send(producer, topic, values)
+        assert brokers.kafka.values(topic)[1:] == values
+
+
 def unserved_version(brokers: Brokers) -> None:
     """The log names the cause, although another bad request came just before."""
     for data in (b"GET / HTTP/1.1\r\n\r\n", frame(1, 99, b"")):
@@ -139,5 +151,5 @@ def unserved_version(brokers: Brokers) -> None:
 
 
 # Kafka has had SASL PLAIN only since 0.10, so older clients cannot log in.
-ANONYMOUS_PARTS = [librdkafka]
+ANONYMOUS_PARTS = [librdkafka, well_compressed_sets]
 PARTS = [message_sets, marker_before_a_large_batch, first_versions, unserved_version]

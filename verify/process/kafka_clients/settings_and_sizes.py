@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterable
+from random import Random
 from typing import Any
 
 from aiokafka.protocol.produce import ProduceRequest_v7, ProduceRequest_v8
@@ -154,6 +155,20 @@ def expanding_batch(brokers: Brokers) -> None:
     equal([record["offset"] for record in page["records"]], [80])
 
 
+def large_record(brokers: Brokers) -> None:
+    """A record of 7 MiB is stored, and outlasts the compaction of its batch."""
+    config = {"max.message.bytes": str(10 * MIB), "cleanup.policy": "compact", "max.compaction.lag.ms": "1000"}
+    topic, now_ms = brokers.kafka.create("large-record", config=config), int(time.time() * 1000)
+    value = Random(1).randbytes(7 * MIB)
+    records = keyed_batch([(b"small", b"old", now_ms), (b"large", value, now_ms), (b"small", b"new", now_ms)])
+    with brokers.connect_to_leader(topic) as leader:
+        equal(leader.produce(topic, records), 0)
+    wait_until("the compaction", lambda: brokers.kafka.values(topic) == [value, b"new"], WAIT_S, 1)
+    code, _, message = refusal(brokers, topic, keyed_batch([(b"larger", bytes(8 * MIB), now_ms)]))
+    assert code == "MSG_SIZE_TOO_LARGE" and "at most 7405568" in message, message
+    result(brokers.kafka.admin.delete_topics([topic]))
+
+
 def wide_transaction(brokers: Brokers) -> None:
     kafka, partitions = brokers.kafka, 600
     topics = [kafka.create(f"wide-transaction-{n}", partitions) for n in range(2)]
@@ -171,4 +186,4 @@ def wide_transaction(brokers: Brokers) -> None:
 
 PARTS = [read_back, refused_settings, compaction_lags, invalid_records]
 # These parts load the leader, so each runs alone.
-LARGE_PARTS = [large_request, expanding_batch, wide_transaction]
+LARGE_PARTS = [large_request, large_record, expanding_batch, wide_transaction]

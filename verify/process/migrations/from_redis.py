@@ -154,7 +154,8 @@ def short_replies(options: Namespace, folder: str, _dice: Random) -> str:
         source.client.function_load("#!lua name=library\nredis.register_function('f', function() end)")
         client(source.port, 15).set("last", 1)
         warnings = target.migrate(port).expect().warnings
-        assert all(word in warnings for word in ('"hash"', '"products"', "functions", "users")), warnings
+        assert all(word in warnings for word in ('"hash"', '"products"', "users")), warnings
+        assert target.client.fcall("f", 0) is None
         target.check_equal(source)
         client(source.port, 39).set("beyond", 1)
         events = target.migrate(port).expect(1, "left out").events

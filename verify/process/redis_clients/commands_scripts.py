@@ -58,6 +58,7 @@ EDGES = [
     *(["EVAL", f"return {expression}", 1, "key", "argument"] for expression in EXPRESSIONS),
     *(["EVAL", "return 1", keys] for keys in (-1, 1, "x")),
     ["EVAL", "return (", 0],
+    *(["EVAL", f"return cjson.encode({{{keys} = 1}})", 0] for keys in ("[2^31]", "[1700000000123]", "5, [2^40]")),
     ["EVAL", "redis.call('set', 'kept', 1) error('text')", 0],
     ["GET", "kept"],
     *SETUP,

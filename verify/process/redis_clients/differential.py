@@ -7,8 +7,8 @@ order of a hash table, are compared without their order. Times to live may diffe
 commands come commands at the limits of numbers, times and counts, whose replies must be identical in every digit.
 
 Seeds alternate between RESP2 and RESP3, and the second half of them runs with `collections = paged`. Each seed has
-small collections, HyperLogLogs, queues and large collections. A tenth of the commands runs in scripts, and keys are
-dumped and restored in between.
+small collections, HyperLogLogs, queues, places, large collections and large values. A tenth of the commands runs in
+scripts, and keys are dumped and restored in between.
 """
 
 import os
@@ -18,14 +18,18 @@ import shutil
 import sys
 import tempfile
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 import commands
+import commands_functions
 import commands_large
+import commands_ordered
 import commands_queues
 import commands_scripts
 import commands_sketches
+import commands_values
 import harness
 from cluster import Cluster, wait_until
 from ports import REDIS
@@ -159,7 +163,8 @@ def identical(command, one, other):
 
 def compare_edges(ports, protocol):
     with closing(Comparison(ports, protocol)) as both:
-        for command in commands.EDGES + commands_queues.EDGES + commands_scripts.EDGES:
+        edges = commands.EDGES + commands_queues.EDGES + commands_scripts.EDGES + commands_functions.EDGES
+        for command in edges + commands_values.MISSES:
             both.check([command], identical)
 
 
@@ -176,6 +181,19 @@ def exchange_values(ports: list[int]) -> None:
             refusal = target.one("RESTORE", "a", 0, source.one("DUMP", "a"), "REPLACE")
             assert refusal.startswith("ERR DUMP payload version or checksum are wrong"), refusal
         assert "quorate migrate" in refusal
+
+
+def compare_command_lists(ports: list[int]) -> None:
+    """The reference names each command of Redis that Quorate lacks."""
+    page = (Path(__file__).resolve().parents[3] / "docs/reference/redis.md").read_text()
+    rows = [line.split("|") for line in page.split("## Commands")[1].split("\n## ")[0].splitlines() if "|" in line]
+    named = {word.lower() for row in rows for word in re.findall(r"[A-Z][A-Z-]+", row[-2])}
+    with closing(Connection(ports[0])) as redis, closing(Connection(ports[1])) as quorate:
+        theirs, ours = ({name.decode() for name in each.one("COMMAND", "LIST")} for each in (redis, quorate))
+        missing = {name for name in theirs - ours if "|" not in name}
+        assert missing and missing <= named, missing - named
+        for name in missing:
+            assert "is not supported: " in quorate.one(name), name
 
 
 def replies_after_wake(port, protocol, setup, blocking, waking):
@@ -227,6 +245,11 @@ def compare_seed(ports, seed, operations):
         both.check(commands_large.SETUP)
         compare_random(both, dice, commands_large.GROUPS, operations // 4)
         both.check(commands_large.FINAL)
+        both.check(commands_ordered.SETUP)
+        compare_random(both, dice, commands_ordered.GROUPS, operations // 2)
+        for _ in range(operations // 20):
+            both.check([commands.draw(dice, commands_values.GROUPS)])
+        both.check(commands_values.FINAL)
         return len(both.history)
 
 
@@ -239,6 +262,7 @@ def run(options, scratch, _dice):
             with closing(Connection(port)) as redis:
                 # Redis notices the timeouts of blocked clients at this rate.
                 redis.one("CONFIG", "SET", "hz", 500)
+            compare_command_lists(ports)
             exchange_values(ports)
             for protocol in (2, 3):
                 compare_edges(ports, protocol)
@@ -249,7 +273,8 @@ def run(options, scratch, _dice):
                 done += compare_seed(ports, options.seed + step, options.operations)
     finally:
         shutil.rmtree(memory, ignore_errors=True)
-    names = {name for _, group in commands.GROUPS + commands_queues.GROUPS + commands_sketches.GROUPS for name in group}
+    groups = commands.GROUPS + commands_queues.GROUPS + commands_sketches.GROUPS + commands_ordered.GROUPS
+    names = {name for _, group in groups for name in group}
     return f"{done} commands of {len(names)} kinds, alone and in scripts, have the same replies"
 
 

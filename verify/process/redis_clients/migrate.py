@@ -130,13 +130,18 @@ def check_writer(sides: Sides) -> None:
 
 
 def check_omissions(sides: Sides) -> None:
-    large = "x" * 1_600_000
+    library = "#!lua name=copied\nredis.register_function('seven', function() return 7 end)"
+    must(sides.redis, ["FUNCTION", "LOAD", library], ["SET", "page", "x" * 2**22], ["RPUSH", "pages", "x" * 2**22])
+    large = "x" * 7_400_000
     keys = {"key:3": ["SET", large], "wide": ["RPUSH", "a", large], "": ["SET", 1]}
     must(sides.redis, *([name, key, *rest] for key, (name, *rest) in keys.items()), ["SELECT", 17], ["SET", "a", 1])
     events = sides.migrate("--resume", code=1, error="left out")
     named = {(event["database"], event["key"]) for event in events if event["event"] == "left_out"}
     assert named == {(17, None), *((0, key) for key in keys)}, named
-    must(sides.redis, ["FLUSHDB"], ["SELECT", 0], ["DEL", *keys])
+    must(sides.redis, ["FLUSHDB"], ["SELECT", 0], ["DEL", *keys], ["FUNCTION", "LOAD", "REPLACE", library + " "])
+    assert "FUNCTION DELETE" in str(sides.migrate("--resume", code=1, error="left out"))
+    must(sides.redis, ["FUNCTION", "FLUSH"])
+    assert sides.quorate.one("FCALL", "seven", 0) == 7
     sides.check_equal()
 
 
@@ -222,7 +227,7 @@ def check_foreign_keys(sides: Sides) -> None:
     assert kept() == {"/leader"} and not sides.quorate.one("EXISTS", "job")
     must(sides.quorate, ["SET", "job", "of another client"])
     assert kept() == {"/leader", "job"}
-    must(sides.redis, ["SET", "job", "x" * 1_600_000])
+    must(sides.redis, ["SET", "job", "x" * 7_400_000])
     sides.migrate("--resume", code=1, error="left out")
     assert sides.quorate.one("MGET", "/leader", "job") == [b"a", b"of another client"]
     must(sides.redis, ["DEL", "job"])

@@ -39,7 +39,7 @@ class RedisServer:
         self.port = port or reserve_port()
         command = [find("redis-server"), *filter(None, [file]), "--port", str(self.port), "--bind", "127.0.0.1"]
         command += ["--save", "", "--appendonly", "no", "--dir", folder, "--daemonize", "no", *settings]
-        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, env={**os.environ, "LC_ALL": "C"})
 
     def __enter__(self):
         wait_until("redis-server answers", self._answers)

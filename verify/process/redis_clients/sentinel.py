@@ -54,6 +54,38 @@ def replies(options: Namespace, folder: str, _dice: Random) -> str:
     return "the same replies in both protocols"
 
 
+def replicas(options: Namespace, folder: str, _dice: Random) -> str:
+    with (
+        Cluster(options.binary, folder, settings=f"{SENTINEL_SETTINGS}\nsentinel_roles = true") as cluster,
+        RedisServer(folder, "--repl-diskless-sync-delay", "0") as primary,
+        RedisServer(folder, "--replicaof", "127.0.0.1", str(primary)) as secondary,
+    ):
+        real, nodes = Connection(secondary), [cluster.redis(None, node) for node in range(3)]
+        wait_until("Redis' replica", lambda: real.one("ROLE")[3] == b"connected")
+        wait_until(
+            "the same master", lambda: {named_port(n) for n in nodes} == {cluster.port(cluster.wait_leader(), REDIS)}
+        )
+        master = named_port(nodes[0])
+        others = {cluster.port(node, REDIS) for node in range(3)} - {master}
+        with sentinel_of(folder, primary) as port:
+            theirs = Connection(port)
+            theirs.one("HELLO", 3)
+            (model,) = wait_until("the sentinel's replica", lambda: theirs.one("SENTINEL", "REPLICAS", MASTER))
+        for number, node in enumerate(nodes):
+            role, info = node.one("HELLO", 3)[b"role"], node.one("INFO", "replication")
+            listed = node.one("SENTINEL", "REPLICAS", MASTER)
+            assert {int(each[b"port"]) for each in listed} == others
+            assert all(each.keys() <= model.keys() and each[b"flags"] == b"slave" for each in listed), listed
+            assert node.one("SENTINEL", "CKQUORUM", MASTER).startswith("OK 3 usable Sentinels")
+            if cluster.port(number, REDIS) == master:
+                assert role == b"master" and {int(each[1]) for each in node.one("ROLE")[2]} == others
+            else:
+                assert role == real.one("HELLO", 3)[b"role"] and b"role:slave" in info
+                assert node.one("ROLE")[:4] == [master if part == primary else part for part in real.one("ROLE")[:4]]
+            assert node.one("INCR", "writes") == number + 1
+    return "one master and two replicas, which all accept writes"
+
+
 def partition(options: Namespace, folder: str, _dice: Random) -> str:
     relays = Relays()
     with Cluster(options.binary, folder, settings=SENTINEL_SETTINGS, relays=relays) as cluster:
@@ -82,6 +114,7 @@ def partition(options: Namespace, folder: str, _dice: Random) -> str:
         assert client.file.read() == b"", "the former master closes its connections"
         client = cluster.redis(cluster.root, old)
         assert named_port(client) != cluster.port(old, REDIS) and b"s_down" in described(client)[b"flags"]
+        assert client.one("SENTINEL", "CKQUORUM", MASTER).startswith("NOQUORUM")
         relays.heal()
         sentinels[old] = client
         wait_until("the node's return", lambda: described(client)[b"flags"] == b"master")
@@ -90,4 +123,5 @@ def partition(options: Namespace, folder: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    harness.main_of_parts("sentinel", __doc__, {"replies": replies, "partition": partition}, small_only=["replies"])
+    parts = {"replies": replies, "replicas": replicas, "partition": partition}
+    harness.main_of_parts("sentinel", __doc__, parts, small_only=["replies", "replicas"])

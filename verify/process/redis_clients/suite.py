@@ -41,6 +41,8 @@ UNITS = [
     "bitfield",
     "hyperloglog",
     "dump",
+    "sort",
+    "geo",
     "scripting",
     "keyspace",
     "scan",

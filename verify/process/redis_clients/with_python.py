@@ -157,7 +157,7 @@ def others(client):
         told["arch_bits"] == 64 and told["connected_clients"] >= 1 and told["total_commands_processed"] > 100,
     )
     try:
-        client.set("py:large", b"x" * 5_000_000)
+        client.set("py:large", b"x" * 9_000_000)
         check("a value that is too large is refused", False)
     except redis.ResponseError as error:
         check("a value that is too large is refused with the limit", "the limits are" in str(error))

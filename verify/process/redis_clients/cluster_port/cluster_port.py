@@ -117,7 +117,14 @@ def check_all_keys(cluster: Cluster, nodes: list[Connection], plain: Connection)
     keys = sorted(key for keys in by_shard for key in keys)
     assert plain.one("DBSIZE") == sum(node.one("DBSIZE") for node in nodes) == len(keys)
     assert scan(plain) == sorted(key for node in nodes for key in node.one("KEYS", "*")) == keys
-    assert plain.one("KEYS", b"{%d}*" % tags[1]) == sorted(by_shard[1])
+    patterns = [b"{%d}*" % tag for tag in tags]
+    assert plain.one("KEYS", patterns[1]) == sorted(by_shard[1])
+    listers = [sum(bool(node.one("KEYS", pattern)) for node in nodes) for pattern in patterns]
+    assert 1 <= min(listers) < cluster.nodes, "only present and former leaders list a tag"
+    for jedis in (connect(cluster, node) for node in range(cluster.nodes)):
+        assert jedis.one("CLIENT", "SETINFO", "LIB-NAME", "jedis") == "OK"
+        assert [jedis.one("KEYS", pattern) for pattern in patterns] == list(map(sorted, by_shard))
+        assert jedis.one("SCAN", 0, "MATCH", patterns[0], "COUNT", 1000) == [b"0", sorted(by_shard[0])]
     assert plain.one("RANDOMKEY") in keys
 
     backup = os.path.join(cluster.folder, "jobs.qbk")
@@ -136,6 +143,7 @@ def check_all_keys(cluster: Cluster, nodes: list[Connection], plain: Connection)
         os.kill(cluster.pids[last], signal.SIGCONT)
     settled_leaders(cluster)
     assert found < found | set(scan(nodes[last])) == set(keys)
+    assert nodes[last].one("KEYS", patterns[0]) == sorted(by_shard[0]), "a former leader lists its tags"
     for node in range(cluster.nodes):
         assert plain.all(*(["SET", key, key] for key, *_ in by_shard)) == ["OK"] * SHARDS
         assert nodes[node].one("FLUSHALL") == "OK"

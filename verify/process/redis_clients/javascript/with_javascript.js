@@ -43,7 +43,7 @@ const found = new Set();
 for await (const keys of redis.scanStream({ match: "js:scan:*", count: 7 })) keys.forEach((key) => found.add(key));
 await check("a scan", 60, found.size);
 await check("a script", 1, redis.eval("return 1", 0));
-await check("a refusal with its reason", true, redis.call("FCALL", "f", 0).catch((error) => /functions are not supported/.test(error.message)));
+await check("a refusal with its reason", true, redis.call("LCS", "a", "b").catch((error) => /LCS is not supported/.test(error.message)));
 await check("quit", "OK", other.quit());
 await redis.quit();
 console.log(JSON.stringify(errors));

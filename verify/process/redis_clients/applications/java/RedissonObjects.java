@@ -19,12 +19,17 @@ import org.redisson.Redisson;
 import org.redisson.api.BatchOptions;
 import org.redisson.api.ExpiredObjectListener;
 import org.redisson.api.RedissonClient;
+import org.redisson.api.SortOrder;
 import org.redisson.api.TransactionOptions;
+import org.redisson.api.geo.GeoSearchArgs;
+import org.redisson.api.geo.GeoUnit;
 import org.redisson.api.map.event.EntryCreatedListener;
 import org.redisson.api.options.ClientSideCachingOptions;
 import org.redisson.api.options.LocalCachedMapOptions;
+import org.redisson.client.codec.StringCodec;
 import org.redisson.config.Config;
 import org.redisson.config.Protocol;
+import org.redisson.config.ReadMode;
 import org.redisson.jcache.configuration.RedissonConfiguration;
 
 /** Redisson's maps, caches, queues and other objects. One client writes, and the other observes. */
@@ -38,6 +43,8 @@ record RedissonObjects(RedissonClient one, RedissonClient other) {
             case SENTINEL ->
                 config.useSentinelServers()
                         .setMasterName(Target.MASTER)
+                        // Redisson does not track its reads at replicas, with Redis either.
+                        .setReadMode(config.getProtocol() == Protocol.RESP3 ? ReadMode.MASTER : ReadMode.SLAVE)
                         .setSentinelUsername(target.user())
                         .addSentinelAddress(addresses);
         }
@@ -49,6 +56,34 @@ record RedissonObjects(RedissonClient one, RedissonClient other) {
         addCaches(suite, target);
         addQueues(suite);
         addKeys(suite, target);
+        addQueries(suite);
+    }
+
+    private void addQueries(Suite suite) {
+        suite.check("bloom", name -> {
+            // Its bits take 6 MB.
+            one.getBloomFilter(name).tryInit(5_000_000, 0.01);
+            equal(one.getBloomFilter(name).add(List.<Object>of("ann", "bob")), 2L);
+            equal(other.getBloomFilter(name).contains("ann"), true);
+            equal(other.getBloomFilter(name).contains("eve"), false);
+        });
+        suite.check("sort", name -> {
+            one.getList(name, StringCodec.INSTANCE).addAll(List.of("10", "9", "11"));
+            equal(other.getList(name, StringCodec.INSTANCE).readSort(SortOrder.DESC), List.of("11", "10", "9"));
+        });
+        suite.check("geo", name -> {
+            one.getGeo(name).add(10.75, 59.91, "oslo");
+            one.getGeo(name).add(7.44, 46.95, "bern");
+            var near = GeoSearchArgs.from(10.7, 59.9).radius(50, GeoUnit.KILOMETERS);
+            equal(other.getGeo(name).search(near), List.of("oslo"));
+        });
+        suite.check("unanswered", name -> {
+            var batch = one.createBatch(BatchOptions.defaults().skipResult());
+            batch.getAtomicLong(name).addAndGetAsync(2);
+            batch.getAtomicLong(name).addAndGetAsync(3);
+            batch.execute();
+            equal(other.getAtomicLong(name).get(), 5L);
+        });
     }
 
     private void addMaps(Suite suite) {
