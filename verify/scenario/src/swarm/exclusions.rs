@@ -89,6 +89,7 @@ pub const EXCLUSIONS: &[Exclusion] = &[
                 Producer,
                 KafkaTransactions,
                 RedisList,
+                LargeValues,
                 EarlyWrites,
                 HeldKeys,
                 Slots,

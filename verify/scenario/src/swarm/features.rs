@@ -74,6 +74,8 @@ features! {
     KafkaTransactions "kafka_transactions" = Shared,
     /// Pushes to a Redis list, and Redis commands on the accounts.
     RedisList "redis_list" = Shared,
+    /// A Redis string that is too long for a row.
+    LargeValues "large_values" = Shared,
     /// Puts with `ack = leader`.
     EarlyWrites "early_writes" = Shared,
 

@@ -30,6 +30,7 @@ impl Swarm {
         let is_drawn = |feature: &Feature| {
             let per_mille = match (feature, feature.class()) {
                 (Feature::LastingOutage, _) => 500,
+                (Feature::LargeValues, _) => density / 5,
                 (Feature::Reshard | Feature::Restore | Feature::Recovery, _) | (_, Class::Shared) => {
                     200 + density
                 }

@@ -46,7 +46,7 @@ pub(crate) fn with_setting(base: Contract, feature: Feature) -> Contract {
             Contract { ack: Ack::Leader, ..base }
         }
         Feature::LeaseReads => Contract { lease_reads: true, ..base },
-        Feature::Quota => Contract { quota_bytes: Some(1 << 20), ..base },
+        Feature::Quota => Contract { quota_bytes: Some(1 << 24), ..base },
         Feature::Balanced => Contract { placement: contract::Placement::Balanced, replicas: Some(3), ..base },
         Feature::Paxos => Contract { replication: Replication::Paxos, ..base },
         Feature::Leaderless | Feature::Increments => {
@@ -138,6 +138,10 @@ impl SwarmPlan {
         plan.limits.log_cache_bytes_max = plan.limits.log_cache_bytes_max.max(16 * 1024);
         plan.swarm = Some(self);
 
+        if plan.has(Feature::LargeValues) {
+            (plan.limits.segment_bytes, plan.limits.log_cache_bytes_max) = (2 << 20, 4 << 20);
+            plan.limits.snapshot_chunk_bytes = 256 << 10;
+        }
         if plan.has(Feature::LastingOutage) {
             plan.chaos_us += OUTAGE_US;
         }

@@ -7,6 +7,7 @@ mod counting;
 mod customer;
 mod early;
 mod kafka;
+mod large;
 mod leases;
 mod liveness;
 mod operator;
@@ -189,6 +190,7 @@ impl World {
         self.spawn_feature(Feature::ExpiringLeases, 0, leases::run);
         self.spawn_feature(Feature::KafkaTransactions, 0, kafka::run);
         self.spawn_feature(Feature::RedisList, 0, redis::run);
+        self.spawn_feature(Feature::LargeValues, 0, large::run);
         self.spawn_feature(Feature::Redis, 1, redis::expire);
         self.spawn_feature(Feature::Watches, 0, watcher::run);
         self.spawn_feature(Feature::Streams, 0, consumer::run);
