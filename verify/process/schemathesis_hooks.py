@@ -53,14 +53,14 @@ def filter_case(context, case):
 @schemathesis.hook
 def filter_failure(context, failure, case, response):
     """Expects three refusals of valid requests, which no schema can express: 403 for the keyspace of the audit log,
-    400 for an offset beyond that log's end, and 400 for a list's `at` that does not fit the other parameters. All other
-    checks apply to these responses, and other refusals are findings.
+    400 for an offset beyond that log's end, and 400 for a list's `at` or `cursor` that does not fit the other
+    parameters. All other checks apply to these responses, and other refusals are findings.
     """
     if not isinstance(failure, RejectedPositiveData):
         return True
     operation = case.operation.definition.raw.get("operationId")
     if operation == "listKeys" and response.status_code == 400:
-        return "parameter at must be" not in response.text
+        return "parameter at must be" not in response.text and "the other direction" not in response.text
     if operation == "readAudit":
         return not (response.status_code == 400 and "is outside the partition" in response.text)
     return not (response.status_code == 403 and case.path_parameters.get("keyspace") == SYSTEM_KEYSPACE)

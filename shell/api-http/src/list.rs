@@ -26,13 +26,20 @@ use types::{
 use super::{HttpProblem, RequestState, options, params, past, path, positions, receipt};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route,
-    parameters::{
-        CURSOR, DEADLINE, END, KEYSPACE, LIMIT, PREFIX, READ, REVISION, SESSION, START, flag, text,
-    },
+    parameters::{DEADLINE, END, KEYSPACE, LIMIT, PREFIX, READ, REVISION, SESSION, START, flag, text},
 };
 
 const PARAMETERS: &str =
     "prefix, start, end, delimiter, limit, cursor, values, read, snapshot, at, revision, descending";
+
+/// The start of a descending list's cursor.
+const DESCENDING_MARK: &str = "r";
+
+const CURSOR: Parameter = Parameter::query(
+    "cursor",
+    || json!({"type": "string", "pattern": format!("^{DESCENDING_MARK}?([0-9a-f]{{2}})+$")}),
+    "To get the next page, send the value of `next` from the previous page. Keep the other parameters unchanged.",
+);
 
 const VALUES: Parameter = Parameter::query("values", flag, "Include the values.");
 
@@ -125,10 +132,11 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     });
     let folder =
         |prefix: Vec<u8>| api::Folder { prefix_encoded: path::encode(&prefix), prefix: prefix.into() };
+    let mark = if descending { DESCENDING_MARK } else { "" };
     let page = Page {
         items: items.into_iter().map(|item| listed(item, values)).collect(),
         folders: folders.into_iter().map(folder).collect(),
-        next: next.map(|key| hex(&key)),
+        next: next.map(|key| format!("{mark}{}", hex(&key))),
         position: position.filter(|_| wants_position).map(|position| position.to_string()),
         digest,
         receipt: receipt::in_body(&receipt),
@@ -246,7 +254,14 @@ fn range_within(
     query: &mut params::Query,
 ) -> Result<KeyRange, HttpProblem> {
     let start = query.bytes("start").unwrap_or_default();
+    let is_marked = query.strip_prefix("cursor", DESCENDING_MARK);
     let cursor = query.hex("cursor")?;
+    if cursor.is_some() && is_marked != descending {
+        return Err(HttpProblem::invalid(
+            "the cursor is from a list in the other direction",
+            "give `descending` the same value as for the first page",
+        ));
+    }
     let (from, below) = if descending { (None, cursor) } else { (cursor, None) };
     let ends = [query.bytes("end").filter(|end| !end.is_empty()), after(&prefix), below];
     let start = prefix.max(start).max(from.unwrap_or_default());
@@ -291,6 +306,19 @@ mod tests {
         for (prefix, end) in cases {
             assert_eq!(after(prefix).as_deref(), end, "{prefix:?}");
         }
+    }
+
+    #[test]
+    fn a_cursor_continues_only_its_own_direction() {
+        let end = |cursor: &str, descending: bool| {
+            let uri: Uri = format!("/x?cursor={cursor}").parse().unwrap();
+            range_within(Vec::new(), descending, &mut params::Query::of(&uri).unwrap())
+                .ok()
+                .map(|range| range.end)
+        };
+        assert_eq!(end("r62", true), Some(Some(b"b".to_vec())));
+        assert_eq!(end("62", false), Some(None));
+        assert_eq!([end("r62", false), end("62", true), end("r", true)], [None, None, None]);
     }
 
     #[test]

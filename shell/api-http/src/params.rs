@@ -189,6 +189,15 @@ impl Query {
         }
     }
 
+    /// Removes a prefix from a parameter's value, and returns whether the value had it.
+    pub(super) fn strip_prefix(&mut self, name: &str, prefix: &str) -> bool {
+        let Some(value) = self.0.get_mut(name).filter(|value| value.starts_with(prefix.as_bytes())) else {
+            return false;
+        };
+        value.drain(..prefix.len());
+        true
+    }
+
     /// Rejects parameters that were not read.
     pub(super) fn end(self, known: &str) -> Result<(), HttpProblem> {
         match self.0.keys().next() {

@@ -5,6 +5,8 @@ use rmcp::schemars::{self, JsonSchema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::{pages::PAGE_MAX, tools::WAIT_MS_MAX};
+
 /// Read one key.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -55,6 +57,7 @@ pub struct Follow {
     pub suffix: String,
     /// Number of times to repeat the step, 1 to 64, for instance along a linked list.
     #[serde(default = "once")]
+    #[schemars(range(min = 1, max = 64))]
     pub times: u32,
 }
 
@@ -71,6 +74,7 @@ pub struct List {
     pub prefix: String,
     /// Number of keys on the page at most, 1 to 200.
     #[serde(default = "page")]
+    #[schemars(range(min = 1, max = PAGE_MAX))]
     pub limit: u32,
     /// If true, the list begins at the highest key.
     #[serde(default)]
@@ -103,6 +107,7 @@ pub struct Watch {
     pub from_revision: Option<u64>,
     /// Time to wait at most, in milliseconds, 1 to 30000.
     #[serde(default = "patience")]
+    #[schemars(range(min = 1, max = WAIT_MS_MAX))]
     pub wait_ms: u64,
     /// The keyspace. Default: the server's keyspace.
     pub keyspace: Option<String>,
@@ -118,7 +123,7 @@ fn patience() -> u64 {
 pub struct Write {
     /// The key.
     pub key: String,
-    /// The new value. Left out: the key is removed.
+    /// The new value. Left out: the key is removed. Null counts as left out, and so removes the key too.
     pub value: Option<String>,
     /// Write only if the key was last changed at this revision. 0: only if the key does not exist.
     pub if_revision: Option<u64>,
@@ -140,6 +145,7 @@ pub struct Outcome {
     pub id: String,
     /// Time to wait at most while the write is pending or unknown, in milliseconds, 0 to 30000.
     #[serde(default)]
+    #[schemars(range(min = 0, max = WAIT_MS_MAX))]
     pub wait_ms: u64,
     /// The keyspace. Default: the server's keyspace.
     pub keyspace: Option<String>,
@@ -178,9 +184,11 @@ pub struct ReadStream {
     pub from: Option<Position>,
     /// Number of records at most, 1 to 200.
     #[serde(default = "page")]
+    #[schemars(range(min = 1, max = PAGE_MAX))]
     pub limit: u32,
     /// Time to wait at most for a first record, in milliseconds, 0 to 30000.
     #[serde(default)]
+    #[schemars(range(min = 0, max = WAIT_MS_MAX))]
     pub wait_ms: u64,
     /// The keyspace. Default: the server's keyspace.
     pub keyspace: Option<String>,
@@ -204,6 +212,7 @@ pub struct Append {
     /// The stream, which must exist.
     pub stream: String,
     /// 1 to 256 records.
+    #[schemars(length(min = 1, max = 256))]
     pub records: Vec<Record>,
     /// Name of this append, as for write.
     pub idempotency_key: Option<String>,

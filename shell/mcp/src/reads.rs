@@ -101,10 +101,11 @@ pub async fn list(keyspace: Keyspace, arguments: List) -> Result<Page, String> {
             json!({"key": key, "revision": item.mod_revision, "value_bytes": item.value_bytes})
         });
         // A cursor is the bound of the remaining keys in hexadecimal, and an upper bound is exclusive.
+        let mark = if arguments.descending { "r" } else { "" };
         let bound =
             page.items.get(count).map(|item| item.key.iter().chain(arguments.descending.then_some(&0)));
         let next = bound.map(|bytes| String::from_iter(bytes.map(|byte| format!("{byte:02x}"))));
-        let next = next.or_else(|| page.next.clone());
+        let next = next.map(|hex| format!("{mark}{hex}")).or_else(|| page.next.clone());
         let mut response = json!({"keys": keys.collect::<Value>(), "next": next, "position": page.position});
         if let Some(warning) = notices::of_read(&page.receipt) {
             response["warning"] = warning.into();

@@ -55,7 +55,7 @@ pub async fn append(keyspace: Keyspace, arguments: &Append, idempotency_key: &st
     Ok(json!({
         "records": appended.records,
         "idempotency_key": idempotency_key,
-        "done_before": appended.receipt.deduplicated,
+        "done_before": appended.receipt.deduplicated && arguments.idempotency_key.is_some(),
         "receipt": full_receipt(&appended.receipt),
     }))
 }

@@ -42,16 +42,18 @@ pub async fn run(
         (None, after) => request.after(after.as_deref().unwrap_or("now")),
     };
     let deadline = Instant::now() + Duration::from_millis(arguments.wait_ms.clamp(1, WAIT_MS_MAX));
-    let mut watch = request.clone().await.map_err(describe_read_error)?;
+    let mut watch = request.clone().await.map_err(describe)?;
+    let start = revisions(watch.position());
     let (mut next, mut doubt) = (timeout_at(deadline, watch.next()).await.ok().flatten(), None);
+    let mut present = Vec::new();
     if next.is_none() && watch.degraded().is_none() {
         match timeout(patience + PROGRESS_MAX, confirm(&keyspace, arguments, &request, &mut watch)).await {
-            Ok(Ok(change)) => next = change.map(Ok),
-            Ok(Err(error)) => doubt = Some(describe_read_error(error)),
+            Ok(Ok((change, newest))) => (next, present) = (change.map(Ok), newest),
+            Ok(Err(error)) => doubt = Some(describe(error)),
             Err(_) => doubt = Some("no node has shown in time that it is current".to_owned()),
         }
     }
-    let failed = |error| format!("{} [position: {}]", describe_read_error(error), watch.position());
+    let failed = |error| format!("{} [position: {}]", describe(error), watch.position());
     let mut next = next.transpose().map_err(failed)?;
     let (mut changes, mut positions, mut bytes) = (Vec::new(), vec![watch.position().to_owned()], 0);
     let until = Instant::now() + COLLECT_MAX;
@@ -64,8 +66,14 @@ pub async fn run(
             next = timeout(QUIET, watch.next()).await.ok().flatten().and_then(Result::ok);
         }
     }
+    let is_ahead =
+        start.len() == present.len() && start.iter().zip(&present).any(|(start, present)| start > present);
     let warning = match watch.degraded().as_ref().map(notices::of_degraded) {
         Some(state) => Some(format!("changes may be missing until a majority is back: the node is {state}")),
+        None if is_ahead => Some(
+            "the position is in the future, so the changes up to it are skipped; use the position of a list"
+                .to_owned(),
+        ),
         None => {
             doubt.map(|cause| format!("changes may be missing, so watch again after this position: {cause}"))
         }
@@ -81,21 +89,31 @@ pub async fn run(
     }))
 }
 
-/// Follows a silent watch up to the present. Returns the change that it was missing, if there is one.
+/// Describes a failure. A node's advice during an outage names parameters that this tool lacks.
+fn describe(error: Error) -> String {
+    if !error.is_temporary() {
+        return describe_read_error(error);
+    }
+    let next_step =
+        "watch again later, after the same position; a watch of one key or shard needs only that shard";
+    format!("{}: {}; next: {next_step}", error.code().name(), error.detail())
+}
+
+/// Follows a silent watch up to the present. Returns the change that it was missing, or else the present revisions.
 async fn confirm(
     keyspace: &Keyspace,
     arguments: &arguments::Watch,
     request: &WatchRequest,
     watch: &mut Watch,
-) -> Result<Option<Change>, Error> {
+) -> Result<(Option<Change>, Vec<u64>), Error> {
     let present = tokio::select! {
         present = present(keyspace, arguments) => present?,
-        change = watch.next() => return change.transpose(),
+        change = watch.next() => return Ok((change.transpose()?, Vec::new())),
     };
     let mut began = Instant::now();
     while revisions(watch.position()).iter().zip(&present).any(|(reached, present)| reached < present) {
         if let Ok(change) = timeout(QUIET, watch.next()).await {
-            return change.transpose();
+            return Ok((change.transpose()?, Vec::new()));
         }
         if began.elapsed() > PROGRESS_MAX {
             // The strong read has led the client to a node that works.
@@ -103,7 +121,7 @@ async fn confirm(
             began = Instant::now();
         }
     }
-    Ok(None)
+    Ok((None, present))
 }
 
 /// The newest revisions of the watched shards, by a read that needs no further permission.

@@ -51,8 +51,10 @@ async fn send<T>(
     };
     let answer = arguments.ack.iter().fold(call, |call, ack| call.parameter("ack", ack)).response().await?;
     let (revision, receipt) = outcome(&answer);
+    // Under a generated key, only a retry within this call can be a repetition.
+    let done_before = receipt.deduplicated && arguments.idempotency_key.is_some();
     let mut response = json!({
-        "revision": revision, "idempotency_key": name, "done_before": receipt.deduplicated, "receipt": receipt,
+        "revision": revision, "idempotency_key": name, "done_before": done_before, "receipt": receipt,
     });
     if let Some(write) = answer.provisional() {
         let next_step = "Do not repeat it or report it as done; call outcome with provisional.id.";

@@ -75,6 +75,8 @@ async def watch(session):
     await call(session, "write", key="price", value="1.08")
     told = await call(session, "watch", key="price", from_revision=quiet["next_revision"], wait_ms=10_000)
     assert told["changes"][0]["events"] == [{"type": "put", "key": "price", "value": "1.08"}], told
+    early = await call(session, "watch", key="price", from_revision=10**9, wait_ms=1)
+    assert "future" in early["warning"], early
 
 
 async def shards_and_session(session):
@@ -118,6 +120,9 @@ async def schemas(session: ClientSession) -> None:
         schema = tool.model_dump(by_alias=True)["inputSchema"]
         assert not re.search(r'"(\$ref|format|null)"', json.dumps(schema)), schema
         assert all("type" in argument or "anyOf" in argument for argument in schema["properties"].values()), schema
+        for argument in schema["properties"].values():
+            if bounds := re.search(r", (\d+) to (\d+)", argument.get("description", "")):
+                assert (argument["minimum"], argument["maximum"]) == tuple(map(int, bounds.groups())), argument
     receipt = (await call(session, "read", key="price", receipt=True))["receipt"]
     assert "(linearizable)" in (await session.call_tool("explain", {"receipt": json.dumps(receipt)})).content[0].text
 

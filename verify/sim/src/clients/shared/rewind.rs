@@ -37,7 +37,12 @@ async fn undo_mistake(client: &Customer) -> Option<()> {
     let (keyspace, range) = (operator::show(client).await?, prefix_range(ACCOUNTS.as_bytes()));
     let (before, mut revisions) = (client.read_after(OWN_ACCOUNT, None).await?, Vec::new());
     for shard in 0..keyspace.contract.shards {
-        let mut list = request(Op::Query(Query::Range { range: range.clone(), limit: 1, keys_only: true, descending: false }));
+        let mut list = request(Op::Query(Query::Range {
+            range: range.clone(),
+            limit: 1,
+            keys_only: true,
+            descending: false,
+        }));
         list.options.shard = Some(shard);
         let reply = client
             .insist(&list)
