@@ -279,10 +279,20 @@ impl Error {
     /// The error of a function's commit. An automatic key is of no use, since another run may write other values.
     pub(crate) fn of_function(mut self) -> Error {
         self.0.idempotency_key = None;
-        if self.0.applied == Applied::Unknown {
-            self.0.next_step =
-                "read the keys before you call again: the function took effect at most once".to_owned();
-        }
+        let next_step = match (self.0.applied, self.0.code, self.reason()) {
+            (Applied::Unknown, ..) => {
+                "read the keys before you call again: the function took effect at most once"
+            }
+            (_, Code::InvalidArgument, Some("leaderless")) => {
+                "run the function in a keyspace with replication = raft"
+            }
+            // Only a commit that has run has a receipt: its results were too long for the key.
+            (_, Code::InvalidArgument, Some("idempotency_key")) if self.receipt().is_some() => {
+                "write fewer keys in one function, or call it without an idempotency key"
+            }
+            _ => return self,
+        };
+        self.0.next_step = next_step.to_owned();
         self
     }
 

@@ -23,7 +23,7 @@ use crate::{
     client::lock,
     outgoing::Class,
     policy::call::TIME_MAX,
-    txn::{self, Compare, Transacted},
+    txn::{self, Compare, Operation, Transacted},
 };
 
 /// Options of [`Keyspace::transaction_with`].
@@ -98,6 +98,12 @@ impl Keyspace {
                 return result;
             }
         }
+    }
+
+    pub(super) fn reading_txn(&self, guards: &[Compare], reads: Vec<Operation>) -> ReadCall<Transacted> {
+        let document = txn::document(guards.iter().cloned(), reads, []);
+        let outgoing = self.outgoing(Class::Read, Method::POST, "txn").json(&document);
+        ReadCall::new(self.client.clone(), outgoing, answers::json)
     }
 }
 
@@ -232,7 +238,8 @@ impl<'a> FunctionCall<'a> {
     async fn error_counts(&self, run: &ReadsAndWrites) -> Result<bool, Error> {
         let counts = self.reads_hold(run).await?;
         if let (true, Some(key), Some(guard)) = (counts, &self.key, run.guards.first()) {
-            let mut lookup = self.comparison(&[txn::never(guard)]).parameter("remember", "success");
+            let mut lookup =
+                self.keyspace.reading_txn(&[txn::never(guard)], Vec::new()).parameter("remember", "success");
             lookup.outgoing.idempotency_key = Some(key.clone());
             self.admission.send(lookup).await?;
         }
@@ -244,13 +251,8 @@ impl<'a> FunctionCall<'a> {
     }
 
     async fn hold(&self, guards: &[Compare]) -> Result<bool, Error> {
-        Ok(self.admission.send(self.comparison(guards).read(Read::Strong)).await?.succeeded)
-    }
-
-    fn comparison(&self, guards: &[Compare]) -> ReadCall<Transacted> {
-        let document = txn::document(guards.iter().cloned(), [], []);
-        let outgoing = self.keyspace.outgoing(Class::Read, Method::POST, "txn").json(&document);
-        ReadCall::new(self.keyspace.client.clone(), outgoing, answers::json)
+        let comparison = self.keyspace.reading_txn(guards, Vec::new());
+        Ok(self.admission.send(comparison.read(Read::Strong)).await?.succeeded)
     }
 
     fn advised(&self, error: Error) -> Error {

@@ -20,14 +20,11 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
 
 use crate::{
-    Applied, Error, Guarantee, Keyspace, Read, ReadCall, Receipt,
-    api::{
-        binary::Text,
-        limits::{RANGE_ITEMS_MAX, TXN_LIST_MAX},
-    },
+    Applied, Code, Error, Guarantee, Keyspace, Read, ReadCall, Receipt,
+    api::limits::{RANGE_ITEMS_MAX, TXN_LIST_MAX},
     client::lock,
     streams::{Batch, Group, NewRecord},
-    txn,
+    txn::{self, Done},
 };
 use call::Admission;
 use range::{Bounds, successor};
@@ -58,35 +55,32 @@ impl Transaction {
         self.with(|run| run.value(key))?
     }
 
-    /// The values of several keys, in their order. This needs one request.
+    /// The values of several keys, in their order. This needs one request, or several beyond 4 MiB.
     ///
     /// # Errors
     /// As for [`Transaction::get`].
     pub async fn get_many(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         let missing: BTreeSet<&[u8]> =
             self.with(|run| keys.iter().map(AsRef::as_ref).filter(|key| !run.knows(key)).collect())?;
-        if !missing.is_empty() {
-            let document =
-                serde_json::json!({"get": missing.iter().copied().map(Text::from).collect::<Vec<_>>()});
-            let answer = self
-                .read(&|key| missing.contains(key), self.keyspace.pipeline_json(document.to_string()))
-                .await?;
-            let reads = answer.steps.into_iter().next().filter(|reads| reads.len() == missing.len());
-            let incomplete = || self.fail(Error::misread(Applied::NotApplied, "not a result for each key"));
-            for read in reads.ok_or_else(incomplete)? {
-                self.check_final(&read.receipt)?;
-                self.with(|run| run.note(read.item.key, read.item.value, read.item.mod_revision))?;
-            }
-        }
+        let missing = Vec::from_iter(missing);
+        self.load_many(&missing).await?;
         self.with(|run| keys.iter().map(|key| run.value(key.as_ref())).collect())?
     }
 
-    /// Like [`Keyspace::expiry`]. It shows the stored key, without the run's own writes.
+    /// Like [`Keyspace::expiry`]. It includes the run's own writes.
     ///
     /// # Errors
-    /// As for [`Transaction::get`].
+    /// As for [`Transaction::get`], and after the run's own [`Transaction::put_for`], whose time begins at the commit.
     pub async fn expiry(&self, key: impl AsRef<[u8]>) -> Result<Option<SystemTime>, Error> {
         let key = key.as_ref();
+        match self.with(|run| run.expiry(key))? {
+            Expiry::Never => return Ok(None),
+            Expiry::After(_) => {
+                let detail = "the expiry of the function's own put is not known before the commit";
+                return Err(Error::invalid(detail, "read the expiry before the put"));
+            }
+            Expiry::Kept => {}
+        }
         if !self.with(|run| run.reads.contains_key(key))? {
             self.load(key).await?;
         }
@@ -175,6 +169,46 @@ impl Transaction {
         let entry = self.read(&|other| other == key, self.keyspace.get(key)).await?;
         self.check_final(&entry.receipt)?;
         self.with(|run| run.note(Bytes::copy_from_slice(key), entry.value, entry.mod_revision))
+    }
+
+    /// Reads sorted keys. A node's refusal of a large read has no reason of its own, so each refused chunk is halved.
+    async fn load_many(&self, mut keys: &[&[u8]]) -> Result<(), Error> {
+        let mut size = TXN_LIST_MAX;
+        while !keys.is_empty() {
+            let (chunk, rest) = keys.split_at(size.min(keys.len()));
+            let gets: Vec<txn::Operation> = chunk.iter().map(txn::get).collect();
+            let call = self.keyspace.reading_txn(&[], gets).read(Read::Strong);
+            self.with(|run| run.requests += 1)?;
+            let result = self
+                .admission
+                .read(&|key| chunk.binary_search_by(|own| <[u8] as Ord>::cmp(own, key)).is_ok(), call)
+                .await;
+            match result {
+                Ok(answer) => {
+                    self.note_gets(chunk, answer)?;
+                    keys = rest;
+                }
+                Err(error) if error.code() == Code::InvalidArgument && chunk.len() > 1 => {
+                    size = chunk.len() / 2
+                }
+                Err(error) => return Err(self.fail(error)),
+            }
+        }
+        Ok(())
+    }
+
+    fn note_gets(&self, keys: &[&[u8]], answer: txn::Transacted) -> Result<(), Error> {
+        self.check_final(&answer.receipt)?;
+        let mut results = answer.done.into_iter();
+        for key in keys {
+            let Some(Done::Get { item }) = results.next() else {
+                return Err(self.fail(Error::misread(Applied::NotApplied, "not a result for each key")));
+            };
+            let (value, mod_revision) =
+                item.map_or((None, 0), |found| (Some(found.value), found.mod_revision));
+            self.with(|run| run.note(Bytes::copy_from_slice(key), value, mod_revision))?;
+        }
+        Ok(())
     }
 
     /// Reads up to `count` keys. Returns the part of the range that is then known and guarded.

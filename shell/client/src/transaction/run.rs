@@ -61,6 +61,15 @@ impl ReadsAndWrites {
         })
     }
 
+    /// The effect of the run's writes on a key's expiry.
+    pub fn expiry(&self, key: &[u8]) -> Expiry {
+        match self.writes.get(key) {
+            Some(Write::Put(_, expiry)) => *expiry,
+            Some(Write::Delete) => Expiry::Never,
+            Some(Write::Increment(_)) | None => Expiry::Kept,
+        }
+    }
+
     /// The keys of a listed range, in ascending order.
     pub fn items(&self, bounds: &Bounds) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let keys: BTreeSet<_> =

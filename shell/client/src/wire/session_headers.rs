@@ -78,3 +78,55 @@ fn restore(reply: &mut Reply, sent: &[u8], header: &[u8]) -> Option<()> {
     reply.headers.insert(SESSION_HEADER, token.try_into().ok()?);
     Some(())
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use http::HeaderMap;
+
+    use super::*;
+
+    /// Parts of tokens in any order, with a few arbitrary bytes.
+    fn arbitrary(random: &mut fastrand::Rng) -> Vec<u8> {
+        let parts =
+            ["1:2,", "1:0,", "7:9", ";3=", ";4=5:6", "@8.1", ":", "\n", "18446744073709551616", "body"];
+        let mut bytes = Vec::new();
+        for _ in 0..random.usize(..6) {
+            match parts.get(random.usize(..=parts.len())) {
+                Some(part) => bytes.extend_from_slice(part.as_bytes()),
+                None => bytes.push(random.u8(..)),
+            }
+        }
+        bytes
+    }
+
+    /// The whole token, and the remaining body.
+    fn restored(sent: &[u8], header: &[u8], body: &[u8]) -> Option<(String, Bytes)> {
+        let mut reply =
+            Reply { status: StatusCode::OK, headers: HeaderMap::new(), body: Bytes::copy_from_slice(body) };
+        reply.headers.insert(RECEIPT_HEADER, HeaderValue::from_static(r#"{"session":""}"#));
+        restore(&mut reply, sent, header)?;
+        let token = reply.headers[SESSION_HEADER].to_str().unwrap().to_owned();
+        assert_eq!(token.parse::<Session>().unwrap().to_string(), token);
+        assert_eq!(reply.headers[RECEIPT_HEADER].to_str().unwrap(), format!(r#"{{"session":"{token}"}}"#));
+        Some((token, reply.body))
+    }
+
+    #[test]
+    fn arbitrary_changes_are_refused_or_give_the_same_token_in_header_and_body() {
+        let mut accepted = 0;
+        for seed in 0..20_000 {
+            let random = &mut fastrand::Rng::with_seed(seed);
+            let (sent, changes, body) = (arbitrary(random), arbitrary(random), arbitrary(random));
+            let result = restored(&sent, &changes, &body);
+            let Some((token, rest)) = result.filter(|_| !changes.starts_with(b"body")) else { continue };
+            assert_eq!(rest, body, "seed {seed}");
+            let again = restored(token.as_bytes(), &changes, &body);
+            assert_eq!(again, Some((token, rest)), "seed {seed}");
+            let with_line = [b":".as_slice(), changes.as_slice(), b"\n".as_slice(), body.as_slice()].concat();
+            assert_eq!(restored(&sent, b"body", &with_line), again, "seed {seed}");
+            accepted += 1;
+        }
+        assert!((1_000..19_000).contains(&accepted), "{accepted}");
+    }
+}

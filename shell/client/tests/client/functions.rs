@@ -94,3 +94,39 @@ async fn a_function_may_wait_for_a_conflicting_function_during_its_turn() {
     assert_eq!(keys.get("n").await.unwrap().text(), Some("21"));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_function_reads_large_values_and_its_own_expiries_and_gets_fitting_advice() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(config(directory.path())).await.unwrap();
+    let client = Client::new([node.url("")]).unwrap();
+    let (keys, names, hour) =
+        (client.keyspace("default"), ["a", "b", "c", "d", "e", "f"], Duration::from_secs(3_600));
+    for name in &names[..5] {
+        keys.transact([], [txn::put_for(name, name.repeat(900_000), hour)], []).await.unwrap();
+    }
+    let function = keys.transaction(|tx| async move {
+        let values = tx.get_many(&names).await?;
+        let initials: Vec<u8> =
+            values.into_iter().map(|value| value.map_or(b'-', |value| value[0])).collect();
+        assert_eq!(initials, b"abcde-");
+        tx.delete("a")?;
+        tx.put("b", "1")?;
+        tx.put_keeping_ttl("c", "1")?;
+        tx.put_for("d", "1", hour)?;
+        assert_eq!((tx.expiry("a").await?, tx.expiry("b").await?), (None, None));
+        assert!(tx.expiry("c").await?.is_some());
+        tx.expiry("d").await
+    });
+    assert_eq!(function.await.unwrap_err().next_step(), "read the expiry before the put");
+
+    let options = quorate::TransactionOptions::default().idempotency_key("many");
+    let many = keys.transaction_with(options, |tx| async move {
+        (0..1_000).try_for_each(|number| tx.put(format!("k{number}"), ""))
+    });
+    assert!(many.await.unwrap_err().next_step().starts_with("write fewer keys"));
+    client.create_keyspace("merged", [("replication", "leaderless"), ("read", "causal")]).await.unwrap();
+    let refused = client.keyspace("merged").transaction(|tx| async move { tx.get("a").await }).await;
+    assert!(refused.unwrap_err().next_step().starts_with("run the function in"));
+    node.stop().await;
+}
