@@ -388,3 +388,39 @@ func TestSiblings(t *testing.T) {
 	equal(t, both.Values, []string{"x", "y"})
 	equal(t, must(cart.Unset(ctx, must(cart.Set(ctx, "xy", both.Context)).Value)).Value, 0)
 }
+
+func TestFunctionReadsLargeValuesAndOwnExpiries(t *testing.T) {
+	k, keys, hour := sharded(t), strings.Split("abcdef", ""), quorate.TTL(time.Hour)
+	for _, key := range keys[:5] {
+		must(k.Put(ctx, key, []byte(strings.Repeat(key, 900_000)), hour))
+	}
+	must(k.Put(ctx, "n", []byte("1"), hour))
+	must(0, k.Transaction(ctx, func(tx *quorate.Tx) error {
+		for i, found := range must(tx.GetMany(keys...)) {
+			equal(t, strings.HasPrefix(string(found.Value), keys[i]), i < 5)
+		}
+		tx.Delete("a")
+		tx.Put("b", nil)
+		tx.Put("c", nil, quorate.KeepTTL)
+		tx.Put("d", nil, hour)
+		tx.Increment("n", 1)
+		equal(t, errors.Is(errorOf(tx.Expiry("d")), quorate.ErrInvalidArgument), true)
+		for key, isLasting := range map[string]bool{"a": true, "b": true, "c": false, "n": false} {
+			equal(t, must(tx.Expiry(key)).IsZero(), isLasting)
+		}
+		return nil
+	}))
+}
+
+func TestAdviceFitsAFunction(t *testing.T) {
+	err := sharded(t).TransactionOnce(ctx, "many", func(tx *quorate.Tx) error {
+		for n := range 1000 {
+			tx.Put(fmt.Sprint("k", n), nil)
+		}
+		return nil
+	})
+	equal(t, strings.Contains(err.Error(), "write fewer keys"), true)
+	merged := server.Keyspace(t, quorate.Contract{"replication": "leaderless", "read": "causal"})
+	err = merged.Transaction(ctx, func(tx *quorate.Tx) error { return errorOf(tx.GetMany("a", "b")) })
+	equal(t, strings.Contains(err.Error(), "run the function in"), true)
+}

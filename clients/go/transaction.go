@@ -150,7 +150,7 @@ func (f *functionCall) finish(tx *Tx, returned error) (verdict, error) {
 		}
 	}
 	if succeeded, err := f.commit(txn); succeeded || err != nil {
-		return finished, err
+		return finished, advised(err)
 	}
 	if isUnmoved, err := f.holds(tx.offsetGuards); !isUnmoved {
 		return finished, cmp.Or[error](err, notApplied(ErrConflict, "the group's offset has moved since the delivery", "poll again"))
@@ -237,4 +237,17 @@ func (f *functionCall) endTurn() {
 		f.turns.end(f.turn)
 		f.turn = nil
 	}
+}
+
+// advised replaces a node's advice that a function cannot follow.
+func advised(err error) error {
+	switch e := asError(err); {
+	case !hasCode(err, ErrInvalidArgument) || e.Applied != NotApplied:
+	case e.Reason == "leaderless":
+		e.NextStep = "run the function in a keyspace with replication = raft"
+	case e.Reason == "idempotency_key" && e.Receipt != nil:
+		// Only a commit that has run has a receipt: its results were too long for the key.
+		e.NextStep = "write fewer keys in one function, or call it without an idempotency key"
+	}
+	return err
 }

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// guardsMax is the server's limit on the compares of a transaction.
+// guardsMax is the server's limit on the compares, and on the operations, of a transaction.
 const guardsMax = 1024
 
 // Tx is the view of one run of a transaction's function. Reads include the run's own writes. An invalid write fails the
@@ -78,7 +78,7 @@ func (tx *Tx) Get(key string) (value []byte, exists bool, err error) {
 	return found[0].Value, found[0].Exists, nil
 }
 
-// GetMany reads several keys in one request, and returns a result for each.
+// GetMany reads several keys in one request, or in several beyond 4 MiB, and returns a result for each.
 func (tx *Tx) GetMany(keys ...string) ([]Lookup, error) {
 	return reading(tx, func() ([]Lookup, error) {
 		if err := tx.load(slices.DeleteFunc(slices.Clone(keys), tx.isKnown)...); err != nil {
@@ -120,9 +120,18 @@ func (tx *Tx) ListRange(o RangeOptions) ([]KeyValue, error) {
 	})
 }
 
-// Expiry returns the stored expiry, whatever this run has written. It is zero for a missing or lasting key.
+// Expiry returns a key's expiry, which is zero for a missing or lasting key. It fails after the run's own put with a
+// TTL or a lease.
 func (tx *Tx) Expiry(key string) (time.Time, error) {
-	return reading(tx, func() (none time.Time, err error) {
+	var refusal error
+	expiry, err := reading(tx, func() (none time.Time, err error) {
+		if w, ok := tx.writes[key]; ok && !slices.Contains(w.expiry, KeepTTL) {
+			if len(w.expiry) > 0 {
+				refusal = invalid("the expiry of the function's own put is not known before the commit",
+					"read the expiry before the put")
+			}
+			return none, nil
+		}
 		if _, ok := tx.reads[key]; !ok {
 			err = tx.load(key)
 		}
@@ -132,6 +141,7 @@ func (tx *Tx) Expiry(key string) (time.Time, error) {
 		tx.requests++
 		return tx.keyspace.Expiry(tx.ctx, key, Strong)
 	})
+	return expiry, cmp.Or(err, refusal)
 }
 
 // Put sets a key at the commit.
@@ -199,7 +209,7 @@ func reading[T any](tx *Tx, read func() (T, error)) (none T, _ error) {
 	defer tx.mu.Unlock()
 	if tx.err == nil {
 		result, err := read()
-		if tx.fail(err); tx.err == nil {
+		if tx.fail(advised(err)); tx.err == nil {
 			return result, nil
 		}
 	}
@@ -244,11 +254,25 @@ func (tx *Tx) lookup(key string) Lookup {
 	return Lookup{bytes.Clone(found.Value), found.Exists}
 }
 
+// load halves each refused chunk, since a node's refusal of a large read has no reason of its own.
 func (tx *Tx) load(keys ...string) error {
-	switch keys = slices.Compact(slices.Sorted(slices.Values(keys))); len(keys) {
-	case 0:
-		return nil
-	case 1:
+	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
+	for size := guardsMax; len(keys) > 0 && tx.err == nil; {
+		size = min(size, len(keys))
+		switch err := tx.loadChunk(keys[:size]); {
+		case err == nil:
+			keys = keys[size:]
+		case size > 1 && hasCode(err, ErrInvalidArgument):
+			size /= 2
+		default:
+			return err
+		}
+	}
+	return tx.err
+}
+
+func (tx *Tx) loadChunk(keys []string) error {
+	if len(keys) == 1 {
 		entry, err := tx.keyspace.Get(tx.ctx, keys[0], Strong)
 		if err = cmp.Or(err, tx.accept(entry.Receipt)); err != nil {
 			return err

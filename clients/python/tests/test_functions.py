@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from dataclasses import replace
+from typing import Any
 
 import pytest
 from cluster import Cluster
@@ -17,6 +18,7 @@ from conftest import binary
 from quorate import (
     AsyncClient,
     AsyncTransaction,
+    Client,
     CompactedError,
     ConflictError,
     IdempotencyKeyReusedError,
@@ -221,3 +223,57 @@ def test_each_test_gets_an_empty_keyspace(tmp_path: pathlib.Path) -> None:
     assert not list(tmp_path.glob("quorate-test-*"))
     with pytest.raises(UnavailableError, match="QUORATE_BINARY"):
         Server(tmp_path / "missing")
+
+
+def test_a_function_reads_many_large_values(keyspace: Keyspace) -> None:
+    values = [name.encode() * 900_000 for name in "abcde"]
+    for value in values:
+        keyspace.put(value[:1], value)
+    assert [item.value for item in keyspace.transaction(lambda tx: tx.get_many([*"abcdef"]))] == [*values, None]
+    with pytest.raises(InvalidArgumentError):
+        keyspace.transaction(lambda tx: tx.get_many(["f", "k" * 10_000, "g"]))
+
+
+def test_an_expiry_includes_own_writes(keyspace: Keyspace) -> None:
+    for name in "abcd":
+        keyspace.put(name, "1", ttl_s=3600)
+
+    def change(tx: Transaction) -> list[bool]:
+        tx.delete("a")
+        tx.put("b", "2")
+        tx.put("c", "2", keep_ttl=True)
+        tx.increment("d")
+        tx.put("e", "2", ttl_s=60)
+        with pytest.raises(InvalidArgumentError, match="before the put"):
+            tx.expiry("e")
+        return [tx.expiry(name) is not None for name in "abcd"]
+
+    assert keyspace.transaction(change) == [False, False, True, True]
+
+
+def test_wrong_types_are_refused(keyspace: Keyspace) -> None:
+    def misuse(tx: Any) -> None:
+        for target in (tx, keyspace):
+            with pytest.raises(InvalidArgumentError, match="bool as descending"):
+                target.list(descending=text)
+            with pytest.raises(InvalidArgumentError, match="bool as keep_ttl"):
+                target.put("a", "1", keep_ttl=text)
+        with pytest.raises(InvalidArgumentError, match="a Delivery"):
+            tx.commit_delivery(keyspace.group("g").consumer("log"), None)
+
+    text: Any = "false"
+    keyspace.transaction(misuse)
+
+
+def test_advice_fits_a_function(client: Client, keyspace: Keyspace) -> None:
+    def fill(tx: Transaction) -> None:
+        for number in range(1000):
+            tx.put(f"k{number}", "")
+
+    with pytest.raises(InvalidArgumentError, match="write fewer keys"):
+        keyspace.transaction(fill, idempotency_key="many")
+    for endpoint in client.endpoints:
+        with Client(endpoint) as direct:
+            direct.create_keyspace("no_functions", {"replication": "leaderless", "read": "causal"})
+    with pytest.raises(InvalidArgumentError, match="run the function in"):
+        client.keyspace("no_functions").transaction(lambda tx: tx.get("a"))

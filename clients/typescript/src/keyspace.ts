@@ -9,7 +9,7 @@ import { decodeItem, type Entry, type Item, type WireItem, withContent } from '.
 import { Lease, type LeaseOptions } from './lease.js';
 import { acquire, heldByAnother, Lock, type LockOptions } from './lock.js';
 import { Mirror, type MirrorOptions } from './mirror.js';
-import { EXPIRY_OPTIONS, encodeExpiry } from './options.js';
+import { EXPIRY_OPTIONS, encodeExpiry, isDescending } from './options.js';
 import type { Receipt } from './receipt.js';
 import { type ConditionalOptions, condition, printable, type ReadOptions, type WriteOptions } from './request.js';
 import type { Transaction } from './run.js';
@@ -140,7 +140,7 @@ export class Keyspace {
       cursor,
       at,
       snapshot,
-      descending: options.descending || undefined,
+      descending: isDescending(options) || undefined,
     };
     type Wire = { items: WireItem[]; next: string | null; position?: string };
     const { json, receipt } = await this.#channel.get<Wire>('/keys', query, options, { takes: LIST_OPTIONS });

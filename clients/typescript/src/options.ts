@@ -32,6 +32,24 @@ export function checkOptions(options: object, kind?: keyof typeof SPECIAL, takes
   }
 }
 
+/** Refuses options after the arguments of a write that has none. `forEach` and `map` pass indexes and keys there. */
+export function checkSurplus([options]: unknown[], takes?: readonly string[]): void {
+  const isData = Array.isArray(options) || ArrayBuffer.isView(options);
+  if (options && typeof options === 'object' && !isData) checkOptions(options, 'write', takes);
+}
+
+function flag(name: string, value: unknown = false): boolean {
+  if (typeof value !== 'boolean') throw invalid(`${name} is no boolean`, 'pass true or false');
+  return value;
+}
+
+/** Returns the direction of a list of keys. */
+export function isDescending(options: { descending?: boolean }): boolean {
+  const other = ['reverse', 'desc'].find((name) => Object(options)[name]);
+  if (other && options.descending === undefined) throw invalid(`there is no option ${other}`, 'use descending');
+  return flag('descending', options.descending);
+}
+
 /** The end of a key's life: after a time, or with the lease of this ID. */
 export interface Expiry {
   ttlMs?: number;
@@ -43,7 +61,7 @@ export interface Expiry {
 export const EXPIRY_OPTIONS = ['ttlMs', 'lease', 'keepTtl'];
 
 export function encodeExpiry({ ttlMs, lease, keepTtl }: Expiry) {
-  if (keepTtl && (ttlMs !== undefined || lease !== undefined)) {
+  if (flag('keepTtl', keepTtl) && (ttlMs !== undefined || lease !== undefined)) {
     throw invalid('keepTtl excludes ttlMs and lease', 'pass only one of them');
   }
   if (lease && typeof lease === 'object') throw invalid('the lease is no ID', 'pass lease.id');

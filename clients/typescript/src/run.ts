@@ -3,10 +3,10 @@
 import type { Channel } from './channel.js';
 import type { Consumer, Delivery } from './consumer.js';
 import { type Bytes, fromBinary, type Integer, int64, toBinary, toBytes, toText } from './encoding.js';
-import { invalid, type QuorateError } from './errors.js';
+import { amended, hasCode, invalid, QuorateError } from './errors.js';
 import { type Content, decodeItem, type Item, type Lookup, type WireItem, withContent } from './items.js';
 import type { Keyspace } from './keyspace.js';
-import { checkOptions, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
+import { checkOptions, checkSurplus, EXPIRY_OPTIONS, type Expiry, encodeExpiry, isDescending } from './options.js';
 import type { Receipt } from './receipt.js';
 import type { NewRecord } from './records.js';
 import type { ReadOptions } from './request.js';
@@ -14,7 +14,7 @@ import { transact } from './transact.js';
 import { contains, type Footprint, type Span } from './turns.js';
 import * as txn from './txn.js';
 
-/** The server's limit on the compares of a transaction. */
+/** The server's limit on the compares, and on the operations, of a transaction. */
 const GUARDS_MAX = 1024;
 const PAGE_KEYS = 1000;
 
@@ -30,11 +30,11 @@ export interface RangeOptions {
 /** The view of one run of a transaction's function. Reads include the run's own writes. */
 export interface Transaction {
   get(key: Bytes): Promise<Lookup>;
-  /** Reads several keys in one request, and returns a result for each. */
+  /** Reads several keys in one request, or in several beyond 4 MiB, and returns a result for each. */
   getMany(keys: readonly Bytes[]): Promise<Lookup[]>;
   /** Returns the keys with a prefix, in order. A new key among them is a conflict too. */
   list(prefix: Bytes, options?: RangeOptions): Promise<(Content & { key: string })[]>;
-  /** Returns the stored expiry, whatever this run has written. */
+  /** Returns a key's expiry. It fails after the run's own put with `ttlMs` or `lease`. */
   expiry(key: Bytes): Promise<Date | undefined>;
   put(key: Bytes, value: Bytes, expiry?: Expiry): void;
   delete(key: Bytes): void;
@@ -101,13 +101,7 @@ export class Run implements Transaction {
     return this.#reading(async () => {
       if (!Array.isArray(keys)) throw invalid('the keys are no array', 'pass an array');
       const names = keys.map(toBinary);
-      const unknown = [...new Set(names)].filter((name) => this.#isUnknown(name));
-      if (unknown.length > 0) {
-        const then = unknown.map((name) => txn.get(fromBinary(name)));
-        const { results, receipt } = await transact(this.channel, { then }, this.options, 'read');
-        this.#accept(receipt);
-        for (const [at, name] of unknown.entries()) this.#record(name, results[at]?.item ?? { modRevision: 0n });
-      }
+      await this.#loadKeys([...new Set(names)].filter((name) => this.#isUnknown(name)));
       return names.map((name) => this.#lookup(name));
     });
   }
@@ -116,7 +110,8 @@ export class Run implements Transaction {
     return this.#reading(async () => {
       // A program may pass this method to `map`, whose second argument is an index.
       if (typeof options !== 'number') checkOptions(options, 'read', ['start', 'end', 'descending']);
-      const { limit = Infinity, descending = false } = options;
+      const { limit = Infinity } = options;
+      const descending = isDescending(options);
       if (!(limit >= 1) || Math.floor(limit) !== limit) throw invalid(`limit is ${limit}`, 'pass a positive integer');
       let span = spanOf(toBinary(prefix), toBinary(options.start ?? ''), toBinary(options.end ?? ''));
       if (!contains(span, span.start)) return [];
@@ -132,9 +127,18 @@ export class Run implements Transaction {
     });
   }
 
-  expiry(key: Bytes): Promise<Date | undefined> {
+  async expiry(key: Bytes): Promise<Date | undefined> {
+    this.#requireOpen();
+    const name = toBinary(key);
+    const write = this.#writes.get(name);
+    if (write && !write.expiry?.keepTtl) {
+      if (write.expiry?.ttlMs === undefined && write.expiry?.lease === undefined) return undefined;
+      throw invalid(
+        "the expiry of the function's own put is not known before the commit",
+        'read the expiry before the put',
+      );
+    }
     return this.#reading(async () => {
-      const name = toBinary(key);
       if (!this.#reads.has(name)) await this.#loadKey(name);
       if (!this.#reads.get(name)?.value) return undefined;
       this.requests++;
@@ -151,12 +155,14 @@ export class Run implements Transaction {
     this.#writes.set(toBinary(key), { value: toBytes(value), expiry });
   }
 
-  delete(key: Bytes): void {
+  delete(key: Bytes, ...surplus: unknown[]): void {
+    checkSurplus(surplus);
     this.#requireOpen();
     this.#writes.set(toBinary(key), {});
   }
 
-  increment(key: Bytes, by: Integer = 1): void {
+  increment(key: Bytes, by: Integer = 1, ...surplus: unknown[]): void {
+    checkSurplus(surplus, ['keepTtl']);
     this.#requireOpen();
     // A transaction can change each key only once.
     const earlier = this.#writes.get(toBinary(key)) ?? { by: 0n, expiry: { keepTtl: true } };
@@ -184,6 +190,22 @@ export class Run implements Transaction {
     const entry = await this.keyspace.get(fromBinary(name), this.options);
     this.#accept(entry.receipt);
     this.#record(name, entry);
+  }
+
+  /** A node's refusal of a large read has no reason of its own, so each refused chunk is halved. */
+  async #loadKeys(names: string[]): Promise<void> {
+    for (let done = 0, size = GUARDS_MAX; done < names.length; ) {
+      const chunk = names.slice(done, done + size);
+      const then = chunk.map((name) => txn.get(fromBinary(name)));
+      const reply = await transact(this.channel, { then }, this.options, 'read').catch((error) => {
+        if (chunk.length === 1 || !hasCode(error, 'INVALID_ARGUMENT')) throw error;
+        size = Math.floor(chunk.length / 2);
+      });
+      if (!reply) continue;
+      this.#accept(reply.receipt);
+      for (const [at, name] of chunk.entries()) this.#record(name, reply.results[at]?.item ?? { modRevision: 0n });
+      done += chunk.length;
+    }
   }
 
   /** Reads and guards enough keys for the limit, and returns the span that they cover. */
@@ -272,7 +294,10 @@ export class Run implements Transaction {
     this.pendingReads++;
     try {
       return await read();
-    } catch (error) {
+    } catch (cause) {
+      const isLeaderless = cause instanceof QuorateError && cause.problem.reason === 'leaderless';
+      const nextStep = 'run the function in a keyspace with replication = raft';
+      const error = isLeaderless ? amended(cause, { nextStep }) : cause;
       this.failedRead ??= error;
       throw error;
     } finally {

@@ -156,7 +156,7 @@ export class FunctionCall<T> {
       );
     const first = await send(this.#writing);
     if (typeof first === 'boolean') return first;
-    if (first.applied !== 'unknown') throw first;
+    if (first.applied !== 'unknown') throw advised(first);
     this.#isInDoubt = hasOwnKey;
     const { idempotencyKey } = first.problem;
     const scope = this.#remainingTime();
@@ -184,4 +184,11 @@ export class FunctionCall<T> {
     if (this.#turn) this.turns.end(this.#turn);
     this.#turn = undefined;
   }
+}
+
+/** Only a commit that has run has a receipt: its results were too long for the key. */
+function advised(refusal: QuorateError): QuorateError {
+  const { code, reason, receipt } = refusal.problem;
+  if (code !== 'INVALID_ARGUMENT' || reason !== 'idempotency_key' || !receipt) return refusal;
+  return amended(refusal, { nextStep: 'write fewer keys in one function, or call it without an idempotency key' });
 }

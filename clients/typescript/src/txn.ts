@@ -1,7 +1,7 @@
 // Compares and operations for `Keyspace.transact`.
 
 import { type Bytes, exact, type Integer, toBase64 } from './encoding.js';
-import { checkOptions, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
+import { checkOptions, checkSurplus, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
 import { encodeRecord, type NewRecord } from './records.js';
 import { encodeBranches } from './transact.js';
 
@@ -82,7 +82,9 @@ export function put(key: Bytes, value: Bytes, expiry: Expiry = {}): Operation {
 }
 
 /** Adds to the decimal number in a key. A missing key counts as 0. */
-export function increment(key: Bytes, by: Integer = 1): Operation {
+export function increment(key: Bytes, by?: Integer): Operation;
+export function increment(key: Bytes, by: Integer = 1, ...surplus: unknown[]): Operation {
+  checkSurplus(surplus, ['keepTtl']);
   return { operation: { increment: { ...encodeKeys(key), by: exact(by) } } };
 }
 
@@ -94,7 +96,9 @@ export function list(range: Range, limit = 1000): Operation {
   return { operation: { range: { ...encodeKeys(range), limit } } };
 }
 
-function remove(keys: Bytes | Range): Operation {
+function remove(keys: Bytes | Range): Operation;
+function remove(keys: Bytes | Range, ...surplus: unknown[]): Operation {
+  checkSurplus(surplus);
   return { operation: { delete: encodeKeys(keys) } };
 }
 

@@ -285,3 +285,45 @@ const leaderless = { replication: 'leaderless', on_partition: 'accept', ack: 'le
 for (const [values, body] of Object.entries(typed)) {
   check(`values = ${values}`, body, values === 'siblings' ? { values, ...leaderless } : { values });
 }
+
+check('a function reads many large values', async (keyspace) => {
+  for (const key of 'abcde') await keyspace.put(key, key.repeat(900_000));
+  const found = await keyspace.transaction((tx) => tx.getMany([...'abcdef']));
+  assert.equal(found.map(({ text }) => text?.[0] ?? '-').join(''), 'abcde-');
+  await assert.rejects(
+    keyspace.transaction((tx) => tx.getMany(['f', 'k'.repeat(10_000), 'g'])),
+    /INVALID_ARGUMENT/,
+  );
+});
+
+check("a function's expiry includes its own writes", async (keyspace) => {
+  for (const key of 'abcd') await keyspace.put(key, '1', { ttlMs });
+  const expiries = await keyspace.transaction(async (tx) => {
+    ['a'].forEach(tx.delete, tx);
+    tx.put('b', '2');
+    tx.put('c', '2', { keepTtl: true });
+    tx.increment('d');
+    tx.put('e', '2', { ttlMs });
+    await assert.rejects(tx.expiry('e'), /before the put/);
+    return Promise.all([...'abcd'].map(tx.expiry, tx));
+  });
+  assert.deepEqual(expiries.map(Boolean), [false, false, true, true]);
+});
+
+check('a function ignores no option, and gets fitting advice', async (keyspace) => {
+  const refuses = (body: (tx: Transaction) => unknown, text: RegExp) =>
+    assert.rejects(keyspace.transaction(body), text);
+  await refuses((tx) => Reflect.apply(tx.delete, tx, ['a', { ifRevision: 1 }]), /no option ifRevision/);
+  assert.throws(() => Reflect.apply(txn.delete, txn, ['a', { ifRevision: 1 }]), /no option ifRevision/);
+  await refuses((tx) => Reflect.apply(tx.increment, tx, ['a', 1, { ttlMs }]), /no option ttlMs/);
+  await refuses((tx) => tx.put('a', '1', { keepTtl: 'false' } as object), /no boolean/);
+  await assert.rejects(keyspace.put('a', '1', { keepTtl: 'false' } as object), /no boolean/);
+  for (const options of [{ reverse: true }, { desc: true }, { descending: 'false' }] as object[]) {
+    await refuses((tx) => tx.list('', options), /descending/);
+    await assert.rejects(keyspace.list('', options), /descending/);
+  }
+  const fill = (tx: Transaction) => Array.from({ length: 1000 }, (_, n) => tx.put(`k${n}`, ''));
+  await assert.rejects(keyspace.transaction(fill, { idempotencyKey: 'many' }), /write fewer keys/);
+  const read = (merged: Keyspace) => merged.transaction((tx) => tx.get('a'));
+  await assert.rejects(server.withKeyspace(read, { replication: 'leaderless', read: 'causal' }), /run the function in/);
+});

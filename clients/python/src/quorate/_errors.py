@@ -222,6 +222,13 @@ def at_least(least: float, name: str, value: float) -> float:
     raise invalid(f"{name} must be at least {least}, but is {value}", "pass such a number")
 
 
+def flag(name: str, value: object) -> bool:
+    """Returns an argument if it is a bool."""
+    if not isinstance(value, bool):
+        raise wrong_type(value, f"bool as {name}", "pass True or False")
+    return value
+
+
 def whole(name: str, value: object) -> int:
     """Returns an argument if it is a whole number of 64 bits."""
     if not isinstance(value, int) or isinstance(value, bool):

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Literal, NewType
 
 from ._bytes import Bytes, given_base64
+from ._errors import flag
 from ._request import check_keep_ttl, milliseconds
 from ._streams import NewRecord, record_json
 
@@ -62,7 +63,7 @@ def put(
 ) -> Operation:
     """Sets a key. With `ttl_s`, the key is deleted after that time. With `keep_ttl`, it keeps its expiry or lease."""
     bound: dict[str, str | int] = {} if lease is None else {"lease": lease}
-    if keep_ttl:
+    if flag("keep_ttl", keep_ttl):
         check_keep_ttl(lease, ttl_s)
         bound["keep_ttl"] = True
     if ttl_s is not None:

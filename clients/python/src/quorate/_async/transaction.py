@@ -9,23 +9,24 @@ import math
 import re
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from .. import txn
 from .._bytes import Bytes, given_base64, to_bytes, to_text
-from .._errors import QuorateError, at_least, invalid, whole, wrong_type
+from .._errors import InvalidArgumentError, QuorateError, at_least, error, flag, invalid, whole, wrong_type
 from .._footprint import Footprint, KeyRange
 from .._receipt import Receipt
-from .._request import Answer, Request
+from .._request import Answer, Request, as_json
 from .._results import Item, item
 from .._streams import Delivery, NewRecord
+from .groups import AsyncConsumer
 
 if TYPE_CHECKING:
     from .function_call import AsyncFunctionCall
-    from .groups import AsyncConsumer
 
 COMPARES_MAX = 1024
-"""Most compares that a node accepts in one transaction."""
+"""Most compares or operations that a node accepts in one transaction."""
 RANGE_KEYS_MAX = 100_000
 """Most keys that a node compares in ranges."""
 PAGE_KEYS_MAX = 1000
@@ -63,22 +64,23 @@ class AsyncTransaction:
         return self._item(name)
 
     async def get_many(self, keys: Sequence[Bytes]) -> tuple[Item, ...]:
-        """Reads keys in one request. Each result has the place of its key."""
+        """Reads keys in one request, or in several beyond 4 MiB. Each result has the place of its key."""
         self._check()
         if isinstance(keys, str | bytes):
             raise wrong_type(keys, "a list of keys", "put the key into a list")
         names = [to_bytes(key) for key in keys]
-        if missing := [name for name in dict.fromkeys(names) if not self._knows(name)]:
-            async with self._reading(Footprint(set(missing))):
-                for entry in await self._keyspace.get_many(missing, read="strong"):
-                    _check_final(entry.receipt)
-                    self._note(entry)
+        await self._load_many([name for name in dict.fromkeys(names) if not self._knows(name)])
         return tuple(map(self._item, names))
 
     async def expiry(self, key: Bytes) -> float | None:
-        """Like the keyspace's `expiry`. It shows the stored key, without the run's own writes."""
+        """Like the keyspace's `expiry`. It includes the run's own writes, and fails after a put with `ttl_s`."""
         self._check()
-        if (name := to_bytes(key)) not in self._reads:
+        if isinstance(write := self._writes.get(name := to_bytes(key)), _Replacement) and not write.keep_ttl:
+            if write.ttl_s is None:
+                return None
+            detail = "the expiry of the function's own put is not known before the commit"
+            raise invalid(detail, "read the expiry before the put")
+        if name not in self._reads:
             await self._load(name)
         async with self._reading(Footprint({name})):
             return await self._keyspace.expiry(name, read="strong")
@@ -96,6 +98,7 @@ class AsyncTransaction:
         conflict too, unless it is beyond the `limit`.
         """
         self._check()
+        flag("descending", descending)
         keys = KeyRange.of(prefix, start, end)
         count = math.inf if limit is None else at_least(1, "limit", whole("limit", limit))
         if not keys.is_empty and not any(listed.covers(keys) for listed in self._listed):
@@ -139,6 +142,10 @@ class AsyncTransaction:
         offset has moved since the poll, the transaction raises `ConflictError`.
         """
         self._check()
+        if not isinstance(consumer, AsyncConsumer):
+            raise wrong_type(consumer, "a consumer", "pass the consumer that has polled")
+        if not isinstance(delivery, Delivery):
+            raise wrong_type(delivery, "a Delivery", "commit only if the poll has returned a delivery")
         if consumer.group.keyspace.name != self._keyspace.name:
             raise invalid("the consumer belongs to another keyspace", "run the function in the consumer's keyspace")
         at = (consumer.group.name, delivery.stream, delivery.partition)
@@ -153,6 +160,10 @@ class AsyncTransaction:
             async with self._call.admitted(reads):
                 yield
         except QuorateError as failure:
+            if failure.problem.reason == "leaderless":
+                advice = "run the function in a keyspace with replication = raft"
+                self._failure = error(replace(failure.problem, next_step=advice))
+                raise self._failure from None
             self._failure = failure
             raise
 
@@ -161,6 +172,25 @@ class AsyncTransaction:
             entry = await self._keyspace.get(name, read="strong")
             _check_final(entry.receipt)
         self._note(entry)
+
+    async def _load_many(self, names: Sequence[bytes]) -> None:
+        """A node's refusal of a large read has no reason of its own, so each refused chunk is halved."""
+        size = COMPARES_MAX
+        while chunk := names[:size]:
+            body = as_json(txn.document((), [*map(txn.get, chunk)], ()))
+            request = Request(
+                "POST", f"{self._keyspace.path}/txn", partial(_gets, chunk), {"read": "strong"}, body=body
+            )
+            async with self._reading(Footprint(set(chunk))):
+                try:
+                    items = await self._keyspace.client.call(request)
+                except InvalidArgumentError:
+                    if (size := len(chunk) // 2) == 0:
+                        raise
+                    continue
+            for found in items:
+                self._note(found)
+            names = names[size:]
 
     async def _load_range(self, prefix: Bytes, keys: KeyRange, count: float, descending: bool) -> KeyRange:
         """Reads up to `count` keys. Returns the part of the range that is then known and guarded."""
@@ -250,6 +280,13 @@ def _added(value: bytes | None, by: int) -> bytes:
 def _of_range(keys: KeyRange, target: str, value: int | str) -> txn.Compare:
     bounds = {**given_base64("key", keys.start), **given_base64("range_end", keys.end)}
     return txn.Compare({**bounds, "target": target, "result": "equal", "value": value})
+
+
+def _gets(names: Sequence[bytes], answer: Answer) -> list[Item]:
+    _check_final(answer.receipt)
+    missing = {"create_revision": 0, "mod_revision": 0, "version": 0}
+    results = zip(names, answer.json["responses"], strict=True)
+    return [item({**given_base64("key", name), **(said["get"]["item"] or missing)}) for name, said in results]
 
 
 def _page(answer: Answer) -> tuple[list[Item], str | None, str | None]:

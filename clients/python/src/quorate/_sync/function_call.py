@@ -163,6 +163,10 @@ class FunctionCall:
             )
             advice = f"{first}: the function took effect at most once"
             problem = replace(problem, retry_safe=self._key is not None, next_step=advice)
+        elif problem.code == "INVALID_ARGUMENT" and problem.reason == "idempotency_key" and problem.receipt:
+            # Only a commit that has run has a receipt: its results were too long for the key.
+            advice = "write fewer keys in one function, or call it without an idempotency key"
+            problem = replace(problem, next_step=advice)
         return error(replace(problem, idempotency_key=self._key))
 
 

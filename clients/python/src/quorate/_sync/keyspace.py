@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, get_args
 
 from .._bytes import Bytes, member, to_bytes, to_text
 from .._deprecated import is_chunks, prefix_bytes, warn
-from .._errors import Applied, CompactedError, QuorateError, at_least, error, invalid, wrong_type
+from .._errors import Applied, CompactedError, QuorateError, at_least, error, flag, invalid, wrong_type
 from .._policy import outcome_after
 from .._provisional import Reconcile, final_json, provisional_error
 from .._receipt import Receipt
@@ -195,7 +195,7 @@ class Keyspace:
         """Sets a key. With `if_revision`, it does so only if the key has that revision (0: only if the key does not
         exist). With `ttl_s`, the key is deleted after that time. With `keep_ttl`, it keeps its expiry or lease.
         """
-        if keep_ttl:
+        if flag("keep_ttl", keep_ttl):
             check_keep_ttl(lease, ttl_s)
         request = Request(
             "PUT",
@@ -280,7 +280,7 @@ class Keyspace:
                 "revision": revision,
                 "cursor": cursor,
                 "at": at,
-                "descending": "true" if descending else None,
+                "descending": "true" if flag("descending", descending) else None,
                 "snapshot": wants_snapshot if (cursor, at, revision) == (None, None, None) else None,
             },
         )
