@@ -195,14 +195,13 @@ pub fn search(bug: Planted) -> Search {
         | Planted::FrozenShardReads
         | Planted::TokenFalls
         | Planted::CancelAfterSwitch => Outcomes("swarm_reshards"),
-        Planted::RestoreKeepsTransaction
-        | Planted::HalfSectionNotApplied
+        Planted::HalfSectionNotApplied
         | Planted::RecoveryIgnoresLostReshard
-        | Planted::ReshardHidesLostWrites
         | Planted::RefusedWaiterStays => Outcomes("swarm"),
-        Planted::BackupWaitsForOtherShard | Planted::RecoveredCopyStaysPaused => {
-            Breach(Promise::Liveness, "swarm")
-        }
+        Planted::RestoreKeepsTransaction => Outcomes("swarm_restored_transactions"),
+        Planted::ReshardHidesLostWrites => Outcomes("swarm_lost_writes"),
+        Planted::BackupWaitsForOtherShard => Breach(Promise::Liveness, "swarm_partial_backups"),
+        Planted::RecoveredCopyStaysPaused => Breach(Promise::Liveness, "swarm_lost_shard"),
         Planted::OutboxOvertakes => Outcomes("across_streams_failovers"),
         Planted::EndOvertakesGuest => Breach(Promise::Liveness, "across_streams_late"),
         Planted::TrimOvertakesReset | Planted::BatchWithoutJoin => Outcomes("across_streams_late"),

@@ -60,6 +60,11 @@ pub const EXCLUSIONS: &[Exclusion] = &[
         reason: "disks keep what they have synced",
     },
     Exclusion {
+        sides: [&[Increments], &[WrongClocks]],
+        obstacle: Obstacle::OutsideGuarantees(&["increments_end_with_their_expiry"]),
+        reason: "no majority of right clocks",
+    },
+    Exclusion {
         sides: [&[DamagedSegments, Paxos], &[ForgetfulDisks]],
         obstacle: Obstacle::Missing { shares_cluster: false },
         reason: "The simulator cannot tell whether a forgotten block or promise was still needed.",

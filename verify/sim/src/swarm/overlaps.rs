@@ -85,8 +85,10 @@ impl World {
         let Some(swarm) = &self.plan.swarm else { return };
         for &feature in &swarm.features {
             let was_present = self.presences.features.contains_key(&feature);
-            let has_begun = was_present || injected.is_some_and(|fault| feature.faults().contains(&fault));
-            if !self.has_state(feature, has_begun) {
+            let is_injected = injected.is_some_and(|fault| feature.faults().contains(&fault));
+            // The end of such damage is unknown, so it meets only the state of its beginning.
+            let is_instant = is_injected && feature == Feature::DamagedSegments;
+            if !is_instant && !self.has_state(feature, was_present || is_injected) {
                 self.presences.features.remove(&feature);
             } else if !was_present {
                 let scope = match feature.class() {

@@ -11,6 +11,7 @@ mod page;
 mod probes;
 mod redis;
 mod shrink;
+mod swarm;
 mod topology;
 
 use std::{path::Path, sync::Arc};

@@ -1,5 +1,6 @@
 //! `erasure_loses_nothing`, and the part of `replica_ids_are_used_once` about replicas that leave a disk and return.
 
+use scenario::swarm::Feature;
 use storage::Files;
 use types::{
     GroupId, NodeId, Replica,
@@ -141,13 +142,21 @@ impl World {
             return loss(group, member, "leaves the placement, and was never marked as erasing");
         }
         let prefix = format!("seg-{}-", group.0);
+        // A backup pins the files that it reads, and a failed cut keeps its forks for a minute.
+        let may_be_pinned = [Feature::BackupCut, Feature::PartialBackup, Feature::Restore, Feature::Reshard]
+            .into_iter()
+            .any(|feature| self.plan.has(feature));
         let remains = [
             (!host.durable.erase_rows(group), "its log"),
             (
                 host.process.as_ref().is_some_and(|process| process.node.stored_groups().contains(&group)),
                 "rows",
             ),
-            (host.files.list().unwrap_or_default().iter().any(|file| file.starts_with(&prefix)), "segments"),
+            (
+                !may_be_pinned
+                    && host.files.list().unwrap_or_default().iter().any(|file| file.starts_with(&prefix)),
+                "segments",
+            ),
         ];
         match remains.into_iter().find(|(is_left, _)| *is_left) {
             Some((_, what)) => {

@@ -301,7 +301,11 @@ impl World {
                 return Ok(());
             }
         };
-        self.wake_increment_client(asked.client, PAUSE_US);
+        // In a swarm, these clients would take most of the time.
+        self.wake_increment_client(
+            asked.client,
+            if self.plan.swarm.is_some() { 8 * PAUSE_US } else { PAUSE_US },
+        );
         self.counts.add("operations_judged", 1);
         let clients = &mut self.increment_clients;
         clients.pending.remove(&token);

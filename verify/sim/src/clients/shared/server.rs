@@ -11,10 +11,13 @@ use std::{
 
 use backups::{Call, NodeCalls, Target};
 use node::{Fact, Reply, Request};
-use types::Problem;
+use types::{ErrorCode, Problem};
 
 use super::Customer;
 use crate::world::plan::MS;
+
+/// Share of the requests that the gateway refuses.
+const REFUSALS_PER_MILLE: u64 = 15;
 
 /// The state that the running code shares with [`Server::run`].
 #[derive(Default)]
@@ -65,8 +68,19 @@ impl Server {
             {
                 result = Some(done);
             }
-            for (request, time_limit) in &self.mailbox().requests[sent..] {
-                open.insert(sent, client.send(request.clone(), time_limit.as_millis() as u64));
+            let unsent = self.mailbox().requests[sent..].to_vec();
+            for (request, time_limit) in unsent {
+                if client.in_chaos()
+                    && client.shop.outage.borrow().is_none()
+                    && client.chance(REFUSALS_PER_MILLE)
+                {
+                    let problem =
+                        Problem::not_applied(ErrorCode::Overloaded, "the queue is full", "try again");
+                    self.mailbox().responses.insert(sent, Err(problem));
+                    self.mailbox().wake_us = Some(client.now_us() + 1);
+                } else {
+                    open.insert(sent, client.send(request, time_limit.as_millis() as u64));
+                }
                 sent += 1;
             }
             if result.is_some() && open.is_empty() {
