@@ -304,6 +304,11 @@ impl ClientEntry {
         self.details().library_name.starts_with(b"jedis")
     }
 
+    /// Redisson names no library, and its client-side cache needs RESP3.
+    pub(super) fn may_be_caching_redisson(&self, protocol: Protocol) -> bool {
+        protocol == Protocol::Three && self.details().library_name.is_empty()
+    }
+
     pub(super) fn is_killed(&self) -> bool {
         *self.client.is_killed.borrow()
     }

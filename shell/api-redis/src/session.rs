@@ -339,7 +339,12 @@ impl Session {
             ServerCommand::Scan => self.api.scan(session, &self.entry, arguments).await,
             ServerCommand::Script => Box::pin(self.api.script(session.keyspace, arguments)).await,
             ServerCommand::Select => self.select(&arguments[1]),
-            ServerCommand::Sentinel => Box::pin(self.api.sentinel_command(arguments)).await,
+            ServerCommand::Sentinel => {
+                Box::pin(
+                    self.api.sentinel_command(arguments, self.entry.may_be_caching_redisson(self.protocol)),
+                )
+                .await
+            }
             ServerCommand::SlowLog => Box::pin(self.api.slow_log(arguments)).await,
             ServerCommand::Subscribe => self.subscribe(SubscriptionKind::Name, command, arguments),
             ServerCommand::Time => Ok(info::time(&self.api)),

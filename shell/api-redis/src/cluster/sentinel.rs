@@ -136,7 +136,11 @@ impl RedisApi {
     }
 
     /// `SENTINEL subcommand ...`
-    pub(crate) async fn sentinel_command(&self, arguments: &[Bytes]) -> Answer {
+    pub(crate) async fn sentinel_command(
+        &self,
+        arguments: &[Bytes],
+        may_be_caching_redisson: bool,
+    ) -> Answer {
         // Tools detect a sentinel by the absence of Redis' error.
         let sentinel = self.sentinel().ok_or(Failure::known(
             "ERR unknown command 'SENTINEL': only the plain port has it, with `sentinel` in the table [redis] or with \
@@ -184,6 +188,10 @@ impl RedisApi {
                 Err(Failure::known("ERR No such master with that name"))
             }
             (b"master", [_]) => Ok(show_master()),
+            // Redisson would read from replicas without tracking, so a program for release 0.5.0 would keep old values.
+            (b"slaves", [_]) if may_be_caching_redisson && !sentinel.has_roles => {
+                Ok(Reply::Array(Vec::new()))
+            }
             (b"replicas" | b"slaves", [_]) => Ok(Reply::Array(
                 nodes
                     .known()

@@ -29,7 +29,6 @@ import org.redisson.api.options.LocalCachedMapOptions;
 import org.redisson.client.codec.StringCodec;
 import org.redisson.config.Config;
 import org.redisson.config.Protocol;
-import org.redisson.config.ReadMode;
 import org.redisson.jcache.configuration.RedissonConfiguration;
 
 /** Redisson's maps, caches, queues and other objects. One client writes, and the other observes. */
@@ -43,8 +42,6 @@ record RedissonObjects(RedissonClient one, RedissonClient other) {
             case SENTINEL ->
                 config.useSentinelServers()
                         .setMasterName(Target.MASTER)
-                        // Redisson does not track its reads at replicas, with Redis either.
-                        .setReadMode(config.getProtocol() == Protocol.RESP3 ? ReadMode.MASTER : ReadMode.SLAVE)
                         .setSentinelUsername(target.user())
                         .addSentinelAddress(addresses);
         }
