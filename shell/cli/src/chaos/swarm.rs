@@ -43,7 +43,7 @@ pub async fn run(args: &ChaosSwarm, json: bool) -> Result<ExitCode, Failure> {
         let print_steps = async {
             while let Some(line) = steps.recv().await {
                 if args.steps {
-                    eprintln!("{line}");
+                    cli_support::tell!("{line}");
                 }
             }
         };
