@@ -8,6 +8,8 @@ NUMBERS = ["1", "2", "10", "-3", "2.5", "1e2", "07"]
 # Places gather near a city, the date line, the origin and a pole.
 CENTRES = [(13.4, 52.5), (179.9, -16.5), (-179.9, -16.5), (0.0, 0.0), (20.0, 81.0)]
 SETUP = [
+    # Elements of earlier commands would lack weights.
+    ["DEL", "list:0", "set:0", "scores:0"],
     *(["SET", f"weight-{number}", at * 5 % 7] for at, number in enumerate(NUMBERS)),
     *(["HSET", f"item-{number}", "name", f"n{at * 3 % 7}"] for at, number in enumerate(NUMBERS)),
 ]

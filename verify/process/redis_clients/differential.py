@@ -49,7 +49,7 @@ def arguments(parser):
 
 def same(command, one, other):
     """Returns whether two replies have the same meaning."""
-    command = commands_scripts.unwrapped(command)
+    wrapped, command = command, commands_scripts.unwrapped(command)
     name = command[0].lower()
     if isinstance(one, Error) or isinstance(other, Error):
         return type(one) is type(other) and one == other
@@ -63,7 +63,8 @@ def same(command, one, other):
         return without_times(one) == without_times(other)
     if name == "xpending" and len(command) > 3 and isinstance(one, list) and isinstance(other, list):
         return with_rough_idle_times(one) == with_rough_idle_times(other)
-    if name in commands.FRACTIONS:
+    # A script under RESP3 returns coordinates as fractions.
+    if name in commands.FRACTIONS or (name.startswith("geo") and wrapped != command):
         return numbers(one) == numbers(other)
     return one == other
 

@@ -83,7 +83,7 @@ fn distance_reply(distance: f64) -> Reply {
 fn point_reply(view: &View<'_>, point: Point) -> Reply {
     let coordinate = |degrees: f64| match view.protocol() {
         Protocol::Two => Reply::text(format!("{degrees:.17}").trim_end_matches('0').trim_end_matches('.')),
-        Protocol::Three => Reply::Double(degrees),
+        Protocol::Three => Reply::Double(format!("{degrees:.17}").parse().unwrap_or(degrees)),
     };
     Reply::Array(vec![coordinate(point.longitude), coordinate(point.latitude)])
 }
