@@ -82,7 +82,7 @@ const NAMES: &[(Place, &[&str], Treatment)] = &[
     (Place::Fact, &["keyspaces/deleted"], Rebuilt),
     (Place::Fact, &["restore/"], OWN_LOG),
     (Place::Fact, &["backup/last"], OfOldCluster("the new cluster has no backup yet")),
-    (Place::File, &["state.redb", "wal-", "seg-"], BackedUp),
+    (Place::File, &["state.redb", "run-", "wal-", "seg-"], BackedUp),
     (Place::File, &["IDENTITY", "DISK", "STARTS", "PEERS", "EVENTS", "SCRUB"], OWN_NODES),
     (Place::File, &["join.token", "peer-ca.pem", "peer.pem", "peer.key"], OWN_NODES),
     (Place::File, &["SHARDS"], Rebuilt),

@@ -74,6 +74,10 @@ pub trait Files: Send + Sync + fmt::Debug {
     fn remove(&self, name: &str) -> Result<(), DiskError>;
     /// Bytes that can still be written.
     fn free_bytes(&self) -> Result<u64, DiskError>;
+    /// The most files of runs that may stay open between reads.
+    fn open_files_max(&self) -> usize {
+        64
+    }
     /// The used and the free bytes together; 0 if that size is unknown or unlimited.
     fn capacity_bytes(&self) -> Result<u64, DiskError> {
         Ok(0)

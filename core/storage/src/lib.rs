@@ -6,6 +6,7 @@ compile_error!("feature `planted` contains deliberate bugs: it needs debug asser
 
 pub mod differing;
 pub mod files;
+pub mod history;
 pub mod identity;
 pub mod mem_files;
 pub mod overlay_files;
@@ -32,9 +33,9 @@ pub use records::RecordError;
 pub use rows::{GroupState, ReadRows, Row, RowMeta, WriteRows};
 pub use snapshot::{SnapshotPiece, SnapshotReader};
 pub use store::{
-    Checkpoint, CheckpointDone, CheckpointJob, DiskUsage, Format, InstallDone, InstallJob, LentRows,
-    ReclaimDone, ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, ShrinkResult, SpaceShortage,
-    StagedSnapshot, Store, StoreOptions,
+    Checkpoint, CheckpointDone, CheckpointJob, DiskRoom, DiskUsage, Format, InstallDone, InstallJob,
+    LentRows, Migration, ReclaimDone, ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, ShrinkResult,
+    SpaceShortage, StagedSnapshot, Store, StoreOptions,
 };
 pub use wal::{AppendError, OpenError, RecoveredGroup, RecoveredWal, TornTail, Wal, WalOptions, WalStats};
 

@@ -3,7 +3,11 @@
 use types::{GroupId, LeaseId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-use crate::{StoreError, segments::SegmentChange};
+use crate::{
+    StoreError,
+    history::{self, EventId},
+    segments::SegmentChange,
+};
 
 /// One key's newest value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,8 +193,16 @@ pub trait WriteRows: ReadRows {
     fn restore(&mut self, group: GroupId, key: &[u8], row: Row) {
         self.put(group, key, row);
     }
-    /// Removes a row, if it exists.
+    /// Removes a row, if it exists. The history has [`WriteRows::remove_events`] instead.
     fn delete(&mut self, group: GroupId, key: &[u8]);
+    /// Removes all events before `end`, with the versions that they replaced. No event is before `start`. Returns the
+    /// wrapping sum of the removed rows' hashes.
+    ///
+    /// # Errors
+    /// If the rows cannot be read, or a version is missing.
+    fn remove_events(&mut self, group: GroupId, start: EventId, end: EventId) -> Result<u128, StoreError> {
+        history::delete_events(self, group, (start, end))
+    }
     /// Moves a row, if it exists, to a key of the history and gives it this `mod_revision`. An implementation need not
     /// read or write the value, so that deleting a long value takes no space.
     ///

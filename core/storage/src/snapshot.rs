@@ -22,7 +22,8 @@ use crate::{
         format::{STATE_BYTES, array, decode_state, encode_state, u64_at},
         range::ViewRange,
         read_ahead::ReadAhead,
-        view::{GroupSum, View},
+        verify::GroupSum,
+        view::View,
     },
 };
 

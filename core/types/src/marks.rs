@@ -60,6 +60,11 @@ pub const MARKS: &[(&str, &str)] = &[
         "version_takes_over_stored_value",
         "A row was replaced during its checkpoint, and its value stayed in place",
     ),
+    ("version_keeps_file", "A checkpoint had no room to copy a replaced value, so its file stayed"),
+    ("run_file_removed", "A file of a run was removed after its last reader"),
+    ("merge_in_steps", "A merge committed a part of its range"),
+    ("checkpoint_merges", "A checkpoint merged too, since the merges had fallen behind"),
+    ("migration_in_steps", "The migration to format 4 committed a part of a group"),
     ("level_passes_rows_on", "A level of the state file exceeded its capacity, and passed rows on"),
     (
         "level_row_replaced_in_table",

@@ -151,6 +151,8 @@ features! {
     11 DescendingLists: "descending lists", else "rejected; the etcd API reads and sorts the whole range";
     11 FunctionCommits: "digests of ranges, and idempotency keys that only a success uses up",
         else "a transaction function needs two compares for each listed key, and rejects an idempotency key";
+    11 SortedFiles: "format 4 of the state store, with rows and history in sorted files",
+        else "a write takes more CPU time, and a damaged key can hide its row";
     11 KeyExpiry: "reads of a Raft key's expiry, and puts that keep it", else "rejected";
     11 LargeValues: "Redis strings, list elements and hash values of 7 MiB", else "they have at most 1.5 MiB";
     11 FourthStreamRules: "a fourth set of rules for streams",

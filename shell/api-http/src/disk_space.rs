@@ -86,6 +86,23 @@ pub(super) fn usage(disk: &DiskStatus) -> Option<api::DiskUsage> {
     })
 }
 
+/// The progress of the migration to state format 4. A small store is copied before anybody could read about it.
+pub(super) fn migration(disk: &DiskStatus) -> Option<String> {
+    let migration = disk.migration.filter(|migration| migration.required_bytes >= MIB)?;
+    let required_bytes =
+        disk.required_bytes + if migration.percent == 0 { 2 * migration.required_bytes } else { 0 };
+    let next = match disk.free_bytes {
+        Some(free_bytes) if free_bytes < required_bytes => {
+            format!(
+                "free disk space on this node, since it may wait until {} MiB are free",
+                required_bytes.div_ceil(MIB)
+            )
+        }
+        _ => "all shards are served meanwhile, and no action is needed".to_owned(),
+    };
+    Some(format!("the migration to state format 4 has copied {} % of the rows; {next}", migration.percent))
+}
+
 /// Warning for an operator if disk space is short, or soon will be.
 pub(super) fn warning(disk: &DiskStatus) -> Option<String> {
     let free_bytes = disk.free_bytes?;
@@ -134,6 +151,7 @@ mod tests {
             room,
             state_file_bytes: 0,
             occupied_bytes: 0,
+            migration: None,
             usage: None,
             shrink_lacks_bytes: None,
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Smallest reserve. A checkpoint opens up to 64 files, readers of streams 32, and the handshakes of peers 64.
+/// Smallest reserve. A checkpoint opens up to 64 files, runs 64, readers of streams 32, and the handshakes of peers 64.
 const RESERVE_MIN: u64 = 256;
 /// Divisor of the limit that gives a larger reserve, for the snapshots that a node with many shards receives at once.
 const RESERVE_DIVISOR: u64 = 8;

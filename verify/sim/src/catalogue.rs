@@ -80,7 +80,15 @@ pub fn search(bug: Planted) -> Search {
         Planted::LeasesByWallClock => Outcomes("jumping_clocks"),
         Planted::KeysForgottenByNextLeader | Planted::OperationsNotDeduplicated => Outcomes("retries"),
         Planted::KeysEvictedByCount => Outcomes("key_flood"),
-        Planted::LevelHidesNewerRow | Planted::LevelDropsDeletion => Outcomes("scattered_keys"),
+        Planted::RunUnsynced | Planted::MergeDropsDeletion => Outcomes("scattered_keys"),
+        Planted::LevelHidesNewerRow
+        | Planted::LevelDropsDeletion
+        | Planted::MergeRemovesReadFile
+        | Planted::BoundaryIgnoresKey
+        | Planted::DeletionCopiesValues
+        | Planted::MissingRunIsEmpty
+        | Planted::MissingBlockIsEmpty
+        | Planted::ReclaimOmitsNote => Directed("core/keyspace/tests/formats/planted.rs"),
         Planted::KeyApartFromEffect => Outcomes("kills"),
         Planted::SnapshotWithoutKeys => Outcomes("snapshots"),
         Planted::PromiseNotPersisted

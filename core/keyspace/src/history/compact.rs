@@ -1,14 +1,11 @@
 //! Compaction of the history: raises the lowest readable revision at once, and reclaims the space below it in small
 //! steps.
 
-use storage::{GroupState, ReadRows, RowMeta, StoreError, WriteRows};
+use storage::{GroupState, ReadRows, StoreError, WriteRows, history::EventId};
 use types::{GroupId, rows::RaftRow};
 
-use super::{
-    EVENT_HEAD_BYTES, RECLAIM_EVENTS_MAX, corrupt, events_after, marks::remove_compacted_marks, split_event,
-    version_key,
-};
-use crate::{apply::subtract, command::Outcome, program, records};
+use super::{RECLAIM_EVENTS_MAX, corrupt, events_after, marks::remove_compacted_marks};
+use crate::{command::Outcome, program, records};
 
 /// Progress of compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -131,47 +128,36 @@ pub(crate) fn reclaim(
 ) -> Result<Outcome, StoreError> {
     let mut found = floor(rows, group)?;
     let events_max = events_max.min(RECLAIM_EVENTS_MAX) as usize;
-    let mut events = Vec::new();
+    let (mut events, mut next) = (0, None);
     let (start, end) = (events_after(found.reclaimed), events_after(found.revision));
     if found.has_garbage() {
-        rows.scan(group, &start, Some(&end), &mut |key, row| {
-            events.push((key.to_vec(), row));
+        rows.scan_meta(group, &start, Some(&end), &mut |key, _| {
             // One more event than is removed, as the start of the next step.
-            events.len() <= events_max
+            next = (events == events_max).then(|| EventId::of_key(key));
+            events += usize::from(next.is_none());
+            next.is_none()
         })?;
     }
-    let next = if events.len() > events_max { events.pop() } else { None };
+    let next = next.map(|next| next.ok_or_else(|| corrupt(group, "an event has no revision"))).transpose()?;
     // Journals go before their events, so that an empty history has none.
-    let until = next.as_ref().map_or(found.revision, |(_, event)| event.mod_revision);
+    let until = next.map_or(found.revision, |next| next.revision);
     if found.has_garbage() && !program::reclaim_journals(rows, group, state, (found.reclaimed, until))? {
         return Ok(Outcome::Reclaimed { revision: state.revision, events: 0, done: false });
     }
     if next.is_some() {
         types::mark!("history_reclaimed_in_parts");
     }
-    for (key, event) in &events {
-        let (before, of) = split_event(&event.value).ok_or_else(|| corrupt(group, "an event has no key"))?;
-        if before > 0 {
-            let key = version_key(of, before);
-            let version = rows.meta_written(group, &key, event.mod_revision)?;
-            let version = version.ok_or_else(|| corrupt(group, "a version that was replaced is missing"))?;
-            delete(rows, group, state, &key, version);
-        }
-        delete(rows, group, state, key, RowMeta::of(event));
+    if events > 0 {
+        let (start, end) = (EventId::after(found.reclaimed), next.unwrap_or(EventId::after(found.revision)));
+        state.state_hash = state.state_hash.wrapping_sub(rows.remove_events(group, start, end)?);
     }
-    let reclaimed = match next {
-        None => found.revision,
-        Some((key, _)) => {
-            let revision = key[EVENT_HEAD_BYTES - 8..EVENT_HEAD_BYTES].try_into().map(u64::from_be_bytes);
-            revision.map_err(|_| corrupt(group, "an event has no revision"))? - 1
-        }
-    };
+    let reclaimed = next.map_or(found.revision, |next| next.revision - 1);
     if reclaimed != found.reclaimed {
         found.reclaimed = reclaimed;
         set_floor(rows, group, state, found)?;
     }
     remove_compacted_marks(rows, group, state, events_max)?;
-    let (revision, events) = (state.revision, events.len() as u64);
+    let (revision, events) = (state.revision, events as u64);
     Ok(Outcome::Reclaimed { revision, events, done: !found.has_garbage() })
 }
 
@@ -191,9 +177,4 @@ fn set_floor(
         value.extend_from_slice(&floor.readable.to_le_bytes());
     }
     records::put(rows, group, state, &floor_key(), value)
-}
-
-fn delete(rows: &mut dyn WriteRows, group: GroupId, state: &mut GroupState, key: &[u8], record: RowMeta) {
-    subtract(state, key, Some(record));
-    rows.delete(group, key);
 }

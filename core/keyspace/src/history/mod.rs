@@ -48,15 +48,12 @@ pub(crate) use notes::record_note;
 pub(crate) use record::Recorder;
 pub(crate) use traces::RecordTrace;
 
+pub(crate) use storage::history::version_key;
+use storage::history::{corrupt, event_key, split_event, versions_from};
 use types::{limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
 /// Length of an event's key before its number.
 const EVENT_HEAD_BYTES: usize = RESERVED_KEY_PREFIX.len() + 1 + 8;
-
-/// Key of the event with this number in a revision.
-fn event_key(revision: u64, number: u32) -> Vec<u8> {
-    RaftRow::Event.key(&[&revision.to_be_bytes(), &number.to_be_bytes()])
-}
 
 /// First possible event key after this revision.
 fn events_after(revision: u64) -> Vec<u8> {
@@ -64,28 +61,6 @@ fn events_after(revision: u64) -> Vec<u8> {
         Some(next) => event_key(next, 0),
         None => RaftRow::Event.end(),
     }
-}
-
-/// Key of one version of a key.
-pub(crate) fn version_key(key: &[u8], mod_revision: u64) -> Vec<u8> {
-    let mut bytes = versions_from(key);
-    bytes.extend_from_slice(&[0, 0]);
-    bytes.extend_from_slice(&mod_revision.to_be_bytes());
-    bytes
-}
-
-/// First possible key of a version of this key or a later one.
-fn versions_from(key: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(RESERVED_KEY_PREFIX.len() + 1 + key.len() + 10);
-    bytes.extend_from_slice(&RESERVED_KEY_PREFIX);
-    bytes.push(RaftRow::Version as u8);
-    for &byte in key {
-        bytes.push(byte);
-        if byte == 0 {
-            bytes.push(0xff);
-        }
-    }
-    bytes
 }
 
 /// The key and the modification revision in a version's key; `None` if it has another format.
@@ -102,17 +77,6 @@ fn split_version_key(bytes: &[u8]) -> Option<(Vec<u8>, u64)> {
         key.push(byte);
     }
     Some((key, u64::from_be_bytes(*revision)))
-}
-
-/// The previous revision and the key in an event's value; `None` if it has another format.
-fn split_event(value: &[u8]) -> Option<(u64, &[u8])> {
-    let (before, key) = value.split_first_chunk::<8>()?;
-    Some((u64::from_le_bytes(*before), key))
-}
-
-/// The error for records that contradict each other: the state is damaged.
-fn corrupt(group: types::GroupId, reason: impl Into<String>) -> storage::StoreError {
-    storage::StoreError::Corrupt { file: format!("history of group {group}"), reason: reason.into() }
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use storage::{
-    GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows, rows::row_hash, segments::SegmentChange,
+    GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows, history::EventId, rows::row_hash,
+    segments::SegmentChange,
 };
 use types::{GroupId, limits::is_reserved_key};
 
@@ -157,6 +158,10 @@ impl WriteRows for Recorder<'_> {
             self.note(key, None);
         }
         self.rows.delete(group, key);
+    }
+
+    fn remove_events(&mut self, group: GroupId, start: EventId, end: EventId) -> Result<u128, StoreError> {
+        self.rows.remove_events(group, start, end)
     }
 
     fn change_segments(&mut self, group: GroupId, change: SegmentChange) {

@@ -65,14 +65,24 @@ impl Disk {
         self.store.checkpointed(GroupId::META).revision
     }
 
-    /// Begins the next job that removes rows of a deleted group or an erased replica, unless a job is under way.
+    /// Whether the store may have a part of a group's rows, because their removal has begun.
+    pub(super) fn removes_groups(&self) -> bool {
+        !self.erasing.is_empty() || self.deleted.checkpointed(self.checkpointed_meta()).any(|(_, rows)| rows)
+    }
+
+    /// Begins the next job that removes rows of a deleted group or an erased replica, or else the next merge, unless a job
+    /// is under way.
     pub fn reclaim(&mut self, now: Now, out: &mut Outbox) {
         if now.mono_ms < self.deleted.not_before_ms {
             return;
         }
         let next = self.deleted.checkpointed(self.checkpointed_meta()).find(|(_, rows)| *rows);
-        let Some(group) = next.map(|(group, _)| group).or_else(|| self.next_to_erase()) else { return };
-        if let Some(job) = self.store.begin_reclaim(group) {
+        let job = match next.map(|(group, _)| group).or_else(|| self.next_to_erase()) {
+            Some(group) => self.store.begin_reclaim(group),
+            None if self.removes_groups() => None,
+            None => self.store.begin_merge(),
+        };
+        if let Some(job) = job {
             out.push(Output::Reclaim(job));
         }
     }
@@ -94,8 +104,12 @@ impl Disk {
     pub fn on_reclaim_done(&mut self, now: Now, done: Option<ReclaimDone>, out: &mut Outbox) {
         match done {
             Some(done) => {
-                let group = done.group();
-                if self.store.finish_reclaim(done) {
+                let was_migrating = self.store.migration().is_some();
+                let removed = self.store.finish_reclaim(done);
+                if was_migrating && self.store.migration().is_none() {
+                    self.shrink_after_reclaim();
+                }
+                if let Some(group) = removed {
                     if let Some((_, rows)) = self.deleted.groups.get_mut(&group) {
                         *rows = false;
                     }

@@ -40,6 +40,8 @@ pub(crate) struct Disk {
     small_checkpoint: checkpoints::SmallCheckpoint,
     /// Whether anything waits for the end of the running checkpoint, or soon will.
     awaits_checkpoint: bool,
+    /// Whether the cluster version allows format 4.
+    may_migrate: bool,
     /// Time of the next check for files or deletions that a checkpoint would remove.
     sweep_at_ms: u64,
     /// Logs of groups that do not run: the meta group does not list them yet, or they were erased.
@@ -64,6 +66,7 @@ impl Disk {
             checkpoint_not_before_ms: 0,
             small_checkpoint: checkpoints::SmallCheckpoint::Needless,
             awaits_checkpoint: false,
+            may_migrate: false,
             sweep_at_ms: 0,
             unclaimed: logs,
             deleted: deleted::DeletedGroups::default(),
@@ -78,10 +81,28 @@ impl Disk {
 
     /// Lets the store write the formats of this cluster version.
     pub fn follow_version(&mut self, cluster_version: u32) {
-        if cluster_version.has(Feature::StoreLevels) {
+        self.may_migrate = cluster_version.has(Feature::SortedFiles);
+        if self.may_migrate && self.store.migration().is_none() {
+            self.store.allow_format(Format::Sorted);
+        } else if cluster_version.has(Feature::StoreLevels) {
             self.store.allow_format(Format::Levels);
         } else if cluster_version.has(Feature::PackedHistory) {
             self.store.allow_format(Format::PackedHistory);
+        }
+    }
+
+    /// Begins the migration to format 4 once the disk has room for all of it. The old tables free no space meanwhile.
+    pub fn migrate_when_possible(&mut self, limits: &Limits) {
+        if self.may_migrate && self.store.format() < Format::Sorted && !self.removes_groups() {
+            let copy_bytes = self.store.migration().map_or(0, |migration| migration.required_bytes);
+            let required_bytes = space::required_bytes(&self.store, limits).saturating_add(2 * copy_bytes);
+            if self
+                .space
+                .free_bytes()
+                .map_or(copy_bytes < limits.overlay_bytes / 32, |free| free >= required_bytes)
+            {
+                self.store.allow_format(Format::Sorted);
+            }
         }
     }
 

@@ -28,6 +28,8 @@ pub(super) struct ShrinkProgress {
     /// Start of the job under way, and whether an operator requested it.
     begun: Option<(u64, bool)>,
     not_before_ms: u64,
+    /// Length of the files of runs at the last request.
+    run_bytes: u64,
     /// Rows were written or removed since the last check.
     changed: bool,
     /// Length of the file and size of its rows at the last check, in bytes.
@@ -52,12 +54,14 @@ enum ShrinkStage {
     },
     /// That checkpoint is under way.
     Checkpointing,
-    Now,
+    /// The shrink follows the merges that remove the waste of the runs.
+    Merging,
 }
 
 impl Disk {
     /// Notes an operator's request to shorten the state file.
     pub fn request_shrink(&mut self, now: Now) {
+        self.shrinking.run_bytes = self.store.run_bytes();
         self.shrinking
             .asked
             .get_or_insert(ShrinkStage::ForCheckpoint { least: u64::MAX, since_ms: now.mono_ms });
@@ -82,11 +86,16 @@ impl Disk {
                 self.shrinking.asked = Some(ShrinkStage::ForCheckpoint { least, since_ms });
                 return Ok(false);
             }
-            must_checkpoint = self.store.memtable_bytes() > 0 || self.store.checkpoint_running();
-            self.shrinking.asked =
-                Some(if must_checkpoint { ShrinkStage::Checkpointing } else { ShrinkStage::Now });
+            must_checkpoint = self.store.has_changes() || self.store.checkpoint_running();
+            self.shrinking.asked = Some(ShrinkStage::Checkpointing);
+            if !must_checkpoint {
+                self.merge_for_shrink();
+            }
         }
-        let asked = self.shrinking.asked == Some(ShrinkStage::Now);
+        let asked = self.shrinking.asked == Some(ShrinkStage::Merging);
+        if asked && self.store.is_merging() {
+            return Ok(false);
+        }
         // A node that starts on a full disk does not know its free pages yet.
         let needs_count = self.shrinking.last.is_none() && self.room() < SpaceLevel::Everything;
         let looks = (self.shrinking.changed || needs_count)
@@ -102,6 +111,7 @@ impl Disk {
             }
             if asked {
                 self.shrinking.asked = None;
+                self.store.end_full_merge();
             }
             self.shrinking.changed = false;
             self.shrinking.begun = Some((now.mono_ms, asked));
@@ -134,11 +144,16 @@ impl Disk {
         self.space.follow_file(&self.store);
         self.shrinking.changed = true;
         if self.shrinking.asked == Some(ShrinkStage::Checkpointing) {
-            self.shrinking.asked = Some(ShrinkStage::Now);
+            self.merge_for_shrink();
         }
     }
 
-    /// The rows of a deleted group were removed. If disk space is short, the file is checked without a pause.
+    fn merge_for_shrink(&mut self) {
+        self.shrinking.asked = Some(ShrinkStage::Merging);
+        self.store.request_full_merge();
+    }
+
+    /// A deleted group or the old tables were removed. If disk space is short, the file is checked without a pause.
     pub(super) fn shrink_after_reclaim(&mut self) {
         self.space.follow_file(&self.store);
         self.shrinking.changed = true;
@@ -163,6 +178,8 @@ impl Disk {
             shrunk = ShrinkResult { before_bytes, after_bytes, lacks_room: None };
         }
         self.space.follow_file(&self.store);
+        shrunk.before_bytes += self.store.run_bytes().max(if asked { self.shrinking.run_bytes } else { 0 });
+        shrunk.after_bytes += self.store.run_bytes();
         let (usual_ms, short_ms) = LOOK_EVERY_MS;
         let least_ms = if self.room() < SpaceLevel::Everything { short_ms } else { usual_ms };
         let took_ms = now.mono_ms - begun_ms;

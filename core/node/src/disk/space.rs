@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use storage::{DiskUsage, Store};
+use storage::{DiskRoom, DiskUsage, Format, Migration, Store};
 use types::{
     GroupId, Limits, NodeId, Now,
     topology::{ReplicaReport, StorageReport},
@@ -47,10 +47,13 @@ pub struct DiskStatus {
     pub append_required_bytes: u64,
     /// Writes that there is room for.
     pub room: SpaceLevel,
-    /// Length of the state file.
+    /// Length of the state file and of the files of its runs.
     pub state_file_bytes: u64,
-    /// Disk space of the state file: its length without its holes.
+    /// Disk space of these files: their length without their holes.
     pub occupied_bytes: u64,
+    /// The rows that are to be copied into format 4.
+    #[serde(skip)]
+    pub migration: Option<Migration>,
     /// Sizes of all groups at the last checkpoint, if the state file records them.
     #[serde(skip)]
     pub usage: Option<DiskUsage>,
@@ -122,10 +125,12 @@ fn reserve_bytes(store: &Store, limits: &Limits) -> u64 {
 }
 
 /// Free space that puts need, in bytes: the configured minimum, and at least the reserve with a quarter of that minimum
-/// to spare, so that the reserve is whole when puts are refused.
+/// to spare, so that the reserve is whole when puts are refused. A running migration keeps the space for its rest.
 pub(crate) fn required_bytes(store: &Store, limits: &Limits) -> u64 {
     let least_bytes = limits.disk_free_bytes_min;
-    least_bytes.max(reserve_bytes(store, limits).saturating_add(least_bytes / 4))
+    let migration = store.migration().filter(|_| store.format() == Format::Sorted);
+    let copy_bytes = migration.map_or(0, |migration| migration.required_bytes);
+    least_bytes.max(reserve_bytes(store, limits).saturating_add(least_bytes / 4)).saturating_add(copy_bytes)
 }
 
 /// Free space that appends need, in bytes, with a margin such as [`APPEND_MARGIN`].
@@ -358,6 +363,8 @@ impl Disk {
             self.space.news = self.space.news.wrapping_add(1);
         }
         self.space.room = room;
+        let (for_puts, for_deletes) = (required_bytes(store, limits), reserve_bytes(store, limits));
+        self.store.set_room(DiskRoom { for_puts, for_deletes, is_short: self.is_short(limits) });
         if room == before && !news {
             return false;
         }
@@ -434,8 +441,9 @@ impl Disk {
             required_bytes: required_bytes(&self.store, &config.limits),
             append_required_bytes: append_required_bytes(&self.store, &config.limits, APPEND_MARGIN),
             room: self.room(),
-            state_file_bytes: self.store.file_bytes(),
-            occupied_bytes: self.store.occupied_bytes(),
+            state_file_bytes: self.store.file_bytes() + self.store.run_bytes(),
+            occupied_bytes: self.store.occupied_bytes() + self.store.run_bytes(),
+            migration: self.store.migration().filter(|_| self.may_migrate),
             usage: self.store.usage().map(|usage| usage.values().copied().sum()),
             shrink_lacks_bytes: lacks_room.map(|lacks| lacks.required_bytes),
         }

@@ -144,10 +144,11 @@ impl Node {
         Ok(submitted)
     }
 
-    /// Begins the disk's jobs that are due: removal of deleted rows, a checkpoint, and shortening of the state file.
+    /// Begins the disk's jobs that are due: removal of deleted rows, merges, a checkpoint, and shortening of the state file.
     fn poll_disk(&mut self, now: Now) -> Result<(), Fatal> {
         // No removal begins during a checkpoint, and a busy node may begin each checkpoint as the last one ends.
         self.disk.reclaim(now, &mut self.outbox);
+        self.disk.migrate_when_possible(&self.config.limits);
         let shards = self
             .directory
             .values()

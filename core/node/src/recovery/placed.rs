@@ -92,7 +92,7 @@ pub(super) fn finish_erasure(store: &mut Store, log: &RecoveredWal, shard: Group
     let is_reset = |group: &GroupId| log.groups.get(group) == Some(&RecoveredGroup::default());
     for group in Some(shard.provisional_log()).filter(is_reset).into_iter().chain([shard]) {
         while let Some(job) = store.begin_reclaim(group) {
-            if store.finish_reclaim(job.run()?) {
+            if store.finish_reclaim(job.run()?).is_some() {
                 break;
             }
         }

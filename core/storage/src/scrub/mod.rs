@@ -1,15 +1,16 @@
-//! The scrub: a background read of the state file, the segments and the log, which verifies their checksums.
+//! The scrub: a background read of the state file, the runs, the segments and the log, which verifies their checksums.
 //!
 //! Guarantee G-SCRUB: a pass verifies all data that is stored from the pass's beginning to its end, also across
 //! restarts. A damaged block is handed to the repair, and a damaged file is listed until it reads back intact.
 //!
 //! A pass consists of short steps on another thread. Each step takes the newest checkpoint, so no pass keeps the state
-//! file from reusing its pages. All reads bypass the caches, which would hide the damage and lose their hot pages.
+//! file from reusing its pages. Each file is read past the caches, which would hide the damage and lose their hot pages.
 
 mod blocks;
 mod pages;
 mod progress;
 pub(crate) mod reads;
+pub(crate) mod runs;
 mod step;
 
 use std::collections::BTreeSet;

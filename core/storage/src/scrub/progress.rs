@@ -4,16 +4,23 @@ use std::collections::BTreeSet;
 
 use types::GroupId;
 
-use super::{blocks::BlockPosition, pages::PagePosition};
-use crate::{DiskError, Files, STATE_FILE, records, segments, wal};
+use super::{
+    blocks::BlockPosition,
+    pages::PagePosition,
+    runs::{RunPosition, ValuePosition},
+};
+use crate::{DiskError, Files, STATE_FILE, records, segments, store::runs, wal};
 
 /// Name of the file with the scrub's progress.
 pub const SCRUB_FILE: &str = "SCRUB";
 
-/// The place at which a scan continues. A pass takes the variants in their order.
+/// The place at which a scan continues. A pass takes the state file first: its pages, and each group's embedded runs and
+/// values. Each group's other runs and blocks follow, and then the log.
 #[derive(Clone, Debug)]
 pub(super) enum Position {
     Pages(PagePosition),
+    Runs(RunPosition),
+    Values(ValuePosition),
     Blocks(BlockPosition),
     /// The newest segment comes first, so that a pass ends although the log grows.
     Log {
@@ -35,6 +42,13 @@ impl Position {
                 file,
                 rank: 0,
                 end_file: file.checked_add(1)?,
+            }));
+        }
+        if let Some((group, file)) = runs::parse_name(name) {
+            return Some(Position::Runs(RunPosition {
+                file,
+                lowest: file,
+                ..RunPosition::first(group, false)
             }));
         }
         let log = wal::segment_sequence(name).map(|sequence| Position::Log { sequence, offset: 0 });
@@ -60,8 +74,13 @@ impl Progress {
                 lines.push(format!("pages {table}"))
             }
             Some(Position::Pages(PagePosition { table, up_to: Some(key) })) => {
-                let key = Vec::from_iter(key.iter().map(|byte| format!("{byte:02x}"))).concat();
-                lines.push(format!("pages {table} {key}"));
+                lines.push(format!("pages {table} {}", encode_hex(key)));
+            }
+            Some(Position::Runs(RunPosition { group, is_embedded, file, chapter, .. })) => {
+                lines.push(format!("runs {group} {is_embedded} {file} {chapter}"));
+            }
+            Some(Position::Values(ValuePosition { group, revision, key })) => {
+                lines.push(format!("values {group} {} {revision}", encode_hex(key)));
             }
             Some(Position::Blocks(BlockPosition { group, file, rank, end_file })) => {
                 lines.push(format!("blocks {group} {file} {rank} {end_file}"));
@@ -91,6 +110,16 @@ impl Progress {
                         end_file: end_file.parse().ok()?,
                     }));
                 }
+                ["runs", group, is_embedded, file, chapter] => {
+                    let first = RunPosition::first(GroupId(group.parse().ok()?), is_embedded.parse().ok()?);
+                    let (file, chapter) = (file.parse().ok()?, chapter.parse().ok()?);
+                    progress.position = Some(Position::Runs(RunPosition { file, chapter, ..first }));
+                }
+                ["values", group, key, revision] => {
+                    let (group, revision) = (GroupId(group.parse().ok()?), revision.parse().ok()?);
+                    progress.position =
+                        Some(Position::Values(ValuePosition { group, revision, key: decode_hex(key)? }));
+                }
                 ["damaged", file] if Position::of_file(file).is_some() => {
                     progress.damaged.insert(file.to_owned());
                 }
@@ -99,6 +128,10 @@ impl Progress {
         }
         Some(progress)
     }
+}
+
+fn encode_hex(bytes: &[u8]) -> String {
+    Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).concat()
 }
 
 fn decode_hex(text: &str) -> Option<Vec<u8>> {

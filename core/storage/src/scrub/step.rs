@@ -9,8 +9,9 @@ use super::{
     pages,
     progress::{Position, Progress},
     reads::MeteredReads,
+    runs::{RunPosition, ValuePosition},
 };
-use crate::{Checkpoint, Files, STATE_FILE, segments::Block, wal::DurableFrames};
+use crate::{Checkpoint, Files, ReadRows, STATE_FILE, StoreError, segments::Block, wal::DurableFrames};
 
 /// A short job that may run beside the store's other jobs.
 #[derive(Debug)]
@@ -70,7 +71,7 @@ impl Scan {
         let mut found =
             Findings { next: Some(self.from.clone()), reads, blocks: Vec::new(), places: Vec::new() };
         while let Some(from) = found.next.take() {
-            found.next = self.verify(files, &from, &mut found);
+            found.next = self.verify(files, &from, &mut found).or_else(|| self.in_state_file_after(&from));
             if found.next.is_none() && !self.is_one_file {
                 found.next = self.part_after(&from, &mut found);
             }
@@ -81,18 +82,26 @@ impl Scan {
         found
     }
 
-    /// Continues in one part: the state file, a group's blocks, or a segment of the log. Returns `None` at its end.
+    /// Continues in one part: the pages, a group's runs, values or blocks, or a segment of the log. Returns `None` at its end.
     fn verify(&self, files: &dyn Files, from: &Position, found: &mut Findings) -> Option<Position> {
         let Findings { reads, places, .. } = found;
         match from {
             Position::Pages(from) => {
                 let (next, damaged_at) = pages::verify(&self.rows, from, reads);
                 places.extend(damaged_at.map(|offset| (STATE_FILE.to_owned(), offset)));
+                if next.is_none() && self.rows.scrub_catalog(reads).is_err() {
+                    places.push((STATE_FILE.to_owned(), 0));
+                }
                 next.map(Position::Pages)
+            }
+            Position::Runs(from) => self.rows.scrub_runs(*from, reads, places).map(Position::Runs),
+            Position::Values(from) => {
+                let next = self.rows.scrub_values(from, reads);
+                next.map_err(|error| places.push(place_of(error))).ok()?.map(Position::Values)
             }
             Position::Blocks(from) => {
                 let next = blocks::verify(files, &self.rows, *from, reads, &mut found.blocks);
-                next.inspect_err(|_| places.push((STATE_FILE.to_owned(), 0))).ok()?.map(Position::Blocks)
+                next.map_err(|error| places.push(place_of(error))).ok()?.map(Position::Blocks)
             }
             &Position::Log { sequence, offset } => {
                 let next = self.log.verify(files, sequence, offset, reads);
@@ -103,18 +112,49 @@ impl Scan {
         }
     }
 
+    /// The next part of the state file, if a part of it has ended.
+    fn in_state_file_after(&self, ended: &Position) -> Option<Position> {
+        let last = match *ended {
+            Position::Pages(_) if self.rows.has_runs() => None,
+            Position::Runs(RunPosition { group, is_embedded: true, .. }) => {
+                let revision = self.rows.state(group).revision;
+                return Some(Position::Values(ValuePosition { group, revision, key: Vec::new() }));
+            }
+            Position::Values(ValuePosition { group, .. }) => Some(group),
+            _ => return None,
+        };
+        self.rows.group_after(last).map(|group| Position::Runs(RunPosition::first(group, true)))
+    }
+
     fn part_after(&self, ended: &Position, found: &mut Findings) -> Option<Position> {
         let log_before =
             |later| self.log.segment_before(later).map(|sequence| Position::Log { sequence, offset: 0 });
         let last = match ended {
-            Position::Pages(_) => None,
+            Position::Pages(_) | Position::Values(_) => None,
+            Position::Runs(runs) => return Some(self.blocks_of(runs.group, found)),
             Position::Blocks(blocks) => Some(blocks.group),
             Position::Log { sequence, .. } => return log_before(*sequence),
         };
         let Some(group) = self.rows.group_after(last) else { return log_before(u64::MAX) };
+        Some(if self.rows.has_runs() {
+            Position::Runs(RunPosition::first(group, false))
+        } else {
+            self.blocks_of(group, found)
+        })
+    }
+
+    fn blocks_of(&self, group: GroupId, found: &mut Findings) -> Position {
         found.reads.count(0);
         let end_file = crate::store::end_file(&self.rows, group);
-        let end_file = end_file.inspect_err(|_| found.places.push((STATE_FILE.to_owned(), 0))).unwrap_or(0);
-        Some(Position::Blocks(BlockPosition { group, file: 0, rank: 0, end_file }))
+        let end_file = end_file.map_err(|error| found.places.push(place_of(error))).unwrap_or(0);
+        Position::Blocks(BlockPosition { group, file: 0, rank: 0, end_file })
+    }
+}
+
+/// The file in which a read of rows has failed.
+fn place_of(error: StoreError) -> (String, u64) {
+    match error {
+        StoreError::Corrupt { file, .. } => (file, 0),
+        _ => (STATE_FILE.to_owned(), 0),
     }
 }

@@ -10,11 +10,14 @@ use types::{
 
 use super::{
     Store, backward,
-    memtable::{Change, StoredRow},
-    range::ViewRow,
+    boundary::{Boundary, Share},
+    format::Format,
+    memtable::{Below, Change, Memtable, StoredRow, Value},
+    runs,
 };
 use crate::{
     GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows,
+    history::{EventId, missing_version, replaced_by},
     rows::RECORD_BYTES_MAX,
     segments::{SegmentChange, is_stream_key},
     work::StoreWork,
@@ -29,6 +32,53 @@ impl Store {
         self.active.change(group, key).or_else(frozen)
     }
 
+    fn boundary(&self, group: GroupId) -> &Boundary {
+        let frozen = || self.frozen(group)?.boundary(group);
+        self.active.boundary(group).or_else(frozen).unwrap_or_else(|| self.view().boundary(group))
+    }
+
+    /// Returns a row of the history. `revision` is its modification revision, or 0.
+    fn history_row(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Option<StoredRow>, StoreError> {
+        let row = match self.change(group, key) {
+            Some(change) => change.row().cloned(),
+            None => self.view().stored(group, key, revision)?,
+        };
+        Ok(row.filter(|row| !self.boundary(group).hides(key, row.meta.mod_revision)))
+    }
+
+    /// The longest value to which no running or later checkpoint gives a place.
+    fn inline_bytes_max(&self) -> u64 {
+        if self.format() < Format::Sorted { RECORD_BYTES_MAX as u64 } else { runs::INLINE_BYTES_MAX }
+    }
+
+    /// Begins the change of a key. Returns the active memtable, and a function that describes the key's row below it
+    /// without reading the disk.
+    fn edit<'a>(&'a mut self, group: GroupId, key: &'a [u8]) -> (&'a mut Memtable, impl FnOnce() -> Below) {
+        self.begin_change(group);
+        StoreWork::RowWritten.count();
+        let (bytes_max, frozen, view) = (self.inline_bytes_max(), &self.frozen, &self.view);
+        let known = move || {
+            let view = view.as_ref().filter(|_| !is_history_key(key))?;
+            match frozen.as_ref().and_then(|frozen| frozen.of(group)?.change(group, key)) {
+                Some(change) => Some(Below::of(change.row(), bytes_max)),
+                None => {
+                    view.lookups.peek(group, key, |found| Below::of(found.map(|found| &found.row), bytes_max))
+                }
+            }
+        };
+        (&mut self.active, move || known().unwrap_or(Below::Unknown))
+    }
+
+    fn add_deletion(&mut self, group: GroupId, key: &[u8]) {
+        let (active, below) = self.edit(group, key);
+        active.delete(group, key, below);
+    }
+
     /// Visits every live row of a range in key order, from all layers, until `visit` returns false.
     fn walk(
         &self,
@@ -38,6 +88,9 @@ impl Store {
         visit: &mut RowVisitor<'_>,
     ) -> Result<(), StoreError> {
         debug_assert!(self.has_rows_of(group), "group {group} was not lent");
+        let boundary = self.boundary(group);
+        let skipped = boundary.skip(start);
+        let start = skipped.as_deref().unwrap_or(start);
         if end.is_some_and(|end| end <= start) {
             return Ok(());
         }
@@ -46,7 +99,7 @@ impl Store {
         let mut frozen = frozen.into_iter().flatten().peekable();
         let active = self.active.range(group, start, end);
         let mut active = active.into_iter().flatten().peekable();
-        let mut range = self.view().range(group, start, end)?;
+        let mut range = self.view().range_after(boundary, group, start, end)?;
         let mut stored = range.next()?;
         loop {
             let newest = active.peek().map(|(key, _)| *key);
@@ -63,9 +116,11 @@ impl Store {
             let change = frozen.next_if(|_| in_frozen);
             let change = active.next_if(|_| in_active).or(change);
             let proceed = match (change, &at) {
-                (Some((key, Change::Put(row))), _) => visit(key, RowSource::Overlaid(row))?,
+                (Some((key, Change::Put(row))), _) => {
+                    boundary.hides(key, row.meta.mod_revision) || visit(key, row, None)?
+                }
                 (Some((_, Change::Delete)), _) => true,
-                (None, Some(at)) => visit(at.key(), RowSource::Stored(at))?,
+                (None, Some(at)) => visit(at.key(), &at.row, at.version)?,
                 (None, None) => unreachable!("the smallest key is in one of the layers"),
             };
             if !proceed {
@@ -84,14 +139,8 @@ impl Store {
     }
 }
 
-/// Layer in which the newest version of a row was found.
-enum RowSource<'a> {
-    Overlaid(&'a StoredRow),
-    Stored(&'a ViewRow),
-}
-
-/// Called with a key and its row. Returns whether to continue.
-type RowVisitor<'a> = dyn FnMut(&[u8], RowSource<'_>) -> Result<bool, StoreError> + 'a;
+/// Called with a key, its row, and the share that an event has of its version. Returns whether to continue.
+type RowVisitor<'a> = dyn FnMut(&[u8], &StoredRow, Option<Share>) -> Result<bool, StoreError> + 'a;
 
 impl ReadRows for Store {
     fn state(&self, group: GroupId) -> GroupState {
@@ -114,6 +163,9 @@ impl ReadRows for Store {
         key: &[u8],
         mod_revision: u64,
     ) -> Result<Option<RowMeta>, StoreError> {
+        if is_history_key(key) {
+            return Ok(self.history_row(group, key, mod_revision)?.map(|row| row.meta));
+        }
         match self.change(group, key) {
             Some(Change::Put(row)) => Ok(Some(row.meta)),
             Some(Change::Delete) => Ok(None),
@@ -122,8 +174,12 @@ impl ReadRows for Store {
     }
 
     fn get_written(&self, group: GroupId, key: &[u8], mod_revision: u64) -> Result<Option<Row>, StoreError> {
+        if is_history_key(key) {
+            let row = self.history_row(group, key, mod_revision)?;
+            return row.map(|row| self.view().load(group, key, &row)).transpose();
+        }
         match self.change(group, key) {
-            Some(Change::Put(row)) => self.view().load_stored(group, key, row).map(Some),
+            Some(Change::Put(row)) => self.view().load(group, key, row).map(Some),
             Some(Change::Delete) => Ok(None),
             None => self.view().get(group, key, mod_revision),
         }
@@ -136,13 +192,7 @@ impl ReadRows for Store {
         end: Option<&[u8]>,
         visit: &mut dyn FnMut(&[u8], Row) -> bool,
     ) -> Result<(), StoreError> {
-        self.walk(group, start, end, &mut |key, found| {
-            let row = match found {
-                RowSource::Overlaid(row) => self.view().load_stored(group, key, row)?,
-                RowSource::Stored(at) => self.view().row(group, at)?,
-            };
-            Ok(visit(key, row))
-        })
+        self.walk(group, start, end, &mut |key, row, _| Ok(visit(key, self.view().load(group, key, row)?)))
     }
 
     fn scan_meta(
@@ -152,13 +202,7 @@ impl ReadRows for Store {
         end: Option<&[u8]>,
         visit: &mut dyn FnMut(&[u8], RowMeta) -> bool,
     ) -> Result<(), StoreError> {
-        self.walk(group, start, end, &mut |key, found| {
-            let meta = match found {
-                RowSource::Overlaid(row) => row.meta,
-                RowSource::Stored(at) => self.view().row_meta(at)?,
-            };
-            Ok(visit(key, meta))
-        })
+        self.walk(group, start, end, &mut |key, row, _| Ok(visit(key, row.meta)))
     }
 
     fn scan_back(
@@ -175,8 +219,11 @@ impl ReadRows for Store {
         StoreWork::Lookup.count();
         let mut layers = Vec::from_iter(self.active.range_back(group, start, end));
         layers.extend(self.frozen(group).and_then(|frozen| frozen.range_back(group, start, end)));
-        layers.push(self.view().range_back(group, start, end)?);
-        backward::visit_rows(backward::merge(layers), visit)
+        let boundary = self.boundary(group);
+        layers.push(self.view().range_back(boundary, group, start, end)?);
+        backward::visit_rows(backward::merge(layers), &mut |key, meta| {
+            boundary.hides(key, meta.mod_revision) || visit(key, meta)
+        })
     }
 }
 
@@ -199,23 +246,64 @@ impl WriteRows for Store {
         } else {
             assert!(row.mod_revision > revision, "a change has a new revision");
         }
-        self.begin_change(group);
-        StoreWork::RowWritten.count();
-        self.active.put(group, key, row);
+        let (active, below) = self.edit(group, key);
+        active.put(group, key, row, below);
     }
 
     fn restore(&mut self, group: GroupId, key: &[u8], row: Row) {
         assert!(key.len() <= KEY_BYTES_MAX && !is_reserved_key(key), "a client's key");
         assert!(row.value.len() <= VALUE_BYTES_MAX, "a value of {} bytes", row.value.len());
-        self.begin_change(group);
-        StoreWork::RowWritten.count();
-        self.active.put(group, key, row);
+        let (active, below) = self.edit(group, key);
+        active.put(group, key, row, below);
     }
 
     fn delete(&mut self, group: GroupId, key: &[u8]) {
+        assert!(
+            self.allowed < Format::Sorted || !is_history_key(key),
+            "the history is removed from its beginning"
+        );
+        self.add_deletion(group, key);
+    }
+
+    fn remove_events(&mut self, group: GroupId, start: EventId, end: EventId) -> Result<u128, StoreError> {
+        let (mut boundary, mut removed, mut deleted) =
+            (self.boundary(group).clone(), Share::default(), Vec::new());
+        if boundary.event.revision < end.revision {
+            boundary.version.clear();
+        }
+        boundary.event = boundary.event.max(end);
+        let (deletes_all, bytes_max) = (self.allowed < Format::Sorted, self.inline_bytes_max());
+        let mut remove = |key: &[u8], row: &StoredRow| {
+            if deletes_all || row.may_have_place(bytes_max) {
+                deleted.push(key.to_vec());
+            }
+            Share::of(key, &row.meta)
+        };
+        self.walk(group, &start.key(), Some(&end.key()), &mut |key, event, version| {
+            let revision = event.meta.mod_revision;
+            if types::has_bug!(types::Planted::ReclaimOmitsNote.is_planted() && key[key.len() - 4] >= 0x80) {
+                return Ok(true);
+            }
+            removed.add(remove(key, event));
+            removed.add(version.unwrap_or_default());
+            if (version.is_none() || revision == end.revision)
+                && let Some(key) = replaced_by(&self.view().load(group, key, event)?.value)
+            {
+                if version.is_none() {
+                    let row =
+                        self.history_row(group, &key, revision)?.ok_or_else(|| missing_version(group))?;
+                    removed.add(remove(&key, &row));
+                }
+                if revision == end.revision {
+                    boundary.version = key;
+                }
+            }
+            Ok(true)
+        })?;
         self.begin_change(group);
-        StoreWork::RowWritten.count();
-        self.active.delete(group, key);
+        deleted.iter().for_each(|key| self.add_deletion(group, key));
+        self.active.move_boundary(group, boundary, removed.bytes);
+        Ok(removed.hash)
     }
 
     fn move_row(
@@ -228,17 +316,19 @@ impl WriteRows for Store {
         assert!(to.len() <= ROW_KEY_BYTES_MAX && is_history_key(to), "rows are moved to the history");
         assert!(mod_revision > self.state(group).revision, "a change has a new revision");
         let row = match self.change(group, from) {
-            Some(Change::Put(row)) => Some(row.clone()),
-            Some(Change::Delete) => None,
-            None => self.view().stored(group, from)?,
+            Some(change) => change.row().cloned(),
+            None => self.view().find(group, from, 0, |found| match &found.origin {
+                Some(origin) => {
+                    StoredRow { meta: found.row.meta, value: Value::InFile(origin.refer(mod_revision)) }
+                }
+                None => found.row.clone(),
+            })?,
         };
         if let Some(mut row) = row {
             row.meta.mod_revision = mod_revision;
-            self.begin_change(group);
-            StoreWork::RowWritten.count();
-            self.active.put_stored(group, to, row);
-            StoreWork::RowWritten.count();
-            self.active.delete(group, from);
+            let (active, below) = self.edit(group, to);
+            active.put_stored(group, to, row, below);
+            self.add_deletion(group, from);
         }
         Ok(())
     }

@@ -58,7 +58,7 @@ impl ReadRows for Checkpoint {
         }
         let mut range = self.0.range(group, start, end)?;
         while let Some(at) = range.next()? {
-            if !visit(at.key(), self.0.row_meta(&at)?) {
+            if !visit(at.key(), at.row.meta) {
                 break;
             }
         }

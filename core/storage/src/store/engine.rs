@@ -4,14 +4,16 @@
 //! checks for free space before it begins a transaction.
 
 use std::{
+    collections::BTreeSet,
     io,
+    ops::Bound,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use redb::{
-    Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, Table, TableDefinition,
-    WriteTransaction,
+    CursorError, Database, Key, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, Table,
+    TableDefinition, WriteTransaction,
 };
 
 use crate::{
@@ -19,7 +21,8 @@ use crate::{
     store::{
         StoreOptions,
         format::{Format, ValueKey},
-        levels::Levels,
+        old::{self, Levels},
+        runs::{Catalog, RunDirectory, parse_name},
     },
 };
 
@@ -28,14 +31,8 @@ pub const STATE_FILE: &str = "state.redb";
 /// The database's file while it is being created.
 pub(super) const NEW_STATE_FILE: &str = "state.redb.tmp";
 
-/// Table from row key to header and inline value.
-pub(super) const ROWS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("rows");
 /// Table from place to value.
 pub(super) const VALUES: TableDefinition<'_, &ValueKey, &[u8]> = TableDefinition::new("values");
-/// Table from group to its state.
-pub(super) const GROUPS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("groups");
-/// [`ROWS`], open for writing.
-pub(super) type Rows<'txn> = Table<'txn, &'static [u8], &'static [u8]>;
 /// [`VALUES`], open for writing.
 pub(super) type Values<'txn> = Table<'txn, &'static ValueKey, &'static [u8]>;
 const META: TableDefinition<'_, &str, u32> = TableDefinition::new("meta");
@@ -53,23 +50,33 @@ pub(super) const ROW_REWRITE_BYTES: u64 = 2 * PAGE_BYTES;
 /// Bytes of one page of the engine.
 const PAGE_BYTES: u64 = 4096;
 
+/// Number of consecutive new keys after which a cursor is tried. For a few keys it costs more than single inserts.
+const CURSOR_AFTER_KEYS: usize = 32;
+
 /// One open database.
 #[derive(Debug)]
 pub(super) struct Engine {
     pub database: Database,
     pub file: Arc<dyn File>,
     pub files: Arc<dyn Files>,
+    pub directory: Arc<RunDirectory>,
+    catalog: Mutex<Option<Arc<Catalog>>>,
     levels: Mutex<Levels>,
 }
 
 impl Engine {
     /// Opens the database, or creates it atomically: a file with the final name is complete.
     pub fn open(files: Arc<dyn Files>, options: StoreOptions) -> Result<Engine, StoreError> {
-        let names = files.list()?;
-        if names.iter().any(|name| name == NEW_STATE_FILE) {
+        let mut names = BTreeSet::from_iter(files.list()?);
+        let (is_new, has_runs) =
+            (!names.contains(STATE_FILE), names.iter().any(|name| parse_name(name).is_some()));
+        if is_new && has_runs {
+            return Err(corrupt("it is missing, although files of its runs exist".into()));
+        }
+        if names.contains(NEW_STATE_FILE) {
             files.remove(NEW_STATE_FILE)?;
         }
-        if !names.iter().any(|name| name == STATE_FILE) {
+        if is_new {
             create(&files)?;
         }
         let file = files.open(STATE_FILE)?;
@@ -77,18 +84,33 @@ impl Engine {
             return Err(corrupt("it is cut short".into()));
         }
         guarded(|| {
-            let database = open_database(&file, options.cache_bytes)?;
+            let database = open_database(&file, page_cache_bytes(options, is_new || has_runs))?;
             let read = database.begin_read().map_err(engine_error)?;
-            let levels = (read_format(&read)? >= Format::Levels).then(|| Levels::load(&read)).transpose()?;
-            Ok(Engine { database, file, files, levels: levels.unwrap_or_default().into() })
+            let directory = Arc::new(RunDirectory::new(files.clone(), options.cache_bytes / 2));
+            let format = read_format(&read)?;
+            let catalog = (format >= Format::Sorted)
+                .then(|| Catalog::load(&read, &directory, &mut names))
+                .transpose()?;
+            let old_format = catalog.as_ref().map_or(Some(format), |catalog| catalog.old_format);
+            let levels = (old_format == Some(Format::Levels)).then(|| Levels::load(&read)).transpose()?;
+            names.into_iter().for_each(|name| directory.note_leftover(name));
+            let (catalog, levels) = (catalog.map(Arc::new).into(), levels.unwrap_or_default().into());
+            Ok(Engine { database, file, files, directory, catalog, levels })
         })
     }
 
-    /// Creates a database without tables under the temporary name. The caller fills and renames it.
-    pub fn create(files: Arc<dyn Files>, options: StoreOptions) -> Result<Engine, StoreError> {
-        let file = files.create(NEW_STATE_FILE)?;
-        let database = guarded(|| open_database(&file, options.cache_bytes))?;
-        Ok(Engine { database, file, files, levels: Mutex::default() })
+    /// Creates a database without tables under the temporary name. The caller copies this one's tables, and renames it.
+    pub fn create_copy(&self, options: StoreOptions) -> Result<Engine, StoreError> {
+        let (file, catalog) = (self.files.create(NEW_STATE_FILE)?, self.catalog().clone());
+        let database = guarded(|| open_database(&file, page_cache_bytes(options, catalog.is_some())))?;
+        let (files, directory, levels) =
+            (self.files.clone(), self.directory.clone(), self.levels().clone().into());
+        Ok(Engine { database, file, files, directory, catalog: catalog.into(), levels })
+    }
+
+    /// The catalog as of the last commit; `None` before format 4.
+    pub fn catalog(&self) -> MutexGuard<'_, Option<Arc<Catalog>>> {
+        self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The levels as of the last commit.
@@ -140,6 +162,11 @@ impl Engine {
     }
 }
 
+/// The indexes and filters of runs get half of the cache.
+fn page_cache_bytes(options: StoreOptions, expects_runs: bool) -> usize {
+    if expects_runs { options.cache_bytes / 2 } else { options.cache_bytes }
+}
+
 /// Free space that is required before a transaction begins, see [`Engine::check_space`].
 pub(super) fn required_bytes(rows: u64, value_bytes: u64, file_bytes: u64) -> u64 {
     let rewritten = rows.saturating_mul(ROW_REWRITE_BYTES).min(file_bytes);
@@ -153,17 +180,14 @@ pub(super) fn required_bytes(rows: u64, value_bytes: u64, file_bytes: u64) -> u6
 fn create(files: &Arc<dyn Files>) -> Result<(), StoreError> {
     let database = open_database(&files.create(NEW_STATE_FILE)?, 0)?;
     let write = begin_write(&database)?;
-    create_tables(&write, Format::First)?;
+    old::create_tables(&write)?;
+    write_format(&write, Format::First)?;
     write.commit().map_err(engine_error)?;
     database.close().map_err(engine_error)?;
     Ok(files.rename(NEW_STATE_FILE, STATE_FILE)?)
 }
 
-/// Creates the tables, and records their format.
-pub(super) fn create_tables(write: &WriteTransaction, format: Format) -> Result<(), StoreError> {
-    write.open_table(ROWS).map_err(engine_error)?;
-    write.open_table(VALUES).map_err(engine_error)?;
-    write.open_table(GROUPS).map_err(engine_error)?;
+pub(super) fn write_format(write: &WriteTransaction, format: Format) -> Result<(), StoreError> {
     let mut table = write.open_table(META).map_err(engine_error)?;
     table.insert(FORMAT_KEY, format as u32).map_err(engine_error)?;
     Ok(())
@@ -206,6 +230,45 @@ fn begin_write(database: &Database) -> Result<WriteTransaction, StoreError> {
     Ok(write)
 }
 
+/// Writes changes whose keys ascend; a change without a value removes its key. `replaced` gets the tag and the key
+/// of each change that had a previous value, and that value.
+///
+/// Many new keys fall between the same two old ones: values and imported keys. A cursor builds
+/// their pages once, where single inserts would each search the tree and rewrite a page.
+pub(super) fn write_sorted<K: Key + 'static, Tag>(
+    table: &mut Table<'_, K, &'static [u8]>,
+    changes: impl Iterator<Item = (impl AsRef<[u8]>, Option<impl AsRef<[u8]>>, Tag)>,
+    mut replaced: impl FnMut(Tag, &[u8], &[u8]) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let (mut changes, mut new_keys) = (changes.peekable(), 0);
+    while let Some((key, value, tag)) = changes.next() {
+        let old = match value {
+            Some(value) => table.insert(K::from_bytes(key.as_ref()), value.as_ref()),
+            None => table.remove(K::from_bytes(key.as_ref())),
+        };
+        if let Some(old) = old.map_err(engine_error)? {
+            replaced(tag, key.as_ref(), old.value())?;
+            new_keys = 0;
+            continue;
+        }
+        new_keys += 1;
+        if new_keys == CURSOR_AFTER_KEYS {
+            new_keys = 0;
+            let mut gap =
+                table.lower_bound_mut(Bound::Excluded(K::from_bytes(key.as_ref()))).map_err(engine_error)?;
+            while let Some((key, Some(value), _)) = changes.peek() {
+                match gap.insert_before(K::from_bytes(key.as_ref()), value.as_ref()) {
+                    Err(CursorError::UnorderedKey) => break,
+                    inserted => inserted.map_err(engine_error)?,
+                }
+                changes.next();
+            }
+            gap.close().map_err(engine_error)?;
+        }
+    }
+    Ok(())
+}
+
 /// Adapter from this crate's files to redb's. The owner of the directory holds its lock.
 #[derive(Debug)]
 struct RedbFile(Arc<dyn File>);
@@ -216,7 +279,12 @@ impl StorageBackend for RedbFile {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read_at(offset, out).map_err(io::Error::other)
+        self.0.read_at(offset, out).map_err(|error| match self.0.len() {
+            Ok(len) if offset.saturating_add(out.len() as u64) > len => {
+                io::Error::new(io::ErrorKind::InvalidData, "a page is beyond its end")
+            }
+            _ => io::Error::other(error),
+        })
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

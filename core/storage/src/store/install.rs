@@ -3,30 +3,24 @@
 
 use std::{fmt, sync::Arc};
 
-use types::{GroupId, LogPosition, limits::is_history_key};
+use types::{GroupId, LogPosition};
 
 use crate::{
-    DiskError, File, Files, GroupState, MemFiles, RowMeta, StoreError,
+    DiskError, File, Files, GroupState, MemFiles, StoreError,
     segments::{Block, SegmentFiles},
-    snapshot::{HEADER_BYTES, PIECE_BYTES_MAX, SnapshotDecoder, piece_bytes},
+    snapshot::{HEADER_BYTES, PIECE_BYTES_MAX, RowSink, SnapshotDecoder, piece_bytes},
     store::{
-        engine::{Rows, Values, engine_error, required_bytes},
-        format::{
-            Format, Head, Place, ValueKey, encode_row, encode_stored_state, is_inline, is_inline_in_block,
-            row_key,
-        },
-        history::Appender,
+        engine::required_bytes,
+        format::Format,
+        old,
+        runs::{self, Sizes},
         shrink::Slot,
-        tables::{Tables, commit},
-        usage::DiskUsage,
         view::View,
     },
 };
 
 const PREFIX: &str = "snapshot-";
 const SUFFIX: &str = ".tmp";
-/// Old rows of the levels that are in memory at once.
-const REMOVED_ROWS_MAX: u64 = 16_384;
 /// Most bytes that a stored row has besides its key and value.
 const ROW_HEAD_BYTES: u64 = 128;
 
@@ -183,6 +177,7 @@ pub struct InstallJob {
     pub(super) staged: StagedSnapshot,
     pub(super) state: GroupState,
     pub(super) allowed: Format,
+    pub(super) sizes: Sizes,
     pub(super) number: u64,
 }
 
@@ -223,7 +218,13 @@ impl InstallJob {
         let group = self.staged.group;
         let sum = self.staged.decoder.sum();
         let engine = self.slot.engine();
-        let replace = || commit(&engine, self.allowed, |tables| self.write(tables));
+        engine.directory.remove_unused()?;
+        let replace = || match self.allowed {
+            Format::Sorted => {
+                runs::commit(&View::open(engine.clone())?, self.sizes, |commit| commit.install(self))
+            }
+            _ => old::install(self, &engine),
+        };
         if self.staged.is_small() {
             engine.on_reserve(self.staged.pages_bytes, replace)?;
         } else {
@@ -238,66 +239,19 @@ impl InstallJob {
         Ok(InstallDone { number: self.number, group, state: self.state, view })
     }
 
-    fn write(&self, tables: &mut Tables<'_>) -> Result<(), StoreError> {
-        let group = self.staged.group;
-        remove_group(&mut tables.rows, &mut tables.values, group)?;
-        if let Some(levels) = &mut tables.levels {
-            while levels.remove_some(group, REMOVED_ROWS_MAX)?.is_some() {}
-        }
-        tables.history.as_mut().map_or(Ok(()), |history| history.remove_all(group))?;
-        let mut history = tables.history.take().map(|history| Appender::new(history, group));
-        let usage = self.insert_staged(&mut tables.rows, &mut tables.values, history.as_mut())?;
-        history.map_or(Ok(()), Appender::finish)?;
-        if let Some(table) = &mut tables.usage {
-            table.insert(group.0, usage.encode(group).as_slice()).map_err(engine_error)?;
-        }
-        let stored = encode_stored_state(group, &self.state);
-        tables.groups.insert(group.0, stored.as_slice()).map(drop).map_err(engine_error)
-    }
-
-    /// Reads the staged pieces, and inserts their rows in key order. Values get places in the same order, under the
-    /// snapshot's revision; later writes have higher revisions.
-    fn insert_staged(
-        &self,
-        rows: &mut Rows<'_>,
-        values: &mut Values<'_>,
-        mut history: Option<&mut Appender<'_>>,
-    ) -> Result<DiskUsage, StoreError> {
-        let group = self.staged.group;
-        let mut decoder = SnapshotDecoder::new(group);
-        let (mut number, mut usage) = (0, DiskUsage::default());
-        let mut insert = |key: &[u8], meta: &RowMeta, value: &[u8]| {
-            let row_key = row_key(group, key);
-            let revision = self.state.revision;
-            let history = history.as_mut().filter(|_| is_history_key(key));
-            let fits = match history {
-                Some(_) => is_inline_in_block(key, meta.value_bytes),
-                None => is_inline(&row_key, meta.value_bytes),
-            };
-            let place = (!fits).then_some(Place { revision, number });
-            if let Some(place) = place {
-                values.insert(&place.key(group), value).map_err(engine_error)?;
-                number += 1;
-            }
-            let head = Head { meta: *meta, place };
-            usage.count(1, key, &head, value);
-            if let Some(history) = history {
-                return history.push((key, head, value));
-            }
-            let bytes = encode_row(&row_key, &head, value);
-            rows.insert(row_key.as_slice(), bytes.as_slice()).map_err(engine_error)?;
-            Ok(())
-        };
+    /// Reads the staged pieces, and passes their rows on in key order.
+    pub(super) fn read_rows(&self, insert: RowSink<'_>) -> Result<(), StoreError> {
+        let mut decoder = SnapshotDecoder::new(self.staged.group);
         let mut offset = 0;
         while offset < self.staged.file_bytes {
             let piece = self.read_piece(offset)?;
-            decoder.piece(&piece, &mut insert).map_err(|error| self.staged_corrupt(error))?;
+            decoder.piece(&piece, insert).map_err(|error| self.staged_corrupt(error))?;
             offset += piece.len() as u64;
         }
         if decoder.complete() != Some(self.state) {
             return Err(self.staged_corrupt(decoder.bad("it has changed since it was received")));
         }
-        Ok(usage)
+        Ok(())
     }
 
     fn read_piece(&self, offset: u64) -> Result<Vec<u8>, StoreError> {
@@ -335,19 +289,4 @@ impl fmt::Debug for InstallJob {
             .field("state", &self.state)
             .finish_non_exhaustive()
     }
-}
-
-fn remove_group(rows: &mut Rows<'_>, values: &mut Values<'_>, group: GroupId) -> Result<(), StoreError> {
-    let first = row_key(group, &[]);
-    match group.0.checked_add(1) {
-        Some(next) => {
-            let end = row_key(GroupId(next), &[]);
-            rows.retain_in(first.as_slice()..end.as_slice(), |_, _| false)
-        }
-        None => rows.retain_in(first.as_slice().., |_, _| false),
-    }
-    .map_err(engine_error)?;
-    let first = Place { revision: 0, number: 0 }.key(group);
-    let last = Place { revision: u64::MAX, number: u64::MAX }.key(group);
-    values.retain_in::<&ValueKey, _>(&first..=&last, |_, _| false).map_err(engine_error)
 }

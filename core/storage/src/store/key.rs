@@ -1,6 +1,13 @@
-//! A key in the memtable. Short keys are stored in place, which saves an allocation and a cache miss for each access.
+//! A key in memory. Short keys are stored in place, which saves an allocation and a cache miss for each access.
 
-use std::{borrow::Borrow, cmp::Ordering, ops::Deref, sync::Arc};
+use std::{
+    borrow::Borrow,
+    cmp::Ordering,
+    ops::{Deref, Range},
+    sync::Arc,
+};
+
+use types::{limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
 /// Longest key that is stored in place, in bytes. The type then has 48 bytes.
 const SHORT_BYTES_MAX: usize = 46;
@@ -20,7 +27,28 @@ pub(super) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
     whole + one[whole..].iter().zip(&other[whole..]).take_while(|(one, other)| one == other).count()
 }
 
+/// The part of the key order that a key is in: clients' keys, or one kind of reserved key.
+#[inline]
+pub(super) fn section(key: &[u8]) -> u16 {
+    key.strip_prefix(&RESERVED_KEY_PREFIX).and_then(<[u8]>::first).map_or(0, |kind| 1 + u16::from(*kind))
+}
+
+/// Positions of the records of one kind among changes in key order.
+pub(super) fn records_of<T>(kind: RaftRow, sorted: &[(&[u8], T)]) -> Range<usize> {
+    let prefix = kind.key(&[]);
+    let start = sorted.partition_point(|(key, _)| *key < &prefix[..]);
+    start..start + sorted[start..].partition_point(|(key, _)| key.starts_with(&prefix))
+}
+
+impl Key {
+    /// The lowest key above `key`.
+    pub fn after(key: &[u8]) -> Key {
+        [key, &[0]].concat()[..].into()
+    }
+}
+
 impl From<&[u8]> for Key {
+    #[inline]
     fn from(key: &[u8]) -> Key {
         let mut bytes = [0; SHORT_BYTES_MAX];
         let Some(own) = bytes.get_mut(..key.len()) else { return Key::Long(key.into()) };
@@ -32,6 +60,7 @@ impl From<&[u8]> for Key {
 impl Deref for Key {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match self {
             Key::Short { len, bytes } => &bytes[..usize::from(*len)],

@@ -58,6 +58,7 @@ impl Store {
                 active,
                 frozen: self.frozen.clone(),
                 installing: self.installing.clone(),
+                skipped_deletions: None,
                 ..*self
             })
         };

@@ -7,10 +7,13 @@ use types::{GroupId, limits::is_history_key};
 
 use crate::{
     GroupState, Row, RowMeta,
+    history::EventId,
     segments::Tails,
     store::{
         backward::Layer,
+        boundary::Boundary,
         format::Place,
+        runs::FileValue,
         slabs::{self, Slabs},
         table::Table,
     },
@@ -26,6 +29,41 @@ pub(super) enum Change {
     Delete,
 }
 
+/// A changed key.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub change: Change,
+    pub below: Below,
+}
+
+/// The row that a key has in the layers below a memtable. The checkpoint looks up only the unknown rows.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Below {
+    Unknown,
+    Nothing,
+    /// A row whose value has no place.
+    Inline {
+        value_bytes: u32,
+    },
+}
+
+impl Below {
+    /// A checkpoint may yet give a place to a value above `inline_bytes_max`.
+    pub fn of(row: Option<&StoredRow>, inline_bytes_max: u64) -> Below {
+        match row {
+            None => Below::Nothing,
+            Some(row) if row.may_have_place(inline_bytes_max) => Below::Unknown,
+            Some(row) => Below::Inline { value_bytes: row.meta.value_bytes as u32 },
+        }
+    }
+}
+
+impl Change {
+    pub fn row(&self) -> Option<&StoredRow> {
+        if let Change::Put(row) = self { Some(row) } else { None }
+    }
+}
+
 /// A row whose copies share its value.
 #[derive(Clone, Debug)]
 pub(super) struct StoredRow {
@@ -33,14 +71,33 @@ pub(super) struct StoredRow {
     pub value: Value,
 }
 
-/// Location of a changed row's value.
+impl StoredRow {
+    pub fn may_have_place(&self, inline_bytes_max: u64) -> bool {
+        self.value.place().is_some() || self.meta.value_bytes > inline_bytes_max
+    }
+}
+
+/// Location of a row's value.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
-    /// The value is in memory, and the next checkpoint writes it.
+    /// The value is in memory. If the row is in a memtable, the next checkpoint writes it.
     Held(Bytes),
-    /// The value is in the last checkpoint. The row was moved from another key, which this memtable deletes or
-    /// replaces.
+    /// The value is in the table `values`. In a memtable, the row was moved from another key, which this memtable
+    /// deletes or replaces.
     Placed(Place),
+    /// The value of a version is still in the file that had the replaced row.
+    InFile(FileValue),
+}
+
+impl Value {
+    /// The value if it is in memory, or else no bytes.
+    pub fn held(&self) -> &[u8] {
+        if let Value::Held(value) = self { value } else { &[] }
+    }
+
+    pub fn place(&self) -> Option<Place> {
+        if let Value::Placed(place) = self { Some(*place) } else { None }
+    }
 }
 
 /// One group's changes.
@@ -48,7 +105,18 @@ pub(super) enum Value {
 pub(super) struct GroupMemtable {
     /// State after the last entry; `None` before the first entry ended.
     pub state: Option<GroupState>,
-    pub changes: Table<Change>,
+    pub changes: Table<Entry>,
+    /// Set if it has moved. Removed rows of the history have a deletion only if an old format or a place needs it.
+    pub boundary: Option<Boundary>,
+    /// Change of the history's size, in bytes.
+    pub history_growth: i64,
+    /// Length of the values that versions have in files.
+    pub referred_bytes: u64,
+    /// Whether any row or part of the history was removed.
+    pub has_removals: bool,
+    /// The lowest revision among the written rows of the history. Earlier events are at most deleted here, and the
+    /// boundary hides these too.
+    first_event: Option<u64>,
     /// Keys of the history that were deleted and then written again. The checkpoint may have their old rows.
     pub rewritten: BTreeSet<Vec<u8>>,
     pub tails: Tails,
@@ -119,7 +187,18 @@ impl Memtable {
     }
 
     pub fn change(&self, group: GroupId, key: &[u8]) -> Option<&Change> {
-        self.groups.get(&group)?.changes.get(key)
+        Some(&self.groups.get(&group)?.changes.get(key)?.change)
+    }
+
+    pub fn boundary(&self, group: GroupId) -> Option<&Boundary> {
+        self.groups.get(&group)?.boundary.as_ref()
+    }
+
+    /// Removes the history before a boundary, which has this size.
+    pub fn move_boundary(&mut self, group: GroupId, boundary: Boundary, bytes: u64) {
+        let own = self.groups.entry(group).or_default();
+        (own.boundary, own.has_removals) = (Some(boundary), true);
+        own.history_growth -= bytes.cast_signed();
     }
 
     /// A group's changes from `start` to before `end`, in key order. `start` is not above `end`.
@@ -129,31 +208,41 @@ impl Memtable {
         start: &'a [u8],
         end: Option<&'a [u8]>,
     ) -> Option<impl Iterator<Item = (&'a [u8], &'a Change)>> {
-        Some(self.groups.get(&group)?.changes.range(start, end))
+        let own = self.groups.get(&group)?;
+        // The removal of the oldest events would otherwise order all new events.
+        let events_end = EventId::of_key(start).and(end).and_then(EventId::of_key);
+        if events_end.zip(own.first_event).is_some_and(|(end, first)| end.revision < first) {
+            return None;
+        }
+        Some(own.changes.range(start, end).map(|(key, entry)| (key, &entry.change)))
     }
 
     /// Like [`Memtable::range`], from the highest key down.
     pub fn range_back<'a>(&'a self, group: GroupId, start: &'a [u8], end: &'a [u8]) -> Option<Layer<'a>> {
         let changes = self.groups.get(&group)?.changes.range_back(start, end);
-        Some(Box::new(changes.map(|(key, change)| match change {
-            Change::Put(row) => Ok((key.to_vec(), Some(row.meta))),
-            Change::Delete => Ok((key.to_vec(), None)),
-        })))
+        Some(Box::new(changes.map(|(key, entry)| Ok((key.to_vec(), entry.change.row().map(|row| row.meta))))))
     }
 
-    pub fn put(&mut self, group: GroupId, key: &[u8], row: Row) {
+    /// `below` is called for a key's first change.
+    pub fn put(&mut self, group: GroupId, key: &[u8], row: Row, below: impl FnOnce() -> Below) {
         let meta = RowMeta::of(&row);
         let own = self.groups.entry(group).or_default();
         let value = Value::Held(own.slabs.keep(row.value, own.bytes));
-        self.put_stored(group, key, StoredRow { meta, value });
+        self.put_stored(group, key, StoredRow { meta, value }, below);
     }
 
-    pub fn put_stored(&mut self, group: GroupId, key: &[u8], row: StoredRow) {
-        self.set(group, key, Change::Put(row));
+    pub fn put_stored(&mut self, group: GroupId, key: &[u8], row: StoredRow, below: impl FnOnce() -> Below) {
+        let (meta, is_in_file) = (row.meta, matches!(row.value, Value::InFile(_)));
+        let own = self.set(group, key, Change::Put(row), below);
+        if is_history_key(key) {
+            own.history_growth += (key.len() as u64 + meta.value_bytes).cast_signed();
+            own.referred_bytes += if is_in_file { meta.value_bytes } else { 0 };
+            own.first_event.get_or_insert(meta.mod_revision);
+        }
     }
 
-    pub fn delete(&mut self, group: GroupId, key: &[u8]) {
-        self.set(group, key, Change::Delete);
+    pub fn delete(&mut self, group: GroupId, key: &[u8], below: impl FnOnce() -> Below) {
+        self.set(group, key, Change::Delete, below).has_removals = true;
     }
 
     pub fn set_state(&mut self, group: GroupId, state: GroupState) {
@@ -192,23 +281,36 @@ impl Memtable {
             group.state = newer.state.or(group.state);
             group.tails.merge(newer.tails);
             group.rewritten.extend(newer.rewritten);
-            for (key, change) in newer.changes.entries() {
+            group.boundary = newer.boundary.or(group.boundary.take());
+            group.history_growth += newer.history_growth;
+            group.referred_bytes += newer.referred_bytes;
+            group.has_removals |= newer.has_removals;
+            group.first_event = group.first_event.or(newer.first_event);
+            for (key, Entry { change, below }) in newer.changes.entries() {
                 let mut change = change.clone();
                 // The slabs of `newer` do not count towards this memtable's limit of slabs, so no value may keep them.
                 if let Change::Put(StoredRow { value: Value::Held(value), .. }) = &mut change {
                     *value = slabs::apart(value);
                 }
-                self.set(id, key, change);
+                self.set(id, key, change, || *below);
             }
         }
     }
 
-    fn set(&mut self, group: GroupId, key: &[u8], change: Change) {
+    fn set(
+        &mut self,
+        group: GroupId,
+        key: &[u8],
+        change: Change,
+        below: impl FnOnce() -> Below,
+    ) -> &mut GroupMemtable {
         let group = self.groups.entry(group).or_default();
         let key_bytes = key.len();
         let added = counted_bytes(key_bytes, &change);
         let is_put = matches!(change, Change::Put(_));
-        let old = group.changes.insert(key, change);
+        let len = group.changes.len();
+        let entry = group.changes.get_or_insert(key, || Entry { change: Change::Delete, below: below() });
+        let old = Some(std::mem::replace(&mut entry.change, change)).filter(|_| group.changes.len() == len);
         if is_put && matches!(old, Some(Change::Delete)) && is_history_key(key) {
             group.rewritten.insert(key.to_vec());
         }
@@ -216,5 +318,6 @@ impl Memtable {
         let removed = old.map_or(0, |old| counted_bytes(key_bytes, &old));
         group.bytes = group.bytes + added - removed;
         self.bytes = self.bytes + added - removed;
+        group
     }
 }

@@ -1,7 +1,7 @@
 //! The state store: every group's rows, as of the last applied entry.
 //!
 //! It has three layers, newest first: the **active memtable** takes writes, the **frozen memtable** is being written
-//! to disk, and the database holds the last durable checkpoint. A crash loses only the memtables.
+//! to disk, and the runs hold the last durable checkpoint. A crash loses only the memtables.
 //! The write-ahead log has their entries, which are applied again.
 //!
 //! Guarantee G-CHECKPOINT: a job is durable as a whole or not at all, rows and group states together. Every
@@ -9,36 +9,37 @@
 //! be equally new after a crash: all are from the same checkpoint, but groups apply their entries independently.
 //!
 //! The owner's duties: run jobs one at a time, in the order in which they were begun, and return their results in
-//! that order; begin a checkpoint when [`Store::memtable_bytes`] passes its limit; drop [`SnapshotReader`]s in
-//! bounded time. See `docs/internals/state-format.md`.
+//! that order; begin a checkpoint when [`Store::memtable_bytes`] passes its limit; run the jobs of
+//! [`Store::begin_merge`]; drop [`SnapshotReader`]s in bounded time. See `docs/internals/state-format.md`.
 
 mod access;
 mod backward;
 mod beside;
-mod block;
+mod boundary;
 mod checkpoint;
-mod cursor;
 pub(crate) mod engine;
 mod fork;
 pub(crate) mod format;
-mod history;
 mod install;
 mod key;
 mod lent;
-mod levels;
 mod lookups;
 mod memtable;
+mod old;
 pub(crate) mod range;
 pub(crate) mod read_ahead;
 mod reclaim;
+pub(crate) mod runs;
 mod scrub;
 mod segments;
 mod shrink;
 mod slabs;
+mod space;
 mod table;
-mod tables;
 mod usage;
 mod values;
+mod varint;
+pub(crate) mod verify;
 pub(crate) mod view;
 
 use std::{
@@ -55,13 +56,15 @@ pub use format::Format;
 pub use install::{InstallDone, InstallJob, StagedSnapshot};
 pub use lent::LentRows;
 pub use reclaim::{ReclaimDone, ReclaimJob};
+pub use runs::exercise_decoders;
 pub use scrub::ScrubJob;
 pub(crate) use segments::end_file;
 pub use shrink::{ShrinkDone, ShrinkJob, ShrinkResult, SpaceShortage};
+pub use space::{DiskRoom, Migration};
 pub use usage::DiskUsage;
 
 use crate::{Files, GroupState, SnapshotReader, StoreError, segments::SegmentFiles};
-use engine::{Engine, ROW_REWRITE_BYTES, required_bytes};
+use engine::{Engine, ROW_REWRITE_BYTES};
 use lent::ExternalUsage;
 use memtable::Memtable;
 use shrink::Slot;
@@ -73,7 +76,7 @@ const CHANGED_KEY_BYTES: u64 = 512;
 /// Options of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// Memory for pages of the database, in bytes.
+    /// Memory for pages of the database and for the indexes of runs, in bytes.
     pub cache_bytes: usize,
 }
 
@@ -94,8 +97,13 @@ pub struct Store {
     frozen: Option<ImmutableMemtable>,
     /// Groups with an unfinished installation, each with the job's number.
     installing: BTreeMap<GroupId, u64>,
-    /// Number of the unfinished job that removes rows of a deleted group.
-    reclaiming: Option<u64>,
+    /// Number of the unfinished [`ReclaimJob`], and the group that it removes.
+    reclaiming: Option<(u64, Option<GroupId>)>,
+    /// The range that a scan of an earlier view has asked to merge.
+    skipped_deletions: Option<runs::SkippedDeletions>,
+    /// See [`Store::request_full_merge`]: the first number of a later file, or 0.
+    full_merge_below: u64,
+    room: DiskRoom,
     /// Number of the unfinished job that shortens the state file.
     shrinking: Option<u64>,
     /// The group whose entry is being applied: its rows may have changed, but its state is not set yet.
@@ -118,6 +126,12 @@ struct ImmutableMemtable {
     void: BTreeSet<GroupId>,
 }
 
+impl ImmutableMemtable {
+    fn of(&self, group: GroupId) -> Option<&Memtable> {
+        (!self.void.contains(&group)).then_some(&*self.memtable)
+    }
+}
+
 impl Store {
     /// Opens the store in this directory, or creates one. Removes files of interrupted starts and snapshots.
     ///
@@ -128,20 +142,24 @@ impl Store {
         names.iter().filter(|name| install::is_staging_file(name)).try_for_each(|name| files.remove(name))?;
         let segments = Arc::new(SegmentFiles::new(files.clone(), &names));
         let engine = Arc::new(Engine::open(files, options)?);
+        let view = Arc::new(View::open(engine.clone())?);
         Ok(Store {
+            allowed: view.format(),
             segments,
             touched: BTreeSet::new(),
-            slot: Arc::new(Slot::new(engine.clone(), options)),
-            view: Some(Arc::new(View::open(engine)?)),
+            slot: Arc::new(Slot::new(engine, options)),
+            view: Some(view),
             active: Memtable::default(),
             lent: None,
             elsewhere: ExternalUsage::default(),
             frozen: None,
             installing: BTreeMap::new(),
             reclaiming: None,
+            skipped_deletions: None,
+            full_merge_below: 0,
+            room: DiskRoom::default(),
             shrinking: None,
             applying: None,
-            allowed: Format::First,
             full_memtable_bytes: Limits::default().overlay_bytes,
             jobs_begun: 0,
             job_finished: 0,
@@ -150,17 +168,17 @@ impl Store {
 
     /// Lets later checkpoints and installations raise the state file to this format. A format is never lowered.
     pub fn allow_format(&mut self, format: Format) {
-        self.allowed = format;
+        self.allowed = self.allowed.max(format);
     }
 
-    /// Names the size of the memtable at which the owner begins a checkpoint, in bytes. It decides the number of levels.
+    /// Names the size of the memtable at which the owner begins a checkpoint, in bytes. It decides the sizes of files.
     pub fn expect_memtables_of(&mut self, bytes: u64) {
         self.full_memtable_bytes = bytes;
     }
 
     /// Returns the number of rows and deletions in each level of the last checkpoint, the oldest level first.
     pub fn level_rows(&self) -> Vec<u64> {
-        self.view().level_rows()
+        self.view().old.as_ref().map(old::OldTables::level_rows).unwrap_or_default()
     }
 
     /// Returns the sizes of each group's rows at the last checkpoint; `None` before [`Format::Levels`].
@@ -168,19 +186,18 @@ impl Store {
         self.view().usage()
     }
 
-    /// Returns the size of all rows in the state file, if they are few enough that a shorter copy may be worthwhile.
-    /// The size is 0 if it is unknown.
-    pub fn sparse_file_rows_bytes(&self) -> Option<u64> {
-        let bytes = self.rows_bytes();
-        shrink::has_lost_data(self.file_bytes(), bytes).then_some(bytes)
-    }
-
-    /// Whether a checkpoint has work besides the changed rows: it would remove segment files, make repairs durable, or
-    /// remove deletions that slow down scans.
+    /// Whether a checkpoint has work besides the changed rows: it would remove segment files, make repairs durable,
+    /// remove deletions that slow down scans, begin the migration, or free space.
     pub fn wants_checkpoint(&self) -> bool {
         self.active.releases_segments
             || self.segments.wants_checkpoint()
-            || self.view().deleted_from.get().is_some()
+            || self.deleted_from().is_some()
+            || self.allowed == Format::Sorted
+                && (self.migration().is_some() && self.format() < Format::Sorted || self.frees_space())
+    }
+
+    fn deleted_from(&self) -> Option<&Vec<u8>> {
+        self.view().old.as_ref().filter(|_| self.format() < Format::Sorted)?.deleted_from.get()
     }
 
     /// Returns the format of the state file at the last checkpoint.
@@ -188,9 +205,9 @@ impl Store {
         self.view().format()
     }
 
-    /// Returns the number of runs that a group's old versions have in the last checkpoint.
+    /// Returns the number of runs that a group's old versions have in the tables of formats 2 and 3.
     pub fn history_runs(&self, group: GroupId) -> usize {
-        self.view().history_runs(group)
+        self.view().old.as_ref().map_or(0, |old| old.history_runs(group))
     }
 
     /// Returns the groups with a state, in order.
@@ -218,6 +235,11 @@ impl Store {
         self.active.bytes() + self.elsewhere.bytes
     }
 
+    /// Whether the active memtable has changed or removed any row.
+    pub fn has_changes(&self) -> bool {
+        self.memtable_bytes() > 0 || self.active.groups.values().any(|own| own.has_removals)
+    }
+
     /// Like [`Store::memtable_bytes`], for the memtable that a checkpoint is writing.
     pub fn frozen_bytes(&self) -> u64 {
         self.frozen.as_ref().map_or(0, |frozen| frozen.memtable.bytes())
@@ -226,43 +248,6 @@ impl Store {
     /// Returns the memory that the active memtable would have if all its groups had as many changes as this group.
     pub fn memtable_bytes_at_pace_of(&self, group: GroupId) -> u64 {
         self.active.group_bytes(group) * (self.active.groups.len() + self.elsewhere.groups) as u64
-    }
-
-    /// Returns the length of the state file at the last checkpoint, in bytes.
-    pub fn file_bytes(&self) -> u64 {
-        self.view().file_bytes()
-    }
-
-    /// Returns the disk space that the state file took at the last checkpoint, in bytes.
-    pub fn occupied_bytes(&self) -> u64 {
-        self.file_bytes().saturating_sub(self.view().hole_bytes)
-    }
-
-    /// Returns the size of all rows at the last checkpoint; 0 before [`Format::Levels`].
-    pub fn rows_bytes(&self) -> u64 {
-        self.usage().map_or(0, |usage| usage.values().map(DiskUsage::state_file_bytes).sum())
-    }
-
-    /// Returns the free space that the disk must have for a checkpoint of all changes in memory, in bytes.
-    pub fn checkpoint_bytes_required(&self) -> u64 {
-        let frozen = |size: fn(&Memtable) -> u64| self.frozen.as_ref().map_or(0, |at| size(&at.memtable));
-        let rows = self.active_changes() + frozen(Memtable::changes);
-        let bytes = self.memtable_bytes() + self.frozen_bytes();
-        required_bytes(rows, bytes, self.file_bytes()) + self.tail_bytes() + frozen(Memtable::tail_bytes)
-    }
-
-    /// Like [`Store::checkpoint_bytes_required`], but without the changes that a running checkpoint is writing now.
-    pub fn next_checkpoint_bytes_required(&self) -> u64 {
-        required_bytes(self.active_changes(), self.memtable_bytes(), self.file_bytes()) + self.tail_bytes()
-    }
-
-    fn active_changes(&self) -> u64 {
-        self.active.changes() + self.elsewhere.changes
-    }
-
-    /// Like [`Store::checkpoint_bytes_required`], for a checkpoint with almost no changes.
-    pub fn checkpoint_bytes_least(&self) -> u64 {
-        required_bytes(0, 0, self.file_bytes())
     }
 
     /// Whether a checkpoint was begun and neither finished nor aborted.
@@ -309,7 +294,8 @@ impl Store {
             segments: self.segments.clone(),
             frozen: memtable,
             checkpoint_rows: (self.full_memtable_bytes / CHANGED_KEY_BYTES).max(1),
-            deleted_from: self.view().deleted_from.get().cloned(),
+            deleted_from: self.deleted_from().cloned(),
+            merges: self.merge_order(),
             allowed: self.allowed,
             small_bytes: None,
             number,
@@ -409,7 +395,7 @@ impl Store {
         self.installing.insert(group, number);
         self.check_invariants();
         let (slot, segments) = (self.slot.clone(), self.segments.clone());
-        Ok(InstallJob { slot, segments, staged, state, allowed: self.allowed, number })
+        Ok(InstallJob { slot, segments, staged, state, allowed: self.allowed, sizes: self.sizes(), number })
     }
 
     /// Ends an installation. The group now has the state of the snapshot.
@@ -434,35 +420,6 @@ impl Store {
             frozen.void.insert(group);
         }
         self.check_invariants();
-    }
-
-    /// Begins to remove durable rows of a forgotten group. Several jobs may be needed. `None` if such a job is
-    /// running, or if a running checkpoint or installation may still write rows of the group.
-    pub fn begin_reclaim(&mut self, group: GroupId) -> Option<ReclaimJob> {
-        if self.reclaiming.is_some() || self.frozen.is_some() || self.installing.contains_key(&group) {
-            return None;
-        }
-        let number = self.next_job();
-        self.reclaiming = Some(number);
-        Some(ReclaimJob { slot: self.slot.clone(), segments: self.segments.clone(), group, number })
-    }
-
-    /// Ends a job that removed rows. Returns whether the group has no rows left; otherwise another job is needed.
-    ///
-    /// # Panics
-    /// If the job was not begun here, or a job begun before it has not been finished.
-    pub fn finish_reclaim(&mut self, done: ReclaimDone) -> bool {
-        assert_eq!(self.reclaiming.take(), Some(done.number), "a reclaim is finished once, by its own store");
-        self.replace_view(done.number, done.view);
-        done.over
-    }
-
-    /// Ends a job that removed nothing for lack of space.
-    ///
-    /// # Panics
-    /// If no such job is running.
-    pub fn abort_reclaim(&mut self) {
-        self.reclaiming.take().expect("only a running reclaim is aborted");
     }
 
     /// Begins to free unused space in the state file. With `asked`, any gain is enough. The copy leaves
@@ -522,14 +479,15 @@ impl Store {
     fn replace_view(&mut self, job: u64, view: View) {
         assert!(job > self.job_finished, "jobs are finished in the order in which they were begun");
         self.job_finished = job;
+        let skipped = self.view().runs.as_ref().and_then(runs::RunReader::skipped_deletions);
+        self.skipped_deletions = skipped.or(self.skipped_deletions.take());
         self.view = Some(Arc::new(view));
         self.check_invariants();
     }
 
     /// Returns the memtable that is being written, unless its rows of this group are obsolete.
     fn frozen(&self, group: GroupId) -> Option<&Memtable> {
-        let frozen = self.frozen.as_ref()?;
-        (!frozen.void.contains(&group)).then_some(&*frozen.memtable)
+        self.frozen.as_ref()?.of(group)
     }
 
     fn check_invariants(&self) {

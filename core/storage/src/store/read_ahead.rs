@@ -21,10 +21,10 @@ pub(crate) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Like [`View::row`], and advances the pass.
+    /// Like [`View::load`], and advances the pass.
     pub fn row(&mut self, view: &View, group: GroupId, at: &ViewRow) -> Result<Row, StoreError> {
-        let row = view.row(group, at)?;
-        if self.offset < view.file_bytes() && at.decode()?.0.place.is_some() {
+        let row = view.load(group, at.key(), &at.row)?;
+        if self.offset < view.file_bytes() && at.row.value.place().is_some() {
             self.values += 1;
             if self.values.is_multiple_of(VALUES_PER_STEP) {
                 view.engine.file.read_ahead(self.offset..self.offset + STEP_BYTES);

@@ -1,62 +1,73 @@
-//! Removes the rows of a deleted group, a limited number at a time, outside the node's loop.
+//! Background work in short jobs, outside the node's loop: the removal of a deleted group, and the merges of runs.
 //!
-//! The group's state is removed last. While any of its rows may be left, [`super::Store::groups`] lists the group,
-//! so that removal continues after a restart.
+//! A group's state is removed last. While any of its rows may be left, [`Store::groups`] lists the group, so that
+//! removal continues after a restart.
 
 use std::{fmt, sync::Arc};
 
-use redb::ReadableTable;
 use types::GroupId;
 
-use crate::{
-    DiskError, StoreError,
-    segments::SegmentFiles,
-    store::{
-        engine::{ROW_REWRITE_BYTES, engine_error},
-        format::{Format, Place, ValueKey, decode_row, row_key},
-        shrink::Slot,
-        tables::{Tables, commit},
-        view::View,
-    },
+use super::{
+    Store,
+    engine::ROW_REWRITE_BYTES,
+    old,
+    runs::{self, MergeOrder, Sizes},
+    shrink::Slot,
+    view::View,
 };
+use crate::{DiskError, StoreError, segments::SegmentFiles};
 
 /// Rows that one job removes. It bounds how long a checkpoint waits behind the job.
 const ROWS_PER_JOB: usize = 1_024;
 /// The same on a full disk.
 const ROWS_ON_RESERVE: usize = 128;
 
-/// Job that removes some rows of a group. Jobs of one store run one at a time, in the order in which they were
-/// begun.
+/// Job that frees space, and changes no row of a living group. Jobs of one store run one at a time, in the order in
+/// which they were begun.
 pub struct ReclaimJob {
-    pub(super) slot: Arc<Slot>,
-    pub(super) segments: Arc<SegmentFiles>,
-    pub(super) group: GroupId,
-    pub(super) number: u64,
+    slot: Arc<Slot>,
+    segments: Arc<SegmentFiles>,
+    work: Work,
+    number: u64,
 }
 
-/// A durable removal, for [`super::Store::finish_reclaim`].
+#[derive(Debug)]
+enum Work {
+    Remove(GroupId, Sizes),
+    Merge(Box<MergeOrder>),
+}
+
+/// The durable result of a [`ReclaimJob`], for [`Store::finish_reclaim`].
 #[derive(Debug)]
 pub struct ReclaimDone {
-    pub(super) number: u64,
-    pub(super) group: GroupId,
-    pub(super) over: bool,
-    pub(super) view: View,
+    number: u64,
+    removed: Option<GroupId>,
+    /// `None` if the job has only removed unused files.
+    view: Option<Box<View>>,
 }
 
 impl ReclaimJob {
-    /// The group whose rows are removed.
-    pub fn group(&self) -> GroupId {
-        self.group
-    }
-
-    /// Removes a limited number of rows with their values, in one durable commit.
+    /// Does a limited amount of work, in one durable commit.
     ///
     /// # Errors
-    /// [`DiskError::NoSpace`] before anything was written: then call [`super::Store::abort_reclaim`]. Every
-    /// other error is final.
+    /// [`DiskError::NoSpace`] if nothing was changed: then call [`Store::abort_reclaim`]. Every other error is final.
     pub fn run(&self) -> Result<ReclaimDone, StoreError> {
         let engine = self.slot.engine();
-        let remove = |rows| commit(&engine, Format::First, |tables| self.write(tables, rows));
+        engine.directory.remove_unused()?;
+        let (group, sizes) = match &self.work {
+            Work::Remove(group, sizes) => (*group, *sizes),
+            Work::Merge(order) => {
+                let view = order.run(&engine)?.then(|| View::open(engine).map(Box::new)).transpose()?;
+                return Ok(ReclaimDone { number: self.number, removed: None, view });
+            }
+        };
+        let has_runs = engine.catalog().is_some();
+        let remove = |rows| match has_runs {
+            true => {
+                runs::commit(&View::open(engine.clone())?, sizes, |commit| commit.remove_some(group, rows))
+            }
+            false => old::remove_some(&engine, group, rows),
+        };
         let over = match engine.check_space(ROWS_PER_JOB as u64, 0) {
             Err(StoreError::Disk(DiskError::NoSpace)) => {
                 engine.on_reserve(ROWS_ON_RESERVE as u64 * ROW_REWRITE_BYTES, || remove(ROWS_ON_RESERVE))?
@@ -65,68 +76,97 @@ impl ReclaimJob {
         };
         let view = View::open(engine)?;
         self.segments.sweep(&view, over)?;
-        Ok(ReclaimDone { number: self.number, group: self.group, over, view })
-    }
-
-    fn write(&self, tables: &mut Tables<'_>, rows: usize) -> Result<bool, StoreError> {
-        let levels = tables.levels.as_mut();
-        let of_levels = levels.map_or(Ok(None), |levels| levels.remove_some(self.group, rows as u64))?;
-        let (mut places, over) = match of_levels {
-            Some(places) => (places, false),
-            None => self.remove_rows(tables, rows)?,
-        };
-        places.sort_unstable();
-        for place in &places {
-            tables.values.remove(&place.key(self.group)).map_err(engine_error)?;
-        }
-        if over {
-            // Also removes values without a row, if there are any.
-            let first = Place { revision: 0, number: 0 }.key(self.group);
-            let last = Place { revision: u64::MAX, number: u64::MAX }.key(self.group);
-            tables.values.retain_in::<&ValueKey, _>(&first..=&last, |_, _| false).map_err(engine_error)?;
-            for table in tables.usage.iter_mut().chain([&mut tables.groups]) {
-                table.remove(self.group.0).map_err(engine_error)?;
-            }
-        }
-        Ok(over)
-    }
-
-    /// Removes rows of the table, and then of the history. Returns the places of their values, and whether no row is left.
-    fn remove_rows(&self, tables: &mut Tables<'_>, rows: usize) -> Result<(Vec<Place>, bool), StoreError> {
-        let first = row_key(self.group, &[]);
-        // No group ever has the highest number, since group numbers follow from revisions of the meta group.
-        let end = row_key(GroupId(self.group.0.saturating_add(1)), &[]);
-        let (mut keys, mut places) = (Vec::new(), Vec::new());
-        let range = tables.rows.range::<&[u8]>(first.as_slice()..end.as_slice()).map_err(engine_error)?;
-        for row in range.take(rows) {
-            let (key, row) = row.map_err(engine_error)?;
-            places.extend(decode_row(key.value(), row.value())?.0.place);
-            keys.push(key.value().to_vec());
-        }
-        for key in &keys {
-            tables.rows.remove(key.as_slice()).map_err(engine_error)?;
-        }
-        let rows_left = rows - keys.len();
-        let over = match &mut tables.history {
-            Some(history) if rows_left > 0 => history.remove_some(self.group, rows_left, &mut places)?,
-            _ => rows_left > 0,
-        };
-        Ok((places, over))
+        Ok(ReclaimDone { number: self.number, removed: over.then_some(group), view: Some(Box::new(view)) })
     }
 }
 
-impl ReclaimDone {
-    /// The group whose rows were removed.
-    pub fn group(&self) -> GroupId {
-        self.group
+impl Store {
+    /// Begins to remove durable rows of a forgotten group. Several jobs may be needed. `None` if such a job is
+    /// running, or if a running checkpoint or installation may still write rows of the group.
+    pub fn begin_reclaim(&mut self, group: GroupId) -> Option<ReclaimJob> {
+        if self.reclaiming.is_some() || self.frozen.is_some() || self.installing.contains_key(&group) {
+            return None;
+        }
+        Some(self.begin_work(Work::Remove(group, self.sizes())))
+    }
+
+    /// Begins the next step of the merges and of the migration, if any is due and no checkpoint or shrink is running.
+    /// Forgotten groups must be removed first: the migration would take their remains for damage.
+    pub fn begin_merge(&mut self) -> Option<ReclaimJob> {
+        if self.reclaiming.is_some() || self.frozen.is_some() || self.shrinking.is_some() {
+            return None;
+        }
+        let (view, waste_below) = (self.view(), self.waste_below());
+        let runs = view.runs.as_ref()?;
+        let is_due = runs.totals.has_work(waste_below) || view.engine.directory.has_unused();
+        // The shrink after a full merge must get its turn beside a steady load.
+        if self.full_merge_below > 0 && !self.is_merging() {
+            return None;
+        }
+        let deletions = runs.skipped_deletions().or_else(|| self.skipped_deletions.clone());
+        if !is_due && deletions.is_none() {
+            return None;
+        }
+        self.skipped_deletions = None;
+        let order = MergeOrder { waste_below, deletions, migrates: true, ..self.merge_order() };
+        Some(self.begin_work(Work::Merge(Box::new(order))))
+    }
+
+    pub(super) fn merge_order(&self) -> MergeOrder {
+        MergeOrder { sizes: self.sizes(), room: self.room, waste_below: 0, deletions: None, migrates: false }
+    }
+
+    /// Makes merges rewrite the present files of runs wherever that frees space.
+    pub fn request_full_merge(&mut self) {
+        self.full_merge_below = self.view().engine.directory.next_number();
+    }
+
+    /// Whether the merges of [`Store::request_full_merge`] have work left, or any merge is running.
+    pub fn is_merging(&self) -> bool {
+        self.reclaiming.is_some_and(|(_, removed)| removed.is_none())
+            || self.full_merge_below > 0 && self.totals().has_waste(self.full_merge_below)
+    }
+
+    /// Ends a [`Store::request_full_merge`].
+    pub fn end_full_merge(&mut self) {
+        self.full_merge_below = 0;
+    }
+
+    fn waste_below(&self) -> u64 {
+        if self.room.is_short { u64::MAX } else { self.full_merge_below }
+    }
+
+    fn begin_work(&mut self, work: Work) -> ReclaimJob {
+        let number = self.next_job();
+        self.reclaiming = Some((number, if let Work::Remove(group, _) = work { Some(group) } else { None }));
+        ReclaimJob { slot: self.slot.clone(), segments: self.segments.clone(), work, number }
+    }
+
+    /// Ends a job. Returns the group that it has removed, if none of its rows is left.
+    ///
+    /// # Panics
+    /// If the job was not begun here, or a job begun before it has not been finished.
+    pub fn finish_reclaim(&mut self, done: ReclaimDone) -> Option<GroupId> {
+        let number = self.reclaiming.take().map(|(number, _)| number);
+        assert_eq!(number, Some(done.number), "a reclaim is finished once, by its own store");
+        if let Some(view) = done.view {
+            self.replace_view(done.number, *view);
+        }
+        done.removed
+    }
+
+    /// Ends a job that changed nothing for lack of space.
+    ///
+    /// # Panics
+    /// If no such job is running.
+    pub fn abort_reclaim(&mut self) {
+        self.reclaiming.take().expect("only a running reclaim is aborted");
+        self.end_full_merge();
     }
 }
 
 impl fmt::Debug for ReclaimJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReclaimJob")
-            .field("number", &self.number)
-            .field("group", &self.group)
-            .finish_non_exhaustive()
+        f.debug_struct("ReclaimJob").field("number", &self.number).finish_non_exhaustive()
     }
 }

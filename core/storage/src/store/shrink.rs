@@ -11,20 +11,17 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use redb::{Key, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{Key, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 
 use crate::{
     DiskError, StoreError,
     store::{
         StoreOptions,
         engine::{
-            Engine, GROUPS, NEW_STATE_FILE, ROWS, STATE_FILE, VALUES, create_tables, engine_error, guarded,
-            is_out_of_space, read_format,
+            Engine, NEW_STATE_FILE, STATE_FILE, VALUES, engine_error, guarded, is_out_of_space, write_format,
         },
-        format::Format,
-        history::{BLOCKS, RUNS},
-        levels::{LEVELS, SUMMARIES},
-        usage::USAGE,
+        old,
+        runs::{CATALOG, CHUNKS},
         view::View,
     },
 };
@@ -157,6 +154,10 @@ impl ShrinkJob {
     /// Every error is final. Lack of space is no error, but part of the result.
     pub fn run(&self) -> Result<ShrinkDone, StoreError> {
         let old = self.slot.engine();
+        match old.directory.remove_unused() {
+            Ok(()) | Err(DiskError::NoSpace) => {}
+            Err(error) => return Err(error.into()),
+        }
         if self.releases_pages {
             match old.check_space(0, 0) {
                 Ok(_) => guarded(|| old.begin_write()?.commit().map_err(engine_error))?,
@@ -215,9 +216,8 @@ pub(super) fn has_lost_data(file_bytes: u64, live_bytes: u64) -> bool {
 }
 
 /// Copies all tables to a new file. After `Ok`, the copy is durable under its temporary name.
-fn copy(old: &Engine, options: StoreOptions, leaves_bytes: u64) -> Result<Engine, CopyError> {
-    let new = Engine::create(old.files.clone(), options)?;
-    new.levels().clone_from(&old.levels());
+fn copy(old: &Arc<Engine>, options: StoreOptions, leaves_bytes: u64) -> Result<Engine, CopyError> {
+    let new = old.create_copy(options)?;
     let copied = guarded(|| {
         let write = new.begin_write()?;
         let copied = copy_tables(old, &write, leaves_bytes)?;
@@ -238,30 +238,21 @@ fn copy(old: &Engine, options: StoreOptions, leaves_bytes: u64) -> Result<Engine
 }
 
 /// Copies the tables. Returns false if the disk became too full.
-fn copy_tables(old: &Engine, write: &WriteTransaction, leaves_bytes: u64) -> Result<bool, StoreError> {
-    let read = old.database.begin_read().map_err(engine_error)?;
+fn copy_tables(old: &Arc<Engine>, write: &WriteTransaction, leaves_bytes: u64) -> Result<bool, StoreError> {
+    let view = View::open(old.clone())?;
     let mut room = SpaceMonitor { engine: old, leaves_bytes, copied_bytes: 0 };
-    let format = read_format(&read)?;
-    create_tables(write, format)?;
-    let mut copied = copy_table(&read, write, GROUPS, &mut room)?
-        && copy_table(&read, write, ROWS, &mut room)?
-        && copy_table(&read, write, VALUES, &mut room)?;
-    if format >= Format::PackedHistory {
-        copied = copied
-            && copy_table(&read, write, RUNS, &mut room)?
-            && copy_table(&read, write, BLOCKS, &mut room)?;
+    write_format(write, view.format())?;
+    let own: &[_] = if view.runs.is_some() { &[VALUES, CATALOG, CHUNKS] } else { &[VALUES] };
+    for table in own {
+        if !copy_table(&view.read, write, *table, &mut room)? {
+            return Ok(false);
+        }
     }
-    if format >= Format::Levels {
-        copied = copied
-            && copy_table(&read, write, USAGE, &mut room)?
-            && copy_table(&read, write, SUMMARIES, &mut room)?
-            && copy_table(&read, write, LEVELS, &mut room)?;
-    }
-    Ok(copied)
+    view.old.as_ref().map_or(Ok(true), |tables| old::copy_tables(&view.read, write, tables.format, &mut room))
 }
 
 /// Copies one table. Returns false if the disk became too full.
-fn copy_table<K: Key + 'static>(
+pub(super) fn copy_table<K: Key + 'static>(
     read: &ReadTransaction,
     write: &WriteTransaction,
     table: TableDefinition<'_, K, &'static [u8]>,
@@ -281,7 +272,7 @@ fn copy_table<K: Key + 'static>(
 }
 
 /// Checks the free space from time to time.
-struct SpaceMonitor<'a> {
+pub(super) struct SpaceMonitor<'a> {
     engine: &'a Engine,
     leaves_bytes: u64,
     copied_bytes: u64,

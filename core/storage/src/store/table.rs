@@ -11,10 +11,9 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use types::limits::RESERVED_KEY_PREFIX;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::key::{Key, shared_bytes};
+use super::key::{Key, section, shared_bytes};
 
 /// Entries of one allocation. A table that grows copies no more than these.
 const CHUNK_ENTRIES: usize = 256;
@@ -52,11 +51,6 @@ struct Order {
     by_key: BTreeMap<Key, u32>,
     /// Entries that no scan has needed yet, by their [`section`].
     waiting: BTreeMap<u16, Vec<u32>>,
-}
-
-/// The part of the key order that a key is in: clients' keys, or one kind of reserved key.
-fn section(key: &[u8]) -> u16 {
-    key.strip_prefix(&RESERVED_KEY_PREFIX).and_then(<[u8]>::first).map_or(0, |kind| 1 + u16::from(*kind))
 }
 
 fn section_bit(key: &[u8]) -> u128 {
@@ -114,16 +108,14 @@ impl<V> Table<V> {
         self.find(hash(key), key).map(|number| &self.entry(number).1)
     }
 
-    /// Sets the value of a key, and returns the previous value.
-    pub fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
+    /// The value of a key. A new key gets `first`.
+    pub fn get_or_insert(&mut self, key: &[u8], first: impl FnOnce() -> V) -> &mut V {
         let hash = hash(key);
-        if let Some(number) = self.find(hash, key) {
-            let number = number as usize;
-            return Some(mem::replace(
-                &mut self.chunks[number / CHUNK_ENTRIES][number % CHUNK_ENTRIES].1,
-                value,
-            ));
-        }
+        let number = self.find(hash, key).unwrap_or_else(|| self.push(hash, key, first())) as usize;
+        &mut self.chunks[number / CHUNK_ENTRIES][number % CHUNK_ENTRIES].1
+    }
+
+    fn push(&mut self, hash: u32, key: &[u8], value: V) -> u32 {
         if self.len >= self.buckets.len() * SLOTS / 2 {
             self.grow();
         }
@@ -136,7 +128,7 @@ impl<V> Table<V> {
         self.index(hash, number);
         let order = self.order.get_mut().unwrap_or_else(PoisonError::into_inner);
         order.waiting.entry(section(key)).or_default().push(number);
-        None
+        number
     }
 
     /// The entries from `start` to before `end`, in key order. `start` is not above `end`.
@@ -262,8 +254,16 @@ impl<V> Table<V> {
 #[cfg(test)]
 mod tests {
     use proptest::{collection::vec, prelude::*};
+    use types::limits::RESERVED_KEY_PREFIX;
 
     use super::*;
+
+    impl<V: Copy> Table<V> {
+        fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
+            let (len, old) = (self.len, mem::replace(self.get_or_insert(key, || value), value));
+            (len == self.len).then_some(old)
+        }
+    }
 
     #[test]
     fn keys_with_equal_hashes_stay_apart() {

@@ -1,22 +1,21 @@
-//! The bytes that each kind of a group's state takes on disk. Format 3 records them, and each job keeps them current.
+//! The bytes that each kind of a group's state takes on disk. From format 3 on, each job keeps them current.
 
 use std::{iter::Sum, ops::Add};
 
-use redb::TableDefinition;
 use types::{GroupId, limits::is_history_key, rows::RaftRow};
 
 use super::{
     Store,
     engine::corrupt,
-    format::{HEAD_BYTES, Head, checksum, u64_at},
+    format::{checksum, u64_at},
 };
 use crate::{
     StoreError,
     segments::{Block, is_stream_key},
 };
 
-/// Table from a group to its [`DiskUsage`].
-pub(super) const USAGE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("usage");
+/// Bytes that a row outside the history counts besides its key and value.
+const ROW_BYTES: u64 = 64;
 
 const IDEMPOTENCY_KINDS: [RaftRow; 4] =
     [RaftRow::IdempotencyKey, RaftRow::IdempotencyOrder, RaftRow::AutomaticKeyOrder, RaftRow::OutcomeChunk];
@@ -37,7 +36,7 @@ pub struct DiskUsage {
 }
 
 impl DiskUsage {
-    /// The part that is in the state file.
+    /// The part that is in the state file or in runs.
     pub fn state_file_bytes(&self) -> u64 {
         self.data_bytes + self.history_bytes + self.idempotency_bytes + self.stream_row_bytes
     }
@@ -48,9 +47,9 @@ impl DiskUsage {
     }
 
     /// Counts a new row with `sign` 1, and a removed row with -1.
-    pub(super) fn count(&mut self, sign: i64, key: &[u8], head: &Head, inline: &[u8]) {
+    pub(super) fn count(&mut self, sign: i64, key: &[u8], value_bytes: u64, inline: &[u8]) {
         let add = |sum: &mut u64, bytes: u64| *sum = sum.wrapping_add_signed(sign * bytes.cast_signed());
-        let bytes = key.len() as u64 + head.meta.value_bytes;
+        let bytes = key.len() as u64 + value_bytes;
         if is_history_key(key) {
             return add(&mut self.history_bytes, bytes);
         }
@@ -65,7 +64,7 @@ impl DiskUsage {
         } else {
             &mut self.data_bytes
         };
-        add(sum, bytes + HEAD_BYTES as u64);
+        add(sum, bytes + ROW_BYTES);
     }
 
     pub(super) fn encode(self, group: GroupId) -> Vec<u8> {

@@ -6,8 +6,7 @@ use redb::ReadableTable;
 use types::GroupId;
 
 use super::{
-    checkpoint::write_sorted,
-    engine::{Values, engine_error},
+    engine::{Values, engine_error, write_sorted},
     format::{Head, Place, ValueKey, corrupt_row, row_key},
     memtable::{Change, GroupMemtable, StoredRow, Value},
 };
@@ -34,23 +33,16 @@ pub(super) struct ValueChanges<'a> {
 
 impl<'a> ValueChanges<'a> {
     pub fn new(group: GroupId, before: u64, memtable: &GroupMemtable) -> ValueChanges<'a> {
-        let kept = memtable.changes.entries().filter_map(|(_, change)| place_of_moved(change)).collect();
+        let kept =
+            memtable.changes.entries().filter_map(|(_, entry)| place_of_moved(&entry.change)).collect();
         ValueChanges { group, before, added: Vec::new(), kept, offered: BTreeMap::new() }
     }
 
-    /// Returns a row's head and inline value. A value that does not fit into its row gets a new place. This holds for a
-    /// restored row too, since the places of its old revision may be in use.
-    pub fn place(&mut self, row: &'a StoredRow, number: u64, fits: bool) -> (Head, &'a [u8]) {
-        let (place, inline) = match &row.value {
-            Value::Placed(place) => (Some(*place), &[][..]),
-            Value::Held(value) if fits => (None, &value[..]),
-            Value::Held(value) => {
-                let place = Place { revision: row.meta.mod_revision.max(self.before + 1), number };
-                self.added.push((place, &value[..]));
-                (Some(place), &[][..])
-            }
-        };
-        (Head { meta: row.meta, place }, inline)
+    /// Gives a value a new place. A restored row needs one too, since the places of its old revision may be in use.
+    pub fn add(&mut self, meta: &RowMeta, number: u64, value: &'a [u8]) -> Place {
+        let place = Place { revision: meta.mod_revision.max(self.before + 1), number };
+        self.added.push((place, value));
+        place
     }
 
     /// Offers the values of replaced rows to [`ValueChanges::take_offered`].
@@ -59,11 +51,11 @@ impl<'a> ValueChanges<'a> {
         self.offered = places.filter(|(_, place)| !self.kept.contains(place)).collect();
     }
 
-    /// Returns a head that refers to an offered value, if that value equals the row's.
+    /// Returns the place of an offered value, if that value equals the row's.
     ///
     /// A row that moved to the history while the last checkpoint ran still holds its value, because that checkpoint had
     /// not yet placed it. To write the value again and to remove its first copy would rewrite a page for each such row.
-    pub fn take_offered(&mut self, table: &Values<'_>, row: &StoredRow) -> Result<Option<Head>, StoreError> {
+    pub fn take_offered(&mut self, table: &Values<'_>, row: &StoredRow) -> Result<Option<Place>, StoreError> {
         let Value::Held(value) = &row.value else { return Ok(None) };
         let Some(place) = self.offered.remove(&version_of(&row.meta)) else { return Ok(None) };
         let stored = table.get(&place.key(self.group)).map_err(engine_error)?;
@@ -72,7 +64,7 @@ impl<'a> ValueChanges<'a> {
         }
         types::mark!("version_takes_over_stored_value");
         self.kept.insert(place);
-        Ok(Some(Head { meta: row.meta, place: Some(place) }))
+        Ok(Some(place))
     }
 
     /// Removes the values at the `freed` places unless they are kept, and then writes the new values in revision order.

@@ -1,109 +1,86 @@
-//! A readable view of the last durable checkpoint: one read transaction of the database.
+//! A readable view of the last durable checkpoint: one read transaction of the database, and the runs that it names.
 //!
-//! While a view exists, the pages that it can read are not reused. The store replaces its own view with every
-//! checkpoint. A view that is kept longer, as by a snapshot, makes the file grow meanwhile.
+//! While a view exists, its pages are not reused and its files are not removed. The store replaces its own view with
+//! every job. A view that is kept longer, as by a snapshot, takes disk space meanwhile.
 
 use std::{
     collections::BTreeMap,
-    fmt, iter,
-    ops::Bound,
+    fmt,
     sync::{Arc, OnceLock},
 };
 
-use bytes::Bytes;
-use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable};
-use types::{
-    GroupId,
-    limits::{is_history_key, is_page_key, is_reserved_key},
-    rows::RaftRow,
-};
+use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase};
+use types::{GroupId, rows::RaftRow};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    GroupState, Row, RowMeta, StoreError,
-    rows::row_hash,
-    store::{
-        backward::{self, Layer},
-        engine::{Engine, GROUPS, ROWS, VALUES, corrupt, engine_error, guarded, read_format},
-        format::{Format, Head, Place, ValueKey, corrupt_row, decode_row, decode_stored_state, row_key},
-        history::Packed,
-        levels::{DELETION, LEVELS, Levels},
-        lookups::{FoundRow, LookupCache},
-        memtable::{StoredRow, Value},
-        range::{DeletedFrom, LevelScan, SKIPPED_MAX, ViewRange, ViewRow},
-        usage::{DiskUsage, USAGE},
-    },
-    work::StoreWork,
+use super::{
+    backward::{self, Layer},
+    boundary::{Boundary, NO_BOUNDARY},
+    engine::{Engine, VALUES, engine_error, guarded, read_format},
+    format::{Format, ValueKey, corrupt_row, row_key},
+    lookups::{FoundRow, LookupCache},
+    memtable::{StoredRow, Value},
+    old::{self, OldTables},
+    range::ViewRange,
+    runs::RunReader,
+    usage::DiskUsage,
 };
-
-type ByteTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
+use crate::{GroupState, Row, RowMeta, StoreError, work::StoreWork};
 
 /// A read transaction on the last durable checkpoint.
 pub(crate) struct View {
-    rows: ByteTable,
-    values: ReadOnlyTable<&'static ValueKey, &'static [u8]>,
+    pub(super) values: ReadOnlyTable<&'static ValueKey, &'static [u8]>,
     format: Format,
-    /// `None` in format 1.
-    packed: Option<Packed>,
-    /// `None` before format 3.
-    levels: Option<(Levels, ByteTable)>,
-    pub(super) deleted_from: DeletedFrom,
+    /// `None` once the migration to format 4 is complete.
+    pub(super) old: Option<OldTables>,
+    /// `None` before format 4.
+    pub(super) runs: Option<RunReader>,
     states: BTreeMap<GroupId, GroupState>,
     /// Empty before format 3.
     usage: BTreeMap<GroupId, DiskUsage>,
     /// Whether each group has records of keys, once a read has asked. Every write of an existing key looks for its
     /// record, and most groups have none.
     has_key_records: BTreeMap<GroupId, OnceLock<bool>>,
-    lookups: LookupCache,
-    /// Length of the file when the view was opened.
+    pub(super) lookups: LookupCache,
+    /// Length of the state file when the view was opened.
     file_bytes: u64,
     /// The part of that length that takes no space on the disk.
     pub(super) hole_bytes: u64,
+    pub(super) read: ReadTransaction,
     /// Keeps the file open.
     pub(super) engine: Arc<Engine>,
 }
 
 impl View {
+    /// No commit may run meanwhile.
     pub(super) fn open(engine: Arc<Engine>) -> Result<View, StoreError> {
         guarded(|| View::open_unguarded(engine))
     }
 
     fn open_unguarded(engine: Arc<Engine>) -> Result<View, StoreError> {
-        let read = engine.database.begin_read().map_err(engine_error)?;
-        let mut states = BTreeMap::new();
-        for entry in read.open_table(GROUPS).map_err(engine_error)?.iter().map_err(engine_error)? {
-            let (group, state) = entry.map_err(engine_error)?;
-            let group = GroupId(group.value());
-            states.insert(group, decode_stored_state(group, state.value())?);
-        }
-        let rows = read.open_table(ROWS).map_err(engine_error)?;
-        let values = read.open_table(VALUES).map_err(engine_error)?;
-        let file_bytes = engine.file_bytes()?;
-        let format = read_format(&read)?;
-        let packed = (format >= Format::PackedHistory).then(|| Packed::open(&read)).transpose()?;
-        let has_key_records = states.keys().map(|group| (*group, OnceLock::new())).collect();
-        let (mut levels, mut usage) = (None, BTreeMap::new());
-        if format >= Format::Levels {
-            levels = Some((engine.levels().clone(), read.open_table(LEVELS).map_err(engine_error)?));
-            for entry in read.open_table(USAGE).map_err(engine_error)?.iter().map_err(engine_error)? {
-                let (group, stored) = entry.map_err(engine_error)?;
-                let group = GroupId(group.value());
-                usage.insert(group, DiskUsage::decode(group, stored.value())?);
+        let (read, catalog) = (engine.database.begin_read().map_err(engine_error)?, engine.catalog().clone());
+        let (format, old_format, (states, usage)) = match &catalog {
+            Some(catalog) => {
+                let groups = catalog.groups.iter().map(|(id, own)| ((*id, own.state), (*id, own.usage)));
+                (Format::Sorted, catalog.old_format, groups.collect())
             }
-        }
+            None => {
+                let format = read_format(&read)?;
+                (format, Some(format), old::read_groups(&read, format)?)
+            }
+        };
         Ok(View {
-            rows,
-            values,
+            values: read.open_table(VALUES).map_err(engine_error)?,
             format,
-            packed,
-            levels,
-            deleted_from: DeletedFrom::default(),
+            old: old_format.map(|format| OldTables::open(&read, &engine, format)).transpose()?,
+            runs: catalog.map(|catalog| RunReader::open(&read, catalog)).transpose()?,
+            has_key_records: BTreeMap::keys(&states).map(|group| (*group, OnceLock::new())).collect(),
             states,
             usage,
-            has_key_records,
-            lookups: LookupCache::new(),
-            file_bytes,
+            lookups: LookupCache::default(),
+            file_bytes: engine.file_bytes()?,
             hole_bytes: engine.file.hole_bytes()?,
+            read,
             engine,
         })
     }
@@ -116,14 +93,6 @@ impl View {
         self.format
     }
 
-    pub(super) fn history_runs(&self, group: GroupId) -> usize {
-        self.packed.as_ref().map_or(0, |packed| packed.run_count(group))
-    }
-
-    pub(super) fn level_rows(&self) -> Vec<u64> {
-        self.levels.as_ref().map(|(levels, _)| levels.rows()).unwrap_or_default()
-    }
-
     pub(super) fn usage(&self) -> Option<&BTreeMap<GroupId, DiskUsage>> {
         (self.format >= Format::Levels).then_some(&self.usage)
     }
@@ -132,8 +101,7 @@ impl View {
     pub(super) fn measure(&self, group: GroupId) -> Result<DiskUsage, StoreError> {
         let (mut usage, mut range) = (DiskUsage::default(), self.range(group, &[], None)?);
         while let Some(at) = range.next()? {
-            let (head, inline) = at.decode()?;
-            usage.count(1, at.key(), &head, inline);
+            usage.count(1, &at.key, at.row.meta.value_bytes, at.row.value.held());
         }
         Ok(usage)
     }
@@ -146,25 +114,47 @@ impl View {
         self.states.get(&group).copied()
     }
 
-    /// Returns a key's row without its value. A search in the history starts at `revision`.
+    pub(super) fn boundary(&self, group: GroupId) -> &Boundary {
+        self.runs.as_ref().and_then(|runs| runs.group(group)).map_or(&NO_BOUNDARY, |own| &own.boundary)
+    }
+
+    /// The old tables, if they have rows of the group.
+    pub(super) fn old_tables(&self, group: GroupId) -> Option<&OldTables> {
+        let awaits_copy = |runs: &RunReader| runs.group(group).is_some_and(|own| own.migration.is_some());
+        self.old.as_ref().filter(|_| self.runs.as_ref().is_none_or(awaits_copy))
+    }
+
+    /// Returns a key's row without its value. `revision` is 0, or the modification revision of a row of the history.
     pub(super) fn meta(
         &self,
         group: GroupId,
         key: &[u8],
         revision: u64,
     ) -> Result<Option<RowMeta>, StoreError> {
-        self.find(group, key, revision, |head, _| head.meta)
+        self.find(group, key, revision, |found| found.row.meta)
     }
 
-    /// Returns a key's row. A search in the history starts at `revision`.
+    /// Like [`View::meta`], with the value.
     pub(super) fn get(&self, group: GroupId, key: &[u8], revision: u64) -> Result<Option<Row>, StoreError> {
-        guarded(|| {
-            if RaftRow::KeyRecord.suffix(key).is_some() && !self.has_key_records(group)? {
-                return Ok(None);
-            }
-            let row = self.find(group, key, revision, |head, inline| (head, inline.to_vec()))?;
-            row.map(|(head, inline)| self.load(group, key, &head, inline)).transpose()
-        })
+        if RaftRow::KeyRecord.suffix(key).is_some() && !self.has_key_records(group)? {
+            return Ok(None);
+        }
+        // A slot of the recent lookups must not stay locked while the disk is read.
+        let found = self.find(group, key, revision, |FoundRow { row, .. }| match &row.value {
+            Value::Held(value) => Ok(row.meta.with_value(value.to_vec())),
+            _ => Err(row.clone()),
+        })?;
+        found.map(|found| found.or_else(|row| self.load(group, key, &row))).transpose()
+    }
+
+    /// Like [`View::get`], but a value that is not inline stays on the disk.
+    pub(super) fn stored(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Option<StoredRow>, StoreError> {
+        self.find(group, key, revision, |found| found.row.clone())
     }
 
     fn has_key_records(&self, group: GroupId) -> Result<bool, StoreError> {
@@ -177,58 +167,51 @@ impl View {
         Ok(*known.get_or_init(|| has))
     }
 
-    /// Returns the head of a key's row and its inline value.
-    fn look_up(
-        &self,
-        group: GroupId,
-        key: &[u8],
-        row_key: &[u8],
-        revision: u64,
-    ) -> Result<FoundRow, StoreError> {
-        StoreWork::FileLookup.count();
-        if let Some((levels, blocks)) = &self.levels
-            && let Some(row) = levels.get(blocks, row_key)?
-        {
-            return Ok(Some(row).filter(|(head, _)| *head != DELETION));
-        }
-        if let Some(row) = self.rows.get(row_key).map_err(engine_error)? {
-            return decode_row(row_key, row.value()).map(|(head, inline)| Some((head, inline.to_vec())));
-        }
-        match &self.packed {
-            Some(packed) if is_history_key(key) => packed.get(group, key, revision),
-            _ => Ok(None),
-        }
-    }
-
-    /// Returns a key's row for the memtable. A value that is not inline stays in the file.
-    pub(super) fn stored(&self, group: GroupId, key: &[u8]) -> Result<Option<StoredRow>, StoreError> {
-        self.find(group, key, 0, |Head { meta, place }, inline| {
-            let value = place.map_or_else(|| Value::Held(Bytes::copy_from_slice(inline)), Value::Placed);
-            StoredRow { meta, value }
-        })
-    }
-
-    /// Passes the head of a key's row and its inline value to `take`.
-    fn find<T>(
+    /// Passes a key's row to `take`.
+    pub(super) fn find<T>(
         &self,
         group: GroupId,
         key: &[u8],
         revision: u64,
-        take: impl FnOnce(Head, &[u8]) -> T,
+        take: impl FnOnce(&FoundRow) -> T,
     ) -> Result<Option<T>, StoreError> {
-        let search = || guarded(|| self.look_up(group, key, &row_key(group, key), revision));
-        self.lookups.find(group, key, search, take)
+        self.lookups.find(group, key, || self.look_up(group, key, revision), take)
     }
 
-    /// Returns the row of a key in the memtable, with its value.
-    pub(super) fn load_stored(&self, group: GroupId, key: &[u8], row: &StoredRow) -> Result<Row, StoreError> {
-        match &row.value {
-            Value::Held(value) => Ok(row.meta.with_value(value.to_vec())),
-            Value::Placed(place) => {
-                let head = Head { meta: row.meta, place: Some(*place) };
-                guarded(|| self.load(group, key, &head, Vec::new()))
-            }
+    /// Like [`View::find`], past the recent lookups.
+    pub(super) fn look_up(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Option<FoundRow>, StoreError> {
+        StoreWork::FileLookup.count();
+        if let Some(runs) = &self.runs
+            && let Some(newest) = runs.get(group, key, revision)?
+        {
+            return Ok(newest);
         }
+        let Some(old) = self.old_tables(group) else { return Ok(None) };
+        let row = guarded(|| old.get(group, key, revision))?;
+        let row = row.filter(|row| !self.boundary(group).hides(key, row.meta.mod_revision));
+        Ok(row.map(|row| FoundRow { row, origin: None }))
+    }
+
+    /// Returns a row with its verified value.
+    pub(super) fn load(&self, group: GroupId, key: &[u8], row: &StoredRow) -> Result<Row, StoreError> {
+        let damaged = |reason| corrupt_row(&row_key(group, key), reason);
+        let value = match &row.value {
+            Value::Held(value) => value.to_vec(),
+            Value::InFile(at) => at.read(&row.meta)?,
+            Value::Placed(place) => guarded(|| {
+                let value = self.values.get(&place.key(group)).map_err(engine_error)?;
+                let value = value.ok_or_else(|| damaged("its value is missing"))?.value().to_vec();
+                let is_intact =
+                    value.len() as u64 == row.meta.value_bytes && xxh3_64(&value) == row.meta.value_hash;
+                is_intact.then_some(value).ok_or_else(|| damaged("its value does not match its hash"))
+            })?,
+        };
+        Ok(row.meta.with_value(value))
     }
 
     /// A group's rows from `start` to before `end`, in key order. `start` is not above `end`.
@@ -238,172 +221,42 @@ impl View {
         start: &[u8],
         end: Option<&[u8]>,
     ) -> Result<ViewRange, StoreError> {
-        StoreWork::FileLookup.count();
-        let first = row_key(group, start);
-        let after = match (end, group.0.checked_add(1)) {
-            (Some(end), _) => Some(row_key(group, end)),
-            (None, Some(next)) => Some(row_key(GroupId(next), &[])),
-            (None, None) => None,
-        };
-        let bounds =
-            (Bound::Included(first.as_slice()), after.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
-        guarded(|| {
-            let cursors = self.packed.as_ref().map(|packed| packed.cursors(group, start, end)).transpose()?;
-            let rows = self.rows.range::<&[u8]>(bounds).map_err(engine_error)?;
-            let levels =
-                self.levels.as_ref().map(|(levels, blocks)| levels.cursors(blocks, &first, after.as_deref()));
-            let levels = levels.transpose()?.filter(|cursors| !cursors.is_empty());
-            let levels =
-                levels.map(|cursors| LevelScan::new(cursors, after.clone(), self.deleted_from.clone()));
-            Ok(ViewRange::new(rows, levels, cursors.unwrap_or_default(), end))
-        })
+        self.range_after(self.boundary(group), group, start, end)
     }
 
-    /// Like [`View::range`], from the highest key down.
+    /// Like [`View::range`], with a boundary that may be later than the checkpoint's.
+    pub(super) fn range_after(
+        &self,
+        boundary: &Boundary,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> Result<ViewRange, StoreError> {
+        StoreWork::FileLookup.count();
+        let runs = self.runs.as_ref().map_or(Ok(None), |runs| runs.scan(boundary, group, start, end))?;
+        let old = self.old_tables(group).map(|old| old.range(group, start, end)).transpose()?;
+        Ok(ViewRange::new(runs, old, boundary))
+    }
+
+    /// Like [`View::range_after`], from the highest key down. The rows may include some before the boundary.
     pub(super) fn range_back(
         &self,
+        boundary: &Boundary,
         group: GroupId,
         start: &[u8],
         end: &[u8],
     ) -> Result<Layer<'_>, StoreError> {
         StoreWork::FileLookup.count();
-        let (first, after) = (row_key(group, start), row_key(group, end));
-        let mut rows = guarded(|| {
-            let levels = self.levels.as_ref().map(|(levels, blocks)| levels.layers(blocks, &first, &after));
-            let mut layers = levels.transpose()?.unwrap_or_default();
-            let table = self.rows.range::<&[u8]>(first.as_slice()..after.as_slice()).map_err(engine_error)?;
-            layers.push(Box::new(table.rev().map(|entry| {
-                let (key, row) = entry.map_err(engine_error)?;
-                let (head, _) = decode_row(key.value(), row.value())?;
-                let key = key.value().get(8..).ok_or_else(|| corrupt("a row has no group".into()))?;
-                Ok((key.to_vec(), Some(head.meta)))
-            })));
-            if let Some(packed) = &self.packed {
-                layers.extend(packed.layers(group, start, end)?);
-            }
-            Ok(backward::merge(layers))
-        })?;
-        Ok(Box::new(iter::from_fn(move || {
-            let (mut lowest, mut skipped) = (Vec::new(), 0);
-            let row = loop {
-                match rows.next() {
-                    Some(Ok((key, None))) => (lowest, skipped) = (key, skipped + 1),
-                    row => break row,
-                }
-            };
-            if skipped >= SKIPPED_MAX {
-                self.deleted_from.get_or_init(|| row_key(group, &lowest));
-            }
-            row
-        })))
-    }
-
-    /// The row at a range's position, with its value.
-    pub(crate) fn row(&self, group: GroupId, at: &ViewRow) -> Result<Row, StoreError> {
-        guarded(|| {
-            let (head, inline) = at.decode()?;
-            self.load(group, at.key(), &head, inline.to_vec())
+        let old = self.old_tables(group).map(|old| old.range_back(group, start, end)).transpose()?;
+        Ok(match &self.runs {
+            Some(runs) => runs.scan_back(boundary, group, (start, end), old),
+            None => backward::merge(Vec::from_iter(old)),
         })
-    }
-
-    /// The row at a range's position, without its value.
-    pub(crate) fn row_meta(&self, at: &ViewRow) -> Result<RowMeta, StoreError> {
-        guarded(|| Ok(at.decode()?.0.meta))
-    }
-
-    fn load(&self, group: GroupId, key: &[u8], head: &Head, inline: Vec<u8>) -> Result<Row, StoreError> {
-        let value = match head.place {
-            None => inline,
-            Some(place) => self.value(group, key, place)?,
-        };
-        let meta = &head.meta;
-        if value.len() as u64 != meta.value_bytes || xxh3_64(&value) != meta.value_hash {
-            return Err(corrupt_row(&row_key(group, key), "its value does not match its hash"));
-        }
-        Ok(meta.with_value(value))
-    }
-
-    fn value(&self, group: GroupId, key: &[u8], place: Place) -> Result<Vec<u8>, StoreError> {
-        let value = self.values.get(&place.key(group)).map_err(engine_error)?;
-        Ok(value.ok_or_else(|| corrupt_row(&row_key(group, key), "its value is missing"))?.value().to_vec())
-    }
-
-    /// Verifies all rows of a group against its state, and returns their hash.
-    pub(super) fn scrub(&self, group: GroupId) -> Result<u128, StoreError> {
-        guarded(|| self.scrub_unguarded(group))
-    }
-
-    fn scrub_unguarded(&self, group: GroupId) -> Result<u128, StoreError> {
-        let mut sum = GroupSum::default();
-        let (mut placed, mut usage) = (0u64, DiskUsage::default());
-        let mut range = self.range(group, &[], None)?;
-        while let Some(at) = range.next()? {
-            let (head, inline) = at.decode()?;
-            self.load(group, at.key(), &head, inline.to_vec())?;
-            sum.add(at.key(), &head.meta);
-            usage.count(1, at.key(), &head, inline);
-            placed += u64::from(head.place.is_some());
-        }
-        let first = Place { revision: 0, number: 0 }.key(group);
-        let last = Place { revision: u64::MAX, number: u64::MAX }.key(group);
-        let mut values = 0u64;
-        for value in self.values.range::<&ValueKey>(&first..=&last).map_err(engine_error)? {
-            value.map_err(engine_error)?;
-            values += 1;
-        }
-        if values != placed {
-            return Err(corrupt(format!("group {group} has {values} values for {placed} rows")));
-        }
-        let state = self.state(group).unwrap_or_default();
-        sum.check(&state).map_err(|reason| corrupt(format!("group {group}: {reason}")))?;
-        if self.usage.get(&group).is_some_and(|recorded| *recorded != usage) {
-            return Err(corrupt(format!("group {group}: its recorded usage does not match its rows")));
-        }
-        Ok(sum.state_hash)
     }
 }
 
 impl fmt::Debug for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("View").field("states", &self.states).finish_non_exhaustive()
-    }
-}
-
-/// Totals of rows, to compare with the group's state. Internal records other than pages count in the hash only.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct GroupSum {
-    pub state_hash: u128,
-    pub keys: u64,
-    pub bytes: u64,
-}
-
-impl GroupSum {
-    pub fn add(&mut self, key: &[u8], meta: &RowMeta) {
-        self.state_hash = self.state_hash.wrapping_add(row_hash(key, meta));
-        if is_page_key(key) {
-            self.bytes = self.bytes.saturating_add(meta.value_bytes);
-        }
-        if is_reserved_key(key) {
-            return;
-        }
-        self.keys = self.keys.saturating_add(1);
-        self.bytes = self.bytes.saturating_add(key.len() as u64).saturating_add(meta.value_bytes);
-    }
-
-    /// Checks the totals against `state`. The error names the difference.
-    pub fn check(&self, state: &GroupState) -> Result<(), String> {
-        if (self.keys, self.bytes) != (state.keys, state.bytes) {
-            return Err(format!(
-                "{} rows of {} bytes, but its state says {} of {}",
-                self.keys, self.bytes, state.keys, state.bytes
-            ));
-        }
-        if self.state_hash != state.state_hash {
-            return Err(format!(
-                "its rows hash to {:032x}, but its state says {:032x}",
-                self.state_hash, state.state_hash
-            ));
-        }
-        Ok(())
     }
 }

@@ -272,6 +272,22 @@ catalogue! {
     SegmentsUnsynced,
     /// The scrub leaves out the last block of each segment.
     ScrubSkipsLastBlock,
+    /// The catalog names a file that is not synced.
+    RunUnsynced,
+    /// A merge's old files are removed while a fork or a snapshot still reads them.
+    MergeRemovesReadFile,
+    /// The history's boundary hides no version of a partly removed revision.
+    BoundaryIgnoresKey,
+    /// A merge drops a deletion although an older run has the key.
+    MergeDropsDeletion,
+    /// A checkpoint copies the values of deleted keys, also on a full disk.
+    DeletionCopiesValues,
+    /// A start treats a missing file of a run as empty.
+    MissingRunIsEmpty,
+    /// A block that redb does not find reads as empty.
+    MissingBlockIsEmpty,
+    /// The removal of events leaves their notes in the state hash.
+    ReclaimOmitsNote,
     /// A checkpoint writes a key to the table, and leaves the key's older row in a level.
     LevelHidesNewerRow,
     /// A scattered deletion does not enter the levels, so the deleted row is read again.

@@ -100,9 +100,8 @@ impl Maintenance {
                 .iter()
                 .map(|alarm| format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name())),
         );
-        let file = self.api.gateway().data_dir().join(storage::STATE_FILE);
         // The newest changes are not in the file until the next checkpoint.
-        let db_size = std::fs::metadata(file).map_or(0, |metadata| metadata.len()).max(replica.bytes);
+        let db_size = known.disk.state_file_bytes.max(replica.bytes);
         let answer = pb::StatusResponse {
             header: Some(self.header_of(&replica)),
             version: VERSION.to_owned(),

@@ -6,7 +6,6 @@ mod grpc;
 
 use std::{
     fmt,
-    path::PathBuf,
     sync::{Arc, OnceLock, atomic::Ordering},
 };
 
@@ -34,7 +33,6 @@ pub(crate) use grpc::{GrpcCall, GrpcMetrics};
 #[derive(Debug, Default)]
 pub(crate) struct EtcdMetrics {
     keyspace: String,
-    state_file: PathBuf,
     disk_free_bytes_min: u64,
     has_leader: Gauge,
     is_leader: Gauge,
@@ -70,11 +68,10 @@ impl EtcdMetrics {
         keyspace: String,
         methods: &[(&'static str, &'static str)],
     ) -> EtcdMetrics {
-        let (all, state_file) = (gateway.metrics(), gateway.data_dir().join(storage::STATE_FILE));
+        let all = gateway.metrics();
         let disk_free_bytes_min = gateway.disk_free_bytes_min();
         let grpc = GrpcMetrics::register(registry, methods);
-        let metrics =
-            EtcdMetrics { keyspace, state_file, disk_free_bytes_min, grpc, ..EtcdMetrics::default() };
+        let metrics = EtcdMetrics { keyspace, disk_free_bytes_min, grpc, ..EtcdMetrics::default() };
         let gauges = [
             ("etcd_server_has_leader", "Whether this member knows a leader", &metrics.has_leader),
             ("etcd_server_is_leader", "Whether this member leads", &metrics.is_leader),
@@ -131,7 +128,7 @@ impl EtcdMetrics {
 impl StatusMetrics for EtcdMetrics {
     fn update(&self, status: Option<&NodeStatus>, all: &Metrics) {
         let disk_free_bytes = all.disk_free_bytes.get() as u64;
-        let file_bytes = std::fs::metadata(&self.state_file).map_or(0, |file| file.len());
+        let file_bytes = status.map_or(self.size_bytes.get() as u64, |status| status.disk.state_file_bytes);
         // The newest changes are not in the file until the next checkpoint.
         let size_bytes = file_bytes.max(status.map_or(0, used_bytes));
         let mut growth_bytes = disk_free_bytes.saturating_sub(self.disk_free_bytes_min);

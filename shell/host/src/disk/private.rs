@@ -47,8 +47,14 @@ const NAMES: [&str; 17] = [
     ROOT_ANSWER_FILE,
 ];
 /// Prefixes and suffixes of the node's numbered files.
-const PATTERNS: [(&str, &str); 5] =
-    [("wal-", ".log"), ("wal-spare-", ""), ("seg-", ".log"), ("snapshot-", ".tmp"), ("differs-", "")];
+const PATTERNS: [(&str, &str); 6] = [
+    ("run-", ".rows"),
+    ("wal-", ".log"),
+    ("wal-spare-", ""),
+    ("seg-", ".log"),
+    ("snapshot-", ".tmp"),
+    ("differs-", ""),
+];
 
 /// Takes the permissions of the group and of other users from the node's files, and from the directory unless it is
 /// shared with other files. A mode that cannot be changed is logged, and does not prevent the start.

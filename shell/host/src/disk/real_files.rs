@@ -152,6 +152,12 @@ impl Files for RealFiles {
         self.space.free_bytes().map_err(|error| disk_error(&self.path, &error))
     }
 
+    /// A quarter of the descriptors that the APIs leave to the node.
+    fn open_files_max(&self) -> usize {
+        let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        (limit.unwrap_or(u64::MAX) / 32).clamp(64, 16_384) as usize
+    }
+
     fn capacity_bytes(&self) -> Result<u64, DiskError> {
         self.space.capacity_bytes().map_err(|error| disk_error(&self.path, &error))
     }

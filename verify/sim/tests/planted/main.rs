@@ -571,8 +571,8 @@ fn forgetting_what_writers_had_seen_elsewhere_is_caught() {
 
 /// A replica reads a row that was replaced or deleted.
 #[test]
-fn bugs_of_the_stores_levels_are_caught() {
-    for bug in [Planted::LevelHidesNewerRow, Planted::LevelDropsDeletion] {
+fn bugs_of_the_stores_runs_are_caught() {
+    for bug in [Planted::RunUnsynced, Planted::MergeDropsDeletion] {
         passes_without(bug, catch(bug).0);
     }
 }

@@ -127,7 +127,7 @@ fn a_deleted_group_leaves_no_history() {
     let mut jobs = 1;
     while {
         let done = store.begin_reclaim(GROUP).unwrap().run().unwrap();
-        !store.finish_reclaim(done)
+        store.finish_reclaim(done).is_none()
     } {
         jobs += 1;
     }

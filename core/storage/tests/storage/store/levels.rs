@@ -227,7 +227,7 @@ fn copies_snapshots_and_deleted_groups_include_the_levels() {
     world.store.forget(GROUPS[1]);
     while {
         let done = world.store.begin_reclaim(GROUPS[1]).unwrap().run().unwrap();
-        !world.store.finish_reclaim(done)
+        world.store.finish_reclaim(done).is_none()
     } {}
     world.models[1] = GroupModel::default();
     world.check();

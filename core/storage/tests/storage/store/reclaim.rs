@@ -12,8 +12,7 @@ const OTHER: GroupId = GroupId(128);
 fn step(store: &mut Store) -> bool {
     let job = store.begin_reclaim(GONE).expect("nothing else runs");
     let done = job.run().expect("there is space");
-    assert_eq!(done.group(), GONE);
-    store.finish_reclaim(done)
+    store.finish_reclaim(done) == Some(GONE)
 }
 
 #[test]

@@ -9,16 +9,18 @@ use super::{BLOCKS, RUNS, Run, RunEntry, decode_runs, is_event_key};
 use crate::{
     StoreError,
     store::{
-        backward::{self, Layer},
-        block::{RUN_BYTES, Reader},
-        cursor::Cursor,
+        backward::Layer,
         engine::engine_error,
         format::Head,
+        old::{
+            block::{RUN_BYTES, Reader},
+            cursor::{self, Cursor},
+        },
     },
 };
 
 /// The packed history of all groups, in one read transaction.
-pub(in crate::store) struct Packed {
+pub(in crate::store::old) struct Packed {
     blocks: ReadOnlyTable<&'static [u8], &'static [u8]>,
     runs: BTreeMap<GroupId, Vec<RunEntry>>,
 }
@@ -87,7 +89,7 @@ impl Packed {
         end: &[u8],
     ) -> Result<Vec<Layer<'static>>, StoreError> {
         let runs = self.runs_within(group, start, Some(end));
-        runs.map(|run| backward::of_run(&self.blocks, run.id(), (start, end), 0)).collect()
+        runs.map(|run| cursor::backward(&self.blocks, run.id(), (start, end), 0)).collect()
     }
 
     /// The runs that may have rows of a range.

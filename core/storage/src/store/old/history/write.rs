@@ -9,10 +9,12 @@ use super::{BLOCKS, RUNS, Run, RunEntry, decode_runs, encode_runs, is_event_key}
 use crate::{
     StoreError,
     store::{
-        block::{Block, Builder, Reader},
-        cursor::next_block,
         engine::engine_error,
         format::{Head, Place},
+        old::{
+            block::{Block, Builder, Reader},
+            cursor::next_block,
+        },
     },
 };
 
@@ -21,10 +23,10 @@ use crate::{
 const RUN_PART: u64 = 16;
 
 /// A new row: its key, its head and its inline value.
-pub(in crate::store) type NewRow<'a> = (&'a [u8], Head, &'a [u8]);
+pub(in crate::store::old) type NewRow<'a> = (&'a [u8], Head, &'a [u8]);
 
 /// The packed history, open for writing.
-pub(in crate::store) struct Packer<'txn> {
+pub(in crate::store::old) struct Packer<'txn> {
     blocks: Table<'txn, &'static [u8], &'static [u8]>,
     runs: Table<'txn, u64, &'static [u8]>,
 }
@@ -214,7 +216,7 @@ impl<'txn> Packer<'txn> {
 }
 
 /// Writes the history of a snapshot to a group without blocks. All versions form one run.
-pub(in crate::store) struct Appender<'txn> {
+pub(in crate::store::old) struct Appender<'txn> {
     packer: Packer<'txn>,
     group: GroupId,
     events: Builder,

@@ -21,13 +21,17 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::summary::BlockSummary;
 pub(super) use self::write::{LevelWriter, RowChange};
 use super::{
-    backward::{self, Layer},
     block::{Reader, RunId, key_of_block},
-    cursor::Cursor,
-    engine::{corrupt, engine_error},
-    format::{Head, Place},
+    cursor::{self, Cursor},
 };
-use crate::{RowMeta, StoreError};
+use crate::{
+    RowMeta, StoreError,
+    store::{
+        backward::Layer,
+        engine::{corrupt, engine_error},
+        format::{Head, Place},
+    },
+};
 
 /// Table from a level and the last key of a block to the block. Its rows have the keys of the table `rows`.
 pub(super) const LEVELS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("levels");
@@ -49,7 +53,7 @@ pub(super) const DELETION: Head = Head {
 
 /// The summaries of all blocks, by level. The oldest level is first. Clones share their memory.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Levels(Vec<Level>);
+pub(in crate::store) struct Levels(Vec<Level>);
 
 #[derive(Clone, Debug, Default)]
 struct Level {
@@ -117,7 +121,7 @@ impl Levels {
 
     /// Returns a cursor at the first row from `start` on, for each level that may have rows before `end`. The newest
     /// level is first.
-    pub fn cursors(
+    pub(super) fn cursors(
         &self,
         table: &ReadOnlyTable<&'static [u8], &'static [u8]>,
         start: &[u8],
@@ -144,7 +148,7 @@ impl Levels {
     ) -> Result<Vec<Layer<'static>>, StoreError> {
         (0..self.0.len())
             .rev()
-            .map(|number| backward::of_run(table, run_of(number), (start, end), 8))
+            .map(|number| cursor::backward(table, run_of(number), (start, end), 8))
             .collect()
     }
 

@@ -14,12 +14,14 @@ mod write;
 use redb::TableDefinition;
 use types::{GroupId, limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
-use super::{
-    block::{RunId, key_of_block},
-    engine::corrupt,
-    format::{checksum, u64_at},
+use super::block::{RunId, key_of_block};
+use crate::{
+    StoreError,
+    store::{
+        engine::corrupt,
+        format::{checksum, u64_at},
+    },
 };
-use crate::StoreError;
 
 pub(super) use self::{
     read::Packed,

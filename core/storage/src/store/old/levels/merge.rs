@@ -9,9 +9,12 @@ use super::{BlockSummary, LEVELS, Levels, SUMMARIES, missing_block, run_of, sect
 use crate::{
     StoreError,
     store::{
-        block::{Block, Builder, RUN_BYTES, Reader, key_of_block},
-        engine::{Rows, engine_error},
+        engine::engine_error,
         format::Head,
+        old::{
+            block::{Block, Builder, RUN_BYTES, Reader, key_of_block},
+            tables::Rows,
+        },
     },
 };
 

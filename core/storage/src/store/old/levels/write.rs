@@ -11,9 +11,12 @@ use super::{
 use crate::{
     StoreError,
     store::{
-        checkpoint::write_sorted,
-        engine::{Rows, engine_error},
-        format::{Head, Place, decode_row, encode_row},
+        engine::{engine_error, write_sorted},
+        format::{Head, Place},
+        old::{
+            row::{decode_row, encode_row},
+            tables::Rows,
+        },
     },
 };
 
@@ -30,7 +33,7 @@ const STRETCH_CHANGES_MAX: u64 = 32;
 const ROW_BYTES_MAX: usize = 512;
 
 /// A change of the table `rows`.
-pub(in crate::store) struct RowChange<'a> {
+pub(in crate::store::old) struct RowChange<'a> {
     /// The key without its group.
     pub key: &'a [u8],
     pub row_key: Vec<u8>,
@@ -41,7 +44,7 @@ pub(in crate::store) struct RowChange<'a> {
 }
 
 /// The changes of the levels in one transaction.
-pub(in crate::store) struct LevelWriter<'txn> {
+pub(in crate::store::old) struct LevelWriter<'txn> {
     tables: LevelTables<'txn>,
     /// Changes for the newest level, in key order.
     added: Vec<LevelRow>,

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use prost::encoding::{decode_varint, encode_varint};
+use prost::encoding::encode_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
@@ -14,6 +14,7 @@ use crate::{
         engine::corrupt,
         format::{Head, Place, checksum},
         key::shared_bytes,
+        varint::{length, number},
     },
 };
 
@@ -267,25 +268,6 @@ impl Reader {
         }
         (head, inline)
     }
-}
-
-/// Takes a varint. Most have at most three bytes.
-#[inline(always)]
-fn number(rest: &mut &[u8]) -> Option<u64> {
-    let bits = |byte: &u8, place: u32| u64::from(byte & 0x7f) << (7 * place);
-    let (number, after) = match *rest {
-        [low @ ..0x80, after @ ..] => (bits(low, 0), after),
-        [low, high @ ..0x80, after @ ..] => (bits(low, 0) | bits(high, 1), after),
-        [low, middle, high @ ..0x80, after @ ..] => (bits(low, 0) | bits(middle, 1) | bits(high, 2), after),
-        mut long => (decode_varint(&mut long).ok()?, long),
-    };
-    *rest = after;
-    Some(number)
-}
-
-#[inline(always)]
-fn length(rest: &mut &[u8]) -> Option<usize> {
-    usize::try_from(number(rest)?).ok()
 }
 
 /// Skips `count` varints.

@@ -1,0 +1,10 @@
+//! The state store under the real state machine: format 4 beside format 3, its migration, damage and full disks.
+
+mod damage;
+#[path = "../keyspace/memory.rs"]
+mod memory;
+mod model;
+#[cfg(feature = "planted")]
+mod planted;
+mod replica;
+mod space;

@@ -1,0 +1,31 @@
+//! Each planted bug of the store fails the check of its invariant.
+
+use std::panic::catch_unwind;
+
+use types::Planted;
+
+use crate::{damage, model, space};
+
+#[test]
+fn the_stores_bugs_are_caught() {
+    let model: fn() = || (0..200).for_each(model::run_seed);
+    let checks: [(Planted, fn(), &str); _] = [
+        (Planted::RunUnsynced, model, "Corrupt"),
+        (Planted::MergeRemovesReadFile, model, "it is missing"),
+        (Planted::BoundaryIgnoresKey, model, "differ"),
+        (Planted::MergeDropsDeletion, model, "differ"),
+        (Planted::ReclaimOmitsNote, model, "the states differ"),
+        (Planted::LevelHidesNewerRow, model, ""),
+        (Planted::LevelDropsDeletion, model, ""),
+        (Planted::DeletionCopiesValues, space::deletions_free_a_full_disk, "the deletions fit"),
+        (Planted::MissingRunIsEmpty, damage::a_missing_file_is_named, "is not missed"),
+        (Planted::MissingBlockIsEmpty, || damage::flip_bits(5), "a wrong answer"),
+    ];
+    for (bug, check, expected) in checks {
+        Planted::plant(Some(bug));
+        let panic = catch_unwind(check).expect_err(&bug.name());
+        let message =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied()).unwrap();
+        assert!(message.contains(expected), "{bug:?}: {message}");
+    }
+}

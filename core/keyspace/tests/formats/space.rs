@@ -1,0 +1,107 @@
+//! Full disks, and the bounds on space and on the work of reads.
+
+use keyspace::Command;
+use storage::{DiskRoom, Files, Format, ReadRows};
+
+use crate::replica::{Dice, GROUP, NO_SPACE, Replica, all_rows, delete, put};
+
+const MEMTABLE_BYTES: u64 = 512 * 1024;
+
+fn filled(format: Format, keys: u64, value_bytes: usize) -> Replica {
+    let mut replica = Replica::new(format, MEMTABLE_BYTES);
+    for number in 0..keys {
+        replica.run(&put(number, vec![number as u8; value_bytes]));
+        if replica.store.memtable_bytes() >= MEMTABLE_BYTES {
+            replica.settle().unwrap();
+        }
+    }
+    replica.settle().unwrap();
+    replica
+}
+
+#[test]
+pub fn deletions_free_a_full_disk() {
+    // Every file keeps some of its rows, so only merges can free it.
+    for (keys, value_bytes) in [(3_200, 4_000), (12_000, 200)] {
+        let mut replica = filled(Format::Sorted, keys, value_bytes);
+        let (used_bytes, for_deletes) = (replica.files.used_bytes(), replica.store.checkpoint_bytes_least());
+        replica.files.set_capacity(Some(used_bytes + for_deletes + 4 * MEMTABLE_BYTES));
+        replica.store.set_room(DiskRoom { for_puts: 1 << 30, for_deletes, is_short: true });
+        for first in (0..keys).step_by(8) {
+            replica.run(&delete(first, 7));
+            if first % 160 == 0 {
+                replica.checkpoint().expect("the deletions fit");
+                assert!([Ok(()), Err(NO_SPACE)].contains(&replica.settle()));
+            }
+        }
+        let rows = all_rows(&replica.store).unwrap();
+        replica.checkpoint().expect("the deletions fit");
+        assert!(all_rows(&replica.copy(|_| ()).unwrap().store).unwrap() == rows);
+        replica.remove_history();
+        assert!(replica.store.wants_checkpoint());
+        replica.settle().unwrap();
+        replica.store.scrub(GROUP).unwrap();
+        assert!(replica.files.used_bytes() + keys * value_bytes as u64 / 2 < used_bytes);
+    }
+}
+
+#[test]
+fn the_migration_waits_on_a_full_disk_and_outlives_power_cuts() {
+    let (mut replica, mut dice, mut percents) = (filled(Format::Levels, 3_000, 40), Dice(1), vec![0]);
+    let rows = all_rows(&replica.store).unwrap();
+    replica.store.allow_format(Format::Sorted);
+    replica.checkpoint().unwrap();
+    while let Some(migration) = replica.store.migration() {
+        percents.push(migration.percent);
+        replica.files.set_capacity(Some(replica.files.used_bytes()));
+        assert_eq!(replica.merge(), Err(NO_SPACE));
+        replica.files.set_capacity(None);
+        replica.files.halt_after(dice.below(50));
+        drop(replica.settle());
+        replica.cut_power(&mut dice);
+        assert!(all_rows(&replica.store).unwrap() == rows);
+    }
+    percents.dedup();
+    assert!(percents.is_sorted() && percents.len() > 3, "{percents:?}");
+    replica.store.scrub(GROUP).unwrap();
+}
+
+#[test]
+fn checkpoints_alone_bound_the_runs_and_merges_bound_the_space() {
+    let (mut replica, mut dice) = (filled(Format::Sorted, 2_000, 200), Dice(2));
+    let first_bytes = replica.store.run_bytes();
+    for _ in 0..60 {
+        (0..200).for_each(|_| replica.run(&put(dice.below(2_000), vec![1; 200])));
+        replica.run(&Command::Compact { revision: replica.store.state(GROUP).revision - 400, shard: None });
+        (0..2).for_each(|_| replica.run(&Command::Reclaim { events_max: 256 }));
+        replica.checkpoint().unwrap();
+        assert!(replica.store.depth() <= 15);
+    }
+    replica.settle().unwrap();
+    assert!(replica.store.depth() <= 6 && replica.store.run_bytes() < 2 * first_bytes);
+}
+
+#[test]
+fn a_scan_of_many_deletions_has_them_merged() {
+    let mut replica = filled(Format::Sorted, 8_000, 8);
+    replica.store.request_full_merge();
+    replica.settle().unwrap();
+    replica.store.end_full_merge();
+    (0..3).for_each(|part| replica.run(&delete(part * 400, 400)));
+    replica.settle().unwrap();
+    for is_merged in [true, false] {
+        all_rows(&replica.store).unwrap();
+        assert_eq!(replica.merge(), Ok(is_merged));
+        replica.settle().unwrap();
+    }
+}
+
+#[test]
+fn a_quiet_group_has_no_files() {
+    let mut replica = Replica::new(Format::Sorted, types::Limits::default().overlay_bytes);
+    for number in 0..40 {
+        replica.run(&put(number, vec![1; 1_000]));
+        replica.settle().unwrap();
+    }
+    assert_eq!(replica.files.list().unwrap(), [storage::STATE_FILE]);
+}

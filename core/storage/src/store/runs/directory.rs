@@ -1,0 +1,180 @@
+//! The files of runs in a data directory: their names, their removal, and the limits of their memory and descriptors.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use types::GroupId;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::index::Index;
+use crate::{DiskError, File, Files, StoreError};
+
+/// The first number of a file, run or place. Places of older formats have lower numbers.
+const FIRST_NUMBER: u64 = 1 << 32;
+
+/// Number and largest length of the recent blocks.
+const RECENT_BLOCKS: usize = 256;
+const RECENT_BLOCK_BYTES_MAX: usize = 8 * 1024;
+
+pub(super) fn file_name(group: GroupId, number: u64) -> String {
+    format!("run-{}-{number:016x}.rows", group.0)
+}
+
+/// The group and the number in the name of a run's file; `None` for other names.
+pub(crate) fn parse_name(name: &str) -> Option<(GroupId, u64)> {
+    let (group, number) = name.strip_prefix("run-")?.strip_suffix(".rows")?.split_once('-')?;
+    Some((GroupId(group.parse().ok()?), u64::from_str_radix(number, 16).ok()?))
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// What all files of a store share.
+#[derive(Debug)]
+pub(in crate::store) struct RunDirectory {
+    pub(super) files: Arc<dyn Files>,
+    pub(super) chapters: Cache<Index>,
+    pub(super) blocks: RecentBlocks,
+    pub(super) handles: Cache<dyn File>,
+    /// Length of the files that the catalog or any reader refers to.
+    pub(super) used_bytes: AtomicU64,
+    /// Files that nothing refers to. Only a job removes them, so none is lost when the store itself is dropped.
+    pub(super) unused: Mutex<Vec<String>>,
+    next_number: AtomicU64,
+}
+
+impl RunDirectory {
+    pub fn new(files: Arc<dyn Files>, cache_bytes: usize) -> RunDirectory {
+        RunDirectory {
+            chapters: Cache::new(cache_bytes),
+            blocks: RecentBlocks((0..RECENT_BLOCKS).map(|_| Mutex::default()).collect()),
+            handles: Cache::new(files.open_files_max()),
+            files,
+            used_bytes: AtomicU64::new(0),
+            unused: Mutex::default(),
+            next_number: AtomicU64::new(FIRST_NUMBER),
+        }
+    }
+
+    pub fn next_number(&self) -> u64 {
+        self.next_number.load(Relaxed)
+    }
+
+    /// A number above those of all files, runs and places so far.
+    pub(super) fn take_number(&self) -> u64 {
+        self.next_number.fetch_add(1, Relaxed)
+    }
+
+    pub(super) fn skip_numbers_below(&self, number: u64) {
+        self.next_number.fetch_max(number, Relaxed);
+    }
+
+    /// Notes a file that a crash has left, if it belongs to a run.
+    pub fn note_leftover(&self, name: String) {
+        if let Some((_, number)) = parse_name(&name) {
+            self.skip_numbers_below(number.min(u64::MAX / 2) + 1);
+            lock(&self.unused).push(name);
+        }
+    }
+
+    pub fn has_unused(&self) -> bool {
+        !lock(&self.unused).is_empty()
+    }
+
+    /// # Errors
+    /// [`DiskError::NoSpace`] if even a removal needs space. The remaining files stay noted.
+    pub fn remove_unused(&self) -> Result<(), DiskError> {
+        loop {
+            let Some(name) = lock(&self.unused).pop() else { return Ok(()) };
+            match self.files.remove(&name) {
+                Ok(()) | Err(DiskError::NotFound(_)) => types::mark!("run_file_removed"),
+                Err(error) => {
+                    lock(&self.unused).push(name);
+                    return Err(error);
+                }
+            }
+        }
+    }
+}
+
+/// The number of a block's file, and its offset. No file has the number 0.
+type BlockId = (u64, u32);
+
+/// The last blocks that were read singly. A short scan begins in each run, and is often repeated. All other blocks are
+/// left to the operating system's cache.
+#[derive(Debug)]
+pub(super) struct RecentBlocks(Vec<Mutex<(BlockId, Bytes)>>);
+
+impl RecentBlocks {
+    pub fn get(
+        &self,
+        id: BlockId,
+        read: impl FnOnce() -> Result<Vec<u8>, StoreError>,
+    ) -> Result<Bytes, StoreError> {
+        let slot = &self.0[xxh3_64_with_seed(&id.1.to_le_bytes(), id.0) as usize % RECENT_BLOCKS];
+        if let (own, block) = &*lock(slot)
+            && *own == id
+        {
+            return Ok(block.clone());
+        }
+        let block = Bytes::from(read()?);
+        if block.len() <= RECENT_BLOCK_BYTES_MAX {
+            *lock(slot) = (id, block.clone());
+        }
+        Ok(block)
+    }
+}
+
+/// The place of one cached item. Its file owns it, so a hit takes no shared lock, and the item ends with the file.
+pub(super) type CacheSlot<T> = Mutex<Option<Arc<T>>>;
+
+/// A limit on the weight of the filled slots. The slot that was filled first is emptied first.
+#[derive(Debug)]
+pub(super) struct Cache<T: ?Sized> {
+    weight_max: usize,
+    filled: Mutex<FilledSlots<T>>,
+}
+
+#[derive(Debug)]
+struct FilledSlots<T: ?Sized> {
+    slots: VecDeque<(Weak<CacheSlot<T>>, usize)>,
+    weight: usize,
+}
+
+impl<T: ?Sized> Cache<T> {
+    fn new(weight_max: usize) -> Cache<T> {
+        Cache { weight_max, filled: Mutex::new(FilledSlots { slots: VecDeque::new(), weight: 0 }) }
+    }
+
+    /// Returns the slot's item. No lock is held during `load`, which returns the item and its weight.
+    pub fn get(
+        &self,
+        slot: &Arc<CacheSlot<T>>,
+        load: impl FnOnce() -> Result<(Arc<T>, usize), StoreError>,
+    ) -> Result<Arc<T>, StoreError> {
+        if let Some(item) = &*lock(slot) {
+            return Ok(item.clone());
+        }
+        let (item, weight) = load()?;
+        *lock(slot) = Some(item.clone());
+        let filled = &mut *lock(&self.filled);
+        filled.slots.push_back((Arc::downgrade(slot), weight));
+        filled.weight += weight;
+        while filled.weight > self.weight_max
+            && let Some((oldest, weight)) = filled.slots.pop_front()
+        {
+            filled.weight -= weight;
+            if let Some(oldest) = oldest.upgrade() {
+                *lock(&oldest) = None;
+            }
+        }
+        Ok(item)
+    }
+}

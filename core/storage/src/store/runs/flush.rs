@@ -1,0 +1,160 @@
+//! A checkpoint in format 4: each group's changes become new runs.
+
+use std::collections::BTreeSet;
+
+use types::{GroupId, limits::HISTORY_KINDS};
+
+use super::{
+    commit::Commit,
+    group::{FIRST_RUN, GroupRuns, KeptFile, Kind},
+    is_inline,
+    row::{Body, Location},
+    writer::RunWriter,
+};
+use crate::{
+    StoreError,
+    history::replaced_by,
+    segments::is_stream_key,
+    store::{
+        boundary::Share,
+        format::Head,
+        key::records_of,
+        memtable::{Below, Change, Entry, GroupMemtable, StoredRow, Value},
+        values::ValueChanges,
+    },
+};
+
+/// The changes of one group on their way into runs.
+struct Flush<'a> {
+    group: GroupId,
+    memtable: &'a GroupMemtable,
+    runs: GroupRuns,
+    values: ValueChanges<'a>,
+    /// The replaced and removed rows whose values have a place.
+    placed: Vec<(Head, &'a [u8])>,
+    copies_values: bool,
+}
+
+impl Commit<'_> {
+    /// Writes a group's changes. Without `copies_values`, versions keep the files in which they have their values.
+    pub fn flush(
+        &mut self,
+        group: GroupId,
+        memtable: &GroupMemtable,
+        copies_values: bool,
+    ) -> Result<(), StoreError> {
+        let mut runs = self.catalog.edit(group);
+        let values = ValueChanges::new(group, runs.state.revision, memtable);
+        runs.state = memtable.state.unwrap_or(runs.state);
+        runs.usage.history_bytes = runs.usage.history_bytes.wrapping_add_signed(memtable.history_growth);
+        memtable.boundary.iter().for_each(|boundary| runs.move_boundary(boundary));
+        let mut flush = Flush { group, memtable, runs, values, placed: Vec::new(), copies_values };
+        let mut removed = BTreeSet::from_iter(memtable.rewritten.iter().map(Vec::as_slice));
+        let sorted = memtable.changes.sorted();
+        let [events, versions] = HISTORY_KINDS.map(|kind| records_of(kind, &sorted));
+        let rows = [&sorted[..events.start], &sorted[events.end..versions.start], &sorted[versions.end..]];
+        let changes = [&rows[..], &[&sorted[events]], &[&sorted[versions]]];
+        for (kind, changes) in Kind::ALL.into_iter().zip(changes) {
+            let mut writer = RunWriter::new(group, kind);
+            for (key, Entry { change, below }) in changes.iter().copied().flatten().copied() {
+                let replaces = kind == Kind::Rows && self.replace(&mut flush, key, *below)?;
+                match change {
+                    Change::Put(row) if flush.runs.boundary.hides(key, row.meta.mod_revision) => {}
+                    Change::Put(row) => self.put(&mut flush, &mut writer, key, row)?,
+                    Change::Delete if replaces => writer.push_encoded(&mut self.sink, key, &[], 0)?,
+                    Change::Delete => removed.extend((kind != Kind::Rows).then_some(key)),
+                }
+            }
+            let run = if kind == Kind::Events { FIRST_RUN } else { self.sink.directory.take_number() };
+            flush.runs.stacks[kind as usize].insert(run, writer.finish(&mut self.sink)?);
+            if kind == Kind::Rows {
+                flush.values.offer(flush.placed.iter().map(|(head, _)| head));
+            }
+        }
+        for key in removed {
+            self.release(&mut flush, key)?;
+        }
+        let freed = flush.placed.iter().filter_map(|(head, key)| Some((head.place?, *key)));
+        flush.values.write(&mut self.values, freed.collect())?;
+        self.catalog.set(group, flush.runs, self.sink.sizes);
+        Ok(())
+    }
+
+    /// Subtracts the row that a change replaces. Returns whether there is one.
+    fn replace<'a>(&self, flush: &mut Flush<'a>, key: &'a [u8], below: Below) -> Result<bool, StoreError> {
+        match below {
+            Below::Nothing => return Ok(false),
+            // The usage of a stream's row depends on its value.
+            Below::Inline { value_bytes } if !is_stream_key(key) => {
+                flush.runs.usage.count(-1, key, value_bytes.into(), &[]);
+                flush.runs.live.count(-1, key, value_bytes.into(), false);
+            }
+            _ => {
+                let Some(row) = self.release(flush, key)? else { return Ok(false) };
+                flush.runs.usage.count(-1, key, row.meta.value_bytes, row.value.held());
+            }
+        }
+        Ok(true)
+    }
+
+    /// Looks up a row that leaves, and frees its place.
+    fn release<'a>(&self, flush: &mut Flush<'a>, key: &'a [u8]) -> Result<Option<StoredRow>, StoreError> {
+        let Some(found) = self.before.look_up(flush.group, key, 0)? else { return Ok(None) };
+        let (meta, place) = (found.row.meta, found.row.value.place());
+        flush.runs.live.count(-1, key, meta.value_bytes, place.is_some());
+        flush.placed.extend(place.map(|_| (Head { meta, place }, key)));
+        Ok(Some(found.row))
+    }
+
+    fn put<'a>(
+        &mut self,
+        flush: &mut Flush<'a>,
+        writer: &mut RunWriter,
+        key: &[u8],
+        row: &'a StoredRow,
+    ) -> Result<(), StoreError> {
+        let (kind, meta, copy) = (Kind::of(key), row.meta, &mut Vec::new());
+        let value = match &row.value {
+            Value::Held(value) if kind == Kind::Events => {
+                Location::Inline(value, flush.share_of_version(value))
+            }
+            Value::Held(value) if is_inline(key, meta.value_bytes) => Location::Inline(value, None),
+            Value::Held(value) => Location::Placed(match flush.values.take_offered(&self.values, row)? {
+                Some(place) => place,
+                None => flush.values.add(&meta, self.sink.directory.take_number(), value),
+            }),
+            Value::Placed(place) => Location::Placed(*place),
+            Value::InFile(at) if flush.copies_values => {
+                *copy = at.read(&meta)?;
+                Location::Inline(copy, None)
+            }
+            Value::InFile(at) => {
+                types::mark!("version_keeps_file");
+                let file = at.file.info.number;
+                let kept = flush
+                    .runs
+                    .kept
+                    .entry(file)
+                    .or_insert_with(|| KeptFile { file: at.file.clone(), until: 0 });
+                kept.until = kept.until.max(meta.mod_revision);
+                Location::InFile { file, offset: at.offset }
+            }
+        };
+        if kind == Kind::Rows {
+            flush.runs.usage.count(1, key, meta.value_bytes, row.value.held());
+        }
+        flush.runs.live.count(1, key, meta.value_bytes, matches!(value, Location::Placed(_)));
+        writer.push(&mut self.sink, key, &Body { meta, value })
+    }
+}
+
+impl Flush<'_> {
+    /// The share of the version that an event has replaced. A version with a place has none, so that its removal looks
+    /// it up and frees the place.
+    fn share_of_version(&self, event: &[u8]) -> Option<Share> {
+        let key = replaced_by(event)?;
+        let Change::Put(version) = &self.memtable.changes.get(&key)?.change else { return None };
+        (version.value.place().is_none() && is_inline(&key, version.meta.value_bytes))
+            .then(|| Share::of(&key, &version.meta))
+    }
+}

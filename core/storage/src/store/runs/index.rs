@@ -1,0 +1,157 @@
+//! The indexes of a file. The *top index* lists the indexes of its *chapters*, and each of these lists some blocks,
+//! with a Bloom filter of their keys. A get in a file whose chapter is not in memory thus reads a few KiB.
+
+use std::ops::Range;
+
+use crate::store::format::{array, u64_at};
+
+const ENTRY_BYTES: usize = 20;
+/// Bits of the filter for each key, and the number of bits that a key sets. About 1 % of absent keys then pass.
+const BITS_PER_KEY: usize = 10;
+const PROBES: u32 = 6;
+/// All bits of a key are within so many bytes, which the CPU loads together.
+const LINE_BYTES: usize = 64;
+
+/// A block or an index within its file, with its checksum.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extent {
+    pub offset: u32,
+    pub bytes: u32,
+}
+
+impl Extent {
+    pub fn range(self) -> Range<usize> {
+        self.offset as usize..self.offset as usize + self.bytes as usize
+    }
+}
+
+/// A decoded index. Each entry has a key that is above all rows of earlier entries, and not above any of its own.
+#[derive(Debug)]
+pub(super) struct Index {
+    bytes: Vec<u8>,
+    len: usize,
+    filter_at: usize,
+}
+
+impl Index {
+    pub fn decode(bytes: Vec<u8>) -> Option<Index> {
+        let len = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
+        let keys_at =
+            len.checked_mul(ENTRY_BYTES)?.checked_add(4).filter(|end| len > 0 && *end <= bytes.len())?;
+        let mut index = Index { bytes, len, filter_at: 0 };
+        index.filter_at = keys_at + index.key_end(len - 1);
+        ((0..len).map(|at| index.key_end(at)).is_sorted() && index.filter_at <= index.bytes.len())
+            .then_some(index)
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes.len() + size_of::<Index>()
+    }
+
+    #[inline]
+    fn field(&self, entry: usize, offset: usize) -> u32 {
+        u32::from_le_bytes(array(&self.bytes, 4 + entry * ENTRY_BYTES + offset))
+    }
+
+    #[inline]
+    fn key_end(&self, entry: usize) -> usize {
+        self.field(entry, 0) as usize
+    }
+
+    pub fn extent(&self, entry: usize) -> Extent {
+        Extent { offset: self.field(entry, 4), bytes: self.field(entry, 8) }
+    }
+
+    /// The highest modification revision among an entry's rows.
+    pub fn newest(&self, entry: usize) -> u64 {
+        u64_at(&self.bytes, 4 + entry * ENTRY_BYTES + 12)
+    }
+
+    /// The only entry that may have a key.
+    pub fn position(&self, key: &[u8]) -> usize {
+        let (keys, mut low, mut high) = (&self.bytes[4 + self.len * ENTRY_BYTES..], 1, self.len);
+        while low < high {
+            let middle = low.midpoint(high);
+            if keys[self.key_end(middle - 1)..self.key_end(middle)] <= *key {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        low - 1
+    }
+
+    /// The entries that may have keys of a range.
+    pub fn within(&self, (start, end): (&[u8], &[u8])) -> Range<usize> {
+        self.position(start)..self.position(end) + 1
+    }
+
+    /// False only if the chapter has no key with this `xxh3_64`.
+    pub fn may_have(&self, hash: u64) -> bool {
+        let (lines, _) = self.bytes[self.filter_at..].as_chunks::<LINE_BYTES>();
+        let line = lines.get(line_of(hash, lines.len()));
+        line.is_none_or(|line| bits(hash).all(|bit| line[bit / 8] & 1 << (bit % 8) != 0))
+    }
+}
+
+fn line_of(hash: u64, lines: usize) -> usize {
+    (((hash >> 32) * lines as u64) >> 32) as usize
+}
+
+fn bits(hash: u64) -> impl Iterator<Item = usize> {
+    (0..PROBES).map(move |probe| (hash >> (9 * probe)) as usize % (8 * LINE_BYTES))
+}
+
+/// Collects the entries of an index.
+#[derive(Debug, Default)]
+pub(super) struct IndexBuilder {
+    entries: Vec<u8>,
+    keys: Vec<u8>,
+    /// The hashes for the filter. Without any, the index has no filter.
+    pub hashes: Vec<u64>,
+    newest: u64,
+}
+
+impl IndexBuilder {
+    pub fn len(&self) -> usize {
+        self.entries.len() / ENTRY_BYTES
+    }
+
+    pub fn begin_entry(&mut self, key: &[u8]) {
+        self.keys.extend_from_slice(key);
+    }
+
+    pub fn end_entry(&mut self, extent: Extent, newest: u64) {
+        let fields = [self.keys.len() as u32, extent.offset, extent.bytes].map(u32::to_le_bytes);
+        self.entries.extend_from_slice(fields.as_flattened());
+        self.entries.extend_from_slice(&newest.to_le_bytes());
+        self.newest = self.newest.max(newest);
+    }
+
+    /// Appends the index, and empties the builder. Returns the highest revision of all entries.
+    pub fn finish(&mut self, bytes: &mut Vec<u8>) -> u64 {
+        bytes.extend_from_slice(&(self.len() as u32).to_le_bytes());
+        bytes.append(&mut self.entries);
+        bytes.append(&mut self.keys);
+        let (filter_at, lines) = (bytes.len(), (self.hashes.len() * BITS_PER_KEY).div_ceil(8 * LINE_BYTES));
+        bytes.resize(filter_at + lines * LINE_BYTES, 0);
+        let (filter, _) = bytes[filter_at..].as_chunks_mut::<LINE_BYTES>();
+        for hash in self.hashes.drain(..) {
+            let line = &mut filter[line_of(hash, lines)];
+            bits(hash).for_each(|bit| line[bit / 8] |= 1 << (bit % 8));
+        }
+        std::mem::take(&mut self.newest)
+    }
+}
+
+pub(super) fn exercise(bytes: &[u8], key: &[u8]) {
+    if let Some(index) = Index::decode(bytes.to_vec()) {
+        let entry = index.position(key);
+        assert!(entry < index.len());
+        index.may_have(index.newest(entry) ^ index.extent(entry).range().end as u64);
+    }
+}

@@ -1,0 +1,56 @@
+//! Format 4: each group's rows in sorted **runs** of immutable files. See `docs/internals/state-format.md`.
+//!
+//! A checkpoint adds a run, and merges join runs. A job syncs its files, and then commits the [catalog] to redb, which
+//! remains the only commit. Short files are stored inside redb, with the same blocks.
+//!
+//! Guarantee G-ABSENCE: only the verified catalog, indexes, filters and blocks say that a row is missing. Whatever they
+//! name must exist, so a miss in redb is damage. No job writes a row that it has not verified.
+
+mod catalog;
+mod commit;
+mod cursor;
+mod directory;
+mod file;
+mod flush;
+mod group;
+mod index;
+mod merge;
+mod migrate;
+mod plan;
+mod read;
+mod replace;
+mod row;
+mod writer;
+
+pub(crate) use self::directory::parse_name;
+pub(super) use self::{
+    catalog::{CATALOG, CHUNKS, Catalog},
+    commit::commit,
+    directory::RunDirectory,
+    file::FileValue,
+    group::LiveBytes,
+    merge::MergeOrder,
+    plan::{Sizes, Totals},
+    read::{RunReader, RunScan, SkippedDeletions},
+};
+use crate::segments::is_stream_key;
+
+/// Longest value that is stored in its block. Merges do not copy longer values, which have a place in redb.
+pub(super) const INLINE_BYTES_MAX: u64 = 4_096;
+
+/// Whether a new row's value is stored in its block.
+fn is_inline(key: &[u8], value_bytes: u64) -> bool {
+    value_bytes <= INLINE_BYTES_MAX || is_stream_key(key) || group::Kind::of(key) == group::Kind::Events
+}
+
+/// Decodes any bytes as a block, an index and the records of the catalog, whose checksums are taken to be right.
+/// A fuzzer calls it.
+///
+/// # Panics
+/// If a decoder has a fault.
+pub fn exercise_decoders(bytes: &[u8]) {
+    let key = &bytes[bytes.len().saturating_sub(3)..];
+    row::exercise(bytes, key);
+    index::exercise(bytes, key);
+    catalog::exercise(bytes);
+}

@@ -1,0 +1,248 @@
+//! The sizes of files, and the choice of the merges.
+//!
+//! A run of rows is merged with all newer runs once these are as large, so a row is rewritten about once for each
+//! doubling of its group. The history is only joined into parts that can later be dropped whole.
+
+use std::ops::{Range, RangeInclusive};
+
+use super::{
+    catalog::Catalog,
+    file::FileInfo,
+    group::{FIRST_RUN, GroupRuns, Kind, Piece, Stack, files_of},
+};
+use crate::store::key::Key;
+
+/// A run of versions is joined up to this part of all versions.
+const HISTORY_PARTS: u64 = 12;
+/// Smallest part of a stack that is worth a merge on a full disk, unless it is a whole file.
+const WASTE_PARTS: u64 = 64;
+
+/// The sizes of new files. They follow the memtable, so that a small store has the same structure as a large one.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Sizes {
+    /// A file ends with the row that reaches this length.
+    pub file_bytes: u64,
+    /// Shorter files are stored inside redb, so that quiet groups need no syncs and descriptors of their own.
+    pub embedded_bytes: u64,
+}
+
+impl Sizes {
+    pub fn new(memtable_bytes: u64, all_files_bytes: u64) -> Sizes {
+        let least_bytes = (memtable_bytes / 8).clamp(2 * 1024, 4 * 1024 * 1024);
+        let file_bytes = (all_files_bytes / 256).clamp(least_bytes, 4 * least_bytes);
+        Sizes { file_bytes, embedded_bytes: (least_bytes / 16).max(512) }
+    }
+
+    /// Two full blocks fit into a page of redb.
+    pub(super) fn block_bytes(self) -> usize {
+        (self.file_bytes as usize / 8).min(2_000)
+    }
+
+    pub(super) fn chapter_blocks(self) -> usize {
+        (self.file_bytes as usize / 4_096).clamp(3, 64)
+    }
+}
+
+/// The move of a range of keys from consecutive runs into the oldest of them.
+#[derive(Clone, Debug)]
+pub(super) struct Merge {
+    pub runs: RangeInclusive<u64>,
+    pub start: Key,
+    pub end: Option<Key>,
+}
+
+impl Merge {
+    fn of_runs(runs: RangeInclusive<u64>) -> Merge {
+        Merge { runs, start: Key::from(&[][..]), end: None }
+    }
+
+    fn of_pieces(runs: RangeInclusive<u64>, first: &Piece, last: &Piece) -> Merge {
+        Merge { runs, start: first.start.clone(), end: Some(last.end.clone()) }
+    }
+}
+
+/// The approximate size of the rows in a stack's files that no read returns.
+struct Waste {
+    bytes: u64,
+    all_bytes: u64,
+    /// The lowest number among the files that may have such rows.
+    first_file: u64,
+}
+
+impl Waste {
+    fn is_notable(&self, sizes: Sizes) -> bool {
+        self.bytes > (self.all_bytes / WASTE_PARTS).min(sizes.file_bytes)
+    }
+}
+
+impl Stack {
+    /// The numbers from the oldest run to the newest.
+    pub fn span(&self) -> Option<RangeInclusive<u64>> {
+        Some(*self.runs.keys().next()?..=*self.runs.keys().next_back()?)
+    }
+}
+
+impl GroupRuns {
+    fn waste(&self, kind: Kind) -> Option<Waste> {
+        let (files, boundary) = (files_of(self.stacks[kind as usize].pieces()), self.boundary.event.revision);
+        let infos = || files.values().map(|file| &file.info).filter(|_| self.migration.is_none());
+        let all_bytes: u64 = infos().map(|info| info.weight).sum();
+        if kind == Kind::Rows {
+            let bytes = all_bytes.saturating_sub(self.live.weight.cast_unsigned());
+            return Some(Waste { bytes, all_bytes, first_file: infos().next()?.number });
+        }
+        let begun = || infos().filter(|info| info.oldest < boundary);
+        let removed = |info: &FileInfo| {
+            u128::from(info.weight) * u128::from(boundary - info.oldest)
+                / (u128::from(info.newest - info.oldest) + 1)
+        };
+        Some(Waste {
+            bytes: begun().map(removed).sum::<u128>() as u64,
+            all_bytes,
+            first_file: begun().next()?.number,
+        })
+    }
+
+    /// The merge to begin, if any is due. Files with numbers below `waste_below` are rewritten for a small gain too.
+    pub(super) fn due_merge(&self, kind: Kind, sizes: Sizes, waste_below: u64) -> Option<Merge> {
+        let stack = &self.stacks[kind as usize];
+        if stack.merges.is_empty()
+            && let Some(waste) = self.waste(kind)
+        {
+            let is_half = waste.bytes >= (waste.all_bytes / 2).max(sizes.embedded_bytes / 4);
+            if is_half || waste.first_file < waste_below && waste.is_notable(sizes) {
+                return self.merge_of_waste(kind, waste_below == u64::MAX);
+            }
+        }
+        let busy =
+            stack.merges.last().map(|merge| *merge.runs.end()).or(self.migration.as_ref().map(|_| FIRST_RUN));
+        let free = Vec::from_iter(stack.runs.range(busy.map_or(FIRST_RUN, |run| run + 1)..));
+        let bytes_of =
+            |pieces: &[Piece]| files_of(pieces).values().map(|file| u64::from(file.info.bytes)).sum();
+        let bytes: Vec<u64> = free.iter().map(|(_, run)| bytes_of(run)).collect();
+        let due = match kind {
+            Kind::Rows => window(&bytes, 3, u64::MAX)?,
+            Kind::Versions => {
+                let part_bytes = (bytes.iter().sum::<u64>() / HISTORY_PARTS).max(sizes.file_bytes);
+                window(&bytes, if bytes.len() as u64 > 2 * HISTORY_PARTS { 2 } else { 4 }, part_bytes)?
+            }
+            Kind::Events => {
+                let (_, pieces) = free.first()?;
+                let bytes = Vec::from_iter(pieces.iter().map(|piece| u64::from(piece.file.info.bytes)));
+                let due = window(&bytes, 8, sizes.file_bytes)?;
+                return Some(Merge::of_pieces(
+                    FIRST_RUN..=FIRST_RUN,
+                    &pieces[due.start],
+                    &pieces[due.end - 1],
+                ));
+            }
+        };
+        Some(Merge::of_runs(*free[due.start].0..=*free[due.end - 1].0))
+    }
+
+    /// On a full disk, the range with the most deletions comes first.
+    fn merge_of_waste(&self, kind: Kind, is_urgent: bool) -> Option<Merge> {
+        let stack = &self.stacks[kind as usize];
+        if kind == Kind::Rows {
+            let deleting = stack.pieces().filter(|piece| is_urgent && piece.file.info.deletions > 0);
+            return Some(match deleting.max_by_key(|piece| piece.file.info.deletions) {
+                Some(piece) => Merge::of_pieces(stack.span()?, piece, piece),
+                None => Merge::of_runs(stack.span()?),
+            });
+        }
+        let pieces = stack.runs.iter().flat_map(|(number, run)| run.iter().map(|piece| (*number, piece)));
+        let begun = pieces.filter(|(_, piece)| piece.file.info.oldest < self.boundary.event.revision);
+        let (run, piece) = begun.min_by_key(|(_, piece)| piece.file.info.number)?;
+        Some(Merge::of_pieces(run..=run, piece, piece))
+    }
+}
+
+/// The first `len_min` or more neighbours within `sum_max` whose first is no larger than the others together.
+fn window(sizes: &[u64], len_min: usize, sum_max: u64) -> Option<Range<usize>> {
+    (0..sizes.len()).find_map(|first| {
+        let (mut end, mut sum) = (first, 0);
+        while let Some(size) = sizes.get(end).filter(|size| sum + **size <= sum_max) {
+            (end, sum) = (end + 1, sum + size);
+        }
+        (end - first >= len_min && 2 * sizes[first] <= sum).then_some(first..end)
+    })
+}
+
+/// Sums and maximums over the runs of one group or of all groups.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::store) struct Totals {
+    /// Length of the files outside redb.
+    pub file_bytes: u64,
+    /// Size of the embedded files and of the values with a place.
+    pub table_bytes: u64,
+    /// Most free space that a merge needs before it returns any.
+    pub merge_bytes: u64,
+    /// Most runs that a get searches.
+    pub depth: usize,
+    /// Size of the rows that the migration has not copied; `None` after its end.
+    pub unmigrated_bytes: Option<u64>,
+    pub(super) sections: [u64; 3],
+    pub(super) waste_bytes: u64,
+    is_due: bool,
+    /// The lowest number of a file with notable waste.
+    wasteful_file: Option<u64>,
+}
+
+impl Totals {
+    pub(super) fn of(runs: &GroupRuns, sizes: Sizes) -> Totals {
+        let mut totals = Totals {
+            table_bytes: runs.live.placed.max(0).cast_unsigned(),
+            depth: runs.stacks[Kind::Rows as usize].runs.len(),
+            unmigrated_bytes: runs.migration.as_ref().map(|migration| migration.left_bytes),
+            ..Totals::default()
+        };
+        for file in runs.files().values() {
+            totals.file_bytes += file.own_bytes();
+            totals.table_bytes += u64::from(file.info.bytes) - file.own_bytes();
+        }
+        // A merge is in the middle of one file of each run, and a step writes one file before it frees any.
+        let rows = runs.stacks[Kind::Rows as usize].runs.values();
+        let begun_bytes: u64 =
+            rows.filter_map(|run| run.iter().map(|piece| piece.file.own_bytes()).max()).sum();
+        totals.merge_bytes = begun_bytes + 2 * sizes.file_bytes.min(totals.file_bytes + totals.table_bytes);
+        for (kind, stack) in Kind::ALL.into_iter().zip(&runs.stacks) {
+            totals.sections[kind as usize] =
+                stack.pieces().fold(0, |bits, piece| bits | piece.file.info.sections);
+            totals.is_due |= !stack.merges.is_empty() || runs.due_merge(kind, sizes, 0).is_some();
+            if let Some(waste) = runs.waste(kind).filter(|waste| waste.is_notable(sizes)) {
+                totals.waste_bytes += waste.bytes;
+                totals.wasteful_file = totals.wasteful_file.into_iter().chain([waste.first_file]).min();
+            }
+        }
+        totals
+    }
+
+    pub(super) fn of_all(catalog: &Catalog) -> Totals {
+        catalog.groups.values().map(|runs| &runs.totals).fold(Totals::default(), |sum, own| Totals {
+            file_bytes: sum.file_bytes + own.file_bytes,
+            table_bytes: sum.table_bytes + own.table_bytes,
+            merge_bytes: sum.merge_bytes.max(own.merge_bytes),
+            depth: sum.depth.max(own.depth),
+            unmigrated_bytes: sum
+                .unmigrated_bytes
+                .into_iter()
+                .chain(own.unmigrated_bytes)
+                .reduce(u64::saturating_add),
+            is_due: sum.is_due || own.is_due,
+            wasteful_file: sum.wasteful_file.into_iter().chain(own.wasteful_file).min(),
+            ..sum
+        })
+    }
+
+    pub fn has_waste(&self, waste_below: u64) -> bool {
+        self.wasteful_file.is_some_and(|file| file < waste_below)
+    }
+
+    pub(super) fn wants_merge(&self, waste_below: u64) -> bool {
+        self.is_due || self.has_waste(waste_below)
+    }
+
+    pub fn has_work(&self, waste_below: u64) -> bool {
+        self.wants_merge(waste_below) || self.unmigrated_bytes.is_some()
+    }
+}

@@ -1,0 +1,327 @@
+//! Gets and scans in the runs of a checkpoint.
+
+use std::{
+    collections::BTreeMap,
+    iter,
+    sync::{Arc, Mutex, OnceLock},
+};
+
+use bytes::Bytes;
+use redb::ReadTransaction;
+use types::GroupId;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    catalog::{CHUNKS, Catalog},
+    cursor::{Cursor, MergedRuns, Scope},
+    directory::lock,
+    file::{Chunks, FileValue, RunFile, section_bits},
+    group::{GroupRuns, Kind},
+    plan::Totals,
+    row::{self, Body, Location},
+};
+use crate::{
+    STATE_FILE, StoreError,
+    scrub::{reads::MeteredReads, runs::RunPosition},
+    store::{
+        backward::{self, Layer},
+        boundary::{Boundary, Share},
+        engine::engine_error,
+        key::Key,
+        lookups::FoundRow,
+        memtable::{StoredRow, Value},
+        range::ViewRow,
+    },
+};
+
+/// Longest value that a version copies into the memtable. One entry can delete 500,000 keys, also on a full disk.
+const COPIED_BYTES_MAX: u64 = 256;
+/// Consecutive deletions after which a view remembers their range, and after which a scan requests their merge.
+const GAP_DELETIONS_MIN: usize = 16;
+const MERGED_DELETIONS_MIN: usize = 1_024;
+/// Most ranges that a view remembers.
+const GAPS_MAX: usize = 1_024;
+
+/// A range in which a scan found many deletions, and no row.
+#[derive(Clone, Debug)]
+pub(in crate::store) struct SkippedDeletions {
+    pub(super) group: GroupId,
+    pub(super) start: Key,
+    pub(super) end: Key,
+}
+
+/// The ranges of a view in which scans found only deletions, such as the popped part of a queue.
+#[derive(Default)]
+struct Gaps {
+    /// The end of each range, by its start.
+    ends: Mutex<BTreeMap<(GroupId, Key), Key>>,
+    to_merge: OnceLock<SkippedDeletions>,
+}
+
+impl Gaps {
+    fn note(&self, gap: SkippedDeletions, deletions: usize) {
+        if deletions >= MERGED_DELETIONS_MIN {
+            self.to_merge.get_or_init(|| gap.clone());
+        }
+        let ends = &mut *lock(&self.ends);
+        if ends.len() < GAPS_MAX {
+            ends.insert((gap.group, gap.start), gap.end);
+        }
+    }
+
+    /// A gap that reaches this key.
+    fn around(&self, group: GroupId, key: &[u8]) -> Option<(Key, Key)> {
+        let ends = lock(&self.ends);
+        let ((own, start), end) = ends.range(..=(group, key.into())).next_back()?;
+        (*own == group && *key <= **end).then(|| (start.clone(), end.clone()))
+    }
+}
+
+/// The runs of all groups, in one read transaction.
+pub(in crate::store) struct RunReader {
+    pub catalog: Arc<Catalog>,
+    pub totals: Totals,
+    pub(super) chunks: Arc<Chunks>,
+    gaps: Arc<Gaps>,
+}
+
+impl RunReader {
+    pub fn open(read: &ReadTransaction, catalog: Arc<Catalog>) -> Result<RunReader, StoreError> {
+        let chunks = Arc::new(read.open_table(CHUNKS).map_err(engine_error)?);
+        Ok(RunReader { totals: Totals::of_all(&catalog), catalog, chunks, gaps: Arc::default() })
+    }
+
+    pub fn group(&self, group: GroupId) -> Option<&Arc<GroupRuns>> {
+        self.catalog.groups.get(&group)
+    }
+
+    pub fn skipped_deletions(&self) -> Option<SkippedDeletions> {
+        self.gaps.to_merge.get().cloned()
+    }
+
+    /// Returns the newest row of a key, or `Some(None)` if it is removed; `None` if no run has the key.
+    pub fn get(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Option<Option<FoundRow>>, StoreError> {
+        let Some(own) = self.group(group) else { return Ok(None) };
+        let (kind, hash, section) = (Kind::of(key), xxh3_64(key), section_bits(key, Some(key)));
+        let has_revision = revision > 0 && kind != Kind::Rows;
+        for run in own.stacks[kind as usize].runs.values().rev() {
+            let Some(piece) = run.get(run.partition_point(|piece| *piece.end <= *key)) else { continue };
+            let (file, info) = (&piece.file, &piece.file.info);
+            if info.sections & section == 0
+                || has_revision && !(info.oldest..=info.newest).contains(&revision)
+                || *key < *piece.start
+            {
+                continue;
+            }
+            let chapter = file.chapter(&self.chunks, file.top(&self.chunks)?.position(key))?;
+            if !chapter.may_have(hash) {
+                continue;
+            }
+            let extent = chapter.extent(chapter.position(key));
+            let block = file.block(&self.chunks, extent)?;
+            let Some(at) = row::find(&block, key).ok_or_else(|| file.malformed())? else { continue };
+            let (end, body) = (u64::from(extent.offset) + at.end as u64, &block[at]);
+            if body.is_empty() || own.boundary.hides(key, row::revision_of(body)) {
+                return Ok(Some(None));
+            }
+            let (row, _) = decode(own, file, body, Bytes::copy_from_slice)?;
+            let inline_bytes = row.value.held().len() as u64;
+            let origin = (inline_bytes > COPIED_BYTES_MAX && !info.is_embedded)
+                .then(|| FileValue { file: file.clone(), offset: end - inline_bytes });
+            return Ok(Some(Some(FoundRow { row, origin })));
+        }
+        Ok(None)
+    }
+
+    /// The cursors of a scan, those of newer runs first. Gaps say nothing about the history, which keeps the whole range.
+    fn cursors(
+        &self,
+        (group, own): (GroupId, &GroupRuns),
+        boundary: &Boundary,
+        (start, end): (&[u8], Option<&[u8]>),
+        is_backward: bool,
+    ) -> Vec<Cursor> {
+        let mut cursors = Vec::new();
+        for (kind, stack) in Kind::ALL.into_iter().zip(&own.stacks) {
+            if own.totals.sections[kind as usize] & section_bits(start, end) == 0 {
+                continue;
+            }
+            let edge = if is_backward { end } else { Some(start) }.filter(|_| kind == Kind::Rows);
+            let (start, end) = match edge.and_then(|edge| self.gaps.around(group, edge)) {
+                Some((before, _)) if is_backward => (start.into(), Some(before)),
+                Some((_, after)) => (after, end.map(Key::from)),
+                None => (start.into(), end.map(Key::from)),
+            };
+            if end.as_ref().is_none_or(|end| start < *end) {
+                let (chunks, boundary) = (self.chunks.clone(), boundary.clone());
+                let scope = Arc::new(Scope { chunks, start, end, boundary, is_backward });
+                cursors.extend(stack.runs.values().rev().filter_map(|run| Cursor::new(&scope, kind, run)));
+            }
+        }
+        cursors
+    }
+
+    /// `None` if no run has rows in the range.
+    pub fn scan(
+        &self,
+        boundary: &Boundary,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> Result<Option<RunScan>, StoreError> {
+        let Some(own) = self.group(group) else { return Ok(None) };
+        let merged = MergedRuns::new(self.cursors((group, own), boundary, (start, end), false))?;
+        let start = Some(start.into());
+        Ok(merged.first().is_some().then(|| RunScan {
+            group,
+            own: own.clone(),
+            gaps: self.gaps.clone(),
+            start,
+            merged,
+        }))
+    }
+
+    /// The rows of a range from the highest key down, over those of the old tables.
+    pub fn scan_back<'a>(
+        &'a self,
+        boundary: &Boundary,
+        group: GroupId,
+        (start, end): (&[u8], &[u8]),
+        old: Option<Layer<'a>>,
+    ) -> Layer<'a> {
+        let Some(own) = self.group(group) else { return Box::new(iter::empty()) };
+        let cursors = self.cursors((group, own), boundary, (start, Some(end)), true);
+        let mut rows =
+            backward::merge(cursors.into_iter().map(|cursor| layer(own, cursor)).chain(old).collect());
+        let mut end = Some(Key::from(end));
+        Box::new(iter::from_fn(move || {
+            let (mut end, mut lowest, mut deletions) = (end.take(), Vec::new(), 0);
+            let row = loop {
+                match rows.next() {
+                    Some(Ok((key, None))) => {
+                        end.get_or_insert_with(|| Key::after(&key));
+                        (lowest, deletions) = (key, deletions + 1);
+                    }
+                    row => break row,
+                }
+            };
+            if let Some(end) = end.filter(|_| deletions >= GAP_DELETIONS_MIN && own.migration.is_none()) {
+                self.gaps.note(SkippedDeletions { group, start: lowest[..].into(), end }, deletions);
+            }
+            row
+        }))
+    }
+
+    /// Verifies a group's files from a position down. Returns the position of the rest, if there is any.
+    pub fn scrub(
+        &self,
+        from: RunPosition,
+        reads: &mut MeteredReads,
+        damaged: &mut Vec<(String, u64)>,
+    ) -> Option<RunPosition> {
+        let files = self.group(from.group)?.files();
+        let files = files.range(from.lowest.min(from.file)..=from.file).rev();
+        for (&number, file) in files.filter(|(_, file)| file.info.is_embedded == from.is_embedded) {
+            match file.scrub(&self.chunks, if number == from.file { from.chapter } else { 0 }, reads) {
+                Ok(Some(chapter)) => return Some(RunPosition { file: number, chapter, ..from }),
+                Ok(None) => {}
+                Err(_) if from.is_embedded => damaged.push((STATE_FILE.to_owned(), 0)),
+                Err(offset) => damaged.push((file.name(), offset.into())),
+            }
+            if reads.are_spent() && number > from.lowest {
+                return Some(RunPosition { file: number - 1, chapter: 0, ..from });
+            }
+        }
+        None
+    }
+}
+
+/// Decodes a row's body. `hold` gets an inline value.
+#[inline]
+fn decode(
+    own: &GroupRuns,
+    file: &RunFile,
+    body: &[u8],
+    hold: impl FnOnce(&[u8]) -> Bytes,
+) -> Result<(StoredRow, Option<Share>), StoreError> {
+    let Body { mut meta, value } = Body::decode(body).ok_or_else(|| file.malformed())?;
+    let (value, share) = match value {
+        Location::Inline(value, share) => {
+            meta.value_hash = xxh3_64(value);
+            (Value::Held(hold(value)), share)
+        }
+        Location::Placed(place) => (Value::Placed(place), None),
+        Location::InFile { file: number, offset } => {
+            let kept =
+                own.kept.get(&number).ok_or_else(|| file.damaged("a version's value is in no file"))?;
+            (Value::InFile(FileValue { file: kept.file.clone(), offset }), None)
+        }
+    };
+    Ok((StoredRow { meta, value }, share))
+}
+
+/// The rows of a backward cursor. It decodes one whole block at a time.
+fn layer(own: &GroupRuns, mut cursor: Cursor) -> Layer<'_> {
+    let mut rows = Vec::new();
+    let mut next = move || {
+        while rows.is_empty() && cursor.next_block()? {
+            while cursor.next_in_block()? {
+                let body = Some(cursor.rows.body()).filter(|body| !body.is_empty());
+                let row = body.map(|body| decode(own, cursor.file(), body, |_| Bytes::new())).transpose()?;
+                rows.push((cursor.rows.key.clone(), row.map(|(row, _)| row.meta)));
+            }
+        }
+        Ok(rows.pop())
+    };
+    Box::new(iter::from_fn(move || next().transpose()))
+}
+
+/// A position in the rows and deletions of a range.
+pub(in crate::store) struct RunScan {
+    group: GroupId,
+    own: Arc<GroupRuns>,
+    gaps: Arc<Gaps>,
+    /// The start of the range, until the first row.
+    start: Option<Key>,
+    merged: MergedRuns,
+}
+
+impl RunScan {
+    /// `None` at the end.
+    pub fn key(&self) -> Option<&[u8]> {
+        self.merged.first().map(|cursor| &cursor.rows.key[..])
+    }
+
+    /// Moves past the current key. Returns its row, unless it is deleted.
+    #[inline]
+    pub fn take(&mut self) -> Result<Option<ViewRow>, StoreError> {
+        let Some(cursor) = self.merged.first() else { return Ok(None) };
+        let (rows, mut found) = (&cursor.rows, None);
+        if !rows.body().is_empty() {
+            let (row, version) =
+                decode(&self.own, cursor.file(), rows.body(), |value| rows.block.slice_ref(value))?;
+            found = Some(ViewRow { key: rows.key[..].into(), row, version });
+        }
+        self.merged.advance().map(|()| found)
+    }
+
+    /// Skips deletions. The group must have no rows in the old tables, which they would hide.
+    pub fn next_row(&mut self) -> Result<Option<ViewRow>, StoreError> {
+        let (mut start, mut last, mut deletions) = (self.start.take(), Vec::new(), 0);
+        while let Some(cursor) = self.merged.first().filter(|cursor| cursor.rows.body().is_empty()) {
+            start.get_or_insert_with(|| cursor.rows.key[..].into());
+            last.clone_from(&cursor.rows.key);
+            deletions += 1;
+            self.merged.advance()?;
+        }
+        if let Some(start) = start.filter(|_| deletions >= GAP_DELETIONS_MIN) {
+            self.gaps.note(SkippedDeletions { group: self.group, start, end: Key::after(&last) }, deletions);
+        }
+        self.take()
+    }
+}

@@ -1,0 +1,129 @@
+//! The disk space that the store has, and the space that its jobs need.
+
+use super::{
+    DiskUsage, Store,
+    engine::required_bytes,
+    memtable::Memtable,
+    runs::{Sizes, Totals},
+    shrink,
+};
+
+/// The free space that the store's owner needs. Work that can wait leaves it alone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskRoom {
+    /// Free bytes below which puts are refused.
+    pub for_puts: u64,
+    /// Free bytes that are reserved for deletes.
+    pub for_deletes: u64,
+    /// Whether the disk is so full that merges should free all that they can.
+    pub is_short: bool,
+}
+
+/// The rows that are still in the tables of formats 1 to 3.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Migration {
+    /// The part that is copied into format 4, from 0 to 100.
+    pub percent: u64,
+    /// Estimated free space for the copy of the rest.
+    pub required_bytes: u64,
+}
+
+impl Store {
+    /// Tells later jobs how much space to leave.
+    pub fn set_room(&mut self, room: DiskRoom) {
+        self.room = room;
+    }
+
+    pub(super) fn totals(&self) -> Totals {
+        self.view().runs.as_ref().map(|runs| runs.totals).unwrap_or_default()
+    }
+
+    pub(super) fn sizes(&self) -> Sizes {
+        Sizes::new(self.full_memtable_bytes, self.run_bytes())
+    }
+
+    /// Returns the length of the files of runs at the last checkpoint.
+    pub fn run_bytes(&self) -> u64 {
+        self.totals().file_bytes
+    }
+
+    /// Returns the most runs that a get searches.
+    pub fn depth(&self) -> usize {
+        self.totals().depth
+    }
+
+    /// `None` if no group is in an old format.
+    pub fn migration(&self) -> Option<Migration> {
+        let view = self.view();
+        let old = view.old.as_ref().filter(|_| view.groups().next().is_some())?;
+        let (all_bytes, left) = match &view.runs {
+            Some(runs) => (
+                runs.catalog.old_bytes,
+                (100 * runs.totals.unmigrated_bytes?).div_ceil(runs.catalog.old_bytes.max(1)),
+            ),
+            None => (view.file_bytes(), 100),
+        };
+        Some(Migration { percent: 100 - left, required_bytes: old.copy_bytes.min(all_bytes) * left / 100 })
+    }
+
+    /// Whether a checkpoint would free much space, or any on a full disk. Removed history takes no memory, so it
+    /// causes no checkpoint by itself.
+    pub(super) fn frees_space(&self) -> bool {
+        let groups = || self.active.groups.values();
+        -groups().map(|own| own.history_growth).sum::<i64>() > (self.full_memtable_bytes / 4).cast_signed()
+            || self.room.is_short && groups().any(|own| own.has_removals)
+    }
+
+    /// The space of a checkpoint, and of the merges that free its deleted rows.
+    fn required_bytes(&self, rows: u64, bytes: u64) -> u64 {
+        required_bytes(rows, bytes, self.file_bytes())
+            + self.view().runs.as_ref().map_or(0, |runs| runs.totals.merge_bytes)
+    }
+
+    /// Returns the size of all rows in the state file, if they are few enough that a shorter copy may be worthwhile.
+    /// The size is 0 if it is unknown.
+    pub fn sparse_file_rows_bytes(&self) -> Option<u64> {
+        let bytes = self.rows_bytes();
+        shrink::has_lost_data(self.file_bytes(), bytes).then_some(bytes)
+    }
+
+    /// Returns the length of the state file at the last checkpoint, in bytes.
+    pub fn file_bytes(&self) -> u64 {
+        self.view().file_bytes()
+    }
+
+    /// Returns the disk space that the state file took at the last checkpoint, in bytes.
+    pub fn occupied_bytes(&self) -> u64 {
+        self.file_bytes().saturating_sub(self.view().hole_bytes)
+    }
+
+    /// Returns the size of the rows in the state file at the last checkpoint; 0 before [`Format::Levels`].
+    pub fn rows_bytes(&self) -> u64 {
+        match &self.view().runs {
+            Some(runs) => runs.catalog.old_bytes.max(runs.totals.table_bytes),
+            None => self.usage().map_or(0, |usage| usage.values().map(DiskUsage::state_file_bytes).sum()),
+        }
+    }
+
+    /// Returns the free space that the disk must have for a checkpoint of all changes in memory, in bytes.
+    pub fn checkpoint_bytes_required(&self) -> u64 {
+        let frozen = |size: fn(&Memtable) -> u64| self.frozen.as_ref().map_or(0, |at| size(&at.memtable));
+        let rows = self.active_changes() + frozen(Memtable::changes);
+        let bytes = self.memtable_bytes() + self.frozen_bytes();
+        self.required_bytes(rows, bytes) + self.tail_bytes() + frozen(Memtable::tail_bytes)
+    }
+
+    /// Like [`Store::checkpoint_bytes_required`], but without the changes that a running checkpoint is writing now.
+    pub fn next_checkpoint_bytes_required(&self) -> u64 {
+        self.required_bytes(self.active_changes(), self.memtable_bytes()) + self.tail_bytes()
+    }
+
+    fn active_changes(&self) -> u64 {
+        self.active.changes() + self.elsewhere.changes
+    }
+
+    /// Like [`Store::checkpoint_bytes_required`], for a checkpoint with almost no changes.
+    pub fn checkpoint_bytes_least(&self) -> u64 {
+        self.required_bytes(0, 0)
+    }
+}
