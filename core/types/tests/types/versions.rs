@@ -1,4 +1,4 @@
-//! The table of features, and the tables that the page on upgrades makes of it.
+//! The table of features, and the tables that the page of cluster versions makes of it.
 
 use std::fs;
 
@@ -7,8 +7,8 @@ use types::{
     versions::{NEWEST, RELEASES},
 };
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating/upgrade.md");
-const MARKER: &str = "<!-- `UPDATE=1 cargo test -p types upgrade_page` writes the rest of this page. -->\n";
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/releases/cluster-versions.md");
+const MARKER: &str = "<!-- `UPDATE=1 cargo test -p types upgrade_page` writes the next two tables. -->\n";
 
 #[test]
 fn features_are_ordered_by_version() {
@@ -19,7 +19,7 @@ fn features_are_ordered_by_version() {
 #[test]
 fn the_upgrade_page_has_all_releases_and_features() {
     let page = fs::read_to_string(PAGE).unwrap();
-    let (prose, _) = page.split_once(MARKER).expect("the page has the marker");
+    let (prose, rest) = page.split_once(MARKER).expect("the page has the marker");
     let mut text =
         format!("{prose}{MARKER}\n| release | commit | newest cluster version |\n|---|---|---:|\n");
     text += &format!("| {} | this release | {NEWEST} |\n", env!("CARGO_PKG_VERSION"));
@@ -31,6 +31,7 @@ fn the_upgrade_page_has_all_releases_and_features() {
         let (adds, before) = feature.description();
         text += &format!("| {} | {adds} | {before} |\n", feature.since());
     }
+    text += &rest[rest.find("\n## ").expect("a section follows the tables")..];
     if std::env::var_os("UPDATE").is_some() {
         fs::write(PAGE, text).unwrap();
     } else {
