@@ -52,6 +52,7 @@ PAGES = [
     "docs/operating/scaling.md",
     "docs/reference/placement.md",
     "docs/reference/plan.md",
+    "verify/process/contract_sessions.txt",
 ]
 
 
