@@ -75,9 +75,9 @@ step_doc() {
     RUSTDOCFLAGS="-D warnings" ci_cargo doc --workspace --no-deps --quiet
 }
 
-step site works 10 "the manual's site: its links, and its search in Chromium" xtask markdown mdbook chromium playwright
+step site works 10 "the manual's site: its links, and its search in Chromium" xtask workspace markdown mdbook chromium playwright
 step_site() {
-    target/ci/xtask site
+    target/ci/xtask site target/ci/sim
     "$venv/python3" verify/process/manual_site.py target/site/html
 }
 

@@ -7,13 +7,14 @@ mod files;
 mod site;
 mod tidy;
 
-const USAGE: &str = "usage: cargo xtask tidy | limits | site | dist [BINARY | --guided [--bolt]]
+const USAGE: &str = "usage: cargo xtask tidy | limits | site [SIM] | dist [BINARY | --guided [--bolt]]
 
   dist   make the files of a release in target/dist, from BINARY or an optimized build;
          --guided builds twice, and optimizes the second build for the workloads in benches/train.py;
          --bolt then rearranges its code with llvm-bolt
   limits write the values of the constants into docs/reference/limits.md
-  site   build the manual as a site with search in target/site/html; needs mdbook
+  site   build the manual as a site with search in target/site/html; needs mdbook;
+         the lists of faults and invariants come from the simulator SIM, or from a new build
   tidy   check the layout, the documentation and the rules that the compiler cannot check;
          print one line per finding, and exit with status 1 if there are any";
 
@@ -35,7 +36,8 @@ fn main() -> ExitCode {
             }
         },
         ["limits"] => report(write_limits()),
-        ["site"] => report(site::build(&root())),
+        ["site"] => report(site::build(&root(), None)),
+        ["site", simulator] if !simulator.starts_with('-') => report(site::build(&root(), Some(simulator))),
         ["dist"] => package(dist::build::plain(&root())),
         ["dist", "--guided"] => package(dist::build::guided(&root(), false)),
         ["dist", "--guided", "--bolt"] | ["dist", "--bolt", "--guided"] => {

@@ -17,8 +17,11 @@ use crate::{
     },
 };
 
-/// Builds the site, and returns the path of its first page.
-pub fn build(root: &Path) -> Result<Vec<PathBuf>, String> {
+/// A line `<!-- sim --OPTION -->` of a page stands for the simulator's output.
+const SIM_OUTPUT: &str = "<!-- sim ";
+
+/// Builds the site, and returns the path of its first page. Without a `simulator`, Cargo builds one.
+pub fn build(root: &Path, simulator: Option<&str>) -> Result<Vec<PathBuf>, String> {
     let (files, book) = (tidy::tracked(root)?, root.join("target/site"));
     let sources = book.join("src");
     empty_folder(&book)?;
@@ -51,10 +54,23 @@ pub fn build(root: &Path) -> Result<Vec<PathBuf>, String> {
                 text = text.replace(&format!("]({link}{end}"), &format!("]({renamed}{end}"));
             }
         }
+        for line in page.text.lines() {
+            if let Some(option) = line.strip_prefix(SIM_OUTPUT).and_then(|rest| rest.strip_suffix(" -->")) {
+                text = text.replace(line, &output(sim_command(root, simulator).arg(option))?);
+            }
+        }
         write(&sources.join(&page.path), &text, 0o644)?;
     }
     output(Command::new("mdbook").arg("build").arg(&book))?;
     Ok(vec![book.join("html/index.html")])
+}
+
+fn sim_command(root: &Path, simulator: Option<&str>) -> Command {
+    let mut command = Command::new(simulator.unwrap_or("cargo"));
+    if simulator.is_none() {
+        command.current_dir(root).args(["run", "--package", "sim", "--"]);
+    }
+    command
 }
 
 /// The text of a file, or the list of a folder's files.

@@ -10,7 +10,7 @@ pub struct Meaning {
     pub family: &'static str,
     /// Names of the invariants.
     pub invariants: &'static [&'static str],
-    /// Description in Markdown, for `docs/internals/simulation.md`.
+    /// Description in Markdown, for `--list-checkers`.
     pub about: &'static str,
 }
 

@@ -10,12 +10,12 @@ use std::{
     sync::Arc,
 };
 
-use clap::{CommandFactory, Parser};
+use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use scenario::Kind;
 
 use crate::{
-    checks::invariants::{FAMILIES, OmittedInvariants},
+    checks::invariants::OmittedInvariants,
     lab,
     world::{
         Options, StopPoint,
@@ -28,6 +28,7 @@ use crate::{
     },
 };
 
+mod lists;
 mod parse;
 mod report;
 
@@ -55,9 +56,12 @@ struct Arguments {
     /// Print the scenarios of --scenarios, or of this source tree, each with its description.
     #[arg(long)]
     list: bool,
-    /// Print the names of all invariants by family.
+    /// Print all invariants by family, with their meanings.
     #[arg(long)]
     list_checkers: bool,
+    /// Print all faults by family, with their effects.
+    #[arg(long)]
+    list_faults: bool,
     /// Leave out an invariant, or a family of invariants as `family:sessions`. Can be repeated.
     #[arg(long, value_name = "NAME")]
     without: Vec<String>,
@@ -123,11 +127,6 @@ struct Arguments {
     expect_caught: bool,
 }
 
-/// Returns the description of the command line.
-pub fn command() -> clap::Command {
-    Arguments::command()
-}
-
 impl Arguments {
     /// Returns the marks that the run has to pass.
     fn required_marks(&self) -> Result<Vec<&'static str>, String> {
@@ -190,7 +189,11 @@ pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let ended = arguments.options().and_then(|options| match arguments.replay {
         _ if arguments.list_checkers => {
-            list_checkers();
+            lists::checkers();
+            Ok(ExitCode::SUCCESS)
+        }
+        _ if arguments.list_faults => {
+            lists::faults();
             Ok(ExitCode::SUCCESS)
         }
         _ if arguments.list => list(&arguments).map(|()| ExitCode::SUCCESS),
@@ -202,15 +205,6 @@ pub fn main() -> ExitCode {
         eprintln!("sim: {error}");
         ExitCode::FAILURE
     })
-}
-
-fn list_checkers() {
-    for (family, names) in FAMILIES {
-        println!("family:{family}");
-        for name in *names {
-            println!("  {name}");
-        }
-    }
 }
 
 /// All folders of scenarios in this source tree, in alphabetical order.

@@ -31,7 +31,7 @@ pub struct FaultEffect {
     pub family: Family,
     /// The kinds of fault.
     pub faults: &'static [Fault],
-    /// Description in Markdown, for `docs/internals/simulation.md`.
+    /// Description in Markdown, for `--list-faults`.
     pub about: &'static str,
 }
 

@@ -1,10 +1,10 @@
-//! Generates the tables of the simulator's pages with `UPDATE=1`, and checks that they are up to date. Each table stands
+//! Generates the tables of the swarm's page with `UPDATE=1`, and checks that they are up to date. Each table stands
 //! between `<!-- generated: NAME -->` and `<!-- end -->`.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
 use scenario::swarm::{Class, EXCLUSIONS, Feature, Obstacle};
-use sim::{Constraints, NAMED_FAULTS, invariants::MEANINGS, kinds::EFFECTS};
+use sim::Constraints;
 
 const BEGIN: &str = "<!-- generated: ";
 const END: &str = "<!-- end -->";
@@ -19,31 +19,6 @@ impl Tables {
         let row = [names.join(", ").as_str(), about.trim()].map(|cell| cell.replace('|', "\\|"));
         *table += &format!("| {} |\n", row.join(" | "));
     }
-}
-
-fn tables() -> Tables {
-    let mut tables = Tables::default();
-    for option in sim::cli::command().get_arguments() {
-        // Only builds with the feature `planted` have these options.
-        let Some(long) = option.get_long().filter(|long| !["planted", "expect-caught"].contains(long)) else {
-            continue;
-        };
-        let value = option.get_value_names().filter(|_| option.get_action().takes_values());
-        let value = value.map_or(String::new(), |names| format!(" {}", names[0]));
-        let help = option.get_help().expect("every option has a help text").to_string();
-        tables.add_row("options".into(), ["option", "effect"], &[format!("`--{long}{value}`")], &help);
-    }
-    for effect in EFFECTS {
-        let name = |fault| format!("`{fault}`{}", if NAMED_FAULTS.contains(fault) { " †" } else { "" });
-        let names: Vec<String> = effect.faults.iter().map(name).collect();
-        let table = format!("faults {:?}", effect.family).to_lowercase();
-        tables.add_row(table, ["fault", "effect"], &names, effect.about);
-    }
-    for meaning in MEANINGS {
-        let names: Vec<String> = meaning.invariants.iter().map(|name| format!("`{name}`")).collect();
-        tables.add_row(format!("family {}", meaning.family), ["invariant", "meaning"], &names, meaning.about);
-    }
-    tables
 }
 
 fn swarm_tables() -> Tables {
@@ -80,8 +55,7 @@ fn swarm_tables() -> Tables {
 }
 
 #[test]
-fn the_tables_of_the_pages_are_up_to_date() {
-    check_page("docs/internals/simulation.md", tables());
+fn the_tables_of_the_page_are_up_to_date() {
     check_page("docs/internals/swarm.md", swarm_tables());
 }
 
