@@ -50,18 +50,13 @@ step_properties() {
 
 step planted computes 90 "planted bugs are caught" simulator
 step_planted() {
-    simulator test --no-fail-fast --test planted -- --skip page::
+    simulator test --no-fail-fast --test planted
     simulator test --no-fail-fast --test raft --test node --test leaderless --test cost -- planted noticed
 }
 
 step instructions computes 60 "the instructions of each operation on three nodes stay within their budget" valgrind
 step_instructions() {
     cargo run --locked --profile fast -p cost -- --instructions --check
-}
-
-step planted_page computes 10 "the page of planted bugs lists them all" simulator markdown
-step_planted_page() {
-    simulator test --test planted page::
 }
 
 step features computes 20 "clippy with planted bugs, and on the fuzz targets" simulator fuzzers jq

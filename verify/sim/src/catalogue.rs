@@ -1,7 +1,6 @@
 //! The catalogue of planted bugs: how each is searched for, and the number of seeds that find it.
 //!
-//! `verify/planted/README.md` says what each bug does and where it comes from; the program `catalogue` measures and
-//! updates that page.
+//! The program `catalogue` writes the measurements to `verify/planted/bugs.tsv`.
 
 use std::{
     ops::Range,
@@ -409,12 +408,12 @@ pub struct Row {
 /// If the scenario cannot be read.
 pub fn measure(bug: Planted) -> Result<Row, String> {
     let scenario = match search(bug) {
-        Search::Worlds(name) => format!("`{name}`"),
-        Search::Outcomes(name) => format!("`{name}`, effects only"),
-        Search::Breach(_, name) => format!("`{name}`, liveness and crashes"),
-        Search::Twice(name) => format!("`{name}`, each seed twice"),
+        Search::Worlds(name) => name.into(),
+        Search::Outcomes(name) => format!("{name}, effects only"),
+        Search::Breach(_, name) => format!("{name}, liveness and crashes"),
+        Search::Twice(name) => format!("{name}, each seed twice"),
         Search::Experiments => "experiments with the planner".into(),
-        Search::Directed(test) => format!("`{test}`"),
+        Search::Directed(test) => test.into(),
     };
     let (bug_name, seeds, caught_by, families) = (bug.name(), Vec::new(), Vec::new(), Vec::new());
     let mut row = Row { bug: bug_name, scenario, caught_by, seeds, families };
@@ -457,8 +456,8 @@ pub fn family(invariant: &str) -> Option<&'static str> {
 }
 
 impl Row {
-    /// Formats the row for a Markdown table.
-    pub fn markdown(&self) -> String {
+    /// Formats the row with tabs between its cells.
+    pub fn line(&self) -> String {
         let number = |seeds: Option<u64>| seeds.map_or(format!("> {SEEDS_MAX}"), |seeds| seeds.to_string());
         let mut sorted = self.seeds.clone();
         sorted.sort_by_key(|seeds| seeds.unwrap_or(u64::MAX));
@@ -469,9 +468,9 @@ impl Row {
         let caught_by = if self.caught_by.is_empty() { "the test".into() } else { self.caught_by.join(", ") };
         let families = match self.families[..] {
             [] => "-".to_string(),
-            [only] => format!("only **{only}**"),
+            [only] => format!("only {only}"),
             [..] => self.families.join(", then "),
         };
-        format!("| `{}` | {} | {caught_by} | {seeds} | {families} |", self.bug, self.scenario)
+        format!("{}\t{}\t{caught_by}\t{seeds}\t{families}", self.bug, self.scenario)
     }
 }

@@ -1,6 +1,6 @@
 //! Measures the number of seeds in which each planted bug is caught, and the checker that catches it.
 //!
-//! `cargo run --profile sim -p sim --features planted --bin catalogue -- --into verify/planted/README.md`
+//! `cargo run --profile sim -p sim --features planted --bin catalogue -- --into verify/planted/bugs.tsv`
 
 use std::{collections::BTreeMap, fs, io, path::PathBuf, process::ExitCode};
 
@@ -8,10 +8,8 @@ use clap::Parser;
 use sim::catalogue::measure;
 use types::Planted;
 
-/// Marks in the page around the measured table.
-const BEGIN: &str = "<!-- measured: begin -->\n";
-const END: &str = "<!-- measured: end -->";
-const HEAD: &str = "| bug | scenario | caught by | seeds | families |\n|---|---|---|---|---|\n";
+/// The measured columns. The file has each bug's source after them.
+const HEAD: &str = "bug\tscenario\tcaught by\tseeds\tfamilies";
 
 /// Searches for every planted bug from several seeds, and prints a table row for each bug.
 #[derive(Debug, Parser)]
@@ -22,7 +20,7 @@ struct Arguments {
     /// Print one JSON object a line instead of a table.
     #[arg(long)]
     json: bool,
-    /// Write the table into this page, between its marks. Rows of bugs that this run does not measure stay.
+    /// Write the table into this file. The sources stay, as do the rows of bugs that this run does not measure.
     #[arg(long, value_name = "FILE", conflicts_with = "json")]
     into: Option<PathBuf>,
 }
@@ -52,35 +50,32 @@ fn main() -> ExitCode {
 fn run(arguments: &Arguments, bugs: &[Planted]) -> io::Result<bool> {
     let (mut rows, mut caught) = (BTreeMap::new(), true);
     if !arguments.json {
-        print!("{HEAD}");
+        println!("{HEAD}");
     }
     for bug in bugs {
         let row = measure(*bug).map_err(io::Error::other)?;
         caught &= row.seeds.iter().all(Option::is_some);
         match arguments.json {
             true => println!("{}", serde_json::to_string(&row)?),
-            false => println!("{}", row.markdown()),
+            false => println!("{}", row.line()),
         }
-        rows.insert(*bug, row.markdown());
+        rows.insert(*bug, row.line());
     }
     if let Some(path) = &arguments.into {
-        let page = fs::read_to_string(path)?;
-        let parts = page.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
-        let (before, after) = parts.ok_or_else(|| io::Error::other("the page has no marks for the table"))?;
-        let old = &page[before.len() + BEGIN.len()..page.len() - after.len() - END.len()];
-        fs::write(path, format!("{before}{BEGIN}{}{END}{after}", table(old, &rows)))?;
+        fs::write(path, table(&fs::read_to_string(path)?, &rows))?;
     }
     Ok(caught)
 }
 
 /// Returns the table with the new rows, and the old rows of bugs that were not measured.
 fn table(old: &str, new: &BTreeMap<Planted, String>) -> String {
-    let mut table = HEAD.to_string();
+    let mut table = format!("{HEAD}\tsource\n");
     for bug in Planted::ALL {
-        let begin = format!("| `{}` |", bug.name());
-        let row =
-            new.get(bug).map(String::as_str).or_else(|| old.lines().find(|row| row.starts_with(&begin)));
-        table.extend(row.map(|row| format!("{row}\n")));
+        let begin = format!("{}\t", bug.name());
+        let old_row = old.lines().find(|row| row.starts_with(&begin));
+        let (measured, source) = old_row.and_then(|row| row.rsplit_once('\t')).unzip();
+        let measured = new.get(bug).map(String::as_str).or(measured);
+        table.extend(measured.map(|measured| format!("{measured}\t{}\n", source.unwrap_or("-"))));
     }
     table
 }

@@ -7,7 +7,7 @@ mod across;
 mod by_one_invariant;
 mod fencing;
 mod idempotency;
-mod page;
+mod list;
 mod probes;
 mod redis;
 mod shrink;
