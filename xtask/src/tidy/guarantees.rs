@@ -1,77 +1,89 @@
 //! Rule 2: nothing is promised that no checker checks. `docs/guarantees.md` states each guarantee, and
-//! `docs/internals/evidence.md` has a row for it. Everything that a row names must exist: code with the guarantee's id,
+//! `verify/evidence.toml` has a row for it. Everything that a row names must exist: code with the guarantee's id,
 //! a checker, a scenario, and a planted bug. In turn, every id, checker, scenario and planted bug must have a row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize;
+
 use super::SourceFile;
 
 const STATEMENTS: &str = "docs/guarantees.md";
-const EVIDENCE: &str = "docs/internals/evidence.md";
+const EVIDENCE: &str = "verify/evidence.toml";
 /// A planted bug that this page names only adds work, and breaks no guarantee.
 const COSTS: &str = "docs/internals/cost.md";
 const CHECKERS: &str = "verify/check/src/checkers.rs";
 const SCENARIOS: &str = "verify/sim/scenarios/";
+/// Names the planted bugs that need real servers.
+const SERVER_BUGS: &str = "verify/process/access/planted.py";
 
-/// A guarantee with its evidence.
-struct Row<'a> {
-    id: &'a str,
-    statement: &'a str,
-    code: &'a str,
-    checkers: &'a str,
-    scenarios: &'a str,
-    bugs: &'a str,
+/// The content of [`EVIDENCE`].
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Evidence {
+    guarantees: BTreeMap<String, Row>,
+    promises: BTreeMap<String, Vec<Promise>>,
 }
 
-/// Checks the table against the source tree.
+/// The evidence of a guarantee.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Row {
+    code: Vec<String>,
+    checkers: Vec<String>,
+    tests: Vec<String>,
+    scenarios: Vec<String>,
+    bugs: Vec<String>,
+}
+
+/// A promise that only tests check.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Promise {
+    text: String,
+    rests_on: Vec<String>,
+    code: Vec<String>,
+    tests: Vec<String>,
+    bugs: Vec<String>,
+}
+
+/// Checks the evidence against the source tree.
 pub fn check(files: &[SourceFile]) -> Vec<String> {
-    let mut findings = Vec::new();
-    let rows = rows(files, &mut findings);
+    let Evidence { guarantees, promises } = match toml::from_str(text(files, EVIDENCE).unwrap_or_default()) {
+        Ok(evidence) => evidence,
+        Err(error) => return vec![format!("{EVIDENCE}: {error}")],
+    };
     let known = Known::gather(files);
-    for row in &rows {
-        findings.extend(
-            check_row(row, &known, files).into_iter().map(|what| format!("{EVIDENCE}: {}: {what}", row.id)),
-        );
+    let mut findings = check_statements(&guarantees, files);
+    for (id, row) in &guarantees {
+        findings
+            .extend(check_row(id, row, &known, files).iter().map(|what| format!("{EVIDENCE}: {id}: {what}")));
     }
-    findings.extend(check_the_other_way(&rows, &known));
+    for promise in promises.values().flatten() {
+        let found = check_promise(promise, &known, files);
+        findings.extend(found.iter().map(|what| format!("{EVIDENCE}: {:?}: {what}", promise.text)));
+    }
+    findings.extend(check_the_other_way(&guarantees, &known));
     findings
 }
 
-/// Joins the two rows of each guarantee: its statement and its evidence.
-fn rows<'a>(files: &'a [SourceFile], findings: &mut Vec<String>) -> Vec<Row<'a>> {
-    let mut statements = table(files, STATEMENTS, findings);
-    let mut rows = Vec::new();
-    for (id, [code, checkers, scenarios, bugs]) in table(files, EVIDENCE, findings) {
-        let [statement] = statements.remove(id).unwrap_or_default();
-        rows.push(Row { id, statement, code, checkers, scenarios, bugs });
-    }
-    findings.extend(statements.keys().map(|id| format!("{STATEMENTS}: {id} has no evidence")));
-    rows
-}
-
-/// Returns the `N` cells that follow each guarantee's id on a page.
-fn table<'a, const N: usize>(
-    files: &'a [SourceFile],
-    path: &str,
-    findings: &mut Vec<String>,
-) -> BTreeMap<&'a str, [&'a str; N]> {
-    let mut rows = BTreeMap::new();
-    let Some(page) = files.iter().find(|file| file.path == path) else {
-        findings.push(format!("{path} is missing"));
-        return rows;
-    };
-    for line in page.text.lines().filter(|line| line.starts_with("| G-")) {
+/// Checks that exactly the guarantees with evidence are stated, each once.
+fn check_statements(rows: &BTreeMap<String, Row>, files: &[SourceFile]) -> Vec<String> {
+    let (mut findings, mut stated) = (Vec::new(), BTreeSet::new());
+    for line in text(files, STATEMENTS).unwrap_or_default().lines().filter(|line| line.starts_with("| G-")) {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
         let id = cells[0];
-        let Ok(rest) = cells[1..].try_into() else {
-            findings.push(format!("{path}: {id} has {} cells, not {}", cells.len(), N + 1));
-            continue;
-        };
-        if rows.insert(id, rest).is_some() {
-            findings.push(format!("{path}: {id} has two rows"));
+        if cells.len() != 2 {
+            findings.push(format!("{STATEMENTS}: {id} has {} cells, not 2", cells.len()));
+        } else if !rows.contains_key(id) {
+            findings.push(format!("{STATEMENTS}: {id} has no evidence in {EVIDENCE}"));
+        } else if !cells[1].is_empty() && !stated.insert(id) {
+            findings.push(format!("{STATEMENTS}: {id} has two rows"));
         }
     }
-    rows
+    let unstated = rows.keys().filter(|id| !stated.contains(id.as_str()));
+    findings.extend(unstated.map(|id| format!("{STATEMENTS}: {id} is not stated")));
+    findings
 }
 
 /// Names found in the source tree.
@@ -99,7 +111,7 @@ impl Known {
             checkers.extend(quoted_after(names.unwrap_or_default(), "=> \""));
         }
         let bugs = sources().flat_map(|file| variants(&file.text, "\ncatalogue! {"));
-        let costs = files.iter().find(|file| file.path == COSTS).map_or("", |file| &file.text);
+        let costs = text(files, COSTS).unwrap_or_default();
         let bugs = bugs.filter(|bug| !costs.contains(&format!("`{bug}`"))).collect();
         let scenarios = files.iter().map(|file| file.path.clone());
         let scenarios =
@@ -108,58 +120,58 @@ impl Known {
     }
 }
 
-fn check_row(row: &Row<'_>, known: &Known, files: &[SourceFile]) -> Vec<String> {
-    let mut findings = Vec::new();
-    if row.statement.is_empty() {
-        findings.push("nothing is stated".to_owned());
-    }
-    let code = targets(row.code);
-    if code.is_empty() {
-        findings.push("no code is named".to_owned());
-    }
-    for path in code {
-        match files.iter().find(|file| file.path == path) {
-            None => findings.push(format!("{path} is not there")),
-            Some(file) if !ids(&file.text).any(|id| id == row.id) => {
-                findings.push(format!("{path} does not say `{}`", row.id));
-            }
-            Some(_) => {}
+fn check_row(id: &str, row: &Row, known: &Known, files: &[SourceFile]) -> Vec<String> {
+    let mut findings = missing_files(&[&row.code, &row.tests, &row.scenarios], files);
+    for (kind, count) in [
+        ("code", row.code.len()),
+        ("checker", row.checkers.len() + row.tests.len()),
+        ("scenario", row.scenarios.len()),
+        ("planted bug", row.bugs.len()),
+    ] {
+        if count == 0 {
+            findings.push(format!("no {kind} is named"));
         }
     }
-    let (checkers, tests) = (backticked(row.checkers), targets(row.checkers));
-    if checkers.is_empty() && tests.is_empty() {
-        findings.push("no checker is named".to_owned());
+    for path in &row.code {
+        if text(files, path).is_some_and(|text| !ids(text).any(|own| own == id)) {
+            findings.push(format!("{path} does not say `{id}`"));
+        }
     }
-    let unknown = checkers.into_iter().filter(|name| !known.checkers.contains(*name));
-    findings.extend(unknown.map(|name| format!("there is no checker `{name}`")));
-    let scenarios = targets(row.scenarios);
-    if scenarios.is_empty() {
-        findings.push("no scenario is named".to_owned());
-    }
-    let missing = tests.iter().chain(&scenarios).filter(|path| !files.iter().any(|file| file.path == **path));
-    findings.extend(missing.map(|path| format!("{path} is not there")));
-    let bugs = backticked(row.bugs);
-    if bugs.is_empty() {
-        findings.push("no planted bug is named".to_owned());
-    }
-    let unknown = bugs.into_iter().filter(|name| !known.bugs.contains(*name));
-    findings.extend(unknown.map(|name| format!("there is no planted bug `{name}`")));
+    findings.extend(unknown("checker", &row.checkers, |name| known.checkers.contains(name)));
+    findings.extend(unknown("planted bug", &row.bugs, |name| known.bugs.contains(name)));
     findings
 }
 
-fn check_the_other_way(rows: &[Row<'_>], known: &Known) -> Vec<String> {
-    let ids: BTreeSet<&str> = rows.iter().map(|row| row.id).collect();
-    let checkers: BTreeSet<&str> = rows.iter().flat_map(|row| backticked(row.checkers)).collect();
-    let bugs: BTreeSet<&str> = rows.iter().flat_map(|row| backticked(row.bugs)).collect();
-    let scenarios: BTreeSet<String> = rows.iter().flat_map(|row| targets(row.scenarios)).collect();
-    let without = |kind: &str, all: &BTreeSet<String>, named: &dyn Fn(&str) -> bool| -> Vec<String> {
-        let alone = all.iter().filter(|name| !named(name));
-        alone.map(|name| format!("{EVIDENCE}: no row has {kind} {name}")).collect()
-    };
-    let mut findings = without("the guarantee", &known.ids, &|name| ids.contains(name));
-    findings.extend(without("the checker", &known.checkers, &|name| checkers.contains(name)));
-    findings.extend(without("the planted bug", &known.bugs, &|name| bugs.contains(name)));
-    findings.extend(without("the scenario", &known.scenarios, &|name| scenarios.contains(name)));
+fn check_promise(promise: &Promise, known: &Known, files: &[SourceFile]) -> Vec<String> {
+    let mut findings = missing_files(&[&promise.code, &promise.tests], files);
+    if promise.tests.is_empty() {
+        findings.push("no test is named".to_owned());
+    }
+    let bugs = text(files, SERVER_BUGS).unwrap_or_default();
+    findings.extend(unknown("guarantee", &promise.rests_on, |id| known.ids.contains(id)));
+    findings.extend(unknown("planted bug", &promise.bugs, |name| bugs.contains(&format!("\"{name}\":"))));
+    findings
+}
+
+fn missing_files(paths: &[&[String]], files: &[SourceFile]) -> Vec<String> {
+    unknown("file", &paths.concat(), |path| text(files, path).is_some())
+}
+
+fn unknown(kind: &str, names: &[String], exists: impl Fn(&str) -> bool) -> Vec<String> {
+    names.iter().filter(|name| !exists(name)).map(|name| format!("there is no {kind} `{name}`")).collect()
+}
+
+fn check_the_other_way(rows: &BTreeMap<String, Row>, known: &Known) -> Vec<String> {
+    let mut findings = Vec::new();
+    for (kind, all, named) in [
+        ("guarantee", &known.ids, BTreeSet::from_iter(rows.keys())),
+        ("checker", &known.checkers, rows.values().flat_map(|row| &row.checkers).collect()),
+        ("planted bug", &known.bugs, rows.values().flat_map(|row| &row.bugs).collect()),
+        ("scenario", &known.scenarios, rows.values().flat_map(|row| &row.scenarios).collect()),
+    ] {
+        let alone = all.iter().filter(|name| !named.contains(name));
+        findings.extend(alone.map(|name| format!("{EVIDENCE}: no row has the {kind} {name}")));
+    }
     findings
 }
 
@@ -201,11 +213,6 @@ fn variants(text: &str, start: &str) -> Vec<String> {
     lines.filter(|line| line.starts_with(|c: char| c.is_ascii_uppercase())).map(str::to_owned).collect()
 }
 
-fn backticked(cell: &str) -> Vec<&str> {
-    cell.split('`').skip(1).step_by(2).collect()
-}
-
-/// Resolves the links of a table cell to paths from the repository's root.
-fn targets(cell: &str) -> Vec<String> {
-    super::docs::links(cell).map(|link| super::docs::resolve("docs/internals", link)).collect()
+fn text<'a>(files: &'a [SourceFile], path: &str) -> Option<&'a str> {
+    files.iter().find(|file| file.path == path).map(|file| file.text.as_str())
 }

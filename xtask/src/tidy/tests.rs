@@ -107,10 +107,12 @@ fn guaranteed() -> Vec<SourceFile> {
     vec![
         file("docs/guarantees.md", "# G\n\n| id | guarantee |\n|---|---|\n| G-ONCE | Once. |\n"),
         file(
-            "docs/internals/evidence.md",
-            "| id | code | checker | scenario | planted bug |\n|---|---|---|---|---|\n\
-             | G-ONCE | [once](../../core/a/src/once.rs) | `one_effect`, `effects` | \
-             [kill](../../verify/sim/scenarios/fast/kill.toml) | `Twice` |\n",
+            "verify/evidence.toml",
+            "[guarantees.G-ONCE]
+             code = ['core/a/src/once.rs']
+             checkers = ['one_effect', 'effects']
+             scenarios = ['verify/sim/scenarios/fast/kill.toml']
+             bugs = ['Twice']",
         ),
         file("core/a/src/once.rs", "//! Guarantee G-ONCE: once."),
         file("core/raft/src/planted.rs", "//! X.\ncatalogue! {\n    /// Again.\n    Twice,\n}\n"),
@@ -137,7 +139,7 @@ fn a_guarantee_without_code_checker_scenario_or_bug_is_found() {
         assert!(!guarantees::check(&files).is_empty(), "{path} is empty and nobody noticed");
     }
     for (cell, missing) in
-        [("Once.", "stated"), ("`one_effect`, `effects`", "checker"), ("`Twice`", "planted bug")]
+        [("Once.", "stated"), ("'one_effect', 'effects'", "checker"), ("'Twice'", "planted bug")]
     {
         let mut files = guaranteed();
         for page in &mut files[..2] {
@@ -145,6 +147,21 @@ fn a_guarantee_without_code_checker_scenario_or_bug_is_found() {
         }
         let findings = guarantees::check(&files).join("\n");
         assert!(findings.contains(missing), "{cell}: {findings}");
+    }
+}
+
+#[test]
+fn everything_that_a_promise_names_must_exist() {
+    let findings = |fields: &str| {
+        let mut files = guaranteed();
+        files[1].text += &format!("\n[[promises.etcd]]\ntext = 'Once.'\n{fields}");
+        files.push(file("verify/process/access/planted.py", "\"unchecked\": ()"));
+        guarantees::check(&files).len()
+    };
+    let kept = "rests_on = ['G-ONCE']\ntests = ['core/a/src/once.rs']\nbugs = ['unchecked']";
+    assert_eq!((findings(kept), findings("")), (0, 1));
+    for name in ["ONCE", "once.rs", "unchecked", "rests_on"] {
+        assert_eq!(findings(&kept.replace(name, "other")), 1, "{name}");
     }
 }
 
@@ -167,7 +184,7 @@ fn checks_that_no_guarantee_names_are_found() {
     for (path, text, expected) in more {
         let mut files = guaranteed();
         files.push(file(path, text));
-        assert_eq!(guarantees::check(&files), [format!("docs/internals/evidence.md: no row has {expected}")]);
+        assert_eq!(guarantees::check(&files), [format!("verify/evidence.toml: no row has {expected}")]);
     }
 }
 
