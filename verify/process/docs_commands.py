@@ -53,6 +53,8 @@ PAGES = [
     "docs/reference/placement.md",
     "docs/reference/plan.md",
     "verify/process/contract_sessions.txt",
+    "verify/process/history_sessions.txt",
+    "verify/process/plan_sessions.txt",
 ]
 
 
