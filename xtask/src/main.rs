@@ -7,7 +7,8 @@ mod files;
 mod site;
 mod tidy;
 
-const USAGE: &str = "usage: cargo xtask tidy | limits | site [SIM] | dist [BINARY | --guided [--bolt]]
+const USAGE: &str =
+    "usage: cargo xtask tidy | words | limits | site [SIM] | dist [BINARY | --guided [--bolt]]
 
   dist   make the files of a release in target/dist, from BINARY or an optimized build;
          --guided builds twice, and optimizes the second build for the workloads in benches/train.py;
@@ -16,7 +17,8 @@ const USAGE: &str = "usage: cargo xtask tidy | limits | site [SIM] | dist [BINAR
   site   build the manual as a site with search in target/site/html; needs mdbook;
          the lists of faults and invariants come from the simulator SIM, or from a new build
   tidy   check the layout, the documentation and the rules that the compiler cannot check;
-         print one line per finding, and exit with status 1 if there are any";
+         print one line per finding, and exit with status 1 if there are any
+  words  print the words and the budget of each part of the manual";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -35,6 +37,7 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         },
+        ["words"] => report(print_words().map(|()| Vec::new())),
         ["limits"] => report(write_limits()),
         ["site"] => report(site::build(&root(), None)),
         ["site", simulator] if !simulator.starts_with('-') => report(site::build(&root(), Some(simulator))),
@@ -59,6 +62,17 @@ fn write_limits() -> Result<Vec<PathBuf>, String> {
     let path = root().join(tidy::limits::PAGE);
     files::write(&path, &tidy::limits::page(&tidy::tracked(&root())?)?, 0o644)?;
     Ok(vec![path])
+}
+
+fn print_words() -> Result<(), String> {
+    let (mut total, mut total_max) = (0, 0);
+    for (part, words) in tidy::budgets::count(&tidy::tracked(&root())?)? {
+        println!("{words:>6} of {:>6}  {}", part.words_max, part.name);
+        total += words;
+        total_max += part.words_max;
+    }
+    println!("{total:>6} of {total_max:>6}  all");
+    Ok(())
 }
 
 /// Prints the files that a task has written, or its error.

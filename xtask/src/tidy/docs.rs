@@ -19,17 +19,8 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
     findings
 }
 
-/// Checks that the table of contents has every page of `docs/`, since the site has only these pages.
-pub fn check_summary(files: &[SourceFile]) -> Vec<String> {
-    let summary = find(files, SUMMARY).map_or("", |file| file.text.as_str());
-    let listed: BTreeSet<String> = links(summary).map(|link| resolve("docs", link)).collect();
-    let pages =
-        files.iter().map(|file| &file.path).filter(|path| path.starts_with("docs/") && path.ends_with(".md"));
-    let missing = pages.filter(|path| *path != SUMMARY && !listed.contains(*path));
-    missing.map(|path| format!("{SUMMARY}: no line for {path}")).collect()
-}
-
-fn find<'a>(files: &'a [SourceFile], path: &str) -> Option<&'a SourceFile> {
+/// Returns the file with this path.
+pub fn find<'a>(files: &'a [SourceFile], path: &str) -> Option<&'a SourceFile> {
     files.iter().find(|file| file.path == path)
 }
 

@@ -214,5 +214,5 @@ fn variants(text: &str, start: &str) -> Vec<String> {
 }
 
 fn text<'a>(files: &'a [SourceFile], path: &str) -> Option<&'a str> {
-    files.iter().find(|file| file.path == path).map(|file| file.text.as_str())
+    super::docs::find(files, path).map(|file| file.text.as_str())
 }

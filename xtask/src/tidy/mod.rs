@@ -2,6 +2,7 @@
 
 use std::{path::Path, process::Command};
 
+pub mod budgets;
 mod builds;
 mod defaults;
 mod directions;
@@ -51,7 +52,7 @@ pub fn run(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(directions::check_crates(&metadata));
     findings.extend(directions::check_modules(&files));
     findings.extend(docs::check(&files));
-    findings.extend(docs::check_summary(&files));
+    findings.extend(budgets::check(&files));
     findings.extend(exclusions::check(&files));
     findings.extend(marks::check(&files));
     findings.extend(metrics::check(&files));

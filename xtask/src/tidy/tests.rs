@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{SourceFile, builds, defaults, docs, guarantees, layout, lists, marks, metrics, rules};
+use super::{SourceFile, budgets, builds, defaults, docs, guarantees, layout, lists, marks, metrics, rules};
 
 fn file(path: &str, text: &str) -> SourceFile {
     SourceFile { path: path.into(), text: text.into() }
@@ -237,9 +237,29 @@ fn a_copy_of_a_list_that_lacks_a_name_is_found() {
 }
 
 #[test]
-fn a_page_that_the_summary_lacks_is_found() {
-    let files = [file(docs::SUMMARY, "- [A](a.md)"), file("docs/a.md", ""), file("docs/b.md", "")];
-    assert_eq!(docs::check_summary(&files), ["docs/SUMMARY.md: no line for docs/b.md"]);
+fn every_page_counts_for_the_budget_of_one_part() {
+    let parts =
+        "parts = [{ name = 'Learn', headings = ['A', 'B'], words_max = 3 }, { name = 'C', words_max = 1 }]";
+    let findings = |summary: &str, page: &str| {
+        budgets::check(&[
+            file("docs/budgets.toml", parts),
+            file(docs::SUMMARY, summary),
+            file("README.md", page),
+            file("docs/b.md", "one"),
+            file("docs/c.md", "one"),
+        ])
+        .join("\n")
+    };
+    let summary = "# Contents\n# A\n- [A](../README.md)\n# B\n- [B](b.md)\n# C\n- [C](c.md)\n";
+    assert_eq!(findings(summary, "one\ntwo"), "");
+    assert_eq!(findings(summary, "one two three"), "docs/budgets.toml: Learn has 4 words; shorten it to 3");
+    for (old, new, finding) in [
+        ("- [A](../README.md)", "", "no line for README.md"),
+        ("# C", "# D", "no line for docs/c.md"),
+        ("c.md", "b.md", "docs/b.md is listed twice"),
+    ] {
+        assert!(findings(&summary.replace(old, new), "").contains(finding), "{finding}");
+    }
 }
 
 #[test]
