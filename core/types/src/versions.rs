@@ -6,7 +6,8 @@
 //! does not depend on it.
 //!
 //! A new log entry kind, record field or row that an earlier release rejects needs a [`Feature`], with a version
-//! above those of all [`RELEASES`]. `UPDATE=1 cargo test -p types upgrade_page` adds it to `docs/operating/upgrade.md`.
+//! above those of all [`RELEASES`]. `UPDATE=1 cargo test -p types upgrade_page` adds it to
+//! `docs/releases/cluster-versions.md`.
 
 use crate::{ErrorCode, Problem};
 

@@ -1,4 +1,4 @@
-//! Deliberate bugs, to prove that a checker catches each. `verify/planted/README.md` lists the source of each bug
+//! Deliberate bugs, to prove that a checker catches each. `verify/planted/bugs.tsv` lists the source of each bug
 //! and the checker that caught it.
 //!
 //! A node runs with at most one of them. Each bug is a call of `types::planted!` or `types::has_bug!` that skips a
