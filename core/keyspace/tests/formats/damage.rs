@@ -68,15 +68,14 @@ fn compare(damaged: &Replica, intact: &Replica) -> Vec<StoreError> {
     results.into_iter().filter_map(Result::err).collect()
 }
 
-/// Flips a bit in every `stride`th byte. Zeros far from any other byte are the unused parts of pages.
+/// Flips a bit in every `stride`th byte. It skips long stretches of zeros, which are the unused parts of pages.
 pub fn flip_bits(stride: usize) {
     let (intact, mut dice, mut found) = (small_store(Format::Sorted), Dice(1), 0);
     let mut later = intact.copy(|_| ()).unwrap();
     rewrite(&mut later).unwrap();
     for name in intact.files.list().unwrap() {
         let bytes = intact.files.contents(&name).unwrap();
-        let is_used =
-            |at: &usize| stride == 1 || bytes[at.saturating_sub(16)..=*at].iter().any(|byte| *byte > 0);
+        let is_used = |at: &usize| bytes[at.saturating_sub(32)..=*at].iter().any(|byte| *byte > 0);
         for at in (0..bytes.len()).step_by(stride).filter(is_used) {
             println!("byte {at} of {name}");
             let errors = match intact.copy(|files| files.flip(&name, at as u64, 1 << dice.below(8))) {

@@ -19,6 +19,7 @@ use crate::{
 };
 
 const GROUPS: [GroupId; 2] = [GROUP, GroupId(128)];
+pub const SEEDS: u64 = 16;
 const STEPS: u64 = 700;
 
 enum Job {
@@ -271,5 +272,5 @@ pub fn run_seed(seed: u64) {
 /// `QUORATE_SEEDS` sets the number of seeds.
 #[test]
 fn the_formats_agree_after_each_entry() {
-    (0..std::env::var("QUORATE_SEEDS").map_or(16, |seeds| seeds.parse().unwrap())).for_each(run_seed);
+    (0..std::env::var("QUORATE_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap())).for_each(run_seed);
 }

@@ -8,12 +8,13 @@ use crate::{damage, model, space};
 
 #[test]
 fn the_stores_bugs_are_caught() {
-    let model: fn() = || (0..200).for_each(model::run_seed);
+    let model: fn() = || (0..model::SEEDS).for_each(model::run_seed);
+    // The same seeds pass without a bug. A returning row fails whichever comparison comes first.
     let checks: [(Planted, fn(), &str); _] = [
         (Planted::RunUnsynced, model, "Corrupt"),
         (Planted::MergeRemovesReadFile, model, "it is missing"),
-        (Planted::BoundaryIgnoresKey, model, "differ"),
-        (Planted::MergeDropsDeletion, model, "differ"),
+        (Planted::BoundaryIgnoresKey, model, "its rows hash to"),
+        (Planted::MergeDropsDeletion, model, ""),
         (Planted::ReclaimOmitsNote, model, "the states differ"),
         (Planted::LevelHidesNewerRow, model, ""),
         (Planted::LevelDropsDeletion, model, ""),

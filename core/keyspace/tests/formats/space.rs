@@ -22,15 +22,18 @@ fn filled(format: Format, keys: u64, value_bytes: usize) -> Replica {
 #[test]
 pub fn deletions_free_a_full_disk() {
     // Every file keeps some of its rows, so only merges can free it.
-    for (keys, value_bytes) in [(3_200, 4_000), (12_000, 200)] {
+    for (keys, value_bytes, batch, spare_bytes) in
+        [(3_200, 4_000, 1_600, 6 << 20), (12_000, 200, 160, 2 << 20)]
+    {
         let mut replica = filled(Format::Sorted, keys, value_bytes);
         let (used_bytes, for_deletes) = (replica.files.used_bytes(), replica.store.checkpoint_bytes_least());
-        replica.files.set_capacity(Some(used_bytes + for_deletes + 4 * MEMTABLE_BYTES));
+        replica.files.set_capacity(Some(used_bytes + for_deletes + spare_bytes));
         replica.store.set_room(DiskRoom { for_puts: 1 << 30, for_deletes, is_short: true });
         for first in (0..keys).step_by(8) {
             replica.run(&delete(first, 7));
-            if first % 160 == 0 {
+            if first % batch == 0 {
                 replica.checkpoint().expect("the deletions fit");
+                assert!(replica.files.used_bytes() < used_bytes + (2 << 20), "the deletions fit");
                 assert!([Ok(()), Err(NO_SPACE)].contains(&replica.settle()));
             }
         }

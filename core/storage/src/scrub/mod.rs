@@ -7,7 +7,7 @@
 //! file from reusing its pages. Each file is read past the caches, which would hide the damage and lose their hot pages.
 
 mod blocks;
-mod pages;
+pub(crate) mod pages;
 mod progress;
 pub(crate) mod reads;
 pub(crate) mod runs;

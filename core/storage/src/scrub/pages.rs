@@ -62,7 +62,7 @@ pub(super) fn verify(
     reads: &mut MeteredReads,
 ) -> (Option<PagePosition>, Option<u64>) {
     let header = reads.read(rows.file(), 0, PAGE_BYTES);
-    let Some((region_pages, root)) = header.and_then(|header| decode_header(&header)) else {
+    let Some((region_pages, root, _)) = header.and_then(|header| decode_header(&header)) else {
         return (None, Some(0));
     };
     let mut reader = TreeReader { file: rows.file(), reads, region_pages, damaged_at: None };
@@ -75,8 +75,22 @@ pub(super) fn verify(
     (next, reader.damaged_at)
 }
 
-/// Returns the sizes of a region, and the root of the tree of tables.
-fn decode_header(header: &[u8]) -> Option<([u64; 2], PageLink)> {
+/// Verifies redb's own tables in a closed file, and returns the offset of a damaged page. These list the free pages, so
+/// their damage would let a commit overwrite rows. A header that a crash may have torn is left to redb.
+pub(crate) fn find_damaged_free_list(file: &dyn File) -> Option<u64> {
+    let reads = &mut MeteredReads::new(u64::MAX);
+    let (region_pages, root, own_root) = decode_header(&reads.read(file, 0, PAGE_BYTES)?)?;
+    let mut reader = TreeReader { file, reads, region_pages, damaged_at: None };
+    for (_, table) in reader.tables(own_root?) {
+        let _ = reader.descend(table, None, None);
+    }
+    reader.tables(root);
+    reader.damaged_at
+}
+
+/// Returns the sizes of a region, and the root of the tree of tables. The root of redb's own tables follows, if the
+/// commit had two phases and is thus complete.
+fn decode_header(header: &[u8]) -> Option<([u64; 2], PageLink, Option<PageLink>)> {
     // A commit writes the other slot, and then flips this bit.
     let slot = &header[64 + 128 * usize::from(header[9] & 1)..][..128];
     let region_pages = [u32_at(header, 16)? as u64, u32_at(header, 20)? as u64];
@@ -84,7 +98,9 @@ fn decode_header(header: &[u8]) -> Option<([u64; 2], PageLink)> {
         && u32_at(header, 12)? as u64 == PAGE_BYTES
         && region_pages.iter().all(|pages| *pages <= INDEX_MASK + 1)
         && xxh3_128(&slot[..112]) == u128::from_le_bytes(array(slot, 112));
-    is_intact.then(|| (region_pages, PageLink::at(slot, 8, 16, [None; 2])))
+    let own_root =
+        (header[9] & 0b1100 == 0b0100 && slot[2] != 0).then(|| PageLink::at(slot, 40, 48, [None; 2]));
+    is_intact.then(|| (region_pages, PageLink::at(slot, 8, 16, [None; 2]), own_root))
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {

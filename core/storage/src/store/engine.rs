@@ -6,7 +6,7 @@
 use std::{
     collections::BTreeSet,
     io,
-    ops::Bound,
+    ops::{Bound, Deref, DerefMut},
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -56,12 +56,37 @@ const CURSOR_AFTER_KEYS: usize = 32;
 /// One open database.
 #[derive(Debug)]
 pub(super) struct Engine {
-    pub database: Database,
+    pub database: GuardedDatabase,
     pub file: Arc<dyn File>,
     pub files: Arc<dyn Files>,
     pub directory: Arc<RunDirectory>,
     catalog: Mutex<Option<Arc<Catalog>>>,
     levels: Mutex<Levels>,
+}
+
+/// A database whose closing never panics. redb writes its records of free pages then, which may be damaged.
+#[derive(Debug)]
+pub(super) struct GuardedDatabase(Option<Database>);
+
+impl Deref for GuardedDatabase {
+    type Target = Database;
+
+    fn deref(&self) -> &Database {
+        self.0.as_ref().expect("it is taken only when it is dropped")
+    }
+}
+
+impl DerefMut for GuardedDatabase {
+    fn deref_mut(&mut self) -> &mut Database {
+        self.0.as_mut().expect("it is taken only when it is dropped")
+    }
+}
+
+impl Drop for GuardedDatabase {
+    fn drop(&mut self) {
+        // The last commit stays, as after a crash.
+        drop(catch_unwind(AssertUnwindSafe(|| drop(self.0.take()))));
+    }
 }
 
 impl Engine {
@@ -84,6 +109,9 @@ impl Engine {
             return Err(corrupt("it is cut short".into()));
         }
         guarded(|| {
+            if let Some(offset) = crate::scrub::pages::find_damaged_free_list(&*file) {
+                return Err(corrupt(format!("the page at byte {offset} does not match its checksum")));
+            }
             let database = open_database(&file, page_cache_bytes(options, is_new || has_runs))?;
             let read = database.begin_read().map_err(engine_error)?;
             let directory = Arc::new(RunDirectory::new(files.clone(), options.cache_bytes / 2));
@@ -95,7 +123,7 @@ impl Engine {
             let levels = (old_format == Some(Format::Levels)).then(|| Levels::load(&read)).transpose()?;
             names.into_iter().for_each(|name| directory.note_leftover(name));
             let (catalog, levels) = (catalog.map(Arc::new).into(), levels.unwrap_or_default().into());
-            Ok(Engine { database, file, files, directory, catalog, levels })
+            Ok(Engine { database: GuardedDatabase(Some(database)), file, files, directory, catalog, levels })
         })
     }
 
@@ -105,7 +133,14 @@ impl Engine {
         let database = guarded(|| open_database(&file, page_cache_bytes(options, catalog.is_some())))?;
         let (files, directory, levels) =
             (self.files.clone(), self.directory.clone(), self.levels().clone().into());
-        Ok(Engine { database, file, files, directory, catalog: catalog.into(), levels })
+        Ok(Engine {
+            database: GuardedDatabase(Some(database)),
+            file,
+            files,
+            directory,
+            catalog: catalog.into(),
+            levels,
+        })
     }
 
     /// The catalog as of the last commit; `None` before format 4.
