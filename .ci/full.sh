@@ -51,7 +51,12 @@ step_properties() {
 step planted computes 90 "planted bugs are caught" simulator
 step_planted() {
     simulator test --no-fail-fast --test planted
-    simulator test --no-fail-fast --test raft --test node --test leaderless --test cost -- planted noticed
+    simulator test --no-fail-fast --test raft --test node --test leaderless --test cost --test formats -- planted noticed
+}
+
+step formats computes 30 "the state formats agree in 500 seeds, and no flipped bit of a store is an answer" simulator
+step_formats() {
+    QUORATE_SEEDS=500 simulator test --test formats -- --include-ignored the_formats_agree in_any_byte
 }
 
 step instructions computes 60 "the instructions of each operation on three nodes stay within their budget" valgrind
@@ -407,6 +412,15 @@ upgrade_from() {
 step upgrade waits 30 "rolling upgrades from each release, and back" release releases
 step_upgrade() {
     each upgrade_from "${releases[@]}"
+}
+
+step old_stores works 20 "the data of each release migrates to state format 4, under load and kills" release releases
+step_old_stores() {
+    each migrate_store_of "${releases[@]}"
+}
+
+migrate_store_of() {
+    process old_store --old "target/releases/quorate-$1"
 }
 
 step client_requests waits 10 "the requests behind clients' features, during and after an upgrade" release releases

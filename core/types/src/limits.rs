@@ -240,7 +240,7 @@ pub struct Limits {
     pub log_bytes_per_checkpoint: u64,
     /// Size of a segment file of the write-ahead log, in bytes. A server uses at least 8 MiB.
     pub segment_bytes: u64,
-    /// Size of the page cache for the state file, which stores the node's keys and values, in bytes.
+    /// Size of the cache for the pages of the state file and the indexes of its runs, in bytes.
     pub store_cache_bytes: usize,
     /// Minimum free disk space, in bytes. If less space is free, client writes are rejected with `NO_SPACE`, except
     /// writes that free space.

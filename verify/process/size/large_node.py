@@ -139,16 +139,20 @@ def open_pages(cluster: Cluster, options: argparse.Namespace) -> None:
             expect(tab.page.locator("main [data-problem]")).to_have_count(0)
 
 
+def state_files(cluster: Cluster, node: int) -> list[Path]:
+    return [path for name in ("state.redb", "run-*") for path in cluster.data_dir(node).rglob(name)]
+
+
 def disk(cluster: Cluster) -> str:
     usage = call(cluster, "GET", "/v1/status").get("disk_usage", {})
-    taken = sum(path.stat().st_blocks * 512 for path in cluster.data_dir(0).rglob("state.redb"))
+    taken = sum(path.stat().st_blocks * 512 for path in state_files(cluster, 0))
     return ", ".join(f"{name} {size // MIB} MiB" for name, size in {**usage, "on disk": taken}.items())
 
 
 def evict(cluster: Cluster) -> None:
     """Removes the state files from the operating system's cache."""
-    for node in cluster.running():
-        with next(cluster.data_dir(node).rglob("state.redb")).open("rb") as file:
+    for path in (path for node in cluster.running() for path in state_files(cluster, node)):
+        with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
             os.fsync(file)
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
