@@ -45,6 +45,8 @@ pub(crate) struct Keyspace {
     pub fixed_replicas: Option<u32>,
     /// Revisions are above this one.
     pub revisions_from: u64,
+    /// The term in which its Raft groups begin.
+    pub first_term: u64,
     /// The newest cluster version that the node which created the keyspace knew; 0 if a release up to 0.3.0
     /// created or altered the keyspace.
     pub creator_version: u32,
@@ -280,7 +282,7 @@ impl Directory {
 
     /// The term in which a keyspace's Raft groups begin.
     pub fn first_term(&self, name: &str) -> u64 {
-        self.get(name).and_then(|own| own.lineage).map_or(0, |lineage| lineage.first_term)
+        self.get(name).map_or(0, |own| own.first_term)
     }
 
     /// Whether a keyspace has replaced its first shards.

@@ -6,7 +6,7 @@
 //! deletion, which a fact of the meta group records. Until then revisions begin at 1. The number and the fact are
 //! written only from cluster version 2 on, since earlier releases would begin at 1 regardless.
 //!
-//! Replicas agree since they read the same rows: the fact is written once and never changed, and the record's number
+//! Replicas agree since they read the same rows: the fact keeps the revision of its creation, and the record's number
 //! stays when its contract is altered.
 
 use storage::{ReadRows, Store};
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The fact that a keyspace was deleted.
-const DELETED: &str = "keyspaces/deleted";
+pub(super) const DELETED: &str = "keyspaces/deleted";
 
 /// The row of that fact. A recovery from a lost majority writes it too.
 pub(crate) fn deleted_key() -> Vec<u8> {

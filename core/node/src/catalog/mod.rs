@@ -7,6 +7,7 @@
 mod checks;
 pub mod cluster_version;
 mod configured;
+pub mod deleted_terms;
 pub mod facts;
 pub mod first_revisions;
 mod fixed_replicas;

@@ -19,7 +19,7 @@ use types::{
 
 use super::{
     checks::refuse_contract,
-    cluster_version, facts, first_revisions,
+    cluster_version, deleted_terms, facts, first_revisions,
     meta_link::MetaLink,
     placements,
     placing::PlacingFacts,
@@ -47,6 +47,8 @@ pub(crate) struct ArrivalFacts {
     pub nodes: ChangeFacts,
     pub placer: PlacerFacts,
     pub creation: Creation,
+    /// The highest term among the known leaders of the keyspace's shards.
+    pub leader_term: u64,
 }
 
 /// Whether this node follows a change that is done.
@@ -92,7 +94,7 @@ pub(crate) async fn run(task: Task, request: Request, arrival: ArrivalFacts) -> 
     let result = match &op {
         CatalogOp::Create(contract) => create(&mut meta, &name, contract, arrival).await,
         CatalogOp::Alter { to, version } => alter(&mut meta, &name, to, *version).await,
-        CatalogOp::Delete { version } => delete(&mut meta, &name, *version).await,
+        CatalogOp::Delete { version } => delete(&mut meta, &name, *version, arrival.leader_term).await,
         CatalogOp::Show => show(&mut meta, &name).await,
         CatalogOp::List => list(&mut meta).await,
         CatalogOp::Fact(op) => facts::run(&mut meta, &name, op).await.map(CatalogAnswer::Fact),
@@ -204,7 +206,12 @@ async fn alter(
     Ok(CatalogAnswer::Altered { keyspace, changes })
 }
 
-async fn delete(meta: &mut MetaLink, name: &str, version: Option<u64>) -> Result<CatalogAnswer, Problem> {
+async fn delete(
+    meta: &mut MetaLink,
+    name: &str,
+    version: Option<u64>,
+    leader_term: u64,
+) -> Result<CatalogAnswer, Problem> {
     let (mut found, mut row) = find(meta, name, version).await?;
     let own = name.to_owned();
     if meta.task.read(move |local| local.directory.successor_of(&own).is_some()).await {
@@ -219,6 +226,8 @@ async fn delete(meta: &mut MetaLink, name: &str, version: Option<u64>) -> Result
         };
         (found, row) = find(meta, name, version).await?;
     }
+    let first_term = records::creation(&row.value).lineage.map_or(0, |lineage| lineage.first_term);
+    deleted_terms::note(meta, &found, leader_term.max(first_term)).await?;
     // Both commands compare the record's revision, so they never delete a later keyspace of this name.
     let command = match found.contract.is_placed() {
         true => placements::delete(&found, row.mod_revision),

@@ -79,8 +79,21 @@ impl Node {
         let revisions_from = catalog::first_revisions::revisions_from(self.disk.store(), &name)?;
         let catalog::records::Creation { version: creator_version, lineage, .. } =
             catalog::records::creation_of(self.disk.store(), &name)?;
-        let keyspace =
-            Keyspace { group, version, contract, fixed_replicas, revisions_from, creator_version, lineage };
+        let deleted = catalog::deleted_terms::Deletion::of(self.disk.store(), &name)?;
+        let first_term = match lineage {
+            Some(lineage) => lineage.first_term,
+            None => deleted.filter(|deleted| deleted.precedes(group)).map_or(0, |deleted| deleted.term),
+        };
+        let keyspace = Keyspace {
+            group,
+            version,
+            contract,
+            fixed_replicas,
+            revisions_from,
+            first_term,
+            creator_version,
+            lineage,
+        };
         self.directory.insert(name.clone(), keyspace);
         self.start_groups(now, &name)
     }

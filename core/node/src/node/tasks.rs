@@ -88,7 +88,7 @@ impl Node {
                 let nodes = directory.topology().size();
                 requests::refuse(config, &request.keyspace, op, nodes, version).map_or(Ok(()), Err)?;
                 let (mut arrival, creates) =
-                    (self.arrival_facts(now, op), matches!(op, CatalogOp::Create(_)));
+                    (self.arrival_facts(now, &request.keyspace, op), matches!(op, CatalogOp::Create(_)));
                 self.tasks.begin(config, TaskKind::Catalog, client, |task| {
                     if creates {
                         let revisions_from = self.catalog.revisions_from_now(&mut self.clock);
@@ -125,7 +125,7 @@ impl Node {
     }
 
     /// Collects only the facts about nodes and shards that an operation needs, since they cost a pass over all groups.
-    fn arrival_facts(&self, now: Now, op: &CatalogOp) -> ArrivalFacts {
+    fn arrival_facts(&self, now: Now, name: &str, op: &CatalogOp) -> ArrivalFacts {
         let mut facts = ArrivalFacts::default();
         if matches!(op, CatalogOp::Topology(_) | CatalogOp::Placer(PlacerOp::Place { .. })) {
             facts.nodes = self.change_facts(now);
@@ -135,6 +135,10 @@ impl Node {
             CatalogOp::Placer(_) | CatalogOp::Create(_) | CatalogOp::Reshard(_) | CatalogOp::Topology(_)
         ) {
             facts.placer = self.placer_facts(now);
+        }
+        if let (CatalogOp::Delete { .. }, Some(keyspace)) = (op, self.directory.get(name)) {
+            let leaders = keyspace.groups().filter_map(|group| self.leader_of(group));
+            facts.leader_term = leaders.map(|(_, term)| term).max().unwrap_or(0);
         }
         facts
     }

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     api::Fatal,
-    catalog::{self, first_revisions, records, topology},
+    catalog::{self, deleted_terms::Deletion, first_revisions, records, topology},
     directory::{Placements, creates_keyspace},
 };
 
@@ -71,13 +71,17 @@ pub struct KeyspaceSummary {
     /// The term in which its groups began, if they are from a reshard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_term: Option<u64>,
+    /// A term above those of a deleted keyspace with this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted_term: Option<u64>,
 }
 
 impl KeyspaceSummary {
-    /// The term and the revision that each shard has reached by the jumps of reshards alone.
+    /// The term and the revision that each shard has reached by the jumps of reshards and deletions alone.
     pub(super) fn floors(&self) -> (u64, u64) {
         let term = self.first_term.unwrap_or(0);
-        (term, self.revisions_from.saturating_add(catalog::reshard::revisions_skipped(term)))
+        let revision = self.revisions_from.saturating_add(catalog::reshard::revisions_skipped(term));
+        (term.max(self.deleted_term.unwrap_or(0)), revision)
     }
 
     /// The groups of its shards, in order.
@@ -241,6 +245,7 @@ pub(super) fn keyspaces(store: &Store, topology: &Topology) -> Result<Vec<Keyspa
         found.push(KeyspaceSummary {
             revisions_from: first_revisions::revisions_from(store, &info.name)?,
             first_term: records::creation_of(store, &info.name)?.lineage.map(|lineage| lineage.first_term),
+            deleted_term: Deletion::of(store, &info.name)?.map(|deleted| deleted.term),
             name: info.name,
             group: info.group,
             contract: info.contract,

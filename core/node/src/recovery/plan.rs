@@ -266,7 +266,7 @@ fn check_inputs(inspections: &[Inspection], request: &PlanRequest) -> Result<(),
         let groups = inspection.raft_groups.values();
         let mut numbers = groups
             .flat_map(|found| [found.last_index, found.term, found.revision])
-            .chain(inspection.keyspaces.iter().map(|keyspace| keyspace.floors().1))
+            .chain(inspection.keyspaces.iter().flat_map(|keyspace| <[u64; 2]>::from(keyspace.floors())))
             .chain([inspection.topology.next_replica.0, inspection.topology.unused_node().0]);
         if numbers.any(|number| number > NUMBER_MAX)
             || inspection.placements.values().any(|shard| shard.last_added > u32::MAX / 2)

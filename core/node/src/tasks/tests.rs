@@ -213,6 +213,7 @@ fn a_bound_task_never_reaches_a_later_keyspace_of_the_same_name() {
         contract: Contract::default(),
         fixed_replicas: None,
         revisions_from: 0,
+        first_term: 0,
         lineage: None,
         creator_version: 0,
     };
