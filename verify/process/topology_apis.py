@@ -183,7 +183,7 @@ def kafka_transactions(options: argparse.Namespace, folder: str, _dice: Random) 
     return f"{sum(map(bool, committed))} of 11 transactions commit while their coordinator leaves; each is read once"
 
 
-def kafka_offsets(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+def kafka_offsets(options: argparse.Namespace, folder: str, _dice: Random, *, restores: bool = False) -> str:
     with with_spares(options.binary, folder) as cluster:
         cluster.invite(3)
         voters = [0, 1, 2, 3]
@@ -200,11 +200,19 @@ def kafka_offsets(options: argparse.Namespace, folder: str, _dice: Random) -> st
 
         commit_offset(1)
         coordinator = cluster.wait_leader(voters)
+        if restores:
+            backup = f"{folder}/one.qbk", "--keyspace", "default"
+            cluster.cli("backup", *backup, at=voters)
+            cluster.cli("restore", *backup, "--replace", "--shards", "2", at=voters)
         voters.remove(coordinator)
         cluster.cli("node", "remove", str(coordinator), "--wait", at=voters)
         cluster.wait_exit(coordinator)
         # The idle producer learns of the new brokers while its cache still has the old coordinator.
-        producer.list_topics(timeout=WAIT_S)
+        assert coordinator in producer.list_topics(timeout=WAIT_S).brokers
+        if restores:
+            error = start(commit_offset, 2).exception(WAIT_S)
+            assert isinstance(error, KafkaException), error
+            producer.abort_transaction(WAIT_S)
         start(commit_offset, 2).result(WAIT_S)
         later = kafka_of(cluster, voters)
         assert later.committed("billing", topic) == 2
@@ -213,10 +221,15 @@ def kafka_offsets(options: argparse.Namespace, folder: str, _dice: Random) -> st
     return "a producer commits offsets after its coordinator was removed, and all listed brokers answer"
 
 
+def kafka_offsets_restored(options: argparse.Namespace, folder: str, dice: Random) -> str:
+    """The restored shards have no transactional ID."""
+    return kafka_offsets(options, folder, dice, restores=True)
+
+
 def arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--etcdctl", default="etcdctl")
 
 
 if __name__ == "__main__":
-    PARTS = (etcdctl_member, go_sync, kafka_brokers, kafka_transactions, kafka_offsets)
+    PARTS = (etcdctl_member, go_sync, kafka_brokers, kafka_transactions, kafka_offsets, kafka_offsets_restored)
     harness.main_of_parts("topology_apis", __doc__, {part.__name__: part for part in PARTS}, arguments)

@@ -144,12 +144,6 @@ impl KafkaApi {
         self.shared.departures.recent(&view.topology().borrow(), Instant::now())
     }
 
-    /// Whether the departed brokers need stand-ins, if the keyspace has transactional IDs now or not.
-    pub(super) fn needs_stand_ins(&self, has_transactions: bool) -> bool {
-        let Ok(view) = self.gateway().view() else { return false };
-        self.shared.departures.are_needed(&view.topology().borrow(), has_transactions)
-    }
-
     /// Number of replicas of each partition. A node that waits to be admitted knows only itself.
     pub(super) fn replicas(&self) -> usize {
         let node = self.keyspace.node();

@@ -6,10 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -31,8 +28,6 @@ pub(super) struct Departures {
     voters: Mutex<BTreeMap<Replica, Instant>>,
     /// The data nodes, without a time while they are brokers.
     data_nodes: Mutex<BTreeMap<NodeId, Option<Instant>>>,
-    /// Whether this process has seen a transactional ID. A restore removes the IDs for a while.
-    had_transactions: AtomicBool,
 }
 
 impl Departures {
@@ -42,13 +37,6 @@ impl Departures {
         known.retain(|_, since| since.get_or_insert_with(Instant::now).elapsed() < LISTED_FOR);
         let brokers = topology.nodes.iter().filter(|(_, record)| record.state == NodeState::Data);
         known.extend(brokers.map(|(node, _)| (*node, None)));
-    }
-
-    /// Whether transactional producers may run, if the keyspace has such IDs now or not. A recovery can lose the IDs.
-    pub(super) fn are_needed(&self, topology: &Topology, has_transactions: bool) -> bool {
-        self.had_transactions.fetch_or(has_transactions, Ordering::Relaxed)
-            || has_transactions
-            || topology.stages.last().is_some_and(|stage| stage.is_recovery)
     }
 
     /// The IDs of the brokers that have left recently.
@@ -78,17 +66,6 @@ pub(super) fn add_stand_ins(brokers: &mut Vec<Broker>, ids: Vec<i32>, follower: 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn stand_ins_outlast_the_loss_of_the_transactional_ids() {
-        let (departures, mut topology) = (Departures::default(), Topology::founding(&[NodeId(0)]));
-        assert_eq!(
-            [false, true, false].map(|has| departures.are_needed(&topology, has)),
-            [false, true, true]
-        );
-        topology.stages[0].is_recovery = true;
-        assert!(Departures::default().are_needed(&topology, false));
-    }
 
     #[test]
     fn a_departed_broker_is_listed_for_a_limited_time() {

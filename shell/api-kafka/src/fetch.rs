@@ -14,7 +14,7 @@ use stream::{
     limits::FETCH_BYTES_MAX,
 };
 
-use super::{Call, Close, Response, leader::Leaders, message_sets, metadata::Redirect};
+use super::{Call, Close, Response, leader::Leaders, message_sets, metadata::Redirect, restored};
 
 /// Longest wait for records. The node keeps the fetch of a client that has disconnected until then.
 const WAIT_MS_MAX: u64 = 30_000;
@@ -177,7 +177,7 @@ fn records(FetchedBatches { bounds, batches, aborted, .. }: FetchedBatches) -> F
         last_stable_offset: bounds.stable.cast_signed(),
         log_start_offset: bounds.start.cast_signed(),
         aborted_transactions: aborted.collect(),
-        records: Records(batches),
+        records: Records(batches.into_iter().map(restored::with_visible_epochs).collect()),
         ..FetchedPartition::default()
     }
 }

@@ -26,6 +26,7 @@ mod offsets;
 mod permissions;
 mod produce;
 mod quorum;
+mod restored;
 mod security;
 mod topics;
 mod transactions;

@@ -22,6 +22,7 @@ use super::{
     keyspace::FIRST_SHARD,
     leader::epoch_of,
     permissions::{CREATE, Permissions},
+    restored,
     topics::Admin,
 };
 
@@ -59,6 +60,15 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
             visible.prepare(wanted.iter().filter_map(|wanted| view.name_of(wanted))).await;
             if creates && view.leader.is_some() && create_missing(call, &view.topics, &wanted).await {
                 view = View::of(kafka_api).await;
+            }
+            let is_unknown = |wanted: &&WantedTopic| {
+                matches!(view.find(wanted, creates, visible), Err(Code::UNKNOWN_TOPIC_OR_PARTITION))
+            };
+            let missing = Vec::from_iter(wanted.iter().filter(is_unknown).filter_map(|it| it.name.clone()));
+            if !missing.is_empty() && call.librdkafka_release().is_some() {
+                let allows_creation = request.allow_auto_topic_creation;
+                view.awaits_topics =
+                    restored::may_return(kafka_api, &view.topics, missing, allows_creation).await;
             }
             let mut seen = BTreeSet::new();
             let described =
@@ -210,6 +220,8 @@ struct View {
     replicas: Vec<Broker>,
     /// The description that the partitions of each shard share.
     shards: Vec<PartitionMetadata>,
+    /// Whether the missing topics [may return](restored::may_return).
+    awaits_topics: bool,
 }
 
 impl View {
@@ -260,7 +272,7 @@ impl View {
             }
         };
         let shards = (0..).zip(leaders).map(describe).collect();
-        View { topics, leader, brokers, replicas, shards }
+        View { topics, leader, brokers, replicas, shards, awaits_topics: false }
     }
 
     fn controller_id(&self) -> i32 {
@@ -279,7 +291,7 @@ impl View {
             .await;
         let is_needed = match known {
             Ok(Answer::Transactions { transactions, more }) => {
-                kafka_api.needs_stand_ins(more || !transactions.is_empty())
+                more || !transactions.is_empty() || restored::may_have_lost_producers(kafka_api).await
             }
             _ => true,
         };
@@ -315,7 +327,11 @@ impl View {
                 if creates { Code::LEADER_NOT_AVAILABLE } else { Code::UNKNOWN_TOPIC_OR_PARTITION },
             )
         };
-        found.ok_or(if self.leader.is_some() { absent } else { Code::LEADER_NOT_AVAILABLE })
+        found.ok_or(if self.leader.is_some() && !self.awaits_topics {
+            absent
+        } else {
+            Code::LEADER_NOT_AVAILABLE
+        })
     }
 
     fn describe(&self, stream: &Stream) -> TopicMetadata {

@@ -22,6 +22,7 @@ use super::{
     fetch::READ_COMMITTED,
     leader::{Leaders, epoch_of},
     permissions::Permissions,
+    restored,
 };
 
 // Timestamps with a special meaning.
@@ -184,7 +185,7 @@ impl<'a> Log<'a> {
         Ok(found.map_or_else(ListedOffset::default, |found| ListedOffset {
             timestamp: found.timestamp_ms,
             offset: found.offset.cast_signed(),
-            leader_epoch: found.leader_epoch,
+            leader_epoch: restored::visible_epoch(found.leader_epoch),
             ..ListedOffset::default()
         }))
     }

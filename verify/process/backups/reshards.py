@@ -34,6 +34,7 @@ from ports import REDIS_CLUSTER
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 from reshard_examples import examples
 from resharding import NAMES, RESHARD_VERSION, is_paused, kill_in_pause, paused, revisions, shards_of
+from running_clients import lagging_consumer, missing_topic, recreated_keyspace
 
 PATH = "/v1/keyspaces/default"
 RESHARD = "keyspace reshard default"
@@ -355,6 +356,7 @@ if __name__ == "__main__":
         for part in (
             *(state, restored, kafka, cancelled, abandoned, stopped_shard, pins, refusals, obstacles, examples),
             *(restored_transactions, resharded_transactions, unanswered_batch, waiting),
+            *(recreated_keyspace, missing_topic, lagging_consumer),
         )
     }
     harness.main_of_parts(
