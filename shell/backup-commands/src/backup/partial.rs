@@ -71,6 +71,20 @@ pub async fn is_stopped(keyspace: &Keyspace, endpoints: &[Endpoint], shard: u32)
     !without_leader(keyspace, endpoints, [shard].into(), Instant::now() + ELECTION_TIME).await.is_empty()
 }
 
+/// If the first endpoint knows no leader of a Raft shard, continues at the next that does. In a partition, each side can
+/// lead some shards, and a node of the other side would wait for a minute.
+pub async fn skip_cut_off(keyspace: &Keyspace, endpoints: &mut [Endpoint], shard: u32) {
+    for place in 0..endpoints.len() {
+        match keyspace.leaders().response_of(&endpoints[place], PROBE_TIMEOUT).await {
+            Ok(known) if known.leaders.get(shard as usize).is_some_and(Option::is_some) => {
+                return endpoints.rotate_left(place);
+            }
+            Err(_) if place == 0 => return,
+            _ => {}
+        }
+    }
+}
+
 /// The shards for which no node names a leader until that time. If no node says, the copy finds out.
 async fn without_leader(
     keyspace: &Keyspace,

@@ -34,7 +34,7 @@ use super::{
     PATIENCE, PROBE_TIMEOUT,
     cut::HeldCut,
     output::{Output, SectionFailure},
-    partial::is_stopped,
+    partial::{is_stopped, skip_cut_off},
     voters::Voters,
 };
 
@@ -304,6 +304,9 @@ impl ShardCopier {
         let ShardRequest { keyspace, shard, .. } = request;
         let needs_leader = voters.is_none() && !self.is_eventual;
         loop {
+            if needs_leader && request.sharding.shards > 1 {
+                skip_cut_off(&self.client.keyspace(keyspace), &mut self.endpoints, shard).await;
+            }
             let began = Instant::now();
             let error = match self.part(&self.endpoints[0], request, None, &is_wanted, None, output).await {
                 Ok(Some(_)) => return Ok(()),
