@@ -136,7 +136,7 @@ fn print_seed(
     took: Duration,
     json: bool,
 ) -> Result<(), Failure> {
-    let SeedOutcome { findings, writes, audits, actions, restarted_producers, kept } = outcome;
+    let SeedOutcome { findings, writes, audits, actions, kept } = outcome;
     let word = if findings.is_empty() { Validity::Valid } else { Validity::Invalid };
     let mut again = format!("quorate chaos swarm --seed {seed} --exact --features {}", features.join(","));
     for (flag, path) in [("--server", &args.server), ("--python", &args.python)] {
@@ -157,7 +157,6 @@ fn print_seed(
             "findings": Vec::from_iter(findings),
             "writes": by_name(writes),
             "audits": audits,
-            "restarted_producers": restarted_producers,
             "actions": by_name(actions),
             "seconds": took.as_secs(),
             "kept": kept.as_ref().map(|dir| dir.display().to_string()),
@@ -168,11 +167,6 @@ fn print_seed(
     }
     let [writes, actions] = [writes, actions].map(|counts| counts.values().sum::<usize>());
     say!("  {word}: {writes} writes, {audits} audits, {actions} faults and commands, {} s", took.as_secs());
-    if *restarted_producers > 0 {
-        say!(
-            "  note: Kafka producers that needed a restart after a restore or recovery: {restarted_producers}"
-        );
-    }
     for finding in findings {
         let of = finding.feature.map(|feature| format!(" ({feature})")).unwrap_or_default();
         say!("  {}{of}: {}", finding.check.name(), finding.words);

@@ -1,6 +1,6 @@
 //! The Kafka clients: librdkafka in a Python process, so that a real library reacts to the error codes.
 
-use std::{fs::File, io, path::Path, process::Stdio, time::Duration};
+use std::{fs::File, io, path::Path, process::Stdio};
 
 use scenario::swarm::Feature;
 use serde::Deserialize;
@@ -9,20 +9,17 @@ use supervisor::process::last_words;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     process::Command,
-    time::timeout,
 };
 
 use super::{
     Check,
-    ledger::{Era, PARTITIONS, WriteOutcome, parts_of},
+    ledger::{PARTITIONS, WriteOutcome, parts_of},
     world::{World, rest},
 };
 
 const PROGRAM: &str = include_str!("producer.py");
 /// The features with a producer. Each has a stream with its name.
 pub const PRODUCERS: [Feature; 2] = [Feature::Producer, Feature::KafkaTransactions];
-/// Time without an outcome after which a producer is restarted, if its topic was replaced.
-const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize)]
 struct Reply {
@@ -57,24 +54,12 @@ impl World {
     /// Runs a producer until the seed ends.
     pub async fn run_producer(&self, feature: Feature) {
         let log = self.dir.join(format!("{feature}.log"));
-        let mut dice = self.plan.dice(feature.name());
-        while !self.is_ending.get() {
-            if let Err(error) = self.drive_producer(feature, &log, &mut dice).await {
-                let words = format!("the producer's process failed: {error}: {}", last_words(&log, 0, 3));
-                return self.report(Check::Survives, Some(feature), words);
-            }
+        if let Err(error) = self.drive_producer(feature, &log, &mut self.plan.dice(feature.name())).await {
+            let words = format!("the producer's process failed: {error}: {}", last_words(&log, 0, 3));
+            self.report(Check::Survives, Some(feature), words);
         }
     }
 
-    /// Whether a command has removed the topics between this time and a stall. librdkafka can then keep a leader with
-    /// a higher epoch, or lose a record and wait for it. The manual therefore asks for a restart of the clients.
-    fn has_replaced_topics(&self, since: u64) -> bool {
-        let stalled = self.clock.ms().saturating_sub(STALLED_AFTER.as_millis() as u64);
-        let replaces = |era: &Era| era.command == Feature::Restore || era.origin.from == 0;
-        self.ledger.borrow().eras.iter().any(|era| replaces(era) && (since..stalled).contains(&era.during.to))
-    }
-
-    /// Runs one process, until the seed ends or the producer needs a restart.
     async fn drive_producer(&self, feature: Feature, log: &Path, dice: &mut fastrand::Rng) -> io::Result<()> {
         let machines = self.cluster.machines.as_ref().expect("the nodes are Quorate's");
         let brokers =
@@ -85,13 +70,13 @@ impl World {
             .arg(if is_transactional { "transactional" } else { "idempotent" })
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(File::options().create(true).append(true).open(log)?)
+            .stderr(File::create(log)?)
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
         let mut input = child.stdin.take().expect("it is piped");
         let mut replies = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-        let (started, mut has_group_since) = (self.clock.ms(), None);
+        let mut has_group_since = None;
         while !self.is_ending.get() {
             let (write, from) = (self.begin_write(feature), self.clock.ms());
             // A restore with other shards refuses to delete a group that its backup lacks.
@@ -111,18 +96,7 @@ impl World {
                 "commits": dice.u8(..8) > 0,
             });
             input.write_all(format!("{request}\n").as_bytes()).await?;
-            let line = loop {
-                match timeout(STALLED_AFTER, replies.next_line()).await {
-                    Ok(line) => break line?.ok_or(io::ErrorKind::UnexpectedEof)?,
-                    Err(_) if self.has_replaced_topics(started) => {
-                        self.tell(&format!("{feature}: write {write} has stalled, so the producer restarts"));
-                        self.restarted_producers.update(|count| count + 1);
-                        self.end_attempt(write, WriteOutcome::Unknown);
-                        return child.kill().await;
-                    }
-                    Err(_) => {}
-                }
-            };
+            let line = replies.next_line().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
             let Reply { outcome, error } = serde_json::from_str(&line)?;
             if !error.is_empty() {
                 self.tell(&format!("{feature}: write {write}: {error}"));

@@ -64,8 +64,6 @@ pub struct SeedOutcome {
     pub audits: usize,
     /// Number of faults, and of commands that succeeded.
     pub actions: BTreeMap<Feature, usize>,
-    /// Number of Kafka producers that stalled after their topic was replaced, and were restarted.
-    pub restarted_producers: usize,
     /// Directory with the history, the logs and the data, if the seed has findings.
     pub kept: Option<PathBuf>,
 }
@@ -168,14 +166,7 @@ impl SwarmRunner {
                 kept = Some(scratch.keep());
             }
             let (writes, audits) = (ledger.acknowledged(), ledger.audits.len());
-            Ok(SeedOutcome {
-                findings,
-                writes,
-                audits,
-                actions: world.actions.take(),
-                restarted_producers: world.restarted_producers.get(),
-                kept,
-            })
+            Ok(SeedOutcome { findings, writes, audits, actions: world.actions.take(), kept })
         })
     }
 }

@@ -41,7 +41,7 @@ class Client:
             "reconnect.backoff.max.ms": 1000,
             "socket.timeout.ms": CALL_S * 1000,
             "topic.metadata.refresh.interval.ms": CALL_S * 1000,
-            "debug": "eos",
+            "debug": "eos,topic",
             # Only with this callback does `flush` raise a fatal error.
             "error_cb": lambda _error: None,
         }

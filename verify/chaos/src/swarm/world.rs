@@ -79,7 +79,6 @@ pub struct World {
     pub faults_end_ms: Cell<u64>,
     /// Whether the clients must begin no further write.
     pub is_ending: Cell<bool>,
-    pub restarted_producers: Cell<usize>,
     http: Http,
     /// The generator that selects the nodes for the operator and the checks.
     dice: RefCell<fastrand::Rng>,
@@ -130,7 +129,6 @@ impl World {
             unreachable: RefCell::default(),
             faults_end_ms: Cell::default(),
             is_ending: Cell::default(),
-            restarted_producers: Cell::default(),
             http: Http::default(),
             say,
         }
