@@ -18,7 +18,8 @@ import harness
 
 # A seed does not fix the timing, so each part has far more seeds than it usually needs.
 SEEDS_MAX = 60
-PATIENCE_S = 60
+# In a partition, a correct backup waits a minute for its cut.
+PATIENCE_S = 90
 
 # The check, the feature, and a part of the finding's words. The release's own messages never change.
 Sign = tuple[str, str | None, str]

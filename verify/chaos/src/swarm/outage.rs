@@ -71,9 +71,16 @@ impl World {
         let (shard, down) = layout.choose(self.members().len(), &mut dice);
         let stopped = layout.stopped_by(&down);
         self.unreachable.replace(down.clone());
-        let (action, state) = match dice.u8(..3) {
-            0 => (Action::Kill(down.clone()), "down"),
-            _ => (Action::Disturb(between(&down, &self.members(), Effect::Silent { lost: true })), "cut off"),
+        let cut = |left: &[usize], right: &[usize]| between(left, right, Effect::Silent { lost: true });
+        let split = cut(&down, &self.members());
+        // Nodes that still reach each other keep serving their shards, and a backup finds them.
+        let (action, state, omitted) = match dice.u8(..3) {
+            0 => (Action::Kill(down.clone()), "down", stopped.clone()),
+            1 => (Action::Disturb(split), "cut off together", Vec::new()),
+            _ => {
+                let alone = split.into_iter().chain(cut(&down[..1], &down[1..]));
+                (Action::Disturb(alone.collect()), "cut off", stopped.clone())
+            }
         };
         self.tell(&format!(
             "lasting outage: the nodes {down:?} are {state}, which stops the shards {stopped:?}"
@@ -88,7 +95,7 @@ impl World {
         let work = async {
             self.use_shards(Check::Outage, &stopped).await?;
             if self.plan.has(PartialBackup) {
-                self.back_up_partly(&stopped).await?;
+                self.back_up_partly(&omitted).await?;
             }
             if stopped.is_empty() {
                 self.run_commands(&mut dice).await?;
