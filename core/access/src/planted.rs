@@ -26,6 +26,8 @@ pub enum Bug {
     StalePolicyForever,
     /// A node that has never read `meta` admits everybody.
     EmptyMetaIsOpen,
+    /// A node with `root_password_file` admits everybody until the cluster has its first user.
+    OpenBeforeFirstRecord,
     /// The administrator of a keyspace can change every user.
     AdminResetsRoot,
     /// A certificate's name counts at every API.
@@ -42,7 +44,7 @@ pub enum Bug {
     TrackingTrustsSilence,
 }
 
-words!(Bug, "a planted bug", 14, {
+words!(Bug, "a planted bug", 15, {
     SharedReadUnchecked = "shared-read-unchecked",
     ElseBranchUnchecked = "else-branch-unchecked",
     RangeCheckedByStart = "range-checked-by-start",
@@ -50,6 +52,7 @@ words!(Bug, "a planted bug", 14, {
     WatchOutlivesGrant = "watch-outlives-grant",
     StalePolicyForever = "stale-policy-forever",
     EmptyMetaIsOpen = "empty-meta-is-open",
+    OpenBeforeFirstRecord = "open-before-first-record",
     AdminResetsRoot = "admin-resets-root",
     CertificateOfOtherApi = "certificate-of-other-api",
     RecreatedUserKeepsToken = "recreated-user-keeps-token",

@@ -159,6 +159,7 @@ fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
         config.cluster = cluster.to_string();
     }
     config.first_election = args.first_election;
+    config.holds_upgrade = args.hold_upgrade;
     if let Some(node) = args.node {
         config.node = node;
     }

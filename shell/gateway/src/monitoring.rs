@@ -60,8 +60,11 @@ impl Gateway {
         self.access().weaker_peer_warnings()
     }
 
-    /// The reason why this node, which has joined, admits no clients yet.
+    /// The reason why this node admits no clients yet.
     pub fn not_admitting(&self) -> Option<String> {
+        if self.access().is_closed() {
+            return Some("access control is not enforced yet".to_owned());
+        }
         let waits = || "this new node has not confirmed the cluster's users and settings yet".to_owned();
         self.access().is_newcomer().then(|| self.setup_warning().unwrap_or_else(waits))
     }

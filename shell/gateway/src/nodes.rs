@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use access::{Action, Need};
 use futures_util::future::BoxFuture;
 use host::run::replace_disk;
-use node::{CatalogAnswer, CatalogOp, Options, TopologyAnswer, TopologyOp};
+use node::{CatalogAnswer, CatalogOp, Op, Options, Request, TopologyAnswer, TopologyOp, UpgradeOp};
 use tokio::time::{sleep, timeout};
 use types::{
     ClusterVersion, ErrorCode, Feature, KnownStart, NodeId, Problem, Receipt, Topology,
@@ -126,6 +126,19 @@ impl Gateway {
 }
 
 impl NodeHandle {
+    /// Holds a pending upgrade to this node's release. A hold names a version, so no earlier release can request it.
+    pub fn hold_upgrade(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while self.cluster_version() < types::versions::NEWEST {
+                let hold =
+                    Request::new(node::META_NAME, Op::Catalog(CatalogOp::Upgrade(UpgradeOp::Hold(true))));
+                let Err(problem) = self.request(hold, CHANGE_TIMEOUT).await else { return };
+                tracing::debug!(reason = problem.message, "the upgrade is not held yet");
+                sleep(RECORD_EVERY).await;
+            }
+        })
+    }
+
     /// The cluster's nodes. With `is_eventual`, this node's replica answers, also without a majority.
     pub async fn show_nodes(
         &self,

@@ -14,6 +14,7 @@ impl ServerConfig {
         };
         ApiSetup {
             has_http_tokens: self.http_tokens_file.is_some(),
+            has_root_password: self.root_password_file.is_some(),
             http_requires_certificates: is_required(&self.http_tls),
             has_etcd: self.etcd.is_some(),
             etcd_keyspace: self.etcd_keyspace.clone(),

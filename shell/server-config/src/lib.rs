@@ -91,7 +91,10 @@ impl ConfigError {
             self,
             ConfigError::Read { .. }
                 | ConfigError::Value {
-                    key: "http_tokens_file" | "join_token_file" | "redis.password_file",
+                    key: "http_tokens_file"
+                        | "join_token_file"
+                        | "redis.password_file"
+                        | "root_password_file",
                     ..
                 }
         )
@@ -131,6 +134,9 @@ pub struct ServerConfig {
     /// or the credential of a stored user, except `/healthz`, `/readyz` and `/servez`. Without the file, no token is
     /// required.
     pub http_tokens_file: Option<PathBuf>,
+    /// File whose first line is the first password of the user `root`. A new cluster then enforces access control
+    /// before it admits a client. Later starts do not reset the password. Set it on all founders.
+    pub root_password_file: Option<PathBuf>,
     /// Host names that clients may use to address this node's HTTP and etcd APIs. `localhost` and IP addresses are
     /// always allowed. Requests for any other host name are rejected, which prevents DNS rebinding attacks. Without
     /// this setting, every host name is accepted.
@@ -188,6 +194,10 @@ pub struct ServerConfig {
     /// new too. It is a flag at start, never in a file: after the first election it would be wrong.
     #[serde(skip)]
     pub first_election: bool,
+    /// Whether the node holds a pending upgrade at its start. It is no key of the file, which the earlier release must
+    /// still read after a rollback.
+    #[serde(skip)]
+    pub holds_upgrade: bool,
     /// Certificates between peers. Required if there are several members.
     pub tls: Option<TlsFiles>,
     /// Limits that differ from the defaults.
@@ -250,6 +260,7 @@ impl ServerConfig {
             http: http_default(),
             http_tls: None,
             http_tokens_file: None,
+            root_password_file: None,
             allowed_hosts: None,
             console: console_default(),
             http_connections_max: HTTP_CONNECTIONS_MAX_DEFAULT,
@@ -269,6 +280,7 @@ impl ServerConfig {
             join_token_file: None,
             discovery: None,
             first_election: false,
+            holds_upgrade: false,
             tls: None,
             limits: LimitsConfig::default(),
             timing: TimingConfig::default(),

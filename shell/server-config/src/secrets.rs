@@ -1,14 +1,16 @@
-//! The files with the tokens of the HTTP API and with the password of the Redis API.
+//! The files with the tokens of the HTTP API and with the passwords of the Redis API and of `root`.
 //!
 //! The server accepts every file that release 0.1.0 accepted. If a file probably does not mean what the server reads,
 //! the server logs an objection, and `--check` fails. No message quotes a file.
 
 use std::path::PathBuf;
 
-use gateway::credentials::Secrets;
+use gateway::{access::PASSWORD_BYTES_MAX, credentials::Secrets};
 use host::{reloadable::Current, text_file};
 
 use super::{ConfigError, ServerConfig, value};
+
+const NO_PASSWORD: &str = "its first line is empty; write the password there";
 
 /// A configured file of secrets.
 pub struct SecretsFile {
@@ -34,6 +36,29 @@ impl ServerConfig {
     pub fn password_file(&self) -> Option<SecretsFile> {
         let path = self.redis.as_ref()?.password_file.clone()?;
         Some(SecretsFile { key: "redis.password_file", path, parse: password })
+    }
+
+    /// Reads the first password of the user `root`.
+    pub fn root_password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
+        let Some(path) = self.root_password_file.clone() else { return Ok(None) };
+        let file = SecretsFile { key: "root_password_file", path, parse: user_password };
+        let ParsedSecrets { mut secrets, objection } = file.read()?;
+        match secrets.pop() {
+            _ if objection.is_some() => Err(file.error("it is not text; write the password in UTF-8")),
+            Some(password) if password.len() > PASSWORD_BYTES_MAX => Err(file
+                .error(&format!("a password has at most {PASSWORD_BYTES_MAX} bytes; choose a shorter one"))),
+            password => Ok(password),
+        }
+    }
+
+    /// Checks that `root_password_file` can be used, and would not keep the node of an open cluster closed.
+    pub fn check_root_password(&self) -> Result<(), ConfigError> {
+        if self.api_setup().contradicts(&self.data_dir) {
+            let reason = "the data directory belongs to a cluster without enforced access control, so this node would \
+                          admit no client; start it without the setting, and run `quorate access enable` first";
+            return Err(value("root_password_file", reason.to_owned()));
+        }
+        self.root_password().map(drop)
     }
 }
 
@@ -101,7 +126,15 @@ fn tokens(text: &[u8]) -> Result<ParsedSecrets, &'static str> {
 /// The first line.
 fn password(text: &[u8]) -> Result<ParsedSecrets, &'static str> {
     match lines(text).next().unwrap_or_default().trim_ascii_end() {
-        [] => Err("its first line is empty; write the password there"),
+        [] => Err(NO_PASSWORD),
+        line => Ok(ParsedSecrets { secrets: vec![line.to_vec()], objection: None }),
+    }
+}
+
+/// The first line with its trailing spaces, as the command line reads a user's password.
+fn user_password(text: &[u8]) -> Result<ParsedSecrets, &'static str> {
+    match text.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default() {
+        [] => Err(NO_PASSWORD),
         line => Ok(ParsedSecrets { secrets: vec![line.to_vec()], objection: None }),
     }
 }

@@ -14,6 +14,7 @@ const SERVER: &[&str] = &[
     "http",
     "http_tls",
     "http_tokens_file",
+    "root_password_file",
     "allowed_hosts",
     "console",
     "http_connections_max",

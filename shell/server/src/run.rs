@@ -117,6 +117,7 @@ async fn serve(
     }
     let claim = token.map(|token| InvitationClaim { id: token.invitation, revision: token.revision });
     let tls = load_tls(&config, config.has_peers() || has_outlived_its_list(&data_dir))?;
+    let root_password = config.root_password()?;
     let ports = Ports::bind(&config).await?;
     let peer_listener = match (&tls, config.peer_listen_address()) {
         (Some(_), Some(address)) => Some(PeerListener::bind(resolve(address).await?).await?),
@@ -204,6 +205,12 @@ async fn serve(
     }
     background.spawn(gateway.clone().keep_users());
     background.spawn(gateway.clone().keep_top());
+    if let Some(password) = root_password {
+        background.spawn(node.clone().found_users(password));
+    }
+    if config.holds_upgrade {
+        background.spawn(node.clone().hold_upgrade());
+    }
     gateway.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     background.spawn(server_config::shard_counts::follow(gateway.clone(), config.data_dir.clone()));
     background.spawn(gateway.clone().compact_streams(node.clone()));
@@ -387,6 +394,7 @@ pub fn check(config: &ServerConfig) -> BoxFuture<'_, Result<(), ServerError>> {
                 format!("{} is not a directory; name a directory, or a new path", config.data_dir.display());
             return Err(ConfigError::Value { key: "data_dir", reason }.into());
         }
+        config.check_root_password()?;
         // The first start writes the files of a token.
         let is_unwritten =
             config.tls.as_ref().is_some_and(|tls| *tls == config.token_files() && !tls.key.exists());

@@ -31,6 +31,7 @@ DETECTORS = {
     "watch-outlives-grant": ("revocation", "revoked-role", "still open after 2 s: http_watch"),
     "stale-policy-forever": ("revocation", "cut-off", "still open after 7 s"),
     "empty-meta-is-open": ("revocation", "emptied-disk", "a node with an emptied disk admits an anonymous client"),
+    "open-before-first-record": ("founding", "new-cluster", "an anonymous client was served"),
     "admin-resets-root": ("teams", "administrator", "a new password for admin was not rejected"),
     "certificate-of-other-api": ("teams", "certificates", "a certificate's name counts at another API"),
     "recreated-user-keeps-token": ("revocation", "recreated", "the token of a removed user logs a new user in"),

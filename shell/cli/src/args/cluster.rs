@@ -206,6 +206,9 @@ pub struct Server {
     /// For service managers: exit with 1 only if a later start may succeed, and else with 2, 65 or 78
     #[arg(long, env = "QUORATE_DETAILED_EXIT_CODES", value_parser = clap::builder::FalseyValueParser::new())]
     pub detailed_exit_codes: bool,
+    /// Hold a pending upgrade to this release, so that a rollback works until `quorate upgrade finalize`
+    #[arg(long, env = "QUORATE_HOLD_UPGRADE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub hold_upgrade: bool,
     /// Print one JSON object on standard output when ready, and when the node was removed.
     #[arg(long, hide = true)]
     pub ready_json: bool,

@@ -25,6 +25,7 @@ pub use logins::SentCredential;
 pub(crate) use metrics::AccessCollector;
 pub use outcomes::{Changed, EnableOptions, Enabled};
 pub use parity::ClusterSetup;
+pub use passwords::PASSWORD_BYTES_MAX;
 pub(crate) use policies::Policies;
 pub(crate) use proofs::Strictness;
 pub(crate) use setup::title;

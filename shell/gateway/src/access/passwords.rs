@@ -31,7 +31,7 @@ use crate::tasks::spawn_blocking;
 /// Cost of bcrypt: etcd's default (`--bcrypt-cost`).
 const COST: u32 = 10;
 /// Longest password. bcrypt ignores further bytes.
-const PASSWORD_BYTES_MAX: usize = 72;
+pub const PASSWORD_BYTES_MAX: usize = 72;
 /// Hash that is compared for an unknown user, so that the response time reveals nothing. It matches no password.
 pub(super) const NOBODY: &[u8] = b"$2a$10$.....................................................";
 /// Hashes that are computed concurrently.

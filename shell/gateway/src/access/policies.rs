@@ -31,7 +31,7 @@ pub(super) struct Compiled<T> {
     pub(super) revision: u64,
     /// The value without users if the fact cannot be read.
     pub(super) value: T,
-    /// The reason why the fact cannot be read. The clients that depend on the fact get this error.
+    /// The reason why the fact cannot be used. The clients that depend on the fact get this error.
     problem: Option<Problem>,
 }
 
@@ -73,6 +73,20 @@ impl<T> Compiled<T> {
     }
 }
 
+fn compile_record(revision: u64, read: Result<Record, Problem>, setup: &ApiSetup) -> Arc<Compiled<Policy>> {
+    match read {
+        Ok(record) if setup.is_closed(record.is_enforced) => {
+            let problem = Problem::not_applied(
+                ErrorCode::Unavailable,
+                "this node admits no client before it has the cluster's users, with access control enforced",
+                "wait until GET /readyz returns 200; if it does not, read the node's log",
+            );
+            Arc::new(Compiled { revision, value: Policy::new(record), problem: Some(problem) })
+        }
+        read => Compiled::new(revision, read, Policy::new),
+    }
+}
+
 fn compile_etcd(fact: &Fact, keyspace: &str) -> Arc<Compiled<EtcdRealm>> {
     Compiled::new(fact.revision, etcd_store(fact), |store| EtcdRealm {
         policy: Policy::new(store.to_record(keyspace)).with_etcd_defaults(keyspace),
@@ -96,7 +110,7 @@ impl Policies {
             generation: 0,
             unknown: Arc::default(),
             root: Rights::root(),
-            stored: Compiled::new(0, Ok(Record::default()), Policy::new),
+            stored: compile_record(0, Ok(Record::default()), &setup),
             etcd: compile_etcd(&Fact::default(), &setup.etcd_keyspace),
             kafka: Compiled::new(0, Ok(KafkaRealm::default()), |realm| realm),
             setup: Arc::new(setup),
@@ -119,7 +133,7 @@ impl Policies {
         let mut next = Policies { generation: self.generation + 1, ..self.clone() };
         match name {
             RECORD_FACT => {
-                next.stored = Compiled::new(fact.revision, Record::decode(&fact.value), Policy::new)
+                next.stored = compile_record(fact.revision, Record::decode(&fact.value), &self.setup)
             }
             KAFKA_FACT => next.kafka = compile_kafka(fact),
             _ => next.etcd = compile_etcd(fact, &self.setup.etcd_keyspace),

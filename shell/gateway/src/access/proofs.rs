@@ -260,6 +260,8 @@ impl AccessState {
         let mut has_failed = false;
         loop {
             let proof = *proofs.borrow_and_update();
+            // After an interrupted first start, such a proof would look like that of an open cluster.
+            let proof = proof.filter(|proof| !self.policies().setup().is_closed(proof.is_enforced));
             let every_ms =
                 self.policies().record().stale_after_s().saturating_mul(250).min(STORE_EVERY_MS_MAX);
             let is_due = |new: StoredProof| {

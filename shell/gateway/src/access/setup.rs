@@ -24,6 +24,9 @@ pub struct AccessOptions {
 pub struct ApiSetup {
     /// Whether the HTTP API has a tokens file.
     pub has_http_tokens: bool,
+    /// Whether the node has `root_password_file`, and so admits no client unless access control is enforced.
+    #[serde(default)]
+    pub has_root_password: bool,
     /// Whether the HTTP API rejects clients without a certificate.
     pub http_requires_certificates: bool,
     /// Whether the etcd API is on.
@@ -98,13 +101,27 @@ impl ApiSetup {
         ))
     }
 
+    /// Whether the node needs enforced access control, but has served clients from this directory without it.
+    pub fn contradicts(&self, data_dir: &Path) -> bool {
+        self.has_root_password && StoredProof::load(data_dir).is_some_and(|proof| !proof.is_enforced)
+    }
+
+    /// Whether the node admits no client, given whether access control is enforced.
+    pub(crate) fn is_closed(&self, is_enforced: bool) -> bool {
+        self.has_root_password && !is_enforced && !access::has_bug!(OpenBeforeFirstRecord)
+    }
+
     /// The warnings as far as a data directory shows its users without being opened.
     pub fn warnings_before_start(&self, data_dir: &Path) -> Vec<String> {
         let proof = StoredProof::load(data_dir).unwrap_or_default();
         // The users of the etcd API may or may not have authentication on. An earlier release has left no proof.
         let may_have_etcd_users =
             proof.etcd_revision > 0 || (proof.wall_ms == 0 && data_dir.join(storage::STATE_FILE).exists());
-        if proof.is_enforced { Vec::new() } else { self.warnings((!may_have_etcd_users).then_some(false)) }
+        if proof.is_enforced || self.has_root_password {
+            Vec::new()
+        } else {
+            self.warnings((!may_have_etcd_users).then_some(false))
+        }
     }
 
     /// A sentence for each API that leaves open a keyspace which another API protects, while access control is not

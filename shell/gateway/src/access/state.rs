@@ -153,8 +153,22 @@ impl AccessState {
 
     /// Whether the stored users are the only way in.
     pub(crate) fn is_enforced(&self) -> bool {
-        let is_enforced = self.policies.borrow().record().is_enforced;
+        let policies = self.policies.borrow();
+        let is_enforced = policies.record().is_enforced || policies.setup().is_closed(false);
+        drop(policies);
         is_enforced || (self.remembered.is_some_and(|proof| proof.is_enforced) && self.lacks_record())
+    }
+
+    /// Whether the node admits no client until access control is enforced.
+    pub(crate) fn is_closed(&self) -> bool {
+        let policies = self.policies.borrow();
+        policies.setup().is_closed(policies.record().is_enforced)
+    }
+
+    /// Whether this node founds the cluster, and has never admitted a client.
+    pub(crate) fn is_new_founder(&self) -> bool {
+        self.remembered.is_none()
+            && self.peer_setups.members.get().is_some_and(|members| members.is_founder())
     }
 
     /// Compiles the facts of this node's replica that are newer than the policies.

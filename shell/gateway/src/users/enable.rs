@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The action in the audit log.
-const ACTION: &str = "enable access control";
+pub(super) const ACTION: &str = "enable access control";
 /// Time for which the other nodes' reports are awaited.
 const SURVEY_TIME_LIMIT: Duration = Duration::from_secs(2);
 /// Most clients that an error lists.

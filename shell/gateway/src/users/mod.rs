@@ -3,6 +3,7 @@
 mod backup;
 mod changes;
 mod enable;
+mod founding;
 mod realms;
 mod recovery;
 
