@@ -85,6 +85,9 @@ fn execute(cli: Cli, given: &GivenOptions) -> Result<ExitCode, Failure> {
     if let Command::Chaos(args) = cli.command {
         return Ok(runtime.block_on(erased(chaos::run(args.command, json))));
     }
+    if let Command::Verify(args) = &cli.command {
+        return runtime.block_on(erased(chaos::verify::run(args, json)));
+    }
     if let Command::Lab(args) = cli.command {
         return runtime.block_on(erased(lab::run(args, json)));
     }
@@ -186,7 +189,9 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Slow(args) => erased(slow::run(&args, json)).await,
         Command::Upgrade(args) => erased(upgrade::run(args.command, json)).await,
         Command::Bench(args) => bench::run(args, json).await,
-        Command::Check(_) | Command::Chaos(_) | Command::Lab(_) => unreachable!("has exit codes of its own"),
+        Command::Check(_) | Command::Chaos(_) | Command::Lab(_) | Command::Verify(_) => {
+            unreachable!("has exit codes of its own")
+        }
         Command::Explain(args) => commands::explain(&args, json),
         Command::Version => {
             commands::version(json);

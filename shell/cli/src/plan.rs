@@ -15,7 +15,7 @@ use crate::{
     client::Call,
     failure::{Exit, Failure, note},
     keyspaces,
-    output::say,
+    output::{say, say_result},
     provisional::words,
 };
 
@@ -27,6 +27,9 @@ type ReportedContracts = BTreeMap<String, ReportedContract>;
 /// # Errors
 /// If the faults are invalid, or no cluster answers and none is described.
 pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
+    if args.check {
+        return check(&args.connection, json).await;
+    }
     let mut faults = faults(&args).map_err(wrong)?;
     let (mut cluster, mut reported) = cluster(&args, json).await?;
     args.lose_zone.iter().try_for_each(|zone| cluster.lose_zone(zone, &mut faults)).map_err(wrong)?;
@@ -128,6 +131,31 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     }
     warnings.iter().for_each(|warning| say!("\nwarning: {warning}"));
     Ok(())
+}
+
+/// Fails unless every shard would serve everything without any one node.
+async fn check(connection: &args::Connection, json: bool) -> Result<(), Failure> {
+    let (_, answers) = status::ask_all(connection).await?;
+    status::denial(&answers).map_or(Ok(()), Err)?;
+    let Some(health) = status::HealthVerdict::of(args::KEYSPACE_DEFAULT, &answers).health else {
+        return Err(Failure::new(Exit::Unavailable, "no endpoint reports the health of the shards").next(
+            "`quorate status` shows the cause beside each endpoint; the nodes need release 0.5.0 or later",
+        ));
+    };
+    if health.failures_tolerated > Some(0) {
+        say_result!(json, json!({ "health": health }), "{}", health.says);
+        return Ok(());
+    }
+    let weak = health.keyspaces.iter().filter(|keyspace| keyspace.failures_tolerated <= Some(0));
+    let reasons = Vec::from_iter(weak.map(|keyspace| match keyspace.problems.first() {
+        Some(problem) => problem.message.clone(),
+        None => format!("keyspace {}: its replicas and its `ack` tolerate no failure", keyspace.name),
+    }));
+    Err(Failure::new(
+        Exit::Unavailable,
+        format!("a node that stops now can stop writes\n  {}", reasons.join("\n  ")),
+    )
+    .next("remove these causes first; `quorate plan --lose NODE` shows the effect of stopping a node anyway"))
 }
 
 /// Notes the settings of later releases. Removes the keyspaces with an unknown value, and returns their names.

@@ -6,6 +6,7 @@
 //!
 //! A [`LiveRun`] has no scenario: it runs until it is stopped, injects faults on request, and keeps its nodes' data.
 //! A [`SwarmRunner`] draws the clients, the faults and an operator's commands for each of many short runs.
+//! [`verify()`] runs only clients, against a cluster that others operate.
 
 mod built_in;
 mod checkers;
@@ -29,6 +30,7 @@ mod run;
 mod swarm;
 mod threads;
 mod verdict;
+mod verify;
 mod work;
 
 pub use built_in::built_in;
@@ -43,3 +45,4 @@ pub use report::html;
 pub use run::run;
 pub use swarm::{Check, Finding, Pair, PairCount, SeedOutcome, SwarmRequest, SwarmRunner, swarm_features};
 pub use verdict::{Validity, Verdict};
+pub use verify::{ServiceFigures, VerifyOutcome, VerifyRequest, verify};

@@ -194,6 +194,7 @@ impl GivenOptions {
             Command::Lab(args) if args.command.is_some() => {
                 rule(&["nodes", "http_port"], "the running `quorate lab` decides this")
             }
+            Command::Verify(_) => rule(&TIMEOUT, "the requests have a fixed time limit"),
             Command::Status(_) => rule(&TIMEOUT, "the command asks each node once, with a fixed time limit"),
             Command::Plan(args) if args.nodes.is_some() => rule(&HTTP, "a plan with --nodes asks no cluster"),
             Command::Backup(args) if args.check => {

@@ -31,6 +31,7 @@ mod txn;
 mod upgrade;
 mod users;
 pub mod value;
+mod verify;
 mod watch;
 
 pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun, ChaosSwarm};
@@ -54,7 +55,7 @@ pub use lost::LostWrites;
 pub use names::{CHANNELS, SelectedNames};
 pub use node::{
     AddNode, Certificates, ChangeOptions, ClientAddresses, ListNodes, NodeArgs, NodeCommand, PrepareNode,
-    PromoteNode, Rebuild, RemoveNode, ReplaceNode, UpdateNode,
+    PromoteNode, Rebuild, RemoveNode, ReplaceNode, ResizeNodes, UpdateNode,
 };
 pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleCommand, RoleGrant, SetRole};
 pub use placer::{NamedShard, PlaceKeyspace, PlacerCommand, ShardCommand, ShowPlacer};
@@ -66,6 +67,7 @@ pub use txn::{Pipeline, Txn};
 pub use upgrade::{UpgradeArgs, UpgradeCommand};
 pub use users::{CreateToken, Named, OfUser, SetUser, TokenCommand, UserCommand, UserFields, UserRoles};
 pub use value::ValueArgs;
+pub use verify::Verify;
 pub use watch::{Compact, Watch};
 
 use backup_commands::args::{Backup, RepositoryArgs, Restore, Rewind};
@@ -344,6 +346,9 @@ docs/reference/agents.md explains the output.")]
     /// Send reads, and show each attempt, backoff and circuit breaker of the client.
     #[command(display_order = Purpose::Testing)]
     Probe(Probe),
+    /// Test the guarantees of a running cluster in one keyspace, and measure its availability.
+    #[command(display_order = Purpose::Testing)]
+    Verify(Verify),
     /// Check a recorded history of this or another system.
     #[command(display_order = Purpose::Testing)]
     Check(Check),

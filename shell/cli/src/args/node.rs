@@ -36,6 +36,8 @@ pub enum NodeCommand {
     Promote(PromoteNode),
     /// Let a node hand over its data and leave, or withdraw its invitation.
     Remove(RemoveNode),
+    /// Invite or remove the highest nodes, so that the cluster has the nodes from 0 to COUNT - 1.
+    Resize(ResizeNodes),
     /// Let another node take a node's place, or replace its lost disk.
     Replace(ReplaceNode),
     /// Change the addresses of a node.
@@ -228,6 +230,31 @@ pub struct RemoveNode {
     pub connection: Connection,
 }
 
+/// `quorate node resize`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  quorate node resize 5 --peer 'quorate-{node}.quorate:7500'        then start the nodes 3 and 4
+  quorate node resize 3                                             then stop them
+
+For nodes that share a configuration with [discovery], and so need no token. The command waits until each surplus node
+has left, but does not wait for invited nodes. It cancels the removal of a node below COUNT, and never declares a disk
+lost. Repeat it after an interruption.")]
+pub struct ResizeNodes {
+    /// The new number of nodes, at least 3
+    #[arg(value_name = "COUNT", value_parser = clap::value_parser!(u64).range(3..=types::limits::NODES_MAX as u64))]
+    pub count: u64,
+    /// Peer address of the new nodes, with {node} for each number
+    #[arg(long, value_name = "HOST:PORT", value_parser = address_template)]
+    pub peer: Option<String>,
+    /// Check and list the changes, but change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
 /// `quorate node replace`.
 #[derive(Clone, Debug, Args)]
 #[command(
@@ -367,6 +394,14 @@ pub struct Certificates {
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,
+}
+
+/// Parses `HOST:PORT` with `{node}`.
+fn address_template(text: &str) -> Result<String, String> {
+    if !text.contains("{node}") {
+        return Err("the address needs {node}, as in quorate-{node}.quorate:7500".to_owned());
+    }
+    address(&text.replace("{node}", "0")).map(|_| text.to_owned())
 }
 
 /// Parses `HOST:PORT`.

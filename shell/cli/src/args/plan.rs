@@ -20,6 +20,7 @@ Examples:
   quorate plan --nodes 3 --cut 0/1                the link between 0 and 1 alone: node 2 reaches both
   quorate plan --remove 2 --lose 1                would this removal cost the quorum while node 1 is down?
   quorate plan --add 3,4 --lose 0,1               the cluster after it has grown to five nodes
+  quorate plan --check                            may a rolling restart begin?
 
 For every keyspace, the plan shows how each node responds to each operation, which acknowledged writes may be lost, and
 how many more nodes may fail, with and without a slow node. Flags for faults can be repeated; all faults begin at the
@@ -77,6 +78,12 @@ pub struct Plan {
     /// Only this keyspace
     #[arg(long, value_name = "KEYSPACE")]
     pub only: Option<String>,
+    /// Only check that any one node of the running cluster may stop now; exit code 5 if not
+    #[arg(long, conflicts_with_all = [
+        "lose", "lose_zone", "destroy", "cut", "slow", "full", "users", "add", "remove", "nodes", "data_nodes", "zones",
+        "contracts", "leader", "only", "keyspace",
+    ])]
+    pub check: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

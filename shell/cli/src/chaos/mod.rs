@@ -1,6 +1,7 @@
 //! `quorate chaos`: runs scenarios against real processes, of Quorate or another system.
 
 mod swarm;
+pub mod verify;
 
 use std::{fs, path::Path, process::ExitCode, time::Duration};
 
@@ -206,6 +207,17 @@ fn again(args: &ChaosRun, seed: u64) -> String {
     words.join(" ")
 }
 
+fn print_verdicts(verdicts: &[chaos::Verdict]) {
+    for verdict in verdicts {
+        let of = if verdict.of.is_empty() { String::new() } else { format!(" ({})", verdict.of) };
+        match verdict.word {
+            Validity::Valid => say!("{}{of}: valid", verdict.checker),
+            Validity::Invalid => say!("{}{of}: INVALID\n{}", verdict.checker, verdict.words),
+            Validity::Unknown => say!("{}{of}: UNKNOWN, not a pass: {}", verdict.checker, verdict.words),
+        }
+    }
+}
+
 fn in_words(outcome: &Outcome, report: &Path) -> Result<(), Failure> {
     say!("");
     for skipped in &outcome.skipped {
@@ -214,14 +226,7 @@ fn in_words(outcome: &Outcome, report: &Path) -> Result<(), Failure> {
             None => say!("skipped: {}: {}", skipped.what, skipped.why),
         }
     }
-    for verdict in &outcome.verdicts {
-        let of = if verdict.of.is_empty() { String::new() } else { format!(" ({})", verdict.of) };
-        match verdict.word {
-            Validity::Valid => say!("{}{of}: valid", verdict.checker),
-            Validity::Invalid => say!("{}{of}: INVALID\n{}", verdict.checker, verdict.words),
-            Validity::Unknown => say!("{}{of}: UNKNOWN, not a pass: {}", verdict.checker, verdict.words),
-        }
-    }
+    print_verdicts(&outcome.verdicts);
     let operations: u64 = outcome.counts.values().map(|counts| counts.invoked).sum();
     say!(
         "{}: {operations} operations, {} faults, {} nodes, {:.0} s, seed {}",

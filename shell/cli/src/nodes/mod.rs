@@ -4,6 +4,7 @@ mod certificates;
 mod invite;
 mod list;
 mod report;
+mod resize;
 pub mod wait;
 
 use std::time::Duration;
@@ -45,6 +46,7 @@ pub async fn run(command: NodeCommand, json: bool) -> Result<(), Failure> {
         NodeCommand::Promote(args) => promote(args, json).await,
         NodeCommand::Remove(args) if args.cancel => cancel_removal(args, json).await,
         NodeCommand::Remove(args) => remove(args, json).await,
+        NodeCommand::Resize(args) => resize::run(args, json).await,
         NodeCommand::Replace(args) => match args.with {
             Some(with) => invite::replace(args, with, json).await,
             None => replace_disk(args, json).await,

@@ -21,7 +21,7 @@ impl Door {
     /// Returns the first revision that a change of this run can have.
     pub fn first_revision(&self) -> u64 {
         match self {
-            Door::Quorate(_) => 1,
+            Door::Quorate(door) => door.first_revision,
             Door::Etcd(door) => door.first_revision,
         }
     }
@@ -52,7 +52,7 @@ impl Quorate {
         from: u64,
         within: Duration,
     ) -> Result<Changes, String> {
-        let for_ms = within.as_millis();
+        let (prefix, for_ms) = (self.encoded(prefix), within.as_millis());
         let path = self.path(&format!("watch?prefix={prefix}&from_revision={from}&for_ms={for_ms}"));
         match self.ask(node, Method::GET, &path, &[], String::new()).await {
             Ok(answer) if answer.status.is_success() => {

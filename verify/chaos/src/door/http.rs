@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
-use quorate::wire::{AttemptError, Reply, Request, Transport};
+use quorate::wire::{AttemptError, Endpoint, Reply, Request, Transport};
 
 /// An HTTP client. Clones share connections.
 #[derive(Clone, Debug, Default)]
@@ -58,6 +58,11 @@ impl TransportError {
 }
 
 impl Http {
+    /// Creates a client with the certificates and the login of this transport.
+    pub fn over(transport: Transport) -> Http {
+        Http { transport: Arc::new(transport) }
+    }
+
     /// Sends a request and returns the response.
     ///
     /// # Errors
@@ -72,10 +77,23 @@ impl Http {
         within: Duration,
     ) -> Result<Answer, TransportError> {
         let endpoint = format!("http://{node}").parse().map_err(|_| TransportError::NotSent)?;
+        self.send_to(&endpoint, method, path, headers, body.into(), within).await
+    }
+
+    /// Like [`Http::send`], to any endpoint.
+    pub async fn send_to(
+        &self,
+        endpoint: &Endpoint,
+        method: Method,
+        path: &str,
+        headers: &[(&str, String)],
+        body: Bytes,
+        within: Duration,
+    ) -> Result<Answer, TransportError> {
         let headers = headers.iter().map(|(name, value)| name.parse().ok().zip(value.parse().ok()));
         let headers = headers.collect::<Option<_>>().ok_or(TransportError::NotSent)?;
-        let request = Request { method, path: path.to_owned(), headers, body: body.into() };
-        match self.transport.send_verbatim(&endpoint, &request, within).await {
+        let request = Request { method, path: path.to_owned(), headers, body };
+        match self.transport.send_verbatim(endpoint, &request, within).await {
             Ok(Reply { status, headers, body }) => Ok(Answer { status, headers, body }),
             Err(AttemptError::Unreachable { .. } | AttemptError::Unsendable { .. }) => {
                 Err(TransportError::NotSent)

@@ -96,7 +96,8 @@ impl Door {
     pub async fn release(&self, node: SocketAddr, name: &str, grant: &Grant) -> CallOutcome<bool> {
         match self {
             Door::Quorate(door) => {
-                let rest = format!("locks/{name}?lease={}&token={}", grant.lease(), grant.token);
+                let rest =
+                    format!("locks/{}?lease={}&token={}", door.encoded(name), grant.lease(), grant.token);
                 let extract = |answer: &Answer| answer.json()["released"].as_bool();
                 door.change(node, Method::DELETE, &door.path(&rest), &[], String::new(), extract).await
             }
@@ -120,7 +121,7 @@ impl Door {
     ) -> CallOutcome<u64> {
         match self {
             Door::Quorate(door) => {
-                let fence = [("quorate-fence", format!("{name}:{}", grant.token))];
+                let fence = [("quorate-fence", format!("{}:{}", door.encoded(name), grant.token))];
                 let extract = |answer: &Answer| answer.json()["revision"].as_u64();
                 let path = door.key_path(resource);
                 door.change(node, Method::PUT, &path, &fence, value.to_owned(), extract).await
@@ -134,7 +135,7 @@ impl Door {
 
 impl Quorate {
     async fn acquire(&self, node: SocketAddr, name: &str, ttl_ms: u64) -> CallOutcome<Grant> {
-        let path = self.path(&format!("locks/{name}"));
+        let path = self.path(&format!("locks/{}", self.encoded(name)));
         let body = json!({"ttl_ms": ttl_ms}).to_string();
         let extract = |answer: &Answer| {
             let said = answer.json();

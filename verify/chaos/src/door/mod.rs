@@ -8,6 +8,7 @@ mod http;
 mod locks;
 mod quorate;
 mod redis;
+mod remote;
 
 use std::net::SocketAddr;
 
@@ -16,6 +17,7 @@ pub use etcd::Etcd;
 pub use locks::{CallOutcome, Grant};
 pub use quorate::Quorate;
 pub use redis::RedisConnection;
+pub use remote::RemoteCluster;
 
 /// The code for a response that the client cannot interpret.
 pub const MALFORMED: &str = "MALFORMED_ANSWER";

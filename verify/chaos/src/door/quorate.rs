@@ -1,13 +1,13 @@
 //! Client of Quorate's HTTP API, for the operations that the workloads use.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::{Answer, Http, KeyState, OpOutcome, TransportError, TxnOutcome};
+use super::{Answer, Http, KeyState, OpOutcome, RemoteCluster, TransportError, TxnOutcome};
 
 /// Time limit for a node's response. A node that cannot answer in time returns an error.
 const ANSWER_WITHIN: Duration = Duration::from_millis(3_000);
@@ -19,6 +19,12 @@ const PATIENCE: Duration = Duration::from_millis(1_000);
 pub struct Quorate {
     http: Http,
     keyspace: String,
+    /// Beginning of the stored name of each key, lock and idempotency key.
+    prefix: String,
+    /// The cluster, unless the run has started it.
+    remote: Option<Arc<RemoteCluster>>,
+    /// The first revision that a change of this run can have.
+    pub first_revision: u64,
 }
 
 /// Additional headers.
@@ -27,12 +33,38 @@ pub type ExtraHeaders<'a> = &'a [(&'a str, String)];
 impl Quorate {
     /// Creates a client with its own connections.
     pub fn new(keyspace: &str) -> Quorate {
-        Quorate { http: Http::default(), keyspace: keyspace.to_owned() }
+        Quorate {
+            http: Http::default(),
+            keyspace: keyspace.to_owned(),
+            prefix: String::new(),
+            remote: None,
+            first_revision: 1,
+        }
+    }
+
+    /// Creates a client that stays under a prefix, in a cluster that others use too.
+    pub fn confined(remote: Arc<RemoteCluster>, keyspace: &str, prefix: String) -> Quorate {
+        Quorate { prefix, remote: Some(remote), ..Quorate::new(keyspace) }
+    }
+
+    /// Returns the stored name of a key, a lock or an idempotency key.
+    pub fn stored(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    /// Returns a stored name for a URL or a header.
+    pub fn encoded(&self, name: &str) -> String {
+        utf8_percent_encode(&self.stored(name), NON_ALPHANUMERIC).to_string()
+    }
+
+    /// Returns the header with an idempotency key.
+    pub fn once(&self, key: &str) -> (&'static str, String) {
+        ("idempotency-key", format!("\"{}\"", self.stored(key)))
     }
 
     /// Returns a client of the same keyspace with its own connections.
     pub fn apart(&self) -> Quorate {
-        Quorate::new(&self.keyspace)
+        Quorate { http: Http::default(), ..self.clone() }
     }
 
     /// Returns the path of a resource in the keyspace.
@@ -42,7 +74,7 @@ impl Quorate {
 
     /// Returns the path of a key.
     pub fn key_path(&self, key: &str) -> String {
-        self.path(&format!("keys/{}", utf8_percent_encode(key, NON_ALPHANUMERIC)))
+        self.path(&format!("keys/{}", self.encoded(key)))
     }
 
     /// Sends a request with the usual time limit.
@@ -59,7 +91,11 @@ impl Quorate {
     ) -> Result<Answer, TransportError> {
         let mut headers = vec![("quorate-timeout-ms", ANSWER_WITHIN.as_millis().to_string())];
         headers.extend(extra.iter().cloned());
-        self.http.send(node, method, path, &headers, body, ANSWER_WITHIN + PATIENCE).await
+        let within = ANSWER_WITHIN + PATIENCE;
+        match &self.remote {
+            Some(remote) => Box::pin(remote.send(node, method, path, &headers, body, within)).await,
+            None => self.http.send(node, method, path, &headers, body, within).await,
+        }
     }
 
     pub(super) async fn read(&self, node: SocketAddr, key: &str) -> OpOutcome {
@@ -84,7 +120,7 @@ impl Quorate {
             None => {}
         }
         if let Some(once) = once {
-            extra.push(("idempotency-key", format!("\"{once}\"")));
+            extra.push(self.once(once));
         }
         match self.ask(node, Method::PUT, &self.key_path(key), &extra, value.to_owned()).await {
             Err(lost) => Quorate::not_answered(lost),
@@ -145,7 +181,7 @@ impl Quorate {
         node: SocketAddr,
         keys: &[String],
     ) -> Result<Vec<KeyState>, String> {
-        let gets: Vec<Value> = keys.iter().map(|key| json!({"get": {"key": key}})).collect();
+        let gets: Vec<Value> = keys.iter().map(|key| json!({"get": {"key": self.stored(key)}})).collect();
         let body = json!({"compares": [], "then": gets, "else": []}).to_string();
         let answer = self.ask(node, Method::POST, &self.path("txn"), &[], body).await;
         let answer = answer.map_err(|lost| lost.code().to_owned())?;
@@ -178,11 +214,13 @@ impl Quorate {
         let compares: Vec<Value> = expected
             .iter()
             .map(|(key, revision)| {
-                json!({"key": key, "target": "mod_revision", "result": "equal", "value": revision})
+                json!({"key": self.stored(key), "target": "mod_revision", "result": "equal", "value": revision})
             })
             .collect();
-        let puts: Vec<Value> =
-            puts.iter().map(|(key, value)| json!({"put": {"key": key, "value": value}})).collect();
+        let puts: Vec<Value> = puts
+            .iter()
+            .map(|(key, value)| json!({"put": {"key": self.stored(key), "value": value}}))
+            .collect();
         let body = json!({"compares": compares, "then": puts, "else": []}).to_string();
         match self.ask(node, Method::POST, &self.path("txn"), &[], body).await {
             Err(lost) => match Quorate::not_answered(lost) {
@@ -203,6 +241,6 @@ impl Quorate {
 }
 
 /// Returns the error code of a response.
-fn code(answer: &Answer) -> String {
+pub(super) fn code(answer: &Answer) -> String {
     answer.header("quorate-error").map_or_else(|| format!("HTTP_{}", answer.status.as_u16()), str::to_owned)
 }

@@ -69,8 +69,9 @@ impl Effects {
     /// Sends the request once more. Returns whether it was answered.
     async fn attempt(&mut self, key: &str, (body, by): (&str, u64)) -> bool {
         let op = json!({"f": "attempt", "key": key, "body": body});
-        let add = json!({"compares": [], "then": [{"increment": {"key": key, "by": by}}], "else": []});
-        let once = [("idempotency-key", format!("\"{key}\""))];
+        let increment = json!({"increment": {"key": self.door.stored(key), "by": by}});
+        let add = json!({"compares": [], "then": [increment], "else": []});
+        let once = [self.door.once(key)];
         let node = self.client.any_node();
         let began = self.client.invoke(&op);
         let path = self.door.path("txn");

@@ -124,7 +124,7 @@ impl Sessions {
             extra.push(("quorate-session", token.clone()));
         }
         if let Some(once) = once {
-            extra.push(("idempotency-key", format!("\"{once}\"")));
+            extra.push(self.door.once(once));
         }
         let is_read = method == Method::GET;
         let began = self.client.invoke(&op);
