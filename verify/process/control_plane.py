@@ -1,9 +1,11 @@
 """Kubernetes' API server and its controllers on the loopback device, with their own etcd and credentials."""
 
 import contextlib
+import http.client
 import json
 import os
 import secrets
+import ssl
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,8 +16,30 @@ from cluster import wait_until
 from ports import reserve
 
 NAMESPACE = "quorate"
-CONTROLLERS = "statefulset,disruption,serviceaccount,pvc-protection"
+CONTROLLERS = "statefulset,disruption,serviceaccount,pvc-protection,job,garbagecollector"
 START_SECONDS = 180
+
+
+class CoreApi:
+    """One connection to the core objects of the namespace, which is much cheaper than kubectl."""
+
+    def __init__(self, kubeconfig: Any) -> None:
+        cluster, token = kubeconfig["clusters"][0]["cluster"], kubeconfig["users"][0]["user"]["token"]
+        tls = ssl.create_default_context(cafile=cluster["certificate-authority"])
+        self._connection = http.client.HTTPSConnection(
+            cluster["server"].removeprefix("https://"), timeout=120, context=tls
+        )
+        self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/merge-patch+json"}
+
+    def request(self, method: str, path: str, body: str | None = None) -> Any:
+        """Returns the object; None if the request is refused."""
+        self._connection.request(method, f"/api/v1/namespaces/{NAMESPACE}/{path}", body, self._headers)
+        response = self._connection.getresponse()
+        text = response.read()
+        return json.loads(text) if response.status == 200 else None
+
+    def close(self) -> None:
+        self._connection.close()
 
 
 class ControlPlane:
@@ -23,6 +47,9 @@ class ControlPlane:
 
     def __init__(self, folder: str) -> None:
         self.environment = {"PATH": os.environ["PATH"], "HOME": folder, "KUBECONFIG": f"{folder}/kubeconfig"}
+
+    def connect(self) -> CoreApi:
+        return CoreApi(json.loads(Path(self.environment["KUBECONFIG"]).read_text()))
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         command = ["kubectl", "--namespace", NAMESPACE, *arguments]

@@ -11,12 +11,13 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self
 
 import programs
 from cluster import wait_until
-from namespaces import Network
+from namespaces import Network, enter
 
 COMMAND_SECONDS = 180
 # ID of the user and the group `quorate`.
@@ -53,6 +54,7 @@ class Machines:
         self._hosts.chmod(0o644)
         self._names: dict[str, str] = {}
         self._used = 0
+        self._places: dict[str, int] = {}
         self._network = Network(count)
 
     def install(self, program: str | Path, name: str) -> None:
@@ -63,21 +65,28 @@ class Machines:
         """Returns the place of one of a machine's own files on this computer."""
         return self.folder / machine / path.lstrip("/")
 
-    def create(self, machine: str, name: str | None = None, mounts: Iterable[tuple[Path, str, bool]] = ()) -> str:
+    def create(
+        self,
+        machine: str,
+        name: str | None = None,
+        mounts: Iterable[tuple[Path, str, bool]] = (),
+        beside: str | None = None,
+    ) -> str:
         """Creates a machine, or moves it to a new address. Others reach it by `name`, or else by its host name. A mount
-        has a source, a target, and whether it is read-only. Returns the address.
+        has a source, a target, and whether it is read-only. Returns the address, which `beside` shares.
         """
-        assert self._used < self._network.nodes, f"no address is left for {machine}"
-        place, self._used = self._used, self._used + 1
+        place = self._places[machine] = self._places[beside] if beside else self._used
+        assert place < self._network.nodes, f"no address is left for {machine}"
+        self._used = max(self._used, place + 1)
         self.create_files(machine)
         own = [(self.path(machine, path), path, False) for path in ("/var/lib", "/mnt", "/etc", "/root")]
         lines = ["set -e", f"hostname {machine}"]
         for source, target, is_read_only in [(self.programs, "/usr/local/bin", True), *own, *mounts]:
             lines.append(shlex.join(["mount", "-n", "-o", "bind,ro" if is_read_only else "bind", str(source), target]))
         lines += ["cd /root", 'exec "$@"']
-        enter = ["nsenter", f"--net=/run/netns/{self._network.name(place)}", "unshare", "--mount", "--uts"]
+        words = ["nsenter", f"--net=/run/netns/{self._network.name(place)}", "unshare", "--mount", "--uts"]
         script = self.path(machine, "enter")
-        script.write_text(f'#!/bin/sh\nexec {shlex.join([*enter, "sh", "-c", "; ".join(lines), "sh"])} "$@"\n')
+        script.write_text(f'#!/bin/sh\nexec {shlex.join([*words, "sh", "-c", "; ".join(lines), "sh"])} "$@"\n')
         script.chmod(0o755)
         self._names[name or machine] = self._network.address(place)
         hosts = "".join(f"{address} {host}\n" for host, address in {"localhost": "127.0.0.1", **self._names}.items())
@@ -120,6 +129,10 @@ class Machines:
         words, variables = [str(self.path(machine, "enter")), *command], {**ENVIRONMENT, **environment}
         with (self.folder / f"{machine}.log").open("a") as log:
             return subprocess.Popen(words, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def thread(self, machine: str) -> ThreadPoolExecutor:
+        """Returns a thread whose sockets are in a machine's network."""
+        return ThreadPoolExecutor(1, initializer=enter, initargs=(self._network.name(self._places[machine]),))
 
     def answers(self, machine: str, url: str, environment: Mapping[str, str] | None = None) -> bool:
         """Returns whether a GET from the machine succeeds."""
