@@ -465,6 +465,13 @@ step_containers() {
     process containers
 }
 
+step helm_lifecycle works 45 "the Helm chart on a real API server, root_password_file, and quorate verify" \
+    markdown release releases curl ip mount etcd etcdctl redis-cli kcat openssl helm kube-apiserver kubectl
+step_helm_lifecycle() {
+    each process access/founding verify_command
+    process helm/lifecycle --old target/releases/quorate-6f5165ea
+}
+
 # The needs of the tests that use a real client of each API.
 team_clients=(python-client kafka-libraries etcdctl redis-cli)
 

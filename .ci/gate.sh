@@ -140,6 +140,11 @@ step_permissions() {
     process access/matrix
 }
 
+step chart works 5 "the objects of the Helm chart, and the manifest that it generates" quorate helm openssl pyyaml
+step_chart() {
+    process_in_venv helm/rendering
+}
+
 step chaos works 10 "fault injection on three nodes" quorate faketime mount
 step_chaos() {
     chaos all 0.4 --nodes 3

@@ -45,13 +45,14 @@ declare -A pypi=(
     [playwright]="playwright==1.66.1"
     [pytest]="pytest==9.2.0"
     [python-client]="-e clients/python"
+    [pyyaml]="pyyaml==6.0.5"
     [redis-py]="redis==8.2.1"
     [ruff]="ruff==0.17.7"
     [schemathesis]="schemathesis==4.32.5"
 )
 
 # conda-forge's package for each need whose name differs.
-declare -A conda=([kube-apiserver]=kubernetes-server [kubectl]=kubernetes-client)
+declare -A conda=([helm]=kubernetes-helm [kube-apiserver]=kubernetes-server [kubectl]=kubernetes-client)
 
 is_installed() {
     [[ $1 = /* && -d $1 ]] || command -v "$1" >/dev/null
@@ -110,7 +111,7 @@ provide() {
     fi
     for need in "${others[@]}"; do
         case $need in
-        actionlint | docker-compose | kube-apiserver | kubectl | mdbook | rclone | traefik)
+        actionlint | docker-compose | helm | kube-apiserver | kubectl | mdbook | rclone | traefik)
             is_installed "$need" || from_conda "${conda[$need]:-$need}" ||
                 { echo "$need is missing: install it, or micromamba" >&2 && return 1; }
             ;;

@@ -1,4 +1,6 @@
-# See docs/operating/containers.md. The pods also need the Secret `quorate`, which that page creates.
+---
+# Source: quorate/templates/configuration.yaml
+# Generated from the chart; see docs/operating/containers.md, which also creates the pods' Secret `quorate`.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -6,13 +8,27 @@ metadata:
   labels:
     pod-security.kubernetes.io/enforce: restricted
     pod-security.kubernetes.io/warn: restricted
+
 ---
+# Source: quorate/templates/nodes.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "quorate"
+  namespace: "quorate"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: quorate
+---
+# Source: quorate/templates/network.yaml
 # Gives each pod its name. The founders must find each other before any of them is ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: quorate
-  namespace: quorate
+  name: "quorate"
+  namespace: "quorate"
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -21,12 +37,13 @@ spec:
   ports:
     - { name: peer, port: 7500, targetPort: peer }
 ---
+# Source: quorate/templates/network.yaml
 # Sends clients to the pods that are ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: quorate-client
-  namespace: quorate
+  name: "quorate-client"
+  namespace: "quorate"
 spec:
   selector:
     app.kubernetes.io/name: quorate
@@ -34,40 +51,33 @@ spec:
     - { name: http, port: 7400, targetPort: http }
     - { name: etcd, port: 2379, targetPort: etcd }
 ---
+# Source: quorate/templates/network.yaml
 # For clients of keyspaces that work without a majority. A pod that is cut off serves them even if it is not ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: quorate-all
-  namespace: quorate
+  name: "quorate-all"
+  namespace: "quorate"
 spec:
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: quorate
   ports:
     - { name: http, port: 7400, targetPort: http }
+
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: quorate
-  namespace: quorate
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: quorate
----
+# Source: quorate/templates/nodes.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: quorate
-  namespace: quorate
+  name: "quorate"
+  namespace: "quorate"
 spec:
-  serviceName: quorate
+  serviceName: "quorate"
   replicas: 3
   # No pod is ready without a majority, so pods cannot start one after the other.
   podManagementPolicy: Parallel
+  persistentVolumeClaimRetentionPolicy: { whenDeleted: Retain, whenScaled: Retain }
   selector:
     matchLabels:
       app.kubernetes.io/name: quorate
@@ -77,10 +87,10 @@ spec:
         app.kubernetes.io/name: quorate
     spec:
       automountServiceAccountToken: false
-      # Kubernetes would otherwise set variables that begin with QUORATE_.
-      enableServiceLinks: false
       # A node that stops transfers its leaderships first. It stays a member.
       terminationGracePeriodSeconds: 30
+      # Kubernetes would otherwise set variables that begin with QUORATE_.
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 7400
@@ -105,35 +115,38 @@ spec:
               app.kubernetes.io/name: quorate
       containers:
         - name: quorate
-          image: quorate:local
+          image: "quorate:local"
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          resources:
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 2Gi
           env:
             - name: POD_ZONE
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/quorate }
+            - { name: configuration, mountPath: /etc/quorate, readOnly: true }
+            - { name: scratch, mountPath: /tmp }
           ports:
             - { name: http, containerPort: 7400 }
             - { name: peer, containerPort: 7500 }
             - { name: etcd, containerPort: 2379 }
           livenessProbe:
-            httpGet: { path: /healthz, port: http }
+            httpGet: { path: /healthz, port: http, scheme: HTTP }
             timeoutSeconds: 5
             failureThreshold: 6
           # A restarted pod passes only once it has caught up, so a rolling update may then stop the next pod.
           readinessProbe:
-            httpGet: { path: /servez, port: http }
+            httpGet: { path: /servez, port: http, scheme: HTTP }
             periodSeconds: 2
             timeoutSeconds: 2
-          resources:
-            requests: { cpu: "1", memory: 2Gi }
-            limits: { memory: 2Gi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
-          volumeMounts:
-            - { name: data, mountPath: /var/lib/quorate }
-            - { name: configuration, mountPath: /etc/quorate, readOnly: true }
-            - { name: scratch, mountPath: /tmp }
       volumes:
         - name: configuration
           secret: { secretName: quorate, defaultMode: 0440 }

@@ -1,0 +1,13 @@
+{{- $script := printf "exec quorate verify --keyspace helm-test --seconds %d --rate %d" (int64 .Values.verify.seconds) (int64 .Values.verify.rate) }}
+{{- $job := dict "root" . "user" "test" "nodes" .Values.replicas "script" $script }}
+{{- $pod := include "quorate.jobPod" $job | fromYaml }}
+{{- $_ := merge $pod.metadata (include "quorate.metadata" (list . "-test") | fromYaml) }}
+{{- $_ = set $pod.metadata.annotations "helm.sh/hook" "test" -}}
+apiVersion: v1
+kind: Pod
+{{ toYaml $pod }}
+{{- with .Values.verify.schedule }}
+---
+{{- /* A retry could hide a violation. */}}
+{{ include "quorate.cronJob" (set (set (set $job "suffix" "-verify") "schedule" .) "retries" 0) }}
+{{- end }}
