@@ -38,8 +38,40 @@ jobs:
             target/dist/*.tgz
             target/dist/SHA256SUMS
 
-  draft:
+  kubernetes:
     needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: azure/setup-helm@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: release
+          path: target/dist
+      - name: Build the image, with the released binary in place of its first stage
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          dpkg-deb --extract target/dist/*.deb target/package
+          install -D target/package/usr/bin/quorate target/stage/source/target/release/quorate
+          docker build --file packaging/Dockerfile --build-context build=target/stage --tag "quorate:$version" .
+          docker run --rm "quorate:$version" version
+          docker save --output "target/dist/quorate-image-$version.tar" "quorate:$version"
+      - name: Package the chart
+        run: |
+          helm package packaging/helm --destination target/chart
+          mv "target/chart/quorate-${GITHUB_REF_NAME#v}.tgz" "target/dist/quorate-chart-${GITHUB_REF_NAME#v}.tgz"
+          cp packaging/issue-certificates target/dist
+      - run: gzip quorate-image-*.tar && sha256sum quorate-image-* quorate-chart-* issue-certificates >>SHA256SUMS
+        working-directory: target/dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release
+          overwrite: true
+          path: target/dist
+
+  draft:
+    needs: kubernetes
     runs-on: ubuntu-24.04
     permissions:
       contents: write
