@@ -16,9 +16,7 @@ use crate::{
     entry::decode_entry,
     history,
     lease::{self, Records},
-    program, remembered,
-    restore::{self, FreezeRow},
-    streams, term_table,
+    program, remembered, restore, streams, term_table,
 };
 
 /// The numbers at which a group continues.
@@ -36,8 +34,6 @@ pub struct Jump {
     pub ids_from: u64,
     /// The time, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
-    /// The reshard from which the shard has its data, if that reshard has ended.
-    pub reshard: Option<u64>,
 }
 
 /// Moves a group's numbers ahead, and compacts its whole history, so that every watch from before ends.
@@ -60,12 +56,6 @@ pub fn jump(
     let proven = rows.state(group);
     let mut gaps = jump.has_streams.then(|| Gaps::new(&*rows, group, jump.by)).transpose()?;
     let leases = apply_unproven(rows, group, unproven, &mut gaps)?;
-    if let Some(reshard) = jump.reshard
-        && FreezeRow::of(&*rows, group)?.reshard == 0
-    {
-        open_copy(rows, group, jump, reshard)?;
-        open_gaps(rows, group, &mut gaps)?;
-    }
     let (mut state, LogPosition { index, term }) = (rows.state(group), jump.position);
     assert!(
         index > state.applied_index && term > state.applied_term && jump.revision > state.revision,
@@ -126,17 +116,6 @@ pub fn skip_lease_ids(rows: &mut dyn WriteRows, group: GroupId, jump: &Jump) -> 
         first.saturating_add(ids_of(jump.position.index)).min(CHOSEN_LEASES_END.midpoint(LEASE_ID_MAX));
     let mut state = rows.state(group);
     restore::raise_lease_floor(rows, group, &mut state, floor)?;
-    rows.set_state(group, state);
-    Ok(())
-}
-
-/// Opens a shard of which only the lost nodes had the whole copy. It keeps the keys that have arrived.
-fn open_copy(rows: &mut dyn WriteRows, group: GroupId, jump: &Jump, reshard: u64) -> Result<(), StoreError> {
-    let mut state = rows.state(group);
-    restore::abandon_copy(rows, group, &mut state, reshard, jump.revision.saturating_sub(jump.ids_from))?;
-    // A reshard skips as many IDs of streams as revisions.
-    let writes = Machine::abandon_copy(&*rows, group, jump.position.term, jump.wall_ms, jump.revision)?;
-    streams::write(rows, group, &mut state, writes)?;
     rows.set_state(group, state);
     Ok(())
 }

@@ -22,10 +22,10 @@ use std::{fmt::Display, ops::RangeInclusive};
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::{
     GroupId, LeaseId, Problem,
-    lease::{CHOSEN_LEASES_END, LEASE_ID_MAX},
+    lease::LEASE_ID_MAX,
     limits::{
         IDEMPOTENCY_KEY_BYTES_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, OUTCOME_BYTES_MAX, PAGE_BYTES_MAX,
-        RESERVED_KEY_PREFIX, SHARDS_MAX, VALUE_BYTES_MAX,
+        RESERVED_KEY_PREFIX, VALUE_BYTES_MAX,
     },
     rows::RaftRow,
 };
@@ -383,24 +383,6 @@ pub(crate) fn raise_lease_floor(
 ) -> Result<(), StoreError> {
     let floor = floor.max(lease_floor(rows, group)?);
     records::put(rows, group, state, &RaftRow::LeaseFloor.key(&[]), floor.to_le_bytes().to_vec())
-}
-
-/// Ends a reshard's copy wherever it has stopped, and opens the shard. New leases get IDs above those that any shards can
-/// assign within `revisions`.
-pub(crate) fn abandon_copy(
-    rows: &mut dyn WriteRows,
-    group: GroupId,
-    state: &mut GroupState,
-    reshard: u64,
-    revisions: u64,
-) -> Result<(), StoreError> {
-    while is_running(rows, group)? && !end(rows, group, state)? {}
-    // The copy's own floor is exact.
-    if lease_floor(rows, group)? == 0 {
-        let floor = CHOSEN_LEASES_END.saturating_add(revisions.saturating_mul(SHARDS_MAX.into()));
-        raise_lease_floor(rows, group, state, floor.min(CHOSEN_LEASES_END.midpoint(LEASE_ID_MAX)))?;
-    }
-    freeze::run(rows, group, state, (FreezeStep::Open, reshard), None).map(drop)
 }
 
 /// Whether a restore has begun and not ended.

@@ -251,7 +251,6 @@ impl Shard {
         self.term += 1;
         let position = LogPosition { index: self.log.len() as u64 + 1, term: self.term };
         let jump = Jump {
-            reshard: None,
             position,
             revision: 1_000,
             has_streams: true,

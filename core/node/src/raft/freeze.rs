@@ -5,21 +5,28 @@
 //! a node that has not learned of the switch would otherwise serve old data. A replica of a new shard is closed until
 //! it has applied the entry `Open`, which follows the whole copy, and its node has followed the switch.
 //!
-//! A closed shard runs no timer that changes data. Its leader thaws it once the reshard is cancelled.
+//! A closed shard runs no timer that changes data. Its leader thaws it once the reshard is cancelled. A recovery can
+//! lose the entry `Open` of a switched shard. The leader then opens the shard with the keys that it has.
 
 use keyspace::{
     Command, LeaseCommand, LeaseRecord, Query, Restore, Terms, Txn,
     entry::encode_entry,
     lease::GuestCommand,
-    restore::{FreezeRow, FreezeStep},
+    restore::{self, FreezeRow, FreezeStep},
 };
-use storage::StoreError;
-use stream::Change;
-use types::{Role, shard::split_successor};
+use storage::{ReadRows, StoreError};
+use stream::{Change, RestoreStep, RuleSet};
+use types::{
+    Role,
+    lease::{CHOSEN_LEASES_END, LEASE_ID_MAX},
+    limits::SHARDS_MAX,
+    shard::split_successor,
+};
 
 use super::group::Group;
 use crate::{
     api::{Op, Request, space_level::SpaceLevel},
+    catalog::reshard::revisions_skipped,
     engine::EngineContext,
 };
 
@@ -138,6 +145,54 @@ impl Group {
             let entry = encode_entry(&Terms { clock_ms, ..Terms::default() }, &thaw);
             self.freeze.unapplied = self.raft.propose(vec![entry.into()]).ok().map(|at| at.first_index);
         }
+    }
+
+    /// Ends the copy of a switched shard wherever it has stopped, by a restore without data.
+    ///
+    /// The switch follows the commit of `Open`. So a leader without that entry is either deposed, and commits nothing, or
+    /// follows a recovery.
+    pub(super) fn open_lost_copy(&mut self, context: &EngineContext<'_>) -> Result<(), StoreError> {
+        let is_due = !self.freeze.is_hidden
+            && self.raft.role() == Role::Leader
+            && self.raft.applied_index() == self.raft.last_index()
+            && context.room() >= SpaceLevel::Freeing
+            && !types::has_bug!(types::Planted::RecoveredCopyStaysPaused.is_planted());
+        let Some(keyspace) = context.directory.get(self.name()).filter(|_| is_due) else { return Ok(()) };
+        let clock_ms @ Some(_) = self.stamp_ms(context) else { return Ok(()) };
+        let (group, shard) = (self.id(), self.id().shard_number().unwrap_or(0));
+        // The jump of a recovery by release 0.5.0 does not cover the numbers that reshards have skipped.
+        let skipped = revisions_skipped(context.directory.first_term(self.name()));
+        let revision = context.store.state(group).revision.saturating_add(skipped);
+        let of_keys = |restore| encode_entry(&Terms::default(), &Command::Restore { shard, restore });
+        let mut entries = vec![of_keys(Restore::Begin { revision, replaces: false })];
+        // The copy's own floor is exact.
+        if restore::lease_floor(context.store, group)? == 0 {
+            let ids = revision.saturating_sub(keyspace.revisions_from).saturating_mul(SHARDS_MAX.into());
+            let floor = CHOSEN_LEASES_END.saturating_add(ids).min(CHOSEN_LEASES_END.midpoint(LEASE_ID_MAX));
+            entries.push(of_keys(Restore::LeaseFloor(floor)));
+        }
+        let terms = Terms {
+            now: Some(context.now),
+            clock_ms,
+            // A reshard skips as many IDs of streams as revisions.
+            ids_from: Some(revision),
+            sharding: Some(keyspace.contract.sharding()).filter(|sharding| sharding.shards > 1),
+            stream_rules: RuleSet::of_cluster(context.cluster_version),
+            ..Terms::default()
+        };
+        // This step removes the streams that the copy has left hidden, whose records may be incomplete.
+        let begin = RestoreStep::Begin { run: 0, last_id: 0, producer_base: 0, clock_ms: 0 };
+        for step in [begin, RestoreStep::Finish] {
+            let change = Change::Restore { backup: "recovery".into(), step };
+            entries.push(encode_entry(&terms, &Command::Stream(change.into())));
+        }
+        // `Open` has no effect while `End` has work left. A later turn then repeats all steps.
+        let open = Restore::Freeze { step: FreezeStep::Open, reshard: group.create_revision() };
+        entries.extend([Restore::End, open].map(of_keys));
+        if self.raft.propose(entries.into_iter().map(Into::into).collect()).is_ok() {
+            self.freeze.proposed(self.raft.last_index());
+        }
+        Ok(())
     }
 
     /// Whether a reshard refuses an arriving request. A follower leaves all requests but fetches to its leader.

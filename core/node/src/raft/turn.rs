@@ -33,6 +33,9 @@ impl RaftGroups {
 
     fn turn(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> Result<(), Fatal> {
         group.follow_freeze(context);
+        if group.is_partial_copy() {
+            group.open_lost_copy(context)?;
+        }
         self.take_read_index_answers(context, group);
         self.finish_long_program(context, group)?;
         let commands_wait = self.propose(context, group)?;

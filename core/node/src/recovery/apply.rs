@@ -8,10 +8,7 @@ use std::collections::BTreeMap;
 
 use keyspace::{Command, recovery::Jump};
 use storage::{ReadRows, RecoveredWal, Store, StoreError};
-use types::{
-    ClusterVersion, Feature, GroupId, LogPosition, Members, Replica, contract::Replication,
-    shard::split_successor,
-};
+use types::{ClusterVersion, Feature, GroupId, LogPosition, Members, Replica, contract::Replication};
 
 use super::{
     FORMAT, GroupPlan, Inspection, KeyspaceSummary, Plan, Progress, RecoveryError, StoppedNode, disks,
@@ -181,14 +178,7 @@ impl Survivor<'_> {
                 by: self.plan.jump,
                 ids_from,
                 wall_ms: self.plan.request.wall_ms,
-                reshard: keyspace
-                    .filter(|own| own.first_term.is_some() && split_successor(&own.name).is_none())
-                    .map(|_| group.create_revision()),
             };
-            types::planted!(let jump = Jump {
-                reshard: jump.reshard.filter(|_| !types::Planted::RecoveredCopyStaysPaused.is_planted()),
-                ..jump
-            });
             keyspace::recovery::jump(store, group, &jump, unproven)
                 .map_err(|error| replay::fatal(group, store.state(group).applied_index + 1, error))?;
             if keyspace.is_some()

@@ -5,7 +5,7 @@ use keyspace::{
     restore::REVISIONS_SKIPPED,
 };
 use node::{
-    Acquire, CatalogOp, KeyspaceInfo, LockLease, Op, ReplyBody,
+    Acquire, CatalogAnswer, CatalogOp, KeyspaceInfo, LockLease, Op, ReplyBody,
     catalog::{ReshardOp, SuccessorContract},
 };
 use types::{Applied, GroupId, LeaseId, Limits, NodeId, Sharding, shard::split_successor};
@@ -21,6 +21,8 @@ pub struct Reshard {
     at: NodeId,
     successor: KeyspaceInfo,
     number: u64,
+    /// The highest revision of the old shards.
+    revision: u64,
 }
 
 fn phase(op: ReshardOp) -> Op {
@@ -32,8 +34,9 @@ impl Reshard {
         let begin = phase(ReshardOp::Begin(SuccessorContract::Moved(Sharding::xxh3(shards))));
         let (successor, _) = created(call(cluster, at, "default", begin));
         let (_, number) = split_successor(&successor.name).unwrap();
-        call(cluster, at, "default", phase(ReshardOp::Freeze { number })).unwrap();
-        Reshard { at, successor, number }
+        let frozen = call(cluster, at, "default", phase(ReshardOp::Freeze { number })).unwrap().body;
+        let ReplyBody::Catalog(CatalogAnswer::Frozen(old)) = frozen else { panic!("{frozen:?}") };
+        Reshard { at, successor, number, revision: old.iter().map(|(_, revision)| *revision).max().unwrap() }
     }
 
     fn copy(&self, cluster: &mut Cluster, restore: &Restore) {
@@ -44,7 +47,7 @@ impl Reshard {
     }
 
     fn begin_copy(&self, cluster: &mut Cluster) {
-        self.copy(cluster, &Restore::Begin { revision: REVISIONS_SKIPPED + 100, replaces: false });
+        self.copy(cluster, &Restore::Begin { revision: self.revision + REVISIONS_SKIPPED, replaces: false });
     }
 
     /// Switches to new shards without keys.
@@ -61,6 +64,10 @@ fn a_recovery_opens_a_shard_whose_copy_was_lost_and_its_numbers_grow() {
     for has_begun in [false, true] {
         let mut cluster = Cluster::new(3, Limits::default());
         let at = cluster.elect();
+        // Together, these reshards skip more terms and revisions than the recovery does.
+        for shards in [1, 2].repeat(6) {
+            Reshard::freeze(&mut cluster, at, shards).switch(&mut cluster);
+        }
         let reshard = Reshard::freeze(&mut cluster, at, 1);
         if has_begun {
             reshard.begin_copy(&mut cluster);

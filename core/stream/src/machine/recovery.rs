@@ -100,23 +100,6 @@ impl<'a> Machine<'a> {
         Ok(machine.finish())
     }
 
-    /// Removes the streams that a reshard's copy has left hidden, since their records may be incomplete.
-    ///
-    /// # Errors
-    /// As for [`Machine::recover`].
-    pub fn abandon_copy(
-        rows: &'a dyn ReadRows,
-        group: GroupId,
-        term: u64,
-        wall_ms: u64,
-        ids_from: u64,
-    ) -> Result<Writes, StoreError> {
-        let mut machine = Machine::begin_stopped(rows, group, term, wall_ms)?.with_ids_from(ids_from);
-        let copy = machine.rows.get(&key::restore())?;
-        split(machine.discard_restore(copy))?.map_err(|refusal| unrecoverable(group, &refusal))?;
-        Ok(machine.finish())
-    }
-
     /// Begins a change that repeats the last reading of the clock, so that no time passes.
     fn begin_stopped(
         rows: &'a dyn ReadRows,

@@ -131,7 +131,7 @@ impl Machine<'_> {
     }
 
     /// Removes the hidden streams and delayed records that the last restore has left.
-    pub(super) fn discard_restore(&mut self, last: Option<RestoreRow>) -> Step {
+    fn discard_restore(&mut self, last: Option<RestoreRow>) -> Step {
         let Some(last) = last else { return Ok(()) };
         for (_, hidden) in self.rows.take(key::hidden("").onwards(0), usize::MAX)? {
             self.remove_hidden(&hidden.stream)?;
