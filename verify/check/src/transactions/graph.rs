@@ -45,6 +45,8 @@ pub enum Evidence {
     Both(u32),
     /// The order of events.
     Time,
+    /// None: the search tries both orders of two appends.
+    Assumed,
     /// Dependencies of earlier rounds, from which a rule derives this one. `split`: the rule applies to starts and
     /// commits separately.
     Inferred { round: u32, rule: Rule, split: bool },

@@ -33,14 +33,16 @@ use crate::history::OpId;
 use crate::timeline::Arrow;
 use cycles::Cycle;
 use graph::{Edge, Evidence, Graph, Kind, node};
-use infer::{InferenceResult, WORDS_MAX};
-use versions::{DirectAnomaly, LostUpdate, Versions};
+use infer::{InferenceResult, UnorderedKey, WORDS_MAX};
+use versions::{DirectAnomaly, Key, LostUpdate, Versions};
 use words::CycleExplainer;
 
 /// Largest number of dependencies that are examined.
 pub const EDGES_MAX: usize = 10_000_000;
 /// Largest number of steps in the search for a smaller cycle of the kind that was found.
 const STEPS_MAX: u64 = 10_000_000;
+/// Largest number of dependencies in all graphs that are tried for the orders of unread appends.
+const TRIED_EDGES_MAX: usize = 100_000;
 
 /// Isolation levels, the weakest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -290,9 +292,51 @@ impl Search<'_> {
         {
             return Ok(None);
         }
+        let mut edges = TRIED_EDGES_MAX;
+        if split
+            && free.iter().all(|key| matches!(self.versions.keys[key.key as usize].1, Key::List(_)))
+            && let Some(found) = self.try_orders(&graph, &free, &mut edges)
+        {
+            return Ok(found);
+        }
         Err("no contradiction is proven, and no order was found, because the order of writes is not recorded; read \
              keys before writing them, or record revisions"
             .to_owned())
+    }
+
+    /// Decides snapshot isolation by trying both orders of each two unread appends. If all orders have a cycle, the
+    /// result is the mildest. Returns `None` once the budget of `edges` is spent.
+    fn try_orders(
+        &self,
+        graph: &Graph,
+        free: &[UnorderedKey],
+        edges: &mut usize,
+    ) -> Option<Option<Contradiction>> {
+        *edges = edges.checked_sub(graph.edges.len() + graph.transactions())?;
+        if let Some(cycle) = cycles::worst(graph, self.isolation, false) {
+            return Some(Some(self.contradiction(graph, &cycle)));
+        }
+        let precedes = |from, to| {
+            graph
+                .out(from)
+                .map(|at| &graph.edges[at as usize])
+                .any(|edge| (edge.to, edge.kind) == (to, Kind::Ww))
+        };
+        let unordered = free.iter().find_map(|UnorderedKey { key, writers, .. }| {
+            let mut pairs = writers.iter().flat_map(|one| writers.iter().map(|other| (*key, *one, *other)));
+            pairs.find(|&(_, one, other)| one < other && !precedes(one, other) && !precedes(other, one))
+        });
+        let Some((key, one, other)) = unordered else {
+            return order::found(self.history, graph, free, true, &self.versions.happened).then_some(None);
+        };
+        let mut found = Vec::new();
+        for (from, to) in [(one, other), (other, one)] {
+            let mut graph = graph.clone();
+            graph.extend(vec![Edge { from, to, kind: Kind::Ww, key, why: Evidence::Assumed }])?;
+            let Some(contradiction) = self.try_orders(&graph, free, edges)? else { return Some(None) };
+            found.push(contradiction);
+        }
+        Some(found.into_iter().max_by_key(|found| found.anomaly))
     }
 
     fn lost_update(&self, graph: &Graph) -> Option<Contradiction> {

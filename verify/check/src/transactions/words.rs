@@ -85,6 +85,11 @@ impl CycleExplainer<'_> {
             lines.push(format!("{indent}{from} had ended before {to} began (real time)"));
             return;
         }
+        if edge.why == Evidence::Assumed {
+            let key = self.key(edge);
+            lines.push(format!("{indent}suppose that {from} appended to {key:?} before {to}; the other order also has a cycle"));
+            return;
+        }
         let sentence = match &self.versions.keys[edge.key as usize].1 {
             Key::List(list) => self.list(edge, list.longest, &from, &to),
             Key::Register(_) => self.register(edge, &from, &to),

@@ -168,13 +168,7 @@ fn compare(
             let place = match (&verdict, explained) {
                 (TransactionVerdict::Valid, true) => 0,
                 (TransactionVerdict::Invalid(_), false) => 1,
-                // Appends that no transaction read may require an order that the search does not find without
-                // backtracking.
-                (TransactionVerdict::Unknown { .. }, true)
-                    if !all_decided || isolation == Isolation::SnapshotIsolation =>
-                {
-                    2
-                }
+                (TransactionVerdict::Unknown { .. }, true) if !all_decided => 2,
                 (TransactionVerdict::Unknown { .. }, false) if !all_decided => 3,
                 _ => {
                     let shown: Vec<String> = history.transactions().iter().map(ToString::to_string).collect();
@@ -199,8 +193,7 @@ fn compare(
     result.unwrap();
     let counts = counts.into_inner();
     println!("valid, invalid, undecided: {counts:?}");
-    for (isolation, [valid, invalid, undecided, _]) in counts {
-        assert!(!all_decided || undecided <= cases / 200, "{isolation:?}: {undecided} undecided");
+    for (isolation, [valid, invalid, ..]) in counts {
         assert!(
             valid > cases / 20 && invalid > cases / 20,
             "{isolation:?}: {valid} valid, {invalid} invalid"
@@ -234,6 +227,25 @@ fn lists_agree_with_trying_all_orders() {
             Anomaly::G2Item,
             Anomaly::GSingleRealtime,
         ],
+    );
+}
+
+/// Two transactions append to each key, and find the other key empty. No single order of two appends is impossible.
+#[test]
+fn unread_appends_have_a_cycle_in_every_order() {
+    let mut events = Vec::new();
+    for end in [None, Some(Outcome::Committed)] {
+        for process in 0..4_u64 {
+            let [own, other] = [process, process + 1].map(|at| KEYS[at as usize % 2].to_owned());
+            let read = Step::Read { key: other, seen: end.map(|_| ReadResult::List(Vec::new())) };
+            let steps = vec![read, Step::Append { key: own, value: process.to_string() }];
+            events.push(Event { process, end, steps, revision: None });
+        }
+    }
+    let verdict = check_events(&events, Isolation::SnapshotIsolation);
+    assert!(
+        matches!(&verdict, TransactionVerdict::Invalid(found) if found.anomaly == Anomaly::GNonadjacent),
+        "{verdict}"
     );
 }
 
