@@ -20,7 +20,7 @@ for folder in "${folders[@]}"; do
     eval "step_long_$folder() { many_seeds $folder; }"
 done
 
-step long_swarm computes 180 "5,000 new seeds of the swarm, which favour the rarest pairs of features" simulator new-seed
+step long_swarm computes 180 "5,000 new seeds of the swarm, in which each pair of features overlaps" simulator new-seed
 step_long_swarm() {
     simulate swarm/swarm.toml "$QUORATE_SEED..$((QUORATE_SEED + 5000))" --pairs --require-pairs
 }

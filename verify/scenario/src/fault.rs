@@ -15,7 +15,7 @@ macro_rules! faults {
         }
 
         impl Fault {
-            /// All kinds of fault. The simulator draws them in this order, so a new kind belongs at the end.
+            /// All kinds of fault.
             pub const ALL: &[Fault] = &[$(Fault::$fault,)*];
 
             /// Returns the kind's name in scenarios, reports and traces.

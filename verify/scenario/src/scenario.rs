@@ -104,7 +104,7 @@ pub struct Workload {
     pub streams_across: Option<bool>,
     /// Possible numbers of shards of the keyspace with the transfers.
     pub shards: Option<Vec<u64>>,
-    /// Files of release 0.5.0 may have this field. Real processes ignore it, and the simulator reshards only in a swarm.
+    /// Whether the transfers run in a swarm's shared keyspace, which keeps getting other shards. Real processes ignore it.
     pub reshards: Option<bool>,
     /// Mean pause of a client between two operations.
     pub think_ms: Option<Span>,

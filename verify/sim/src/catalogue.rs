@@ -204,9 +204,9 @@ pub fn search(bug: Planted) -> Search {
         | Planted::CancelAfterSwitch => Outcomes("swarm_reshards"),
         Planted::HalfSectionNotApplied
         | Planted::RecoveryIgnoresLostReshard
+        | Planted::ReshardHidesLostWrites
         | Planted::RefusedWaiterStays => Outcomes("swarm"),
         Planted::RestoreKeepsTransaction => Outcomes("swarm_restored_transactions"),
-        Planted::ReshardHidesLostWrites => Outcomes("swarm_lost_writes"),
         Planted::BackupWaitsForOtherShard => Breach(Promise::Liveness, "swarm_partial_backups"),
         Planted::RecoveredCopyStaysPaused => Breach(Promise::Liveness, "swarm_lost_shard"),
         Planted::OutboxOvertakes => Outcomes("across_streams_failovers"),

@@ -27,7 +27,6 @@ pub use world::{
     counts::Counts,
     failure::{Failure, Promise, Verdict},
     injection::{FaultNumbers, InjectedFault},
-    plan::NAMED_FAULTS,
     runner::{self, Summary, run_seed, run_seeds},
     shrink,
 };

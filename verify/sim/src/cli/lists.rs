@@ -1,14 +1,17 @@
 //! Prints the faults and the invariants, by family. The lists are Markdown, because `cargo xtask site` includes them in
 //! `docs/internals/simulation.md`. Their links are relative to that page.
 
-use crate::{NAMED_FAULTS, invariants::MEANINGS, kinds::EFFECTS};
+use crate::{
+    invariants::MEANINGS,
+    kinds::{EFFECTS, fits_any_world},
+};
 
 pub(super) fn faults() {
     println!("Faults with a † occur only if a scenario names them.");
     for effects in EFFECTS.chunk_by(|one, next| one.family == next.family) {
         println!("\n### {}\n", format!("{:?}", effects[0].family).to_lowercase());
         for effect in effects {
-            let name = |fault| format!("`{fault}`{}", if NAMED_FAULTS.contains(fault) { " †" } else { "" });
+            let name = |&fault| format!("`{fault}`{}", if fits_any_world(fault) { "" } else { " †" });
             print_item(effect.faults.iter().map(name), effect.about);
         }
     }

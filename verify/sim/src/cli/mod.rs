@@ -7,7 +7,7 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use clap::Parser;
@@ -18,7 +18,7 @@ use crate::{
     checks::invariants::OmittedInvariants,
     lab,
     world::{
-        Options, StopPoint,
+        Options, Outcome, StopPoint,
         constrain::{Constraints, Cut},
         dice::Dice,
         failure::{Failure, Verdict},
@@ -30,12 +30,15 @@ use crate::{
 
 mod lists;
 mod parse;
+mod record;
 mod report;
 
 /// Number of failing seeds that are shrunk. Further failures are reported without shrinking.
 const SHRUNK_MAX: usize = 3;
-/// Number of seeds after which the rarest pairs are chosen again.
+/// Number of seeds after which the missing pairs are chosen again.
 const ROUND_SEEDS: usize = 20;
+/// Number of seeds before the first such choice. They reach the common pairs by themselves.
+const UNAIMED_SEEDS: u64 = 100;
 
 /// Runs many simulated clusters, each from one seed, and checks every invariant.
 #[derive(Debug, Parser)]
@@ -94,9 +97,13 @@ struct Arguments {
     /// With a swarm: print the table of the pairs of features that have overlapped.
     #[arg(long, requires = "scenario", conflicts_with_all = ["replay", "json"])]
     pairs: bool,
-    /// With --pairs: give later seeds the rarest pairs so far, and fail if a pair has neither an overlap nor an exclusion.
+    /// With --pairs: give later seeds the missing pairs, and fail if a pair has neither an overlap nor an exclusion.
     #[arg(long, requires = "pairs")]
     require_pairs: bool,
+    /// With --pairs: append each seed's result to this file. Seeds that have passed there do not run again, and their
+    /// pairs count.
+    #[arg(long, value_name = "FILE", requires = "pairs")]
+    record: Option<PathBuf>,
     /// Run experiments instead of random worlds: compare the planner's predictions with the cluster's behaviour,
     /// two experiments for each seed.
     #[arg(long, conflicts_with_all = ["replay", "meta", "json"])]
@@ -284,35 +291,62 @@ fn replay(seed: u64, options: &Options, arguments: &Arguments) -> io::Result<Exi
     })
 }
 
-fn many(arguments: &Arguments, options: &Options, required_marks: &[&str]) -> ExitCode {
-    let bar = progress_bar(arguments.seeds.end - arguments.seeds.start);
-    let progress = |summary: &Summary| {
-        bar.inc(1);
-        let bad = summary.failed.len() + summary.unknown.len();
-        if bad > 0 {
-            bar.set_message(format!("{bad} failed"));
-        }
-    };
+/// Runs the seeds. Returns their results, and the options of each seed that has failed.
+fn run_rounds(arguments: &Arguments, options: &Options) -> io::Result<(Summary, BTreeMap<u64, Options>)> {
+    let record = arguments.record.as_deref().map(record::Record::open).transpose()?.unwrap_or_default();
+    let Range { start, end } = arguments.seeds;
+    let (bar, unrecorded) = (progress_bar(end - start), OnceLock::new());
     let extras = RunnerOptions {
         twice: arguments.meta,
         digests: arguments.digests.is_some(),
         stop_at_violation: arguments.expect_caught(),
     };
     let (mut summary, mut options_of) = (Summary::default(), BTreeMap::new());
-    let Range { start, end } = arguments.seeds;
-    let round = if arguments.require_pairs { ROUND_SEEDS } else { usize::MAX };
+    let round = if arguments.pairs { ROUND_SEEDS } else { usize::MAX };
     for first in (start..end).step_by(round) {
+        let seeds = first..end.min(first.saturating_add(round as u64));
         let (scenario, mut options) = (options.scenario(first), options.clone());
-        if let Some(swarm) = scenario.swarm().filter(|_| first > start) {
-            let aimed = summary.counts.pairs.aim(swarm, round, Dice::new(first));
-            options.scenarios = aimed.into_iter().map(|swarm| Arc::new(scenario.with_swarm(swarm))).collect();
+        if let Some(plain) = scenario.swarm().filter(|_| arguments.pairs) {
+            let mut swarms = vec![plain.clone(); round];
+            if arguments.require_pairs && first >= start + UNAIMED_SEEDS {
+                summary.counts.pairs.aim(&mut swarms, Dice::new(first));
+            }
+            for seed in seeds.clone() {
+                if let Some(pairs) = record.passed(seed) {
+                    summary.counts.pairs.merge(&pairs);
+                    bar.inc(1);
+                } else if let Some(features) = record.features(seed) {
+                    swarms[seed as usize % round].features.clone_from(features);
+                }
+            }
+            let with =
+                |swarm| if swarm == *plain { scenario.clone() } else { Arc::new(scenario.with_swarm(swarm)) };
+            options.scenarios = swarms.into_iter().map(with).collect();
         }
+        let progress = |outcome: &Outcome| {
+            bar.inc(1);
+            if outcome.verdict != Verdict::Passed {
+                bar.set_message(format!("seed {} failed", outcome.seed));
+            }
+            if let Err(error) = record.add(outcome, options.scenario(outcome.seed).swarm()) {
+                unrecorded.get_or_init(|| error);
+            }
+        };
         let later =
-            run_seeds(first..end.min(first.saturating_add(round as u64)), &options, extras, &progress);
+            run_seeds(seeds.filter(|seed| record.passed(*seed).is_none()), &options, extras, &progress);
         options_of.extend(later.failed.iter().map(|(seed, _)| (*seed, options.clone())));
         summary.merge(later);
+        if unrecorded.get().is_some() {
+            break;
+        }
     }
     bar.finish_and_clear();
+    unrecorded.into_inner().map_or(Ok((summary, options_of)), Err)
+}
+
+fn many(arguments: &Arguments, options: &Options, required_marks: &[&str]) -> ExitCode {
+    let ran = run_rounds(arguments, options).inspect_err(|error| eprintln!("sim: --record: {error}"));
+    let Ok((summary, options_of)) = ran else { return ExitCode::FAILURE };
     if let Some(path) = &arguments.digests
         && let Err(error) = fs::write(path, report::digests(&summary))
     {

@@ -1,7 +1,6 @@
-//! The simulator's view of each [`Fault`]: the part of the world that it affects, and its effect there. A new kind also
-//! belongs in a list in `world/plan.rs`, so that earlier seeds keep their faults.
+//! The simulator's view of each [`Fault`]: the part of the world that it affects, and its effect there.
 
-use scenario::Fault;
+use scenario::{Fault, swarm::Feature};
 
 /// Part of the world that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -236,9 +235,16 @@ effects! {
     KillEverywhere | RollingRestart | Reset
 }
 
-/// Returns all faults that the simulator injects, in the order in which plans draw them.
+/// Returns all faults that the simulator injects.
 pub fn simulated() -> impl Iterator<Item = Fault> {
     Fault::ALL.iter().copied().filter(|fault| family(*fault).is_some())
+}
+
+/// Whether a world may have a fault that its scenario does not name. The others need an operator or a certain workload.
+pub fn fits_any_world(fault: Fault) -> bool {
+    let special = [Feature::DamagedSegments, Feature::EditedNodes, Feature::BrokenCommits, Feature::Upgrade];
+    !matches!(family(fault), Some(Family::Topology | Family::Placement))
+        && !special.iter().any(|feature| feature.faults().contains(&fault))
 }
 
 /// Whether a fault changes the cluster's nodes.

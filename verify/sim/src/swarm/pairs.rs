@@ -6,8 +6,10 @@ use scenario::swarm::{Exclusion, Feature, Obstacle, Swarm};
 
 use crate::world::dice::Dice;
 
-/// Number of rare pairs that one seed aims at.
-const PAIRS_PER_SEED: usize = 3;
+/// Most missing pairs that one seed aims at.
+const PAIRS_PER_SEED: usize = 2;
+/// Most seeds of a round that aim at one pair.
+const SEEDS_PER_PAIR: usize = 3;
 
 /// The number of seeds in which the second feature got state while the first had some.
 #[derive(Clone, Debug, Default)]
@@ -34,14 +36,22 @@ impl Pairs {
         required().filter(|pair| self.seeds(*pair) == [0, 0]).collect()
     }
 
-    /// Returns `count` copies of a swarm, each with some of the rarest pairs.
-    pub(crate) fn aim(&self, swarm: &Swarm, count: usize, mut dice: Dice) -> Vec<Swarm> {
-        let (mut rarest, mut swarms) = (Vec::from_iter(required()), vec![swarm.clone(); count]);
-        rarest.sort_by_cached_key(|pair| (self.seeds(*pair).iter().sum::<u64>(), dice.next()));
-        for (number, pair) in rarest.iter().take(count * PAIRS_PER_SEED).enumerate() {
+    /// Adds the pairs of further seeds.
+    pub(crate) fn merge(&mut self, other: &Pairs) {
+        for (pair, seeds) in &other.0 {
+            *self.0.entry(*pair).or_default() += seeds;
+        }
+    }
+
+    /// Spreads some of the missing pairs over the swarms of the next seeds.
+    pub(crate) fn aim(&self, swarms: &mut [Swarm], mut dice: Dice) {
+        let (mut missing, count) = (self.unexplained(), swarms.len());
+        missing.sort_by_cached_key(|_| dice.next());
+        let tries =
+            (missing.len() * SEEDS_PER_PAIR).min(count).max(missing.len()).min(count * PAIRS_PER_SEED);
+        for (number, pair) in missing.iter().cycle().take(tries).enumerate() {
             swarms[number % count].add(pair);
         }
-        swarms
     }
 }
 

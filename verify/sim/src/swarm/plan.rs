@@ -7,17 +7,16 @@ use scenario::{
     swarm::{Class, EXCLUSIONS, Feature, Obstacle, SEPARATE, Swarm},
 };
 use types::{
-    Contract,
+    Contract, Timing,
     contract::{self, Ack, KeyHash, OnPartition, Read, Replication},
 };
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::outage::OUTAGE_US;
 use crate::{
     checks::invariants::OmittedInvariants,
     faults::kinds,
     world::{
-        dice::Dice,
+        dice::{Dice, number_of},
         plan::{CLOCK_DRIFT_PPM, Plan},
     },
 };
@@ -31,10 +30,6 @@ pub struct SwarmPlan {
     /// The features, with their needs.
     pub features: BTreeSet<Feature>,
     salt: u64,
-}
-
-fn number_of(name: &str, salt: u64) -> u64 {
-    xxh3_64_with_seed(name.as_bytes(), salt)
 }
 
 /// Returns a contract with the setting that a feature needs.
@@ -74,6 +69,13 @@ impl SwarmPlan {
             .iter()
             .filter(|feature| matches!(feature.class(), Class::Contract | Class::Cluster));
         settings.copied().fold(Contract::default(), with_setting)
+    }
+
+    /// Returns the nodes' timing. Most seeds have the default timeouts with half as many ticks and heartbeats, which
+    /// would otherwise be half of all events.
+    pub(crate) fn timing(&self) -> Timing {
+        let (usual, factor) = (Timing::default(), self.dice("timing").pick(&[1, 2, 2, 2, 2]));
+        Timing { tick_ms: usual.tick_ms * factor, election_ticks: usual.election_ticks / factor, ..usual }
     }
 
     /// Returns a scenario with the features' workloads, faults and placement.

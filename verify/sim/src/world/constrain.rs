@@ -137,6 +137,7 @@ impl Constraints {
         let Some(swarm) = self.swarm() else { return self.apply_settings(plan, dice) };
         let swarm = SwarmPlan::draw(swarm, dice.next());
         Constraints { scenario: swarm.expand(), ..Constraints::default() }.apply_settings(plan, dice);
+        plan.timing = swarm.timing();
         swarm.install(plan);
     }
 
@@ -218,6 +219,12 @@ impl Constraints {
             plan.limits.move_bytes_per_s = dice.pick(&[64, 4_096]) * KIB;
         }
         pick(dice, &disk.move_kib_per_s, KIB, &mut plan.limits.move_bytes_per_s);
+        if plan.bank_shards.take_if(|_| workload.reshards == Some(true)).is_some() {
+            use Feature::{Balanced, HeldKeys, Holders, Producer, Reshard};
+            let features =
+                [HeldKeys, Holders, Producer, Reshard].into_iter().chain(plan.replicas().map(|_| Balanced));
+            SwarmPlan::draw(&Swarm { features: features.collect(), exact: true }, dice.next()).install(plan);
+        }
     }
 
     fn apply_kinds(&self, plan: &mut Plan, dice: &mut Dice, kinds: &[Kind]) {
@@ -346,9 +353,6 @@ fn fits(scenario: &Scenario) -> Result<(), String> {
     let Scenario { cluster, workload, disk, timeline, .. } = scenario;
     if !timeline.is_empty() {
         return Err("timeline: the simulator only draws faults; use `quorate chaos run`".into());
-    }
-    if workload.reshards.is_some() {
-        return Err("workload.reshards: use a swarm with the feature \"reshard\"".into());
     }
     if workload.side_by_side {
         return Err(

@@ -53,9 +53,7 @@ impl Counts {
         for (name, times) in &other.named {
             self.add(name, *times);
         }
-        for (pair, seeds) in &other.pairs.0 {
-            *self.pairs.0.entry(*pair).or_default() += seeds;
-        }
+        self.pairs.merge(&other.pairs);
         for (kind, times) in &other.faults {
             *self.faults.entry(kind).or_default() += times;
         }

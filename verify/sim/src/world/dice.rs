@@ -3,6 +3,12 @@
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Returns the random number of a name, which no other draw changes.
+pub fn number_of(name: &str, salt: u64) -> u64 {
+    xxh3_64_with_seed(name.as_bytes(), salt)
+}
 
 /// A seeded random generator with the distributions that a world needs.
 #[derive(Clone, Debug)]
@@ -22,6 +28,13 @@ impl Dice {
     /// Returns any 64-bit number.
     pub fn next(&mut self) -> u64 {
         self.0.next_u64()
+    }
+
+    /// Discards numbers, so that later draws keep the places on which the seeds of tests rely.
+    pub fn skip(&mut self, count: u64) {
+        for _ in 0..count {
+            self.next();
+        }
     }
 
     /// Returns a number below `end`, or 0 if `end` is 0. The bias is below 2^-40 for the small bounds used here.

@@ -9,7 +9,11 @@ use types::{Limits, NodeId, Sharding, contract::KeyHash, limits::SNAPSHOT_CHUNK_
 use crate::{
     faults::kinds,
     swarm::plan::SwarmPlan,
-    world::{constrain::Constraints, dice::Dice, placement_plan::PlacementPlan},
+    world::{
+        constrain::Constraints,
+        dice::{Dice, number_of},
+        placement_plan::PlacementPlan,
+    },
 };
 
 /// Keyspaces of every world: first those of the configuration, then those that clients create.
@@ -39,41 +43,6 @@ pub const CLOCK_DRIFT_PPM: u64 = 10_000;
 pub const WIDE_CLOCK_DRIFT_PPM: u64 = 50_000;
 /// Virtual time in which a healed cluster must converge, unless a scenario says otherwise.
 pub const PROGRESS_US: u64 = 20 * SECOND;
-/// Kinds of fault that were added after the first seeds were recorded: see [`Plan::draw`].
-const LATER: [Fault; 2] = [Fault::VoterCrash, Fault::SnapshotCut];
-/// Kinds of fault that occur only if a scenario names them.
-pub const NAMED_FAULTS: [Fault; 30] = [
-    Fault::SegmentDamage,
-    Fault::ColdRot,
-    Fault::PowerLossInCheckpoint,
-    Fault::SplitInThree,
-    Fault::Release,
-    Fault::Restart,
-    Fault::EditedList,
-    Fault::DisksShort,
-    Fault::ForeignRow,
-    Fault::AddNode,
-    Fault::AddLearner,
-    Fault::RemoveNode,
-    Fault::RemoveLostNode,
-    Fault::ReplaceNode,
-    Fault::ReplaceDisk,
-    Fault::TwoOperators,
-    Fault::RestartRemoved,
-    Fault::MajorityLoss,
-    Fault::TwoDisksLost,
-    Fault::AddDataNode,
-    Fault::MoveShard,
-    Fault::PlaceKeyspace,
-    Fault::DeadNode,
-    Fault::DeadTarget,
-    Fault::FullTarget,
-    Fault::ZoneOutage,
-    Fault::FillingDisk,
-    Fault::RemoveFullNode,
-    Fault::CancelRemoval,
-    Fault::BetweenSteps,
-];
 /// Number of spare machines in a world whose nodes change, beyond the founders or three machines.
 const SPARES: u64 = 2;
 /// Free space that puts require, in bytes. Every disk has more, except during faults.
@@ -299,18 +268,24 @@ impl Plan {
     /// other parameters of a seed thus stay the same.
     fn draw_later(&mut self, mut dice: Dice) {
         self.limits.snapshot_chunk_bytes = dice.pick(&[1, 16, 256]) * 1024;
-        let quiet = self.faults.is_empty();
-        self.faults.extend(LATER.into_iter().filter(|_| !quiet && dice.chance(300)));
+        dice.skip(if self.faults.is_empty() { 0 } else { 2 });
         self.paxos_clients = dice.pick(&[0, 0, 2, 3]);
     }
 
     fn any(dice: &mut Dice) -> Plan {
         const KIB: u64 = 1024;
         let quiet = dice.chance(80);
-        let mut faults: Vec<Fault> = kinds::simulated().collect();
-        faults.retain(|kind| {
-            !LATER.contains(kind) && !NAMED_FAULTS.contains(kind) && !quiet && dice.chance(450)
-        });
+        let mut faults = Vec::new();
+        if !quiet {
+            // Each kind has its own number, so a new kind changes no other draw.
+            let salt = dice.next();
+            faults.extend(
+                kinds::simulated().filter(|kind| {
+                    kinds::fits_any_world(*kind) && number_of(kind.name(), salt) % 1_000 < 450
+                }),
+            );
+            dice.skip(53);
+        }
         let mut rate = |per_mille: u64, most: u64| {
             if !quiet && dice.chance(per_mille) { dice.between(1, most) } else { 0 }
         };

@@ -3,11 +3,10 @@
 use std::{
     cell::RefCell,
     collections::BTreeMap,
-    ops::Range,
     panic::{self, AssertUnwindSafe, PanicHookInfo},
     sync::{
         Mutex, Once,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     thread,
     time::{Duration, Instant},
@@ -98,16 +97,16 @@ pub fn run_seed(seed: u64, options: &Options) -> Outcome {
     outcome
 }
 
-/// Runs seeds on all cores. Regularly calls `progress` with the results so far.
+/// Runs seeds on all cores. Calls `progress` with the outcome of each.
 pub fn run_seeds(
-    seeds: Range<u64>,
+    seeds: impl Iterator<Item = u64> + Send,
     options: &Options,
     extras: RunnerOptions,
-    progress: &(dyn Fn(&Summary) + Sync),
+    progress: &(dyn Fn(&Outcome) + Sync),
 ) -> Summary {
     let started = Instant::now();
     let options = &Options { untraced: !extras.twice && !extras.digests, ..options.clone() };
-    let next = AtomicU64::new(seeds.start);
+    let seeds = Mutex::new(seeds);
     let stop = AtomicBool::new(false);
     let summary = Mutex::new(Summary::default());
     let threads = thread::available_parallelism().map_or(1, |cores| cores.get());
@@ -115,10 +114,9 @@ pub fn run_seeds(
         for _ in 0..threads {
             scope.spawn(|| {
                 while !stop.load(Ordering::Relaxed) {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end {
+                    let Some(seed) = seeds.lock().expect("no thread panics with the lock").next() else {
                         return;
-                    }
+                    };
                     let mut outcome = run_seed(seed, options);
                     if extras.twice && run_seed(seed, options).trace_hash != outcome.trace_hash {
                         outcome.verdict = Verdict::Failed(differs(&outcome.counts));
@@ -129,8 +127,8 @@ pub fn run_seeds(
                     if extras.digests {
                         summary.digests.insert(seed, outcome.digest);
                     }
+                    progress(&outcome);
                     summary.add(outcome);
-                    progress(&summary);
                     if violated && extras.stop_at_violation {
                         stop.store(true, Ordering::Relaxed);
                     }

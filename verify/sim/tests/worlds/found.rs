@@ -30,10 +30,6 @@ const FOUND: &[(&str, u64, &str)] = &[
         101_173,
         "a read of several copies showed this replica's as it was when it began, and said the age that it had at the end",
     ),
-    ("swarm/swarm_lost_writes", 1_020, "a reshard erased a lost write with its old shard"),
-    ("swarm/swarm_recovery_in_reshard", 6, "a recovery planned a term below that of an empty new shard"),
-    ("swarm/swarm_lost_shard", 2_023, "a lost shard began below the revisions that its reshard had skipped"),
-    ("swarm/swarm_lost_reshard", 1, "a recovery that lost a reshard assigned its fencing tokens again"),
 ];
 
 #[test]

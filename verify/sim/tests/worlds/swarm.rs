@@ -57,6 +57,18 @@ fn a_swarm_has_no_other_settings() {
 }
 
 #[test]
+fn the_field_reshards_runs_the_shared_keyspace() {
+    let text = "about = 'x'\n[workload]\nkinds = ['transfers']\nreshards = true\nthink_ms = { from = 200, to = 400 }\n\
+                [faults]\nkinds = []\n[duration]\nchaos_s = { from = 15, to = 15 }";
+    let scenario =
+        Constraints::of(scenario::parse("released", text).expect("it is valid")).expect("it can run");
+    let outcome =
+        run_seed(0, &Options { scenarios: vec![Arc::new(scenario)], untraced: true, ..Options::default() });
+    assert_eq!(outcome.verdict, Verdict::Passed);
+    assert!(outcome.counts.named.contains_key("reshards_switched"));
+}
+
+#[test]
 fn a_printed_scenario_replays_and_counts_its_pairs() {
     let swarm =
         Swarm { features: [Feature::Holders, Feature::Reshard, Feature::Recovery].into(), exact: true };

@@ -1,6 +1,5 @@
 //! `erasure_loses_nothing`, and the part of `replica_ids_are_used_once` about replicas that leave a disk and return.
 
-use scenario::swarm::Feature;
 use storage::Files;
 use types::{
     GroupId, NodeId, Replica,
@@ -143,9 +142,8 @@ impl World {
         }
         let prefix = format!("seg-{}-", group.0);
         // A backup pins the files that it reads, and a failed cut keeps its forks for a minute.
-        let may_be_pinned = [Feature::BackupCut, Feature::PartialBackup, Feature::Restore, Feature::Reshard]
-            .into_iter()
-            .any(|feature| self.plan.has(feature));
+        let may_be_pinned = self.shop.open_cuts.get() > 0
+            || self.shop.exported.borrow().contains(&(member.node, group.shard_number().unwrap_or(0)));
         let remains = [
             (!host.durable.erase_rows(group), "its log"),
             (

@@ -76,6 +76,7 @@ fn stopped() -> Problem {
 
 /// Exports a shard from the client's node.
 pub(super) async fn export(client: &Customer, shard: u32, source: Source) -> Result<Backup, Problem> {
+    client.shop.exported.borrow_mut().insert((client.node.get(), shard));
     let server = Server::reach(client).await.ok_or_else(stopped)?;
     let majority = Majority { node: &server, keyspace: KEYSPACE, shard };
     let (view, authority, cut) = match source {
@@ -148,6 +149,7 @@ pub(super) async fn take_whole(client: &Customer) -> Option<Backup> {
 
 async fn take_cut(client: &Customer) -> Option<Backup> {
     let cut = client.unique();
+    client.shop.open_cuts.update(|count| count + 1);
     let body = client.call(request(Op::Backup(BackupOp::Fork { cut }))).await.ok()?.body;
     let ReplyBody::Cut(CutReply::Forked { nodes, indexes }) = body else {
         return client.unexpected("a cut", &body);
@@ -157,6 +159,7 @@ async fn take_cut(client: &Customer) -> Option<Backup> {
         client.node.set(*node);
         shards.push(export(client, shard, Source::Fork(cut, index)).await.ok().map(|saved| saved.0));
     }
+    client.shop.open_cuts.update(|count| count - 1);
     for node in nodes {
         client.node.set(node);
         client.send(request(Op::Backup(BackupOp::Release { cut })), 100);

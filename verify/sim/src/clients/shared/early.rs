@@ -7,7 +7,7 @@ use node::{
 use scenario::swarm::Feature;
 use types::{Applied, contract::Ack};
 
-use super::{Customer, KEYSPACE, request};
+use super::{Customer, KEYSPACE, operator, request, reshard};
 use crate::world::{
     failure::Violation,
     plan::{MS, SECOND},
@@ -29,6 +29,29 @@ pub(super) async fn lost_items(client: &Customer) -> Option<Vec<LostItem>> {
         LostItem::Recovery(it) => it.keyspace == KEYSPACE,
     });
     Some(items)
+}
+
+/// Reshards the healed keyspace if it has lost writes, which must stay listed. Few reshards succeed amid the faults that
+/// lose a write.
+pub(super) async fn reshard_lost_writes(client: &Customer) -> Option<()> {
+    let mut before = lost_items(client).await?;
+    before.retain(|item| matches!(item, LostItem::Write(write) if write.decided));
+    before.first()?;
+    let old = operator::show(client).await?.group;
+    before.retain(|item| matches!(item, LostItem::Write(write) if write.group >= old));
+    while !before.is_empty() && operator::show(client).await?.group == old {
+        reshard::run_once(client).await;
+        reshard::cancel_any(client).await;
+    }
+    // The nodes remove the items of deleted shards in the background.
+    client.pause(SECOND).await;
+    let after = lost_items(client).await?;
+    let gone = before.iter().find(|item| !after.contains(item))?;
+    client.require(Err(Violation::safety(
+        "lost_writes_stay_listed",
+        format!("a reshard has removed {gone:?}"),
+    )));
+    None
 }
 
 /// With `early_acks`, some writes have `ack = none`, which promises nothing unless the write is refused.

@@ -22,7 +22,7 @@ mod watcher;
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     rc::Rc,
 };
@@ -30,7 +30,7 @@ use std::{
 use keyspace::{Command, IdempotencyKey};
 use node::{Op, Reply, ReplyBody, Request};
 use scenario::swarm::Feature;
-use types::{GroupId, LeaseId};
+use types::{GroupId, LeaseId, NodeId};
 
 use crate::{
     swarm::{
@@ -73,6 +73,10 @@ pub(crate) struct Shop {
     pub overlaps: Overlaps,
     /// The log index at which the copy into each new shard has ended.
     pub copied_indexes: RefCell<BTreeMap<GroupId, u64>>,
+    /// The node and the shard of each export.
+    pub exported: RefCell<BTreeSet<(NodeId, u32)>>,
+    /// Number of cuts that are running or have failed. Any node may have their forks.
+    pub open_cuts: Cell<u64>,
     /// Number of reshards that are known to have switched.
     pub switches: Cell<u64>,
     /// The time at which the keyspace and its streams first existed.

@@ -53,6 +53,9 @@ pub(super) async fn run(mut client: Customer) -> Option<()> {
     // A request that timed out may have begun a reshard after its cancellation.
     reshard::cancel_any(&client).await;
     client.until_alone().await;
+    if client.plan.has(Feature::Reshard) {
+        early::reshard_lost_writes(&client).await;
+    }
     for _ in 0..5 {
         client.repeat_any().await;
     }
