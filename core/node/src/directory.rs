@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use keyspace::{Command, Expect, Keys, Target};
+use keyspace::{Command, Expect, Keys, Target, restore::REVISIONS_SKIPPED};
 use serde::{Deserialize, Serialize};
 use storage::{ReadRows, Store};
 use types::{
@@ -31,6 +31,15 @@ pub(crate) const PLACER_CHANGES: &[u8] = b"placer/changes";
 
 /// Number of groups up to which a session token is left as it is, which saves the lookups for usual tokens.
 const SHORT_SESSION_GROUPS_MAX: usize = 32;
+
+/// Distance from the old shards' terms to the first term of the new shards. Kafka's clients ignore a leader with a lower
+/// epoch, and the old shards keep electing until the switch.
+pub(crate) const TERMS_SKIPPED: u64 = 10_000;
+
+/// An upper bound of the revisions that all reshards of a keyspace have skipped, given the first term of its shards.
+pub(crate) fn revisions_skipped(first_term: u64) -> u64 {
+    (first_term / TERMS_SKIPPED).saturating_mul(REVISIONS_SKIPPED)
+}
 
 /// A keyspace that runs on this node.
 #[derive(Clone, Debug)]

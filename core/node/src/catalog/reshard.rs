@@ -32,14 +32,11 @@ use crate::{
         Op, Options, Reply, ReplyBody, Request,
         catalog::{CatalogAnswer, KeyspaceInfo, ReshardFacts, ReshardOp, ShardSize, SuccessorContract},
     },
-    directory::Lineage,
+    directory::{Lineage, TERMS_SKIPPED},
     placer,
     tasks::{LocalState, Task},
 };
 
-/// Distance from the old shards' terms to the first term of the new shards. Kafka's clients ignore a leader with a lower
-/// epoch, and the old shards keep electing until the switch.
-pub(crate) const TERMS_SKIPPED: u64 = 10_000;
 /// Time for Kafka's open transactions to end before the freeze, in milliseconds. The copy aborts the others.
 const TRANSACTIONS_WAIT_MS: u64 = 10_000;
 /// Interval at which a phase repeats its question, in milliseconds.
@@ -125,11 +122,6 @@ pub(super) async fn run(
             answer => answer,
         });
     }
-}
-
-/// An upper bound of the revisions that all reshards of a keyspace have skipped, given the first term of its shards.
-pub(crate) fn revisions_skipped(first_term: u64) -> u64 {
-    (first_term / TERMS_SKIPPED).saturating_mul(REVISIONS_SKIPPED)
 }
 
 /// Whether a successor's record is that of a restore.

@@ -37,6 +37,11 @@ impl Node {
         self.disk.store().format()
     }
 
+    /// Whether the store has begun format 4, and still has groups in an old format.
+    pub fn is_migrating(&self) -> bool {
+        self.state_format() == storage::Format::Sorted && self.disk.store().migration().is_some()
+    }
+
     /// The node's full status.
     pub fn status(&self, now: Now) -> NodeStatus {
         let Node { config, directory, engines, peers, .. } = self;

@@ -26,7 +26,7 @@ use types::{
 use super::group::Group;
 use crate::{
     api::{Op, Request, space_level::SpaceLevel},
-    catalog::reshard::revisions_skipped,
+    directory::revisions_skipped,
     engine::EngineContext,
 };
 

@@ -80,7 +80,7 @@ impl KeyspaceSummary {
     /// The term and the revision that each shard has reached by the jumps of reshards and deletions alone.
     pub(super) fn floors(&self) -> (u64, u64) {
         let term = self.first_term.unwrap_or(0);
-        let revision = self.revisions_from.saturating_add(catalog::reshard::revisions_skipped(term));
+        let revision = self.revisions_from.saturating_add(crate::directory::revisions_skipped(term));
         (term.max(self.deleted_term.unwrap_or(0)), revision)
     }
 

@@ -15,7 +15,7 @@ use types::{
 };
 
 use super::{FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, placed, risks};
-use crate::{catalog::reshard::TERMS_SKIPPED, directory::META_NAME};
+use crate::directory::{META_NAME, TERMS_SKIPPED};
 
 /// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery. It covers nine reshards or
 /// restores that only the lost nodes knew.
