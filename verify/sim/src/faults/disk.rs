@@ -87,6 +87,9 @@ impl World {
                 let damaged = damage_segment(&self.hosts[number].files, &mut self.dice);
                 self.note(format_args!("damaged on node {number}: {damaged:?}"));
                 self.hosts[number].has_damaged_segments |= damaged.is_some();
+                self.presences.damaged = damaged
+                    .as_ref()
+                    .and_then(|file| Some((number, file.clone(), self.hosts[number].files.contents(file)?)));
                 damaged.is_some()
             }
             Fault::ColdRot => self.rot_cold_byte(node),

@@ -132,8 +132,8 @@ effects! {
         /// While a node is down, a bit flips in a log frame other than the last. The node must refuse to start, report
         /// the file and the offset, and change nothing. The simulator then restores the damaged byte.
         BitRot,
-        /// While a node is down, a bit flips in a value of its state store. A node that reads the value must stop and
-        /// name the file, and no client or peer may receive the value.
+        /// While a node is down, a bit flips in a value of its state file, or anywhere in a run's file. A node that reads
+        /// the bit must stop and name the file, and no client or peer may receive the value.
         StoreRot,
         /// A segment of a stream gets a flipped bit, is truncated, or is overwritten with bytes from another position.
         /// Within one world, this fault always affects the same node. That node must repair the damaged blocks. In a
@@ -146,8 +146,8 @@ effects! {
         /// While a node is down, its state store gets an extra row. The row has valid checksums, but no log entry wrote
         /// it. The other nodes must notice that this replica differs, and the replica must be rebuilt.
         ForeignRow,
-        /// While a node is down, a file of its log or its state store is truncated. The node must refuse to start, or
-        /// stop when it reaches the missing part.
+        /// While a node is down, a file of its log or its state store is truncated, or a run's file is lost. The node
+        /// must refuse to start, or stop when it reaches the missing part.
         TruncatedFile,
     }
     Load {

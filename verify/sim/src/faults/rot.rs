@@ -80,8 +80,19 @@ fn segments(files: &MemFiles) -> Vec<(String, Vec<u8>)> {
     logs.filter_map(|name| files.contents(&name).map(|bytes| (name, bytes))).collect()
 }
 
-/// Flips a bit in the middle of a value in the state store. `None` if no value is long enough.
+/// Returns a file of the store's runs in most cases, if one exists.
+fn draw_run(files: &MemFiles, dice: &mut Dice) -> Option<(String, Vec<u8>)> {
+    let names = Vec::from_iter(files.list().ok()?.into_iter().filter(|name| name.starts_with("run-")));
+    let name = names.get(dice.below(names.len() as u64) as usize).filter(|_| dice.chance(600))?;
+    Some((name.clone(), files.contents(name).filter(|bytes| !bytes.is_empty())?))
+}
+
+/// Flips any bit of a run's file, or a bit of a value in the state file. `None` if no value is long enough.
 pub(super) fn rot_store(files: &MemFiles, dice: &mut Dice) -> Option<String> {
+    if let Some((name, bytes)) = draw_run(files, dice) {
+        files.flip(&name, dice.below(bytes.len() as u64), 1 << dice.below(8));
+        return Some(name);
+    }
     let bytes = files.contents(STATE_FILE)?;
     // Clients fill their values with these bytes. No page of the database has so many of them for another reason.
     let places: Vec<usize> = (0..bytes.len().saturating_sub(FILLER)).step_by(FILLER / 2).collect();
@@ -95,11 +106,15 @@ pub(super) fn rot_store(files: &MemFiles, dice: &mut Dice) -> Option<String> {
     Some(STATE_FILE.into())
 }
 
-/// Cuts off the end of a log file or of the state store.
+/// Cuts off the end of a log file or of a file of the state store. A run's file may be lost altogether.
 pub(super) fn truncate(files: &MemFiles, dice: &mut Dice) -> Option<String> {
     let mut names: Vec<String> = segments(files).into_iter().map(|(name, _)| name).collect();
     names.push(STATE_FILE.into());
-    let name = names.swap_remove(dice.below(names.len() as u64) as usize);
+    let name = match draw_run(files, dice) {
+        Some((name, _)) if dice.chance(400) => return files.remove(&name).ok().map(|()| name),
+        Some((name, _)) => name,
+        None => names.swap_remove(dice.below(names.len() as u64) as usize),
+    };
     let mut bytes = files.contents(&name).filter(|bytes| !bytes.is_empty())?;
     bytes.truncate(dice.below(bytes.len() as u64) as usize);
     files.set_contents(&name, bytes);

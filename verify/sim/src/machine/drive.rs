@@ -438,7 +438,7 @@ impl World {
                 Input::InstallDone(done)
             }
         };
-        self.input(node, input)
+        self.input(node, input).map(|()| self.aim_at_migration(node))
     }
 
     fn on_long_job_done(&mut self, node: NodeId) -> Result<(), StopReason> {

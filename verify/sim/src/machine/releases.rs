@@ -85,6 +85,12 @@ pub(crate) fn draw_older(seed: u64) -> u32 {
 impl World {
     /// Installs the other release on a machine and starts its node again. Returns whether the release changed.
     pub(crate) fn change_release(&mut self, node: NodeId) -> bool {
+        // A swarm has too few faults to upgrade each node singly, and its migrations must meet faults too.
+        if self.plan.swarm.is_some() && self.version <= self.older_version && self.dice.chance(400) {
+            self.upgrade_all();
+            self.remaining_nodes().into_iter().for_each(|node| self.start_later(node, 50 * MS));
+            return true;
+        }
         let back = self.version <= self.older_version && self.dice.chance(350);
         let release = &mut self.hosts[node.0 as usize].release;
         let newest = if back { self.older_version } else { versions::NEWEST };

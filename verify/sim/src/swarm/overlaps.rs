@@ -10,7 +10,7 @@ use scenario::{
     Fault, Kind,
     swarm::{Class, Feature},
 };
-use types::topology::NodeState;
+use types::{topology::NodeState, versions};
 
 use crate::{
     clients::{
@@ -53,6 +53,8 @@ pub(crate) struct Presences {
     features: BTreeMap<Feature, Presence>,
     /// The requests that wait at a node, by token.
     pub requests: BTreeMap<u64, Presence>,
+    /// The machine, the name and the content of the segment that was damaged last.
+    pub damaged: Option<(usize, String, Vec<u8>)>,
 }
 
 impl World {
@@ -86,9 +88,7 @@ impl World {
         for &feature in &swarm.features {
             let was_present = self.presences.features.contains_key(&feature);
             let is_injected = injected.is_some_and(|fault| feature.faults().contains(&fault));
-            // The end of such damage is unknown, so it meets only the state of its beginning.
-            let is_instant = is_injected && feature == Feature::DamagedSegments;
-            if !is_instant && !self.has_state(feature, was_present || is_injected) {
+            if !self.has_state(feature, was_present || is_injected) {
                 self.presences.features.remove(&feature);
             } else if !was_present {
                 let scope = match feature.class() {
@@ -110,6 +110,13 @@ impl World {
             }
             Feature::LeaderAck | Feature::LeaseReads | Feature::Quota => self.shop.is_open.get(),
             Feature::Threads => true,
+            Feature::DamagedSegments => self.presences.damaged.as_ref().is_some_and(|(host, file, bytes)| {
+                self.hosts[*host].files.contents(file).as_ref() == Some(bytes)
+            }),
+            Feature::Upgrade => {
+                has_begun && self.version < versions::NEWEST
+                    || self.injector.active(self.now_us).any(|fault| fault == Fault::Release)
+            }
             Feature::Balanced => !self.oracle.placements.shards.is_empty(),
             Feature::DataNodes => topology.in_state(NodeState::Data).next().is_some(),
             Feature::LastingOutage => self.shop.outage.borrow().is_some(),

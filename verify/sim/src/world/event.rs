@@ -80,7 +80,10 @@ pub enum Event {
         token: u64,
     },
     /// The next fault is due.
-    Fault,
+    Fault {
+        /// The kind and the node of a fault between the regular ones.
+        aim: Option<(Fault, NodeId)>,
+    },
     /// A fault ends.
     Recover(Recovery),
     /// The simulator checks again whether the healed world has converged.

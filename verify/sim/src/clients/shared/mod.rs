@@ -80,7 +80,7 @@ pub(crate) struct Shop {
     /// Number of reshards that are known to have switched.
     pub switches: Cell<u64>,
     /// The time at which the keyspace and its streams first existed.
-    opened_us: Cell<Option<u64>>,
+    pub opened_us: Cell<Option<u64>>,
     /// The time until which a node may report the new keyspace as missing.
     young_until_us: Cell<u64>,
     /// The acknowledged requests with idempotency keys, their outcomes, and the times of these.
