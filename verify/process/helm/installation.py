@@ -67,7 +67,7 @@ class Installation:
             "QUORATE_TLS_CA": "ca.pem",
         }
         self.client("quorate --user root --password-file root.password token create --timeout-ms 1m > root.token")
-        self._environment["QUORATE_TOKEN_FILE"] = "root.token"
+        self._environment |= {"QUORATE_TOKEN_FILE": "root.token"}
 
     def helm(self, verb: str, flags: str = "") -> None:
         self.shell(f"helm -n quorate {verb} db packaging/helm -f db.yaml --wait {flags}")

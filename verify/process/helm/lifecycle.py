@@ -121,7 +121,7 @@ def sizes(options: argparse.Namespace, folder: Path) -> str:
         db.prepare(insecure=True)
         db.helm("install", "--set replicas=4")
         db.quorate("node list --wait")
-        db.quorate("keyspace create four --replicas 4")
+        db.quorate("keyspace create four --placement balanced --replicas 4")
         assert "keyspace four has more than 3" in db.client("! quorate node resize 3")
         db.quorate("keyspace delete four --yes")
         assert db.quorate("node resize 3 --dry-run")["changes"] == [{"node": 3, "result": "removed"}]

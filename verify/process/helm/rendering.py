@@ -147,8 +147,7 @@ def configuration(options: argparse.Namespace, folder: Path) -> str:
     for source in rendered["StatefulSet", "db"]["spec"]["template"]["spec"]["volumes"][0]["projected"]["sources"][1:]:
         for item in source["secret"]["items"]:
             (folder / item["path"]).write_bytes(secrets[source["secret"]["name"]][item["key"]])
-    (folder / "ca.crt").write_bytes(secrets["db-server"]["ca.crt"])
-    (folder / "token").write_text("token")
+    # As in the hook, the files of the service account are missing.
     text = rendered["ConfigMap", "db"]["data"]["quorate.toml"].replace('"hostname"', "6")
     (folder / "quorate.toml").write_text(re.sub(r'"/(etc|var)/[^"]*/', f'"{folder}/', text))
     command = [options.binary, "server", "--config", str(folder / "quorate.toml"), "--check"]
