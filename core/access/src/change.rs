@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{Api, AuditLevel, Grant, Limits, Protected, Secret, Token};
+use crate::{Api, AuditLevel, Binding, Grant, IssuerSettings, Limits, Protected, Secret, Token};
 
 /// A change of the record. Passwords and tokens arrive hashed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub enum Change {
         /// The requests.
         level: AuditLevel,
     },
-    /// Removes a role, also from its users and tokens.
+    /// Removes a role, also from its users and tokens, and its bindings.
     RemoveRole(String),
     /// Protects a keyspace or a stream.
     Protect(Protected),
@@ -59,6 +59,38 @@ pub enum Change {
     Unprotect(Protected),
     /// Sets `stale_s`.
     StaleAfter(u64),
+    /// Adds an issuer, or replaces its settings.
+    SetIssuer {
+        /// The name.
+        issuer: String,
+        /// The settings.
+        settings: IssuerSettings,
+        /// Whether the issuer may exist. It keeps its URL and its bindings.
+        may_replace: bool,
+    },
+    /// Replaces the public keys of an issuer.
+    IssuerKeys {
+        /// The name.
+        issuer: String,
+        /// The keys.
+        keys: BTreeSet<String>,
+    },
+    /// Removes an issuer with its bindings.
+    RemoveIssuer(String),
+    /// Adds a binding. Absent limits are those of the keyspace's administrator.
+    Bind {
+        /// The issuer.
+        issuer: String,
+        /// The binding.
+        binding: Binding,
+    },
+    /// Removes the binding with the same role and claims.
+    Unbind {
+        /// The issuer.
+        issuer: String,
+        /// The binding.
+        binding: Binding,
+    },
 }
 
 /// A change of one user.

@@ -30,6 +30,21 @@ pub fn denial(user: Option<&str>, need: &Need<'_>) -> Problem {
     )
 }
 
+/// The error for a request of an issuer's subject that lacks a permission. A subject has no personal role.
+pub fn subject_denial(subject: &str, need: &Need<'_>) -> Problem {
+    let next_step = match grant_command("ROLE", need) {
+        Some(command) => {
+            format!("ask an administrator to run, for a role that `quorate whoami` shows: {command}")
+        }
+        None => format!("ask a user with the role {ROOT}"),
+    };
+    Problem::not_applied(
+        ErrorCode::PermissionDenied,
+        format!("the subject {} lacks {need}", quoted(subject)),
+        next_step,
+    )
+}
+
 /// The command that gives a role the permission; `None` if no grant gives it.
 fn grant_command(role: &str, need: &Need<'_>) -> Option<String> {
     let grant = need.grants().pop()?;

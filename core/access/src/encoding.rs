@@ -11,6 +11,8 @@ pub const RECORD_BYTES_MAX: usize = 1536 * 1024;
 pub const USERS_MAX: usize = 4_096;
 
 const FORMAT: u8 = 1;
+/// The format of a record that has issuers.
+const WITH_ISSUERS: u8 = 2;
 
 impl Record {
     /// The value of the fact `access`.
@@ -34,6 +36,9 @@ impl Record {
         if let Some(newest) = actions.max_by_key(|action| action.since()) {
             versions::require(&format!("a grant of {newest}"), newest.since(), cluster_version)?;
         }
+        if !self.issuers.is_empty() {
+            versions::require("an issuer", Feature::Issuers.since(), cluster_version)?;
+        }
         versions::require(
             "a change of users, roles or protections",
             Feature::Users.since(),
@@ -43,7 +48,11 @@ impl Record {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FORMAT]).expect("all collections of a record know their length")
+        let bytes = match self.issuers.is_empty() {
+            true => postcard::to_extend(self, vec![FORMAT]),
+            false => postcard::to_extend(&(self, &self.issuers), vec![WITH_ISSUERS]),
+        };
+        bytes.expect("all collections of a record know their length")
     }
 
     /// Reads the value of the fact `access`.
@@ -56,17 +65,22 @@ impl Record {
             Problem::not_applied(ErrorCode::Corrupt, message, "use an undamaged copy, such as a backup")
         };
         match bytes.split_first() {
-            Some((&FORMAT, body)) if bytes.len() <= RECORD_BYTES_MAX => {
-                match postcard::take_from_bytes::<Record>(body) {
+            Some((format @ (&FORMAT | &WITH_ISSUERS), body)) if bytes.len() <= RECORD_BYTES_MAX => {
+                let read = match *format {
+                    FORMAT => postcard::take_from_bytes::<Record>(body),
+                    _ => postcard::take_from_bytes::<(Record, _)>(body)
+                        .map(|((record, issuers), rest)| (Record { issuers, ..record }, rest)),
+                };
+                match read {
                     Ok((record, [])) if record.users.len() <= USERS_MAX => Ok(record),
                     _ => Err(corrupt()),
                 }
             }
-            Some((&FORMAT, _)) | None => Err(corrupt()),
+            Some((&FORMAT | &WITH_ISSUERS, _)) | None => Err(corrupt()),
             Some((format, _)) => Err(Problem::not_applied(
                 ErrorCode::UnsupportedVersion,
                 format!(
-                    "the record of users and roles has the format {format}, and this build reads {FORMAT}"
+                    "the record of users and roles has the format {format}, and this build reads up to {WITH_ISSUERS}"
                 ),
                 "upgrade this node",
             )),

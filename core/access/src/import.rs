@@ -8,7 +8,7 @@ use crate::{ANONYMOUS, PERSONAL, ROOT, Record, User, words::quoted};
 const LISTED_MAX: usize = 10;
 
 impl Record {
-    /// Adds the users, roles and protections of another record, all or none. The imported users and credentials get
+    /// Adds the users, roles, issuers and protections of another record, all or none. The imported users and credentials get
     /// new serial numbers. The mode, the secret and `stale_s` stay as they are.
     ///
     /// With `merge`, a user or role of an equal name gets the roles, grants, tokens and certificate names of both. It
@@ -42,8 +42,18 @@ impl Record {
             kept.tokens.extend(user.tokens);
             kept.certificates.extend(user.certificates);
         }
+        for (name, mut issuer) in other.issuers {
+            for key in std::mem::take(&mut issuer.keys).into_values() {
+                issuer.keys.insert(next.next_serial()?, key);
+            }
+            for binding in std::mem::take(&mut issuer.bindings).into_values() {
+                issuer.bindings.insert(next.next_serial()?, binding);
+            }
+            next.issuers.entry(name).or_insert(issuer);
+        }
         next.protected.extend(other.protected);
         next.settle_owners();
+        next.check_bound_roles(&sides[0])?;
         if let Some((user, owner)) = sides.iter().find_map(|side| next.exposed_user(side)) {
             let (user, owner) = (quoted(user), quoted(owner));
             return Err(Problem::not_applied(

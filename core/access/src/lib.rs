@@ -13,6 +13,7 @@ mod encoding;
 mod freshness;
 mod grant;
 mod import;
+mod issuer;
 mod need;
 mod owners;
 pub mod planted;
@@ -26,13 +27,14 @@ mod words;
 
 pub use apply::Actor;
 pub use change::{Change, UserEdit};
-pub use denial::denial;
+pub use denial::{denial, subject_denial};
 pub use encoding::{RECORD_BYTES_MAX, USERS_MAX};
 pub use freshness::{
     Freshness, PROOF_INTERVAL_MS, PROOF_VALID_MS, REVOCATION_WAIT_MS, STALE_S_DEFAULT, STALE_S_MIN,
     Strictness,
 };
 pub use grant::{Action, Grant, Kind, Names, Resource};
+pub use issuer::{Binding, Issuer, IssuerSettings, Subject};
 pub use need::{Need, Span};
 pub use policy::{Credential, Policy};
 pub use ranges::Range;

@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{ANONYMOUS, PERSONAL, ROOT, Record, Role, User, Verifier, personal_role};
+use types::Problem;
+
+use crate::{ANONYMOUS, PERSONAL, ROOT, Record, Role, User, Verifier, invalid, personal_role, words::quoted};
 
 /// The keyspaces in which a role has rights, or can get them from its owner's administrators.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,10 +41,35 @@ impl Record {
         })
     }
 
-    /// Restores the invariant by removing owners. It also removes the names of missing roles from users, because
+    /// Checks that no role has left its owner in `earlier` with a binding of that time. The keyspace's administrators
+    /// may have bound the role to themselves.
+    pub(crate) fn check_bound_roles(&self, earlier: &Record) -> Result<(), Problem> {
+        for (name, issuer) in &earlier.issuers {
+            for (serial, binding) in &issuer.bindings {
+                let Some(owner) = earlier.owner_of_role(&binding.role) else { continue };
+                let is_kept = self.issuers.get(name).is_some_and(|now| now.bindings.contains_key(serial));
+                if is_kept && self.owner_of_role(&binding.role) != Some(owner) {
+                    return Err(invalid(
+                        format!(
+                            "the role {} would leave the keyspace {}, whose administrators may have made its bindings",
+                            quoted(&binding.role),
+                            quoted(owner)
+                        ),
+                        "use another role, or first remove the bindings; list them: quorate issuer list",
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Restores the invariant by removing owners. It also removes the names of missing roles from users and bindings, because
     /// anybody who created such a role would change those users' rights.
     pub(crate) fn settle_owners(&mut self) {
-        let Record { users, roles, .. } = self;
+        let Record { users, roles, issuers, .. } = self;
+        for issuer in issuers.values_mut() {
+            issuer.bindings.retain(|_, binding| binding.role == ROOT || roles.contains_key(&binding.role));
+        }
         roles.retain(|name, _| name.strip_prefix(PERSONAL).is_none_or(|user| users.contains_key(user)));
         for (name, role) in roles.iter_mut() {
             let is_special = name == ROOT || name == ANONYMOUS || name.starts_with(PERSONAL);

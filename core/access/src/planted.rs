@@ -42,9 +42,25 @@ pub enum Bug {
     TrackingMissesOvertakenRead,
     /// A node that is cut off leaves its clients' caches as they are.
     TrackingTrustsSilence,
+    /// The keys of all issuers verify a token.
+    KeyOfOtherIssuer,
+    /// A token for any audience logs in.
+    AudienceUnchecked,
+    /// A token's header chooses the algorithm, although its key names another.
+    AlgorithmFromToken,
+    /// A token without a binding logs in.
+    UnboundTokenAdmitted,
+    /// A token never expires once it is verified.
+    CacheIgnoresExpiry,
+    /// An issuer's token lasts five minutes longer as a session of the etcd API.
+    EtcdSessionExtendsToken,
+    /// A subject keeps the rights that it had at its login.
+    CacheKeepsRoles,
+    /// A subject acts as the stored user of the same name.
+    SubjectIsUser,
 }
 
-words!(Bug, "a planted bug", 15, {
+words!(Bug, "a planted bug", 23, {
     SharedReadUnchecked = "shared-read-unchecked",
     ElseBranchUnchecked = "else-branch-unchecked",
     RangeCheckedByStart = "range-checked-by-start",
@@ -60,6 +76,14 @@ words!(Bug, "a planted bug", 15, {
     AuditRowAfterChange = "audit-row-after-change",
     TrackingMissesOvertakenRead = "tracking-misses-overtaken-read",
     TrackingTrustsSilence = "tracking-trusts-silence",
+    KeyOfOtherIssuer = "key-of-other-issuer",
+    AudienceUnchecked = "audience-unchecked",
+    AlgorithmFromToken = "algorithm-from-token",
+    UnboundTokenAdmitted = "unbound-token-admitted",
+    CacheIgnoresExpiry = "cache-ignores-expiry",
+    EtcdSessionExtendsToken = "etcd-session-extends-token",
+    CacheKeepsRoles = "cache-keeps-roles",
+    SubjectIsUser = "subject-is-user",
 });
 
 static CHOSEN: OnceLock<Bug> = OnceLock::new();

@@ -3,11 +3,17 @@
 //! Each role is compiled once, and its users share the result. Time and memory are therefore proportional to the
 //! record's size, however the users combine their roles.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use crate::{
-    ANONYMOUS, Action, Api, Grant, Need, ROOT, Record, Resource, Rights, Secret, Token, User, Verifier,
-    personal_role, rights::TokenScope, table::Table,
+    ANONYMOUS, Action, Api, Grant, Limits, Need, ROOT, Record, Resource, Rights, Secret, Subject, Token,
+    User, Verifier, personal_role,
+    rights::{BoundSubject, TokenScope},
+    table::Table,
 };
 
 /// The credential with which a client has logged in. It holds no secret, and displays as its ID in the audit log.
@@ -25,6 +31,8 @@ pub enum Credential {
     Certificate(Api, String),
     /// A secret from a file of the node's configuration.
     File,
+    /// A token that an issuer's key with this serial number has signed.
+    Issued(u64),
 }
 
 impl fmt::Display for Credential {
@@ -36,14 +44,19 @@ impl fmt::Display for Credential {
             Credential::Token(id) => write!(f, "token:{id}"),
             Credential::Certificate(api, name) => write!(f, "certificate:{api}:{}", name.escape_debug()),
             Credential::File => f.write_str("file"),
+            Credential::Issued(key) => write!(f, "issued:{key}"),
         }
     }
 }
+
+/// The compiled roles that have grants, by name.
+type Tables = BTreeMap<String, Arc<Table>>;
 
 /// A record with the rights of its users.
 #[derive(Debug)]
 pub struct Policy {
     record: Record,
+    tables: Tables,
     anonymous: Rights,
     users: BTreeMap<String, Account>,
     /// The user and the ID of each token, by digest.
@@ -62,22 +75,13 @@ struct Account {
 impl Policy {
     /// Compiles a record.
     pub fn new(record: Record) -> Policy {
-        let tables: BTreeMap<&str, Arc<Table>> = record
+        let tables: Tables = record
             .roles
             .iter()
             .filter(|(_, role)| !role.grants.is_empty())
-            .map(|(name, role)| (name.as_str(), Arc::new(Table::new(&role.grants))))
+            .map(|(name, role)| (name.clone(), Arc::new(Table::new(&role.grants))))
             .collect();
-        let of_roles = |roles: &[&str]| Rights {
-            is_root: roles.contains(&ROOT),
-            tables: roles.iter().filter_map(|role| tables.get(*role).cloned()).collect(),
-            audit: roles
-                .iter()
-                .filter_map(|role| Some(record.roles.get(*role)?.audit))
-                .max()
-                .unwrap_or_default(),
-            ..Rights::default()
-        };
+        let of_roles = |roles: &[&str]| rights_of_roles(&record, &tables, roles);
         let mut users = BTreeMap::new();
         let mut tokens = BTreeMap::new();
         let mut certificates: BTreeMap<Api, BTreeMap<String, String>> = BTreeMap::new();
@@ -110,7 +114,7 @@ impl Policy {
             users.insert(name.clone(), Account { rights, tokens: of_tokens });
         }
         let anonymous = of_roles(&[ANONYMOUS]);
-        Policy { record, anonymous, users, tokens, certificates }
+        Policy { record, tables, anonymous, users, tokens, certificates }
     }
 
     /// The same policy with [`Rights::with_etcd_defaults`] for all clients.
@@ -144,6 +148,7 @@ impl Policy {
         };
         let is_valid = match credential {
             Credential::None | Credential::File => true,
+            Credential::Issued(_) => false,
             Credential::Password(serial) => is_current(stored()?.password.as_ref(), *serial),
             Credential::Scram(serial) => is_current(stored()?.scram.as_ref(), *serial),
             Credential::Certificate(api, name) => self.certificate(*api, name) == Some(user),
@@ -154,6 +159,27 @@ impl Policy {
             }
         };
         is_valid.then_some(&account.rights)
+    }
+
+    /// The rights of a subject; `None` if its key or all its bindings are removed.
+    pub fn subject_rights(&self, subject: &Subject) -> Option<Rights> {
+        let issuer = self.record.issuers.get(&subject.issuer)?;
+        if !issuer.keys.contains_key(&subject.key) && !crate::has_bug!(KeyOfOtherIssuer) {
+            return None;
+        }
+        let bindings = subject.bindings.iter().filter_map(|serial| issuer.bindings.get(serial));
+        let roles: BTreeSet<String> = bindings.clone().map(|binding| binding.role.clone()).collect();
+        if roles.is_empty() && !crate::has_bug!(UnboundTokenAdmitted) {
+            return None;
+        }
+        let held: Vec<&str> = roles.iter().map(String::as_str).chain([ANONYMOUS]).collect();
+        let granted = rights_of_roles(&self.record, &self.tables, &held);
+        Some(Rights {
+            is_user: true,
+            limits: bindings.map(|binding| binding.limits).reduce(Limits::wider).unwrap_or_default(),
+            subject: Some(Arc::new(BoundSubject { name: subject.name.clone(), roles })),
+            ..granted
+        })
     }
 
     /// The user and the ID of the token with this digest. Only [`Policy::rights`] says whether the token is valid.
@@ -193,5 +219,14 @@ impl Policy {
             .filter(|(_, grant)| alone(grant).contributes_to(need))
             .map(|(name, grant)| (name.clone(), grant.clone()))
             .collect()
+    }
+}
+
+fn rights_of_roles(record: &Record, tables: &Tables, roles: &[&str]) -> Rights {
+    Rights {
+        is_root: roles.contains(&ROOT),
+        tables: roles.iter().filter_map(|role| tables.get(*role).cloned()).collect(),
+        audit: roles.iter().filter_map(|role| Some(record.roles.get(*role)?.audit)).max().unwrap_or_default(),
+        ..Rights::default()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::Grant;
+use crate::{Grant, Issuer};
 
 /// The role that allows everything. It always exists, and has no entry among the roles unless it has settings.
 pub const ROOT: &str = "root";
@@ -52,6 +52,9 @@ pub struct Record {
     pub roles: BTreeMap<String, Role>,
     /// What cannot be deleted or emptied.
     pub protected: BTreeSet<Protected>,
+    /// The issuers by name. Only the second format has them, after the other fields.
+    #[serde(skip)]
+    pub issuers: BTreeMap<String, Issuer>,
 }
 
 /// Bytes that debug output leaves out.
@@ -132,6 +135,18 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// The higher value of each limit. Like grants, bindings thus only add rights.
+    pub(crate) fn wider(self, other: Limits) -> Limits {
+        fn higher<T: Ord>(first: Option<T>, second: Option<T>) -> Option<T> {
+            Some(first?.max(second?))
+        }
+        Limits {
+            requests_per_s: higher(self.requests_per_s, other.requests_per_s),
+            bytes_per_s: higher(self.bytes_per_s, other.bytes_per_s),
+            connections: higher(self.connections, other.connections),
+        }
+    }
+
     /// Each limit with its name.
     pub(crate) fn named(self) -> [(&'static str, Option<u64>); 3] {
         [

@@ -22,6 +22,15 @@ pub struct Rights {
     pub(crate) scope: Option<Arc<TokenScope>>,
     /// The keyspace in which etcd's defaults apply.
     pub(crate) etcd_keyspace: Option<Arc<str>>,
+    /// Set if the client has logged in with an issuer's token.
+    pub(crate) subject: Option<Arc<BoundSubject>>,
+}
+
+/// A subject with the roles of its bindings.
+#[derive(Debug)]
+pub(crate) struct BoundSubject {
+    pub name: String,
+    pub roles: BTreeSet<String>,
 }
 
 /// The restrictions of a token that has an expiry or only some roles.
@@ -57,6 +66,11 @@ impl Rights {
     /// The data requests that the audit log records: the highest level among the user's roles.
     pub fn audit(&self) -> AuditLevel {
         self.audit
+    }
+
+    /// The roles that bindings give to the client.
+    pub fn bound_roles(&self) -> impl Iterator<Item = &String> {
+        self.subject.iter().flat_map(|subject| &subject.roles)
     }
 
     /// The user's limits.

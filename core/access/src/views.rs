@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    ANONYMOUS, Actor, Api, AuditLevel, Need, ROOT, Record, STALE_S_DEFAULT, Secret, User, Verifier,
+    ANONYMOUS, Actor, Api, AuditLevel, Issuer, Need, ROOT, Record, STALE_S_DEFAULT, Secret, User, Verifier,
     personal_role,
 };
 
@@ -28,11 +28,17 @@ impl Record {
 
     /// The part that an actor may see: the actor's own user, the users and roles that the actor may change, the roles
     /// of all these users, and the protections of visible keyspaces. The secret and all hashes are empty.
+    /// Administrators see the issuers, with the bindings that they may change.
     #[must_use]
     pub fn visible_to(&self, actor: &Actor<'_>) -> Record {
         let mut seen = Record { secret: Secret::default(), ..self.clone() };
         seen.users.retain(|name, user| actor.is(name) || actor.governs(user.owner.as_deref()));
         let mut held = BTreeSet::from([ANONYMOUS.to_owned()]);
+        held.extend(actor.rights.bound_roles().cloned());
+        seen.issuers.retain(|_, _| actor.rights.is_administrator());
+        for issuer in seen.issuers.values_mut() {
+            issuer.bindings.retain(|_, binding| actor.governs(self.owner_of_role(&binding.role)));
+        }
         for (name, user) in &mut seen.users {
             held.extend(user.roles.iter().cloned().chain([personal_role(name)]));
             let hashes = user.password.iter_mut().chain(&mut user.scram).map(|verifier| &mut verifier.hash);
@@ -55,6 +61,15 @@ impl Record {
         let is_role_reduced = before.roles.iter().any(|(name, old)| {
             !after.roles.get(name).map_or(old.grants.is_empty(), |new| old.grants.is_subset(&new.grants))
         });
+        let is_issuer_reduced = |(name, old): (&String, &Issuer)| {
+            let Some(new) = after.issuers.get(name) else { return true };
+            let audit = |record: &Record, role: &str| record.roles.get(role).map(|role| role.audit);
+            old.keys.iter().any(|(serial, key)| new.keys.get(serial) != Some(key))
+                || old.bindings.iter().any(|(serial, binding)| {
+                    new.bindings.get(serial) != Some(binding)
+                        || audit(after, &binding.role) > audit(before, &binding.role)
+                })
+        };
         let anonymous_audit = |record: &Record| record.audit_of(ANONYMOUS, &User::default());
         (after.is_enforced && !before.is_enforced)
             || (!before.secret.0.is_empty() && after.secret != before.secret)
@@ -62,6 +77,7 @@ impl Record {
             || !after.protected.is_subset(&before.protected)
             || anonymous_audit(after) > anonymous_audit(before)
             || is_role_reduced
+            || before.issuers.iter().any(is_issuer_reduced)
             || before.users.iter().any(is_user_reduced)
     }
 

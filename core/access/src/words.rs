@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::{Api, AuditLevel, Change, Grant, Kind, Names, Need, Protected, Resource, UserEdit};
+use crate::{Api, AuditLevel, Binding, Change, Grant, Kind, Names, Need, Protected, Resource, UserEdit};
 
 /// Descriptions cut longer names, so that an error fits into the headers of a response.
 const SHOWN_BYTES_MAX: usize = 256;
@@ -161,6 +161,13 @@ impl Display for Protected {
     }
 }
 
+impl Display for Binding {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let claims = self.claims.iter().map(|(name, value)| format!("{} = {}", quoted(name), quoted(value)));
+        write!(f, "the role {} to {}", quoted(&self.role), Vec::from_iter(claims).join(" and "))
+    }
+}
+
 impl Display for Change {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let owned = |owner: &Option<String>| {
@@ -182,6 +189,19 @@ impl Display for Change {
             Change::RemoveRole(role) => write!(f, "remove the role {}", quoted(role)),
             Change::Protect(protected) => write!(f, "protect {protected}"),
             Change::Unprotect(protected) => write!(f, "lift the protection of {protected}"),
+            Change::SetIssuer { issuer, settings, .. } => {
+                let audiences = settings.audiences.iter().map(|audience| quoted(audience).to_string());
+                let (url, audiences) = (quoted(&settings.url), Vec::from_iter(audiences).join(", "));
+                write!(f, "set the issuer {} to {url} with the audiences [{audiences}]", quoted(issuer))
+            }
+            Change::IssuerKeys { issuer, keys } => {
+                write!(f, "set the keys of the issuer {}, {} in all", quoted(issuer), keys.len())
+            }
+            Change::RemoveIssuer(issuer) => write!(f, "remove the issuer {}", quoted(issuer)),
+            Change::Bind { issuer, binding } => write!(f, "bind {binding} at the issuer {}", quoted(issuer)),
+            Change::Unbind { issuer, binding } => {
+                write!(f, "remove the binding of {binding} at the issuer {}", quoted(issuer))
+            }
             Change::StaleAfter(seconds) => write!(f, "set stale_s to {seconds}"),
         }
     }

@@ -155,6 +155,7 @@ features! {
     11 SortedFiles: "format 4 of the state store, with rows and history in sorted files",
         else "a write takes more CPU time, and a damaged key can hide its row";
     11 KeyExpiry: "reads of a Raft key's expiry, and puts that keep it", else "rejected";
+    11 Issuers: "logins with the tokens of an issuer", else "rejected";
     11 LargeValues: "Redis strings, list elements and hash values of 7 MiB", else "they have at most 1.5 MiB";
     11 FourthStreamRules: "a fourth set of rules for streams",
         else "a Kafka batch has at most 4 MiB, and a transaction's commit undoes a reset of its offsets";

@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use axum::http::{HeaderValue, header, request::Parts};
+use axum::http::{HeaderMap, HeaderValue, header, request::Parts};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use gateway::{Caller, ConnectionPermit, Gateway, access::SentCredential};
 use types::{ErrorCode, Problem};
 
-/// Paths that need no login, for load balancers and supervisors without secrets.
-pub(super) const OPEN_PATHS: [&str; 3] = ["/healthz", "/readyz", "/servez"];
+/// Paths that need no login: for load balancers and supervisors without secrets, and for clients on their way to a login.
+pub(super) const OPEN_PATHS: [&str; 5] = ["/healthz", "/readyz", "/servez", "/v1/login", "/v1/login/check"];
 
 /// The user of a connection's last request. The connection counts against that user's limit.
 #[derive(Clone, Default)]
@@ -16,7 +16,7 @@ pub(super) struct ConnectionUser(Arc<Mutex<Option<(String, ConnectionPermit)>>>)
 
 impl ConnectionUser {
     fn count(&self, gateway: &Gateway, caller: &Caller) -> Result<(), Problem> {
-        let Some(user) = caller.user() else { return Ok(()) };
+        let Some(user) = caller.principal() else { return Ok(()) };
         let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if counted.as_ref().is_none_or(|(last, _)| last != user) {
             *counted = Some((user.to_owned(), gateway.connection_of(caller)?));
@@ -67,7 +67,10 @@ pub(super) async fn log_in(gateway: &Gateway, client: Caller, request: &Parts) -
     let authorization = header.and_then(Authorization::parse).unwrap_or(Authorization::Absent);
     if OPEN_PATHS.contains(&request.uri.path()) {
         // Only an enforcing node has details for a caller with a login. A probe is no client that would be locked out.
-        if !gateway.is_enforced() || authorization == Authorization::Absent {
+        if !gateway.is_enforced()
+            || authorization == Authorization::Absent
+            || request.uri.path().starts_with("/v1/")
+        {
             return Ok(client);
         }
         return Ok(gateway.log_in(&client, authorization.shown()).await.unwrap_or(client));
@@ -80,6 +83,14 @@ pub(super) async fn log_in(gateway: &Gateway, client: Caller, request: &Parts) -
         connection.count(gateway, &caller)?;
     }
     Ok(caller)
+}
+
+/// The bearer token of a request; empty if there is none.
+pub(super) fn bearer(headers: &HeaderMap) -> &[u8] {
+    match headers.get(header::AUTHORIZATION).and_then(|value| Authorization::parse(value.as_bytes())) {
+        Some(Authorization::Bearer(token)) => token,
+        _ => &[],
+    }
 }
 
 fn no_token() -> Problem {

@@ -95,6 +95,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(waiting_transactions(&status.groups));
     warnings.extend(state.weaker_peer_warnings());
     warnings.extend(state.access_warnings());
+    warnings.extend(state.issuer_warnings());
     warnings.extend(state.shards_warning());
     warnings.extend(state.kafka_warnings());
     warnings.extend(state.cut_warning().filter(|_| status.groups.iter().any(|group| group.crossed)));

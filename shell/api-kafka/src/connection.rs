@@ -30,6 +30,8 @@ struct Connection {
     submitted_bytes: usize,
     pipeline: FuturesOrdered<BoxFuture<'static, produce::Finished>>,
     gaps: Gaps,
+    /// The handshake with which the client has begun to replace its token.
+    renewal: Option<Call>,
 }
 
 /// Serves a client, and returns why its connection ended.
@@ -40,6 +42,7 @@ pub(super) async fn serve(frames: Frames, session: Session) -> Close {
         submitted_bytes: 0,
         pipeline: FuturesOrdered::new(),
         gaps: Gaps::default(),
+        renewal: None,
     };
     let Err(close) = connection.run().await;
     // The node skips a request that nobody waits for, but a producer with acks=0 does not wait.
@@ -50,23 +53,30 @@ pub(super) async fn serve(frames: Frames, session: Session) -> Close {
 
 impl Connection {
     async fn run(&mut self) -> Result<Infallible, Close> {
-        let (caller, first) = login::identify(&mut self.frames, &self.session).await?;
+        let (mut caller, mut first) = login::identify(&mut self.frames, &self.session).await?;
         let gateway = self.session.kafka_api().gateway().clone();
         let _permit = gateway.connection_of(&caller).map_err(|problem| Close::Refused(problem.into()))?;
-        let revoked = gateway.revoked(&caller);
-        self.session.log_in(caller.clone());
-        tokio::select! {
-            biased;
-            problem = revoked => Err(Close::Refused(problem.into())),
-            ended = self.answer_all(first) => ended,
+        loop {
+            let revoked = gateway.revoked(&caller);
+            self.session.log_in(caller);
+            let handshake = tokio::select! {
+                biased;
+                problem = revoked => return Err(Close::Refused(problem.into())),
+                handshake = self.answer_all(first.take()) => handshake?,
+            };
+            caller = Box::pin(login::renew(&mut self.frames, &self.session, &handshake)).await?;
         }
     }
 
-    async fn answer_all(&mut self, first: Option<Bytes>) -> Result<Infallible, Close> {
+    /// Answers requests until the client begins to replace its token, and returns that handshake.
+    async fn answer_all(&mut self, first: Option<Bytes>) -> Result<Call, Close> {
         if let Some(frame) = first {
             self.take(Ok(frame)).await?;
         }
         loop {
+            if let Some(handshake) = self.renewal.take() {
+                return Ok(handshake);
+            }
             let pipeline_max = if self.submitted_bytes < OVERLAP_BYTES_MIN { 1 } else { PIPELINE_MAX };
             let has_room = self.pipeline.len() < pipeline_max;
             tokio::select! {
@@ -104,6 +114,10 @@ impl Connection {
             self.send_with_ready(finished).await?;
         }
         let call = self.session.call(frame?)?;
+        if call.api() == Api::SaslHandshake && login::caller(&self.session).expires_ms().is_some() {
+            self.renewal = Some(call);
+            return Ok(());
+        }
         call.admit().await?;
         let may_wait = matches!(call.api(), Api::Fetch | Api::JoinGroup | Api::SyncGroup);
         let closed = async {

@@ -13,7 +13,7 @@ use kafka::{
     messages::{
         SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
     },
-    sasl::{self, Login, MECHANISMS, PLAIN},
+    sasl::{self, Login, MECHANISMS, OAUTHBEARER, PLAIN},
 };
 use tokio::time::{sleep, timeout};
 use types::{ErrorCode, Problem};
@@ -30,6 +30,10 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 const NOT_AUTHENTICATED: &str = "it sent a request without authenticating; configure SASL in the client";
 const ANONYMOUS: &str = "it is anonymous and on another machine; set `sasl` or `allow_anonymous` in [kafka]";
 const WRONG: &str = "the user name or the password is wrong";
+const BAD_TOKEN: &str = "its token is not valid; the audit log has the reason";
+const OTHER_SUBJECT: &str = "a connection cannot change its subject, or act as another one";
+/// The challenge with which OAUTHBEARER announces a refusal.
+const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 
 /// Returns the caller, and its first request if that has been read.
 pub(super) async fn identify(
@@ -70,6 +74,16 @@ pub(super) async fn identify(
     }
 }
 
+/// The caller of a connection.
+pub(super) fn caller(session: &Session) -> &Caller {
+    session.kafka_api().keyspace().node().caller()
+}
+
+/// Logs the same subject in with a new token (KIP-368).
+pub(super) async fn renew(frames: &mut Frames, session: &Session, handshake: &Call) -> Result<Caller, Close> {
+    timeout(LOGIN_TIMEOUT, authenticate(frames, session, handshake)).await.map_err(|_| Close::TimedOut)?
+}
+
 /// Audits a failed login that the gateway has not seen.
 fn denied(session: &Session, reason: &'static str) -> Close {
     session.kafka_api().keyspace().node().note_denial("login", String::new());
@@ -88,23 +102,30 @@ fn refused(problem: Problem, reason: &'static str) -> Close {
 async fn authenticate(frames: &mut Frames, session: &Session, handshake: &Call) -> Result<Caller, Close> {
     let mechanism = handshake.decode::<SaslHandshakeRequest>()?.mechanism;
     let scram = Login::new(&mechanism);
-    let is_known = scram.is_some() || mechanism == PLAIN;
+    let is_known = MECHANISMS.contains(&mechanism.as_str());
     let error_code = if is_known { Code::NONE } else { Code::UNSUPPORTED_SASL_MECHANISM };
     let mechanisms = MECHANISMS.map(String::from).into();
     frames.send(handshake.respond(&SaslHandshakeResponse { error_code, mechanisms })).await?;
     if !is_known {
-        return Err(denied(session, "its SASL mechanism is neither PLAIN nor SCRAM"));
+        return Err(denied(session, "its SASL mechanism is not PLAIN, SCRAM or OAUTHBEARER"));
     }
-    let mut exchange = Exchange { frames, session, is_bare: handshake.version() == 0, call: None };
+    let mut exchange =
+        Exchange { frames, session, is_bare: handshake.version() == 0, call: None, detail: None };
     let proven = match scram {
         Some(login) => exchange.scram(login).await,
-        None => exchange.plain().await,
+        None if mechanism == PLAIN => exchange.plain().await,
+        None => exchange.bearer().await,
     };
     // Clients never retry a refusal, so a node that cannot check the password only closes the connection.
-    if let Err(Close::Denied(WRONG)) = proven {
+    if let Err(Close::Denied(reason @ (WRONG | BAD_TOKEN | OTHER_SUBJECT))) = proven {
         sleep(REFUSAL_PAUSE).await;
+        if mechanism == OAUTHBEARER {
+            exchange.reply(INVALID_TOKEN.to_owned(), 0).await?;
+            exchange.receive().await?;
+        }
+        let reason = exchange.detail.as_deref().unwrap_or(reason);
         if let Some(call) = &exchange.call {
-            exchange.frames.send(refusal(call, Code::SASL_AUTHENTICATION_FAILED, WRONG)).await?;
+            exchange.frames.send(refusal(call, Code::SASL_AUTHENTICATION_FAILED, reason)).await?;
         }
     }
     proven
@@ -118,6 +139,8 @@ struct Exchange<'a> {
     is_bare: bool,
     /// The request with the last message, unless the messages are bare.
     call: Option<Call>,
+    /// The reason why a token was refused.
+    detail: Option<String>,
 }
 
 impl Exchange<'_> {
@@ -133,23 +156,55 @@ impl Exchange<'_> {
         Ok(call.decode::<SaslAuthenticateRequest>()?.auth_bytes)
     }
 
-    async fn reply(&mut self, reply: String) -> Result<(), Close> {
+    async fn reply(&mut self, reply: String, session_lifetime_ms: i64) -> Result<(), Close> {
         let response = match &self.call {
-            Some(call) => {
-                call.respond(&SaslAuthenticateResponse { auth_bytes: reply.into(), ..Default::default() })
-            }
+            Some(call) => call.respond(&SaslAuthenticateResponse {
+                auth_bytes: reply.into(),
+                session_lifetime_ms,
+                ..Default::default()
+            }),
             None => Response::bare(reply.into()),
         };
         self.frames.send(response).await
     }
 
+    /// Sends the last message. Only an issuer's token gives the session a lifetime, since 0 means none.
+    async fn accept(&mut self, reply: String, proven: Caller) -> Result<Caller, Close> {
+        if caller(self.session).principal().is_some_and(|earlier| Some(earlier) != proven.principal()) {
+            return Err(denied(self.session, OTHER_SUBJECT));
+        }
+        let now_ms = self.session.kafka_api().keyspace().node().wall_ms();
+        let lifetime_ms =
+            proven.expires_ms().map_or(0, |expires_ms| expires_ms.saturating_sub(now_ms).max(1));
+        self.reply(reply, lifetime_ms as i64).await.map(|()| proven)
+    }
+
+    async fn log_in(&mut self, shown: SentCredential<'_>, is_token: bool) -> Result<Caller, Close> {
+        self.session.kafka_api().gateway().log_in(caller(self.session), shown).await.map_err(|problem| {
+            self.detail = is_token.then(|| format!("{}; {}", problem.message, problem.next_step));
+            refused(problem, if is_token { BAD_TOKEN } else { WRONG })
+        })
+    }
+
     async fn plain(&mut self) -> Result<Caller, Close> {
-        let (kafka_api, message) = (self.session.kafka_api(), self.receive().await?);
+        let message = self.receive().await?;
         let (user, password) = sasl::plain(&message).ok_or_else(|| denied(self.session, WRONG))?;
-        let shown = SentCredential::Password { user, password: password.as_bytes() };
-        let caller = kafka_api.gateway().log_in(kafka_api.keyspace().node().caller(), shown).await;
-        let caller = caller.map_err(|problem| refused(problem, WRONG))?;
-        self.reply(String::new()).await.map(|()| caller)
+        let is_token = self.session.kafka_api().gateway().is_issued(password.as_bytes());
+        let proven =
+            self.log_in(SentCredential::Password { user, password: password.as_bytes() }, is_token).await?;
+        self.accept(String::new(), proven).await
+    }
+
+    async fn bearer(&mut self) -> Result<Caller, Close> {
+        let message = self.receive().await?;
+        let (acts_as, token) = sasl::bearer(&message).ok_or_else(|| denied(self.session, BAD_TOKEN))?;
+        let proven = self.log_in(SentCredential::Secret(token.as_bytes()), true).await?;
+        // Clients know the claim `sub`, but not the issuer's name in front of it.
+        let own = proven.account().or_else(|| Some(proven.user()?.split_once(':')?.1));
+        if acts_as.is_some_and(|name| Some(name.as_str()) != own) {
+            return Err(denied(self.session, OTHER_SUBJECT));
+        }
+        self.accept(String::new(), proven).await
     }
 
     async fn scram(&mut self, mut login: Login) -> Result<Caller, Close> {
@@ -167,9 +222,9 @@ impl Exchange<'_> {
             let Some(rest) = rest else {
                 let caller =
                     gateway.scram_proven(client, &user, &users).map_err(|problem| refused(problem, WRONG))?;
-                return self.reply(reply).await.map(|()| caller);
+                return self.accept(reply, caller).await;
             };
-            self.reply(reply).await?;
+            self.reply(reply, 0).await?;
             (login, message) = (rest, self.receive().await?);
         }
     }

@@ -204,11 +204,7 @@ impl<'a> Permissions<'a> {
     /// Like [`Permissions::allows`], with the denial.
     pub(super) fn permit(self, name: &'a str) -> Result<(), Failure> {
         let need = self.need(name);
-        if self.node.may(&need) {
-            Ok(())
-        } else {
-            Err(self.failure(name, access::denial(self.node.caller().user(), &need)))
-        }
+        if self.node.may(&need) { Ok(()) } else { Err(self.failure(name, self.node.caller().denial(&need))) }
     }
 
     /// Like [`Permissions::permit`], for responses without a message.

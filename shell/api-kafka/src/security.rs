@@ -129,7 +129,7 @@ async fn alter_user(
     let changed = node.change_users(|record| {
         if owner.is_some() && record.users.contains_key(name) && !visible.users.contains_key(name) {
             node.note_denial("change access", format!("change the user {name:?}"));
-            return Err(access::denial(node.caller().user(), &Need::Root));
+            return Err(node.caller().denial(&Need::Root));
         }
         changes_of_user(record, name, owner, changes).map_err(|refusal| {
             let message = invalid.get_or_init(|| refusal).to_string();

@@ -106,7 +106,7 @@ impl RedisApi {
     async fn set_user(&self, keyspace: &str, user: &str, rules: &Rules) -> Result<Reply, Problem> {
         let node = self.enforcing_node()?;
         // Rules that change nothing would otherwise tell any client that the user exists.
-        if self.caller().user() != Some(user) {
+        if self.caller().account() != Some(user) {
             self.permit(&[Need::Admin(keyspace.into())]).await?;
         }
         let hash = match rules.password() {

@@ -71,6 +71,7 @@ pub(super) struct ClientDetails {
     library_version: Bytes,
     /// The user; empty before the login.
     pub(super) user: String,
+    pub(super) principal: String,
     pub(super) database: u32,
     pub(super) protocol: Protocol,
     /// Numbers of subscribed channels, patterns and sharded channels.
@@ -215,7 +216,8 @@ impl ClientEntry {
     /// A hash of the client's IP address, user, name and library. The protocol has no other link between connections.
     pub(super) fn identity(&self) -> u64 {
         let (details, host) = (self.details(), self.address().ip().to_canonical().to_string());
-        let parts = [host.as_bytes(), details.user.as_bytes(), &details.name[..], &details.library_name[..]];
+        let parts =
+            [host.as_bytes(), details.principal.as_bytes(), &details.name[..], &details.library_name[..]];
         xxhash_rust::xxh3::xxh3_64(&parts.join(&b' '))
     }
 
@@ -270,7 +272,7 @@ impl ClientEntry {
     fn reaches(&self, api: &RedisApi, other: &Client) -> bool {
         other.id == self.id()
             || api.may(&Need::Root)
-            || !api.is_anonymous() && lock(&other.details).user == api.user_name()
+            || !api.is_anonymous() && lock(&other.details).principal == api.principal()
     }
 
     /// Passes invalidations to another connection, and returns whether that connection exists for this user.

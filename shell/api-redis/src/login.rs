@@ -81,14 +81,21 @@ impl Login {
             Some(user) => SentCredential::Password { user, password },
             None => SentCredential::Secret(password),
         };
-        let caller =
-            gateway.log_in(&self.connected, shown).await.map_err(|problem| refusal(&problem, wrong))?;
+        let caller = gateway.log_in(&self.connected, shown).await.map_err(|problem| {
+            match gateway.is_issued(password) {
+                true => refusal(
+                    &problem,
+                    Failure::new(format!("WRONGPASS {}; {}", problem.message, problem.next_step)),
+                ),
+                false => refusal(&problem, wrong),
+            }
+        })?;
         self.begin(api, caller)
     }
 
     fn begin(&mut self, api: &mut RedisApi, caller: Caller) -> Result<(), Failure> {
         // A second login of the same user must not count as a second connection.
-        let permit = match self.current.take_if(|_| api.caller().user() == caller.user()) {
+        let permit = match self.current.take_if(|_| api.caller().principal() == caller.principal()) {
             Some(earlier) => earlier.permit,
             None => api.gateway().connection_of(&caller).map_err(|problem| Failure::from(&problem))?,
         };
@@ -113,6 +120,11 @@ impl RedisApi {
     /// Whether the client has only the grants of `anonymous`.
     pub(super) fn is_anonymous(&self) -> bool {
         self.caller().user().is_none() && self.gateway().is_enforced()
+    }
+
+    /// The owner of the connection and of its cursors.
+    pub(super) fn principal(&self) -> &str {
+        self.caller().principal().unwrap_or_else(|| self.user_name())
     }
 
     /// The user's name for Redis' clients.

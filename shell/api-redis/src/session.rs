@@ -99,6 +99,7 @@ impl Session {
         details.subscriptions = self.listener.counts();
         if self.login.is_admitted() {
             self.api.user_name().clone_into(&mut details.user);
+            self.api.principal().clone_into(&mut details.principal);
         }
     }
 

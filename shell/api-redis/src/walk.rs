@@ -158,7 +158,7 @@ impl RedisApi {
                 self.listed_shards(session.keyspace, pattern, client, SCAN_FORMER_SHARDS_FOR).await?;
             ScanPosition { shards, finished: Vec::new(), next_key: Vec::new() }
         } else {
-            let next = self.cursors().find(self.user_name(), session.keyspace, cursor);
+            let next = self.cursors().find(self.principal(), session.keyspace, cursor);
             next.ok_or(Failure::known(
                 "ERR invalid cursor: it is from another node, user or database, or was displaced at the limit of 4096 \
                  cursors; start again with 0",
@@ -186,12 +186,12 @@ impl RedisApi {
             shards = self.listed_shards(session.keyspace, pattern, client, SCAN_FORMER_SHARDS_FOR).await?;
             shards.retain(|shard| !finished.contains(shard));
         }
-        self.cursors().mark_used(self.user_name(), cursor);
+        self.cursors().mark_used(self.principal(), cursor);
         let rest = ScanPosition { shards, finished, next_key: page.next.unwrap_or_default() };
         let cursor = if rest.shards.is_empty() {
             0
         } else {
-            self.cursors().begin(self.user_name(), client.id(), session.keyspace, rest)
+            self.cursors().begin(self.principal(), client.id(), session.keyspace, rest)
         };
         Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
     }

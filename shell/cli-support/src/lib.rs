@@ -14,6 +14,7 @@ pub mod output;
 pub mod output_file;
 pub mod progress;
 pub mod provisional;
+pub mod saved_login;
 pub mod signals;
 pub mod status;
 pub mod streams;

@@ -9,8 +9,8 @@ use crate::{
     Client, ReadCall, WriteCall,
     api::access::{
         AccessChanged, AccessChecked, AccessEnabled, AccessQuestion, AccessSettings, AccessStatus, AuditPage,
-        EnableAccess, Identity, NewToken, NewUser, Protections, Role, RoleUpdate, Roles, TokenCreated,
-        Tokens, User, UserUpdate, Users,
+        BindingsUpdate, EnableAccess, Identity, Issuers, LoginIssuers, NewIssuer, NewToken, NewUser,
+        Protections, Role, RoleUpdate, Roles, TokenChecked, TokenCreated, Tokens, User, UserUpdate, Users,
     },
     cluster::change,
     outgoing::{Outgoing, WAIT_MAX, encode},
@@ -103,6 +103,41 @@ impl Client {
         let mut call = self.query("/v1/access/check");
         call.outgoing = Outgoing { method: Method::POST, ..call.outgoing }.json(question);
         call
+    }
+
+    /// Reads the issuers of tokens, with the bindings that this client may change.
+    pub fn issuers(&self) -> ReadCall<Issuers> {
+        self.query("/v1/issuers")
+    }
+
+    /// Adds an issuer. The node fetches its keys first.
+    pub fn add_issuer(&self, issuer: &NewIssuer) -> WriteCall<AccessChanged> {
+        self.administer(change(Method::POST, "/v1/issuers").json(issuer))
+    }
+
+    /// Adds and removes bindings of an issuer, atomically.
+    pub fn update_bindings(&self, issuer: &str, update: &BindingsUpdate) -> WriteCall<AccessChanged> {
+        self.administer(change(Method::PATCH, &path_of("issuers", issuer)).json(update))
+    }
+
+    /// Fetches an issuer's keys now. The logins of withdrawn keys end.
+    pub fn refresh_issuer(&self, name: &str) -> WriteCall<AccessChanged> {
+        self.administer(change(Method::POST, &format!("{}/refresh", path_of("issuers", name))))
+    }
+
+    /// Removes an issuer with its bindings. The logins of its subjects end.
+    pub fn remove_issuer(&self, name: &str) -> WriteCall<AccessChanged> {
+        self.administer(change(Method::DELETE, &path_of("issuers", name)))
+    }
+
+    /// Reads the issuers at which a person can log in. The call needs no credential.
+    pub fn login_issuers(&self) -> ReadCall<LoginIssuers> {
+        self.query("/v1/login")
+    }
+
+    /// Checks this client's token as that of an issuer, and reads its roles or the failed check.
+    pub fn check_token(&self) -> ReadCall<TokenChecked> {
+        self.query("/v1/login/check")
     }
 
     /// Reads the protected keyspaces and streams.

@@ -5,10 +5,10 @@ use std::{
     sync::{Arc, Mutex, atomic::AtomicU64},
 };
 
-use access::{Api, Credential, Secret};
+use access::{Api, Credential, Need, Rights, Secret, Subject};
 use axum::http::HeaderMap;
 use host::admission::{Priority, QueueKey};
-use types::{ErrorCode, Phases};
+use types::{ErrorCode, Phases, Problem};
 
 use crate::{
     tls::CommonName,
@@ -47,6 +47,7 @@ pub(crate) struct FinishedSteps {
 pub(crate) struct Connection {
     pub(crate) api: Api,
     pub(crate) address: SocketAddr,
+    pub(crate) has_tls: bool,
     /// Whether an authority of the API has signed a certificate of the client.
     pub(crate) has_certificate: bool,
     pub(crate) certificate_name: Option<CommonName>,
@@ -73,13 +74,36 @@ pub(crate) enum Realm {
     Etcd(Option<Secret>),
     /// The users of Kafka's own scheme, with the user's verifiers.
     Kafka(Secret),
+    /// The subjects of issuers.
+    Issued(Arc<IssuedLogin>),
 }
+
+/// The login of an issuer's token.
+#[derive(Debug)]
+pub(crate) struct IssuedLogin {
+    pub(crate) subject: Subject,
+    pub(crate) expires_ms: u64,
+    /// See [`Caller::principal`].
+    pub(crate) principal: String,
+    /// The subject's rights at this revision of the record.
+    pub(crate) rights: Rights,
+    pub(crate) revision: u64,
+}
+
+impl PartialEq for IssuedLogin {
+    fn eq(&self, other: &IssuedLogin) -> bool {
+        self.subject == other.subject && self.expires_ms == other.expires_ms
+    }
+}
+
+impl Eq for IssuedLogin {}
 
 impl Connection {
     pub(crate) fn new(api: Api, address: SocketAddr) -> Connection {
         Connection {
             api,
             address,
+            has_tls: false,
             has_certificate: false,
             certificate_name: None,
             listed_ms: AtomicU64::new(0),
@@ -161,8 +185,8 @@ impl Caller {
     /// The same client before a login, at an API where its certificate identifies no user.
     pub fn without_certificate(&self) -> Caller {
         let connection = self.connection().map(|known| {
-            let has_certificate = known.has_certificate;
-            Arc::new(Connection { has_certificate, ..Connection::new(known.api, known.address) })
+            let Connection { has_tls, has_certificate, .. } = *known;
+            Arc::new(Connection { has_tls, has_certificate, ..Connection::new(known.api, known.address) })
         });
         Caller { connection, login: None, ..self.clone() }
     }
@@ -182,9 +206,32 @@ impl Caller {
         self.connection().map(|connection| connection.address)
     }
 
-    /// The user who has logged in.
+    /// The name of the user or subject who has logged in, for messages and logs.
     pub fn user(&self) -> Option<&str> {
         self.login().map(|login| login.user.as_str())
+    }
+
+    /// The user who has logged in. `None` for an issuer's subject, although a user may have its name.
+    pub fn account(&self) -> Option<&str> {
+        self.user().filter(|_| self.issued().is_none() || access::has_bug!(SubjectIsUser))
+    }
+
+    /// A key for the things that the caller owns. A subject and a user of the same name have different keys.
+    pub fn principal(&self) -> Option<&str> {
+        self.issued().map(|issued| issued.principal.as_str()).or(self.user())
+    }
+
+    /// The expiry of the issuer's token with which the client has logged in.
+    pub fn expires_ms(&self) -> Option<u64> {
+        self.issued().map(|issued| issued.expires_ms)
+    }
+
+    /// The error for a request of this caller that lacks a permission.
+    pub fn denial(&self, need: &Need<'_>) -> Problem {
+        match self.issued() {
+            Some(issued) => access::subject_denial(&issued.subject.name, need),
+            None => access::denial(self.user(), need),
+        }
     }
 
     /// The credential of the login.
@@ -221,9 +268,18 @@ impl Caller {
         self.login.as_deref()
     }
 
-    /// The user's name if the login is that of a stored user.
-    pub(crate) fn stored_user(&self) -> Option<&str> {
-        self.login().filter(|login| login.realm == Realm::Stored).map(|login| login.user.as_str())
+    pub(crate) fn issued(&self) -> Option<&IssuedLogin> {
+        if let Realm::Issued(issued) = &self.login()?.realm { Some(issued) } else { None }
+    }
+
+    /// The [principal](Caller::principal) of a stored user or of a subject, whose rights the record always gives.
+    pub(crate) fn stored_principal(&self) -> Option<&str> {
+        let login = self.login()?;
+        match &login.realm {
+            Realm::Stored => Some(&login.user),
+            Realm::Issued(issued) => Some(&issued.principal),
+            Realm::File | Realm::Etcd(_) | Realm::Kafka(_) => None,
+        }
     }
 
     pub(crate) fn name(&self) -> &Arc<str> {
@@ -236,7 +292,7 @@ impl Caller {
 
     /// The place of a request to this keyspace in the fair queue. A stored user has one flow under all names.
     pub(crate) fn queue_key(&self, keyspace: &str) -> QueueKey {
-        let key = QueueKey::new(self.stored_user().unwrap_or(&self.name), keyspace, self.priority);
+        let key = QueueKey::new(self.stored_principal().unwrap_or(&self.name), keyspace, self.priority);
         self.user().filter(|_| self.is_of_old_scheme()).map_or(key, |user| key.of_user(user))
     }
 }

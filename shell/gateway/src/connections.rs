@@ -81,12 +81,14 @@ pub struct Client {
     pub certificate: Option<CertificateDer<'static>>,
     /// The pause that the client may make within the current response.
     pub pause: AllowedPause,
+    has_tls: bool,
 }
 
 impl Client {
     /// The origin of the connection's requests, before a login.
     pub fn caller(&self) -> Caller {
         Caller::new(Connection {
+            has_tls: self.has_tls,
             has_certificate: self.certificate.is_some(),
             certificate_name: self.certificate.as_ref().and_then(CommonName::of),
             ..Connection::new(self.api, self.address)
@@ -240,12 +242,12 @@ async fn admit(
     if let Err(error) = prepare(&stream, speaker.write_timeout_ms) {
         tracing::debug!(%error, "could not prepare a connection to the {} API", title(speaker.api));
     }
-    let pause = AllowedPause::default();
+    let (pause, has_tls) = (AllowedPause::default(), tls.is_some());
     let stream = PausableSocket::new(stream, speaker.write_timeout_ms, pause.clone());
     let Some((stream, certificate)) = handshake(stream, address, tls, title(speaker.api)).await else {
         return;
     };
-    (speaker.speak)(stream, Client { api: speaker.api, address, certificate, pause }, stopped).await;
+    (speaker.speak)(stream, Client { api: speaker.api, address, certificate, pause, has_tls }, stopped).await;
 }
 
 /// Returns the socket and the client's certificate, or `None` if the TLS handshake fails.

@@ -53,7 +53,7 @@ impl NodeHandle {
             let all = [Action::Read, Action::Write].map(|action| Need::all(action, keyspace, Kind::Keys));
             self.check(&[Need::Leases(keyspace.into())]).await?;
             let (may_use_all, user) =
-                (all.iter().all(|need| self.may(need)), self.caller().user().unwrap_or_default());
+                (all.iter().all(|need| self.may(need)), self.caller().principal().unwrap_or_default());
             let (own, undo_verb) =
                 (format!("{keyspace}/{}/{user}/", user.len()), verb.strip_prefix(b"UNDO-"));
             let prefix = match undo_verb {

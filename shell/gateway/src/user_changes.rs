@@ -22,6 +22,14 @@ pub(crate) fn of_record(old: &Record, new: &Record) -> Vec<String> {
             ("audit level", *audit != new.audit),
         ]
     }));
+    lines.extend(compare("issuer", old.issuers.keys(), new.issuers.keys(), |name| {
+        let [old, new] = [old, new].map(|record| record.issuers[name].for_backup());
+        vec![
+            ("settings", old.settings != new.settings),
+            ("keys", !old.keys.values().eq(new.keys.values())),
+            ("bindings", !old.bindings.values().eq(new.bindings.values())),
+        ]
+    }));
     lines.extend(new.protected.difference(&old.protected).map(|added| format!("{added} is now protected")));
     if new.is_enforced && !old.is_enforced {
         lines.push("access control is now enforced, so clients need the backup's credentials".to_owned());

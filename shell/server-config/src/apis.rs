@@ -59,6 +59,7 @@ impl ServerConfig {
             ("redis.provisional = true", redis.is_some_and(|redis| redis.provisional)),
             ("redis.expiry_leases = true", redis.is_some_and(|redis| redis.expiry_leases)),
             ("redis.loading_prefix = false", redis.is_some_and(|redis| !redis.loading_prefix)),
+            ("[kubernetes_keys]", self.kubernetes_keys.is_some()),
             ("[kafka]", kafka.is_some()),
             ("kafka.sasl = true", kafka.is_some_and(|kafka| kafka.sasl)),
             ("kafka.allow_anonymous = true", kafka.is_some_and(|kafka| kafka.allow_anonymous)),

@@ -26,8 +26,8 @@ pub struct KafkaDoor {
     /// Longest `transaction.timeout.ms` of a producer, up to 24 days. An abandoned transaction holds up the readers of
     /// committed records until its timeout.
     pub transaction_max_timeout_ms: u64,
-    /// Whether clients must authenticate with PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Create users with `quorate
-    /// user add --scram`.
+    /// Whether clients must authenticate with PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER. Create users with
+    /// `quorate user add --scram`.
     pub sasl: bool,
     /// Whether clients on other machines may connect without authenticating by SASL or by a certificate.
     pub allow_anonymous: bool,

@@ -30,6 +30,7 @@ use types::{ClusterId, NodeId};
 pub use discovery::Discovery;
 pub use gateway::{
     KEYSPACE_DEFAULT,
+    access::KubernetesKeys,
     member::Member,
     tls::{ClientCertificates, DoorCertificates},
 };
@@ -166,6 +167,8 @@ pub struct ServerConfig {
     pub redis: Option<RedisDoor>,
     /// The Kafka API. Without it, the API is off.
     pub kafka: Option<KafkaDoor>,
+    /// The source of the keys of Kubernetes' service accounts.
+    pub kubernetes_keys: Option<KubernetesKeys>,
     /// `host:port` on which the node listens for peers. The default is the node's own `peer` address in `members`.
     pub peer_listen: Option<String>,
     /// Whether messages to peers are compressed (LZ4).
@@ -272,6 +275,7 @@ impl ServerConfig {
             slow_request_ms: slow_request_ms_default(),
             redis: None,
             kafka: None,
+            kubernetes_keys: None,
             peer_listen: None,
             compress: false,
             keyspaces: keyspaces_default(),
@@ -406,6 +410,9 @@ impl ServerConfig {
         }
         if let Some(kafka) = &self.kafka {
             self.check_kafka(kafka)?;
+        }
+        if let Some(keys) = &self.kubernetes_keys {
+            keys.check().map_err(|reason| value("kubernetes_keys.url", reason.to_owned()))?;
         }
         if self.keyspaces.is_empty() {
             return Err(value("keyspaces", "name at least one".to_owned()));

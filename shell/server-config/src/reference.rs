@@ -29,7 +29,7 @@ This page is generated from the code.
 ";
 
 /// Source files with the fields and their descriptions.
-const SOURCES: [&str; 9] = [
+const SOURCES: [&str; 10] = [
     include_str!("lib.rs"),
     include_str!("discovery.rs"),
     include_str!("overrides.rs"),
@@ -37,12 +37,13 @@ const SOURCES: [&str; 9] = [
     include_str!("kafka_door.rs"),
     include_str!("../../gateway/src/member.rs"),
     include_str!("../../gateway/src/tls.rs"),
+    include_str!("../../oidc/src/fetch.rs"),
     include_str!("../../../core/types/src/limits.rs"),
     include_str!("../../../core/types/src/timing.rs"),
 ];
 
 /// Tables of the file: name, type and introduction.
-const TABLES: [(&str, &str, &str); 9] = [
+const TABLES: [(&str, &str, &str); 10] = [
     ("", "ServerConfig", "These top-level keys must come before the first table."),
     (
         "[[members]]",
@@ -70,6 +71,11 @@ const TABLES: [(&str, &str, &str); 9] = [
     ),
     ("[redis]", "RedisDoor", "The [Redis API](redis.md)."),
     ("[kafka]", "KafkaDoor", "The [Kafka API](kafka.md). Enable it on every node."),
+    (
+        "[kubernetes_keys]",
+        "KubernetesKeys",
+        "For the logins of [service accounts](../operating/identity.md#kubernetes).",
+    ),
     ("[limits]", "LimitsConfig", "Resource limits, which you can adjust to the machine."),
     ("[timing]", "TimingConfig", "These settings must be the same on every node."),
 ];

@@ -25,6 +25,7 @@ const SERVER: &[&str] = &[
     "etcd_member_changes",
     "redis",
     "kafka",
+    "kubernetes_keys",
     "peer_listen",
     "compress",
     "slow_request_ms",
@@ -39,6 +40,7 @@ const SERVER: &[&str] = &[
 ];
 const MEMBER: &[&str] = &["node", "peer", "http", "etcd", "kafka", "zone"];
 const DISCOVERY: &[&str] = &["founders", "peer", "http", "etcd", "kafka", "zone_variable"];
+const KUBERNETES_KEYS: &[&str] = &["issuer", "url", "authority", "token_file"];
 const TLS: &[&str] = &["authority", "certificate", "key"];
 const DOOR_TLS: &[&str] = &["certificate", "key", "client_authority", "client_certificates"];
 const REDIS: &[&str] = &[
@@ -97,7 +99,7 @@ const TIMING: &[&str] =
 /// Rejects the first unknown key.
 pub(crate) fn check(table: &Table) -> Result<(), ConfigError> {
     check_keys("", table, SERVER)?;
-    let tables: [(&[&str], _); 10] = [
+    let tables: [(&[&str], _); 11] = [
         (&["discovery"], DISCOVERY),
         (&["tls"], TLS),
         (&["http_tls"], DOOR_TLS),
@@ -106,6 +108,7 @@ pub(crate) fn check(table: &Table) -> Result<(), ConfigError> {
         (&["redis", "tls"], DOOR_TLS),
         (&["kafka"], KAFKA),
         (&["kafka", "tls"], DOOR_TLS),
+        (&["kubernetes_keys"], KUBERNETES_KEYS),
         (&["limits"], LIMITS),
         (&["timing"], TIMING),
     ];

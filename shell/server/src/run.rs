@@ -138,7 +138,12 @@ async fn serve(
     let metrics = Arc::new(Metrics::default());
     // Every node has these metrics, so that dashboards need not know which nodes serve the API.
     let kafka_metrics = metrics.register(KafkaMetrics::register);
-    let access = AccessOptions { setup: config.api_setup(), http_tokens: tokens, redis_password: password };
+    let access = AccessOptions {
+        setup: config.api_setup(),
+        http_tokens: tokens,
+        redis_password: password,
+        kubernetes_keys: config.kubernetes_keys.clone(),
+    };
     let tracer = telemetry.clone().map(|telemetry| telemetry as Arc<dyn Tracer>);
     let gateway =
         Gateway::new(gateway_options(&config, tls.clone(), access, tracer)?, metrics.clone(), credentials);

@@ -9,18 +9,19 @@ use super::SourceFile;
 /// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
 /// is its only way to the node. Each API also has only its own protocol. The node and its host know no users. No part
 /// of a server depends on the console, so a changed page rebuilds little. None can reach the lab's faults.
-const ALLOWED: [(&str, &[&str]); 28] = [
+const ALLOWED: [(&str, &[&str]); 29] = [
     ("error-pages", &[]),
     ("quorate-console", &[]),
     ("planner", &[]),
     ("survey", &["planner"]),
     ("access", &[]),
+    ("oidc", &["access"]),
     ("node", &["redis"]),
     ("etcd", &["access"]),
     ("redis", &["access"]),
     ("lua", &["redis"]),
     ("host", &["node"]),
-    ("gateway", &["access", "etcd", "redis", "node", "host"]),
+    ("gateway", &["access", "oidc", "etcd", "redis", "node", "host"]),
     ("backups", &["node"]),
     ("backup-service", &["access", "node", "gateway", "backups"]),
     (

@@ -3,6 +3,7 @@
 //! The role `root` may make every change. The administrator of a keyspace changes only the users and roles that the
 //! keyspace owns, and grants only rights within it. Users change their own passwords and tokens.
 
+mod issuers;
 mod roles;
 mod users;
 
@@ -10,7 +11,7 @@ use types::{ErrorCode, Problem, contract::check_name};
 
 use crate::{
     ANONYMOUS, Change, Need, Protected, RECORD_BYTES_MAX, ROOT, Record, Rights, STALE_S_MIN, USERS_MAX,
-    denial, denial::shell_word, encoding::check_size, invalid, words::quoted,
+    denial, denial::shell_word, encoding::check_size, invalid, subject_denial, words::quoted,
 };
 
 /// Limit of the names of users, roles, certificates and streams, and of the labels of tokens.
@@ -42,12 +43,16 @@ impl Actor<'_> {
         if self.rights.allows(need) {
             return Ok(());
         }
+        if let Some(subject) = &self.rights.subject {
+            return Err(subject_denial(&subject.name, need));
+        }
         Err(denial(Some(self.user).filter(|user| !user.is_empty()), need))
     }
 
     /// The error for a change that this actor may not make. It does not name another team's keyspace.
     fn refusal(&self, deed: &str, next_step: &str) -> Problem {
         let user = if self.user.is_empty() { ANONYMOUS } else { self.user };
+        let user = self.rights.subject.as_ref().map_or(user, |subject| &subject.name);
         let message = format!("the user {} may not {deed}", quoted(user));
         Problem::not_applied(ErrorCode::PermissionDenied, message, next_step)
     }
@@ -120,6 +125,7 @@ impl Record {
                 ),
             ));
         }
+        next.check_bound_roles(&before)?;
         if self.is_enforced && self.has_permanent_root() && !next.has_permanent_root() {
             return Err(invalid(
                 "the change would remove the last permanent credential with the role root",
@@ -156,6 +162,13 @@ impl Record {
                 self.protected.remove(protected);
                 Ok(())
             }
+            Change::SetIssuer { issuer, settings, may_replace } => {
+                self.set_issuer(issuer, settings, *may_replace, by)
+            }
+            Change::IssuerKeys { issuer, keys } => self.set_issuer_keys(issuer, keys, by),
+            Change::RemoveIssuer(issuer) => self.remove_issuer(issuer, by),
+            Change::Bind { issuer, binding } => self.bind(issuer, binding, by),
+            Change::Unbind { issuer, binding } => self.unbind(issuer, binding, by),
             Change::StaleAfter(seconds) => self.set_stale_s(*seconds, by),
         }
     }

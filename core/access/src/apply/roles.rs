@@ -15,7 +15,7 @@ impl Record {
     }
 
     /// The owner of a role. A personal role has the owner of its user.
-    pub(super) fn owner_of_role(&self, name: &str) -> Option<&str> {
+    pub(crate) fn owner_of_role(&self, name: &str) -> Option<&str> {
         match name.strip_prefix(PERSONAL) {
             Some(user) => self.users.get(user)?.owner.as_deref(),
             None => self.roles.get(name)?.owner.as_deref(),
@@ -100,6 +100,9 @@ impl Record {
             return Err(invalid("the role root cannot be removed", "take the role from its users instead"));
         }
         self.roles.remove(name);
+        for issuer in self.issuers.values_mut() {
+            issuer.bindings.retain(|_, binding| binding.role != name);
+        }
         for user in self.users.values_mut() {
             user.roles.remove(name);
             for roles in user.tokens.values_mut().filter_map(|token| token.roles.as_mut()) {

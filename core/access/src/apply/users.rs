@@ -234,7 +234,7 @@ fn check_own_edit(name: &str, user: &User, edit: &UserEdit, by: &Actor<'_>) -> R
 }
 
 /// An administrator gives nobody higher limits than the administrator has.
-fn check_limits(limits: Limits, by: &Actor<'_>) -> Result<(), Problem> {
+pub(super) fn check_limits(limits: Limits, by: &Actor<'_>) -> Result<(), Problem> {
     for ((name, value), (_, own)) in limits.named().into_iter().zip(by.rights.limits().named()) {
         if value == Some(0) {
             return Err(invalid(format!("{name} = 0 would admit nothing"), "disable the user instead"));

@@ -1,6 +1,7 @@
 //! Tests of users, roles and permissions.
 
 mod checks;
+mod issuers;
 mod owners;
 mod revocation;
 mod rules;

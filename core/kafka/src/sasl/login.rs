@@ -6,13 +6,28 @@ use super::{Scram, Users, verifier::Verifier};
 
 /// The mechanism that sends the password itself.
 pub const PLAIN: &str = "PLAIN";
+/// The mechanism that sends a token.
+pub const OAUTHBEARER: &str = "OAUTHBEARER";
 /// The mechanisms that clients can choose.
-pub const MECHANISMS: [&str; 3] = [PLAIN, Scram::Sha256.name(), Scram::Sha512.name()];
+pub const MECHANISMS: [&str; 4] = [PLAIN, Scram::Sha256.name(), Scram::Sha512.name(), OAUTHBEARER];
 
 /// The user and the password in a message of PLAIN. `None` if it is malformed, or asks to act as another user.
 pub fn plain(message: &[u8]) -> Option<(&str, &str)> {
     let (acts_as, rest) = str::from_utf8(message).ok()?.split_once('\0')?;
     rest.split_once('\0').filter(|(user, _)| acts_as.is_empty() || acts_as == *user)
+}
+
+/// The token in a message of OAUTHBEARER, after the name that the client asks to act as, if any. `None` if the message
+/// is malformed. Extensions are ignored.
+pub fn bearer(message: &[u8]) -> Option<(Option<String>, &str)> {
+    let (acts_as, pairs) = str::from_utf8(message).ok()?.strip_prefix("n,")?.split_once(",\x01")?;
+    let acts_as = match acts_as {
+        "" => None,
+        named => Some(named.strip_prefix("a=")?.replace("=2C", ",").replace("=3D", "=")),
+    };
+    let mut pairs = pairs.strip_suffix("\x01\x01")?.split('\x01');
+    let (scheme, token) = pairs.find_map(|pair| pair.strip_prefix("auth="))?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("Bearer").then_some((acts_as, token.trim_ascii()))
 }
 
 /// A SCRAM exchange that waits for the client's next message.

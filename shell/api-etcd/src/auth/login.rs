@@ -79,7 +79,7 @@ impl Connection {
             )
         });
         let caller = gateway.log_in(&self.caller, shown).await.map_err(|problem| status(&problem))?;
-        if let Some(user) = caller.user() {
+        if let Some(user) = caller.principal() {
             let mut permits = self.permits.lock().unwrap_or_else(PoisonError::into_inner);
             if !permits.contains_key(user) {
                 let permit = gateway.connection_of(&caller).map_err(|problem| status(&problem))?;

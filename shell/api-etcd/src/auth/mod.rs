@@ -46,7 +46,7 @@ impl Auth {
 
     /// The caller's name, if it can be one of the users that etcd's clients see.
     fn own_name<'a>(&self, call: &'a Call) -> Option<&'a str> {
-        call.caller.user().filter(|_| self.api.gateway().is_enforced() || call.caller.is_of_old_scheme())
+        call.caller.account().filter(|_| self.api.gateway().is_enforced() || call.caller.is_of_old_scheme())
     }
 
     /// Header of a response about users and roles, with the keyspace's revision as in etcd.
@@ -179,7 +179,11 @@ impl Auth {
             ErrorCode::Unauthenticated => status_as(failure, &problem),
             _ => status(&problem),
         })?;
-        let token = gateway.etcd_session(&caller).map_err(|problem| status(&problem))?;
+        let token = match caller.expires_ms() {
+            // An issuer's token is its own session, so that no use extends it.
+            Some(_) => password,
+            None => gateway.etcd_session(&caller).map_err(|problem| status(&problem))?,
+        };
         Ok(Response::new(pb::AuthenticateResponse { header: self.header(&Call::plain(caller)).await, token }))
     }
 

@@ -3,6 +3,7 @@
 
 mod audit;
 mod grants;
+mod issuers;
 mod protections;
 mod roles;
 mod settings;
@@ -38,6 +39,7 @@ type ChangeResult = Result<Json<AccessChanged>, HttpProblem>;
 pub(super) fn routes() -> Vec<Route> {
     let modules = [
         audit::routes(),
+        issuers::routes(),
         protections::routes(),
         roles::routes(),
         settings::routes(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use access::{ANONYMOUS, Action, Change, Need, Policy, ROOT, Record};
+use access::{ANONYMOUS, Action, Change, Need, Policy, ROOT, Record, User, personal_role};
 use axum::{Json, body::Body, http::Method};
 use gateway::access::{EnableOptions, UnknownClient};
 use quorate_api::access::{
@@ -79,21 +79,30 @@ fn unknown_client(client: UnknownClient) -> api::UnknownClient {
 /// `POST /v1/access/check`.
 async fn check(call: Call, body: Body) -> Result<Json<AccessChecked>, HttpProblem> {
     let AccessQuestion { user, permission } = call.document(body).await?;
+    let is_subject = user.is_none() && call.state.caller.expires_ms().is_some();
     let user = user.unwrap_or_else(|| call.state.caller.user().unwrap_or(ANONYMOUS).to_owned());
     let permission = grants::of_body(permission)?;
     permission.check().map_err(rejected)?;
     let (words, needs) = (permission.to_string(), grants::needs(permission)?);
     let mut record = call.node.users().await?;
+    if is_subject {
+        // In this copy of the record, a user with the subject's roles stands for the subject.
+        record.roles.remove(&personal_role(&user));
+        record.users.insert(
+            user.clone(),
+            User { roles: call.node.bound_roles().into_iter().collect(), ..User::default() },
+        );
+    }
     if user != ANONYMOUS && !record.users.contains_key(&user) {
         return Err(not_found("user", &user));
     }
     // The other users would only make the policy expensive to compile.
     record.users.retain(|name, _| *name == user);
-    Ok(Json(answer(record, user, &words, &needs)))
+    Ok(Json(answer(record, user, is_subject, &words, &needs)))
 }
 
 /// Whether the user has all needs of a permission. `words` describes the permission.
-fn answer(record: Record, user: String, words: &str, needs: &[Need<'_>]) -> AccessChecked {
+fn answer(record: Record, user: String, is_subject: bool, words: &str, needs: &[Need<'_>]) -> AccessChecked {
     let denied = |user, detail, next_step| AccessChecked {
         user,
         allowed: false,
@@ -109,7 +118,10 @@ fn answer(record: Record, user: String, words: &str, needs: &[Need<'_>]) -> Acce
     for need in needs {
         let found = policy.explain(&user, need);
         if found.is_empty() {
-            let denial = access::denial(Some(user.as_str()).filter(|user| *user != ANONYMOUS), need);
+            let denial = match is_subject {
+                true => access::subject_denial(&user, need),
+                false => access::denial(Some(user.as_str()).filter(|user| *user != ANONYMOUS), need),
+            };
             return denied(user, denial.message, denial.next_step);
         }
         reasons.extend(found);

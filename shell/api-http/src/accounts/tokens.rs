@@ -51,7 +51,7 @@ async fn create(
     body: Body,
 ) -> Result<([(HeaderName, &'static str); 1], Json<TokenCreated>), HttpProblem> {
     let NewToken { user, label, ttl_ms, roles } = call.document(body).await?;
-    let Some(user) = user.or_else(|| call.state.caller.user().map(str::to_owned)) else {
+    let Some(user) = user.or_else(|| call.state.caller.account().map(str::to_owned)) else {
         return Err(invalid("the caller is not logged in as a user, so the document needs `user`"));
     };
     if ttl_ms == Some(0) {

@@ -43,14 +43,15 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `GET /v1/whoami`.
 async fn whoami(call: Call) -> Result<Json<Identity>, HttpProblem> {
-    let (record, name) = (call.node.users().await?, call.state.caller.user());
+    let (record, name) = (call.node.users().await?, call.state.caller.account());
     let own = name.and_then(|name| record.users.get(name));
-    let roles: Vec<String> = own.iter().flat_map(|user| user.roles.iter().cloned()).collect();
+    let roles: Vec<String> =
+        own.iter().flat_map(|user| user.roles.iter().cloned()).chain(call.node.bound_roles()).collect();
     let implied = [Some(ANONYMOUS.to_owned()), name.map(personal_role)];
     let held = roles.iter().chain(implied.iter().flatten()).filter_map(|role| record.roles.get(role));
     let held: BTreeSet<_> = held.flat_map(|role| &role.grants).collect();
     Ok(Json(Identity {
-        user: name.map(str::to_owned),
+        user: call.state.caller.user().map(str::to_owned),
         root: call.node.may(&Need::Root),
         grants: held.into_iter().map(grants::in_body).collect(),
         roles,

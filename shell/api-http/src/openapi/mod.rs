@@ -47,7 +47,7 @@ pub(crate) fn document() -> Value {
                 "token": {
                     "type": "http",
                     "scheme": "bearer",
-                    "description": "A user's API token, or a token from the node's `http_tokens_file`.",
+                    "description": "A user's API token, an issuer's token, or a token from the node's `http_tokens_file`.",
                 },
                 "password": {
                     "type": "http",
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_health_checks_need_no_token() {
+    fn the_health_checks_need_no_token() {
         let document = document();
         assert_eq!(document["components"]["securitySchemes"]["token"]["scheme"], "bearer");
         assert_eq!(document["security"][0], json!({"token": []}));

@@ -1,6 +1,7 @@
 //! Users, roles, tokens, protections and the audit log. Types with a secret leave it out of their debug output.
 
 mod audit;
+mod issuers;
 mod roles;
 mod settings;
 mod tokens;
@@ -12,6 +13,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use audit::{AuditPage, AuditRecord};
+pub use issuers::{
+    BindingsUpdate, FailedCheck, Issuer, Issuers, LoginIssuer, LoginIssuers, NewIssuer, RoleBinding,
+    TokenChecked, TokenClaim,
+};
 pub use roles::{AccessChecked, AccessQuestion, EVERY_KEYSPACE, Grant, GrantReason, Role, RoleUpdate, Roles};
 pub use settings::{
     AccessEnabled, AccessSettings, AccessStatus, EnableAccess, Protection, Protections, UnknownClient,

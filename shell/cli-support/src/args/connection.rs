@@ -6,7 +6,7 @@ use clap::{Args, Command, FromArgMatches};
 use quorate::{Client, Keyspace, wire::Endpoint};
 
 use super::{Credential, DEV_ENDPOINTS, DEV_HTTP_PORT, units};
-use crate::{client, failure::Failure};
+use crate::{client, failure::Failure, saved_login};
 
 /// The keyspace of a command without `--keyspace`.
 pub const KEYSPACE_DEFAULT: &str = "default";
@@ -108,8 +108,17 @@ impl Connection {
     /// As for [`Connection::client`].
     pub fn session_client(&self, timeout: Duration) -> Result<Client, Failure> {
         let shown = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
-        let transport = self.credential.transport(self.tls_ca.as_deref(), shown)?;
+        let transport = self.login().transport(self.tls_ca.as_deref(), shown)?;
         Ok(client::connect(transport, &self.endpoints()?, timeout))
+    }
+
+    /// The named credential or certificate, or else the token of `quorate login` for these endpoints.
+    pub fn login(&self) -> Credential {
+        if !self.credential.is_absent() || self.tls_cert.is_some() {
+            return self.credential.clone();
+        }
+        let token_file = self.endpoints().ok().and_then(|endpoints| saved_login::find(&endpoints));
+        Credential { token_file, ..Credential::default() }
     }
 
     /// The keyspace.

@@ -1,6 +1,9 @@
 //! Flags with which a command logs in. They name files, so that no secret is in an argument list.
 
-use std::path::{Path, PathBuf};
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+};
 
 use clap::{Arg, Args};
 use quorate::{AccessError, wire::Transport};
@@ -36,6 +39,12 @@ impl Credential {
         self.login.is_some() || self.login_password_file.is_some()
     }
 
+    /// Whether neither the command line nor the environment names a token or a user.
+    pub(super) fn is_absent(&self) -> bool {
+        let has_variable = variable("QUORATE_USER").is_some() || variable("QUORATE_PASSWORD_FILE").is_some();
+        self.token_file.is_none() && !self.names_password() && !has_variable
+    }
+
     /// A transport that logs in. `authority` and `identity` are the files for TLS.
     ///
     /// # Errors
@@ -59,7 +68,6 @@ impl Credential {
         if token_file.is_some() {
             return Ok(transport);
         }
-        let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         let user = self.login.clone().or_else(|| variable("QUORATE_USER")?.into_string().ok());
         let file =
             self.login_password_file.clone().or_else(|| variable("QUORATE_PASSWORD_FILE").map(PathBuf::from));
@@ -84,4 +92,8 @@ impl Credential {
             .logging_in(&user, &password)
             .map_err(|error| Failure::usage(error.detail()).next(error.next_step()))
     }
+}
+
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
 }

@@ -1,9 +1,11 @@
-//! The commands of access control: `user`, `role`, `token`, `access`, `whoami`, `audit`, and protections.
+//! The commands of access control: `user`, `role`, `token`, `issuer`, `login`, `access`, `whoami`, `audit`, and protections.
 //!
 //! Guarantee: secrets come only from files or standard input, and only a new token is ever printed.
 
 pub mod audit;
 mod grants;
+pub mod issuers;
+pub mod login;
 pub mod mode;
 pub mod roles;
 pub mod tokens;

@@ -3,7 +3,7 @@
 use quorate::api::access::{EVERY_KEYSPACE, Grant, Role, RoleUpdate};
 use spelling::printable;
 
-use super::{change, grants, listed, print_field};
+use super::{change, grants, issuers, listed, print_field};
 use crate::{
     args::{Named, RoleCommand, RoleGrant, SetRole},
     client::Call,
@@ -27,6 +27,8 @@ pub async fn run(command: RoleCommand, json: bool) -> Result<(), Failure> {
             let summary = summary_of(&args.role, "lost the grant of", &update.revoke);
             (args.connection.client()?.update_role(&args.role, &update), summary)
         }
+        RoleCommand::Bind(args) => return issuers::bind(args, json).await,
+        RoleCommand::Unbind(args) => return issuers::unbind(args, json).await,
         RoleCommand::Set(SetRole { audit, owner, role: Named { name, connection } }) => {
             let update = RoleUpdate { audit, owner, ..RoleUpdate::default() };
             (connection.client()?.update_role(&name, &update), format!("changed role {}", printable(&name)))

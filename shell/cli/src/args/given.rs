@@ -142,6 +142,9 @@ impl GivenOptions {
             Command::Token(TokenCommand::Create(_)) if self.has("keyspace") => {
                 ("--keyspace does not limit a token", "limit the token to roles of its user with --role")
             }
+            Command::Role(RoleCommand::Bind(_)) if self.has("keyspace") => {
+                ("--keyspace does not limit a binding", "bind a role that has grants only in that keyspace")
+            }
             Command::Check(args) if args.list && args.history.is_some() => {
                 ("--list checks no history", "omit --list to check the history")
             }
@@ -177,6 +180,9 @@ impl GivenOptions {
                 rule(&KEYSPACE, "only a grant has a keyspace; see `quorate role grant --help`")
             }
             Command::Access(_)
+            | Command::Issuer(_)
+            | Command::Login(_)
+            | Command::Logout(_)
             | Command::Whoami(_)
             | Command::Audit(_)
             | Command::Events(_)

@@ -9,6 +9,7 @@ mod data;
 mod events;
 mod given;
 mod help;
+mod issuers;
 mod kafka;
 mod keyspace;
 mod lab;
@@ -43,6 +44,7 @@ pub use data::{Change, Delete, Get, List, Put, ReadOptions, WriteOptions};
 pub use events::Events;
 pub use given::GivenOptions;
 pub use help::with_grouped_help;
+pub use issuers::{AddIssuer, BindRole, IssuerCommand, LogIn, NamedBinding};
 pub use kafka::{KafkaArgs, KafkaCommand, KafkaUserCommand};
 pub use keyspace::{Alter, Apply, Create, DeleteKeyspace, KeyspaceArgs, KeyspaceCommand, NamedKeyspace};
 pub use lab::{LAB_DIR, LabArgs, LabCheck, LabClock, LabCommand, LabCut, LabHeal, LabNode, LabSlow, LabWait};
@@ -290,6 +292,30 @@ Grants only add up: there are no deny rules. `quorate role grant --help` lists t
     #[command(subcommand)]
     #[command(display_order = Purpose::Access)]
     Token(TokenCommand),
+    /// Let the tokens of OpenID Connect or Kubernetes log in.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  quorate issuer add corp --url https://login.example.com --audience quorate-prod --client-id quorate-prod
+  quorate role bind operators --issuer corp --claim groups=sre
+  quorate issuer check --token-file pod.token
+
+docs/operating/identity.md covers people, pods and each API's clients."
+    )]
+    #[command(display_order = Purpose::Access)]
+    Issuer(IssuerCommand),
+    /// Log in at an issuer with a browser, and save the token for these endpoints.
+    #[command(after_help = "\
+Examples:
+  quorate login corp
+
+Later commands send the token until it expires, unless they name another credential.")]
+    #[command(display_order = Purpose::Access)]
+    Login(LogIn),
+    /// Delete the token that `quorate login` has saved for these endpoints.
+    #[command(display_order = Purpose::Access)]
+    Logout(Connection),
     /// Turn on access control, check a permission, or recover a lost administrator.
     #[command(
         subcommand,

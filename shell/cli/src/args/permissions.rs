@@ -6,7 +6,7 @@ use access::{Action, AuditLevel};
 use clap::{Arg, ArgGroup, Args, Subcommand, builder::PossibleValuesParser};
 use quorate::streams::Start;
 
-use super::{Connection, Named, OfUser, SelectedNames, units};
+use super::{BindRole, Connection, Named, NamedBinding, OfUser, SelectedNames, units};
 
 /// Subcommands of `quorate role`.
 #[derive(Clone, Debug, Subcommand)]
@@ -41,6 +41,18 @@ Examples:
 
 Name the grant exactly as `quorate role show` prints it: a part of a grant cannot be revoked.")]
     Revoke(RoleGrant),
+    /// Give a role to an issuer's tokens that have certain claims.
+    #[command(after_help = "\
+Examples:
+  quorate role bind operators --issuer corp --claim groups=sre
+  quorate role bind shop --issuer k8s --claim sub=system:serviceaccount:shop:checkout
+  quorate role bind shop --issuer k8s --claim /kubernetes.io/namespace=shop
+
+A claim matches if it has the value, or is a list with it. A name with a leading slash is a path to a nested claim.
+`quorate issuer list` shows the bindings.")]
+    Bind(BindRole),
+    /// Remove a binding. Open connections lose its role.
+    Unbind(NamedBinding),
     /// Set a role's audit level, or create a role that a keyspace owns.
     #[command(after_help = "\
 Examples:

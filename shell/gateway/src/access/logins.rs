@@ -8,6 +8,7 @@ use std::{
 use access::{Api, Credential, HTTP_FILE_USER, REDIS_FILE_USER, Secret, Verifier};
 use futures_util::future::BoxFuture;
 use kafka::sasl::Users;
+use oidc::Refusal;
 use types::{ErrorCode, Now, Problem};
 
 use super::{
@@ -22,23 +23,24 @@ use super::{
 use crate::caller::{Caller, Connection, Login, Realm};
 
 /// Time for which a refusal waits for newer policies.
-const PROOF_TIME_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const PROOF_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// The credential that a client sends.
 #[derive(Clone, Copy)]
 pub enum SentCredential<'a> {
     /// No credential, except for the connection's certificate.
     Nothing,
-    /// An API token, a token of the tokens file, or the Redis password.
+    /// An API token, an issuer's token, a token of the tokens file, or the Redis password.
     Secret(&'a [u8]),
-    /// A user's name and password. An API token of the user works in place of the password.
+    /// A user's name and password. An API token of the user works in place of the password, and so does an issuer's
+    /// token with any name.
     Password {
         /// The name.
         user: &'a str,
         /// The password.
         password: &'a [u8],
     },
-    /// A token of etcd's `Authenticate`, or an API token.
+    /// A token of etcd's `Authenticate`, an API token, or an issuer's token.
     EtcdSession(&'a str),
 }
 
@@ -48,6 +50,8 @@ enum Verdict {
     /// The API has no use for such a credential, and treats the client like one that sent none.
     Ignored,
     Refused,
+    /// The credential has the form of an issuer's token, and has failed this check.
+    BadToken(Refusal),
 }
 
 impl<'a> SentCredential<'a> {
@@ -56,12 +60,14 @@ impl<'a> SentCredential<'a> {
     }
 
     fn has_token(self) -> bool {
+        is_token(self.secret())
+    }
+
+    fn secret(self) -> &'a [u8] {
         match self {
-            SentCredential::Nothing => false,
-            SentCredential::Secret(secret) | SentCredential::Password { password: secret, .. } => {
-                is_token(secret)
-            }
-            SentCredential::EtcdSession(token) => is_token(token.as_bytes()),
+            SentCredential::Nothing => &[],
+            SentCredential::Secret(secret) | SentCredential::Password { password: secret, .. } => secret,
+            SentCredential::EtcdSession(token) => token.as_bytes(),
         }
     }
 }
@@ -78,9 +84,14 @@ impl AccessState {
         let is_doubtful = match verdict {
             Verdict::Accepted(_) => false,
             Verdict::Ignored => !matches!(shown, SentCredential::Nothing) && self.lacks_record(),
-            Verdict::Refused => true,
+            Verdict::Refused | Verdict::BadToken(_) => true,
         };
         if is_doubtful && self.await_newer(&policies, connection, shown).await? {
+            policies = self.policies();
+            verdict = self.check_credential(&policies, connection, shown).await?;
+        }
+        if let Verdict::BadToken(Refusal::Key(issuer)) = &verdict {
+            self.await_keys(issuer).await?;
             policies = self.policies();
             verdict = self.check_credential(&policies, connection, shown).await?;
         }
@@ -90,8 +101,16 @@ impl AccessState {
             Verdict::Refused => {
                 // Sessions expire in normal use, and cannot be guessed.
                 let pauses = !matches!(shown, SentCredential::EtcdSession(_));
-                self.note_failure(caller, shown.user(), pauses).await;
+                self.note_failure(caller, shown.user(), String::new(), pauses).await;
                 return Err(refusal());
+            }
+            Verdict::BadToken(refusal) => {
+                self.note_failure(caller, shown.user(), refusal.to_string(), true).await;
+                return Err(Problem::not_applied(
+                    ErrorCode::Unauthenticated,
+                    refusal.to_string(),
+                    refusal.next_step(),
+                ));
             }
         };
         self.admit(&policies, caller, connection, login)
@@ -106,11 +125,11 @@ impl AccessState {
     ) -> Result<Caller, Problem> {
         match &login {
             None if !policies.setup().admits(connection) => {
-                self.audit.note(Event::failed_login(caller, None));
+                self.audit.note(Event::failed_login(caller, None, String::new()));
                 return Err(no_credential());
             }
-            Some(login) if policies.rights_of(login, self.now_ms()).is_none() => {
-                self.audit.note(Event::failed_login(caller, Some(&login.user)));
+            Some(login) if !policies.accepts(login, self.now_ms()) => {
+                self.audit.note(Event::failed_login(caller, Some(&login.user), String::new()));
                 return Err(revoked(&login.user));
             }
             _ => {}
@@ -131,7 +150,7 @@ impl AccessState {
         Box::pin(async move {
             let names_user =
                 matches!(shown, SentCredential::Password { user, .. } if user != REDIS_FILE_USER);
-            let is_new_node = self.remembered.is_none() && names_user;
+            let is_new_node = self.remembered.is_none() && (names_user || oidc::is_jwt(shown.secret()));
             let is_needed = self.lacks_record()
                 || (!self.proofs.freshness().has_proof() && (shown.has_token() || is_new_node))
                 || (connection.api == Api::Etcd && policies.has_etcd_realm());
@@ -151,6 +170,7 @@ impl AccessState {
         &'a self,
         caller: &'a Caller,
         user: Option<&'a str>,
+        reason: String,
         pauses: bool,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
@@ -162,7 +182,7 @@ impl AccessState {
                     || policies.kafka.value.verifiers.contains_key(*user)
             });
             self.counters.failed_logins[connection.api as usize].fetch_add(1, Ordering::Relaxed);
-            self.audit.note(Event::failed_login(caller, known));
+            self.audit.note(Event::failed_login(caller, known, reason));
             if pauses {
                 self.passwords.pause_after_failure(connection.address.ip(), user.unwrap_or_default()).await;
             }
@@ -178,11 +198,17 @@ impl AccessState {
         let (api, record) = (connection.api, policies.stored.readable()?.record());
         // An API without a secret of its own ignores unknown credentials, as proxies add theirs to HTTP requests.
         let ignores = !record.is_enforced && policies.setup().admits(connection) && !shown.has_token();
+        let issued = self.by_issuer(policies, connection, shown.secret());
+        let is_issued = matches!(issued, Some(Ok(_)));
         let (login, is_ignored) = match (shown, api) {
             (SentCredential::Nothing, _) => (None, true),
-            (SentCredential::EtcdSession(token), _) => return self.check_session(policies, token),
+            (SentCredential::EtcdSession(_), _) if is_issued => (None, false),
+            (SentCredential::EtcdSession(token), _) => match self.check_session(policies, token)? {
+                Verdict::Refused => (None, false),
+                verdict => return Ok(verdict),
+            },
             (SentCredential::Secret(secret), Api::Redis) => {
-                (self.by_password(policies, connection, REDIS_FILE_USER, secret).await?, false)
+                (self.by_password(policies, connection, REDIS_FILE_USER, secret, is_issued).await?, false)
             }
             (SentCredential::Secret(secret), _) => {
                 let is_of_file =
@@ -194,15 +220,18 @@ impl AccessState {
             (SentCredential::Password { user, password }, _) => {
                 let accepts_any = api == Api::Http || (api == Api::Redis && user == REDIS_FILE_USER);
                 if ignores && accepts_any && !record.users.contains_key(user) {
-                    return Ok(Verdict::Ignored);
+                    (None, true)
+                } else {
+                    (self.by_password(policies, connection, user, password, is_issued).await?, false)
                 }
-                (self.by_password(policies, connection, user, password).await?, false)
             }
         };
-        Ok(match login.filter(|login| policies.rights_of(login, self.now_ms()).is_some()) {
-            Some(login) => Verdict::Accepted(login),
-            None if is_ignored => Verdict::Ignored,
-            None => Verdict::Refused,
+        // A secret of a file or a password may be a JSON Web Token too, and takes precedence.
+        Ok(match (login.filter(|login| policies.accepts(login, self.now_ms())), issued) {
+            (Some(login), _) | (None, Some(Ok(login))) => Verdict::Accepted(login),
+            _ if is_ignored => Verdict::Ignored,
+            (None, Some(Err(refusal))) => Verdict::BadToken(refusal),
+            (None, None) => Verdict::Refused,
         })
     }
 
@@ -212,6 +241,7 @@ impl AccessState {
         connection: &Connection,
         user: &str,
         password: &[u8],
+        is_issued: bool,
     ) -> Result<Option<Login>, Problem> {
         let (api, address) = (connection.api, connection.address.ip());
         // Redis' libraries send this name if they have only a secret.
@@ -232,7 +262,7 @@ impl AccessState {
         }
         let has_users =
             policies.has_record() || api == Api::Kafka || (api == Api::Etcd && policies.has_etcd_realm());
-        if candidates.is_empty() && has_users && !is_nameless && !is_token(password) {
+        if candidates.is_empty() && has_users && !is_nameless && !is_token(password) && !is_issued {
             // An unknown user takes as long as a wrong password, also in a repetition.
             let key = self.passwords.cache_key(address, &[NOBODY, user.as_bytes()].concat(), password)?;
             let (name, password, is_scram) =
@@ -288,14 +318,14 @@ impl AccessState {
         } else {
             return Ok(Verdict::Ignored);
         };
-        let login = login.filter(|login| policies.rights_of(login, now.wall_ms).is_some());
+        let login = login.filter(|login| policies.accepts(login, now.wall_ms));
         Ok(login.map_or(Verdict::Refused, Verdict::Accepted))
     }
 
     /// A session token for a caller who has logged in with a password or an API token.
     pub(crate) fn etcd_session(&self, caller: &Caller) -> Result<String, Problem> {
         let (policies, issued_ms) = (self.policies(), self.now_ms());
-        let login = caller.login().filter(|login| policies.rights_of(login, issued_ms).is_some());
+        let login = caller.login().filter(|login| policies.accepts(login, issued_ms));
         let (login, store) = (login.ok_or_else(refusal)?, &policies.etcd.value.store);
         let (secret, serial, is_of_token) = match (&login.realm, &login.credential) {
             (Realm::Etcd(Some(_)), _) if policies.has_etcd_realm() => {

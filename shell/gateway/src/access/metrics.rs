@@ -56,6 +56,13 @@ impl Collector for AccessCollector {
                 ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
             }
         }
+        let (name, help) =
+            ("access_issuer_keys_age_seconds", "Time since this node fetched an issuer's keys");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (issuer, status) in access.key_fetches.statuses() {
+            ConstGauge::new(status.age.as_secs_f64())
+                .encode(family.encode_family(&[("issuer", issuer.as_str())])?)?;
+        }
         let age_s = access.proof_age_ms() as f64 / 1e3;
         for (name, help, value) in [
             ("access_proof_age_seconds", "Time since a majority confirmed this node's users", age_s),

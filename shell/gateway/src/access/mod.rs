@@ -3,6 +3,8 @@
 
 pub mod audit;
 mod facts;
+mod issued;
+mod key_fetches;
 mod logins;
 mod metrics;
 mod outcomes;
@@ -21,8 +23,11 @@ mod tests;
 mod tokens;
 
 pub(crate) use facts::{KAFKA_FACT, RECORD_FACT, etcd_fact, etcd_store, kafka_users};
+pub use issued::AcceptedToken;
+pub use key_fetches::FetchStatus;
 pub use logins::SentCredential;
 pub(crate) use metrics::AccessCollector;
+pub use oidc::KubernetesKeys;
 pub use outcomes::{Changed, EnableOptions, Enabled};
 pub use parity::ClusterSetup;
 pub use passwords::PASSWORD_BYTES_MAX;

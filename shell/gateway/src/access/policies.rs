@@ -1,6 +1,6 @@
 //! The compiled users of a node: the record, and the realms of etcd's and Kafka's own schemes.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use access::{Actor, Api, Credential, Policy, Record, Rights, Secret, Verifier};
 use etcd::auth::{ROOT, Store};
@@ -8,9 +8,10 @@ use node::Fact;
 use types::{ErrorCode, Problem};
 
 use super::{
-    ApiSetup, KAFKA_FACT, RECORD_FACT, etcd_fact, etcd_store, kafka_users, strangers::UnknownClients,
+    ApiSetup, KAFKA_FACT, RECORD_FACT, etcd_fact, etcd_store, issued::TokenCache, kafka_users,
+    strangers::UnknownClients,
 };
-use crate::caller::{Caller, Connection, Login, Realm};
+use crate::caller::{Caller, Connection, IssuedLogin, Login, Realm};
 
 /// The users at one moment. A change of a fact gives a new value.
 #[derive(Clone, Debug)]
@@ -20,6 +21,8 @@ pub(crate) struct Policies {
     unknown: Arc<UnknownClients>,
     root: Rights,
     pub(super) stored: Arc<Compiled<Policy>>,
+    /// The tokens that this revision of the record has accepted.
+    pub(super) tokens: Arc<TokenCache>,
     pub(super) etcd: Arc<Compiled<EtcdRealm>>,
     pub(super) kafka: Arc<Compiled<KafkaRealm>>,
 }
@@ -111,6 +114,7 @@ impl Policies {
             unknown: Arc::default(),
             root: Rights::root(),
             stored: compile_record(0, Ok(Record::default()), &setup),
+            tokens: Arc::default(),
             etcd: compile_etcd(&Fact::default(), &setup.etcd_keyspace),
             kafka: Compiled::new(0, Ok(KafkaRealm::default()), |realm| realm),
             setup: Arc::new(setup),
@@ -133,7 +137,8 @@ impl Policies {
         let mut next = Policies { generation: self.generation + 1, ..self.clone() };
         match name {
             RECORD_FACT => {
-                next.stored = compile_record(fact.revision, Record::decode(&fact.value), &self.setup)
+                next.stored = compile_record(fact.revision, Record::decode(&fact.value), &self.setup);
+                next.tokens = Arc::default();
             }
             KAFKA_FACT => next.kafka = compile_kafka(fact),
             _ => next.etcd = compile_etcd(fact, &self.setup.etcd_keyspace),
@@ -179,7 +184,15 @@ impl Policies {
     }
 
     /// The rights of a caller for a request at this wall time.
-    pub(crate) fn rights(&self, caller: &Caller, now_ms: u64) -> Result<&Rights, Problem> {
+    #[inline]
+    pub(crate) fn rights<'a>(&'a self, caller: &'a Caller, now_ms: u64) -> Result<Cow<'a, Rights>, Problem> {
+        match caller.issued() {
+            Some(issued) => self.issued_rights(issued, now_ms).ok_or_else(|| ended(caller)),
+            None => self.user_rights(caller, now_ms).map(Cow::Borrowed),
+        }
+    }
+
+    fn user_rights(&self, caller: &Caller, now_ms: u64) -> Result<&Rights, Problem> {
         let Some(connection) = caller.connection() else { return Ok(&self.root) };
         let stored = self.stored.readable()?;
         if let Some(login) = caller.login() {
@@ -201,11 +214,15 @@ impl Policies {
     }
 
     /// Like [`Policies::rights`], for a use of data or of the cluster. It lists a client that is `root` without a user.
-    pub(crate) fn rights_in_use(&self, caller: &Caller, now_ms: u64) -> Result<&Rights, Problem> {
+    pub(crate) fn rights_in_use<'a>(
+        &'a self,
+        caller: &'a Caller,
+        now_ms: u64,
+    ) -> Result<Cow<'a, Rights>, Problem> {
         let rights = self.rights(caller, now_ms)?;
         if let Some(connection) = caller.connection()
             && caller.login().is_none()
-            && std::ptr::eq(rights, &self.root)
+            && std::ptr::eq(&*rights, &self.root)
             && self.login_by_certificate(connection).is_none()
         {
             self.unknown.note(connection, now_ms);
@@ -214,22 +231,43 @@ impl Policies {
     }
 
     /// The caller as the record's rules see it. A user of a realm is not the stored user of the same name.
-    pub(crate) fn actor<'a>(&'a self, caller: &'a Caller, now_ms: u64) -> Result<Actor<'a>, Problem> {
-        let user = if self.record().is_enforced { caller.user() } else { caller.stored_user() };
+    pub(crate) fn actor<'a>(&self, caller: &'a Caller, rights: &'a Rights) -> Actor<'a> {
+        let user =
+            caller.account().filter(|_| self.record().is_enforced || caller.stored_principal().is_some());
         let user = user.filter(|_| !caller.is_of_old_scheme() || self.is_imported(caller));
-        Ok(Actor { user: user.unwrap_or_default(), rights: self.rights(caller, now_ms)? })
+        Actor { user: user.unwrap_or_default(), rights }
     }
 
     fn is_imported(&self, caller: &Caller) -> bool {
         caller.login().and_then(|login| self.imported(login)).is_some()
     }
 
-    /// The rights of a login; `None` if its credential is not valid.
-    pub(super) fn rights_of(&self, login: &Login, now_ms: u64) -> Option<&Rights> {
+    /// Whether the credential of a login is valid at this wall time.
+    pub(super) fn accepts(&self, login: &Login, now_ms: u64) -> bool {
+        match &login.realm {
+            Realm::Issued(issued) => self.issued_rights(issued, now_ms).is_some(),
+            _ => self.rights_of(login, now_ms).is_some(),
+        }
+    }
+
+    /// The rights of a subject. A connection that has outlasted a change of the record derives them for each request.
+    fn issued_rights<'a>(&self, issued: &'a IssuedLogin, now_ms: u64) -> Option<Cow<'a, Rights>> {
+        if now_ms >= issued.expires_ms && !access::has_bug!(CacheIgnoresExpiry) {
+            None
+        } else if issued.revision == self.revision() || access::has_bug!(CacheKeepsRoles) {
+            Some(Cow::Borrowed(&issued.rights))
+        } else {
+            self.stored.value.subject_rights(&issued.subject).map(Cow::Owned)
+        }
+    }
+
+    /// The rights of a user's login; `None` if its credential is not valid.
+    fn rights_of(&self, login: &Login, now_ms: u64) -> Option<&Rights> {
         let (stored, user) = (&self.stored.value, login.user.as_str());
         match (&login.realm, stored.record().is_enforced) {
             (Realm::Stored, _) | (Realm::File, true) => stored.rights(user, &login.credential, now_ms),
             (Realm::Etcd(_) | Realm::Kafka(_), true) => stored.rights(user, &self.imported(login)?, now_ms),
+            (Realm::Issued(_), _) => None,
             (Realm::File, false) => Some(&self.root),
             (Realm::Kafka(_), false) => self.kafka.value.verifiers.contains_key(user).then_some(&self.root),
             (Realm::Etcd(hash), false) => {
@@ -258,7 +296,7 @@ impl Policies {
                 let owner = self.stored.value.certificate(Api::Etcd, &login.user);
                 (owner == Some(login.user.as_str())).then(|| login.credential.clone())
             }
-            Realm::Stored | Realm::File => None,
+            Realm::Stored | Realm::File | Realm::Issued(_) => None,
         }
     }
 
@@ -286,6 +324,18 @@ pub(super) fn revoked(user: &str) -> Problem {
         ErrorCode::Unauthenticated,
         format!("the credential of the user {user:?} was removed, disabled or replaced, or has expired"),
         "log in again with a valid credential",
+    )
+}
+
+/// The error for a caller whose login has ended. Issued tokens expire in normal use, so the clients of HTTP and Kafka,
+/// which give up after a denial, get a code that makes them retry with their current token.
+pub(super) fn ended(caller: &Caller) -> Problem {
+    let Some(issued) = caller.issued() else { return revoked(caller.user().unwrap_or_default()) };
+    let retries = matches!(caller.api(), Some(Api::Http | Api::Kafka));
+    Problem::not_applied(
+        if retries { ErrorCode::Unavailable } else { ErrorCode::Unauthenticated },
+        format!("the token of {:?} has expired, or its key or binding was removed", issued.subject.name),
+        "retry with a current token",
     )
 }
 

@@ -17,6 +17,8 @@ pub struct AccessOptions {
     pub http_tokens: Option<Secrets>,
     /// The password file of the Redis API.
     pub redis_password: Option<Secrets>,
+    /// The source of the keys of Kubernetes' service accounts.
+    pub kubernetes_keys: Option<oidc::KubernetesKeys>,
 }
 
 /// The APIs of a node. Nodes send this to each other, so it has no secret.

@@ -23,8 +23,9 @@ use tokio::{
 use types::{ErrorCode, NodeId, Problem, versions};
 
 use super::{
-    AccessOptions, Policies, Strictness, audit::Audit, facts, metrics::AccessCounters, parity::PeerSetups,
-    passwords::Passwords, policies::revoked, proof_file::StoredProof, proofs::Proofs, sessions::SessionUses,
+    AccessOptions, Policies, Strictness, audit::Audit, facts, key_fetches::KeyFetches,
+    metrics::AccessCounters, parity::PeerSetups, passwords::Passwords, policies::ended,
+    proof_file::StoredProof, proofs::Proofs, sessions::SessionUses,
 };
 use crate::{
     caller::Caller,
@@ -60,6 +61,7 @@ pub(crate) struct AccessState {
     pub(super) redis_password: Option<Secrets>,
     pub(super) passwords: Passwords,
     pub(super) sessions: SessionUses,
+    pub(crate) key_fetches: KeyFetches,
     pub(super) counters: AccessCounters,
 }
 
@@ -71,7 +73,7 @@ impl AccessState {
         options: AccessOptions,
         audit: Arc<Audit>,
     ) -> AccessState {
-        let AccessOptions { setup, http_tokens, redis_password } = options;
+        let AccessOptions { setup, http_tokens, redis_password, kubernetes_keys } = options;
         AccessState {
             node,
             data_dir: data_dir.to_owned(),
@@ -90,6 +92,7 @@ impl AccessState {
             redis_password,
             passwords: Passwords::new(),
             sessions: SessionUses::default(),
+            key_fetches: KeyFetches::new(kubernetes_keys),
             counters: AccessCounters::default(),
         }
     }
@@ -238,10 +241,8 @@ impl AccessState {
             loop {
                 let policies = changes.borrow_and_update().clone();
                 let now_ms = access.now_ms();
-                if let Some(login) =
-                    caller.login().filter(|login| policies.rights_of(login, now_ms).is_none())
-                {
-                    return revoked(&login.user);
+                if caller.login().is_some_and(|login| !policies.accepts(login, now_ms)) {
+                    return ended(&caller);
                 }
                 if !policies.has_record() || caller.is_server() {
                     drop(policies);
@@ -275,9 +276,9 @@ impl AccessState {
     }
 }
 
-/// The expiry of the caller's API token.
+/// The expiry of the caller's token.
 fn expiry_of(policies: &Policies, caller: &Caller) -> Option<u64> {
-    let Credential::Token(id) = caller.credential() else { return None };
+    let Credential::Token(id) = caller.credential() else { return caller.expires_ms() };
     policies.record().users.get(caller.user()?)?.tokens.get(id)?.expires_ms
 }
 

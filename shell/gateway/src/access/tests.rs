@@ -2,9 +2,14 @@
 
 use std::{net::SocketAddr, path::Path, sync::Arc};
 
-use access::{Action, Actor, Api, Change, Need, Record, Rights, Secret, Token, UserEdit};
+use access::{
+    Action, Actor, Api, Binding, Change, IssuerSettings, Need, Record, Rights, Secret, Token, UserEdit,
+};
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use etcd::auth::Store;
 use node::Fact;
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use serde_json::json;
 use types::{ErrorCode, NodeId};
 
 use super::{audit::Audit, *};
@@ -105,7 +110,12 @@ async fn a_secret_of_a_file_works_only_at_its_api() {
     };
     let redis = Some(RedisSetup { has_password: true, ..RedisSetup::default() });
     let setup = ApiSetup { has_http_tokens: true, redis, ..ApiSetup::default() };
-    let access = access(AccessOptions { setup, http_tokens: file(b"http"), redis_password: file(b"redis") });
+    let access = access(AccessOptions {
+        setup,
+        http_tokens: file(b"http"),
+        redis_password: file(b"redis"),
+        ..Default::default()
+    });
     for (api, own, other) in [(Api::Http, "http", "redis"), (Api::Redis, "redis", "http")] {
         let caller = client(api, LOCAL);
         assert_eq!(is_root(&access, &caller, SentCredential::Secret(own.as_bytes())).await, Ok(true));
@@ -188,6 +198,45 @@ async fn a_removed_user_is_revoked_and_an_older_record_does_not_return() {
     install(&access, RECORD_FACT, record.encode().unwrap());
     access.install(RECORD_FACT, &first);
     assert_eq!(revoked.await.code, ErrorCode::Unauthenticated);
+}
+
+#[tokio::test]
+async fn an_issued_token_of_another_machine_needs_tls_also_once_it_is_cached() {
+    let (access, key) = (with(ApiSetup::default()), Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap());
+    let claims = json!({"iss": "u", "aud": "a", "sub": "s", "exp": access.now_ms() / 1_000 + 3_600});
+    let signed = [json!({"alg": "EdDSA"}), claims]
+        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
+        .join(".");
+    let token = format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes())));
+    let public =
+        json!({"kty": "OKP", "crv": "Ed25519", "x": BASE64_URL_SAFE_NO_PAD.encode(key.public_key())});
+    let encrypted =
+        Caller::new(Connection { has_tls: true, ..Connection::new(Api::Http, REMOTE.parse().unwrap()) });
+    for (allows_plaintext, expected) in [(false, REFUSED), (true, Ok(true))] {
+        let settings = IssuerSettings {
+            url: "u".into(),
+            audiences: ["a".into()].into(),
+            allows_plaintext,
+            ..Default::default()
+        };
+        let binding = Binding {
+            role: "root".into(),
+            claims: [("sub".into(), "s".into())].into(),
+            ..Default::default()
+        };
+        let issuer = access::Issuer {
+            settings,
+            keys: [(1, public.to_string())].into(),
+            bindings: [(2, binding)].into(),
+        };
+        let record =
+            Record { is_enforced: true, issuers: [("i".into(), issuer)].into(), ..Record::default() };
+        install(&access, RECORD_FACT, record.encode().unwrap());
+        let shown = SentCredential::Secret(token.as_bytes());
+        assert_eq!(is_root(&access, &client(Api::Http, LOCAL), shown).await, Ok(true));
+        assert_eq!(is_root(&access, &encrypted.without_certificate(), shown).await, Ok(true));
+        assert_eq!(is_root(&access, &client(Api::Http, REMOTE), shown).await, expected);
+    }
 }
 
 #[test]

@@ -113,9 +113,9 @@ impl Limiter {
 }
 
 impl Pass {
-    /// The caller's user and limits. Only stored users have limits.
+    /// The caller's principal and limits. Only stored users and subjects have limits.
     fn limits(&self) -> Option<(&str, Limits)> {
-        let user = self.caller.user().filter(|_| self.has_stored_rights())?;
+        let user = self.caller.principal().filter(|_| self.has_stored_rights())?;
         Some((user, self.with_rights(|rights| rights.limits()).ok()?))
     }
 
@@ -135,7 +135,7 @@ impl Pass {
             lock(&self.gate.limiter.rates).take(self.gate.link.now_ms(), user, limits, turns, wait_ms_max);
         let wait_ms = taken.map_err(|excess| {
             self.gate.metrics.admission.too_fast.inc();
-            excess.problem(user)
+            excess.problem(self.caller.user().unwrap_or_default())
         })?;
         self.spend(bytes);
         if wait_ms > 0 {
@@ -155,6 +155,9 @@ impl Pass {
     /// Counts a connection of the caller.
     pub(crate) fn connect(&self) -> Result<ConnectionPermit, Problem> {
         let Some((user, limits)) = self.limits() else { return Ok(ConnectionPermit::default()) };
-        self.gate.limiter.connect(user, limits.connections).map_err(|excess| excess.problem(user))
+        self.gate
+            .limiter
+            .connect(user, limits.connections)
+            .map_err(|excess| excess.problem(self.caller.user().unwrap_or_default()))
     }
 }

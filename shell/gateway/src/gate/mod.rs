@@ -140,18 +140,20 @@ impl Pass {
     /// Reads the caller's rights in this node's policies, however old these are.
     fn with_rights<T>(&self, read: impl FnOnce(&Rights) -> T) -> Result<T, Problem> {
         let now_ms = self.gate.access.now_ms();
-        self.gate.with_policies(|policies| policies.rights(&self.caller, now_ms).map(read))
+        self.gate.with_policies(|policies| policies.rights(&self.caller, now_ms).map(|rights| read(&rights)))
     }
 
     /// Like [`Pass::with_rights`], for a call by which `access enable` would list a client without a user.
     fn with_rights_in_use<T>(&self, read: impl FnOnce(&Rights) -> T) -> Result<T, Problem> {
         let now_ms = self.gate.access.now_ms();
-        self.gate.with_policies(|policies| policies.rights_in_use(&self.caller, now_ms).map(read))
+        self.gate.with_policies(|policies| {
+            policies.rights_in_use(&self.caller, now_ms).map(|rights| read(&rights))
+        })
     }
 
     /// Whether the record gives the caller's rights, and not an API's own scheme.
     fn has_stored_rights(&self) -> bool {
-        self.caller.stored_user().is_some()
+        self.caller.stored_principal().is_some()
             || self.gate.with_policies(|policies| policies.record().is_enforced)
     }
 
@@ -240,8 +242,8 @@ impl Pass {
     fn denial(&self, policies: &Policies, test: Test<'_>) -> Option<Denial> {
         match policies.rights(&self.caller, self.gate.access.now_ms()) {
             Ok(rights) => {
-                let need = test(rights)?;
-                Some(Denial { problem: access::denial(self.caller.user(), &need), need: Some(need) })
+                let need = test(&rights)?;
+                Some(Denial { problem: self.caller.denial(&need), need: Some(need) })
             }
             Err(problem) => Some(Denial { problem, need: None }),
         }

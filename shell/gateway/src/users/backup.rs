@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use access::{Action, Need, Record, Secret};
+use access::{Action, Issuer, Need, Record, Secret};
 use kafka::sasl::Users;
 use node::{Fact, FactOp};
 use types::{ErrorCode, Problem};
@@ -48,7 +48,11 @@ impl SavedUsers {
             kafka: kafka
                 .filter(|users| users.names().next().is_some())
                 .map(|users| users.with_secret([0; 32])),
-            record: record.map(|record| Record { secret: Secret::default(), ..record }),
+            record: record.map(|record| Record {
+                secret: Secret::default(),
+                issuers: saved_issuers(&record),
+                ..record
+            }),
         })
     }
 }
@@ -110,8 +114,8 @@ impl NodeHandle {
         let effect = Mutex::new(RestoredUsers::default());
         let edit = |policies: &Policies| {
             // The record may have changed since the check.
-            if !policies.actor(self.caller(), self.running().access.now_ms())?.rights.is_root() {
-                return Err(access::denial(self.caller().user(), &Need::Root));
+            if !policies.rights(self.caller(), self.running().access.now_ms())?.is_root() {
+                return Err(self.caller().denial(&Need::Root));
             }
             let (record, is_own) = restored(policies.record(), saved, replace)?;
             let kept = is_own.then_some(
@@ -131,10 +135,12 @@ impl NodeHandle {
 /// ends the enforcement.
 fn restored(own: &Record, saved: &Record, replace: bool) -> Result<(Record, bool), Problem> {
     let protected = own.protected.union(&saved.protected).cloned().collect();
-    let is_equal =
-        (&own.users, &own.roles, own.is_enforced) == (&saved.users, &saved.roles, saved.is_enforced);
-    if is_equal || !replace && !own.users.is_empty() {
-        return Ok((Record { protected, ..own.clone() }, !is_equal && !saved.users.is_empty()));
+    let is_equal = (&own.users, &own.roles, own.is_enforced)
+        == (&saved.users, &saved.roles, saved.is_enforced)
+        && saved_issuers(own) == saved.issuers;
+    let has_logins = |record: &Record| !record.users.is_empty() || !record.issuers.is_empty();
+    if is_equal || !replace && has_logins(own) {
+        return Ok((Record { protected, ..own.clone() }, !is_equal && has_logins(saved)));
     }
     let mut record = Record { secret: Secret::default(), ..saved.clone() };
     if own.last_serial > 0 {
@@ -149,6 +155,10 @@ fn restored(own: &Record, saved: &Record, replace: bool) -> Result<(Record, bool
         ));
     }
     Ok((record, false))
+}
+
+fn saved_issuers(record: &Record) -> BTreeMap<String, Issuer> {
+    record.issuers.iter().map(|(name, issuer)| (name.clone(), issuer.for_backup())).collect()
 }
 
 fn rejected(message: &str) -> Problem {

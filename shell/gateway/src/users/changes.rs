@@ -42,8 +42,20 @@ impl NodeHandle {
         self.pass().check("read users", &[Need::Known]).await?;
         let access = &self.running().access;
         access.prove(PROOF_TIME_LIMIT).await?;
-        let policies = access.policies();
-        Ok(policies.record().visible_to(&policies.actor(self.caller(), access.now_ms())?))
+        self.visible(access.policies().record())
+    }
+
+    fn visible(&self, record: &Record) -> Result<Record, Problem> {
+        let policies = self.running().access.policies();
+        let rights = policies.rights(self.caller(), self.running().access.now_ms())?;
+        Ok(record.visible_to(&policies.actor(self.caller(), &rights)))
+    }
+
+    /// The roles that bindings give to the caller.
+    pub fn bound_roles(&self) -> Vec<String> {
+        let policies = self.running().access.policies();
+        let rights = policies.rights(self.caller(), self.running().access.now_ms());
+        rights.map(|rights| rights.bound_roles().cloned().collect()).unwrap_or_default()
     }
 
     /// The revision of this node's copy of the record; 0 if there is none.
@@ -79,7 +91,8 @@ impl NodeHandle {
             self.pass().check(CHANGE_ACTION, &[Need::Known]).await?;
             let access = &self.running().access;
             let edit = |policies: &Policies| {
-                let actor = policies.actor(self.caller(), access.now_ms())?;
+                let rights = policies.rights(self.caller(), access.now_ms())?;
+                let actor = policies.actor(self.caller(), &rights);
                 let (changes, mut record) = (changes(policies.record())?, policies.record().clone());
                 let text = changes.iter().map(Change::to_string).collect::<Vec<_>>().join("; ");
                 record.apply(&changes, &actor).inspect_err(|problem| self.note_if_denied(problem, &text))?;
@@ -92,9 +105,7 @@ impl NodeHandle {
             };
             let Committed { record, revision, unconfirmed } = self.commit(CHANGE_ACTION, &edit).await?;
             // The change may have removed the caller's own credential.
-            let policies = access.policies();
-            let actor = policies.actor(self.caller(), access.now_ms());
-            let record = actor.map(|actor| record.visible_to(&actor)).unwrap_or_default();
+            let record = self.visible(&record).unwrap_or_default();
             Ok(Changed { record, revision, unconfirmed })
         })
     }

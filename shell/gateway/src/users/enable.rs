@@ -126,7 +126,8 @@ impl NodeHandle {
         merge: bool,
     ) -> Result<(Record, String), Problem> {
         let mut record = policies.record().clone();
-        let actor = policies.actor(self.caller(), self.running().access.now_ms())?;
+        let rights = policies.rights(self.caller(), self.running().access.now_ms())?;
+        let actor = policies.actor(self.caller(), &rights);
         if actor.user.is_empty() || !actor.rights.is_root() || !record.has_permanent_root() {
             return Err(Problem::not_applied(
                 ErrorCode::InvalidArgument,

@@ -4,6 +4,7 @@ mod backup;
 mod changes;
 mod enable;
 mod founding;
+mod issuers;
 mod realms;
 mod recovery;
 
@@ -52,7 +53,7 @@ impl Gateway {
 
     /// Counts and audits a failed SCRAM exchange, and pauses if the address has had many failures.
     pub async fn scram_failed(&self, caller: &Caller, user: &str) {
-        self.access().note_failure(caller, Some(user), true).await;
+        self.access().note_failure(caller, Some(user), String::new(), true).await;
     }
 
     /// Like [`NodeHandle::note_denial`](crate::NodeHandle::note_denial), also before the node runs.
@@ -71,9 +72,13 @@ impl Gateway {
         self.access().is_enforced()
     }
 
-    /// Whether the cluster has stored users, or had some before this node's start if the node has not read them yet.
+    /// Whether the cluster has stored users or issuers, or had some before this node's start if the node has not read
+    /// them yet.
     pub fn has_stored_users(&self) -> bool {
-        !self.access().policies().record().users.is_empty() || self.access().lacks_record()
+        let policies = self.access().policies();
+        !policies.record().users.is_empty()
+            || !policies.record().issuers.is_empty()
+            || self.access().lacks_record()
     }
 
     /// Whether the Redis API has a password file.
@@ -103,7 +108,7 @@ impl Gateway {
         }
         let policies = self.access().policies();
         let mut warnings = policies.setup().warnings(Some(policies.has_etcd_realm()));
-        if !policies.record().users.is_empty() {
+        if !policies.record().users.is_empty() || !policies.record().issuers.is_empty() {
             warnings.push(
                 "the stored users are not the only way in, since each API also admits clients by its own scheme; \
                  `quorate access enable` ends that"
@@ -135,6 +140,7 @@ impl Gateway {
             let Ok(node) = self.node(&Caller::server("recovery")) else { return };
             tokio::join!(
                 self.access().run(),
+                node.follow_issuers(),
                 self.audit().clone().run(),
                 recovery::serve(&node, self.data_dir())
             );

@@ -85,8 +85,8 @@ impl Event {
     }
 
     /// A failed login. `user` must be `None` unless such a user exists, since a name may be a mistyped password.
-    pub fn failed_login(caller: &Caller, user: Option<&str>) -> Event {
-        let event = Event::new(caller, LOGIN, String::new(), Outcome::Denied);
+    pub fn failed_login(caller: &Caller, user: Option<&str>, reason: String) -> Event {
+        let event = Event::new(caller, LOGIN, reason, Outcome::Denied);
         Event { user: user.map(bounded_name), credential: None, ..event }
     }
 

@@ -124,7 +124,10 @@ impl Audit {
         }
         let serial = match caller.credential() {
             Credential::None => return,
-            Credential::Password(serial) | Credential::Scram(serial) | Credential::Token(serial) => *serial,
+            Credential::Password(serial)
+            | Credential::Scram(serial)
+            | Credential::Token(serial)
+            | Credential::Issued(serial) => *serial,
             Credential::Certificate(..) => self.hasher.hash_one(caller.certificate_name()),
             Credential::File => 0,
         };

@@ -1,0 +1,102 @@
+//! `quorate login` and `quorate logout`.
+
+use std::io;
+
+use cli_support::saved_login;
+use oidc::DeviceLogin;
+use quorate::api::access::LoginIssuer;
+use serde_json::json;
+use spelling::printable;
+
+use super::{
+    issuers::{accepted, client_with, print_claims, print_login, read},
+    listed, print_field,
+};
+use crate::{
+    args::{Connection, LogIn},
+    client::Call,
+    failure::{Failure, note},
+    output::{error_line, print_result, say, with_fields},
+};
+
+/// Runs `quorate login`.
+///
+/// # Errors
+/// If the issuer gives no token, the cluster refuses the token, or it cannot be saved.
+pub async fn log_in(args: LogIn, json: bool) -> Result<(), Failure> {
+    let (connection, authority) = (&args.connection, read("--ca-file", args.ca_file.as_deref())?);
+    saved_login::directory().map_err(unusable)?;
+    let (endpoints, offered) =
+        (connection.endpoints()?, client_with(connection, None)?.login_issuers().send().await?);
+    let issuer = choose(&offered.issuers, args.issuer.as_deref())?;
+    let urls: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
+    if let Some(plain) = urls.iter().find(|url| !issuer.allow_plaintext && !oidc::is_confidential(url)) {
+        return Err(Failure::usage(format!("{plain} would receive the token without TLS"))
+            .next("use https:// endpoints"));
+    }
+    let failed = |reason| Failure::error(format!("the login at {} failed: {reason}", printable(&issuer.url)));
+    let login =
+        DeviceLogin::begin(&issuer.url, &issuer.client_id, &issuer.scopes, authority.as_deref()).await;
+    let advice = "the issuer needs a public client with the device authorization grant; a private authority needs --ca-file";
+    let login = login.map_err(|reason| failed(reason).next(advice))?;
+    // The cluster has named the audience, and could have named that of another service.
+    error_line(format_args!(
+        "{} will receive a token of {} for the audience {}.\nIf that is this cluster's audience, open {} and confirm the code {}",
+        listed(&urls),
+        printable(&issuer.url),
+        printable(&issuer.client_id),
+        printable(&login.link),
+        printable(&login.user_code)
+    ));
+    let token = login.finish().await.map_err(|reason| failed(reason).next("run `quorate login` again"))?;
+    let checked = accepted(connection, &token).await;
+    if checked.is_err() && !json {
+        print_claims(&token);
+    }
+    let checked = checked?;
+    saved_login::save(&endpoints, &token).map_err(unusable)?;
+    let file = saved_login::find(&endpoints);
+    let name = file.as_ref().map(|file| file.display().to_string());
+    if json {
+        say!("{}", with_fields(checked.json(), [("token_file", json!(name))]));
+        return Ok(());
+    }
+    print_login(&checked);
+    print_field("token file", name);
+    if connection.login().token_file != file {
+        note(
+            "another credential is set, and takes precedence",
+            Some("unset it, or set QUORATE_TOKEN_FILE to the token file"),
+        );
+    }
+    Ok(())
+}
+
+/// Runs `quorate logout`.
+///
+/// # Errors
+/// If a file cannot be removed.
+pub fn log_out(connection: &Connection, json: bool) -> Result<(), Failure> {
+    let removed = saved_login::remove(&connection.endpoints()?).map_err(unusable)?;
+    let text = if removed { "deleted the saved token" } else { "no token is saved for these endpoints" };
+    print_result(json, &json!({"removed": removed}), text.to_owned());
+    Ok(())
+}
+
+fn choose<'a>(offered: &'a [LoginIssuer], name: Option<&str>) -> Result<&'a LoginIssuer, Failure> {
+    match (offered, name) {
+        ([], _) => Err(Failure::error("the cluster has no issuer at which a person can log in")
+            .next("ask an administrator to run `quorate issuer add` with --client-id")),
+        ([only], None) => Ok(only),
+        _ => offered.iter().find(|issuer| Some(issuer.name.as_str()) == name).ok_or_else(|| {
+            let names = Vec::from_iter(offered.iter().map(|issuer| issuer.name.clone()));
+            Failure::usage(format!("a person can log in at these issuers: {}", listed(&names)))
+                .next("quorate login NAME")
+        }),
+    }
+}
+
+fn unusable(error: io::Error) -> Failure {
+    Failure::error(format!("cannot change the saved tokens: {error}"))
+        .next("set XDG_STATE_HOME to a writable directory")
+}
