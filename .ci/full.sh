@@ -488,7 +488,15 @@ step_revocation() {
     process_in_venv access/revocation
 }
 
-step access_bugs works 30 "planted bugs of access control are caught" workspace markdown "${team_clients[@]}"
+step real_issuers works 25 "tokens of oidc-provider and kube-apiserver, through an expiry, a rotation and an outage" \
+    release programs "${team_clients[@]}" redis-py go-client typescript-client npm javac mvn openssl \
+    etcd kube-apiserver kubectl
+step_real_issuers() {
+    process access/issuers
+    process_in_venv access/real_issuers --rust target/ci/release/driver
+}
+
+step access_bugs works 30 "planted bugs of access control are caught" workspace markdown openssl "${team_clients[@]}"
 step_access_bugs() {
     quorate=$PWD/target/ci/quorate-planted process_in_venv access/planted
 }

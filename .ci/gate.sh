@@ -50,7 +50,7 @@ step_advisories() {
 }
 
 step types works 15 "mypy on the Python client, the examples and the typed tests" \
-    mypy pytest python-client kafka-libraries playwright
+    mypy pytest python-client kafka-libraries playwright redis-py
 step_types() {
     "$venv/mypy" --config-file verify/process/kafka_clients/mypy.ini
     "$venv/mypy" --strict --exclude test_ .ci/runner
@@ -143,6 +143,11 @@ step_permissions() {
 step chart works 5 "the objects of the Helm chart, and the manifest that it generates" quorate helm openssl pyyaml
 step_chart() {
     process_in_venv helm/rendering
+}
+
+step issuers waits 10 "logins with an issuer's tokens: four APIs, wrong tokens, expiry" quorate openssl
+step_issuers() {
+    process access/issuers --only apis tokens expiry namesake
 }
 
 step chaos works 10 "fault injection on three nodes" quorate faketime mount

@@ -9,7 +9,7 @@ use kafka::{
     codec::{Reader, Wire, Writer},
     groups::messages as groups,
     messages::*,
-    sasl::{Login, Users},
+    sasl::{Login, Users, bearer},
     settings::Settings,
 };
 use libfuzzer_sys::fuzz_target;
@@ -43,6 +43,7 @@ fn serve(request: &Request) -> Option<()> {
         }
         Api::SaslAuthenticate => {
             let bytes = round_trip::<SaslAuthenticateRequest>(request)?.auth_bytes;
+            _ = bearer(&bytes);
             let mut login = Login::new("SCRAM-SHA-256")?;
             for message in bytes.split(|byte| *byte == 0) {
                 login = login.step(message, &users, &[])?.1.expect("there is no user to log in as");

@@ -18,6 +18,8 @@ from ports import reserve
 NAMESPACE = "quorate"
 CONTROLLERS = "statefulset,disruption,serviceaccount,pvc-protection,job,garbagecollector"
 START_SECONDS = 180
+# The claim `iss` of service accounts' tokens. Nothing connects to it.
+ISSUER = "https://kubernetes.default.svc.cluster.local"
 
 
 class CoreApi:
@@ -45,11 +47,36 @@ class CoreApi:
 class ControlPlane:
     """Access to a running API server. `environment` makes kubectl use this server and no other."""
 
-    def __init__(self, folder: str) -> None:
+    def __init__(self, folder: str, port: int, store: str) -> None:
+        self.folder, self.port, self._store = folder, port, store
+        self._server: subprocess.Popen[bytes] | None = None
         self.environment = {"PATH": os.environ["PATH"], "HOME": folder, "KUBECONFIG": f"{folder}/kubeconfig"}
 
     def connect(self) -> CoreApi:
         return CoreApi(json.loads(Path(self.environment["KUBECONFIG"]).read_text()))
+
+    def start_server(self, *keys: str) -> None:
+        """The first of these files signs the tokens of service accounts, and all are published."""
+        command = (
+            f"kube-apiserver --etcd-servers {self._store} --bind-address 127.0.0.1 --secure-port {self.port}"
+            " --advertise-address 127.0.0.1 --endpoint-reconciler-type none --service-cluster-ip-range 10.78.0.0/24"
+            " --tls-cert-file api.pem --tls-private-key-file api.key --token-auth-file tokens.csv"
+            f" --authorization-mode RBAC --service-account-issuer {ISSUER} --service-account-signing-key-file {keys[0]}"
+        ).split() + [f"--service-account-key-file={key}" for key in keys]
+        with Path(self.folder, "kube-apiserver.log").open("a") as log:
+            server = subprocess.Popen(command, cwd=self.folder, env=self.environment, stdout=log, stderr=log)
+        self._server = server
+
+        def is_ready() -> bool:
+            assert server.poll() is None, f"kube-apiserver has exited with {server.returncode}"
+            return self.run("get", "--raw", "/readyz").returncode == 0
+
+        wait_until("kube-apiserver is ready", is_ready, START_SECONDS, every=1)
+
+    def kill_server(self) -> None:
+        if self._server:
+            self._server.kill()
+            self._server.wait()
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         command = ["kubectl", "--namespace", NAMESPACE, *arguments]
@@ -89,36 +116,25 @@ def write_credentials(folder: str, port: int) -> None:
 @contextlib.contextmanager
 def running(folder: str) -> Iterator[ControlPlane]:
     programs.need("etcd", "kube-apiserver", "kube-controller-manager", "kubectl")
-    base, plane = reserve(range(3)), ControlPlane(folder)
+    base = reserve(range(3))
     store, peer = f"http://127.0.0.1:{base + 1}", f"http://127.0.0.1:{base + 2}"
+    plane = ControlPlane(folder, base, store)
     write_credentials(folder, base)
     with contextlib.ExitStack() as stack:
 
-        def start(command: str) -> subprocess.Popen[bytes]:
+        def start(command: str) -> None:
             words = command.split()
             with Path(folder, f"{words[0]}.log").open("w") as log:
                 process = subprocess.Popen(words, cwd=folder, env=plane.environment, stdout=log, stderr=log)
             stack.callback(process.wait)
             stack.callback(process.kill)
-            return process
 
         start(
             f"etcd --data-dir etcd --listen-client-urls {store} --advertise-client-urls {store}"
             f" --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster default={peer}"
         )
-        server = start(
-            f"kube-apiserver --etcd-servers {store} --bind-address 127.0.0.1 --secure-port {base}"
-            " --advertise-address 127.0.0.1 --endpoint-reconciler-type none --service-cluster-ip-range 10.78.0.0/24"
-            " --tls-cert-file api.pem --tls-private-key-file api.key --token-auth-file tokens.csv"
-            " --authorization-mode RBAC --service-account-issuer test --service-account-key-file api.key"
-            " --service-account-signing-key-file api.key"
-        )
-
-        def is_ready() -> bool:
-            assert server.poll() is None, f"kube-apiserver has exited with {server.returncode}"
-            return plane.run("get", "--raw", "/readyz").returncode == 0
-
-        wait_until("kube-apiserver is ready", is_ready, START_SECONDS)
+        stack.callback(plane.kill_server)
+        plane.start_server("api.key")
         start(
             "kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --leader-elect=false"
             f" --controllers {CONTROLLERS}"

@@ -1,5 +1,6 @@
 """The rows of the HTTP API."""
 
+import json
 from typing import Unpack
 
 from fixture import Login
@@ -50,6 +51,10 @@ PROVISIONAL_ID = "p-0-0-9f3a2c10b7e4-17"
 # The values of the paths' parameters, unless a sample has its own.
 PARAMETERS = {"keyspace": "default", "key": KEY, "name": LOCK, "lease": "a0", "stream": STREAM, "group": GROUP}
 PARAMETERS |= {"id": PROVISIONAL_ID, "node": "0", "user": "clerk", "role": "clerks", "code": "CONFLICT", "shard": "0"}
+PARAMETERS |= {"issuer": "corp"}
+# A public key of Ed25519, whose private key nobody has.
+KEY_SET = json.dumps({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "Q" * 43}]})
+BINDING = "{bind: [{role: %s, claims: [{name: sub, value: ann}]}]}"
 
 
 def row(
@@ -82,6 +87,7 @@ def txn(case: str, body: str, *needs: Permission, reads: bool = False, feature: 
 
 def stock(shop: Shop) -> None:
     shop.stock_leases()
+    shop.admin("POST", "/v1/issuers", {"name": "corp", "url": "corp", "audiences": ["shop"], "keys": KEY_SET})
     shop.admin("PUT", "/v1/keyspaces/counts", {"values": "counter", "on_partition": "degrade"})
     shop.admin("POST", f"/v1/keyspaces/counts/values/{KEY}", {"operations": [{"increment": {"by": 9}}]})
     shop.admin("PUT", "/v1/keyspaces/likes", {"replication": "leaderless", "read": "eventual"})
@@ -249,6 +255,14 @@ ROWS = [
     row("POST /v1/users", ROOT, body="{name: boss, owner: default, roles: [root]}", case="with the role `root`"),
     row("PATCH /v1/users/{user}", ADMIN, body="{limits: {connections: 9}}", case=f"a user {OWNED}"),
     row("PATCH /v1/users/{user} user=" + FOREIGN, ROOT, body="{disabled: true}", case=f"a user {UNOWNED}"),
+    row("GET /v1/issuers", USER),
+    row("POST /v1/issuers", ROOT, body="{name: new, url: new, audiences: [shop], keys: none}", error="422"),
+    row("PATCH /v1/issuers/{issuer}", ADMIN, body=BINDING % "clerks", case=f"a role {OWNED}"),
+    row("PATCH /v1/issuers/{issuer}", ROOT, body=BINDING % "root", case=f"a role {UNOWNED}"),
+    row("POST /v1/issuers/{issuer}/refresh", ROOT, error="422"),
+    row("DELETE /v1/issuers/{issuer}", ROOT),
+    row("GET /v1/login"),
+    row("GET /v1/login/check"),
     row("GET /v1/roles", USER, filters=True),
     row("GET /v1/roles/{role}", ADMIN, hides=True, case=f"a role {OWNED} that the user does not have"),
     row("PATCH /v1/roles/{role}", ADMIN, body=READ_AGAIN, case=f"a role {OWNED}"),

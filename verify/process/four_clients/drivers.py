@@ -26,9 +26,11 @@ REPLY_S = 60
 class Driver:
     """A running driver behind its own proxies. `name` is unique in the run, names its user, and begins its keys."""
 
-    def __init__(self, name: str, command: Sequence[str], cluster: Cluster, *, behind_nginx: bool) -> None:
+    def __init__(
+        self, name: str, command: Sequence[str], cluster: Cluster, *, behind_nginx: bool, token_file: str = ""
+    ) -> None:
         self.name, self._running = name, contextlib.ExitStack()
-        self.token_file = cluster.token_file(cluster.add_user(name, roles=["root"]))
+        self.token_file = token_file or cluster.token_file(cluster.add_user(name, roles=["root"]))
         self.proxies = Proxies([cluster.http_address(node) for node in range(cluster.nodes)])
         self._running.callback(self.proxies.close)
         endpoints = self.proxies.endpoints

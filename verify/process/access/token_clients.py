@@ -1,0 +1,100 @@
+"""Real clients of all APIs that follow one token file, set up as docs/operating/identity.md describes."""
+
+import base64
+import contextlib
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "four_clients"))
+
+import redis
+from confluent_kafka import Producer
+
+import apache_kafka
+import programs
+from cluster import WAIT_S, Cluster
+from drivers import Driver
+from ports import ETCD, KAFKA
+
+TOPIC = "shop.orders"
+JAVA_SETTINGS = """
+security.protocol=SASL_PLAINTEXT
+sasl.mechanism=OAUTHBEARER
+sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;
+sasl.login.callback.handler.class=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler
+"""
+
+
+def expiry_of(token: str) -> float:
+    return float(json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))["exp"])
+
+
+class TokenFile(redis.CredentialProvider):
+    def __init__(self, folder: str) -> None:
+        self.path = Path(folder, "pod.token")
+
+    def replace(self, token: str) -> None:
+        self.path.with_suffix(".new").write_text(token)
+        self.path.with_suffix(".new").replace(self.path)
+
+    def get_credentials(self) -> tuple[str, str]:
+        return "default", self.path.read_text()
+
+    def with_expiry(self, _settings: object) -> tuple[str, float]:
+        token = self.path.read_text()
+        return token, expiry_of(token)
+
+
+def java_command(file: TokenFile) -> list[str]:
+    allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=file:{file.path}"
+    return programs.java(apache_kafka.PROJECT, "TokenProducer", [allowed])
+
+
+class Clients:
+    """The clients run until `stack` closes. Each of Quorate's own clients keeps one watch open."""
+
+    def __init__(
+        self, stack: contextlib.ExitStack, cluster: Cluster, file: TokenFile, drivers: Mapping[str, Sequence[str]]
+    ) -> None:
+        self._cluster, self._file, brokers = cluster, file, cluster.address(0, KAFKA)
+        self.rounds, self.java_renewals = 0, 0.0
+        settings = Path(cluster.folder, "java.properties")
+        settings.write_text(
+            f"{JAVA_SETTINGS}bootstrap.servers={brokers}\nsasl.oauthbearer.token.endpoint.url=file:{file.path}"
+        )
+        with Path(cluster.folder, "java.log").open("a") as log:
+            self._java = subprocess.Popen(
+                [*java_command(file), settings], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True
+            )
+        stack.callback(self._java.communicate)
+        stack.callback(self._java.kill)
+        login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", "oauth_cb": file.with_expiry}
+        self._librdkafka = stack.enter_context(Producer({"bootstrap.servers": brokers, **login}))
+        self._redis = stack.enter_context(redis.Redis(*cluster.redis_address(), credential_provider=file))
+        self._drivers = []
+        for name, command in drivers.items():
+            driver = Driver(f"shop/{name}", command, cluster, behind_nginx=False, token_file=str(file.path))
+            stack.callback(driver.close)
+            driver("watch", prefix=driver.key(""))
+            self._drivers.append(driver)
+
+    def write(self) -> None:
+        """Each client makes one write, which must succeed."""
+        self.rounds += 1
+        value, errors = str(self.rounds), list[object]()
+        print(TOPIC, file=self._java.stdin, flush=True)
+        line = self._java.stdout and self._java.stdout.readline()
+        assert line, "Java's producer has failed"
+        self.java_renewals = float(line)
+        self._librdkafka.produce(TOPIC, value, on_delivery=lambda error, _: errors.append(error))
+        assert self._librdkafka.flush(WAIT_S) == 0 and errors == [None], errors
+        assert self._redis.set("shop/redis", value)
+        etcdctl = f"etcdctl --endpoints {self._cluster.address(0, ETCD)} --dial-timeout 20s put shop/etcd {value}"
+        programs.prepare(etcdctl.split(), env={**os.environ, "ETCDCTL_USER": f"token:{self._file.path.read_text()}"})
+        for driver in self._drivers:
+            driver("put", key=driver.key("a"), value=value)
+            assert driver("changes", count=1) == [[driver.key("a"), value]], driver.name
