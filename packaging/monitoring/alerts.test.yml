@@ -17,6 +17,18 @@ tests:
           - exp_labels: { severity: critical, job: quorate, instance: a }
             exp_annotations: { summary: a does not answer }
 
+  - name: an issuer is unreachable for more than an hour, and another only for some minutes
+    interval: 1m
+    input_series:
+      - { series: 'quorate_access_issuer_keys_age_seconds{instance="a", issuer="corp"}', values: 3500+60x3 }
+      - { series: 'quorate_access_issuer_keys_age_seconds{instance="a", issuer="k8s"}', values: 900+60x3 }
+    alert_rule_test:
+      - alertname: QuorateIssuerKeysOld
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, issuer: corp }
+            exp_annotations: { summary: "a node cannot fetch the keys of issuer corp, so withdrawn keys may still work" }
+
   - name: a reload keeps failing, and another only waits for its key
     interval: 1m
     input_series:

@@ -50,6 +50,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload {{ $labels.file }}, so revoked credentials may still work"
 
+      - alert: QuorateIssuerKeysOld
+        expr: max by (issuer) (quorate_access_issuer_keys_age_seconds) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "a node cannot fetch the keys of issuer {{ $labels.issuer }}, so withdrawn keys may still work"
+
       - alert: QuorateReplicaLags
         # A new replica lags until its copy is complete.
         expr: |
