@@ -175,10 +175,8 @@ def expiry(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         watcher = HTTPConnection(*cluster.http_address(), timeout=WAIT_S)
         watcher.request("GET", "/v1/keyspaces/default/watch?prefix=shop/", headers=authorization(short))
         watch = watcher.getresponse()
-        redis, renewed_redis, kafka, renewed_kafka = (
-            *map(cluster.redis, [short] * 2),
-            *map(cluster.kafka, [short] * 2),
-        )
+        redis, renewed_redis = cluster.redis(short), cluster.redis(short)
+        kafka, renewed_kafka = cluster.kafka(short), cluster.kafka(short)
         assert renewed_redis.one("AUTH", lasting) == "OK" and int(oauthbearer(renewed_kafka, lasting)) > 0
         assert cluster.etcd(session, "kv/range", RANGE).status == 200
         wait_until("the expiry", lambda: time.time() > end + 1)

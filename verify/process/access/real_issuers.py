@@ -27,10 +27,10 @@ from token_clients import TOPIC, Clients, TokenFile, expiry_of, java_command
 # isort: split
 import built_drivers
 import control_plane
-import drivers
 import harness
 import programs
 from cluster import WAIT_S, Cluster, wait_until
+from four_clients import drivers
 from ports import reserve_port
 
 # Life of a token whose expiry the test awaits. Kubernetes issues none below ten minutes.

@@ -17,7 +17,7 @@ from confluent_kafka import Producer
 import apache_kafka
 import programs
 from cluster import WAIT_S, Cluster
-from drivers import Driver
+from four_clients.drivers import Driver
 from ports import ETCD, KAFKA
 
 TOPIC = "shop.orders"
