@@ -24,6 +24,8 @@ use super::{Call, Close, Response, call::Session, frames::Frames};
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Largest request of a client that is not authenticated.
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
+/// Largest message of a mechanism. It exceeds the limit of a token, so that a larger token gets a refusal with a reason.
+const SASL_MESSAGE_BYTES_MAX: usize = 64 * 1024;
 /// Pause before a refusal, as in Kafka. It slows a client that retries at once.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -145,7 +147,7 @@ struct Exchange<'a> {
 
 impl Exchange<'_> {
     async fn receive(&mut self) -> Result<Bytes, Close> {
-        let frame = self.frames.next(REQUEST_BYTES_MAX).await?;
+        let frame = self.frames.next(SASL_MESSAGE_BYTES_MAX).await?;
         if self.is_bare {
             return Ok(frame);
         }

@@ -108,6 +108,7 @@ def apis(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert "cannot change its subject" in str(oauthbearer(kafka, issuer.token(sub="bob")))
         assert cluster.root and oauthbearer(cluster.kafka(None), cluster.root.token) == 0
         assert "`aud`" in str(oauthbearer(cluster.kafka(None), wrong))
+        assert "limit is 12288" in str(oauthbearer(cluster.kafka(None), issuer.token(padding="x" * 20_000)))
         assert re.match("WRONGPASS .*`aud`", redis.one("AUTH", wrong))
         assert cluster.etcd(Login("", wrong), "kv/range", RANGE).status == 401
         fails(cluster, f"issuer check --token-file {cluster.token_file(Login('wrong', wrong))}", "`audience` failed")

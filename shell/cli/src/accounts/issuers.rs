@@ -63,6 +63,9 @@ pub(super) fn read(flag: &str, file: Option<&Path>) -> Result<Option<String>, Fa
 pub(super) async fn bind(args: BindRole, json: bool) -> Result<(), Failure> {
     let BindRole { requests_per_s, bytes_per_s, connections, binding } = args;
     let NamedBinding { role, issuer, claims, connection } = binding;
+    if !json && claims.iter().any(|claim| claim.value.contains('*')) {
+        note("a value is no pattern, so * matches only itself", Some("see `quorate role bind --help`"));
+    }
     let binding =
         RoleBinding { role, claims, limits: UserLimits { requests_per_s, bytes_per_s, connections } };
     let summary = format!("issuer {issuer} gives {}", sentence(&binding));
@@ -132,6 +135,10 @@ async fn check(connection: Connection, json: bool) -> Result<(), Failure> {
     if token.is_empty() {
         return Err(Failure::usage("there is no token to check")
             .next("pass --token-file FILE, or run `quorate login`"));
+    }
+    if token.contains(' ') {
+        return Err(Failure::usage("the token has a space")
+            .next("put only the token into the file, without `Bearer`"));
     }
     if !json {
         print_claims(token);
