@@ -28,7 +28,8 @@ jobResources:
   limits: { memory: 1Gi }
 # Whether each node needs a machine of its own. Turn it off only for a trial.
 separateMachines: true
-# These three apply to the nodes and the Jobs.
+# These four apply to the nodes and the Jobs.
+priorityClassName: ""
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
@@ -39,7 +40,7 @@ apis: { etcd: true, redis: true, kafka: true }
 settings: {}
 
 clusterDomain: cluster.local
-# Further names under which clients reach the nodes, for `allowed_hosts` and the server's certificate.
+# Further DNS names under which clients reach the nodes, for `allowed_hosts` and the server's certificate.
 hosts: []
 
 certManager:
@@ -79,6 +80,8 @@ verify:
   seconds: 30
   rate: 100
   schedule: ""
+  # A PersistentVolumeClaim for the histories of failed runs. Without it, only the log explains a violation.
+  claim: ""
 
 # A PodMonitor and a PrometheusRule for the Prometheus operator, with the labels by which it selects them.
 monitoring:

@@ -1,5 +1,22 @@
 {{- /* The rules that values.schema.json cannot state, or could not explain. This file renders no object. */}}
 {{- $_ := required "image is required: build packaging/Dockerfile, and push it to your registry" .Values.image }}
+{{- if not (contains ":" (base .Values.image)) }}
+  {{- fail "image needs a tag or a digest, or a restarted pod could run another release" }}
+{{- end }}
+{{- range .Values.hosts }}
+  {{- if regexMatch "^[0-9.]+$" . }}{{ fail (print "hosts takes DNS names; give " . " a name") }}{{ end }}
+{{- end }}
+{{- $units := dict "" 1 "M" 1e6 "G" 1e9 "T" 1e12 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- range $key, $resources := pick .Values "resources" "jobResources" }}
+  {{- $bytes := dict "requests" 0.0 "limits" 0.0 }}
+  {{- range $kind, $amounts := $resources }}
+    {{- $text := toString (default 0 $amounts.memory) }}{{ $unit := regexFind "[A-Za-z]*$" $text }}
+    {{- $_ = set $bytes $kind (mulf (trimSuffix $unit $text) (get $units $unit | default 0)) }}
+  {{- end }}
+  {{- if and $bytes.limits (gt $bytes.requests $bytes.limits) }}
+    {{- fail (printf "%s.requests.memory exceeds the limit of %v; raise that too" $key $resources.limits.memory) }}
+  {{- end }}
+{{- end }}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,39}$" .Release.Name) }}
   {{- fail "the release's name must begin with a letter, and have at most 40 letters, digits and hyphens" }}
 {{- end }}

@@ -1,5 +1,9 @@
 {{- $script := printf "exec quorate verify --keyspace helm-test --seconds %d --rate %d" (int64 .Values.verify.seconds) (int64 .Values.verify.rate) }}
 {{- $job := dict "root" . "user" "test" "nodes" .Values.replicas "script" $script }}
+{{- with .Values.verify.claim }}
+  {{- $_ := set $job "volumes" (dict "/var/lib/histories" (dict "persistentVolumeClaim" (dict "claimName" .))) }}
+  {{- $_ = set $job "script" (print $script " --dir /var/lib/histories") }}
+{{- end }}
 {{- $pod := include "quorate.jobPod" $job | fromYaml }}
 {{- $_ := merge $pod.metadata (include "quorate.metadata" (list . "-test") | fromYaml) }}
 {{- $_ = set $pod.metadata.annotations "helm.sh/hook" "test" -}}

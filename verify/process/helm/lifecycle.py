@@ -30,7 +30,7 @@ def image(db: Installation, name: str, server: str) -> Path:
     (folder / "quorate").write_text(f'#!/bin/sh\n[ "$1 $#" != "server 3" ] || {server}\nexec tested "$@"\n')
     for path in (folder, folder / "quorate"):
         path.chmod(0o755)
-    db.kubelet.images[name] = folder
+    db.kubelet.images[f"quorate:{name}"] = folder
     return folder
 
 
@@ -107,7 +107,7 @@ def mistakes(options: argparse.Namespace, folder: Path) -> str:
         db.refuses("--set settings.limits.lane=2", "unknown key `limits.lane`")
         db.refuses("--set maxNodes=8", "node-7.pem")
         image(db, "broken", "exit 1")
-        db.shell("helm -n quorate upgrade db packaging/helm -f db.yaml --set image=broken")
+        db.shell("helm -n quorate upgrade db packaging/helm -f db.yaml --set image=quorate:broken")
         wait_until("db-2 is down", lambda: db.client("quorate plan --check >/dev/null 2>&1; echo $?") == "5", WAIT_S, 1)
         db.refuses("--set image=quorate:2", "no pod may restart now")
         db.shell("helm -n quorate rollback db 1 --wait")
@@ -139,7 +139,7 @@ def versions(options: argparse.Namespace, folder: Path) -> str:
     with running(options.binary, folder, addresses=11) as db:
         shutil.copy(options.old, image(db, "old", 'exec old "$@"') / "old")
         # Release 0.5.0 has no `root_password_file`.
-        db.prepare(image="old", insecure=True)
+        db.prepare(image="quorate:old", insecure=True)
         db.helm("install")
         with db.under_load():
             db.helm("upgrade", "--set image=quorate:1")

@@ -26,7 +26,7 @@ from container_image import PACKAGING
 REQUIRED = {"clusterId": CLUSTER_ID, "image": "quorate:1", "rootPasswordSecret": "db-root"}
 EVERYTHING = {
     "backup": {"schedule": "@daily", "recipients": [RECIPIENT], "repository": "s3://b/p", "environmentSecret": "s3"},
-    "verify": {"schedule": "@hourly"},
+    "verify": {"schedule": "@hourly", "claim": "histories"},
     "monitoring": {"enabled": True},
     "networkPolicy": {"clients": [{"podSelector": {}}]},
     "serviceAccounts": {"issuer": "https://kubernetes.default.svc.cluster.local"},
@@ -42,6 +42,9 @@ WRONG: list[tuple[dict[str, Any], str]] = [
     ({"clusterId": ""}, "openssl rand"),
     ({"clusterId": "abc"}, "clusterId"),
     ({"image": ""}, "image is required"),
+    ({"image": "registry:5000/quorate"}, "needs a tag"),
+    ({"hosts": ["10.0.0.5"]}, "DNS names"),
+    ({"resources": {"requests": {"memory": "2.5Gi"}}}, "exceeds the limit of 2Gi"),
     ({"rootPasswordSecret": ""}, "rootPasswordSecret is required"),
     ({"insecure": True}, "would protect nothing"),
     ({"settings": {"kafka": {"sasl": False}}}, "settings.kafka.sasl is set by the chart"),
