@@ -16,9 +16,8 @@ use super::{
     facts::{self, Fact, FactOp},
     first_revisions::{DELETED, deleted_key},
     meta_link::MetaLink,
-    reshard::TERMS_SKIPPED,
 };
-use crate::{api::catalog::KeyspaceInfo, tasks::LocalState};
+use crate::{api::catalog::KeyspaceInfo, directory::TERMS_SKIPPED, tasks::LocalState};
 
 /// Number of names that the list keeps. Every node has it in memory.
 const NAMES_MAX: usize = 256;
