@@ -5,6 +5,7 @@ usage: access/founding.py BINARY [--only PART...]
 """
 
 import argparse
+import base64
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -54,10 +55,9 @@ def new_cluster(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cluster.cli("server", "--config", cluster.config_path(0), "--check")
         assert is_closed(cluster.start().wait_ready())
         cluster.cli("--user=root", PATIENCE, "--password-file", first, "get", "key")
-        assert (
-            "UNAUTHENTICATED"
-            in cluster.run("--user=root", PATIENCE, "--password-file", configured, "get", "key").stderr
-        )
+        second = {"Authorization": f"Basic {base64.b64encode(b'root:second').decode()}"}
+        answer = cluster.ask(0, "GET", "/v1/whoami", headers=second, timeout=90)
+        assert answer[0] == 401, answer
     return "only the first password logs in"
 
 

@@ -45,6 +45,7 @@ WRONG: list[tuple[dict[str, Any], str]] = [
     ({"image": "registry:5000/quorate"}, "needs a tag"),
     ({"hosts": ["10.0.0.5"]}, "DNS names"),
     ({"resources": {"requests": {"memory": "2.5Gi"}}}, "exceeds the limit of 2Gi"),
+    ({"networkPolicy": {"clients": [{"namespaceSelector": {"team": "shop"}}]}}, "matchLabels"),
     ({"rootPasswordSecret": ""}, "rootPasswordSecret is required"),
     ({"insecure": True}, "would protect nothing"),
     ({"settings": {"kafka": {"sasl": False}}}, "settings.kafka.sasl is set by the chart"),
