@@ -139,7 +139,7 @@ async fn check(connection: &args::Connection, json: bool) -> Result<(), Failure>
     status::denial(&answers).map_or(Ok(()), Err)?;
     let Some(health) = status::HealthVerdict::of(args::KEYSPACE_DEFAULT, &answers).health else {
         return Err(Failure::new(Exit::Unavailable, "no endpoint reports the health of the shards").next(
-            "`quorate status` shows the cause beside each endpoint; the nodes need release 0.5.0 or later",
+            "`quorate status` shows the cause beside each endpoint, such as a timeout or a release before 0.5.0",
         ));
     };
     if health.failures_tolerated > Some(0) {

@@ -62,7 +62,7 @@ async fn verify(args: &Verify, json: bool) -> Result<ExitCode, Failure> {
     if let Some(dir) = histories {
         note(
             &format!("the histories are in {dir}"),
-            Some("`quorate check FILE --svg FILE` draws a violation"),
+            Some("`quorate check FILE` checks one again, and its --svg draws any violation"),
         );
     }
     if !outcome.is_clean {

@@ -54,7 +54,8 @@ impl NodeHandle {
                 return Err(not_new());
             }
             let mut record = Record::default();
-            record.apply(&changes, &current.actor(self.caller(), access.now_ms())?)?;
+            let rights = current.rights(self.caller(), access.now_ms())?;
+            record.apply(&changes, &current.actor(self.caller(), &rights))?;
             record.is_enforced = true;
             Ok((record, "the new cluster, with the user root".to_owned()))
         };
