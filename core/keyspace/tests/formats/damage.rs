@@ -99,15 +99,10 @@ pub fn flip_bits(stride: usize) {
     assert!(found > 5_000 / stride);
 }
 
+/// The full tier sets `QUORATE_FLIP_EVERY` to 1.
 #[test]
 fn a_flipped_bit_is_never_an_answer() {
-    flip_bits(31);
-}
-
-#[test]
-#[ignore = "the full tier runs it"]
-fn a_flipped_bit_in_any_byte_is_never_an_answer() {
-    flip_bits(1);
+    flip_bits(std::env::var("QUORATE_FLIP_EVERY").map_or(31, |bytes| bytes.parse().unwrap()));
 }
 
 /// Flips the last bit of every copy of some bytes in the state file.
