@@ -14,6 +14,8 @@ use quorate_api::backup::SectionReport;
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem,
     contract::{Read, ReleaseNumber, Replication},
+    lease::{CHOSEN_LEASES_END, LEASE_ID_MAX},
+    limits::SHARDS_MAX,
     shard::client_name,
 };
 
@@ -28,6 +30,8 @@ use crate::{
 pub(crate) const KEYS_AT_ONCE: usize = 32;
 /// Keyspaces, streams or groups that are examined concurrently.
 const LOOKUPS_AT_ONCE: usize = 32;
+/// Lease IDs that a restore skips with each revision. A recovery skips the IDs of a revision and of an index in each shard.
+const LEASE_IDS_PER_REVISION: u64 = 2 * SHARDS_MAX as u64;
 /// Interval for checking whether the old history has been removed.
 const HISTORY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -154,9 +158,15 @@ async fn take_head(
     if head.local.is_some() {
         target.note(|notes| notes.local_copies.extend([(target.shard, head.node)])).await?;
     }
-    target.begin_shard(head.restored_revision().map_err(inconsistent)?).await?;
+    let least = head.restored_revision().map_err(inconsistent)?;
+    let first = target.begin_shard(least).await?;
     if head.lease_floor > 0 && target.has_reshards() {
-        target.restore(Restore::LeaseFloor(head.lease_floor)).await?;
+        // IDs count a shard's entries from its floor, so the saved floor would assign them again. The floor of a client's
+        // own head already covers the revisions up to `least`.
+        let skipped = first.saturating_sub(if text.is_some() { head.revision } else { least });
+        let raised = head.lease_floor.saturating_add(skipped.saturating_mul(LEASE_IDS_PER_REVISION));
+        let floor = raised.min(CHOSEN_LEASES_END.midpoint(LEASE_ID_MAX)).max(head.lease_floor);
+        target.restore(Restore::LeaseFloor(floor)).await?;
     }
     Ok(())
 }
@@ -335,14 +345,14 @@ impl<'a> Target<'a> {
     }
 
     /// Begins the restore in a shard's group. The rest of its history is removed first: no version that is restored
-    /// may exist from before.
-    async fn begin_shard(&self, revision: u64) -> Result<(), Problem> {
+    /// may exist from before. Returns the shard's revision.
+    async fn begin_shard(&self, revision: u64) -> Result<u64, Problem> {
         let replaces = self.replace && self.node.cluster_version().has(Feature::IdempotencyTime);
         while self.has_time() {
             let command =
                 Command::Restore { shard: self.shard, restore: Restore::Begin { revision, replaces } };
             match self.command(command).await? {
-                Outcome::Restored { .. } => return Ok(()),
+                Outcome::Restored { revision } => return Ok(revision),
                 Outcome::Conflict { revision, .. } => {
                     if self.replace && !replaces {
                         // A keyspace that was only emptied may still be in the restore of another backup.

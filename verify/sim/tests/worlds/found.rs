@@ -30,6 +30,7 @@ const FOUND: &[(&str, u64, &str)] = &[
         101_173,
         "a read of several copies showed this replica's as it was when it began, and said the age that it had at the end",
     ),
+    ("swarm/swarm_restored_leases", 158, "a restore of a resharded keyspace assigned lease IDs again"),
 ];
 
 #[test]
