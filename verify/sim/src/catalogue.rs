@@ -79,7 +79,8 @@ pub fn search(bug: Planted) -> Search {
         Planted::LeasesByWallClock => Outcomes("jumping_clocks"),
         Planted::KeysForgottenByNextLeader | Planted::OperationsNotDeduplicated => Outcomes("retries"),
         Planted::KeysEvictedByCount => Outcomes("key_flood"),
-        Planted::RunUnsynced | Planted::MergeDropsDeletion => Outcomes("scattered_keys"),
+        Planted::RunUnsynced => Breach(Promise::Crash, "scattered_keys"),
+        Planted::MergeDropsDeletion => Outcomes("scattered_keys"),
         Planted::LevelHidesNewerRow
         | Planted::LevelDropsDeletion
         | Planted::MergeRemovesReadFile

@@ -36,7 +36,9 @@ impl World {
                 ..last
             });
         let Some(rot) = next.or_else(|| self.pick_cold_byte(node)) else { return false };
-        if (0..self.plan.nodes).any(|node| self.stored_byte(NodeId(node), &rot) != Some(rot.intact)) {
+        if self.hosts[rot.node.0 as usize].rot.is_some()
+            || (0..self.plan.nodes).any(|node| self.stored_byte(NodeId(node), &rot) != Some(rot.intact))
+        {
             return false;
         }
         self.note(format_args!("{rot:?}"));
@@ -86,7 +88,9 @@ impl World {
     pub(crate) fn check_reported_damage(&self, node: NodeId, file: &str) -> Result<(), Violation> {
         let is_hit = self.hosts[node.0 as usize].has_damaged_segments
             && self.plan.faults.contains(&Fault::SegmentDamage);
-        if is_hit && file.starts_with("seg-") || self.injector.rotted.contains(&(node, file.to_owned())) {
+        if (is_hit || self.injector.uncopied.contains(&node)) && file.starts_with("seg-")
+            || self.injector.rotted.contains(&(node, file.to_owned()))
+        {
             return Ok(());
         }
         Err(Violation::safety("scrub_reports_only_damage", format!("node {node} reports {file}")))

@@ -84,6 +84,10 @@ impl World {
             Fault::SegmentDamage if self.plan.nodes < 3 => false,
             Fault::SegmentDamage => {
                 let number = self.hosts.iter().position(|host| host.has_damaged_segments).unwrap_or(number);
+                // The files beside a rotten log must stay as they are.
+                if self.hosts[number].rot.is_some() {
+                    return false;
+                }
                 let damaged = damage_segment(&self.hosts[number].files, &mut self.dice);
                 self.note(format_args!("damaged on node {number}: {damaged:?}"));
                 self.hosts[number].has_damaged_segments |= damaged.is_some();

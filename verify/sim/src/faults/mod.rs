@@ -55,6 +55,8 @@ pub(crate) struct Injector {
     cold_rot: Option<cold_rot::ColdRot>,
     /// The files that cold rot has hit.
     rotted: BTreeSet<(NodeId, String)>,
+    /// The nodes with a snapshot from a node with damaged segments. They may lack a block until its other copies return.
+    pub(crate) uncopied: BTreeSet<NodeId>,
     /// All faults that happened, in order.
     pub(crate) happened: Vec<InjectedFault>,
 }
@@ -70,6 +72,7 @@ impl Injector {
             next_cut_us: 0,
             cold_rot: None,
             rotted: BTreeSet::new(),
+            uncopied: BTreeSet::new(),
             happened: Vec::new(),
         }
     }

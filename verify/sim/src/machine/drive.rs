@@ -329,6 +329,9 @@ impl World {
                         self.check_copy(node, group, to).unless_left_out().map_err(StopReason::Broken)?;
                         self.counts.add("snapshots_sent", 1);
                         self.on_snapshot(node, to);
+                        if self.plan.swarm.is_some() && self.hosts[node.0 as usize].has_damaged_segments {
+                            self.injector.uncopied.insert(to);
+                        }
                     }
                     NodeEvent::SnapshotInstalled { group, .. } => {
                         self.counts.add("snapshots_installed", 1);

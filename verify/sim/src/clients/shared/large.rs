@@ -46,6 +46,7 @@ pub(super) async fn run(client: Customer) -> Option<()> {
 
 async fn write(client: &Customer) -> Write {
     let (word, sent_us) = (format!("{:.<WORD_BYTES$}", client.unique()), client.now_us());
+    let _pending = client.enter(Feature::LargeValues);
     client.choose_node();
     let applied = match client.attempt(command(&format!("SET {KEY} {}", word.repeat(WORDS)))).await {
         Ok(reply) if matches!(parse(&reply), Some(Resp::Error(_))) => {

@@ -201,7 +201,8 @@ impl World {
             self.counts.add("damaged_blocks_refused", 1);
             let node = result.as_ref().map_or(node, |reply| reply.receipt.served_by);
             let host = &self.hosts[node.0 as usize];
-            if !host.has_damaged_segments && !host.troubles.failed() && host.forgot.is_none() {
+            let is_damaged = host.has_damaged_segments || self.injector.uncopied.contains(&node);
+            if !is_damaged && !host.troubles.failed() && host.forgot.is_none() {
                 Err(Violation::safety("segments_are_durable", format!("node {node}: {refusal}")))
                     .unless_left_out()?;
             }
