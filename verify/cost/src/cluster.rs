@@ -162,6 +162,7 @@ impl Cluster {
                     CHECKPOINTS.add(1);
                     finish(Input::CheckpointDone(Some(job.run().expect(HAS_ROOM))));
                 }
+                Output::Reclaim(job) => finish(Input::ReclaimDone(Some(job.run().expect(HAS_ROOM)))),
                 Output::Shrink(job) => finish(Input::ShrinkDone(job.run().expect(HAS_ROOM))),
                 Output::LongJob(job) => finish(Input::LongJobDone(job.run())),
                 Output::Retain(needed) => _ = machine.wal.retain(&needed).expect(HAS_ROOM),
