@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use keyspace::restore::FreezeRow;
+use keyspace::{lease::listed_guests, restore::FreezeRow};
 use raft_group::RaftGroup;
 use storage::ReadRows;
 use types::{GroupId, LeaseId, Role};
@@ -105,8 +105,10 @@ impl ServedTime {
             return Ok(());
         }
         keyspace::lease::leases(rows, group, None, &mut |id, lease| {
+            // A restore lists guests without any commit across shards, and their shards can delay the end.
+            let has_guests = listed_guests(rows, group, id).expect("rows in memory can be read") != 0;
             // Below cluster version 7, leases have no recorded end and restart with each leader.
-            if let Some((ends_ms, stamp)) = lease.ends_ms.zip(stamp) {
+            if !has_guests && let Some((ends_ms, stamp)) = lease.ends_ms.zip(stamp) {
                 let left_ms =
                     ends_ms.saturating_sub(stamp.now_ms).clamp(lease.ttl_ms, lease.ttl_ms + RENEWAL_SLACK_MS);
                 let due_us = known.get(&(id, ends_ms)).copied();
