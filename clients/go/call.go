@@ -116,7 +116,8 @@ func (r *request) repeat(ctx context.Context, result any) (reply, error) {
 	// A node's refusal explains more than a later attempt that meets a dead node or the deadline.
 	var refusal *Error
 	r.client.budget.onCall()
-	for attempts, node := 1, cmp.Or(nodes.leader(r), nodes.pick(tried)); ; attempts, node = attempts+1, nodes.pick(tried) {
+	next := func() *node { return cmp.Or(nodes.near(r, tried), nodes.pick(tried)) }
+	for attempts, node := 1, cmp.Or(nodes.leader(r), next()); ; attempts, node = attempts+1, next() {
 		limit := time.Until(deadline)
 		if r.isRepeatable() {
 			// The limit doubles once every node has exceeded it, so that a slow request can still finish.

@@ -38,6 +38,8 @@ type Config struct {
 	WrapTransport func(http.RoundTripper) http.RoundTripper
 	// RetryBudget is 20 percent and a burst of 20 by default.
 	RetryBudget *RetryBudget
+	// Zone is the zone of this process. Reads prefer its working nodes, unless they go to a shard's leader.
+	Zone string
 
 	files credentialFiles
 }
@@ -91,7 +93,7 @@ func New(config Config) (*Client, error) {
 		budget:    retryBudget{RetryBudget: budget, tokens: float64(budget.Burst)},
 		slots:     make(slots, 2*runningMax),
 	}
-	c.nodes = newNodes(endpoints, c.probe)
+	c.nodes = newNodes(endpoints, config.Zone, c.probe)
 	if budget != (RetryBudget{}) {
 		c.budget.reserve = runningMax
 	}

@@ -24,13 +24,14 @@ func FromEnv() (*Client, error) {
 }
 
 // ConfigFromEnv reads QUORATE_ENDPOINTS, QUORATE_TOKEN_FILE, QUORATE_USER, QUORATE_PASSWORD_FILE, QUORATE_TLS_CA,
-// QUORATE_TLS_CERT and QUORATE_TLS_KEY. The default endpoint is that of `quorate dev`.
+// QUORATE_TLS_CERT, QUORATE_TLS_KEY and QUORATE_ZONE. The default endpoint is that of `quorate dev`.
 //
 // The client uses a renewed file within a second, unless the program has replaced the file's value in the Config.
 func ConfigFromEnv() (Config, error) {
 	config := Config{
 		Endpoints: strings.Split(cmp.Or(os.Getenv("QUORATE_ENDPOINTS"), "127.0.0.1:7400"), ","),
 		User:      os.Getenv("QUORATE_USER"),
+		Zone:      os.Getenv("QUORATE_ZONE"),
 		files: credentialFiles{
 			token: fileOf("QUORATE_TOKEN_FILE"), password: fileOf("QUORATE_PASSWORD_FILE"),
 			authority: fileOf("QUORATE_TLS_CA"), certificate: fileOf("QUORATE_TLS_CERT"), key: fileOf("QUORATE_TLS_KEY"),

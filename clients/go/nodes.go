@@ -33,13 +33,25 @@ const (
 	silent
 )
 
+// distance orders nodes by their zones, for reads.
+type distance int
+
+const (
+	sameZone distance = iota - 1
+	// A node that has not responded yet gets a read, so that its zone is discovered.
+	unknownZone
+	noZone
+	otherZone
+)
+
 type node struct {
 	endpoint string
 	// wholeSessionUntil is the Unix time until which the node needs the session in one header.
 	wholeSessionUntil atomic.Int64
 
 	// The mutex of nodes guards the other fields. id is the number in the node's last Quorate-Leaders.
-	id string
+	id       string
+	distance distance
 	// Time alone heals nothing, since a program may call rarely.
 	health             health
 	probeAt, exploreAt time.Time
@@ -57,6 +69,8 @@ type route struct {
 
 type nodes struct {
 	scheme string
+	// zone is the client's zone, if it has one.
+	zone string
 	// probe checks a failed node.
 	probe func(*node)
 
@@ -66,8 +80,8 @@ type nodes struct {
 	routes map[string]route
 }
 
-func newNodes(endpoints []string, probe func(*node)) *nodes {
-	n, first := &nodes{scheme: "http://", probe: probe, routes: map[string]route{}}, rand.N(len(endpoints))
+func newNodes(endpoints []string, zone string, probe func(*node)) *nodes {
+	n, first := &nodes{scheme: "http://", zone: zone, probe: probe, routes: map[string]route{}}, rand.N(len(endpoints))
 	for _, endpoint := range slices.Concat(endpoints[first:], endpoints[:first]) {
 		n.all = append(n.all, &node{endpoint: endpoint})
 		if strings.HasPrefix(endpoint, "https://") {
@@ -90,6 +104,34 @@ func (n *nodes) pick(tried failures) *node {
 	return slices.MinFunc(n.all, func(a, b *node) int { return cmp.Or(tried[a]-tried[b], int(a.health-b.health)) })
 }
 
+// near returns a working node for a read that may be in the client's zone, or nil. It probes such nodes that have failed.
+func (n *nodes) near(r *request, tried failures) *node {
+	if n.zone == "" || r.kind != read {
+		return nil
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	var best *node
+	for _, each := range n.all {
+		switch {
+		case each.distance == otherZone || tried[each] > 0:
+		case each.health != working:
+			n.probeIfDue(each)
+		case best == nil || each.distance < best.distance:
+			best = each
+		}
+	}
+	return best
+}
+
+// probeIfDue needs the mutex.
+func (n *nodes) probeIfDue(failed *node) {
+	if now := time.Now(); now.After(failed.probeAt) {
+		failed.probeAt = now.Add(probeEvery)
+		go n.probe(failed)
+	}
+}
+
 func (n *nodes) avoid(failed *node, isSilent bool, tried failures) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -110,6 +152,15 @@ func (n *nodes) learn(from *node, keyspace string, response *http.Response) {
 	from.health = min(from.health, refusing)
 	if response.StatusCode < 500 {
 		from.health = working
+	}
+	switch zone := response.Header.Get("Quorate-Zone"); zone {
+	case "":
+		// A proxy's error names no zone, and so erases none.
+		from.distance = cmp.Or(from.distance, noZone)
+	case n.zone:
+		from.distance = sameZone
+	default:
+		from.distance = otherZone
 	}
 	if parts := strings.Split(response.Header.Get("Quorate-Leaders"), ";"); len(parts) >= 3 {
 		if len(n.routes) > routesMax {
@@ -137,10 +188,9 @@ func (n *nodes) leader(r *request) *node {
 	}
 	for _, each := range n.all {
 		switch {
-		case each.health != working && now.After(each.probeAt):
-			each.probeAt = now.Add(probeEvery)
-			go n.probe(each)
-		case each.health == working && each.id == "" && r.isRepeatable() && now.After(each.exploreAt):
+		case each.health != working:
+			n.probeIfDue(each)
+		case each.id == "" && r.isRepeatable() && now.After(each.exploreAt):
 			each.exploreAt = now.Add(exploreEvery)
 			return each
 		}

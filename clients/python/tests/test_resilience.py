@@ -37,6 +37,7 @@ class Node(ThreadingHTTPServer):
         self.status, self.requests, self.now, self.takes_s = 200, 0, 0.0, 0.0
         self.receipt = asdict(RECEIPT)
         self.body = b'{"revision": 1}'
+        self.headers: dict[str, str] = {}
         self.released = threading.Event()
 
     def monotonic(self) -> float:
@@ -58,6 +59,8 @@ class Handler(BaseHTTPRequestHandler):
         with contextlib.suppress(OSError):
             self.send_response_only(node.status)
             self.send_header("quorate-receipt", json.dumps(node.receipt))
+            for name, value in node.headers.items():
+                self.send_header(name, value)
             for name in ("create-revision", "mod-revision", "version"):
                 self.send_header(f"quorate-{name}", "1")
             self.end_headers()

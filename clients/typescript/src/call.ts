@@ -104,7 +104,8 @@ export class Call<T> {
     let refusal: QuorateError | undefined;
     throwIfAborted(scope);
     budget.onCall();
-    for (let node = this.#leader() ?? nodes.pick(failures); ; node = nodes.pick(failures)) {
+    const next = () => (this.request.kind === 'read' && nodes.near(failures)) || nodes.pick(failures);
+    for (let node = this.#leader() ?? next(); ; node = next()) {
       // The limit doubles once every node has exceeded it, so that a slow request can still finish.
       const patienceMs = attemptMs * 2 ** Math.floor(timeouts / nodes.count) + waitMs;
       const limitMs = Math.min(deadline - performance.now(), this.#isRepeatable ? patienceMs : Infinity);
@@ -193,6 +194,8 @@ export class Call<T> {
     const [leaders, seconds] = [headers.get('quorate-leaders'), headers.get('retry-after')];
     node.isSilent = false;
     if (status < 500) node.recover();
+    // A proxy's error names no zone, and so erases none.
+    node.zone = headers.get('quorate-zone') ?? node.zone ?? '';
     if (leaders) this.transport.nodes.learn(this.origin.keyspace, node, leaders);
     if (seconds && /^\d+$/.test(seconds)) this.#retryAfterMs = 1000 * Number(seconds);
   }

@@ -29,6 +29,8 @@ export interface ClientOptions {
   password?: string;
   /** Replaces the global `fetch`, for example with `tlsFetch` of `quorate/node`. */
   fetch?: Fetch;
+  /** The zone of this process. Reads prefer its working nodes, unless they go to a shard's leader. */
+  zone?: string;
 }
 
 export type Login = Pick<ClientOptions, 'token' | 'user' | 'password' | 'fetch'>;
@@ -59,7 +61,7 @@ export class Client {
       }
     });
     const budget = new RetryBudget(options.retryPercent, options.retryBurst);
-    this.#transport = new Transport(urls, timeoutMs, budget, credentials);
+    this.#transport = new Transport(urls, timeoutMs, budget, credentials, options.zone);
   }
 
   /** The session, which every request carries and every response advances. */

@@ -23,8 +23,8 @@ export interface TlsOptions {
 
 /**
  * Creates a client from `QUORATE_ENDPOINTS`, `QUORATE_TOKEN_FILE`, `QUORATE_USER`, `QUORATE_PASSWORD_FILE`,
- * `QUORATE_TLS_CA`, `QUORATE_TLS_CERT` and `QUORATE_TLS_KEY`. The default endpoint is that of `quorate dev`. The
- * client uses a renewed file within a second.
+ * `QUORATE_TLS_CA`, `QUORATE_TLS_CERT`, `QUORATE_TLS_KEY` and `QUORATE_ZONE`. The default endpoint is that of
+ * `quorate dev`. The client uses a renewed file within a second.
  */
 export function clientFromEnv(
   options: ClientOptions = {},
@@ -46,7 +46,7 @@ export function clientFromEnv(
   );
   const addresses = (env.QUORATE_ENDPOINTS || '127.0.0.1:7400').split(',');
   const endpoints = addresses.map((each) => (tls.value && !each.includes('://') ? `https://${each.trim()}` : each));
-  const fixed = { user: env.QUORATE_USER || undefined, ...options };
+  const fixed = { user: env.QUORATE_USER || undefined, ...options, zone: options.zone ?? env.QUORATE_ZONE };
   const settings = () => ({ ...login.value, fetch: tls.value, ...fixed });
   return new Client(endpoints, settings(), () =>
     [login.renew(), tls.renew()].includes(true) ? settings() : undefined,

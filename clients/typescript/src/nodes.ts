@@ -11,6 +11,8 @@ const EXPLORE_EVERY_MS = 30_000;
 export class Node {
   /** The node's number in its last `Quorate-Leaders`. */
   id: string | undefined;
+  /** The node's last `Quorate-Zone`. It is empty if the node has responded without that header. */
+  zone: string | undefined;
   /** The last failure, or 0 after a success. Time alone heals nothing, since a program may call rarely. */
   failedAt = 0;
   isSilent = false;
@@ -37,12 +39,16 @@ export class Nodes {
   #all: Node[];
   readonly #routes = new Map<string, { header: string; leaders: string[]; level: string | undefined }>();
   readonly #scheme: string;
+  /** The client's zone, with one character for each byte as in a header. */
+  readonly #zone: string;
 
   /** `probe` checks a failed node in the background. */
   constructor(
     endpoints: readonly string[],
     private readonly probe: (node: Node) => void,
+    zone?: string,
   ) {
+    this.#zone = toBinary(zone ?? '');
     const first = Math.floor(Math.random() * endpoints.length);
     this.#all = [...endpoints.slice(first), ...endpoints.slice(0, first)].map((endpoint) => new Node(endpoint));
     this.#scheme = endpoints.some((endpoint) => endpoint.startsWith('https:')) ? 'https' : 'http';
@@ -57,6 +63,29 @@ export class Nodes {
     const order = (a: Node, b: Node) =>
       (failures.get(a) ?? 0) - (failures.get(b) ?? 0) || +a.isSilent - +b.isSilent || a.failedAt - b.failedAt;
     return this.#all.reduce((best, node) => (order(node, best) < 0 ? node : best));
+  }
+
+  /**
+   * Returns a working node for a read: one of the client's zone, or else one that has not responded yet, or else one
+   * that names no zone. It probes such nodes that have failed.
+   */
+  near(failures: Failures): Node | undefined {
+    if (!this.#zone) return undefined;
+    const order = [this.#zone, undefined, ''];
+    let best: Node | undefined;
+    for (const node of this.#all) {
+      if (!order.includes(node.zone) || failures.has(node)) continue;
+      if (node.failedAt) this.#probeIfDue(node);
+      else if (!best || order.indexOf(node.zone) < order.indexOf(best.zone)) best = node;
+    }
+    return best;
+  }
+
+  #probeIfDue(node: Node): void {
+    const now = performance.now();
+    if (node.probeAt > now) return;
+    node.probeAt = now + PROBE_EVERY_MS;
+    this.probe(node);
   }
 
   avoid(node: Node, isSilent: boolean, failures?: Failures): void {
@@ -86,10 +115,9 @@ export class Nodes {
     if (known) return known;
     const now = performance.now();
     for (const node of this.#all) {
-      if (node.failedAt && node.probeAt <= now) {
-        node.probeAt = now + PROBE_EVERY_MS;
-        this.probe(node);
-      } else if (explores && !node.failedAt && node.id === undefined && node.exploreAt <= now) {
+      if (node.failedAt) {
+        this.#probeIfDue(node);
+      } else if (explores && node.id === undefined && node.exploreAt <= now) {
         node.exploreAt = now + EXPLORE_EVERY_MS;
         return node;
       }

@@ -35,8 +35,9 @@ export class Transport {
     readonly timeoutMs: number,
     readonly budget: RetryBudget,
     readonly credentials: Credentials,
+    zone?: string,
   ) {
-    this.nodes = new Nodes(endpoints, (node) => void this.#probe(node));
+    this.nodes = new Nodes(endpoints, (node) => void this.#probe(node), zone);
   }
 
   async call<T>(origin: Origin, request: Request, options: ReadOptions & WriteOptions = {}): Promise<Reply<T>> {

@@ -157,6 +157,13 @@ def named_endpoints(named: str | Sequence[str] | None) -> list[str]:
     return urls
 
 
+def named_zone(named: str | None) -> str:
+    """Returns the zone that the program names, or else the environment. An empty text means no zone."""
+    if not isinstance(named, str | None):
+        raise wrong_type(named, "str as a zone", "pass the `zone` of the nearest nodes")
+    return os.environ.get("QUORATE_ZONE", "") if named is None else named
+
+
 def endpoint_url(endpoint: str) -> str:
     """Returns the URL of an endpoint, whose scheme is `http` by default."""
     text = endpoint.strip() if "://" in endpoint else f"http://{endpoint.strip()}"

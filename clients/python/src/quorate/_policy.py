@@ -107,7 +107,7 @@ class Nodes:
     nodes.
     """
 
-    def __init__(self, count: int, first: int = 0, breaker: BreakerPolicy | None = None) -> None:
+    def __init__(self, count: int, first: int = 0, breaker: BreakerPolicy | None = None, zone: str = "") -> None:
         self._breakers: dict[int, Breaker] | None = defaultdict(partial(Breaker, breaker)) if breaker else None
         self.current = first % count
         self.in_use = list(range(count))
@@ -115,6 +115,11 @@ class Nodes:
         self.rested_until = [float("-inf")] * count
         self.silent_since: dict[int, float] = {}
         """The nodes whose last attempt got no response. Only a response ends that state, and time does not."""
+        self._zone = zone
+        self._zones: dict[int, str] = {}
+        """The zone of each node that has responded; empty if the node has named none."""
+        self._failed: set[int] = set()
+        """The nodes that calls have left, until they work again."""
 
     def set_in_use(self, nodes: list[int]) -> None:
         """Sets the nodes that get requests: at least one, sorted. Other nodes keep their numbers for running calls."""
@@ -141,6 +146,29 @@ class Nodes:
             self.current = min(order, key=lambda node: self.rested_until[node])
         return self.current
 
+    def near(self, now: float, tried: set[int]) -> int | None:
+        """Returns a working node that may be in the client's zone. The present node stays, since writes use it.
+
+        Nodes of that zone come first, then nodes that have not responded yet, and then nodes that name no zone.
+        """
+        if not self._zone:
+            return None
+        avoided = tried.union(self._failed, self.silent_since)
+        order = sorted(self.admitted(now), key=lambda node: node < self.current)
+        working = [node for node in order if node not in avoided]
+        return next(
+            (node for zone in (self._zone, None, "") for node in working if self._zones.get(node) == zone), None
+        )
+
+    def learn_zone(self, node: int, header: str | None) -> None:
+        """Takes the header `Quorate-Zone` of a response. A proxy's error has none, and so erases no zone."""
+        self._zones[node] = header or self._zones.get(node, "")
+
+    def to_probe(self) -> list[int]:
+        """Returns the nodes in use that need a probe: silent nodes, and failed nodes that reads would prefer."""
+        near = {node for node in self._failed if self._zone and self._zones.get(node, "") in (self._zone, "")}
+        return [node for node in self.in_use if node in self.silent_since or node in near]
+
     def rest(self, node: int, until: float) -> None:
         """Avoids a node until the given time."""
         self.rested_until[node] = max(self.rested_until[node], until)
@@ -148,6 +176,7 @@ class Nodes:
 
     def leave(self, node: int) -> None:
         """Makes another node the present one, however late the next call comes."""
+        self._failed.add(node)
         if self.current == node:
             self.current += 1
 
@@ -159,6 +188,7 @@ class Nodes:
         """Records that a node works."""
         self.rested_until[node] = float("-inf")
         self.silent_since.pop(node, None)
+        self._failed.discard(node)
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,6 +214,7 @@ class Call:
         guarded: bool = True,
         wait_s: float = 0.0,
         waits: bool = False,
+        prefers_zone: bool = False,
         nodes: Nodes,
         budget: RetryBudget,
         policy: RetryPolicy,
@@ -197,7 +228,7 @@ class Call:
         self.outcome: Applied = "not_applied"
         self.tried: set[int] = set()
         self.node, self.began = 0, now
-        self.guarded, self.wait_s, self.waits = guarded, wait_s, waits
+        self.guarded, self.wait_s, self.waits, self.prefers_zone = guarded, wait_s, waits, prefers_zone
         budget.on_call()
 
     def attempt(self, now: float, preferred: int | None = None) -> Attempt:
@@ -208,7 +239,8 @@ class Call:
             detail = "the circuit breakers of all nodes are open, after failed or slow attempts"
             raise self.final(unsent("UNAVAILABLE", detail, "try again later; check the nodes with quorate status"))
         if preferred is None or preferred not in self.nodes.admitted(now) or self.nodes.rested_until[preferred] > now:
-            preferred = self.nodes.pick(now)
+            near = self.nodes.near(now, self.tried) if self.prefers_zone else None
+            preferred = self.nodes.pick(now) if near is None else near
         self.node, self.began = preferred, now
         if self.guarded and (breaker := self.nodes.breaker(self.node)):
             breaker.on_attempt(now)

@@ -106,6 +106,13 @@ class Request(Generic[T]):
             return "waits"
         return "calls" if self.guarded else "leases"
 
+    @property
+    def prefers_zone(self) -> bool:
+        """Whether the request is a read with a level, even the default one. Other lookups stay at the node that gets
+        the writes, since only that node may know a provisional write.
+        """
+        return not self.changes and "read" in self.params
+
     def bulkhead(self) -> str:
         """Returns the name of the request's bulkhead."""
         if self.purpose == "waits":

@@ -19,7 +19,7 @@ from .._credentials import CredentialFiles, Credentials
 from .._errors import ConflictError, Problem, QuorateError, invalid
 from .._fallback import fallback
 from .._leaderless import LeaderlessKeyspaces
-from .._nodes import Endpoints, named_endpoints
+from .._nodes import Endpoints, named_endpoints, named_zone
 from .._policy import BulkheadPolicy, Call, Nodes, RetryBudget, RetryPolicy
 from .._process import PerProcess, mutex
 from .._request import Answer, Request, Resend, as_json, automatic_key, quoted_key, segment, understood
@@ -43,7 +43,7 @@ T = TypeVar("T")
 FOLLOW_S_MIN = 0.1
 """Shortest interval at which a client reads the nodes."""
 PROBE_EVERY_S = 5.0
-"""Shortest interval at which a client asks a silent node whether it is back."""
+"""Shortest interval at which a client asks a silent or failed node whether it is back."""
 HEADER_VALUE = re.compile(r"([!-~]([\t -~]*[!-~])?)?")
 
 
@@ -54,6 +54,7 @@ class AsyncClient:
     Without `credentials`, the client uses those that the environment names: see `Credentials.from_env`.
     Without `endpoints`, it uses `QUORATE_ENDPOINTS`, or else `127.0.0.1:7400`. `breaker` turns circuit breakers on, and
     `bulkhead` limits the concurrent calls. With `phases`, receipts state where the time of a request went.
+    Reads prefer the working nodes of `zone`, or else of `QUORATE_ZONE`, unless they go to a shard's leader.
     """
 
     def __init__(
@@ -67,6 +68,7 @@ class AsyncClient:
         breaker: BreakerPolicy | None = None,
         bulkhead: BulkheadPolicy | None = None,
         phases: bool = False,
+        zone: str | None = None,
     ) -> None:
         self.endpoints = named_endpoints(endpoints)
         self.leaderless = LeaderlessKeyspaces()
@@ -76,7 +78,7 @@ class AsyncClient:
         self._phases = phases
         self._dice = random.SystemRandom()
         self._budget = RetryBudget(self._retry.budget_burst, self._retry.budget_percent / 100)
-        self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)), breaker)
+        self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)), breaker, named_zone(zone))
         self._bulkheads = PerProcess(lambda: AsyncBulkheads(bulkhead)) if bulkhead else None
         self._endpoints = Endpoints(self.endpoints)
         self._routes = Routes()
@@ -228,6 +230,7 @@ class AsyncClient:
                 guarded=request.guarded,
                 wait_s=request.wait_s,
                 waits=request.purpose == "waits",
+                prefers_zone=request.prefers_zone,
                 nodes=self._nodes if request.endpoint is None else Nodes(1),
                 budget=self._budget,
                 policy=self._retry,
@@ -293,6 +296,7 @@ class AsyncClient:
         self.session.follow(envelope.session, answer.headers.get("quorate-session", ""))
         with self._lock():
             self._routes.learn(request, attempt.node, answer.headers.get("quorate-leaders"))
+            call.nodes.learn_zone(attempt.node, answer.headers.get("quorate-zone"))
         if answer.status < 300:
             return answer
         problem = answer.problem()
@@ -318,19 +322,19 @@ class AsyncClient:
         return AsyncOpenResponse(self._own_connections(), envelope, url, timeouts)
 
     def _start_probe(self) -> None:
-        if not self._nodes.silent_since or len(self._nodes.in_use) == 1:
+        if not self._nodes.to_probe() or len(self._nodes.in_use) == 1:
             self._probed_at = time.monotonic()
         elif time.monotonic() - self._probed_at >= PROBE_EVERY_S:
             self._probed_at = time.monotonic()
             self._prober.start(0)
 
     async def _probe(self) -> None:
-        """Asks a silent node in the background, so that no caller waits for it."""
+        """Asks a silent or failed node in the background, so that no caller waits for it."""
         with self._lock():
-            silent = [node for node in self._nodes.in_use if node in self._nodes.silent_since]
-        if not silent:
+            avoided = self._nodes.to_probe()
+        if not avoided:
             return
-        node = self._dice.choice(silent)
+        node = self._dice.choice(avoided)
         envelope = self.envelope(self.endpoint_of(node))
         # A closed client raises RuntimeError.
         with contextlib.suppress(*CONNECTION_ERRORS, RuntimeError):
