@@ -20,7 +20,7 @@ use types::{Acks, Degraded, GroupId, Guarantee, NodeId, Now, Phase, Problem, Rea
 use wire::{PeerBody, PeerMessage};
 
 use crate::{
-    api::{NodeConfig, NodeEvent, Output, ReplyBody, Request},
+    api::{NodeConfig, NodeEvent, Output, ReplyBody, Request, space_level::SpaceLevel},
     directory::Directory,
     disk::{log_writes::LogWrites, pacing::MemtableAllowance, space::Space},
     goal::Goal,
@@ -199,7 +199,10 @@ impl<'a> EngineContext<'a> {
 
     /// Whether the pace of checkpoints lets a group take entries from its leader now.
     pub fn may_follow(&self, group: GroupId) -> bool {
-        self.allowance.of_follower().has_room(self.store, group, 0)
+        // No checkpoint ends on a full disk, and only the meta group's entries let replicas leave it. The log's space
+        // limits these entries.
+        group == GroupId::META && self.room() == SpaceLevel::Nothing
+            || self.allowance.of_follower().has_room(self.store, group, 0)
     }
 
     /// Whether the node runs with this bug.

@@ -101,9 +101,11 @@ impl DiskFaults {
             DiskFaultState { lies: wrong.lies, misdirected: wrong.misdirected, ..DiskFaultState::default() };
     }
 
-    /// Ends all faults: the disk is repaired or replaced.
+    /// Ends all faults: the disk is repaired or replaced. A process that has met a failure may still stop for it, since
+    /// redb refuses all later calls.
     pub fn clear(&self) {
-        *self.lock() = DiskFaultState::default();
+        let wrong = &mut *self.lock();
+        *wrong = DiskFaultState { failed: wrong.failed, ..DiskFaultState::default() };
     }
 
     fn on_read(&self) -> Result<(), DiskError> {
