@@ -210,6 +210,9 @@ pub struct GroupStatus {
     pub open_transactions: OpenTransactions,
     /// Whether the shard has applied its share of a transaction across shards.
     pub crossed: bool,
+    /// Whether a restore or a reshard has begun to fill the shard, and has not ended.
+    #[serde(skip)]
+    pub is_restoring: bool,
 }
 
 /// A shard's transactions across shards, as its leader saw them within the last 100 ms.

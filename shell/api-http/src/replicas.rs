@@ -133,6 +133,7 @@ pub(super) fn group(status: GroupStatus) -> api::GroupStatus {
     let GroupStatus {
         open_transactions: _,
         crossed: _,
+        is_restoring: _,
         disk_quota: _,
         group,
         keyspace,

@@ -22,6 +22,7 @@ use quorate_api::{
 use types::{
     NodeId, Timing, describe_shards,
     limits::VALUE_BYTES_MAX,
+    shard::split_successor,
     topology::{Impairment, NodeState, Service, ShardReplicas},
 };
 
@@ -93,6 +94,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     // The probes leave these warnings out, since they would tell anybody which API is open.
     warnings.extend(state.setup_warning());
     warnings.extend(waiting_transactions(&status.groups));
+    warnings.extend(restores(&status.groups));
     warnings.extend(state.weaker_peer_warnings());
     warnings.extend(state.access_warnings());
     warnings.extend(state.issuer_warnings());
@@ -169,6 +171,18 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         leaderless: leaderless.into_iter().map(replicas::leaderless).collect(),
         paxos: paxos.into_iter().map(replicas::paxos).collect(),
     }
+}
+
+/// The keyspaces that a restore fills. The copy of a reshard has a report of its own.
+fn restores(groups: &[GroupStatus]) -> impl Iterator<Item = String> {
+    let filled =
+        groups.iter().filter(|group| group.is_restoring && split_successor(&group.keyspace).is_none());
+    BTreeSet::from_iter(filled.map(|group| &group.keyspace)).into_iter().map(|name| {
+        format!(
+            "keyspace {name:?} is being restored, so reads may see a part of its data; if `quorate restore` no longer \
+             runs, repeat it"
+        )
+    })
 }
 
 fn peer(PeerStatus { node, silent_ms, phi, suspected, log_sync_us }: PeerStatus) -> api::PeerStatus {

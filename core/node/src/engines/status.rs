@@ -70,6 +70,7 @@ impl Engines {
             // The node has the reports of its settlers.
             open_transactions: Default::default(),
             crossed: group.commits().is_crossed(),
+            is_restoring: keyspace::restore::is_running(store, id).unwrap_or(false),
         }
     }
 

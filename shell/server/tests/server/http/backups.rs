@@ -50,6 +50,9 @@ async fn a_shard_is_sent_whole_and_comes_back_into_an_empty_keyspace_alone() {
         let path = "/v1/keyspaces/orders/restore?backup=ab";
         let answer: Value = json(send(&node, Method::POST, path, &[], section.bytes.to_vec()).await).await;
         assert!(answer["records"].as_u64() > Some(0), "{answer}");
+        let status: Value = json(get(&node, "/v1/status", &[]).await).await;
+        let is_named = status["warnings"].to_string().contains("is being restored");
+        assert_eq!(is_named, section.section.kind() != Kind::ShardEnd, "{status}");
     }
     let value = get(&node, "/v1/keyspaces/orders/keys/b", &[]).await;
     assert_eq!(value.text().await.unwrap(), "b".repeat(100));
