@@ -127,6 +127,11 @@ impl LeaderlessGroups {
         self.replicas.groups()
     }
 
+    /// Whether no group runs here.
+    pub fn is_empty(&self) -> bool {
+        self.replicas.groups().is_empty()
+    }
+
     /// A group's replica, if it is here.
     pub fn replica(&self, group: GroupId) -> Option<&Replica> {
         self.replicas.get(group)

@@ -134,6 +134,12 @@ impl LeaderLists {
         Some(Contact { number: list.contact_number, silent_ticks: list.confirmed?.age_ticks })
     }
 
+    /// Whether this many ticks would end no contact, and drop no list.
+    pub fn stay_unchanged_for(&self, ticks: u64) -> bool {
+        let mut last = self.peers.values().filter_map(|peer| peer.confirmed);
+        self.changed_peers.is_empty() && last.all(|last| last.age_ticks + ticks <= self.election_ticks / 2)
+    }
+
     /// The groups in a peer's list.
     pub fn groups_of(&self, peer: NodeId) -> impl Iterator<Item = GroupId> {
         self.peers.get(&peer).into_iter().flat_map(|list| &list.groups).map(|led| led.group)
@@ -253,6 +259,10 @@ impl LeaderLists {
             }
         }
         (peer.hash, peer.groups) = (hash, groups);
+    }
+
+    pub fn has_changed_groups(&self) -> bool {
+        !self.changed_groups.is_empty()
     }
 
     pub(super) fn take_changed_groups(&mut self) -> Vec<GroupId> {

@@ -147,8 +147,21 @@ impl Peers {
         self.suspicion.owe_all();
     }
 
-    /// Sends the heartbeats that are due. All other messages of this poll must be in `out`, since they can replace a
-    /// heartbeat that has no leader list.
+    /// The time of the next heartbeat to each of these peers.
+    pub fn heartbeats_due_ms(&self, peers: impl Iterator<Item = NodeId>) -> impl Iterator<Item = u64> {
+        peers.map(|peer| self.suspicion.heartbeat_due_ms(peer))
+    }
+
+    /// Whether a heartbeat to one of these peers is due. All other messages of this poll must be in `out`, since they can
+    /// replace a heartbeat that has no leader list.
+    pub fn owes_heartbeats(&mut self, now: Now, peers: impl Iterator<Item = NodeId>, out: &Outbox) -> bool {
+        if !self.lists.has_own() {
+            out.receivers().for_each(|peer| self.suspicion.on_said(now, peer));
+        }
+        self.heartbeats_due_ms(peers).any(|due_ms| due_ms <= now.mono_ms)
+    }
+
+    /// Sends the heartbeats that are due.
     pub fn send_heartbeats(
         &mut self,
         now: Now,
@@ -156,9 +169,6 @@ impl Peers {
         heartbeat: impl Fn(NodeId) -> NodeHeartbeat,
         out: &mut Outbox,
     ) {
-        if !self.lists.has_own() {
-            out.receivers().for_each(|peer| self.suspicion.on_said(now, peer));
-        }
         for peer in peers {
             if self.suspicion.owes_heartbeat(now, peer) {
                 let heartbeat = NodeHeartbeat { leaders: self.lists.for_heartbeat(peer), ..heartbeat(peer) };

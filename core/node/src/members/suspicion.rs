@@ -111,15 +111,22 @@ impl Suspicion {
         self.said_ms.entry(to).or_default().0 = now.mono_ms;
     }
 
-    /// Whether a peer is owed a heartbeat: it was sent nothing for a heartbeat interval, or no heartbeat for a second.
-    /// If so, the heartbeat counts as sent.
+    /// The time from which a peer is owed a heartbeat: it was sent nothing for a heartbeat interval, or no heartbeat for
+    /// a second.
+    pub fn heartbeat_due_ms(&self, to: NodeId) -> u64 {
+        match self.said_ms.get(&to) {
+            Some((said_ms, Some(heartbeat_at_ms))) => {
+                (said_ms + self.heartbeat_ms).min(heartbeat_at_ms + HEARTBEAT_EVERY_MS)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Whether a peer is owed a heartbeat. If so, the heartbeat counts as sent.
     pub fn owes_heartbeat(&mut self, now: Now, to: NodeId) -> bool {
-        let (said_ms, heartbeat_at_ms) = self.said_ms.entry(to).or_default();
-        let owes = now.mono_ms >= *said_ms + self.heartbeat_ms
-            || heartbeat_at_ms
-                .is_none_or(|heartbeat_at_ms| now.mono_ms >= heartbeat_at_ms + HEARTBEAT_EVERY_MS);
+        let owes = now.mono_ms >= self.heartbeat_due_ms(to);
         if owes {
-            (*said_ms, *heartbeat_at_ms) = (now.mono_ms, Some(now.mono_ms));
+            self.said_ms.insert(to, (now.mono_ms, Some(now.mono_ms)));
         }
         owes
     }

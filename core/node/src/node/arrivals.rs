@@ -55,8 +55,10 @@ impl Node {
     /// Admits the waiting requests and watches whose keyspace is known now, and refuses those that cannot wait any
     /// longer.
     pub(super) fn admit_known(&mut self, now: Now) {
-        for denial in self.outbox.take_denials() {
-            self.unknown.hold_denial(now, &self.config, denial, &mut self.outbox);
+        if self.outbox.has_denials() {
+            for denial in self.outbox.take_denials() {
+                self.unknown.hold_denial(now, &self.config, denial, &mut self.outbox);
+            }
         }
         if self.unknown.len() == 0 {
             return;

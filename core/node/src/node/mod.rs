@@ -3,6 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | `handle`, `poll` | the driver's two calls |
+//! | `idle` | the time until which the driver may omit both |
 //! | `read` | reads between those calls, on any thread |
 //! | `arrivals` | clients' requests and watches, until their keyspace is known |
 //! | `requests` | the node's part of a request's path: submit, route, expire |
@@ -24,6 +25,7 @@ mod cuts;
 mod handle;
 mod health;
 mod idempotency;
+mod idle;
 mod inspect;
 mod keyspaces;
 mod lanes;

@@ -1,4 +1,6 @@
 //! The order in which the parts work in one poll.
+//!
+//! A poll skips each part whose queues are empty. It looks at the queues themselves, so no flag can be forgotten.
 
 use types::Now;
 use wire::message::NodeHeartbeat;
@@ -58,7 +60,9 @@ impl Node {
             self.route(now)?;
             self.poll_raft(now)?;
         }
-        self.with_engines(now, |engines, context| engines.paxos.poll(context))?;
+        if self.engines.paxos.has_work() {
+            self.with_engines(now, |engines, context| engines.paxos.poll(context))?;
+        }
         if self.catalog.take_changed() {
             self.follow_catalog(now)?;
             self.router.routes.hasten_sweep();
@@ -69,8 +73,12 @@ impl Node {
         self.admit_known(now);
         self.expire(now);
         self.poll_tasks(now)?;
-        self.resume_due_tasks(Turn::PollEnd);
-        self.serve_watches(now)?;
+        if !self.tasks.is_empty() {
+            self.resume_due_tasks(Turn::PollEnd);
+        }
+        if !self.watches.is_idle() || !self.change_reads.is_idle() {
+            self.serve_watches(now)?;
+        }
         if self.outbox.has_denials() {
             self.admit_known(now);
         }
@@ -85,6 +93,17 @@ impl Node {
                 || router.awaits_outcome_from(peer)
                 || leaderless.awaits_outcome_from(peer)
         });
+        if self.peers.owes_heartbeats(now, self.directory.topology().peers_of(self.config.node), &self.outbox)
+        {
+            self.send_heartbeats(own, now);
+        }
+        self.outbox.flush(self.config.own(), &mut self.clock, out);
+        out.extend(self.disk.take_batches().into_iter().map(Output::Write));
+        Ok(())
+    }
+
+    /// `own` has this node's own wall clock, and `now` the corrected one.
+    fn send_heartbeats(&mut self, own: Now, now: Now) {
         let storage = self.steering.reports.storage_for_heartbeats(self.config.node);
         let heartbeat = |to| {
             let heartbeat = NodeHeartbeat {
@@ -97,9 +116,6 @@ impl Node {
         };
         let peers = self.directory.topology().peers_of(self.config.node);
         self.peers.send_heartbeats(now, peers, heartbeat, &mut self.outbox);
-        self.outbox.flush(self.config.own(), &mut self.clock, out);
-        out.extend(self.disk.take_batches().into_iter().map(Output::Write));
-        Ok(())
     }
 
     /// Follows roles before it routes, so that requests released by a change of leaders find the new leader at once.
@@ -107,14 +123,19 @@ impl Node {
         self.with_engines(now, |engines, context| engines.raft.follow_roles(context));
         self.follow_routes(now);
         self.admit_known(now);
-        self.submit_waiting(now);
+        if !self.checks.waiting.is_empty() {
+            self.submit_waiting(now);
+        }
         self.poll_tasks(now)?;
         self.route(now)
     }
 
     /// Continues the tasks that wait for a round, and the copiers. Returns whether they submitted requests.
     fn poll_tasks(&mut self, now: Now) -> Result<bool, Fatal> {
-        let has_steps = self.resume_due_tasks(Turn::Round);
+        let has_steps = !self.tasks.is_empty() && self.resume_due_tasks(Turn::Round);
+        if !self.copiers.is_due() {
+            return Ok(has_steps);
+        }
         let version = self.cluster_version();
         let copies =
             self.copiers.poll(now, &self.directory, &self.engines.raft, self.disk.store(), version)?;

@@ -43,6 +43,9 @@ impl Node {
             let shards: BTreeSet<GroupId> = routed.flat_map(|keyspace| keyspace.groups()).collect();
             self.router.routes.sweep(now, shards);
         }
+        if !self.router.routes.has_due() && !self.peers.leader_lists().has_changed_groups() {
+            return;
+        }
         let mut due = self.router.routes.take_due();
         let listed = self.peers.take_leader_changes();
         due.extend(listed.into_iter().filter(|group| self.router.routes.get(*group).is_some()));

@@ -143,6 +143,10 @@ impl RedecisionProgress {
         FIRST_ID + self.last_id
     }
 
+    pub(super) fn has_run(&self) -> bool {
+        self.running.is_some()
+    }
+
     fn is_running(&self, purpose: Purpose) -> bool {
         self.running.as_ref().is_some_and(|running| running.purpose == purpose)
     }

@@ -227,6 +227,11 @@ impl PaxosGroups {
         self.ticked = true;
     }
 
+    /// Whether [`PaxosGroups::poll`] has work.
+    pub fn has_work(&self) -> bool {
+        self.ticked || !self.due.is_empty() || self.anew.has_run()
+    }
+
     /// Does everything that has become possible.
     pub fn poll(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         let ticked = std::mem::take(&mut self.ticked);

@@ -80,6 +80,10 @@ impl Routes {
         self.sweep_at_ms = 0;
     }
 
+    pub fn has_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
     pub fn is_sweep_due(&self, now: Now) -> bool {
         now.mono_ms >= self.sweep_at_ms
     }

@@ -74,6 +74,11 @@ struct Target {
 }
 
 impl Copiers {
+    /// Whether [`Copiers::poll`] has work.
+    pub fn is_due(&self) -> bool {
+        self.is_due
+    }
+
     pub fn on_tick(&mut self) {
         self.is_due = true;
     }
@@ -102,9 +107,7 @@ impl Copiers {
         cluster_version: u32,
     ) -> Result<Vec<Submission>, StoreError> {
         let mut submissions = Vec::new();
-        if !std::mem::take(&mut self.is_due) {
-            return Ok(submissions);
-        }
+        self.is_due = false;
         let mut before = std::mem::take(&mut self.led);
         for (name, keyspace) in directory.iter().filter(|(_, keyspace)| keyspace.contract.shards > 1) {
             let first = keyspace.group;

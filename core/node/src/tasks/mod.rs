@@ -108,6 +108,10 @@ impl fmt::Debug for RunningTask {
 }
 
 impl Tasks {
+    pub fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
     pub fn set_time(&mut self, now: Now) {
         self.now = now;
     }

@@ -71,6 +71,10 @@ impl ChangeReads {
         Ok(())
     }
 
+    pub fn is_idle(&self) -> bool {
+        self.ends.is_empty() && self.watches.is_idle()
+    }
+
     pub fn on_tick(&mut self) {
         self.watches.on_tick();
     }

@@ -106,6 +106,11 @@ impl Watches {
         self.tokens.len()
     }
 
+    /// Whether no poll has anything to serve.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.groups.is_empty() && self.remote.is_idle()
+    }
+
     pub(super) fn insert(&mut self, group: GroupId, token: u64, watcher: Watcher) {
         let watched = self.groups.entry(group).or_default();
         watched.unfinished = true;

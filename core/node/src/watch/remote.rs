@@ -41,6 +41,12 @@ pub(super) struct RemoteWatches {
     last_number: u64,
 }
 
+impl RemoteWatches {
+    pub(super) fn is_idle(&self) -> bool {
+        self.results.is_empty() && self.due.is_empty()
+    }
+}
+
 #[derive(Debug)]
 struct RemoteWatch {
     /// Tells the watch from an earlier watch with the same token.

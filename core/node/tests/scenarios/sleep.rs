@@ -196,3 +196,25 @@ fn late_expiries_and_long_outages_are_noticed() {
     assert!(!do_leases_end_in_time(planted(types::Planted::SleepsThroughDeadline)));
     assert!(!is_outage_short(planted(types::Planted::SleepCountsAsOutage)));
 }
+
+#[test]
+fn a_node_is_idle_only_without_requests_and_silent_peers() {
+    let mut cluster = three_nodes();
+    let [leader, follower, _] = fall_asleep(&mut cluster);
+    let idle_ms = |cluster: &Cluster, node| {
+        let until_ms = cluster.machines[&node].node.idle_until_ms(cluster.now)?;
+        Some(until_ms - cluster.now.mono_ms)
+    };
+    let heartbeat_ms = Timing::default().tick_ms * Timing::default().heartbeat_ticks;
+    wait_for(&mut cluster, |cluster| {
+        [leader, follower].map(|node| idle_ms(cluster, node)) == [Some(heartbeat_ms); 2]
+    });
+
+    cluster.isolate(leader);
+    cluster.ask(follower, put("k", "v"), 5_000);
+    cluster.settle();
+    assert_eq!(idle_ms(&cluster, follower), None, "the request has a deadline");
+    cluster.run_ms(200 - heartbeat_ms);
+    assert_eq!(idle_ms(&cluster, leader), None, "its contacts are about to end");
+    assert!(cluster.machines[&leader].node.is_asleep(cluster.group()));
+}

@@ -14,7 +14,10 @@ use std::{
 
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Shortest and longest interval between checks, in milliseconds.
+const LOOK_EVERY_MS: (u64, u64) = (200, 1_000);
+/// The next check comes before this rate of allocation could reach the reserve.
+const GROWTH_BYTES_PER_MS: u64 = 4 * 1024 * 1024;
 /// Interval at which a process without a limit looks for a new limit. This search is most of the cost of a check.
 const LOOK_FOR_LIMIT_EVERY: Duration = Duration::from_secs(2);
 
@@ -45,7 +48,9 @@ impl FreeMemory {
                     }
                     _ => {}
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                let safe_ms = left_bytes.saturating_sub(reserve_bytes) / GROWTH_BYTES_PER_MS;
+                tokio::time::sleep(Duration::from_millis(safe_ms.clamp(LOOK_EVERY_MS.0, LOOK_EVERY_MS.1)))
+                    .await;
             }
         });
         memory

@@ -39,6 +39,8 @@ pub const BATCH_MAX: usize = 4_096;
 const REQUESTS_MAX: usize = 256;
 /// Backlog after a round of the task, in messages, at which the node's thread takes over.
 const BACKLOG_MIN: usize = 64;
+/// A deadline that moves by less does not wake the thread. The node counts whole milliseconds.
+const DEADLINE_SLACK: Duration = Duration::from_millis(2);
 /// Time for which the node counts as busy after concurrent requests, in µs.
 const BUSY_US: u64 = 10_000;
 
@@ -144,6 +146,8 @@ struct Queue {
     taker: Option<Taker>,
     /// Whether the node's task runs. Without it, the thread takes all messages.
     has_task: bool,
+    /// The time at which the thread runs a round without any message.
+    deadline: Instant,
     closed: bool,
 }
 
@@ -170,6 +174,7 @@ impl Inbox {
             requests,
             taker: None,
             has_task: false,
+            deadline: Instant::now(),
             closed: false,
         };
         Inbox {
@@ -254,16 +259,32 @@ impl Inbox {
         Ok(())
     }
 
-    /// Blocks the node's thread until it has to take messages, at most until `until`. Returns false when the inbox is
-    /// closed and empty.
-    pub(crate) fn wait(&self, until: Instant) -> bool {
+    /// Sets the time of the next round that no message causes.
+    pub(crate) fn set_deadline(&self, deadline: Instant) {
+        let mut queue = self.lock();
+        if deadline + DEADLINE_SLACK < std::mem::replace(&mut queue.deadline, deadline) {
+            self.wake_thread.notify_one();
+        }
+    }
+
+    /// Blocks the node's thread until it has to take messages, at most until the deadline. Returns false when the inbox
+    /// is closed and empty.
+    pub(crate) fn wait(&self) -> bool {
         let mut queue = self.lock();
         if queue.is_empty() {
             queue.taker = None;
-            let time_limit = until.saturating_duration_since(Instant::now());
-            let waits = |queue: &mut Queue| queue.taker != Some(Taker::Thread) && !queue.closed;
-            let waited = self.wake_thread.wait_timeout_while(queue, time_limit, waits);
-            queue = waited.unwrap_or_else(PoisonError::into_inner).0;
+            // The task could move the deadline on forever, and only the thread records progress.
+            let until = queue.deadline;
+            while queue.taker != Some(Taker::Thread)
+                && !queue.closed
+                && let Some(time_limit) = until.min(queue.deadline).checked_duration_since(Instant::now())
+            {
+                queue = self
+                    .wake_thread
+                    .wait_timeout(queue, time_limit)
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .0;
+            }
         }
         queue.taker = Some(Taker::Thread);
         !queue.closed || !queue.is_empty()
@@ -409,7 +430,7 @@ mod tests {
         assert_eq!(inbox.push_client(status()), Err(Refused::Full));
         inbox.push_input(Input::Tick);
         let mut batch = Vec::new();
-        assert!(inbox.wait(Instant::now()));
+        assert!(inbox.wait());
         inbox.take(&mut batch);
         assert_eq!(batch.len(), 3);
         inbox.push_client(status()).unwrap();
@@ -450,7 +471,7 @@ mod tests {
             |answer: &mut oneshot::Receiver<TimedResult>| answer.try_recv().unwrap().0.unwrap_err().code;
         assert_eq!(code(&mut shed), ErrorCode::Overloaded);
         let mut batch = Vec::new();
-        assert!(inbox.wait(Instant::now()));
+        assert!(inbox.wait());
         inbox.take(&mut batch);
         assert_eq!((batch.len(), code(&mut late)), (0, ErrorCode::DeadlineExceeded));
     }
@@ -507,9 +528,9 @@ mod tests {
         inbox.close();
         assert_eq!(inbox.push_client(status()), Err(Refused::Closed));
         let mut batch = Vec::new();
-        assert!(inbox.wait(Instant::now()));
+        assert!(inbox.wait());
         inbox.take(&mut batch);
         assert_eq!(batch.len(), 1);
-        assert!(!inbox.wait(Instant::now()));
+        assert!(!inbox.wait());
     }
 }

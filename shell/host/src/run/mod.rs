@@ -24,6 +24,7 @@ mod sharing;
 mod start;
 mod stop;
 mod store_thread;
+mod ticks;
 mod verifying;
 mod view;
 mod watch_queue;

@@ -5,9 +5,10 @@
 //! ticks, and all rounds of a backlog, so that busy connections cannot starve the node.
 //!
 //! While the node serves one request at a time, nothing could share a wake-up. The task then starts its round at once,
-//! and writes the round's messages to the peers itself. The log thread does the same after a sync.
+//! and writes the round's messages to the peers itself. The log thread does the same after a sync, and the node's
+//! thread after a tick.
 
-use std::{future::poll_fn, sync::Arc, task::Poll, thread, time::Instant};
+use std::{future::poll_fn, sync::Arc, task::Poll, thread};
 
 use node::{Fatal, Input};
 use tokio::runtime::Handle;
@@ -59,20 +60,20 @@ impl Runner {
     fn run_thread(&self, parts: Parts, runtime: &Handle, progress: &Progress) -> Result<(), Fatal> {
         let mut rounds = Rounds::new(parts);
         rounds.catch_up()?;
-        let mut next_tick = rounds.run()?;
+        rounds.run()?;
         self.peers.iter().for_each(PeerHandle::send_queued);
         *self.shared.lock() = Some(rounds);
         let task = runtime.spawn(self.clone().run_task());
         progress.record();
-        while self.inbox.wait(next_tick) {
+        while self.inbox.wait() {
             let rounds = self.shared.try_lock().unwrap_or_else(|| {
                 // A worker may be waiting for the disk. An empty task wakes another worker, which then serves the sockets.
                 runtime.spawn(async {});
                 self.shared.lock()
             });
-            next_tick = run_round(rounds).expect("only this thread takes the rounds away");
+            assert!(run_round(rounds), "only this thread takes the rounds away");
             progress.record();
-            self.peers.iter().for_each(PeerHandle::send_queued);
+            self.send_queued();
         }
         task.abort();
         *self.shared.lock() = None;
@@ -97,25 +98,30 @@ impl Runner {
 
     /// Runs a round in the task's turn, and sends its messages. Returns whether more input waits.
     fn take_turn(&self) -> bool {
-        let ran = self.shared.try_lock().and_then(run_round).is_some();
+        let ran = self.shared.try_lock().is_some_and(run_round);
         let has_backlog = self.inbox.task_done(ran);
+        self.send_queued();
+        has_backlog
+    }
+
+    fn send_queued(&self) {
         if self.inbox.is_busy() {
             self.peers.iter().for_each(PeerHandle::send_queued);
         } else {
             self.peers.iter().for_each(PeerHandle::send_queued_here);
         }
-        has_backlog
     }
 }
 
-/// Runs a round, unless the node has stopped. Returns the time of the next tick.
-fn run_round(mut locked: RoundsGuard<'_>) -> Option<Instant> {
-    let rounds = locked.as_mut()?;
+/// Runs a round, unless the node has stopped. Returns whether it has run.
+fn run_round(mut locked: RoundsGuard<'_>) -> bool {
+    let Some(rounds) = locked.as_mut() else { return false };
     // The process ends before the lock is released, so that no round or read follows a failed round.
-    let (next_tick, proven) = (or_stop(|| rounds.run()), rounds.take_proven());
+    or_stop(|| rounds.run());
+    let proven = rounds.take_proven();
     drop(locked);
     proven.into_iter().for_each(|(proof, sharers)| sharers.send_proof(proof));
-    Some(next_tick)
+    true
 }
 
 /// Lets the other ready tasks run, so that connections add their requests to the round. tokio's `yield_now` would also

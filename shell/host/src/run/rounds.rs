@@ -28,14 +28,11 @@ use super::{
     observer::Observer,
     sharing::Sharers,
     store_thread::{StoreJob, StoreQueue},
+    ticks::Ticks,
     verifying::Verifications,
     watch_queue,
 };
 use crate::{metrics::Metrics, peer::PeerHandle, timeline::Recorder};
-
-/// Maximum number of ticks that are made up for at once. After a longer pause (a suspended process) the rest is
-/// skipped, so that messages that arrived meanwhile are handled before an election begins.
-const TICKS_BEHIND_MAX: u32 = 3;
 
 /// Records of the client APIs in the meta group, by name.
 pub(crate) type Facts = Arc<BTreeMap<String, Fact>>;
@@ -118,7 +115,9 @@ pub(super) struct Rounds {
     facts_revision: u64,
     /// Notified once the node [may stop](Node::may_stop).
     stopping: Option<oneshot::Sender<()>>,
-    next_tick: Instant,
+    ticks: Ticks,
+    /// The time of the last poll.
+    polled: Now,
     inputs: Vec<NodeMessage>,
     outputs: Vec<Output>,
     to_peers: BTreeMap<NodeId, Vec<PeerMessage>>,
@@ -128,6 +127,8 @@ pub(super) struct Rounds {
 impl Rounds {
     pub(super) fn new(parts: Parts) -> Rounds {
         Rounds {
+            ticks: Ticks::new(parts.tick, Instant::now()),
+            polled: parts.clock.now(),
             parts,
             waiting: BTreeMap::new(),
             sharers: BTreeMap::new(),
@@ -138,7 +139,6 @@ impl Rounds {
             last_token: 0,
             facts_revision: 0,
             stopping: None,
-            next_tick: Instant::now(),
             inputs: Vec::new(),
             outputs: Vec::new(),
             to_peers: BTreeMap::new(),
@@ -146,18 +146,25 @@ impl Rounds {
         }
     }
 
-    /// Runs one round, and returns the time of the next tick. Messages to peers are only queued: the caller sends them.
-    pub(super) fn run(&mut self) -> Result<Instant, Fatal> {
-        let (begun, mut inputs) = (Instant::now(), std::mem::take(&mut self.inputs));
+    /// Runs one round, and sets the inbox's deadline for the next. Messages to peers are only queued: the caller sends
+    /// them.
+    pub(super) fn run(&mut self) -> Result<(), Fatal> {
+        let mut inputs = std::mem::take(&mut self.inputs);
         self.parts.inbox.take(&mut inputs);
-        inputs.drain(..).try_for_each(|message| self.take(message))?;
+        // One reading serves all inputs. It follows their arrival, which read leases and keep-alives rely on.
+        let (begun, (now, now_us)) = (Instant::now(), self.parts.clock.precise_now());
+        self.make_up_ticks(begun, now)?;
+        self.parts.node.refine_time(now_us);
+        inputs.drain(..).try_for_each(|message| self.take(now, message))?;
         self.inputs = inputs;
         if self.waiting.len() > 1 {
             self.parts.inbox.note_concurrent_requests();
         }
-        self.tick()?;
         let (now, now_us) = self.parts.clock.precise_now();
         self.parts.node.refine_time(now_us);
+        while self.ticks.take_due(begun) {
+            self.parts.node.handle(now, Input::Tick)?;
+        }
         self.poll(now)?;
         let mut took_us = None;
         for output in &mut self.outputs {
@@ -180,8 +187,15 @@ impl Rounds {
         if let Some(done) = self.stopping.take_if(|_| self.parts.node.may_stop(now)) {
             let _ = done.send(());
         }
+        // The sleep counts from the round's beginning, so that a pause within the round postpones no ticks.
+        let idle_until_ms = self.parts.node.idle_until_ms(now).filter(|_| self.stopping.is_none());
+        let idle_until =
+            idle_until_ms.map(|ms| begun + Duration::from_millis(ms.saturating_sub(now.mono_ms)));
+        if let Some(deadline) = self.ticks.set_deadline(idle_until) {
+            self.parts.inbox.set_deadline(deadline);
+        }
         self.parts.metrics.round_seconds.inc_by(begun.elapsed().as_secs_f64());
-        Ok(self.next_tick)
+        Ok(())
     }
 
     /// Takes the proofs of the last round. The caller sends them after it has let readers in again.
@@ -219,39 +233,31 @@ impl Rounds {
     }
 
     fn poll(&mut self, now: Now) -> Result<(), Fatal> {
+        self.polled = now;
         self.parts.agreed_clock.set(self.parts.node.corrected(now));
         let lanes = self.parts.lanes.as_mut().map(|lanes| lanes as &mut dyn Lanes);
         self.parts.node.poll_on(now, lanes, &mut self.outputs)
     }
 
-    fn tick(&mut self) -> Result<(), Fatal> {
-        let now = Instant::now();
-        let tick = self.parts.tick;
-        if now.saturating_duration_since(self.next_tick) > tick * TICKS_BEHIND_MAX {
-            self.next_tick = now;
-        }
-        while self.next_tick <= now {
-            self.handle(Input::Tick)?;
-            self.next_tick += tick;
+    /// Passes the ticks that the node has slept through, each with the time at which it was due.
+    fn make_up_ticks(&mut self, begun: Instant, now: Now) -> Result<(), Fatal> {
+        while let Some(late) = self.ticks.take_postponed(begun) {
+            let late_ms = (late.as_millis() as u64).min(now.mono_ms - self.polled.mono_ms);
+            let due = Now { mono_ms: now.mono_ms - late_ms, wall_ms: now.wall_ms.saturating_sub(late_ms) };
+            self.parts.node.handle(due, Input::Tick)?;
         }
         Ok(())
     }
 
-    fn handle(&mut self, input: Input) -> Result<(), Fatal> {
-        let (now, now_us) = self.parts.clock.precise_now();
-        self.parts.node.refine_time(now_us);
-        self.parts.node.handle(now, input)
-    }
-
-    fn take(&mut self, message: NodeMessage) -> Result<(), Fatal> {
+    fn take(&mut self, now: Now, message: NodeMessage) -> Result<(), Fatal> {
         match message {
             NodeMessage::Input(input) => {
                 if let Input::Unwatch { token } = &*input {
                     self.watches.remove(*token);
                 }
-                self.handle(*input)
+                self.parts.node.handle(now, *input)
             }
-            NodeMessage::Peer(from, message, _) => self.handle(Input::Peer { from, message }),
+            NodeMessage::Peer(from, message, _) => self.parts.node.handle(now, Input::Peer { from, message }),
             // The client has disconnected, so the cluster need not do the work.
             NodeMessage::Client(ClientRequest { reply, deadline, .. }) if reply.is_closed() => {
                 self.parts.observer.on_abandoned(deadline, Journey::default());
@@ -264,20 +270,20 @@ impl Rounds {
                     self.sharers.insert(token, (self.parts.node.group_of_read(&request), sharers));
                 }
                 self.waiting.insert(token, (reply, deadline));
-                self.handle(Input::Client { token, request: *request, deadline_ms })
+                self.parts.node.handle(now, Input::Client { token, request: *request, deadline_ms })
             }
             NodeMessage::Watch { token, request, events } => {
                 self.watches.insert(token, events);
-                self.handle(Input::Watch { token, request })
+                self.parts.node.handle(now, Input::Watch { token, request })
             }
             NodeMessage::Status(reply) => {
-                self.statuses.push((reply, self.parts.node.status(self.parts.clock.now())));
+                self.statuses.push((reply, self.parts.node.status(now)));
                 Ok(())
             }
             NodeMessage::Shrink(reply) => {
                 self.shrinks.retain(|reply| !reply.is_closed());
                 self.shrinks.push(reply);
-                self.parts.node.shrink(self.parts.clock.now());
+                self.parts.node.shrink(now);
                 Ok(())
             }
             NodeMessage::Rebuild { keyspace, reply } => {
@@ -289,12 +295,11 @@ impl Rounds {
                 Ok(())
             }
             NodeMessage::PrepareStop(done) => {
-                self.parts.node.prepare_stop(self.parts.clock.now());
+                self.parts.node.prepare_stop(now);
                 self.stopping = Some(done);
                 Ok(())
             }
             NodeMessage::View { keyspace, shard, session, index, reply } => {
-                let now = self.parts.clock.now();
                 let _ = reply.send(self.parts.node.view_shard(now, &keyspace, shard, &session, index));
                 Ok(())
             }
@@ -309,7 +314,6 @@ impl Rounds {
                 Ok(())
             }
             NodeMessage::Scrub { keyspace, shard, verify, reply } => {
-                let now = self.parts.clock.now();
                 self.verifying.begin(now, &mut self.parts.node, (&keyspace, shard, verify), reply);
                 Ok(())
             }

@@ -29,9 +29,10 @@ use crate::{
 
 /// Pause before a job that found no disk space is retried or reported again.
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(200);
-/// Interval at which the idle thread records progress, and checks whether the node's thread has released the data of
-/// the last checkpoint.
+/// Interval at which the idle thread checks whether the node's thread has released the data of the last checkpoint.
 const LET_GO_EVERY: Duration = Duration::from_millis(100);
+/// Interval at which the idle thread records progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 /// Most time for which one checkpoint pauses.
 const PAUSES_MAX: Duration = Duration::from_secs(10);
 /// Niceness of the thread, from 0 to 19. With a much lower priority, checkpoints would fall behind on a busy machine,
@@ -118,7 +119,8 @@ fn work(
     let mut replaced: Vec<ShrinkJob> = Vec::new();
     let (mut idle_since, mut paused) = (Instant::now(), Duration::ZERO);
     loop {
-        let received = jobs.recv_timeout(LET_GO_EVERY);
+        let holds_data = written.is_some() || !replaced.is_empty();
+        let received = jobs.recv_timeout(if holds_data { LET_GO_EVERY } else { PROGRESS_EVERY });
         // A busy node releases one checkpoint in the round in which it begins the next.
         written.take_if(|job| !job.is_read());
         replaced.retain(ShrinkJob::is_read);

@@ -84,7 +84,8 @@ impl Fixture {
         let mut taken = self.taken.borrow_mut();
         if taken.is_empty() {
             let mut batch = Vec::new();
-            self.inbox.wait(end);
+            self.inbox.set_deadline(end);
+            self.inbox.wait();
             self.inbox.take(&mut batch);
             taken.extend(batch);
         }
