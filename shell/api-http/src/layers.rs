@@ -1,47 +1,28 @@
-//! The two layers around every handler: [`MeasuredRoute`] outside, [`GuardedRoute`] inside.
+//! The work around every handler: [`measured`] outside, [`guarded`] inside.
 //!
-//! axum clones everything inside a layer for each request, once for each layer, and twice for a function as middleware.
-//! Further checks therefore belong in one of these two.
+//! Both wrap the handler itself. A layer of axum would add a clone of the route, and two boxed futures, to each request.
 
-use std::{
-    convert::Infallible,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
 use axum::{
-    extract::{MatchedPath, Request},
+    extract::Request,
     http::{HeaderName, Method, StatusCode, header::ACCEPT_ENCODING, request::Parts},
-    response::{IntoResponse, Response},
-    routing::Route,
+    response::IntoResponse,
 };
-use futures_util::future::BoxFuture;
 use gateway::trace::{self, Trace};
-use tower::{Service, ServiceExt};
 use tracing::{Instrument, Span};
 
 use super::{HttpApi, HttpProblem, RequestState, compression, leaders, login, options, session_headers};
+use crate::route::AnyHandler;
 
 /// Header with the zone of the responding node, for clients that prefer nodes nearby.
 const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
 
-/// A route that rejects requests which web browsers send on behalf of other sites, and logs the others in. It also
+/// A handler that rejects requests which web browsers send on behalf of other sites, and logs the others in. It also
 /// shortens and compresses responses, since the requests inside a batch do not pass it.
-#[derive(Clone)]
-pub(super) struct GuardedRoute(pub Route, pub Arc<HttpApi>);
-
-impl Service<Request> for GuardedRoute {
-    type Response = Response;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request) -> Self::Future {
-        let GuardedRoute(route, api) = self.clone();
+pub(super) fn guarded(handler: AnyHandler, api: Arc<HttpApi>) -> AnyHandler {
+    AnyHandler::of(move |request| {
+        let (handler, api) = (handler.clone(), api.clone());
         Box::pin(async move {
             let (mut head, body) = request.into_parts();
             if let Err(problem) = admit(&api, &mut head).await {
@@ -49,7 +30,7 @@ impl Service<Request> for GuardedRoute {
             }
             let accepted = head.headers.get(ACCEPT_ENCODING).filter(|_| head.method != Method::HEAD).cloned();
             let sent = session_headers::read_request(&mut head);
-            let mut response = route.oneshot(Request::from_parts(head, body)).await?;
+            let mut response = handler.handle(Request::from_parts(head, body)).await?;
             if let Some(sent) = sent.filter(|_| session_headers::is_long(&response)) {
                 response = Box::pin(session_headers::shorten(response, sent)).await;
             }
@@ -58,7 +39,7 @@ impl Service<Request> for GuardedRoute {
             }
             Ok(Box::pin(compression::compress(response, accepted)).await)
         })
-    }
+    })
 }
 
 /// Replaces the request's caller by the caller after the login.
@@ -74,29 +55,17 @@ async fn admit(api: &HttpApi, head: &mut Parts) -> Result<(), HttpProblem> {
     Ok(())
 }
 
-/// A route that knows the caller and runs in the trace of its request, and whose responses are counted.
-#[derive(Clone)]
-pub(super) struct MeasuredRoute(pub Route, pub Arc<HttpApi>);
-
-impl Service<Request> for MeasuredRoute {
-    type Response = Response;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, mut request: Request) -> Self::Future {
-        let (begun, api) = (Instant::now(), self.1.clone());
+/// A handler that knows the caller and runs in the trace of its request. Its responses are counted under `route`.
+pub(super) fn measured(handler: AnyHandler, route: &'static str, api: Arc<HttpApi>) -> AnyHandler {
+    AnyHandler::of(move |mut request| {
+        let (begun, api) = (Instant::now(), api.clone());
         let (method, uri) = (request.method().clone(), request.uri().clone());
-        let route = request.extensions().get().map_or("other", MatchedPath::as_str).to_owned();
         let mut trace = None;
         let handling = options::caller(&request).map(|mut caller| {
             caller.read_headers(request.headers());
             trace = caller.trace().cloned();
             request.extensions_mut().insert(RequestState { api: api.clone(), caller });
-            self.0.call(request)
+            handler.handle(request)
         });
         let span = trace.as_deref().map_or_else(Span::none, Trace::span);
         let answering = async move {
@@ -119,5 +88,5 @@ impl Service<Request> for MeasuredRoute {
             Ok(response)
         };
         Box::pin(answering.instrument(span))
-    }
+    })
 }

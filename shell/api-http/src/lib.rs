@@ -72,16 +72,17 @@ use axum::{
     Router,
     http::{Method, StatusCode, Uri},
 };
-use tower::layer::layer_fn;
 
-use layers::{GuardedRoute, MeasuredRoute};
 use problem::HttpProblem;
-use route::Route;
+use route::{AnyHandler, Route};
 use state::{HttpApi, RequestState};
 
 pub use console::ConsoleFiles;
 pub use server::serve;
 pub use state::HttpOptions;
+
+/// The label in the metrics for a path that no route has.
+const OTHER_ROUTE: &str = "other";
 
 /// All routes. The router `parts` serves the requests inside a batch.
 fn routes(parts: Router) -> impl Iterator<Item = Route> {
@@ -121,20 +122,15 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
     modules.into_iter().flatten()
 }
 
-fn router(state: Arc<HttpApi>) -> Router {
-    let parts = route::router(routes(Router::new()).filter(|route| route.is_batchable));
-    let guarding = state.clone();
-    let whole = route::router(routes(served(parts.fallback(no_route), &state)))
-        .layer(layer_fn(move |route| GuardedRoute(route, guarding.clone())));
-    // The fallback is added after the guard, so it needs no login.
-    served(whole.fallback(console::serve), &state)
-}
-
-fn served(routes: Router, state: &Arc<HttpApi>) -> Router {
-    let measuring = state.clone();
-    routes
-        .method_not_allowed_fallback(no_method)
-        .layer(layer_fn(move |route| MeasuredRoute(route, measuring.clone())))
+fn router(api: Arc<HttpApi>) -> Router {
+    let measured = |handler, path| layers::measured(handler, path, api.clone());
+    let no_method = |path| measured(AnyHandler::new(no_method), path);
+    let parts = route::router(routes(Router::new()).filter(|route| route.is_batchable), measured, no_method)
+        .fallback_service(measured(AnyHandler::new(no_route), OTHER_ROUTE));
+    let guarded = |handler, path| measured(layers::guarded(handler, api.clone()), path);
+    // The console's files need no login.
+    route::router(routes(parts), guarded, no_method)
+        .fallback_service(measured(AnyHandler::new(console::serve), OTHER_ROUTE))
 }
 
 async fn no_route(uri: Uri) -> HttpProblem {

@@ -18,14 +18,14 @@ use prometheus_client::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ResponseLabels {
     method: &'static str,
-    route: String,
+    route: &'static str,
     status: u16,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RouteLabels {
     method: &'static str,
-    route: String,
+    route: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -62,13 +62,10 @@ impl HttpMetrics {
     }
 
     /// Records a response. `route` is the route's pattern, or `other`.
-    pub(crate) fn answered(&self, method: &Method, route: String, status: StatusCode, time: Duration) {
+    pub(crate) fn answered(&self, method: &Method, route: &'static str, status: StatusCode, time: Duration) {
         let method = method_name(method);
-        let labels = RouteLabels { method, route };
-        self.seconds.get_or_create(&labels).observe(time.as_secs_f64());
-        self.requests
-            .get_or_create(&ResponseLabels { method, route: labels.route, status: status.as_u16() })
-            .inc();
+        self.seconds.get_or_create(&RouteLabels { method, route }).observe(time.as_secs_f64());
+        self.requests.get_or_create(&ResponseLabels { method, route, status: status.as_u16() }).inc();
     }
 
     /// Records calls that a batch or a pipeline saved.

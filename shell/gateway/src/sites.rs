@@ -36,8 +36,8 @@ impl Sites {
     /// # Errors
     /// `INVALID_ARGUMENT`, naming the header at fault.
     pub fn check(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
-        let host = host_of(uri, headers);
-        if let (Some(_), Some(host)) = (&self.0, &host)
+        if self.0.is_some()
+            && let Some(host) = host_of(uri, headers)
             && !self.answers_as(host.host())
         {
             return Err(Problem::not_applied(
@@ -52,7 +52,9 @@ impl Sites {
             None => headers.get(ORIGIN).map(|origin| (ORIGIN, origin)),
         };
         let Some((name, value)) = foreign else { return Ok(()) };
-        if name == ORIGIN && value.to_str().is_ok_and(|origin| self.is_own(origin, host.as_ref())) {
+        if name == ORIGIN
+            && value.to_str().is_ok_and(|origin| self.is_own(origin, host_of(uri, headers).as_ref()))
+        {
             return Ok(());
         }
         Err(Problem::not_applied(

@@ -43,17 +43,17 @@ handler!(a A, b B, c C);
 handler!(a A, b B, c C, d D);
 handler!(a A, b B, c C, d D, e E);
 
-type ResponseFuture = BoxFuture<'static, Result<Response, Infallible>>;
+pub(crate) type ResponseFuture = BoxFuture<'static, Result<Response, Infallible>>;
 
 /// Any handler, as a service.
 #[derive(Clone)]
-pub(super) struct AnyHandler(Arc<dyn Fn(Request) -> ResponseFuture + Send + Sync>);
+pub(crate) struct AnyHandler(Arc<dyn Fn(Request) -> ResponseFuture + Send + Sync>);
 
 impl AnyHandler {
-    pub(super) fn new<A: FromRequest<(), M> + Send + 'static, M: 'static>(
+    pub(crate) fn new<A: FromRequest<(), M> + Send + 'static, M: 'static>(
         handler: impl Handler<A>,
     ) -> AnyHandler {
-        AnyHandler(Arc::new(move |request| {
+        AnyHandler::of(move |request| {
             let handler = handler.clone();
             Box::pin(async move {
                 let handling = match A::from_request(request, &()).await {
@@ -62,7 +62,16 @@ impl AnyHandler {
                 };
                 Ok(handling.await.into_response())
             })
-        }))
+        })
+    }
+
+    /// A handler of the whole request.
+    pub(crate) fn of(handle: impl Fn(Request) -> ResponseFuture + Send + Sync + 'static) -> AnyHandler {
+        AnyHandler(Arc::new(handle))
+    }
+
+    pub(crate) fn handle(&self, request: Request) -> ResponseFuture {
+        self.0(request)
     }
 }
 
@@ -76,6 +85,6 @@ impl Service<Request> for AnyHandler {
     }
 
     fn call(&mut self, request: Request) -> ResponseFuture {
-        self.0(request)
+        self.handle(request)
     }
 }

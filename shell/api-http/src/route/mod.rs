@@ -15,7 +15,8 @@ use axum::{
 };
 
 pub(crate) use content::{Content, ResponseHeaders};
-use handler::{AnyHandler, Handler};
+pub(crate) use handler::AnyHandler;
+use handler::Handler;
 pub(crate) use parameters::Parameter;
 
 /// Error statuses of most reads in a keyspace.
@@ -129,15 +130,21 @@ impl Route {
 /// Statuses for a body that is too slow or too large.
 const BODY_ERRORS: &[u16] = &[408, 413];
 
-/// The router that serves these routes.
-pub(crate) fn router(routes: impl IntoIterator<Item = Route>) -> Router {
+/// The router that serves these routes. `wrap` gets each handler with its path, and `no_method` makes the handler for a
+/// path's other methods.
+pub(crate) fn router(
+    routes: impl IntoIterator<Item = Route>,
+    wrap: impl Fn(AnyHandler, &'static str) -> AnyHandler,
+    no_method: impl Fn(&'static str) -> AnyHandler,
+) -> Router {
     let mut paths: BTreeMap<&str, MethodRouter> = BTreeMap::new();
     for route in routes {
         let filter = MethodFilter::try_from(route.method).expect("routes have standard methods");
         let empty = route.path.rsplit_once("{*").filter(|_| route.may_end_empty).map(|(empty, _)| empty);
         for path in empty.into_iter().chain([route.path]) {
-            let methods = paths.remove(path).unwrap_or_default();
-            paths.insert(path, methods.on_service(filter, route.handler.clone()));
+            let methods =
+                paths.remove(path).unwrap_or_else(|| MethodRouter::new().fallback_service(no_method(path)));
+            paths.insert(path, methods.on_service(filter, wrap(route.handler.clone(), path)));
         }
     }
     paths.into_iter().fold(Router::new(), |router, (path, methods)| router.route(path, methods))
