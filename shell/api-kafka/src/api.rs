@@ -29,6 +29,7 @@ use super::{
     frames::Frames,
     groups::Coordinator,
     keyspace::{FIRST_SHARD, Keyspace},
+    racks::CurrentReplicas,
     workers::Workers,
 };
 use server_config::KafkaDoor;
@@ -65,6 +66,7 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
             memory: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),
             connections: AtomicU64::new(1),
             departures: Departures::default(),
+            current_replicas: CurrentReplicas::default(),
             closes_logged: LogLimit::default(),
             unserved_logged: LogLimit::default(),
             gateway,
@@ -90,6 +92,7 @@ struct SharedState {
     memory: Arc<Semaphore>,
     connections: AtomicU64,
     departures: Departures,
+    current_replicas: CurrentReplicas,
     closes_logged: LogLimit,
     /// The limit for requests that are not served. Their clients get no error, so other lines must not displace these.
     unserved_logged: LogLimit,
@@ -136,6 +139,10 @@ impl KafkaApi {
         let members = self.gateway().members();
         let announced = members.iter().filter(|member| is_announced(NodeId(member.node)));
         announced.filter_map(|member| self.config().broker(member, self.shared.port_number)).collect()
+    }
+
+    pub(super) fn current_replicas(&self) -> &CurrentReplicas {
+        &self.shared.current_replicas
     }
 
     /// The IDs of the brokers that have left recently.

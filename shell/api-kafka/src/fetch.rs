@@ -14,7 +14,14 @@ use stream::{
     limits::FETCH_BYTES_MAX,
 };
 
-use super::{Call, Close, Response, leader::Leaders, message_sets, metadata::Redirect, restored};
+use super::{
+    Call, Close, Response,
+    leader::{Leaders, check_epoch},
+    message_sets,
+    metadata::Redirect,
+    racks::{FollowedShards, Rack},
+    restored,
+};
 
 /// Longest wait for records. The node keeps the fetch of a client that has disconnected until then.
 const WAIT_MS_MAX: u64 = 30_000;
@@ -43,11 +50,23 @@ pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
         Err(failure) => (Err(failure.code(Role::Reader)), None),
     };
     let mut redirect = Redirect::new(call.kafka_api());
-    let by_id = call.version() >= IDS_FROM;
+    let (keyspace, by_id) = (call.kafka_api().keyspace(), call.version() >= IDS_FROM);
+    let preferred = Rack::named(call.kafka_api(), &request.rack_id).preferred(call.kafka_api()).await;
+    let known = (!preferred.is_empty()).then(|| (keyspace.last_topics(), keyspace.shards()));
+    let nearer = |topic: &FetchTopic<FetchPartition>, index: i32| {
+        let (topics, shards) = known.as_ref()?;
+        preferred.get(&find(topics, topic, by_id).ok()?.shard_of(index.cast_unsigned(), *shards)).copied()
+    };
     let mut answer = |topic: &FetchTopic<FetchPartition>, part: &FetchPartition| {
         let results = results.as_mut().map_err(|code| *code);
         let answer = match results.and_then(|results| results.next().expect("one for each partition")) {
-            Ok(fetched) => records(fetched),
+            Ok(fetched) => match nearer(topic, part.partition) {
+                Some(preferred_read_replica) => FetchedPartition {
+                    preferred_read_replica,
+                    ..records(FetchedBatches { batches: Vec::new(), aborted: Vec::new(), ..fetched })
+                },
+                None => records(fetched),
+            },
             Err(error_code) => FetchedPartition {
                 error_code,
                 current_leader: redirect.after(
@@ -92,7 +111,14 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
             topic.partitions.iter().all(|part| part.partition.cast_unsigned() < count)
         })
     };
-    let (topics, mut leaders) = (keyspace.topics_to_lead(has_all).await?, Leaders::new(keyspace));
+    let own = call.kafka_api().gateway().node_id();
+    let is_near = Rack::named(call.kafka_api(), &request.rack_id).has(own);
+    let topics = if is_near {
+        keyspace.recent_topics(has_all).await?
+    } else {
+        keyspace.topics_to_lead(has_all).await?
+    };
+    let (mut leaders, mut followed) = (Leaders::new(keyspace), FollowedShards::default());
     let readable = call.topics();
     readable.prepare(request.topics.iter().filter_map(|topic| name_of(&topics, topic, by_id))).await;
     let (mut parts, mut ids) = (Vec::new(), Vec::new());
@@ -102,9 +128,14 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
         for part in &topic.partitions {
             let added = async {
                 let stream = stream?;
-                let leader =
-                    leaders.of(stream, part.partition).await.map_err(|failure| failure.code(Role::Reader))?;
-                leader.check_epoch(part.current_leader_epoch)?;
+                let (lead, is_followed) = match leaders.of(stream, part.partition).await {
+                    Err(Failure::Refused(Refusal::OtherTerm)) if is_near => {
+                        let shard = stream.shard_of(part.partition.cast_unsigned(), keyspace.shards());
+                        (followed.add(keyspace, own, shard, by_id).await, true)
+                    }
+                    leader => (leader.map(|leader| leader.lead()), false),
+                };
+                check_epoch(lead.map_err(|failure| failure.code(Role::Reader))?, part.current_leader_epoch)?;
                 // Negative numbers become too large, and are refused as such.
                 let at = Partition::new(&stream.name, part.partition.cast_unsigned());
                 parts.push(FetchPart {
@@ -112,7 +143,7 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
                     offset: part.fetch_offset.cast_unsigned(),
                     max_bytes: amount(part.partition_max_bytes),
                 });
-                Ok::<u64, Code>(stream.id)
+                Ok::<_, Code>((stream.id, is_followed))
             };
             ids.push(added.await);
         }
@@ -130,10 +161,16 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
     let located = if fetch.parts.is_empty() && fetch.wait_ms == 0 {
         LocatedBlocks::empty(max_bytes)
     } else {
-        let only_shard = if let [only] = leaders[..] { Some(only.shard()) } else { None };
-        let mut losses: FuturesUnordered<_> = leaders.iter().map(|leader| leader.lost()).collect();
+        let leads: Vec<_> =
+            leaders.iter().map(|leader| (leader.shard(), leader.lead())).chain(followed.all()).collect();
+        let only_shard = if let [(only, _)] = leads[..] { Some(only) } else { None };
+        let mut losses: FuturesUnordered<_> = leads.iter().map(|(_, lead)| keyspace.ended(*lead)).collect();
+        let has_followers = leads.len() > leaders.len();
         tokio::select! {
-            located = keyspace.locate(only_shard, fetch) => located?,
+            located = keyspace.locate(only_shard, followed.session, fetch) => match located {
+                Err(failure) if has_followers && !failure.is_denial() => return Err(Refusal::OtherTerm.into()),
+                located => located?,
+            },
             Some(()) = losses.next() => return Err(Refusal::OtherTerm.into()),
         }
     };
@@ -145,7 +182,9 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
         }
     }
     let mut results = results.into_iter();
-    let mut next = |id| match results.next().expect("one for each part") {
+    let mut next = |(id, is_followed)| match results.next().expect("one for each part") {
+        // The follower may not have the offset or the topic yet, so the leader decides.
+        Err(_) if is_followed => Err(Code::NOT_LEADER_OR_FOLLOWER),
         Ok(fetched) if by_id && fetched.id != id => Err(Code::UNKNOWN_TOPIC_ID),
         result => result.map_err(|refusal| Failure::from(refusal).code(Role::Reader)),
     };

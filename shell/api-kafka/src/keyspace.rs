@@ -10,7 +10,7 @@ use access::Need;
 use gateway::{Caller, Gateway, Lead, LogLimit, NodeHandle, Scope, connections::Stopped, unexpected};
 use kafka::{Failure, Topics};
 use keyspace::Outcome;
-use node::{Op, Options, ReplyBody, Request};
+use node::{GroupStatus, Op, Options, ReplyBody, Request};
 use stream::{Answer, Change, ChangeResult, Command, Fetch, LocatedBlocks, Overview, Query, Refusal};
 use tokio::time::timeout;
 use types::{
@@ -221,10 +221,31 @@ impl Keyspace {
         Ok((answer?, receipt.session))
     }
 
-    /// Finds batches in the local replica of one shard, or else of each partition's shard.
-    pub(super) async fn locate(&self, shard: Option<u32>, fetch: Fetch) -> Result<LocatedBlocks, Failure> {
-        let time_limit = TIME_LIMIT + Duration::from_millis(fetch.wait_ms);
-        let scope = Scope::new(&self.shared.name, time_limit).with(Options { shard, ..Options::default() });
+    /// A shard's position at a read level, unless its leader takes long to confirm it.
+    pub(super) async fn position(&self, shard: u32, read: Read) -> Result<SessionToken, Failure> {
+        let scope = Scope::new(&self.shared.name, CONFIRM_TIMEOUT).with(reading(Some(shard), read));
+        Ok(self.prechecked.query_streams(scope, Query::Version).await?.1.session)
+    }
+
+    /// The status of this node's replicas of the keyspace.
+    pub(super) async fn own_groups(&self) -> Vec<GroupStatus> {
+        let mut groups = self.shared.server.status().await.map(|status| status.groups).unwrap_or_default();
+        groups.retain(|group| group.keyspace == self.shared.name);
+        groups
+    }
+
+    /// Finds batches in the local replica of one shard, or else of each partition's shard. A replica first reaches its
+    /// position in `session`.
+    pub(super) async fn locate(
+        &self,
+        shard: Option<u32>,
+        session: SessionToken,
+        fetch: Fetch,
+    ) -> Result<LocatedBlocks, Failure> {
+        let patience = if session == SessionToken::default() { TIME_LIMIT } else { CONFIRM_TIMEOUT };
+        let time_limit = patience + Duration::from_millis(fetch.wait_ms);
+        let scope =
+            Scope::new(&self.shared.name, time_limit).with(Options { shard, session, ..Options::default() });
         Ok(self.paced.locate(scope, fetch).await?.0)
     }
 
@@ -328,10 +349,18 @@ impl Keyspace {
         &self,
         suffice: impl Fn(&Topics) -> bool,
     ) -> Result<Arc<Topics>, Failure> {
-        let has_one_shard = self.shards() == 1;
-        if has_one_shard {
+        if self.shards() == 1 {
             self.own_lead(FIRST_SHARD).await?;
         }
+        self.recent_topics(suffice).await
+    }
+
+    /// Like [`Keyspace::topics_to_lead`], at any node.
+    pub(super) async fn recent_topics(
+        &self,
+        suffice: impl Fn(&Topics) -> bool,
+    ) -> Result<Arc<Topics>, Failure> {
+        let has_one_shard = self.shards() == 1;
         let is_current = self.known().checked.is_some_and(|(_, until)| Instant::now() < until);
         match Some(self.last_topics()).filter(|topics| suffice(topics)) {
             Some(last) if is_current => Ok(last),

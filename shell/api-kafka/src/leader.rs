@@ -69,6 +69,15 @@ pub(super) fn epoch_of(term: u64) -> i32 {
     i32::try_from(term).unwrap_or(i32::MAX)
 }
 
+/// Checks the leader epoch that a client knows; -1 stands for none.
+pub(super) fn check_epoch(lead: Lead, epoch: i32) -> Result<(), Code> {
+    match epoch.cmp(&epoch_of(lead.term)) {
+        Ordering::Less if epoch >= 0 => Err(Code::FENCED_LEADER_EPOCH),
+        Ordering::Greater => Err(Code::UNKNOWN_LEADER_EPOCH),
+        _ => Ok(()),
+    }
+}
+
 impl Leader {
     /// Fails with `OtherTerm` unless this node leads.
     pub(super) async fn of(keyspace: &Arc<Keyspace>, shard: u32) -> Result<Leader, Failure> {
@@ -84,6 +93,10 @@ impl Leader {
         self.shard
     }
 
+    pub(super) fn lead(&self) -> Lead {
+        self.lead
+    }
+
     pub(super) fn term(&self) -> u64 {
         self.lead.term
     }
@@ -93,13 +106,8 @@ impl Leader {
         (self.lead.group, self.term()) < (other.lead.group, other.term())
     }
 
-    /// Checks the leader epoch that a client knows; -1 stands for none.
     pub(super) fn check_epoch(&self, epoch: i32) -> Result<(), Code> {
-        match epoch.cmp(&epoch_of(self.term())) {
-            Ordering::Less if epoch >= 0 => Err(Code::FENCED_LEADER_EPOCH),
-            Ordering::Greater => Err(Code::UNKNOWN_LEADER_EPOCH),
-            _ => Ok(()),
-        }
+        check_epoch(self.lead, epoch)
     }
 
     /// Completes when the term ends or the server stops.

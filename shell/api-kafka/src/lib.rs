@@ -26,6 +26,7 @@ mod offsets;
 mod permissions;
 mod produce;
 mod quorum;
+mod racks;
 mod restored;
 mod security;
 mod topics;
