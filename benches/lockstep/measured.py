@@ -7,7 +7,7 @@ import statistics
 import tempfile
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Literal, Self
 
@@ -26,6 +26,7 @@ NODES = 3
 QUIET_S = 1.1
 # The status of gRPC for a read of a compacted revision.
 OUT_OF_RANGE = 11
+SLOW_ETCD = ("--heartbeat-interval=500", "--election-timeout=5000")
 
 
 def ask(port: int, method: str, path: str, body: object = None) -> bytes:
@@ -89,6 +90,13 @@ class SystemWithHistory(System):
 
     def revision(self) -> int:
         return int(self.read(self.ports(ETCD)[0])["header"]["revision"])
+
+    def leader_port(self) -> int:
+        def leads(port: int) -> bool:
+            status = json.loads(ask(port, "POST", "/v3/maintenance/status", {}))
+            return bool(status.get("leader") == status["header"]["member_id"])
+
+        return next(filter(leads, self.ports(ETCD)))
 
     def check_history(self, kept: int, compacted: int) -> None:
         """Fails unless every node serves one revision, and has compacted the other."""
@@ -177,13 +185,14 @@ class Quorate(SystemWithHistory):
 class Etcd(SystemWithHistory):
     """Its timeouts are as slow as Quorate's. Only `settle` compacts it, since each compaction visits all keys."""
 
-    def __init__(self, binary: str, revisions_max: int | None) -> None:
+    def __init__(self, binary: str, revisions_max: int | None, timers: Sequence[str] = SLOW_ETCD) -> None:
         super().__init__()
         self.name, self.revisions_max, self._binary = f"etcd {etcd_servers.version(binary)}", revisions_max, binary
         self._compacted = self._compactions = 0
+        self._timers = timers
 
     def start(self, folder: str) -> None:
-        flags = ["--heartbeat-interval=500", "--election-timeout=5000", f"--quota-backend-bytes={8 << 30}"]
+        flags = [*self._timers, f"--quota-backend-bytes={8 << 30}"]
         cluster = self.enter_context(etcd_servers.Etcd(self._binary, folder, NODES, flags))
         self.pids, self._ports = cluster.pids(), list(cluster.clients)
 

@@ -90,11 +90,11 @@ LOADS = {
 class Clients(contextlib.ExitStack):
     """The connections of one load to one system. Equal seeds give equal keys and values."""
 
-    def __init__(self, system: System, load: Load, seed: str) -> None:
+    def __init__(self, system: System, load: Load, seed: str, ports: Sequence[int] = ()) -> None:
         super().__init__()
         self.failures: list[str] = []
         self._load, self._dice = load, Random(seed)
-        ports, connect = system.ports(load.api), CONNECTIONS[load.api]
+        ports, connect = ports or system.ports(load.api), CONNECTIONS[load.api]
         self._connections = [connect(ports[number % len(ports)], system.login) for number in range(load.connections)]
         for connection in self._connections:
             self.callback(connection.close)
