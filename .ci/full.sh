@@ -249,7 +249,7 @@ step_streams() {
 step kafka waits 40 "Kafka's clients, bad input, a full disk, faults" \
     release python-client kafka-libraries kcat mount npm go /usr/share/gocode/src/github.com/Shopify/sarama
 step_kafka() {
-    each process_in_venv kafka_clients/{clients,bad_input,full_disk,faults}
+    each process_in_venv kafka_clients/{clients,bad_input,full_disk,faults,racks}
 }
 
 # The needs of the tests with Kafka's own programs and its Go clients.
@@ -419,7 +419,8 @@ step nodes waits 30 "the pages about changes of nodes, refused nodes, and disks 
     markdown release curl ip mount faketime releases
 step_nodes() {
     each with_old_release operator_pages topology_refusals disks lost_disks
-    process operator_pages --only recover
+    process operator_pages --only recover recover_stopped
+    process recover_run
 }
 
 step members waits 15 "changes of nodes with etcdctl, etcd's Go client and librdkafka" \

@@ -146,31 +146,41 @@ def deploy(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return f"{commands} commands leave three voters with TLS"
 
 
-def recover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with with_spares(options.old or options.binary, folder) as cluster:
-        cluster.cli("put", "greeting", "hello", "--ack", "all")
-        cluster.stop()
-        cluster.binary = options.binary
-        endpoint = cluster.endpoint()
-        os.symlink(options.binary, Path(folder, "quorate"))
-        environment = {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}", "QUORATE_ENDPOINTS": endpoint}
+def after_loss(page: str, *, is_running: bool) -> harness.Part:
+    """Returns the test of a page that recovers node 0 of three nodes."""
 
-        def execute(command: str) -> subprocess.CompletedProcess[str]:
-            if command.startswith("quorate get"):
+    def part(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+        with with_spares(options.old or options.binary, folder) as cluster:
+            cluster.cli("put", "greeting", "hello", "--ack", "all")
+            cluster.stop()
+            cluster.binary = options.binary
+            endpoint = cluster.endpoint()
+            os.symlink(options.binary, Path(folder, "quorate"))
+            environment = {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}", "QUORATE_ENDPOINTS": endpoint}
+            if is_running:
+                cluster.start(0)
+                wait_until("node 0 runs", lambda: cluster.status(0))
+
+            def execute(command: str) -> subprocess.CompletedProcess[str]:
+                if command.startswith("quorate get"):
+                    cluster.wait_ready([0])
+                return subprocess.run(
+                    ["/bin/bash", "-c", command], cwd=folder, env=environment, timeout=COMMAND_SECONDS, **AS_TERMINAL
+                )
+
+            commands = replay(page, execute)
+            if not is_running:
                 cluster.start(0).wait_ready([0])
-            return subprocess.run(
-                ["/bin/bash", "-c", command], cwd=folder, env=environment, timeout=COMMAND_SECONDS, **AS_TERMINAL
-            )
+            cluster.exits_with(1, "was removed from the cluster")
+            for node in (3, 4):
+                cluster.invite(node)
+                cluster.start(node)
+            cluster.wait_voters([0, 3, 4])
+            cluster.kill(0)
+            assert cluster.cli("get", "greeting", "--timeout-ms", "20000", at=[3, 4]).strip() == "hello"
+        return f"{commands} commands recover node 0, a lost node exits, and the cluster grows to three nodes again"
 
-        commands = replay("docs/operating/recover.md", execute)
-        cluster.exits_with(1, "was removed from the cluster")
-        for node in (3, 4):
-            cluster.invite(node)
-            cluster.start(node)
-        cluster.wait_voters([0, 3, 4])
-        cluster.kill(0)
-        assert cluster.cli("get", "greeting", "--timeout-ms", "20000", at=[3, 4]).strip() == "hello"
-    return f"{commands} commands recover node 0, a lost node exits, and the cluster grows to three nodes again"
+    return part
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
@@ -182,7 +192,8 @@ PAGES = {
     "grow": on_machines("grow", founders=1, voters=[0, 1, 2]),
     "nodes": on_machines("nodes", founders=3, voters=[4, 5, 6]),
     "certificates": on_machines("certificates", founders=3, voters=[0, 1, 2]),
-    "recover": recover,
+    "recover": after_loss("docs/operating/recover.md", is_running=True),
+    "recover_stopped": after_loss("docs/reference/recovery.md", is_running=False),
 }
 
 if __name__ == "__main__":

@@ -88,6 +88,7 @@ const NAMES: &[(Place, &[&str], Treatment)] = &[
     (Place::File, &["SHARDS"], Rebuilt),
     (Place::File, &["LOCK", "RESERVE", "probe.unfinished", "snapshot-", "differs-"], OWN_NODES),
     (Place::File, &["access.proof", "audit.open", "root-request", "root-answer"], OWN_NODES),
+    (Place::File, &["RECOVERY", "recover-request", "recover-answer"], OWN_NODES),
 ];
 
 /// The treatment of the state with this key or name; `None` if its kind is unknown.

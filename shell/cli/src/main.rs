@@ -158,7 +158,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Node(args) => erased(nodes::run(args.command, json)).await,
         Command::Placer(command) => erased(placer::run(command, json)).await,
         Command::Shard(command) => erased(placer::shard(command, json)).await,
-        Command::Recover(args) => recover::run(args.command, json),
+        Command::Recover(args) => erased(recover::run(args.command, json)).await,
         Command::Conflicts(args) => erased(conflicts::run(args, json)).await,
         Command::Provisional(args) => erased(provisional::writes::run(args, json)).await,
         Command::Differences(args) => erased(provisional::differences::run(args, json)).await,

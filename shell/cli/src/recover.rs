@@ -1,4 +1,4 @@
-//! `quorate recover`: the way back from a lost majority, on the data directories of stopped nodes.
+//! `quorate recover`: the way back from a lost majority, with running or with stopped survivors.
 
 use std::{
     fs::{self, File},
@@ -6,16 +6,17 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::atomic::Ordering,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use offline::{ApplyOutcome, Inspection, OfflineError, Plan, PlanRequest, name_nodes};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
-use types::{GroupId, NodeId};
+use server::{RecoveryOrder, RecoveryOutcome, RecoveryStep, order_recovery};
+use types::{Applied, GroupId, NodeId};
 
 use crate::{
-    args::RecoverCommand,
+    args::{RecoverCommand, RecoverRun, RecoveryConsent},
     failure::Failure,
     output::{say, tell},
     progress::Progress,
@@ -24,20 +25,96 @@ use crate::{
 /// Largest inspection or plan, in bytes.
 const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
+/// Time without progress after which `recover run` names the survivors that it waits for.
+const NAME_AWAITED_EVERY: Duration = Duration::from_secs(15);
+
 /// Runs a step of `quorate recover`.
 ///
 /// # Errors
 /// If the step is refused, or a file cannot be used.
-pub fn run(command: RecoverCommand, json: bool) -> Result<(), Failure> {
+pub async fn run(command: RecoverCommand, json: bool) -> Result<(), Failure> {
     match command {
+        RecoverCommand::Run(args) => with_running_nodes(&args, json).await,
         RecoverCommand::Inspect { data_dir } => inspect(&data_dir, json),
         RecoverCommand::Plan { inspections, lost, undone } => plan(&inspections, lost, undone, json),
-        RecoverCommand::Apply { plan, data_dir, accept_data_loss, accept_empty } => {
+        RecoverCommand::Apply { plan, data_dir, consent } => {
             let plan: Plan = read(&plan, "plan")?;
-            check_consent(&plan, accept_data_loss, accept_empty, json)?;
+            check_consent(&plan, consent, json)?;
             apply(&plan, &data_dir, json)
         }
     }
+}
+
+/// Runs `quorate recover run`.
+async fn with_running_nodes(args: &RecoverRun, json: bool) -> Result<(), Failure> {
+    let lost: Vec<NodeId> = args.lost.iter().copied().map(NodeId).collect();
+    let mut next =
+        if args.cancel { RecoveryOrder::Cancel } else { RecoveryOrder::Plan { lost: lost.clone() } };
+    let mut is_accepted = false;
+    loop {
+        match order(&args.data_dir, next, json).await? {
+            RecoveryOutcome::Planned { id, plan } => {
+                if let Err(failure) = check_consent(&plan, args.consent, json) {
+                    if json {
+                        print_document(&plan, json);
+                    }
+                    let step = failure.next_step.clone().unwrap_or_default();
+                    return Err(Failure::usage(format!("{failure} yet, but the survivors are closed"))
+                        .next(format!("{step}; --cancel opens them without a recovery")));
+                }
+                if !json && !is_accepted {
+                    print_risks(&plan);
+                }
+                (next, is_accepted) = (RecoveryOrder::Accept { id }, true);
+            }
+            RecoveryOutcome::Recovered { is_changed, survivors } if json => {
+                say!("{}", json!({"changed": is_changed, "survivors": survivors, "lost": lost}));
+                return Ok(());
+            }
+            RecoveryOutcome::Recovered { is_changed, survivors } => {
+                let state = if is_changed { "recovered" } else { "was already recovered" };
+                say!("the cluster {state} with {}", name_nodes(&survivors));
+                tell!("  next: see `quorate lost-writes`, and add nodes with `quorate node add`");
+                return Ok(());
+            }
+            RecoveryOutcome::Cancelled { is_changed } => {
+                match (json, is_changed) {
+                    (true, _) => say!("{}", json!({"changed": is_changed})),
+                    (false, true) => say!("cancelled the recovery; the survivors open again"),
+                    (false, false) => say!("no recovery is under way"),
+                }
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Gives an order to the coordinator, and shows which survivors it waits for.
+async fn order(data_dir: &Path, order: RecoveryOrder, json: bool) -> Result<RecoveryOutcome, Failure> {
+    let mut shown: Option<(Progress, RecoveryStep, Instant)> = None;
+    let mut show = |step: &RecoveryStep| {
+        let doing = if step.is_applying { "recovering" } else { "inspecting" };
+        let new_bar = || Progress::counting(doing, "nodes", Some(step.survivors as u64), json);
+        let (bar, last, since) = shown.get_or_insert_with(|| (new_bar(), step.clone(), Instant::now()));
+        let done = (step.survivors - step.awaited.len()) as u64;
+        bar.add_paths(done.saturating_sub(bar.paths.load(Ordering::Relaxed)));
+        if last != step {
+            (*last, *since) = (step.clone(), Instant::now());
+        } else if since.elapsed() >= NAME_AWAITED_EVERY && !json {
+            *since = Instant::now();
+            bar.say(&format!("waiting for {}; each must be running", name_nodes(&step.awaited)));
+        }
+    };
+    let outcome = order_recovery(data_dir, order, &mut show).await;
+    shown.iter().for_each(|(bar, ..)| bar.finish());
+    outcome.map_err(|problem| {
+        let effect = if problem.applied == Applied::NotApplied {
+            "nothing was changed"
+        } else {
+            "a recovery may be under way"
+        };
+        Failure::error(format!("{}; {effect}", problem.message)).next(problem.next_step)
+    })
 }
 
 fn inspect(data_dir: &Path, json: bool) -> Result<(), Failure> {
@@ -65,13 +142,8 @@ fn plan(files: &[PathBuf], lost: Vec<u64>, undone: u8, json: bool) -> Result<(),
     Ok(())
 }
 
-fn check_consent(
-    plan: &Plan,
-    accepts_data_loss: bool,
-    accepts_empty: bool,
-    json: bool,
-) -> Result<(), Failure> {
-    if !accepts_data_loss {
+fn check_consent(plan: &Plan, consent: RecoveryConsent, json: bool) -> Result<(), Failure> {
+    if !consent.accept_data_loss {
         if !json {
             print_risks(plan);
         }
@@ -90,7 +162,7 @@ fn check_consent(
             )
         })
         .collect();
-    if !accepts_empty && !empty.is_empty() {
+    if !consent.accept_empty && !empty.is_empty() {
         let message = format!("no survivor has data of {}; nothing was changed", empty.join(", "));
         return Err(
             Failure::usage(message).next("inspect further disks, or repeat this command with --accept-empty")

@@ -2,7 +2,9 @@
 
 use std::{
     io::{self, Read, Write},
+    os::unix::process::CommandExt,
     path::Path,
+    process::Command,
     thread,
 };
 
@@ -92,6 +94,7 @@ async fn serve(args: Server) -> Result<(), Failure> {
     };
     let ended = match server::run(config, console::respond, shutdown, ready).await {
         Ok(()) => return Ok(()),
+        Err(ServerError::Restart) => return Err(start_again()),
         Err(ServerError::Left(reason)) => {
             server::stderr::write_line(&format!("quorate: {reason}"));
             Ok(())
@@ -108,6 +111,20 @@ async fn serve(args: Server) -> Result<(), Failure> {
         let _ = writeln!(io::stdout(), "{}", json!({ "event": "removed", "node": node }));
     }
     ended
+}
+
+/// Replaces this process by a new one with the same ID and arguments, so that no service manager is needed. Returns only
+/// if that fails.
+fn start_again() -> Failure {
+    server::stderr::flush();
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    let error = match std::env::current_exe() {
+        Ok(program) => Command::new(program).arg0(name).args(arguments).exec(),
+        Err(error) => error,
+    };
+    Failure::error(format!("the node cannot start again by itself: {error}"))
+        .next("start it; the recovery then continues")
 }
 
 /// Runs `quorate server --check`.

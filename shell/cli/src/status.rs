@@ -87,7 +87,7 @@ fn show_overview(overview: &Overview, verdict: &HealthVerdict<'_>, json: bool) -
         }
         (None, _) if overview.nodes.iter().all(|node| node.answer.is_err()) => {
             Err(Failure::new(Exit::Unavailable, "no endpoint answers")
-                .next("see the cause beside each endpoint; start a cluster with `quorate dev`, or name one with --endpoints"))
+                .next("see the cause beside each endpoint; if no node runs, start a cluster with `quorate dev`, or name one with --endpoints"))
         }
         (None, _) => Err(Failure::new(Exit::Unavailable, "no node leads").next(next)),
     }

@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, watch};
 use types::{ClusterId, NodeId, Problem, Timing, phrases::SLOW_LINK};
 
 use crate::{
-    access::{AccessCollector, AccessOptions, AccessState, audit::Audit, starting},
+    access::{AccessCollector, AccessOptions, AccessState, audit::Audit},
     admission::FreeMemory,
     bound_clients::BoundClients,
     caller::Caller,
@@ -188,7 +188,12 @@ impl Gateway {
     }
 
     pub(crate) fn running(&self) -> Result<&Arc<RunningNode>, Problem> {
-        self.0.node.get().ok_or_else(starting)
+        self.0.node.get().ok_or_else(|| self.0.access.not_running())
+    }
+
+    /// Sets the error for all requests of a server that will not [open](Gateway::open) its node.
+    pub fn stay_closed(&self, refusal: Problem) {
+        self.0.access.closure.get_or_init(|| refusal);
     }
 
     /// The node, for requests on behalf of this caller; an `UNAVAILABLE` error while it starts.

@@ -5,7 +5,7 @@ mod copy;
 
 use std::{path::Path, sync::Arc};
 
-use host::disk::{DataDir, DataDirError};
+use host::disk::{DataDir, DataDirError, RECOVERY_FILE, requests};
 use node::recovery::{self, StoppedNode};
 use storage::{
     Files, Identity, IdentityError, OwnDisk, OwnDiskError, PeerRecords, RecordError, Store, StoreOptions,
@@ -89,11 +89,21 @@ impl OfflineError {
 /// # Errors
 /// See [`OfflineError`].
 pub fn inspect(path: &Path, progress: &mut dyn FnMut(Progress)) -> Result<Inspection, OfflineError> {
-    let (_lock, node) = open(path)?;
-    Ok(recovery::inspect(node, progress)?)
+    inspect_locked(&lock(path)?, progress)
 }
 
-/// Applies a plan to a stopped node. The call can be repeated after any error.
+/// Like [`inspect`], for the process that has locked the directory.
+///
+/// # Errors
+/// See [`OfflineError`].
+pub fn inspect_locked(
+    data_dir: &DataDir,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Inspection, OfflineError> {
+    Ok(recovery::inspect(load(data_dir.files())?, progress)?)
+}
+
+/// Applies a plan to a stopped node, and ends its part in `quorate recover run`. The call can be repeated after any error.
 ///
 /// # Errors
 /// See [`OfflineError`].
@@ -102,16 +112,29 @@ pub fn apply(
     plan: &Plan,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<ApplyOutcome, OfflineError> {
-    let (_lock, node) = open(path)?;
-    Ok(recovery::apply(node, plan, progress)?)
+    let data_dir = lock(path)?;
+    let outcome = apply_locked(&data_dir, plan, progress)?;
+    requests::remove_if_present(path, RECOVERY_FILE)
+        .map_err(|source| DataDirError::Io { path: path.to_owned(), source })?;
+    Ok(outcome)
 }
 
-fn open(path: &Path) -> Result<(DataDir, StoppedNode), OfflineError> {
+/// Applies a plan for the process that has locked the directory.
+///
+/// # Errors
+/// See [`OfflineError`].
+pub fn apply_locked(
+    data_dir: &DataDir,
+    plan: &Plan,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<ApplyOutcome, OfflineError> {
+    Ok(recovery::apply(load(data_dir.files())?, plan, progress)?)
+}
+
+fn lock(path: &Path) -> Result<DataDir, OfflineError> {
     // Locking would create a directory that does not exist.
     check_path(path)?;
-    let data_dir = DataDir::open(path)?;
-    let node = load(data_dir.files())?;
-    Ok((data_dir, node))
+    Ok(DataDir::open(path)?)
 }
 
 fn check_path(path: &Path) -> Result<(), OfflineError> {

@@ -2,7 +2,11 @@
 
 use std::{io, net::SocketAddr};
 
-use host::{disk::DataDirError, peer::PeerError, tls::TlsError};
+use host::{
+    disk::{DataDirError, RECOVERY_FILE},
+    peer::PeerError,
+    tls::TlsError,
+};
 use storage::{IdentityError, OwnDiskError, StoreError, identity::REPLACE_THE_DISK, wal::OpenError};
 
 use crate::config::ConfigError;
@@ -63,6 +67,19 @@ pub enum ServerError {
     /// The running node has left its cluster on request. This is no failure of the process.
     #[error(transparent)]
     Left(node::Mismatch),
+    /// The node has closed or opened its groups for a recovery. This is no failure: the caller starts it again.
+    #[error("the node must start again for the next step of a recovery")]
+    Restart,
+    /// The file that keeps the node closed for a recovery cannot be read or removed.
+    #[error(
+        "{data_dir}: the file {RECOVERY_FILE} cannot be used: {source}; repair the disk, or begin again with `quorate recover inspect`"
+    )]
+    Closure {
+        /// The directory.
+        data_dir: String,
+        /// The reason.
+        source: io::Error,
+    },
     /// Certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -109,7 +126,9 @@ impl ServerError {
             }
             ServerError::Address { source, .. } => source.kind() == io::ErrorKind::InvalidInput,
             ServerError::Recover { .. } | ServerError::Rejected(_) | ServerError::Left(_) => true,
+            ServerError::Closure { source, .. } => source.kind() == io::ErrorKind::InvalidData,
             ServerError::DataDir(_)
+            | ServerError::Restart
             | ServerError::Tls(_)
             | ServerError::Peers(_)
             | ServerError::Bind { .. }

@@ -9,6 +9,7 @@ mod log_targets;
 mod ports;
 mod recover;
 mod run;
+mod survivor;
 mod telemetry;
 
 pub use api_http::ConsoleFiles;
@@ -23,3 +24,4 @@ pub use log_targets::log_directives;
 pub use node::Mismatch;
 pub use run::{Ready, check, run};
 pub use server_config::{self as config, ConfigError, ServerConfig};
+pub use survivor::command::{RecoveryOrder, RecoveryOutcome, RecoveryStep, order_recovery};

@@ -22,8 +22,8 @@ use gateway::{
 use host::{
     disk::DataDir,
     metrics::Metrics,
-    peer::{PeerListener, PeerTransport},
-    run::{Clock, Host, HostOptions, PeerNetwork, RecoveredNode, guard},
+    peer::PeerListener,
+    run::{Clock, Host, HostOptions, PeerNetwork, RecoveredNode, SurvivorLinks, guard},
     tls::PeerTls,
 };
 use storage::{Identity, OwnDisk, PeerRecords};
@@ -37,6 +37,7 @@ use crate::{
     error::ServerError,
     ports::{Ports, resolve},
     recover::recover,
+    survivor::{Closure, closed::ClosedNode, open::OpenNode},
     telemetry::Telemetry,
 };
 
@@ -69,7 +70,8 @@ pub struct Ready {
 ///
 /// # Errors
 /// If the server cannot start. Each error names the next step. A node that is removed from its cluster, or cannot
-/// join it, stops in order and returns [`ServerError::Left`] or [`ServerError::Rejected`].
+/// join it, stops in order and returns [`ServerError::Left`] or [`ServerError::Rejected`]. Between the steps of
+/// `quorate recover run`, it returns [`ServerError::Restart`].
 pub fn run(
     config: ServerConfig,
     console: ConsoleFiles,
@@ -104,7 +106,7 @@ async fn serve(
     allocator::avoid_huge_pages();
     descriptors::raise_limit();
     let clock = Clock::start();
-    let data_dir = DataDir::open(&config.data_dir)?;
+    let data_dir = Arc::new(DataDir::open(&config.data_dir)?);
     let token = config.join_token()?;
     if let Some(token) = &token {
         // Another node's directory must not get the token.
@@ -199,7 +201,27 @@ async fn serve(
         (None, _) if recovered.roster.contacts().is_empty() => None,
         (None, _) => return Err(no_peer_port().into()),
     };
-    let host = Host::start(recovered, host_options(&config, peers, &channels, &gateway)?, metrics);
+    let peer = peers.as_ref().map(|(_, listener)| listener.address());
+    let (id, cluster, pid) = (config.node_id(), config.cluster_id()?, std::process::id());
+    let serving = Ready { node: id, cluster, pid, http, etcd, redis, kafka, peer };
+    let options = host_options(&config, peers, &channels, &gateway)?;
+    let unusable = |source| ServerError::Closure { data_dir: config.data_dir.display().to_string(), source };
+    if let Some(closure) = Closure::load(&config.data_dir).map_err(unusable)? {
+        let refusal = closure.refusal();
+        tracing::warn!("{}; {}", refusal.message, refusal.next_step);
+        gateway.stay_closed(refusal);
+        let RecoveredNode { node, wal, roster, .. } = recovered;
+        let topology = node.topology().clone();
+        drop((node, wal));
+        let links = SurvivorLinks::of_closed(id, roster, options.peers);
+        let closed = ClosedNode::new(id, (config.data_dir.clone(), data_dir.clone()), links, closure);
+        ready(serving);
+        return tokio::select! {
+            () = shutdown => Ok(()),
+            opened = closed.until_open(&topology) => Err(opened.map_or_else(unusable, |()| ServerError::Restart)),
+        };
+    }
+    let (host, links) = Host::start(recovered, options, metrics);
     if let Some(transport) = host.transport() {
         channels.connect(transport.handle());
     }
@@ -242,20 +264,21 @@ async fn serve(
             KafkaOptions { config, metrics: kafka_metrics },
         ));
     }
-    let peer = host.transport().map(PeerTransport::address);
-    let (node, cluster, pid) = (config.node_id(), config.cluster_id()?, std::process::id());
-    ready(Ready { node, cluster, pid, http, etcd, redis, kafka, peer });
+    ready(serving);
 
+    let survivor = OpenNode { id, data_dir: config.data_dir.clone(), node: host.link().clone(), links };
     let rejection = tokio::select! {
         () = shutdown => None,
-        reason = host.members().until_rejected() => Some(reason),
+        () = survivor.until_closed() => Some(ServerError::Restart),
+        reason = host.members().until_rejected() => Some(match reason {
+            node::Mismatch::Removed { .. } if host.members().leaves_in_order() => ServerError::Left(reason),
+            _ => reason.into(),
+        }),
     };
-    let rejection = rejection.map(|reason| match reason {
-        node::Mismatch::Removed { .. } if host.members().leaves_in_order() => ServerError::Left(reason),
-        _ => reason.into(),
-    });
     match &rejection {
-        Some(ServerError::Left(reason)) => tracing::info!(%reason, "shutting down"),
+        Some(reason @ (ServerError::Left(_) | ServerError::Restart)) => {
+            tracing::info!(%reason, "shutting down")
+        }
         Some(reason) => tracing::error!(%reason, "shutting down"),
         None => {
             tracing::info!("shutting down");

@@ -45,6 +45,7 @@ const ALLOWED: [(&str, &[&str]); 29] = [
             "api-etcd",
             "api-redis",
             "api-kafka",
+            "offline",
             "server-config",
         ],
     ),

@@ -63,7 +63,7 @@ pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleComma
 pub use placer::{NamedShard, PlaceKeyspace, PlacerCommand, ShardCommand, ShowPlacer};
 pub use plan::Plan;
 pub use probe::Probe;
-pub use recover::{RecoverArgs, RecoverCommand};
+pub use recover::{RecoverArgs, RecoverCommand, RecoverRun, RecoveryConsent};
 pub use top::Top;
 pub use txn::{Pipeline, Txn};
 pub use upgrade::{UpgradeArgs, UpgradeCommand};

@@ -10,12 +10,14 @@ use clap::{Args, Subcommand};
 Use this command only if a majority of the disks is lost for good. While a majority runs, use
 `quorate node remove N --lost`, which needs no stop.
 
-Steps, for survivors 0 and 3 of five nodes:
-  1. Stop every survivor, and copy its data directory.
-  2. quorate recover inspect --data-dir DIR > 0.json                   on each survivor
-  3. quorate recover plan 0.json 3.json --lost 1,2,4 > plan.json       once; read the risks
-  4. quorate recover apply plan.json --data-dir DIR --accept-data-loss on each survivor
-  5. Start the survivors, and add nodes with `quorate node add`.
+With running survivors 0 and 3 of five nodes, on either of them:
+  quorate recover run --data-dir DIR --lost 1,2,4                      shows the risks
+  quorate recover run --data-dir DIR --lost 1,2,4 --accept-data-loss
+
+With survivors that are stopped, or cannot start:
+  quorate recover inspect --data-dir DIR > 0.json                      on each survivor
+  quorate recover plan 0.json 3.json --lost 1,2,4 > plan.json          once; read the risks
+  quorate recover apply plan.json --data-dir DIR --accept-data-loss    on each survivor
 
 docs/operating/recover.md explains each step and each risk.")]
 pub struct RecoverArgs {
@@ -27,6 +29,17 @@ pub struct RecoverArgs {
 /// The steps of a recovery.
 #[derive(Clone, Debug, Subcommand)]
 pub enum RecoverCommand {
+    /// Recover with running survivors: close them, show the plan, apply it, and open them again.
+    #[command(after_help = "\
+Examples:
+  quorate recover run --data-dir /var/lib/quorate --lost 1,2                       only shows the risks
+  quorate recover run --data-dir /var/lib/quorate --lost 1,2 --accept-data-loss
+  quorate recover run --data-dir /var/lib/quorate --cancel
+
+Run it on one survivor, as the node's user or as root. All survivors must run. They stay closed, also after
+a restart, until the plan is accepted or cancelled. Copy their data directories meanwhile, if you may want
+to undo the recovery. After an interruption, repeat the command on the same node.")]
+    Run(RecoverRun),
     /// Describe a stopped survivor's disk as JSON. No data is changed.
     #[command(after_help = "\
 Examples:
@@ -72,11 +85,36 @@ command again.")]
         /// The node's data directory
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// Accept the risks that the plan lists
-        #[arg(long)]
-        accept_data_loss: bool,
-        /// Accept that shards of which no survivor has any data are empty
-        #[arg(long)]
-        accept_empty: bool,
+        /// The operator's consent.
+        #[command(flatten)]
+        consent: RecoveryConsent,
     },
+}
+
+/// `quorate recover run`.
+#[derive(Clone, Debug, Args)]
+pub struct RecoverRun {
+    /// The data directory of a running survivor
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// The nodes whose disks are lost, separated by commas
+    #[arg(long, value_name = "NODES", value_delimiter = ',', required_unless_present = "cancel")]
+    pub lost: Vec<u64>,
+    /// Open the survivors again without a recovery
+    #[arg(long, conflicts_with_all = ["accept_data_loss", "accept_empty"])]
+    pub cancel: bool,
+    /// The operator's consent.
+    #[command(flatten)]
+    pub consent: RecoveryConsent,
+}
+
+/// The losses that an operator accepts.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct RecoveryConsent {
+    /// Accept the risks that the plan lists
+    #[arg(long)]
+    pub accept_data_loss: bool,
+    /// Accept that shards of which no survivor has any data are empty
+    #[arg(long)]
+    pub accept_empty: bool,
 }

@@ -35,6 +35,6 @@ pub(crate) use policies::Policies;
 pub(crate) use proofs::Strictness;
 pub(crate) use setup::title;
 pub use setup::{AccessOptions, ApiSetup, KafkaSetup, RedisSetup};
-pub(crate) use state::{AccessState, starting};
+pub(crate) use state::AccessState;
 pub use strangers::UnknownClient;
 pub use tokens::{NewToken, entropy};

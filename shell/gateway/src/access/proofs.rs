@@ -20,9 +20,7 @@ use tokio::{
 use types::{Applied, ClusterVersion, ErrorCode, Feature, Problem};
 
 use super::{
-    AccessState, KAFKA_FACT, RECORD_FACT, etcd_fact, facts,
-    proof_file::StoredProof,
-    state::{TIME_LIMIT, starting},
+    AccessState, KAFKA_FACT, RECORD_FACT, etcd_fact, facts, proof_file::StoredProof, state::TIME_LIMIT,
 };
 use crate::{caller::Caller, tasks::spawn_blocking};
 
@@ -129,7 +127,7 @@ impl AccessState {
     /// Waits for a proof that begins after this call.
     pub(crate) fn prove(&self, time_limit: Duration) -> BoxFuture<'_, Result<(), Problem>> {
         Box::pin(async move {
-            self.link.get().ok_or_else(starting)?;
+            self.link.get().ok_or_else(|| self.not_running())?;
             let (mut attempts, deadline) = (self.proofs.last.subscribe(), Instant::now() + time_limit);
             let earlier = self.proofs.begun.load(Ordering::SeqCst);
             self.proofs.wanted.notify_one();
@@ -246,7 +244,7 @@ impl AccessState {
 
     /// Brings the policies to the newest revision of a fact, also if this node's replica lags.
     async fn catch_up(&self, name: &str) -> Result<(), Problem> {
-        let link = self.link.get().ok_or_else(starting)?;
+        let link = self.link.get().ok_or_else(|| self.not_running())?;
         let newest = facts::ask(link, name, FactOp::Revision, READ_TIME_LIMIT).await?;
         if !self.has_applied(name, newest.revision) {
             self.install(name, &facts::ask(link, name, FactOp::Get, READ_TIME_LIMIT).await?);

@@ -45,6 +45,8 @@ pub(crate) struct AccessState {
     pub(super) data_dir: PathBuf,
     pub(super) clock: Clock,
     pub(super) link: OnceLock<NodeLink>,
+    /// The reason why the node will not run in this process.
+    pub(crate) closure: OnceLock<Problem>,
     pub(super) audit: Arc<Audit>,
     policies: watch::Sender<Arc<Policies>>,
     generation: AtomicU64,
@@ -79,6 +81,7 @@ impl AccessState {
             data_dir: data_dir.to_owned(),
             clock: Clock::start(),
             link: OnceLock::new(),
+            closure: OnceLock::new(),
             audit,
             policies: watch::Sender::new(Arc::new(Policies::new(setup))),
             generation: AtomicU64::new(0),
@@ -206,7 +209,9 @@ impl AccessState {
 
     /// Reads or writes a fact at the leader of the meta group.
     pub(crate) fn ask<'a>(&'a self, name: &'a str, op: FactOp) -> BoxFuture<'a, Result<Fact, Problem>> {
-        Box::pin(async move { facts::ask(self.link.get().ok_or_else(starting)?, name, op, TIME_LIMIT).await })
+        Box::pin(async move {
+            facts::ask(self.link.get().ok_or_else(|| self.not_running())?, name, op, TIME_LIMIT).await
+        })
     }
 
     /// Waits until this node has a committed revision of a fact. After a revocation, it also waits until each other
@@ -270,6 +275,11 @@ impl AccessState {
         })
     }
 
+    /// The error while the node does not run.
+    pub(crate) fn not_running(&self) -> Problem {
+        self.closure.get().cloned().unwrap_or_else(starting)
+    }
+
     /// The bcrypt hash of a new password.
     pub(crate) fn hash_password<'a>(&'a self, password: &'a [u8]) -> BoxFuture<'a, Result<Secret, Problem>> {
         Box::pin(async move { self.passwords.hash(password).await })
@@ -283,7 +293,7 @@ fn expiry_of(policies: &Policies, caller: &Caller) -> Option<u64> {
 }
 
 /// The error of a node that does not run yet.
-pub(crate) fn starting() -> Problem {
+fn starting() -> Problem {
     Problem::not_applied(
         ErrorCode::Unavailable,
         "this node is still reading its log and state from disk",

@@ -3,19 +3,14 @@
 //! The command makes the token, and writes its digest to a file. The running node removes that file, stores the token
 //! for a new user, and writes its answer to a second file. Neither file has the token.
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
-    path::Path,
-    time::Duration,
-};
+use std::{fs, io, path::Path, time::Duration};
 
 use access::{Change, ROOT, Record, Secret, Token, User, UserEdit};
-use host::disk::{ROOT_ANSWER_FILE, ROOT_REQUEST_FILE};
-use rustix::process::geteuid;
+use host::disk::{
+    ROOT_ANSWER_FILE, ROOT_REQUEST_FILE,
+    requests::{self, write_for_node},
+};
 use serde::{Deserialize, Serialize};
-use storage::STATE_FILE;
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, Problem};
 
@@ -29,8 +24,8 @@ const ANSWER_POLL: Duration = Duration::from_millis(50);
 const VALID_MS: u64 = 60 * 60 * 1_000;
 /// Beginning of the names of the users that a recovery adds.
 const USER_PREFIX: &str = "recovery-";
-/// Permissions that let other users write to a file.
-const WRITE_NOT_OWNER: u32 = 0o022;
+/// Length of a token's digest.
+const DIGEST_BYTES: usize = 32;
 
 /// A token with the role `root` that a node has stored.
 pub struct RootToken {
@@ -79,40 +74,12 @@ pub async fn request_root_token(data_dir: &Path, time_limit: Duration) -> Result
     })
 }
 
-/// Replaces a private file atomically. The file gets the owner of the node's state, also if root writes it.
-fn write_for_node(data_dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let owner = fs::metadata(data_dir.join(STATE_FILE))?.uid();
-    let temporary = data_dir.join(format!("{name}.tmp"));
-    let _ = fs::remove_file(&temporary);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    if geteuid().is_root() {
-        fchown(&file, Some(owner), None)?;
-    }
-    file.write_all(bytes)?;
-    fs::rename(temporary, data_dir.join(name))
-}
-
-/// Removes the request, and returns its digest. A file counts only if no other user can have written it.
+/// Removes the request, and returns its digest.
 fn take_request(data_dir: &Path) -> io::Result<Option<Secret>> {
-    let path = data_dir.join(ROOT_REQUEST_FILE);
-    let entry = match fs::symlink_metadata(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        entry => entry?,
-    };
-    let file = entry.is_file().then(|| File::open(&path)).transpose();
-    fs::remove_file(&path)?;
-    let mut file = file?.ok_or_else(|| io::Error::other("it is not a regular file"))?;
-    let (opened, mut digest) = (file.metadata()?, [0; 32]);
-    let is_own =
-        geteuid().as_raw() == opened.uid() || fs::metadata(data_dir.join(STATE_FILE))?.uid() == opened.uid();
-    if !is_own || opened.mode() & WRITE_NOT_OWNER != 0 || opened.ino() != entry.ino() {
-        return Err(io::Error::other("another user may have written it"));
+    match requests::take_request(data_dir, ROOT_REQUEST_FILE)? {
+        Some(digest) if digest.len() != DIGEST_BYTES => Err(io::Error::other("it is not a digest")),
+        digest => Ok(digest.map(Secret)),
     }
-    if opened.len() != digest.len() as u64 {
-        return Err(io::Error::other("it is not a digest"));
-    }
-    file.read_exact(&mut digest)?;
-    Ok(Some(Secret(digest.to_vec())))
 }
 
 /// Answers requests until the future is dropped. `node` is the server's own handle.
@@ -175,29 +142,9 @@ fn changes(record: &Record, digest: &Secret, now_ms: u64) -> Vec<Change> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{PermissionsExt, symlink};
-
     use access::{Actor, Rights};
 
     use super::*;
-
-    #[test]
-    fn a_request_counts_once_and_only_from_a_private_file() {
-        let directory = tempfile::tempdir().unwrap();
-        let (path, request) = (directory.path(), directory.path().join(ROOT_REQUEST_FILE));
-        assert!(write_for_node(path, ROOT_REQUEST_FILE, &[7; 32]).is_err(), "this is no data directory");
-        fs::write(path.join(STATE_FILE), [7; 32]).unwrap();
-        write_for_node(path, ROOT_REQUEST_FILE, &[7; 32]).unwrap();
-        assert_eq!(take_request(path).unwrap(), Some(Secret(vec![7; 32])));
-        assert_eq!(take_request(path).unwrap(), None);
-        write_for_node(path, ROOT_REQUEST_FILE, &[7; 32]).unwrap();
-        fs::set_permissions(&request, fs::Permissions::from_mode(0o666)).unwrap();
-        assert!(take_request(path).is_err());
-        symlink(path.join(STATE_FILE), &request).unwrap();
-        assert!(take_request(path).is_err());
-        write_for_node(path, ROOT_REQUEST_FILE, &[7; 31]).unwrap();
-        assert!(take_request(path).is_err() && !request.exists());
-    }
 
     #[test]
     fn a_recovery_removes_the_expired_users_of_earlier_recoveries() {

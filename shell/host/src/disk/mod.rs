@@ -8,6 +8,7 @@ mod private;
 mod read_ahead;
 mod read_only;
 mod real_files;
+pub mod requests;
 mod shortage;
 mod space;
 #[cfg(test)]
@@ -34,5 +35,11 @@ pub const EVENTS_FILE: &str = "EVENTS";
 pub const ROOT_REQUEST_FILE: &str = "root-request";
 /// Name of the file with the node's answer to that request.
 pub const ROOT_ANSWER_FILE: &str = "root-answer";
+/// Name of the file with which `quorate recover run` gives an order.
+pub const RECOVER_REQUEST_FILE: &str = "recover-request";
+/// Name of the file with the node's answer to that order.
+pub const RECOVER_ANSWER_FILE: &str = "recover-answer";
+/// Name of the file that keeps the node's groups closed during a recovery.
+pub const RECOVERY_FILE: &str = "RECOVERY";
 /// Name of the file that exists while the node may have audit records that are not appended.
 pub const AUDIT_MARKER_FILE: &str = "audit.open";

@@ -12,7 +12,8 @@ use storage::{
 
 use super::{
     ACCESS_PROOF_FILE, AUDIT_MARKER_FILE, EVENTS_FILE, JOIN_TOKEN_FILE, PEER_AUTHORITY_FILE,
-    PEER_CERTIFICATE_FILE, PEER_KEY_FILE, ROOT_ANSWER_FILE, ROOT_REQUEST_FILE, lock::LOCK_FILE,
+    PEER_CERTIFICATE_FILE, PEER_KEY_FILE, RECOVER_ANSWER_FILE, RECOVER_REQUEST_FILE, RECOVERY_FILE,
+    ROOT_ANSWER_FILE, ROOT_REQUEST_FILE, lock::LOCK_FILE,
 };
 
 /// Mode of a new file.
@@ -27,7 +28,7 @@ const WRITE_NOT_OWNER: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
 /// Fixed names of the node's files. Each may also have the suffix `.tmp`.
-const NAMES: [&str; 17] = [
+const NAMES: [&str; 20] = [
     LOCK_FILE,
     IDENTITY_FILE,
     own_disk::DISK_FILE,
@@ -45,6 +46,9 @@ const NAMES: [&str; 17] = [
     EVENTS_FILE,
     ROOT_REQUEST_FILE,
     ROOT_ANSWER_FILE,
+    RECOVER_REQUEST_FILE,
+    RECOVER_ANSWER_FILE,
+    RECOVERY_FILE,
 ];
 /// Prefixes and suffixes of the node's numbered files.
 const PATTERNS: [(&str, &str); 6] = [

@@ -6,15 +6,21 @@ use bytes::Bytes;
 use node::{Input, Node, Roster};
 use storage::{Files, wal::Wal};
 use tokio::{
-    sync::watch,
+    sync::{mpsc, watch},
     task::{JoinSet, spawn_blocking},
 };
 use types::{ClusterId, NodeId};
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use super::{
-    Clock, Members, NodeLink, NodeView, block_thread, clock::AgreedClock, inbox::Inbox,
-    job_threads::JobQueues, lanes, log_thread, node_thread, observer::Observer, rounds, stop, store_thread,
+    Clock, Members, NodeLink, NodeView, block_thread,
+    clock::AgreedClock,
+    inbox::Inbox,
+    job_threads::JobQueues,
+    lanes, log_thread, node_thread,
+    observer::Observer,
+    rounds, stop, store_thread,
+    survivors::{self, SurvivorLinks},
 };
 use crate::{
     liveness::Liveness,
@@ -76,6 +82,17 @@ pub struct PeerNetwork {
     pub access: Arc<dyn Fn(NodeId, Bytes) + Send + Sync>,
 }
 
+impl PeerNetwork {
+    pub(super) fn start(self, node: NodeId, disks: Arc<Disks>, events: EventSink) -> PeerTransport {
+        let PeerNetwork { cluster, listener, tls, addresses: peers, join, compress, .. } = self;
+        let options =
+            PeerOptions { node, cluster, peers, disks, tls, compress, timeouts: PeerTimeouts::default() };
+        let mut transport = peer::start(listener, options, events);
+        join.into_iter().for_each(|address| transport.seek(address));
+        transport
+    }
+}
+
 /// A running node with its threads and peers.
 pub struct Host {
     link: NodeLink,
@@ -90,7 +107,11 @@ pub struct Host {
 
 impl Host {
     /// Starts the node. It needs a tokio runtime with time and I/O enabled.
-    pub fn start(recovered: RecoveredNode, options: HostOptions, metrics: Arc<Metrics>) -> Host {
+    pub fn start(
+        recovered: RecoveredNode,
+        options: HostOptions,
+        metrics: Arc<Metrics>,
+    ) -> (Host, SurvivorLinks) {
         let RecoveredNode { mut node, wal, roster, files, clock } = recovered;
         let inbox = Arc::new(Inbox::new(options.pending_requests_max, metrics.clone()));
         let disks = {
@@ -99,9 +120,13 @@ impl Host {
             Arc::new(Disks::new(files.clone(), roster, tell))
         };
         let members = Arc::new(Members::new(options.node, disks.clone()));
-        let transport =
-            options.peers.map(|network| start_peers(options.node, network, disks, &members, &inbox));
+        let (to_survivors, arrivals) = SurvivorLinks::channel();
+        let transport = options.peers.map(|network| {
+            let events = event_sink(&network, &members, &inbox, to_survivors);
+            network.start(options.node, disks.clone(), events)
+        });
         let peers = transport.as_ref().map(PeerTransport::handle);
+        let survivors = SurvivorLinks::of_open(disks, peers.clone(), arrivals);
         if let Some(peers) = &peers {
             metrics.add_peers(peers.metrics());
         }
@@ -170,7 +195,7 @@ impl Host {
             .chain(block_thread)
             .chain(job_threads)
             .collect();
-        Host { link, members, transport, inbox, threads, _tasks: tasks }
+        (Host { link, members, transport, inbox, threads, _tasks: tasks }, survivors)
     }
 
     /// The way to the node.
@@ -207,28 +232,18 @@ impl Host {
     }
 }
 
-fn start_peers(
-    node: NodeId,
-    network: PeerNetwork,
-    disks: Arc<Disks>,
+/// Passes each event of the transport to its receiver.
+fn event_sink(
+    network: &PeerNetwork,
     members: &Arc<Members>,
     inbox: &Arc<Inbox>,
-) -> PeerTransport {
-    let PeerNetwork { cluster, listener, tls, addresses, join, compress, published: deliver, access } =
-        network;
-    let options = PeerOptions {
-        node,
-        cluster,
-        peers: addresses,
-        disks,
-        tls,
-        compress,
-        timeouts: PeerTimeouts::default(),
-    };
+    survivors: mpsc::Sender<survivors::Arrival>,
+) -> EventSink {
+    let (deliver, access) = (network.published.clone(), network.access.clone());
     let (inbox, members) = (inbox.clone(), members.clone());
-    let events: EventSink = Arc::new(move |events| {
+    Arc::new(move |events| {
         let (inbox, deliver, members) = (inbox.clone(), deliver.clone(), members.clone());
-        let access = access.clone();
+        let (access, survivors) = (access.clone(), survivors.clone());
         Box::pin(async move {
             for event in events {
                 match event {
@@ -236,6 +251,11 @@ fn start_peers(
                         message: PeerMessage { body: Some(PeerBody::Published(published)), .. },
                         ..
                     } => deliver(published),
+                    PeerEvent::Message {
+                        from,
+                        message:
+                            PeerMessage { group: survivors::GROUP, body: Some(PeerBody::Members(bytes)), .. },
+                    } => drop(survivors.try_send((from, bytes))),
                     PeerEvent::Message {
                         from,
                         message: PeerMessage { body: Some(PeerBody::Members(bytes)), .. },
@@ -256,8 +276,5 @@ fn start_peers(
                 }
             }
         })
-    });
-    let mut transport = peer::start(listener, options, events);
-    join.into_iter().for_each(|address| transport.seek(address));
-    transport
+    })
 }
