@@ -46,14 +46,19 @@ async fn a_shard_is_sent_whole_and_comes_back_into_an_empty_keyspace_alone() {
         send(&node, Method::PUT, "/v1/keyspaces/orders", &[], Vec::new()).await.status(),
         StatusCode::CREATED
     );
+    let is_named = async || {
+        let status: Value = json(get(&node, "/v1/status", &[]).await).await;
+        status["warnings"].to_string().contains("is being restored")
+    };
+    let path = "/v1/keyspaces/orders/restore?backup=ab";
     for section in &found {
-        let path = "/v1/keyspaces/orders/restore?backup=ab";
         let answer: Value = json(send(&node, Method::POST, path, &[], section.bytes.to_vec()).await).await;
         assert!(answer["records"].as_u64() > Some(0), "{answer}");
-        let status: Value = json(get(&node, "/v1/status", &[]).await).await;
-        let is_named = status["warnings"].to_string().contains("is being restored");
-        assert_eq!(is_named, section.section.kind() != Kind::ShardEnd, "{status}");
+        assert!(is_named().await);
     }
+    let end = Section::of(Kind::End, &backup::End::default()).encode();
+    assert_eq!(send(&node, Method::POST, path, &[], end.to_vec()).await.status(), StatusCode::OK);
+    assert!(!is_named().await);
     let value = get(&node, "/v1/keyspaces/orders/keys/b", &[]).await;
     assert_eq!(value.text().await.unwrap(), "b".repeat(100));
     node.stop().await;
