@@ -23,10 +23,11 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - name: The tag is the workspace's version
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: apt-get update -q && apt-get install -y -q python3-pip npm
-      - run: cargo xtask dist
+      - run: apt-get update -q && apt-get install -y -q python3-pip npm wrk redis-tools kcat
+      - run: rustup component add llvm-tools
+      - run: cargo xtask dist --guided
       - name: Package the same binary again, and try the files
-        run: QUORATE_BINARY=target/dist/quorate .ci/run packages
+        run: QUORATE_BINARY=$(echo target/guided/*/dist/quorate) .ci/run packages
       - uses: actions/upload-artifact@v4
         with:
           name: release
