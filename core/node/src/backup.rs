@@ -124,6 +124,7 @@ pub(crate) fn check_copy(
     let group = keyspace.group.shard(shard);
     let has_copy = match keyspace.contract.is_placed() {
         true => engines.raft.get(group).is_some_and(|group| !group.is_new()),
+        false if keyspace.contract.replication == Replication::Raft => engines.runs(group),
         false => engines.runs(group) && !directory.topology().is_data(config.node),
     };
     if has_copy {

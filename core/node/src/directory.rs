@@ -120,6 +120,9 @@ pub(crate) struct PlacerSettings {
     pub is_held: bool,
     /// Preferred leaders of shards that are on all voters.
     pub leaders: BTreeMap<GroupId, NodeId>,
+    /// The zones in which a keyspace's leaders belong, by its first group.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub lead_in: BTreeMap<GroupId, BTreeSet<String>>,
 }
 
 /// The placements of all balanced keyspaces.
@@ -200,8 +203,9 @@ impl Directory {
             });
             return kept.map(|replica| replica.member.node).collect();
         }
-        let nodes = self.topology.nodes.iter().filter(|(_, record)| {
-            record.state != NodeState::Lost && (group == GroupId::META || !record.promotion.is_data)
+        let nodes = self.topology.nodes.iter().filter(|(node, record)| {
+            record.state != NodeState::Lost
+                && (group == GroupId::META || self.topology.keeps_unplaced(**node))
         });
         nodes.map(|(node, _)| *node).collect()
     }
@@ -219,20 +223,29 @@ impl Directory {
         self.topology.peers_of(own).filter(|peer| !self.topology.is_data(*peer))
     }
 
-    /// The node that should lead a Raft group. A keyspace on all voters prefers them in turn, if it has several shards.
+    /// The node that should lead a Raft group. A keyspace on all voters prefers those in its zones in turn, or else
+    /// all voters if it has several shards.
     pub fn preferred_leader(&self, group: GroupId) -> Option<NodeId> {
         if let Some(placement) = self.placement(group) {
             return Some(placement.preferred_leader);
         }
-        let (first, voters) = (GroupId::of_keyspace(group.create_revision()), self.topology.last_stage());
-        if !self.groups.contains(&first.shard(1)) {
+        let first = GroupId::of_keyspace(group.create_revision()).max(GroupId::META);
+        let voters = self.topology.last_stage().iter().map(|voter| voter.node);
+        let zones = self.placed.settings.lead_in.get(&first);
+        let is_in_zones = |node: &NodeId| {
+            zones.is_some_and(|zones| self.topology.zone_of(*node).is_some_and(|zone| zones.contains(zone)))
+        };
+        let has_zones = voters.clone().any(|node| is_in_zones(&node));
+        if !has_zones && (group == GroupId::META || !self.groups.contains(&first.shard(1))) {
             return None;
         }
-        let turn = (group.create_revision() + group.0 - first.0).checked_rem(voters.len() as u64)?;
+        let mut candidates = voters.clone().filter(|node| !has_zones || is_in_zones(node));
+        let turn =
+            (group.create_revision() + group.0 - first.0).checked_rem(candidates.clone().count() as u64)?;
         let chosen = self.placed.settings.leaders.get(&group).copied();
         chosen
-            .filter(|node| voters.iter().any(|voter| voter.node == *node))
-            .or(Some(voters[turn as usize].node))
+            .filter(|node| voters.clone().any(|voter| voter == *node))
+            .or_else(|| candidates.nth(turn as usize))
     }
 
     /// The cluster's nodes.
@@ -357,7 +370,7 @@ impl Directory {
     }
 
     /// Every keyspace with its name, in the order of names.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Keyspace)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Keyspace)> + Clone {
         self.keyspaces.iter().map(|(name, keyspace)| (name.as_str(), keyspace))
     }
 

@@ -39,7 +39,7 @@ impl<'a> Goal<'a> {
     fn on(self, node: NodeId) -> Option<(Replica, NodeState)> {
         let Some(placement) = self.placement else {
             let record = self.topology.nodes.get(&node)?;
-            let belongs = self.group == GroupId::META || !self.topology.is_data(node);
+            let belongs = self.group == GroupId::META || self.topology.keeps_unplaced(node);
             return belongs.then_some((Replica { node, id: record.replica }, record.state));
         };
         let replica = placement.on(node)?;
@@ -48,6 +48,7 @@ impl<'a> Goal<'a> {
             (_, NodeState::Lost) => NodeState::Lost,
             (ReplicaState::Voter, _) => NodeState::Active,
             (ReplicaState::Leaving, _) => NodeState::Leaving,
+            (ReplicaState::Standby, _) => NodeState::Data,
         };
         Some((replica.member, state))
     }
@@ -55,6 +56,19 @@ impl<'a> Goal<'a> {
     /// The state of a member; `None` if it does not belong to the group.
     pub fn state_of(self, member: Replica) -> Option<NodeState> {
         self.on(member.node).filter(|(found, _)| *found == member).map(|(_, state)| state)
+    }
+
+    /// Whether a node's replica is only a copy on the standby side, for which no write waits.
+    pub fn is_standby(self, node: NodeId) -> bool {
+        match self.placement.and_then(|placement| placement.on(node)) {
+            Some(replica) => replica.state == ReplicaState::Standby,
+            None => self.topology.is_standby(node),
+        }
+    }
+
+    /// The nodes of the [standby side](Topology::standby_side) that have a replica.
+    pub fn standby_nodes(self) -> impl Iterator<Item = NodeId> + use<'a> {
+        self.topology.standby_side().map(|disk| disk.node).filter(move |node| self.has_node(*node))
     }
 
     /// Whether a replica belongs on a node.
@@ -86,6 +100,10 @@ impl<'a> Goal<'a> {
 
     /// Whether a learner may have led, and may still have writes that it acknowledged early.
     pub fn may_have_led(self, learner: Replica) -> bool {
+        // A voter lists such writes before it becomes a standby replica.
+        if self.is_standby(learner.node) {
+            return false;
+        }
         if self.is_placed() {
             // A placement does not record who has voted. A replica is erased only after it has listed such writes.
             return self.state_of(learner).is_some() || self.is_lost(learner);

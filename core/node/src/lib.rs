@@ -89,6 +89,7 @@ mod request;
 mod request_path;
 mod router;
 mod spread;
+mod standby;
 pub mod status;
 pub mod steering;
 mod tasks;
@@ -124,7 +125,7 @@ pub use raft::{
 pub use router::acquire::{leave, proclaim};
 pub use status::{
     DiskQuota, GroupStatus, IdempotencyLimit, IdempotencyStatus, LeaderlessStatus, NodeStatus,
-    OpenTransactions, PaxosStatus, PeerReplica, RedisStatus, RemoteShard, ReplicaStatus,
+    OpenTransactions, PaxosStatus, PeerReplica, RedisStatus, RemoteShard, ReplicaStatus, StandbyStatus,
 };
 pub use types::Timing;
 pub use watch::{WatchEvent, WatchRequest};

@@ -81,6 +81,28 @@ pub struct NodeStatus {
     pub change_waits: Vec<ChangeWait>,
     /// The placement of the balanced keyspaces. Its leaders, sizes and obstacles can be a second old.
     pub placer: PlacerStatus,
+    /// The standby side, if the cluster has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyStatus>,
+}
+
+/// One node's view of the standby side.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct StandbyStatus {
+    /// The standby nodes in any state, with the voters that a switch demotes.
+    pub nodes: Vec<NodeId>,
+    /// Whether a switch is under way.
+    pub is_switching: bool,
+    /// The standby side has every write to a Raft keyspace from before this time, in milliseconds since the Unix epoch.
+    pub time_ms: Option<u64>,
+    /// The age of that time.
+    pub lag_ms: Option<u64>,
+    /// The keyspace with the oldest cut, or without any.
+    pub slowest: Option<String>,
+    /// The keyspaces with several shards that have no cut, or of which this node has stored entries beyond the cut.
+    pub partial: Vec<String>,
+    /// The Paxos and leaderless keyspaces, which standby nodes do not copy.
+    pub uncopied: Vec<String>,
 }
 
 impl NodeStatus {

@@ -114,6 +114,10 @@ pub const SHARDS_MAX: u32 = 64;
 pub const CUT_PAUSE_MS_MAX: u64 = 1_000;
 /// Longest pause of transactions across shards for the cut of a backup, in milliseconds.
 pub const BACKUP_PAUSE_MS_MAX: u64 = 8_000;
+/// Longest pause of transactions across shards for a cut of the standby side, in milliseconds.
+pub const STANDBY_PAUSE_MS_MAX: u64 = 1_000;
+/// Highest lag of the standby side at which a switch begins, in milliseconds.
+pub const SWITCH_LAG_MS_MAX: u64 = 10_000;
 /// Longest time for which a node keeps a backup's cut that is neither read nor renewed, in milliseconds.
 pub const FORK_IDLE_MS_MAX: u64 = 60_000;
 /// Most cuts of one shard that a node keeps for backups. A further cut replaces the least recently used.

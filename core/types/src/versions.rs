@@ -160,6 +160,7 @@ features! {
     11 FourthStreamRules: "a fourth set of rules for streams",
         else "a Kafka batch has at most 4 MiB, and a transaction's commit undoes a reset of its offsets";
     11 FourthRedisCommands: "Redis API: `SORT`, geo commands and functions", else "rejected";
+    11 Standby: "standby nodes, and leaders in chosen zones", else "rejected";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

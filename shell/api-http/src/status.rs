@@ -133,6 +133,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         change_waits: _,
         placer: _,
         scrub: _,
+        standby: _,
     } = status;
     let Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = timing;
     let LogStatus { sync_us, hand_overs, last_hand_over_ms } = log;

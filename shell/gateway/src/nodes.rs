@@ -158,7 +158,10 @@ impl NodeHandle {
         let running = self.running();
         let invites = matches!(
             change,
-            TopologyChange::Add { .. } | TopologyChange::AddData { .. } | TopologyChange::AddNext { .. }
+            TopologyChange::Add { .. }
+                | TopologyChange::AddData { .. }
+                | TopologyChange::AddStandby { .. }
+                | TopologyChange::AddNext { .. }
         );
         if invites && !running.members.has_peer_port() {
             self.pass().check_own("change nodes", Need::Cluster(Action::Operate)).await?;

@@ -25,6 +25,16 @@ impl Part {
         self.command.as_ref().and_then(Command::txn).map_or(&[], |txn| &txn.compares)
     }
 
+    /// A key that gets a revision whenever this branch is applied.
+    pub(super) fn changed_key(&self, keys_hold: bool) -> Option<Vec<u8>> {
+        let txn = self.command.as_ref()?.txn()?;
+        let ops = if keys_hold { &txn.then } else { &txn.otherwise };
+        ops.iter().find_map(|op| match op {
+            TxnOp::Put { key, .. } | TxnOp::Increment { key, .. } => Some(key.clone()),
+            _ => None,
+        })
+    }
+
     /// The command for a known result of the compares of keys in all shards. Only the home compares offsets, which can
     /// still select the second branch.
     pub(super) fn branch(&self, keys_hold: bool) -> Option<Command> {

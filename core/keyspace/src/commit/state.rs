@@ -191,6 +191,16 @@ impl CommitState {
             .map(|(part, _)| (part.attempt, part.index, matches!(part.stage, Stage::Finished(_))))
     }
 
+    /// Each open part's attempt, with a key that its Finish is certain to change in each branch, the first branch first.
+    pub fn changed_keys(&self) -> impl Iterator<Item = (AttemptId, [Option<Vec<u8>>; 2])> {
+        self.parts.values().filter_map(|(record, _)| match &record.stage {
+            Stage::Open(open) => {
+                Some((record.attempt, [true, false].map(|holds| open.part.changed_key(holds))))
+            }
+            Stage::Finished(_) => None,
+        })
+    }
+
     /// The decisions that are not forgotten.
     pub fn decisions(&self) -> impl Iterator<Item = &Decision> {
         self.decisions.values().map(|(record, _)| &record.decision)

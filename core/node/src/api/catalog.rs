@@ -64,6 +64,8 @@ pub enum ReshardOp {
     Switch {
         /// The number in the successor's name.
         number: u64,
+        /// Whether a cluster with standby nodes switches only once these have the new shards.
+        awaits_standby: bool,
     },
     /// Delete the successor, after which the old shards open again.
     Cancel {

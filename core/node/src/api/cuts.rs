@@ -154,6 +154,10 @@ pub(crate) enum StepKind {
     PauseDecisions { cut: u64, ms: u64 },
     /// Keeps a fork, in place of that of an earlier round.
     Fork { cut: u64, round: u32 },
+    /// Pauses the commands that depend on other shards for this long, in place of an earlier such pause.
+    PauseDependents { ms: u64 },
+    /// Reports the position in the log, and ends this pause.
+    Locate { ends: Option<PauseId> },
 }
 
 /// A shard's answer to a step. The receipt has its revision.
@@ -175,6 +179,37 @@ pub(crate) enum Finding {
     Decisions { last_index: u64, is_settled: bool },
     /// The index of the kept fork; `None` while the replica installs a snapshot, or is closed for a reshard.
     Forked(Option<u64>),
+    /// The pause that has begun; `None` if the replica no longer leads.
+    Paused(Option<PauseId>),
+    /// The position; `None` if the replica no longer leads, or the pause had ended.
+    Located(Option<ShardProgress>),
+}
+
+/// The name of a leader's pause. No later pause of its group has the same name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PauseId {
+    pub term: u64,
+    pub number: u64,
+}
+
+/// A committed entry of a shard, with the revision after it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardPosition {
+    /// Index of the entry.
+    pub index: u64,
+    /// Term of the entry.
+    pub term: u64,
+    /// The shard's revision.
+    pub revision: u64,
+}
+
+/// How far a shard has come on both sides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ShardProgress {
+    /// The leader's applied entry.
+    pub applied: ShardPosition,
+    /// The index that a majority of the standby replicas has stored; 0 without such replicas.
+    pub standby_index: u64,
 }
 
 mod encoded_answer {

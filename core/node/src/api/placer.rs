@@ -1,5 +1,7 @@
 //! Operators' requests to the placer, and its status.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::Serialize;
 use types::{
     GroupId, NodeId,
@@ -7,7 +9,7 @@ use types::{
 };
 
 /// An operation on the placement of shards. The request names the keyspace. Each operation is safe to repeat.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlacerOp {
     /// Read the status of all balanced keyspaces. With `read = eventual`, this node's replica answers.
     Show,
@@ -39,6 +41,8 @@ pub enum PlacerOp {
         /// The node.
         node: NodeId,
     },
+    /// Prefer leaders in these zones, in a Raft keyspace or the meta group. Without a zone, the preference ends.
+    LeadIn(BTreeSet<String>),
 }
 
 /// The answer to a [`PlacerOp`].
@@ -66,6 +70,9 @@ pub struct PlacerStatus {
     pub shards: Vec<PlacedShardStatus>,
     /// The conditions that need an operator.
     pub obstacles: Vec<Obstacle>,
+    /// The zones in which each keyspace's leaders belong.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lead_in: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// One node's share of the balanced keyspaces.

@@ -21,6 +21,7 @@ mod renewals;
 pub(crate) mod requests;
 pub mod reshard;
 pub(crate) mod scripts;
+pub mod standby;
 pub mod topology;
 mod view;
 

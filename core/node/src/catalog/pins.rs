@@ -35,7 +35,7 @@ pub(super) fn inherit(
     rows
 }
 
-/// Moves the preferred leaders of shards on all voters. A single such shard prefers no leader.
+/// Moves the leaders' zones, and the preferred leaders of shards on all voters. A single such shard prefers no leader.
 pub(super) fn move_leaders(draft: &mut Draft, old: &KeyspaceInfo, new: &KeyspaceInfo) {
     let mut settings = draft.view.placed.settings.clone();
     for shard in 0..old.contract.shards {
@@ -44,6 +44,9 @@ pub(super) fn move_leaders(draft: &mut Draft, old: &KeyspaceInfo, new: &Keyspace
         {
             settings.leaders.insert(new.group.shard(shard), node);
         }
+    }
+    if let Some(zones) = settings.lead_in.remove(&old.group) {
+        settings.lead_in.insert(new.group, zones);
     }
     draft.set_settings(settings);
 }

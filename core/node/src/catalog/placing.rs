@@ -4,6 +4,8 @@
 //! it begins again. A request that sets a number of replicas also rewrites the topology, so that a concurrent removal of
 //! a node is checked again.
 
+use std::collections::BTreeSet;
+
 use keyspace::{Outcome, TxnOp, TxnOutcome};
 use types::{
     Contract, ErrorCode, Feature, GroupId, NodeId, Problem, Replica,
@@ -18,7 +20,7 @@ use crate::{
         catalog::{CatalogAnswer, KeyspaceInfo},
         placer::{PlacerAnswer, PlacerOp},
     },
-    directory::PlacerSettings,
+    directory::{META_NAME, PlacerSettings},
     placer::{self, PlacerFacts},
     problems::{keyspace_paused, meta_mismatch},
 };
@@ -90,6 +92,8 @@ impl Draft {
             return;
         }
         let on_voters = self.view.keyspaces.iter().filter(|keyspace| !keyspace.contract.is_placed());
+        let is_living = |group: &GroupId| self.view.keyspaces.iter().any(|own| own.group == *group);
+        next.lead_in.retain(|group, _| *group == GroupId::META || is_living(group));
         next.leaders.retain(|group, _| {
             on_voters.clone().any(|own| own.group.create_revision() == group.create_revision())
         });
@@ -127,6 +131,26 @@ impl Draft {
             }
         }
         self.set_settings(settings);
+    }
+
+    fn lead_in(&mut self, name: &str, zones: &BTreeSet<String>) -> Result<(), Problem> {
+        let first = if name == META_NAME { GroupId::META } else { self.select(name, None)?[0] };
+        let topology = &self.view.topology;
+        let known = BTreeSet::from_iter(topology.node_ids().filter_map(|node| topology.zone_of(node)));
+        if let Some(zone) = zones.iter().find(|zone| !known.contains(zone.as_str())) {
+            let next_step =
+                "use zones that `quorate node list` shows, or set them with `quorate node update`";
+            return Err(invalid(format!("no node is in zone {zone:?}"), next_step));
+        }
+        let mut settings = self.view.placed.settings.clone();
+        settings.lead_in.insert(first, zones.clone());
+        settings.lead_in.retain(|_, zones| !zones.is_empty());
+        self.set_settings(settings);
+        if !self.writes.is_empty() {
+            // Only the configuration may have had the founders' zones.
+            self.writes.push(TxnOp::put(topology::KEY, topology::encode(&self.view.topology)));
+        }
+        Ok(())
     }
 
     fn prefer_leader(&mut self, name: &str, mut groups: Vec<GroupId>, node: NodeId) -> Result<(), Problem> {
@@ -193,7 +217,7 @@ impl PlacingFacts {
         &self,
         meta: &mut MetaLink,
         name: &str,
-        op: PlacerOp,
+        op: &PlacerOp,
     ) -> Result<CatalogAnswer, Problem> {
         loop {
             let mut draft = Draft::read(meta).await?;
@@ -207,8 +231,8 @@ impl PlacingFacts {
         }
     }
 
-    fn decide(&self, name: &str, op: PlacerOp, draft: &mut Draft) -> Result<(), Problem> {
-        match op {
+    fn decide(&self, name: &str, op: &PlacerOp, draft: &mut Draft) -> Result<(), Problem> {
+        match *op {
             PlacerOp::Show => {}
             PlacerOp::Hold(is_held) => {
                 draft.set_settings(PlacerSettings { is_held, ..draft.view.placed.settings.clone() })
@@ -226,6 +250,10 @@ impl PlacingFacts {
             PlacerOp::PreferLeader { shard, node } => {
                 let groups = draft.select(name, shard)?;
                 draft.prefer_leader(name, groups, node)?;
+            }
+            PlacerOp::LeadIn(ref zones) => {
+                versions::require("a zone for leaders", Feature::Standby.since(), self.version)?;
+                draft.lead_in(name, zones)?;
             }
         }
         Ok(())
@@ -276,13 +304,13 @@ impl PlacingFacts {
     /// placement gets a replica erased.
     fn converted(&self, view: &MetaView, keyspace: &KeyspaceInfo, shard: u32) -> ShardPlacement {
         let (topology, group) = (&view.topology, keyspace.group.shard(shard));
-        let holders = topology.nodes.iter().filter(|(_, record)| !record.promotion.is_data);
+        let holders = topology.nodes.iter().filter(|(node, _)| topology.keeps_unplaced(**node));
         let replicas = holders.map(|(node, record)| PlacedReplica {
             member: Replica { node: *node, id: record.replica },
-            state: if record.state == NodeState::Active {
-                ReplicaState::Voter
-            } else {
-                ReplicaState::Leaving
+            state: match record.state {
+                NodeState::Active => ReplicaState::Voter,
+                _ if topology.is_standby(*node) => ReplicaState::Standby,
+                _ => ReplicaState::Leaving,
             },
         });
         let before = topology.shard_replicas(

@@ -103,7 +103,7 @@ pub(crate) async fn run(task: Task, request: Request, arrival: ArrivalFacts) -> 
         CatalogOp::Placer(op) => {
             let (_, version) = size_and_version(&mut meta).await;
             let facts = PlacingFacts { version, nodes: arrival.nodes, placer: arrival.placer };
-            facts.order(&mut meta, &name, *op).await
+            facts.order(&mut meta, &name, op).await
         }
         CatalogOp::Reshard(op) => {
             let (_, version) = size_and_version(&mut meta).await;

@@ -25,6 +25,7 @@ use super::{
     placing::{Draft, PlacingFacts},
     records::{self, Creation},
     renewals,
+    standby::StandbyCuts,
     view::MetaView,
 };
 use crate::{
@@ -84,7 +85,9 @@ pub(super) async fn run(
                 };
                 CatalogAnswer::Frozen((0..).zip(&replies).map(position).collect())
             }
-            ReshardOp::Switch { number } => switch(&mut meta.task, &mut draft, name, number).await?,
+            ReshardOp::Switch { number, awaits_standby } => {
+                switch(&mut meta.task, &mut draft, name, number, awaits_standby).await?
+            }
             ReshardOp::Cancel { number } => {
                 let found = draft.view.successor_of(name);
                 let is_meant = |(info, _): &(KeyspaceInfo, Row)| {
@@ -261,6 +264,7 @@ async fn switch(
     draft: &mut Draft,
     name: &str,
     number: u64,
+    awaits_standby: bool,
 ) -> Result<CatalogAnswer, Problem> {
     let (keyspace, record) = draft.view.keyspace(name)?;
     if records::creation(&record.value).lineage.is_some_and(|lineage| lineage.number == number) {
@@ -289,12 +293,37 @@ async fn switch(
             "finish the copy, or cancel the reshard",
         ));
     }
+    if awaits_standby && draft.view.topology.standby_side().next().is_some() {
+        await_standby(task, name, successor.group).await?;
+    }
     draft.put(records::keyspace_key(name), record.mod_revision, records::switched(&successor, &hidden));
     remove(draft, &successor, &hidden, keyspace.group);
     pins::move_leaders(draft, &keyspace, &successor);
     let changes = keyspace.contract.differences(&successor.contract);
     let keyspace = KeyspaceInfo { name: keyspace.name, version: keyspace.version + 1, ..successor };
     Ok(CatalogAnswer::Altered { keyspace, changes })
+}
+
+/// Waits for a cut of the new shards, since the switch erases the old shards on the standby side too. Only shards with a
+/// complete copy get a cut.
+async fn await_standby(task: &mut Task, name: &str, successor: GroupId) -> Result<(), Problem> {
+    let has_cut = move |local: &LocalState<'_>| {
+        let mut cuts = StandbyCuts::default();
+        cuts.follow(local.store).is_ok() && cuts.keyspaces.contains_key(&successor)
+    };
+    // The rest of the time is for the switch itself.
+    let until_ms = task.now_ms() + task.left_ms() / 4 * 3;
+    while !task.read(has_cut).await {
+        if task.now_ms() >= until_ms {
+            return Err(Problem::not_applied(
+                ErrorCode::Unavailable,
+                format!("the standby side has not stored the new shards of keyspace {name} yet"),
+                "wait for its nodes, which `quorate status` shows, or run the command with --without-standby",
+            ));
+        }
+        task.pause(ASK_EVERY_MS).await;
+    }
+    Ok(())
 }
 
 /// A reshard that has begun, and can still succeed.

@@ -129,6 +129,7 @@ async fn apply(
 ) -> Result<(Topology, bool), Problem> {
     let (subject, feature) = match change {
         TopologyChange::AddData { .. } => ("a data node", Feature::Placement),
+        TopologyChange::AddStandby { .. } | TopologyChange::Switch(_) => ("a standby node", Feature::Standby),
         _ => ("the change of nodes", Feature::NodeChanges),
     };
     versions::require(subject, feature.since(), meta.task.read(|local| local.cluster_version).await)?;

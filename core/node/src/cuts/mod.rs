@@ -9,6 +9,7 @@
 pub(crate) mod backup;
 mod list;
 mod rounds;
+pub(crate) mod standby;
 mod txn;
 
 use keyspace::{Query, Txn};
@@ -17,7 +18,9 @@ use types::{
     contract::{Read, Replication},
 };
 
-pub use crate::api::cuts::{BackupOp, CutOption, CutReply, ListMoment, Position, ShardReply, ShardStep};
+pub use crate::api::cuts::{
+    BackupOp, CutOption, CutReply, ListMoment, Position, ShardPosition, ShardReply, ShardStep,
+};
 use crate::{
     api::{
         Op, Options, Reply, ReplyBody, Request,

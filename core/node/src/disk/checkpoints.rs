@@ -4,7 +4,10 @@ use storage::{CheckpointDone, CheckpointJob};
 use types::{Contract, GroupId, Limits, Now};
 
 use super::{Disk, pacing::MemtableAllowance, quota::DiskQuota};
-use crate::{api::Output, outbox::Outbox};
+use crate::{
+    api::{Output, space_level::SpaceLevel},
+    outbox::Outbox,
+};
 
 /// Pause after a checkpoint that found no space.
 const CHECKPOINT_RETRY_MS: u64 = 1_000;
@@ -23,9 +26,13 @@ pub(super) enum SmallCheckpoint {
 impl Disk {
     /// Stores the meta group alone if the disk has no room for a whole checkpoint. A replica can then still leave.
     pub fn checkpoint_meta_if_full(&mut self, now: Now, out: &mut Outbox) {
-        if self.small_checkpoint == SmallCheckpoint::Allowed
-            && let Some(job) = self.store.begin_small_checkpoint(GroupId::META)
-        {
+        if self.small_checkpoint == SmallCheckpoint::Allowed {
+            self.checkpoint_meta(now, out);
+        }
+    }
+
+    fn checkpoint_meta(&mut self, now: Now, out: &mut Outbox) {
+        if let Some(job) = self.store.begin_small_checkpoint(GroupId::META) {
             self.small_checkpoint = SmallCheckpoint::Running;
             self.checkpoint_times.begin(now);
             out.push(Output::Checkpoint(job));
@@ -71,9 +78,46 @@ impl Disk {
         self.awaits_checkpoint
     }
 
-    /// Begins a checkpoint. `None`: the last checkpoint holds everything already.
-    pub fn begin_checkpoint(&mut self, now: Now) -> Option<CheckpointJob> {
-        self.store.begin_checkpoint().inspect(|_| self.checkpoint_times.begin(now))
+    /// Begins a checkpoint, and holds its job. Returns false if the last checkpoint has everything already.
+    pub fn freeze_checkpoint(&mut self) -> bool {
+        self.held_checkpoint = self.store.begin_checkpoint();
+        self.holds_checkpoint()
+    }
+
+    pub fn holds_checkpoint(&self) -> bool {
+        self.held_checkpoint.is_some()
+    }
+
+    /// Takes the held job, which the driver must run.
+    pub fn release_checkpoint(&mut self, now: Now) -> CheckpointJob {
+        self.checkpoint_times.begin(now);
+        self.held_checkpoint.take().expect("the caller found the job")
+    }
+
+    /// Whether the held checkpoint can wait no longer, since the node would soon refuse its leaders' entries.
+    pub fn must_checkpoint(&self, limits: &Limits, logged_bytes: u64) -> bool {
+        let full = limits.overlay_bytes;
+        self.store.memtable_bytes() >= full + full / 2
+            || self.store.tail_bytes() >= 2 * full
+            || logged_bytes >= 2 * limits.log_bytes_per_checkpoint
+            || self.room() < SpaceLevel::Everything
+            || self.checkpoint_grows_too_long()
+    }
+
+    /// Gives up the held checkpoint if another job has begun since. Returns whether it did.
+    pub fn drop_overtaken_checkpoint(&mut self) -> bool {
+        let is_overtaken = self.held_checkpoint.take_if(|_| self.store.has_job_behind_checkpoint()).is_some();
+        if is_overtaken {
+            self.store.abort_checkpoint();
+        }
+        is_overtaken
+    }
+
+    /// Gives up the held checkpoint, and stores the meta group alone.
+    pub fn replace_by_meta_checkpoint(&mut self, now: Now, out: &mut Outbox) {
+        self.held_checkpoint = None;
+        self.store.abort_checkpoint();
+        self.checkpoint_meta(now, out);
     }
 
     /// The size that the memtable may have now.

@@ -19,7 +19,7 @@ pub mod space;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::provisional::Records;
-use storage::{Format, ReadRows, Store, StoreError, wal::RecoveredGroup};
+use storage::{CheckpointJob, Format, ReadRows, Store, StoreError, wal::RecoveredGroup};
 use types::{ClusterVersion, Feature, GroupId, Limits, NodeId, Now, WriteBatch, WriteSeq};
 
 use self::log_speed::LogSpeed;
@@ -38,6 +38,8 @@ pub(crate) struct Disk {
     /// Earliest start of the next checkpoint, after one that found no space.
     checkpoint_not_before_ms: u64,
     small_checkpoint: checkpoints::SmallCheckpoint,
+    /// The job of the running checkpoint, until the driver gets it.
+    held_checkpoint: Option<CheckpointJob>,
     /// Whether anything waits for the end of the running checkpoint, or soon will.
     awaits_checkpoint: bool,
     /// Whether the cluster version allows format 4.
@@ -67,6 +69,7 @@ impl Disk {
             checkpoint_times: pacing::CheckpointTimes::default(),
             checkpoint_not_before_ms: 0,
             small_checkpoint: checkpoints::SmallCheckpoint::Needless,
+            held_checkpoint: None,
             awaits_checkpoint: false,
             may_migrate: false,
             sweep_at_ms: 0,

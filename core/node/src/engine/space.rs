@@ -141,7 +141,8 @@ impl EngineContext<'_> {
     /// The spare space of the fullest disk among a Raft group's nodes that can be reached, in bytes.
     pub(crate) fn least_spare_bytes(&self, group: GroupId) -> u64 {
         let goal = self.goal(group);
-        self.space.least_spare_bytes(|node| goal.has_node(node) && self.is_reached(node))
+        self.space
+            .least_spare_bytes(|node| goal.has_node(node) && !goal.is_standby(node) && self.is_reached(node))
     }
 
     /// Returns the error for a change that has no room on this node, or on so many peers that it could not be

@@ -21,7 +21,8 @@ impl Node {
     /// `None` if the keyspace has no idempotency keys, or if the store cannot be read.
     fn idempotency_of(&self, now: Now, name: &str, keyspace: &Keyspace) -> Option<IdempotencyStatus> {
         let (limits, ttl_s) = (&self.config.limits, keyspace.contract.idempotency_ttl_s);
-        let holds = |node| keyspace.groups().any(|group| self.directory.goal(group).has_node(node));
+        let goals = || keyspace.groups().map(|group| self.directory.goal(group));
+        let holds = |node| goals().any(|goal| goal.has_node(node) && !goal.is_standby(node));
         let spare_bytes =
             self.disk.least_spare_bytes(|node| holds(node) && self.peers.is_in_touch(now, node));
         let retention = retention(limits, self.cluster_version(), Some(keyspace), spare_bytes);

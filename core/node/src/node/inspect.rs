@@ -78,6 +78,7 @@ impl Node {
             decided_anew: self.engines.paxos.decided_anew(),
             change_waits: self.change_waits(now),
             placer: self.recent_placer_status(now),
+            standby: self.standby_status(now),
         }
     }
 

@@ -106,7 +106,9 @@ impl Node {
         for group in keyspace.groups() {
             let (topology, own) = (self.directory.topology(), self.config.own());
             let belongs_here = match keyspace.contract.replication {
-                Replication::Raft => self.directory.placement(group).is_none() && !topology.is_data(own.node),
+                Replication::Raft => {
+                    self.directory.placement(group).is_none() && topology.keeps_unplaced(own.node)
+                }
                 Replication::Paxos => true,
                 Replication::Leaderless => topology.has_copy(group, keyspace.fixed_replicas, own),
             };

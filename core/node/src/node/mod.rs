@@ -16,6 +16,7 @@
 //! | `replicas` | start, report and erasure of the replicas of placed shards |
 //! | `topology` | nodes that join and leave |
 //! | `placer` | the facts for the placer, and the writes of its steps |
+//! | `standby` | the cuts of the standby side, and the checkpoints that wait for them |
 //! | `scrub` | the background search for damaged files |
 //! | `inspect`, `operations` | read-only access, and operators' commands |
 
@@ -39,6 +40,7 @@ mod requests;
 mod routes;
 mod scrub;
 mod sessions;
+mod standby;
 mod tasks;
 mod topology;
 
@@ -103,6 +105,7 @@ pub struct Node {
     /// Time at which the replicas of placed shards are next examined.
     replicas_due_ms: u64,
     placer: placer::PlacerTimes,
+    standby: standby::StandbyState,
     watches: Watches,
     change_reads: ChangeReads,
     outbox: Outbox,
@@ -142,6 +145,7 @@ impl Node {
             steering: topology::Steering::default(),
             replicas_due_ms: 0,
             placer: placer::PlacerTimes::default(),
+            standby: standby::StandbyState::default(),
             watches: Watches::default(),
             change_reads: ChangeReads::default(),
             outbox: Outbox::default(),

@@ -170,6 +170,10 @@ impl Node {
 
     /// Begins the disk's jobs that are due: removal of deleted rows, merges, a checkpoint, and shortening of the state file.
     fn poll_disk(&mut self, now: Now) -> Result<(), Fatal> {
+        // The store's jobs end in order, so a snapshot cannot be installed behind a held checkpoint.
+        if self.disk.drop_overtaken_checkpoint() {
+            self.engines.raft.checkpoint_failed();
+        }
         // No removal begins during a checkpoint, and a busy node may begin each checkpoint as the last one ends.
         self.disk.reclaim(now, &mut self.outbox);
         self.disk.migrate_when_possible(&self.config.limits);
@@ -183,14 +187,12 @@ impl Node {
         let (logged_bytes, is_requested) =
             (self.engines.logged_bytes(), self.engines.raft.wants_checkpoint());
         if self.disk.plan_checkpoint(now, &self.config.limits, logged_bytes, is_requested) {
-            self.engines.checkpoint_begins();
-            match self.disk.begin_checkpoint(now) {
-                Some(job) => self.outbox.push(Output::Checkpoint(job)),
-                None => self.on_checkpointed(),
-            }
+            self.begin_checkpoint(now);
         }
+        self.release_checkpoint(now);
         // The scrub's checkpoint would prevent a compaction in place. The shrink comes before the scrub's next step.
         if !self.is_scrubbing()
+            && !self.disk.holds_checkpoint()
             && self.disk.shrink_when_due(now, &self.config, || self.engines.raft.ids(), &mut self.outbox)?
         {
             self.engines.raft.request_checkpoint();

@@ -85,7 +85,10 @@ impl Node {
 
     fn reachable_replicas(&self, now: Now, group: GroupId) -> Vec<NodeId> {
         let mut nodes = self.directory.replica_nodes(group);
-        nodes.retain(|node| *node != self.config.node && self.peers.is_in_touch(now, *node));
+        // The primary side never asks the distant copies.
+        let (own, goal) = (self.config.node, self.directory.goal(group));
+        let may_ask = |node| self.directory.topology().is_standby(own) || !goal.is_standby(node);
+        nodes.retain(|node| *node != own && may_ask(*node) && self.peers.is_in_touch(now, *node));
         nodes
     }
 
@@ -100,7 +103,10 @@ impl Node {
         let nodes = &self.directory.topology().nodes;
         let zone_of = |node: NodeId| nodes.get(&node).and_then(|record| record.addresses.zone.as_deref());
         let is_near = |node: NodeId| zone_of(node).is_some() && zone_of(node) == zone_of(self.config.node);
-        replicas.sort_by_key(|node| (!is_near(*node), Some(*node) != leader));
+        let side_of = |node: NodeId| self.directory.topology().is_standby(node);
+        replicas.sort_by_key(|node| {
+            (side_of(*node) != side_of(self.config.node), !is_near(*node), Some(*node) != leader)
+        });
         let turn = match leader {
             Some(_) if attempts.is_multiple_of(2) => return leader,
             Some(_) => attempts / 2,

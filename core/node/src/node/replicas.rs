@@ -69,13 +69,13 @@ impl Node {
         let (mut reports, mut is_moving) = (Vec::new(), false);
         for replica in self.own_replicas() {
             self.make_durable(replica);
-            if !replica.is_durable && replica.state != ReplicaState::Voter {
+            if !replica.is_durable && !replica.state.stays() {
                 self.disk.checkpoint_meta_if_full(now, &mut self.outbox);
             }
             self.erase_replica(now, replica)?;
             self.start_replica(now, replica)?;
             let report = self.report_replica(now, replica)?;
-            is_moving |= replica.state != ReplicaState::Voter || !report.is_settled || !report.is_caught_up;
+            is_moving |= !replica.state.stays() || !report.is_settled || !report.is_caught_up;
             reports.push(report);
         }
         self.replicas_due_ms = now.mono_ms + if is_moving { MOVING_EVERY_MS } else { LIST_EVERY_MS };
@@ -187,7 +187,7 @@ impl Node {
             report.is_caught_up = running.is_caught_up(context);
             report.is_settled = is_durable && running.is_settled(context);
             match state {
-                ReplicaState::Voter => engines.raft.cancel_handover(group),
+                ReplicaState::Voter | ReplicaState::Standby => engines.raft.cancel_handover(group),
                 ReplicaState::Leaving => {
                     report.is_drained = is_durable && engines.drain_replica(context, group)?
                 }

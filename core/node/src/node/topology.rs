@@ -152,6 +152,7 @@ impl Node {
             reachable,
             members: informed.map(|group| (group.id(), group.raft().members().clone())).collect(),
             has_placement: self.cluster_version().has(Feature::Placement),
+            standby_lag_ms: self.standby_time_ms().map(|time_ms| now.wall_ms.saturating_sub(time_ms)),
             unknown_from: Some(self.directory.topology().next_replica),
             ..ChangeFacts::default()
         };
@@ -181,6 +182,7 @@ impl Node {
     /// Updates this node's report, and takes the next automatic step if this node leads the meta group.
     pub(super) fn tick_topology(&mut self, now: Now) -> Result<(), Fatal> {
         self.tick_placer(now);
+        self.tick_standby(now)?;
         let revision = self.directory.topology().revision;
         let is_durable = self.disk.store().checkpointed(GroupId::META).revision >= revision;
         if !is_durable && self.directory.topology().state_of(self.config.own()) == Some(NodeState::Leaving) {
@@ -202,9 +204,9 @@ impl Node {
             return Ok(());
         }
         let reports = self.steering.reports.of(self.reachable(now).into_iter());
-        let is_empty = |node| self.directory.placements().all(|(_, placement)| placement.on(node).is_none());
+        let placements = self.directory.placed.shards.values();
         if let Some(next) =
-            next_step(self.directory.topology(), &reports, self.directory.all_holders(), is_empty)
+            next_step(self.directory.topology(), &reports, self.directory.all_holders(), placements)
             && (next.is_moving || !self.has_lost_acceptors(now))
             && self.engines.raft.propose_own(GroupId::META, &topology::write(&next))
         {

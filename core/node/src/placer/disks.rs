@@ -8,10 +8,7 @@
 //! The placer only estimates the space of a copy. The receiver decides: a node that has refused a shard's snapshot has
 //! no room for that shard.
 
-use types::{
-    NodeId,
-    topology::{ReplicaState, StorageReport},
-};
+use types::{NodeId, topology::StorageReport};
 
 use super::layout::Layout;
 
@@ -65,7 +62,7 @@ impl Layout<'_> {
     pub(super) fn has_room(&self, at: usize, node: NodeId, size: DiskSize) -> bool {
         types::planted!(let size = if types::Planted::FillingDiskRefilled.is_planted() { DiskSize::Whole } else { size });
         let shard = &self.shards[at];
-        let kept = shard.placement.on(node).filter(|replica| replica.state == ReplicaState::Leaving);
+        let kept = shard.placement.on(node).filter(|_| shard.has_copy_on(node));
         if kept.is_some_and(|replica| self.input.facts.is_caught_up(shard.group, replica.member)) {
             // The replica needs no further space, but it may be leaving for lack of space.
             return matches!(size, DiskSize::Whole) || self.stays_within(node, size, DISK_PERCENT_MAX, 0);

@@ -23,9 +23,8 @@ pub fn status(input: &PlacerInput<'_>) -> PlacerStatus {
     let (mut layout, next) = (Layout::new(input), planned(input));
     // The old replica of a silent node stays until that node returns or is removed.
     let is_at_rest = |shard: &Shard<'_>| {
-        let rests = |replica: &PlacedReplica| {
-            replica.state == ReplicaState::Voter || !next.is_reachable(replica.member.node)
-        };
+        let rests =
+            |replica: &PlacedReplica| replica.state.stays() || !next.is_reachable(replica.member.node);
         !shard.has_step()
             && !shard.placement.is_changing_voters()
             && shard.placement.replicas.iter().all(rests)
@@ -44,6 +43,7 @@ pub fn status(input: &PlacerInput<'_>) -> PlacerStatus {
         nodes: input.topology.node_ids().map(|node| layout.node_load(node)).collect(),
         shards: (0..layout.shards.len()).map(|at| layout.shard_status(at)).collect(),
         obstacles: obstacles.collect(),
+        lead_in: input.lead_in.iter().map(|(name, zones)| ((*name).to_owned(), (*zones).clone())).collect(),
     }
 }
 
@@ -154,7 +154,7 @@ impl Layout<'_> {
             node,
             zone: self.input.topology.zone_of(node).map(str::to_owned),
             is_reachable: self.is_reachable(node),
-            replicas: load.replicas.total,
+            replicas: load.replicas.total + load.standby_replicas,
             preferred_leaders: load.leaders.total,
             bytes: disk
                 .iter()
@@ -202,7 +202,7 @@ impl Layout<'_> {
         let replicas: Vec<PlacedReplicaStatus> = replicas.collect();
         let moving = placement.moving.as_ref().map(|moving| {
             let (waits_for, message) = self.move_wait(at, &replicas);
-            let old = replicas.iter().filter(|replica| replica.state != ReplicaState::Voter);
+            let old = replicas.iter().filter(|replica| !replica.state.stays());
             let from = old.map(|replica| replica.node).collect();
             MoveStatus { reason: moving.reason, from, to: moving.targets.clone(), waits_for, message }
         });
@@ -228,6 +228,7 @@ impl Layout<'_> {
         let awaited = replicas.iter().filter(|replica| match replica.state {
             ReplicaState::Voter => shard.pending_targets().contains(&replica.node) && !replica.is_caught_up,
             ReplicaState::Leaving | ReplicaState::Erasing => !shard.placement.is_changing_voters(),
+            ReplicaState::Standby => false,
         });
         let Some(replica) = awaited.max_by_key(|replica| self.is_reachable(replica.node)) else {
             let cause = self.full_disk(shard.placement.voters());
@@ -239,7 +240,7 @@ impl Layout<'_> {
             (ReplicaState::Voter, true) if !self.can_finish_copy(at, replica.node) => {
                 (MoveWait::Copy, "has no room for the copy")
             }
-            (ReplicaState::Voter, true) => (MoveWait::Copy, "copies the data"),
+            (ReplicaState::Voter | ReplicaState::Standby, true) => (MoveWait::Copy, "copies the data"),
             (ReplicaState::Leaving, true) => (MoveWait::Handover, "hands over the data that only it has"),
             (ReplicaState::Erasing, true) => (MoveWait::Erasure, "erases its replica"),
         };

@@ -22,7 +22,8 @@ impl Layout<'_> {
     fn advanced(&self, at: usize) -> Option<ShardPlacement> {
         let (group, placement) = (self.shards[at].group, &*self.shards[at].placement);
         let voters = placement.voters().count();
-        if placement.moving.is_none() && voters == placement.replicas.len() {
+        let is_at_rest = |shard: &ShardPlacement| shard.replicas.iter().all(|replica| replica.state.stays());
+        if placement.moving.is_none() && is_at_rest(placement) {
             return None;
         }
         let report = |member: Replica| self.input.facts.report(group, member);
@@ -33,19 +34,23 @@ impl Layout<'_> {
         next.replicas.retain_mut(|PlacedReplica { member, state }| match *state {
             ReplicaState::Leaving if is_settled => {
                 if current(*member).is_some_and(|report| report.is_drained) {
-                    *state = ReplicaState::Erasing;
+                    *state = if self.stands_by(member.node) {
+                        ReplicaState::Standby
+                    } else {
+                        ReplicaState::Erasing
+                    };
                 }
                 !self.is_gone(*member)
             }
             ReplicaState::Erasing => {
                 !self.is_gone(*member) && !report(*member).is_some_and(|report| report.is_erased)
             }
-            ReplicaState::Voter | ReplicaState::Leaving => true,
+            ReplicaState::Voter | ReplicaState::Leaving | ReplicaState::Standby => true,
         });
         if let Some(moving) = next.moving.as_mut().filter(|_| is_settled) {
             moving.earlier_voters.clear();
         }
-        if !next.is_changing_voters() && next.replicas.len() == voters {
+        if !next.is_changing_voters() && is_at_rest(&next) {
             next.moving = None;
         }
         (next != *placement).then_some(next)

@@ -7,7 +7,7 @@ use std::{
 };
 
 use types::{
-    GroupId, NodeId, Replica, ReplicaId,
+    GroupId, NodeId, Replica,
     limits::{NODES_MAX, PLACED_REPLICAS_MIN, TXN_OPS_MAX},
     topology::{MoveReason, PlacedReplica, ReplicaState, ShardMove, ShardPlacement, ShardReplicas},
 };
@@ -58,6 +58,8 @@ pub(super) struct Load {
     pub zone: u64,
     pub replicas: Counts,
     pub leaders: Counts,
+    /// Number of its standby replicas, which `replicas` leaves out.
+    pub standby_replicas: u32,
     /// Number of replicas that the node copies.
     pub copies: u32,
     /// Bytes that these copies will add.
@@ -84,6 +86,11 @@ impl Shard<'_> {
 
     pub fn state_on(&self, node: NodeId) -> Option<ReplicaState> {
         self.placement.on(node).map(|replica| replica.state)
+    }
+
+    /// Whether a node has a replica that can become a voter without a copy.
+    pub fn has_copy_on(&self, node: NodeId) -> bool {
+        matches!(self.state_on(node), Some(ReplicaState::Leaving | ReplicaState::Standby))
     }
 
     /// The added voters that may not vote yet.
@@ -152,7 +159,8 @@ impl<'a> Layout<'a> {
             });
             let load = self.load_mut(replica.member.node);
             load.replicas.add(keyspace, i32::from(counts));
-            if replica.state != ReplicaState::Voter {
+            load.standby_replicas += u32::from(replica.state == ReplicaState::Standby);
+            if !replica.state.stays() {
                 load.outgoing_bytes = load.outgoing_bytes.saturating_add(bytes);
             }
         }
@@ -168,7 +176,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    fn load_mut(&mut self, node: NodeId) -> &mut Load {
+    pub fn load_mut(&mut self, node: NodeId) -> &mut Load {
         self.loads.entry(node).or_insert_with(|| Load { zone: node.0, ..Load::default() })
     }
 
@@ -304,11 +312,8 @@ impl<'a> Layout<'a> {
                 replica.state = ReplicaState::Voter;
             }
         }
-        if let Some((node, disk)) = copier.zip(disk) {
-            placement.last_added += 1;
-            let member = Replica { node, id: ReplicaId::of_added(disk, placement.last_added) };
-            placement.replicas.push(PlacedReplica { member, state: ReplicaState::Voter });
-            placement.replicas.sort_unstable_by_key(|replica| replica.member);
+        if let Some((node, id)) = copier.zip(disk) {
+            placement.add(Replica { node, id }, ReplicaState::Voter);
             let load = self.load_mut(node);
             load.copies += 1;
             load.incoming_bytes = load.incoming_bytes.saturating_add(bytes);

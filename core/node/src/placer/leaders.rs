@@ -1,4 +1,4 @@
-//! The last rule: the nodes are the preferred leaders of even numbers of shards.
+//! The rule for leaders: they are in the zones of their keyspace, and the nodes lead even numbers of shards.
 //!
 //! The busiest node may share no shard with the idlest node. A chain of shards then passes one leadership along, and
 //! the counts of the nodes in between stay the same.
@@ -13,7 +13,39 @@ use types::NodeId;
 use super::layout::{Layout, Scope};
 
 impl Layout<'_> {
+    /// A shard's voters that may lead it: those in its keyspace's zones, if any of them runs.
+    fn possible_leaders(&self, at: usize) -> impl Iterator<Item = NodeId> {
+        let keyspace = self.input.keyspaces.get(self.shards[at].keyspace);
+        let zones = keyspace.and_then(|keyspace| self.input.lead_in.get(keyspace.name));
+        let is_in_zones = move |node: &NodeId| {
+            zones.is_some_and(|zones| {
+                self.input.topology.zone_of(*node).is_some_and(|zone| zones.contains(zone))
+            })
+        };
+        let running = self.shards[at].placement.voters().filter(|node| self.targets.contains(node));
+        let has_zones = zones.is_some() && running.clone().any(|node| is_in_zones(&node));
+        running.filter(move |node| !has_zones || is_in_zones(node))
+    }
+
+    /// The better leader of a shard whose preferred leader runs outside its keyspace's zones.
+    fn leader_in_zones(&self, at: usize) -> Option<NodeId> {
+        let (keyspace, placement) = (self.shards[at].keyspace, &self.shards[at].placement);
+        let is_outside = self.input.lead_in.contains_key(self.input.keyspaces[keyspace].name)
+            && !placement.is_leader_pinned
+            && !placement.is_changing_voters()
+            && self.targets.contains(&placement.preferred_leader)
+            && self.possible_leaders(at).all(|node| node != placement.preferred_leader);
+        is_outside.then(|| self.least_leading(keyspace, self.possible_leaders(at))).flatten()
+    }
+
     pub(super) fn balance_leaders(&mut self) {
+        for at in 0..self.shards.len() {
+            if let Some(node) = self.leader_in_zones(at)
+                && self.admits(at, true)
+            {
+                self.prefer(at, node);
+            }
+        }
         for scope in (0..self.input.keyspaces.len()).map(Scope::Keyspace).chain([Scope::All]) {
             while let Some(chain) = self.leader_chain(scope)
                 && self.admits(chain[0].0, true)
@@ -56,9 +88,8 @@ impl Layout<'_> {
                 }
                 for &at in led.get(&node).into_iter().flatten() {
                     let in_keyspace = |node: NodeId| self.loads[&node].leaders.of(self.shards[at].keyspace);
-                    for next in self.shards[at].placement.voters() {
+                    for next in self.possible_leaders(at) {
                         if !reached.contains_key(&next)
-                            && self.targets.contains(&next)
                             && (scope != Scope::All || in_keyspace(next) < in_keyspace(node))
                         {
                             reached.insert(next, Some(at));

@@ -9,7 +9,7 @@
 //! | `layout` | the nodes' counts while a plan grows, and the guard of each move |
 //! | `disks` | the room on each disk |
 //! | `finish` | the later steps of the moves under way |
-//! | `repair`, `balance`, `leaders` | the rules, in their order |
+//! | `repair`, `balance`, `leaders`, `standby` | the rules, in their order |
 //! | `orders` | the first members of a new keyspace, and an operator's move |
 //! | `explain` | the status for operators |
 
@@ -21,6 +21,7 @@ mod layout;
 mod leaders;
 mod orders;
 mod repair;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +36,7 @@ pub use self::{
     layout::COPIES_MAX,
     orders::{first_members, moved},
 };
-use crate::directory::Placements;
+use crate::directory::{META_NAME, Placements};
 
 /// One node's knowledge of the others.
 #[derive(Clone, Debug, Default)]
@@ -84,6 +85,8 @@ pub struct PlacerInput<'a> {
     pub topology: &'a Topology,
     /// The balanced keyspaces, sorted by name.
     pub keyspaces: Vec<PlacedKeyspace<'a>>,
+    /// The zones in which leaders belong, by the name of any Raft keyspace or of the meta group.
+    pub lead_in: BTreeMap<&'a str, &'a BTreeSet<String>>,
     /// Whether an operator holds the placer.
     pub is_held: bool,
     /// The state of the nodes.
@@ -94,15 +97,25 @@ impl<'a> PlacerInput<'a> {
     /// The input for one state of the meta group. Each keyspace is a name, a first group and a contract.
     pub(crate) fn new(
         topology: &'a Topology,
-        keyspaces: impl Iterator<Item = (&'a str, GroupId, Contract)>,
+        keyspaces: impl Iterator<Item = (&'a str, GroupId, Contract)> + Clone,
         placed: &'a Placements,
         facts: &'a PlacerFacts,
     ) -> PlacerInput<'a> {
+        let groups =
+            keyspaces.clone().map(|(name, group, _)| (name, group)).chain([(META_NAME, GroupId::META)]);
+        let lead_in =
+            groups.filter_map(|(name, group)| Some((name, placed.settings.lead_in.get(&group)?))).collect();
         let keyspaces = keyspaces.filter_map(|(name, group, contract)| {
             let shards = (0..contract.shards).map(|shard| placed.shards.get(&group.shard(shard)));
             Some(PlacedKeyspace { name, group, contract, shards: shards.collect::<Option<_>>()? })
         });
-        PlacerInput { topology, keyspaces: keyspaces.collect(), is_held: placed.settings.is_held, facts }
+        PlacerInput {
+            topology,
+            keyspaces: keyspaces.collect(),
+            lead_in,
+            is_held: placed.settings.is_held,
+            facts,
+        }
     }
 }
 
@@ -120,5 +133,6 @@ fn planned<'a>(input: &'a PlacerInput<'a>) -> Layout<'a> {
     layout.spread_over_zones();
     layout.balance_replicas();
     layout.balance_leaders();
+    layout.place_standby();
     layout
 }

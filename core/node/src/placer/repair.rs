@@ -44,7 +44,9 @@ impl Layout<'_> {
         let (shard, facts) = (&self.shards[at], self.input.facts);
         if self.is_gone(voter) {
             Some(MoveReason::Lost)
-        } else if self.input.topology.state_of(voter) == Some(NodeState::Leaving) {
+        } else if self.input.topology.state_of(voter) == Some(NodeState::Leaving)
+            || self.input.topology.is_standby(voter.node)
+        {
             Some(MoveReason::Leaving)
         } else if facts.dead.contains(&voter.node) {
             Some(MoveReason::Silent)
@@ -127,7 +129,7 @@ impl Layout<'_> {
                 |node| {
                     let (replicas, is_busy) = (&self.loads[node].replicas, self.is_busy(at, *node));
                     let crowd = if heeds_zones { self.in_zone_of(at, *node, from) } else { 0 };
-                    let needs_copy = shard.state_on(*node) != Some(ReplicaState::Leaving);
+                    let needs_copy = !shard.has_copy_on(*node);
                     let is_tight = !self.has_room(at, *node, DiskSize::Writable);
                     (
                         crowd,

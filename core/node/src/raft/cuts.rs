@@ -170,6 +170,8 @@ impl Group {
                 forks.insert(KeptFork { cut, round, group, until_ms: now_ms + FORK_IDLE_MS_MAX, fork });
                 Finding::Forked(Some(applied))
             }
+            StepKind::PauseDependents { ms } => Finding::Paused(self.pause_dependents(now_ms, ms)),
+            StepKind::Locate { ends } => Finding::Located(self.locate(context, ends)),
         };
         Ok(ReplyBody::Cut(CutReply::Shard(Box::new(ShardReply { is_crossed, finding }))))
     }

@@ -13,7 +13,8 @@ use super::{
     members::Membership, pending_acks::PendingAcks, positions::Frontier, preferred::Preference,
     programs::ForwardedPrograms, programs::Programs, propose::Proposals, roles::LeaderState,
     shard_clock::ShardClock, sleep::Sleep, snapshots::SnapshotReceiver, staleness::Staleness,
-    streams::Streams, streams::pace::Pace, strong_reads::StrongReads, time_marks::LastMark,
+    standby::DependentPause, streams::Streams, streams::pace::Pace, strong_reads::StrongReads,
+    time_marks::LastMark,
 };
 use crate::{engine::EngineContext, problems, request::forwards_seen::ReplicaForwards};
 
@@ -42,6 +43,7 @@ pub(crate) struct Group {
     pub(super) logged: LoggedPositions,
     pub(super) proposals: Proposals,
     pub(super) decision_pauses: DecisionPauses,
+    pub(super) dependent_pause: DependentPause,
     pub(super) backlog: Backlog,
     pub(super) holds: Holds,
     pub(super) freeze: Freeze,
@@ -97,6 +99,7 @@ impl Group {
             logged: LoggedPositions::default(),
             proposals: Proposals::default(),
             decision_pauses: DecisionPauses::default(),
+            dependent_pause: DependentPause::default(),
             pending_acks: PendingAcks::default(),
             holds: Holds::default(),
             freeze: Freeze::default(),
@@ -365,7 +368,7 @@ impl RaftGroups {
         self.groups.values_mut().for_each(|group| group.wants_checkpoint = false);
     }
 
-    /// A checkpoint found no space, so it is still needed.
+    /// A checkpoint was not written, so it is still needed.
     pub fn checkpoint_failed(&mut self) {
         self.groups.values_mut().for_each(|group| group.wants_checkpoint = true);
     }

@@ -42,6 +42,7 @@ mod sleep;
 pub mod slow_log;
 mod snapshots;
 pub mod staleness;
+mod standby;
 pub mod streams;
 mod strong_reads;
 mod time_marks;

@@ -117,7 +117,7 @@ impl RaftGroups {
         let (mut bytes, mut bulk_bytes) = (0, 0);
         // Stream appends that have to wait, and that other commands overtake.
         let mut passed = Vec::new();
-        // Decisions that wait for the cut of a backup, likewise.
+        // Commands that wait for a cut, likewise.
         let mut paused = Vec::new();
         // Whether a command of this proposal is stamped with the time.
         let mut stamped = false;
@@ -151,7 +151,9 @@ impl RaftGroups {
                 Op::Once(key, command) => (command, Some(key)),
                 _ => unreachable!("only commands are proposed"),
             };
-            if group.decision_pauses.delay(context.now.mono_ms, command) {
+            if group.decision_pauses.delay(context.now.mono_ms, command)
+                || group.dependent_pause.delays(context.now.mono_ms, command)
+            {
                 paused.extend(group.proposals.queue.pop_front());
                 continue;
             }

@@ -212,8 +212,8 @@ impl Group {
 }
 
 impl RaftGroups {
-    /// The replica that serves a group's requests on this node. A placed shard's replica that does not vote may be
-    /// empty, or may no longer hear its leader.
+    /// The replica that serves a group's requests on this node. A placed shard's replica that neither votes nor stands by
+    /// may be empty, or may no longer hear its leader.
     pub fn serving(&self, config: &NodeConfig, directory: &Directory, id: GroupId) -> Option<&Group> {
         let group = self.get(id)?;
         let Some(placement) = directory.placement(id) else {
@@ -221,9 +221,12 @@ impl RaftGroups {
             let forwards = self.was_data_node && id != GroupId::META && group.is_new();
             return (!forwards).then_some(group);
         };
-        let is_kept = placement.on(config.node).is_some_and(|own| own.state != ReplicaState::Erasing);
-        let votes = is_kept && group.raft.is_voter() && !group.is_new();
-        (votes || group.raft.role() == Role::Leader).then_some(group)
+        let hears_leader = placement.on(config.node).is_some_and(|own| match own.state {
+            ReplicaState::Voter | ReplicaState::Leaving => group.raft.is_voter(),
+            ReplicaState::Standby => true,
+            ReplicaState::Erasing => false,
+        });
+        ((hears_leader && !group.is_new()) || group.raft.role() == Role::Leader).then_some(group)
     }
 
     /// Answers a read from this replica if that meets the requested level. Returns whether it did.
@@ -255,7 +258,7 @@ impl RaftGroups {
             .values()
             .filter(|keyspace| keyspace.contract.on_partition == OnPartition::Degrade);
         for group in degrading.flat_map(|keyspace| keyspace.groups()) {
-            self.ask_for_proof(context, group, STANDBY_PROOF_EVERY_MS);
+            self.ask_for_proof(context, group, DEGRADE_PROOF_EVERY_MS);
         }
     }
 
@@ -287,4 +290,4 @@ pub(super) fn request_proof(context: &mut EngineContext<'_>, keyspace: &str, gro
 /// Timeout of a request for a proof, in milliseconds.
 const PROOF_TIMEOUT_MS: u64 = 1_000;
 /// Interval of proofs for a replica that may degrade, in milliseconds.
-const STANDBY_PROOF_EVERY_MS: u64 = 1_000;
+const DEGRADE_PROOF_EVERY_MS: u64 = 1_000;

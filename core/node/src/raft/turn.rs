@@ -54,6 +54,10 @@ impl RaftGroups {
             self.leave_to_others(context, group);
         }
         self.answer_reads(context, group)?;
+        if group.dependent_pause.take_release(context.now.mono_ms) {
+            let commands_wait = self.propose(context, group)?;
+            self.run_engine(context, group, commands_wait)?;
+        }
         // Each request that runs may end the wait of a Prepare behind it.
         while group.hold_waiters() > 0 && group.differs().is_none() && self.wake_at_holds(context, group) {
             self.answer_reads(context, group)?;

@@ -88,18 +88,25 @@ pub fn apply(
     Ok(ApplyOutcome::Applied)
 }
 
-/// Checks the plan, and finds this node's inspection in it.
-fn own_inspection<'a>(node: &StoppedNode, plan: &'a Plan) -> Result<&'a Inspection, RecoveryError> {
+/// Checks that a plan is unchanged, and is for this cluster.
+pub(super) fn check_plan(plan: &Plan, cluster: &str) -> Result<(), RecoveryError> {
     if plan.format != FORMAT {
         return Err(RecoveryError::Format(plan.format));
     }
     if super::plan(&plan.inspections, &plan.request)? != *plan {
         return Err(RecoveryError::Edited("the plan does not follow from its inspections"));
     }
-    let (planned, cluster) = (&plan.inspections[0].cluster, node.identity.cluster.to_string());
-    if *planned != cluster {
-        return Err(RecoveryError::OtherCluster(planned.clone(), cluster));
+    let planned = &plan.inspections[0].cluster;
+    if planned == cluster {
+        Ok(())
+    } else {
+        Err(RecoveryError::OtherCluster(planned.clone(), cluster.to_owned()))
     }
+}
+
+/// Checks the plan, and finds this node's inspection in it.
+fn own_inspection<'a>(node: &StoppedNode, plan: &'a Plan) -> Result<&'a Inspection, RecoveryError> {
+    check_plan(plan, &node.identity.cluster.to_string())?;
     let own = plan.inspections.iter().find(|found| found.replica == node.own());
     own.ok_or(RecoveryError::NotPlanned(node.identity.node))
 }
@@ -125,6 +132,12 @@ fn check_unchanged(
         let tail = LogTail::of(&node.store, &node.log, *group)?;
         let last = inspection.raft_groups.get(group).map_or((0, 0), |own| (own.last_index, own.last_term));
         is_unchanged &= (tail.last.index, tail.last.term) == last && tail.term < planned.term;
+        if planned.is_cut
+            && planned.source == node.own()
+            && !types::has_bug!(types::Planted::CheckpointBeyondCutAccepted.is_planted())
+        {
+            is_unchanged &= node.store.checkpointed(*group).applied_index <= planned.last_index;
+        }
     }
     if is_unchanged { Ok(()) } else { Err(RecoveryError::Outdated(node.identity.node)) }
 }
@@ -153,7 +166,10 @@ impl Survivor<'_> {
         let placed = self.plan.placements.get(&group).and_then(|shard| shard.on(source.node));
         let voter = placed.map_or(source, |replica| replica.member);
         let ids_from = keyspace.map_or(0, |keyspace| keyspace.revisions_from);
-        let tail = LogTail::of(store, self.log, group)?;
+        let mut tail = LogTail::of(store, self.log, group)?;
+        if let Some(planned) = planned.filter(|planned| planned.is_cut && source == self.own) {
+            tail.end_at(planned.last_index);
+        }
         replay::begin(store, group, ids_from)?;
         for entry in tail.committed {
             replay::apply_entry(store, group, entry)?;

@@ -42,6 +42,9 @@ pub enum RecoveryError {
     /// The plan has no inspection of this node.
     #[error("node {0} is not a survivor in this plan")]
     NotPlanned(NodeId),
+    /// The disk whose losses are to be listed is that of a survivor.
+    #[error("node {0} has survived in this plan, so its disk has no lost writes")]
+    NotLost(NodeId),
     /// The disk is not as it was inspected.
     #[error("the logs of node {0} have changed since its inspection, or its data directory is another one")]
     Outdated(NodeId),
@@ -78,6 +81,7 @@ impl RecoveryError {
             RecoveryError::HasQuorum => {
                 "start the inspected nodes, and remove each lost node with `quorate node remove N --lost`"
             }
+            RecoveryError::NotLost(_) => "use the data directory of a node that the recovery has removed",
             RecoveryError::NotPlanned(_) => {
                 "apply the plan to the inspected nodes, or plan again with this node"
             }

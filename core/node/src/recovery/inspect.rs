@@ -13,12 +13,12 @@ use types::{
 };
 
 use super::{
-    DiskRecords, FORMAT, Progress, RecoveryError, StoppedNode, disks, placed,
+    DiskRecords, FORMAT, LogMark, Progress, RecoveryError, StoppedNode, disks, placed,
     replay::{self, LogTail},
 };
 use crate::{
     api::Fatal,
-    catalog::{self, deleted_terms::Deletion, first_revisions, records, topology},
+    catalog::{self, deleted_terms::Deletion, first_revisions, records, standby::StandbyCuts, topology},
     directory::{Placements, creates_keyspace},
 };
 
@@ -52,6 +52,9 @@ pub struct Inspection {
     /// The survivor's replicas of placed shards, as its checkpoint of the meta group has them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub own_replicas: BTreeMap<GroupId, PlacedReplica>,
+    /// The cuts of the standby side at the end of the survivor's log, without their revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cuts: Option<StandbyCuts>,
 }
 
 /// A keyspace's record in the meta group.
@@ -111,6 +114,12 @@ pub struct GroupInspection {
     pub differs: bool,
     /// Bytes of the blocks of streams that are missing or damaged.
     pub missing_bytes: u64,
+    /// Index and term of the checkpoint, and of each later term's first entry. The list is empty without a cut.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub terms: Vec<(u64, u64)>,
+    /// The shard's state at the entries where a plan may end it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marks: Vec<LogMark>,
 }
 
 /// Describes a survivor. No data is changed.
@@ -137,6 +146,7 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
         &log,
         GroupId::META,
         &founding.first_members(GroupId::META),
+        None,
         &mut note_keyspaces,
     )?;
     let mut topology = topology::read(&store, &founders)?;
@@ -146,6 +156,9 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
     let mut placements = placed::read(&store, &topology)?.shards;
     placements.values_mut().for_each(|placement| placement.revision = 0);
 
+    let mut cuts = StandbyCuts::default();
+    cuts.follow(&store)?;
+    let cuts = (cuts.revision > 0).then_some(StandbyCuts { revision: 0, ..cuts });
     let mut raft_groups = BTreeMap::from([(GroupId::META, meta)]);
     let with_log = seen.values().filter(|keyspace| keyspace.contract.replication == Replication::Raft);
     let shards: Vec<(GroupId, u64)> = with_log
@@ -155,8 +168,12 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
     for (done, &(group, revisions_from)) in (0..).zip(&shards) {
         progress(Progress { done, groups: shards.len() as u64 });
         replay::begin(&mut store, group, revisions_from)?;
-        let found =
-            inspect_group(&mut store, &log, group, &first.first_members(&topology, group), &mut |_| Ok(()))?;
+        // Another survivor may know a cut that this survivor does not.
+        let has_cuts = cuts.is_some() || topology.is_standby(replica.node);
+        let cut_index =
+            has_cuts.then(|| cuts.as_ref().and_then(|cuts| cuts.position(group)).map_or(0, |cut| cut.index));
+        let members = first.first_members(&topology, group);
+        let found = inspect_group(&mut store, &log, group, &members, cut_index, &mut |_| Ok(()))?;
         store.forget(group);
         if found.last_index > 0 {
             raft_groups.insert(group, found);
@@ -177,15 +194,18 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
         raft_groups,
         placements,
         own_replicas,
+        cuts,
     })
 }
 
-/// Applies a group's whole log in memory. `created` is called after each entry that puts a new key or keyspace.
+/// Applies a group's whole log in memory. With a `cut_index`, a plan may end the log early.
+/// `created` is called after each entry that puts a new key or keyspace.
 fn inspect_group(
     store: &mut Store,
     log: &RecoveredWal,
     group: GroupId,
     first_members: &Members,
+    cut_index: Option<u64>,
     created: &mut dyn FnMut(&Store) -> Result<(), Fatal>,
 ) -> Result<GroupInspection, Fatal> {
     let tail = LogTail::of(store, log, group)?;
@@ -200,7 +220,25 @@ fn inspect_group(
         }
         Ok(())
     };
-    for entry in tail.committed.iter().chain(tail.unconfirmed) {
+    let (state, mut marks) = (store.checkpointed(group), Vec::new());
+    let mut terms = Vec::from_iter(cut_index.map(|_| (state.applied_index, state.applied_term)));
+    // A later cut is not before the checkpoint, or not before the known cut.
+    let earliest = cut_index.map(|index| index.max(state.applied_index));
+    let mut note_mark = |store: &Store| -> Result<(), Fatal> {
+        let index = store.state(group).applied_index;
+        if group != GroupId::META
+            && index > 0
+            && [Some(commit_index), Some(tail.last.index), earliest].contains(&Some(index))
+        {
+            marks.push(LogMark::of(store, group)?);
+        }
+        Ok(())
+    };
+    for entry in tail.entries {
+        note_mark(store)?;
+        if terms.last().is_some_and(|(_, term)| *term != entry.term) {
+            terms.push((entry.index, entry.term));
+        }
         if entry.index > commit_index {
             note_voters(store)?;
         }
@@ -213,6 +251,7 @@ fn inspect_group(
         }
     }
     note_voters(store)?;
+    note_mark(store)?;
     Ok(GroupInspection {
         last_index: tail.last.index,
         last_term: tail.last.term,
@@ -222,6 +261,8 @@ fn inspect_group(
         voter_sets,
         differs: false,
         missing_bytes: missing_bytes(store, group)?,
+        terms,
+        marks,
     })
 }
 

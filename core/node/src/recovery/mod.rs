@@ -10,8 +10,9 @@
 //! [stage](types::topology::Stage) in which the data of all survivors is merged. A placed shard keeps its surviving
 //! replicas (`placed`), and the placer adds the missing replicas once the nodes run.
 //!
-//! Guarantee G-RECOVERY: a write is kept if any survivor knows that it was committed, and a group whose survivors are a
-//! quorum loses no committed write. Each revision, offset, ID and fencing token that is assigned after the recovery is
+//! Guarantee G-RECOVERY: a write is kept if any survivor knows that it was committed, unless it follows the cut of a
+//! `promotion`. A keyspace whose survivors are a quorum loses no committed write.
+//! Each revision, offset, ID and fencing token that is assigned after the recovery is
 //! above those from before, unless the source was behind by [`Plan::jump`] or more.
 //!
 //! The source's last entries may be a deposed leader's, whose numbers the lost nodes gave to other writes. Unless
@@ -22,8 +23,11 @@ mod apply;
 mod disks;
 mod error;
 mod inspect;
+mod losses;
+mod marks;
 mod placed;
 mod plan;
+mod promotion;
 mod replay;
 mod risks;
 mod state;
@@ -36,6 +40,8 @@ pub use self::{
     disks::DiskRecords,
     error::RecoveryError,
     inspect::{GroupInspection, Inspection, KeyspaceSummary, inspect},
+    losses::{Loss, LossVisitor},
+    marks::{LogMark, OpenRecords},
     plan::{GroupPlan, KeyspacePlan, Plan, PlanRequest, plan},
     state::{StoppedShard, StoppedState},
 };

@@ -53,20 +53,22 @@ pub(super) fn replica_of(survivor: &Inspection, known: &Inspection, group: Group
     if !survivor.raft_groups.contains_key(&group) {
         return listed;
     }
-    // A replica with data may be the last one. It drains again, unless it votes.
+    // A replica with data may be the last one. It drains again, unless it stays.
     let member = own.map_or(survivor.replica, |own| own.member);
-    let voter = PlacedReplica { member, state: ReplicaState::Voter };
-    Some(if listed == Some(voter) { voter } else { PlacedReplica { member, state: ReplicaState::Leaving } })
+    let staying = listed.filter(|listed| listed.member == member && listed.state.stays());
+    staying.or(Some(PlacedReplica { member, state: ReplicaState::Leaving }))
 }
 
-/// The placement of a shard with these surviving replicas, sorted. The source votes, and so do leaving replicas up to
-/// the number of `wanted` voters. The lost nodes may have added further members, so their numbers `jump`.
+/// The placement of a shard with these surviving replicas, sorted. The source votes, and so do leaving replicas and
+/// those on promoted nodes, up to the number of `wanted` voters.
+/// The lost nodes may have added further members, so their numbers `jump`.
 pub(super) fn placement(
     before: &ShardPlacement,
     mut replicas: Vec<PlacedReplica>,
     source: Replica,
     wanted: usize,
     jump: u32,
+    topology: &Topology,
 ) -> ShardPlacement {
     let last_added = before.last_added + jump;
     let kept =
@@ -77,7 +79,10 @@ pub(super) fn placement(
     replicas.push(PlacedReplica { member, state: ReplicaState::Voter });
     replicas.sort_unstable_by_key(|replica| replica.member);
     let voters = replicas.iter().filter(|replica| replica.state == ReplicaState::Voter).count();
-    let leaving = replicas.iter_mut().filter(|replica| replica.state == ReplicaState::Leaving);
+    let leaving = replicas.iter_mut().filter(|replica| {
+        matches!(replica.state, ReplicaState::Leaving | ReplicaState::Standby)
+            && !topology.is_standby(replica.member.node)
+    });
     leaving.take(wanted.saturating_sub(voters)).for_each(|replica| replica.state = ReplicaState::Voter);
     let mut after = ShardPlacement { replicas, last_added, moving: None, ..before.clone() };
     if after.voters().all(|node| node != before.preferred_leader) {

@@ -11,10 +11,12 @@ use types::{
     GroupId, NodeId, Replica, Topology,
     contract::Replication,
     limits::{SHARDS_MAX, VOTERS_MAX},
-    topology::{NodeState, Promotion, ReplicaState, ShardPlacement, Stage},
+    topology::{NodeState, Promotion, ReplicaState, ShardPlacement, Stage, StandbyRole},
 };
 
-use super::{FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, placed, risks};
+use super::{
+    FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, placed, promotion, risks,
+};
 use crate::directory::{META_NAME, TERMS_SKIPPED};
 
 /// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery. It covers nine reshards or
@@ -82,6 +84,13 @@ pub struct Plan {
     /// The placements after the recovery.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub placements: BTreeMap<GroupId, ShardPlacement>,
+    /// Whether the standby side becomes the primary side.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_promotion: bool,
+    /// A promotion keeps every committed write to a Raft keyspace from before this time, in milliseconds since the Unix
+    /// epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_time_ms: Option<u64>,
     /// The operator's input.
     pub request: PlanRequest,
     /// The survivors, sorted.
@@ -100,6 +109,9 @@ pub struct KeyspacePlan {
     pub has_quorum: bool,
     /// Whether a shard may have had data, of which no survivor has any.
     pub is_empty: bool,
+    /// Whether a promotion cannot end the shards at a cut, and so may keep half a transaction.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
     /// Sentences for the operator.
     pub risks: Vec<String>,
 }
@@ -110,7 +122,7 @@ pub struct KeyspacePlan {
 pub struct GroupPlan {
     /// The survivor whose log is applied, and that becomes the only voter.
     pub source: Replica,
-    /// Index of the source's last entry.
+    /// Index of the source's last entry that is kept.
     pub last_index: u64,
     /// Term of that entry.
     pub last_term: u64,
@@ -120,6 +132,9 @@ pub struct GroupPlan {
     pub unconfirmed_entries: u64,
     /// Whether the source's log has every committed entry, because the survivors are a quorum.
     pub has_quorum: bool,
+    /// Whether the group ends at the cut of a promotion, although survivors may have later entries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cut: bool,
     /// Whether the source's state was found to differ, as was that of every other survivor with data.
     pub differs: bool,
     /// Bytes of the blocks of streams that the source lacks.
@@ -188,16 +203,26 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
         group: GroupId::META,
         has_quorum: meta.has_quorum,
         is_empty: !meta.has_quorum && meta.last_index == 0,
+        is_partial: false,
         risks: risks::of_meta(&meta),
     }];
     // Running nodes refuse each removal while the active nodes have no majority, even if no group has promoted them.
     let active = known.topology.goal_voters();
     let surviving = active.iter().filter(|replica| planner.is_intact(**replica)).count();
     let mut is_needed = is_repeated || !meta.has_quorum || surviving <= active.len() / 2;
+    let is_promotion = promotion::is_promotion(&known.topology, &inspections);
     for keyspace in &known.keyspaces {
+        let mut is_partial = false;
         let (has_quorum, is_empty, risks) = if keyspace.contract.replication == Replication::Raft {
-            let shards: Vec<GroupPlan> =
+            let mut shards: Vec<GroupPlan> =
                 keyspace.groups().map(|group| planner.raft_group(group, keyspace.floors(), known)).collect();
+            // The new shards of a reshard have had no transaction before its switch.
+            let is_served = types::shard::split_successor(&keyspace.name).is_none();
+            if is_promotion && is_served && shards.len() > 1 && shards.iter().any(|shard| !shard.has_quorum) {
+                let at_cut = promotion::at_cut(&inspections, known, keyspace, &shards);
+                is_partial = at_cut.is_none();
+                shards = at_cut.unwrap_or(shards);
+            }
             raft_groups.extend(keyspace.groups().zip(shards.iter().copied()));
             let is_empty = shards.iter().any(|shard| !shard.has_quorum && shard.last_index == 0);
             (
@@ -214,7 +239,7 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
         is_needed |= !has_quorum && keyspace.contract.replication != Replication::Leaderless;
         is_needed |= planner.blocks_removal(keyspace, known);
         let (name, group) = (keyspace.name.clone(), keyspace.group);
-        keyspaces.push(KeyspacePlan { name, group, has_quorum, is_empty, risks });
+        keyspaces.push(KeyspacePlan { name, group, has_quorum, is_empty, is_partial, risks });
     }
     if !is_needed {
         return Err(RecoveryError::HasQuorum);
@@ -224,7 +249,8 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
     let dropped_keyspaces =
         BTreeSet::from_iter(dropped.map(|listed| listed.name.clone())).into_iter().collect();
     let (jump, topology) = (planner.jump, planner.topology(known, meta.revision, undone));
-    let placements = planner.placements(known, &raft_groups);
+    let placements = planner.placements(known, &raft_groups, &topology);
+    let kept_time_ms = promotion::kept_time_ms(known, &raft_groups).filter(|_| is_promotion);
     let request = request.clone();
     Ok(Plan {
         format: FORMAT,
@@ -235,6 +261,8 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
         raft_groups,
         topology,
         placements,
+        is_promotion,
+        kept_time_ms,
         request,
         inspections,
     })
@@ -363,10 +391,17 @@ impl<'a> Planner<'a> {
     /// The survivors that vote after the recovery, the meta group's source first if it is among them.
     fn voters(&self, known: &'a Inspection) -> impl Iterator<Item = &'a Inspection> + use<'a> {
         let is_data = move |found: &Inspection| known.topology.is_data(found.replica.node);
-        let promoted = if self.inspections.iter().all(is_data) { PROMOTED_MAX } else { 0 };
+        let stands_by = move |found: &Inspection| {
+            known.topology.standby_role(found.replica.node) == Some(StandbyRole::Voter)
+        };
+        let has_voter = !self.inspections.iter().all(is_data);
+        let promoted = if has_voter || self.inspections.iter().any(stands_by) { 0 } else { PROMOTED_MAX };
         let others = self.inspections.iter().filter(move |found| found.replica != known.replica);
         let all = std::iter::once(known).chain(others).enumerate();
-        all.filter(move |(place, found)| *place < promoted || !is_data(found)).map(|(_, found)| found)
+        all.filter(move |(place, found)| {
+            *place < promoted || !is_data(found) || (stands_by(found) && !has_voter)
+        })
+        .map(|(_, found)| found)
     }
 
     /// The survivor with the highest last term and index. Its log has all entries that any survivor has applied (thesis
@@ -421,6 +456,7 @@ impl<'a> Planner<'a> {
             last_revision: own.revision,
             unconfirmed_entries: own.last_index.saturating_sub(commit_index),
             has_quorum: is_newest && own.voter_sets.iter().all(has_majority),
+            is_cut: false,
             differs: own.differs,
             missing_bytes: own.missing_bytes,
             index: highest(|other| other.last_index) + self.jump,
@@ -447,6 +483,7 @@ impl<'a> Planner<'a> {
         &self,
         known: &Inspection,
         planned: &BTreeMap<GroupId, GroupPlan>,
+        topology: &Topology,
     ) -> BTreeMap<GroupId, ShardPlacement> {
         let mut after = BTreeMap::new();
         for keyspace in &known.keyspaces {
@@ -458,7 +495,10 @@ impl<'a> Planner<'a> {
                 let replicas =
                     self.inspections.iter().filter_map(|found| placed::replica_of(found, known, group));
                 let jump = self.jump.div_ceil(JUMP_PER_REPLICA) as u32;
-                after.insert(group, placed::placement(before, replicas.collect(), plan.source, wanted, jump));
+                after.insert(
+                    group,
+                    placed::placement(before, replicas.collect(), plan.source, wanted, jump, topology),
+                );
             }
         }
         after
@@ -484,7 +524,7 @@ impl<'a> Planner<'a> {
     /// because the stages decide the revisions of Paxos keys and the next jump.
     fn topology(&self, known: &'a Inspection, revision: u64, undone: usize) -> Topology {
         let before = &known.topology;
-        let mut after = before.clone();
+        let (mut after, is_promotion) = (before.clone(), promotion::is_promotion(before, self.inspections));
         let bound = before.nodes.iter().map(|(node, record)| Replica { node: *node, id: record.replica });
         after.lost.extend(bound.filter(|replica| !self.survives(*replica)));
         after.nodes.retain(|node, record| self.survives(Replica { node: *node, id: record.replica }));
@@ -493,7 +533,8 @@ impl<'a> Planner<'a> {
             {
                 (NodeState::Active, Promotion::default())
             } else {
-                (NodeState::Data, Promotion { replaces: None, ..record.promotion })
+                let standby = record.promotion.standby.filter(|_| !is_promotion);
+                (NodeState::Data, Promotion { replaces: None, standby, ..record.promotion })
             };
         }
         after.invitations.clear();

@@ -12,6 +12,8 @@ pub(super) struct LogTail<'a> {
     pub committed: &'a [Entry],
     /// The entries that follow them.
     pub unconfirmed: &'a [Entry],
+    /// Both kinds together.
+    pub entries: &'a [Entry],
     /// Position of the last entry, or of the checkpoint.
     pub last: LogPosition,
     /// Highest term that the node has recorded.
@@ -24,7 +26,13 @@ impl<'a> LogTail<'a> {
         let state = store.checkpointed(group);
         let applied = LogPosition { index: state.applied_index, term: state.applied_term };
         let Some(log) = log.groups.get(&group) else {
-            return Ok(LogTail { committed: &[], unconfirmed: &[], last: applied, term: applied.term });
+            return Ok(LogTail {
+                committed: &[],
+                unconfirmed: &[],
+                entries: &[],
+                last: applied,
+                term: applied.term,
+            });
         };
         let Some(covered) = applied.index.checked_sub(log.start.index) else {
             return Err(Fatal::Recover { group, reason: "the log begins after the checkpoint".to_owned() });
@@ -39,7 +47,13 @@ impl<'a> LogTail<'a> {
         let known = entries.partition_point(|entry| entry.index <= commit_index);
         let (committed, unconfirmed) = entries.split_at(known);
         let last = entries.last().map_or(applied, position);
-        Ok(LogTail { committed, unconfirmed, last, term: log.hard_state.term.max(last.term) })
+        Ok(LogTail { committed, unconfirmed, entries, last, term: log.hard_state.term.max(last.term) })
+    }
+
+    /// Drops the entries after a committed index.
+    pub fn end_at(&mut self, index: u64) {
+        self.entries = &self.entries[..self.entries.partition_point(|entry| entry.index <= index)];
+        (self.committed, self.unconfirmed) = (self.entries, &[]);
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) fn of_raft(contract: &Contract, shards: &[GroupPlan]) -> Vec<String> 
     }
     if shards.iter().any(|shard| !shard.has_quorum) {
         risks.push("a lock may have two holders until a lost lease would have ended".to_owned());
-        if shards.len() > 1 {
+        if shards.len() > 1 && !shards[0].is_cut {
             risks.push("a transaction across shards may survive in only some of its shards".to_owned());
         }
     }
@@ -62,6 +62,7 @@ fn of_shard(shard: &GroupPlan) -> Vec<String> {
     }
     risks.push(match shard.last_index {
         0 => "no survivor has any data, so all writes are lost".to_owned(),
+        _ if shard.is_cut => format!("writes after the cut, at revision {last_revision}, are lost"),
         _ => format!(
             "writes after the last entry of node {}, at revision {last_revision}, may be lost",
             source.node

@@ -1,4 +1,4 @@
-//! The state of a stopped node with all its logs applied, as the source of a backup.
+//! The state of a stopped node with all its logs applied, as the source of a backup or of a list of losses.
 //!
 //! The commit index on disk lags behind the acknowledged writes. A Raft group therefore applies its whole log, as the
 //! source of a recovery does, and counts the entries that are not known to be committed.
@@ -24,12 +24,13 @@ use crate::{
 /// All keyspaces of a stopped node, in one checkpoint.
 #[derive(Debug)]
 pub struct StoppedState {
+    pub(super) cluster: String,
     node: NodeId,
     nodes: u32,
     keyspaces: Vec<KeyspaceInfo>,
     /// The groups of which the node has a usable copy, each with its number of unconfirmed entries.
     copies: BTreeMap<GroupId, u64>,
-    store: Store,
+    pub(super) store: Store,
 }
 
 /// A shard of a stopped node.
@@ -49,7 +50,7 @@ impl StoppedState {
     pub fn of(node: StoppedNode) -> Result<StoppedState, Fatal> {
         inspect::cluster_version(&node.store)?;
         let (own, replicas) = (node.own(), placed::own_replicas(&node)?);
-        let StoppedNode { founders, mut log, mut store, .. } = node;
+        let StoppedNode { identity, founders, mut log, mut store, .. } = node;
         let differing = storage::differing::list(&*store.files()).map_err(StoreError::from)?;
         apply_raft_log(&mut store, &log, GroupId::META)?;
         inspect::cluster_version(&store)?;
@@ -96,7 +97,8 @@ impl StoppedState {
         if let Some(job) = store.begin_checkpoint() {
             store.finish_checkpoint(job.run()?);
         }
-        Ok(StoppedState { node: own.node, nodes: topology.size(), keyspaces, copies, store })
+        let cluster = identity.cluster.to_string();
+        Ok(StoppedState { cluster, node: own.node, nodes: topology.size(), keyspaces, copies, store })
     }
 
     /// The stopped node.
@@ -128,7 +130,7 @@ impl StoppedState {
 /// Applies a Raft group's whole log, and returns the number of unconfirmed entries.
 fn apply_raft_log(store: &mut Store, log: &RecoveredWal, group: GroupId) -> Result<u64, Fatal> {
     let tail = LogTail::of(store, log, group)?;
-    for entry in tail.committed.iter().chain(tail.unconfirmed) {
+    for entry in tail.entries {
         replay::apply_entry(store, group, entry)?;
     }
     Ok(tail.unconfirmed.len() as u64)

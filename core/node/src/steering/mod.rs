@@ -11,20 +11,25 @@ use std::{borrow::Cow, collections::BTreeMap};
 use types::{
     NodeId, Replica, Topology,
     members::is_majority,
-    topology::{Holders, NodeReport, NodeState},
+    topology::{Holders, NodeReport, NodeState, Promotion, ReplicaState, ShardPlacement, StandbyRole},
 };
 
 /// The topology after the next automatic step; `None` if no step is due. `reports` are those of the nodes that can
-/// be reached, and `holders` those of all groups without a log. A node `is_empty` if no placement names it.
+/// be reached, and `holders` those of all groups without a log. The `placements` are those of all balanced shards.
 pub fn next_step<'a>(
     topology: &Topology,
     reports: &BTreeMap<NodeId, NodeReport>,
     mut holders: impl Iterator<Item = &'a Holders>,
-    is_empty: impl Fn(NodeId) -> bool,
+    placements: impl Iterator<Item = &'a ShardPlacement> + Clone,
 ) -> Option<Topology> {
     let report = |node: NodeId| reports.get(&node).filter(|report| report.revision == topology.revision);
     let has_handed_over = |node| report(node).is_some_and(|report| report.has_handed_over);
     let is_lost = |node| topology.nodes.get(&node).is_none_or(|record| record.state == NodeState::Lost);
+    // A demoted voter keeps its standby replicas.
+    let is_empty = |node| {
+        let is_kept = |state| state == ReplicaState::Standby && topology.nodes[&node].is_demoted();
+        placements.clone().filter_map(|placement| placement.on(node)).all(|replica| is_kept(replica.state))
+    };
     let mut next = topology.clone();
     let is_caught_up = |node| report(node).is_some_and(NodeReport::is_caught_up);
     for (node, record) in &mut next.nodes {
@@ -47,6 +52,10 @@ pub fn next_step<'a>(
         let voters = topology.last_stage().iter().map(|replica| replica.node);
         if is_majority(voters, |node| report(node).is_some_and(NodeReport::is_settled)) {
             let is_drained = |replica: &Replica| report(replica.node).is_some_and(|report| report.is_drained);
+            types::planted!(let is_drained = |replica: &Replica| {
+                is_drained(replica)
+                    || (types::Planted::DemotedBeforeDrained.is_planted() && topology.nodes[&replica.node].is_demoted())
+            });
             next.lost.extend(topology.in_state(NodeState::Lost).filter(|lost| is_empty(lost.node)));
             for replica in topology
                 .in_state(NodeState::Leaving)
@@ -54,7 +63,13 @@ pub fn next_step<'a>(
                 .chain(topology.in_state(NodeState::Lost))
                 .filter(|replica| is_empty(replica.node))
             {
-                next.nodes.remove(&replica.node);
+                match next.nodes.get_mut(&replica.node).filter(|record| record.is_demoted()) {
+                    Some(record) => {
+                        (record.state, record.promotion) =
+                            (NodeState::Data, Promotion::of_standby(StandbyRole::Voter))
+                    }
+                    None => drop(next.nodes.remove(&replica.node)),
+                }
             }
         }
     }

@@ -67,7 +67,7 @@ pub(crate) fn is_settled(topology: &Topology, reports: &BTreeMap<NodeId, NodeRep
     let goal = topology.goal_voters();
     !topology.is_moving
         && topology.invitations.is_empty()
-        && topology.nodes.len() == topology.hosts().count()
+        && topology.nodes.values().all(|record| matches!(record.state, NodeState::Active | NodeState::Data))
         && topology.last_stage() == goal
         && reports.values().all(NodeReport::is_settled)
 }

@@ -54,7 +54,13 @@ impl Reshard {
     pub fn switch(self, cluster: &mut Cluster) {
         self.begin_copy(cluster);
         self.copy(cluster, &Restore::End);
-        call(cluster, self.at, "default", phase(ReshardOp::Switch { number: self.number })).unwrap();
+        call(
+            cluster,
+            self.at,
+            "default",
+            phase(ReshardOp::Switch { number: self.number, awaits_standby: true }),
+        )
+        .unwrap();
         cluster.run_ms(500);
     }
 }

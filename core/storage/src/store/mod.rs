@@ -255,6 +255,11 @@ impl Store {
         self.frozen.is_some()
     }
 
+    /// Whether a job was begun after the running checkpoint, and so must be finished after it.
+    pub fn has_job_behind_checkpoint(&self) -> bool {
+        self.frozen.as_ref().is_some_and(|frozen| frozen.job < self.jobs_begun)
+    }
+
     /// Freezes the memtable for a checkpoint. `None` if a checkpoint is running, or if there are no changes.
     ///
     /// # Panics

@@ -8,7 +8,7 @@ pub(crate) mod scan;
 mod seek;
 
 pub use poll::{Claim, Poll, PollResult, poll};
-pub use read::{Page, PageLimits, read};
+pub use read::{Page, PageLimits, read, visible_records};
 pub use seek::{SeekResult, seek};
 
 use crate::{Answer, ChangeResult, Command, Fetch, FetchResults, Query, Refusal};

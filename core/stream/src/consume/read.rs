@@ -58,6 +58,24 @@ pub(super) async fn read_within<S: Streams>(
     Ok(streams.compute(move || decode(fetched?, offsets, wanted).map_err(unreadable)).await)
 }
 
+/// All records of a fetch that consumers see, each with the ID of its producer. `next` moves past the batches.
+///
+/// # Errors
+/// If a batch is damaged.
+pub fn visible_records(fetched: FetchedBatches, next: &mut u64) -> Result<Vec<(i64, Record)>, BatchError> {
+    let mut records = Vec::new();
+    for batch in StoredBatch::all(fetched)? {
+        if batch.is_visible() {
+            let mut reader = RecordReader::new(&batch.bytes)?;
+            while let Some(record) = reader.read()? {
+                records.push((batch.header.producer_id, record.to_record()));
+            }
+        }
+        *next = batch.header.end().max(*next);
+    }
+    Ok(records)
+}
+
 fn decode(fetched: FetchedBatches, offsets: Range<u64>, wanted: PageLimits) -> Result<Page, BatchError> {
     let FetchedBatches { id, bounds, appended_ms, .. } = fetched;
     let (mut records, mut bytes, mut next) = (Vec::new(), 0, offsets.start);

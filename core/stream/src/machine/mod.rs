@@ -43,7 +43,7 @@ pub use export::export;
 pub use holds::Hold;
 pub use locate::{LocatedBlocks, locate};
 pub use queries::answer;
-pub use recovery::{EMPTIED_MEMBERSHIP, Gaps};
+pub use recovery::{EMPTIED_MEMBERSHIP, Gaps, PartitionEnd, partition_ends, stream_names};
 pub use steps::TxnEffects;
 pub use timers::{by_shard_clock, needs_clock, wants_tick};
 

@@ -74,6 +74,39 @@ impl Gaps {
     }
 }
 
+/// How far a shard's partition has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartitionEnd {
+    /// ID of the stream.
+    pub stream: u64,
+    /// Number of the partition.
+    pub partition: u32,
+    /// The next offset.
+    pub end: u64,
+    /// Producer and first offset of each open transaction.
+    pub open: Vec<(i64, u64)>,
+}
+
+/// The ends of all partitions of a shard that have had a change.
+///
+/// # Errors
+/// If the rows cannot be read.
+pub fn partition_ends(rows: &dyn ReadRows, group: GroupId) -> Result<Vec<PartitionEnd>, StoreError> {
+    let logs = Rows::new(rows, group).take(key::log((0, 0)).onwards(0), usize::MAX)?.into_iter();
+    let end_of =
+        |Log { place: (stream, partition), end, open, .. }| PartitionEnd { stream, partition, end, open };
+    Ok(logs.map(|(_, log)| end_of(log)).collect())
+}
+
+/// The names of a shard's streams, by ID.
+///
+/// # Errors
+/// If the rows cannot be read.
+pub fn stream_names(rows: &dyn ReadRows, group: GroupId) -> Result<BTreeMap<u64, String>, StoreError> {
+    let streams = Rows::new(rows, group).take(key::stream("").onwards(0), usize::MAX)?.into_iter();
+    Ok(streams.map(|(_, stream)| (stream.id, stream.name)).collect())
+}
+
 fn unrecoverable(group: GroupId, refusal: &crate::Refusal) -> StoreError {
     StoreError::Corrupt {
         file: STATE_FILE.to_owned(),

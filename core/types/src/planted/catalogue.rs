@@ -510,6 +510,22 @@ catalogue! {
     ReshardHidesLostWrites,
     /// A request for a lock ends `not_applied` although its place could not be removed.
     RefusedWaiterStays,
+    /// A leader slows its writes down for a standby node.
+    StandbyPacesWrites,
+    /// A cut is recorded before the standby nodes have stored it.
+    CutBeforeStored,
+    /// A cut gets the time at which the standby nodes have stored it.
+    TimeFromRoundTwo,
+    /// The steps that end a transaction across shards pass the pause of a cut.
+    ForgetPassesPause,
+    /// The ends and markers of Kafka's transactions pass the pause of a cut.
+    MarkerPassesPause,
+    /// A promotion takes a shard from a survivor whose checkpoint is beyond the cut.
+    CheckpointBeyondCutAccepted,
+    /// A switch makes a standby node of a voter that has not handed over its data.
+    DemotedBeforeDrained,
+    /// The losses on an old disk lack the records of streams.
+    LossesOmitRecords,
 }
 
 thread_local! {

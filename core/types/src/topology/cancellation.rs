@@ -24,6 +24,10 @@ impl Topology {
         if record.state == NodeState::Lost {
             return cannot_stay("its disk was declared lost");
         }
+        if record.is_demoted() {
+            let message = format!("a switch makes node {node} a standby node");
+            return Err(refused(message, "let the switch end, then run `quorate standby switch` again"));
+        }
         if let Some(successor) = self.successor_of(replica) {
             let message = format!("node {successor} is about to take the place of node {node}");
             return Err(refused(message, format!("run `quorate node remove {successor}` first")));

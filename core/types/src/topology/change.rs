@@ -49,6 +49,19 @@ pub enum TopologyChange {
         /// A random number other than 0, for the invitation.
         invitation: u64,
     },
+    /// Invites a standby node.
+    AddStandby {
+        /// The node's number.
+        node: NodeId,
+        /// The node's addresses, of which the peer address is required.
+        addresses: NodeAddresses,
+        /// Whether the node stands by as a data node, although a voter's place is free.
+        is_data: bool,
+        /// A random number other than 0, for the invitation.
+        invitation: u64,
+    },
+    /// Makes this node's side the primary side, and the other side the standby side.
+    Switch(NodeId),
     /// Invites a node under a number that no node has had.
     AddNext {
         /// The node's addresses, of which the peer address is required.
@@ -121,6 +134,8 @@ pub struct ChangeFacts {
     pub unknown_from: Option<ReplicaId>,
     /// Whether the cluster's version has [`Feature::Placement`](crate::Feature::Placement).
     pub has_placement: bool,
+    /// Age of the time before which the standby side has every write; `None` without such a time.
+    pub standby_lag_ms: Option<u64>,
 }
 
 pub(super) fn refused(message: String, next_step: impl Into<String>) -> Problem {
@@ -192,10 +207,17 @@ impl Topology {
         let mut next = self.clone();
         match change {
             TopologyChange::Add { node, addresses, invitation, .. }
-            | TopologyChange::AddData { node, addresses, invitation } => {
-                let is_manual = !matches!(change, TopologyChange::Add { is_learner: false, .. });
-                let is_data = matches!(change, TopologyChange::AddData { .. });
-                let promotion = Promotion { is_manual, replaces: None, is_data };
+            | TopologyChange::AddData { node, addresses, invitation }
+            | TopologyChange::AddStandby { node, addresses, invitation, .. } => {
+                let promotion = match *change {
+                    TopologyChange::Add { is_learner, .. } => {
+                        Promotion { is_manual: is_learner, ..Promotion::default() }
+                    }
+                    TopologyChange::AddStandby { is_data, .. } => {
+                        Promotion::of_standby(self.next_standby_role(*node, is_data))
+                    }
+                    _ => Promotion { is_manual: true, is_data: true, ..Promotion::default() },
+                };
                 let ends_ms = facts.wall_ms.saturating_add(INVITATION_MS);
                 let invitation =
                     Invitation { id: *invitation, ends_ms, addresses: addresses.clone(), promotion };
@@ -210,6 +232,7 @@ impl Topology {
             }
             TopologyChange::Bind { node, disk, invitation } => next.bind(*node, *disk, *invitation, facts)?,
             TopologyChange::Promote(node) => next.promote_on_request(*node, facts)?,
+            TopologyChange::Switch(to) => next.switch(*to, facts)?,
             TopologyChange::Remove(node, departure) => {
                 next.invitations.remove(node);
                 next.let_leave(*node, *departure, false, facts)?;
@@ -250,7 +273,12 @@ impl Topology {
         }
         if let Some(record) = self.nodes.get(&node) {
             let stays = matches!(record.state, NodeState::Learner | NodeState::Data | NodeState::Active);
-            if stays && record.disk.is_some() && record.addresses.peer == invitation.addresses.peer {
+            let is_same_side = record.promotion.standby.is_some() == invitation.promotion.standby.is_some();
+            if stays
+                && is_same_side
+                && record.disk.is_some()
+                && record.addresses.peer == invitation.addresses.peer
+            {
                 return Ok(());
             }
             let next_step =
@@ -262,13 +290,17 @@ impl Topology {
             ));
         }
         self.refuse_shared_address(node, &invitation.addresses, facts)?;
+        let replaces = self.invitations.get(&node).and_then(|open| open.promotion.replaces);
+        if let Some(replaced) = replaces.filter(|_| invitation.promotion.standby.is_some()) {
+            let message = format!("node {node} is invited as the successor of node {}", replaced.node);
+            return Err(refused(message, "use another number for the standby node"));
+        }
         if let Some(open) =
             self.invitations.get_mut(&node).filter(|open| open.id != 0 && open.ends_ms > facts.wall_ms)
         {
             let peer_scheme = invitation.addresses.peer_scheme.or(open.addresses.peer_scheme.take());
             open.addresses = NodeAddresses { peer_scheme, ..invitation.addresses };
-            open.promotion.is_manual = invitation.promotion.is_manual;
-            open.promotion.is_data = invitation.promotion.is_data;
+            open.promotion = Promotion { replaces, ..invitation.promotion };
             return Ok(());
         }
         let others = self.invitations.keys().filter(|invited| **invited != node).count();
@@ -278,7 +310,6 @@ impl Topology {
             return Err(refused(message, "remove a node or an invitation first: quorate node remove N"));
         }
         self.refuse_further_disk()?;
-        let replaces = self.invitations.get(&node).and_then(|ended| ended.promotion.replaces);
         self.invitations.insert(
             node,
             Invitation { promotion: Promotion { replaces, ..invitation.promotion }, ..invitation },
@@ -370,7 +401,13 @@ impl Topology {
         let keeps_shards = facts.keeps_placed_shards(node);
         let state = match before {
             NodeState::Lost => return Ok(()),
-            NodeState::Leaving if !departure.is_lost => return Ok(()),
+            NodeState::Leaving if !departure.is_lost => {
+                // A demoted voter no longer stays as a standby node.
+                self.nodes.entry(node).and_modify(|record| {
+                    record.promotion.standby = record.promotion.standby.filter(|_| record.promotion.is_data)
+                });
+                return Ok(());
+            }
             // A learner has no data of its own.
             NodeState::Learner if !is_reachable => NodeState::Lost,
             NodeState::Data if !is_reachable && !keeps_shards => NodeState::Lost,
@@ -392,7 +429,7 @@ impl Topology {
             self.refuse_loss(node, departure.accepts_data_loss.then_some(WriteLoss::Quorum), facts)?;
         }
         self.nodes.entry(node).and_modify(|record| record.state = state);
-        if matches!(before, NodeState::Active | NodeState::Data) {
+        if matches!(before, NodeState::Active | NodeState::Data) && !self.is_standby(node) {
             let hosts = if has_successor { self.expected_hosts() } else { self.hosts().count() };
             facts.refuse_too_few_nodes(true, hosts)?;
             if state == NodeState::Leaving {
@@ -472,6 +509,9 @@ impl Topology {
             ));
         }
         let replica = self.replica_of(node).map(|id| Replica { node, id });
+        if replica.is_some() && !self.is_standby(node) {
+            self.refuse_standby(with)?;
+        }
         if let Some(record) = self.nodes.get(&node).filter(|record| record.promotion.is_data) {
             // A data node has no vote to pass on, and stays until it is empty.
             let promotion = Promotion { replaces: None, ..record.promotion };
@@ -488,6 +528,10 @@ impl Topology {
         };
         if is_data_successor && (replica.is_none() || self.is_data(node)) {
             return self.let_leave(node, departure, true, facts);
+        }
+        if self.is_standby(node) {
+            let message = format!("node {node} is a standby node, and node {with} is not");
+            return Err(refused(message, format!("invite it first: quorate node add {with} --standby")));
         }
         let is_data = self.is_data(with) && is_data_successor;
         let learner = self.nodes.get_mut(&with).filter(|record| record.state.may_become_voter());
@@ -508,7 +552,8 @@ impl Topology {
             }
             (None, None) => return Err(unknown_node(node)),
             (recorded, found) => {
-                *promotion = Promotion { is_manual: false, replaces: found.or(recorded), is_data }
+                *promotion =
+                    Promotion { is_manual: false, replaces: found.or(recorded), is_data, standby: None }
             }
         }
         // A running voter stays until its successor is promoted. No promotion lets a learner leave.
@@ -547,6 +592,7 @@ impl Topology {
         let promotion = match record.state {
             NodeState::Learner => record.promotion,
             _ if record.promotion.is_data => record.promotion,
+            _ if let Some(role) = record.promotion.standby => Promotion::of_standby(role),
             _ => Promotion { replaces: Some(Replica { node, id: record.replica }), ..Promotion::default() },
         };
         if !accepts_data_loss {

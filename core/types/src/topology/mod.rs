@@ -15,6 +15,7 @@ mod promotion;
 mod report;
 mod review;
 mod shard;
+mod standby;
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,7 @@ pub use self::{
     report::NodeReport,
     review::{KeyspaceLoss, name_keyspaces},
     shard::{ShardReplicas, ShardVerdict, WriteLoss},
+    standby::StandbyRole,
 };
 use crate::{Contract, DiskId, GroupId, Members, NodeId, Replica, ReplicaId};
 
@@ -39,7 +41,7 @@ use crate::{Contract, DiskId, GroupId, Members, NodeId, Replica, ReplicaId};
 pub enum NodeState {
     /// The node copies the data, and counts for no quorum.
     Learner,
-    /// The node is a learner of the meta group, and keeps only shards of balanced keyspaces.
+    /// The node is a learner of the meta group. It keeps only shards of balanced keyspaces, or is a standby node.
     Data,
     /// The node votes in every group, or will once it has caught up in that group.
     Active,
@@ -91,6 +93,9 @@ pub struct Promotion {
     /// Whether the node is a [data node](Topology::is_data).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_data: bool,
+    /// The role of a [standby node](Topology::is_standby). A voter has it while a switch demotes that voter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyRole>,
 }
 
 /// A node whose disk is bound.
@@ -272,15 +277,20 @@ impl Topology {
         nodes.map(|(node, record)| Replica { node: *node, id: record.replica })
     }
 
-    /// Whether a node keeps only shards of balanced keyspaces. That holds from its binding until it is removed or
-    /// becomes a voter. No other node ever becomes a data node.
+    /// Whether a node votes only in shards of balanced keyspaces, or is a standby node. That holds from its binding until
+    /// it is removed or becomes a voter. Only a switch makes a data node of a voter.
     pub fn is_data(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|record| record.promotion.is_data)
     }
 
-    /// The nodes that may get replicas of balanced keyspaces, sorted: the voters and the data nodes.
+    /// Whether a node has a replica of each Raft keyspace that is not balanced.
+    pub fn keeps_unplaced(&self, node: NodeId) -> bool {
+        !self.is_data(node) || self.standby_role(node) == Some(StandbyRole::Voter)
+    }
+
+    /// The nodes that may vote in balanced keyspaces, sorted: the voters, and the data nodes of the primary side.
     pub fn hosts(&self) -> impl Iterator<Item = Replica> + Clone {
-        let nodes = self.nodes.iter();
+        let nodes = self.nodes.iter().filter(|(_, record)| record.promotion.standby.is_none());
         let hosts = nodes.filter(|(_, record)| matches!(record.state, NodeState::Active | NodeState::Data));
         hosts.map(|(node, record)| Replica { node: *node, id: record.replica })
     }

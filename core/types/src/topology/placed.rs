@@ -19,6 +19,15 @@ pub enum ReplicaState {
     Leaving,
     /// The shard no longer needs the replica, and its node erases it.
     Erasing,
+    /// The replica is a learner on a standby node.
+    Standby,
+}
+
+impl ReplicaState {
+    /// Whether the replica stays where it is.
+    pub fn stays(self) -> bool {
+        matches!(self, ReplicaState::Voter | ReplicaState::Standby)
+    }
 }
 
 /// One replica of a placed shard.
@@ -161,6 +170,14 @@ impl ShardPlacement {
     /// The replica on a node.
     pub fn on(&self, node: NodeId) -> Option<PlacedReplica> {
         self.replicas.iter().copied().find(|replica| replica.member.node == node)
+    }
+
+    /// Adds a replica on a disk that has none.
+    pub fn add(&mut self, disk: Replica, state: ReplicaState) {
+        self.last_added += 1;
+        let member = Replica { id: ReplicaId::of_added(disk.id, self.last_added), ..disk };
+        self.replicas.push(PlacedReplica { member, state });
+        self.replicas.sort_unstable_by_key(|replica| replica.member);
     }
 
     /// The members in one state, sorted.

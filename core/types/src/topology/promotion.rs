@@ -12,6 +12,7 @@ impl Topology {
             let next_step = "repeat this command later; `quorate node list` shows the progress";
             Problem::not_applied(ErrorCode::Unavailable, format!("node {node} {reason}"), next_step)
         };
+        self.refuse_standby(node)?;
         let Some(record) = self.nodes.get(&node) else {
             return Err(if self.invitations.contains_key(&node) {
                 not_ready("has not joined yet")
@@ -81,7 +82,9 @@ impl Topology {
         let learners = self.nodes.values().filter(|record| record.state == NodeState::Learner);
         let invited = self.invitations.values().map(|open| open.promotion);
         let joining = learners.map(|record| record.promotion).chain(invited);
-        let adds = |next: &Promotion| (next.is_data || !next.is_manual) && !self.takes_place(*next);
+        let adds = |next: &Promotion| {
+            (next.is_data || !next.is_manual) && next.standby.is_none() && !self.takes_place(*next)
+        };
         self.hosts().count() + joining.filter(adds).count()
     }
 }

@@ -203,7 +203,7 @@ async fn switch(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Json<api::Keyspace>, HttpProblem> {
-    let op = ReshardOp::Switch { number: required_number(&uri)? };
+    let op = ReshardOp::Switch { number: required_number(&uri)?, awaits_standby: true };
     match ask(&state, &uri, &headers, op).await? {
         CatalogAnswer::Altered { keyspace, .. } => Ok(Json(described(keyspace))),
         _ => Err(unexpected().into()),

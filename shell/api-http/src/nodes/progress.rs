@@ -21,7 +21,11 @@ pub(super) struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     pub(super) fn new(topology: &'a Topology, facts: &'a ChangeFacts) -> Progress<'a> {
-        Progress { topology, facts, next: next_step(topology, &facts.reports, std::iter::empty(), |_| true) }
+        Progress {
+            topology,
+            facts,
+            next: next_step(topology, &facts.reports, std::iter::empty(), std::iter::empty()),
+        }
     }
 
     /// The completed part of the slowest change; `None` if no bound node changes.

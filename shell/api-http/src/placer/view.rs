@@ -20,7 +20,7 @@ pub(super) fn in_body(
     only: Option<&str>,
 ) -> api::PlacerStatus {
     status.shards.retain(|shard| only.is_none_or(|name| shard.keyspace == name));
-    let PlacerStatus { is_settled, is_held, nodes, shards, obstacles } = status;
+    let PlacerStatus { is_settled, is_held, nodes, shards, obstacles, .. } = status;
     let share = |load: NodeLoad| {
         let own =
             || shards.iter().flat_map(|shard| &shard.replicas).filter(|replica| replica.node == load.node);
@@ -57,6 +57,7 @@ fn shard(shard: &PlacedShardStatus) -> PlacedShard {
             ReplicaState::Voter => "voter",
             ReplicaState::Leaving => "leaving",
             ReplicaState::Erasing => "erasing",
+            ReplicaState::Standby => "standby",
         };
         PlacedReplica { node: replica.node.0, state: state.to_owned(), bytes: replica.bytes }
     };

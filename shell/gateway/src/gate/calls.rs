@@ -98,6 +98,7 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
                 PlacerOp::Move { .. } => "move shard",
                 PlacerOp::Unpin { .. } => "unpin shard",
                 PlacerOp::PreferLeader { .. } => "prefer leader",
+                PlacerOp::LeadIn(_) => "prefer zones",
             };
             // Shards can leave a node whose disk is full.
             return Some((action, true));
@@ -195,7 +196,7 @@ pub(super) fn resource(request: &Request) -> String {
         (Op::Lost(_) | Op::Script(_) | Op::Catalog(CatalogOp::List | CatalogOp::Upgrade(_)), _) => {
             "cluster".to_owned()
         }
-        (Op::Catalog(CatalogOp::Placer(op)), _) => placement_change(*op, &keyspace),
+        (Op::Catalog(CatalogOp::Placer(op)), _) => placement_change(op, &keyspace),
         (Op::Catalog(CatalogOp::Topology(op)), _) => match &**op {
             TopologyOp::Change { change, .. } => node_change(change),
             TopologyOp::Show => "cluster".to_owned(),
@@ -224,17 +225,18 @@ pub(super) fn resource(request: &Request) -> String {
     }
 }
 
-fn placement_change(op: PlacerOp, keyspace: &str) -> String {
+fn placement_change(op: &PlacerOp, keyspace: &str) -> String {
     let part = |shard: Option<u32>| {
         shard.map_or(keyspace.to_owned(), |shard| format!("shard {shard} in {keyspace}"))
     };
-    match op {
+    match *op {
         PlacerOp::Show | PlacerOp::Hold(_) => "cluster".to_owned(),
         PlacerOp::Place { replicas: None } => keyspace.to_owned(),
         PlacerOp::Place { replicas: Some(replicas) } => format!("{keyspace}, with {replicas} replicas"),
         PlacerOp::Move { shard, from, to } => format!("{}, from node {from} to node {to}", part(Some(shard))),
         PlacerOp::Unpin { shard } => part(shard),
         PlacerOp::PreferLeader { shard, node } => format!("{}, to node {node}", part(shard)),
+        PlacerOp::LeadIn(ref zones) => format!("{keyspace}, to the zones {zones:?}"),
     }
 }
 
@@ -243,6 +245,8 @@ fn node_change(change: &TopologyChange) -> String {
     match change {
         TopologyChange::Add { node, .. } => format!("addition of node {node}"),
         TopologyChange::AddData { node, .. } => format!("addition of data node {node}"),
+        TopologyChange::AddStandby { node, .. } => format!("addition of standby node {node}"),
+        TopologyChange::Switch(node) => format!("switch to the side of node {node}"),
         TopologyChange::AddNext { .. } => "addition of a node".to_owned(),
         TopologyChange::Bind { node, .. } => format!("binding of node {node}"),
         TopologyChange::CancelRemoval(node) => format!("cancellation of the removal of node {node}"),

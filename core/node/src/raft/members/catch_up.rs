@@ -1,7 +1,8 @@
 //! How far this node's replicas have followed their leaders and their goals.
 //!
 //! An empty replica would answer a weak read with "not found". A replica therefore serves nothing from its own state
-//! until it votes, or has caught up once since its start.
+//! until it votes, or has caught up once since its start. A standby replica serves as soon as it is a member, since it
+//! may have to start while its leader is out of reach.
 
 use types::{
     NodeId, Role,
@@ -68,7 +69,7 @@ impl Group {
         let goal = self.goal(context);
         match goal.state_of(self.own()) {
             Some(NodeState::Learner) => true,
-            Some(NodeState::Active) => goal.is_placed() && self.is_new(),
+            Some(NodeState::Active | NodeState::Data) => goal.is_placed() && self.is_new(),
             _ => false,
         }
     }
@@ -92,7 +93,8 @@ impl Group {
         if let Some((_, at_ms)) = catch_up.awaited.take_if(|(index, _)| *index <= applied) {
             catch_up.reached_ms = Some(at_ms);
         }
-        if self.is_new() && (self.raft.is_voter() || self.is_current(context)) {
+        let stands_by = || self.raft.is_member() && self.goal(context).is_standby(context.config.node);
+        if self.is_new() && (self.raft.is_voter() || self.is_current(context) || stands_by()) {
             self.membership.catch_up.may_serve = true;
         }
     }

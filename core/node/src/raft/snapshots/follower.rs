@@ -2,6 +2,8 @@
 //!
 //! A learner catches up only if it takes entries faster than the group writes them, so the group may write three
 //! quarters of the learner's rate. A voter slows no write down: a slow voter is outvoted.
+//!
+//! Guarantee G-STANDBY-ASYNC: outside a switch or a reshard, no write waits for a standby node.
 
 use raft_group::{Progress, ReplicationState};
 use types::Limits;
@@ -110,7 +112,9 @@ impl LaggingFollower {
             rate_after_overflows(&context.config.limits, group.stored_bytes(context.store), self.overflows)
         });
         let rate = self.backlog.and_then(|last| last.write_rate).into_iter().chain(for_space).min();
-        self.write_rate = rate.filter(|_| at.is_learner && !self.is_given_up);
+        let is_standby = group.goal(context).is_standby(at.node)
+            && !types::has_bug!(context.has_bug(types::Planted::StandbyPacesWrites));
+        self.write_rate = rate.filter(|_| at.is_learner && !is_standby && !self.is_given_up);
         true
     }
 

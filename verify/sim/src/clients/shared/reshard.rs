@@ -84,8 +84,10 @@ pub(super) async fn run_once(client: &Customer) -> Option<()> {
     client.choose_node();
     let read = client.call(request(Op::Query(Query::Get { key: b"a/0".to_vec() }))).await;
     closed(read.is_err(), format!("a strong read after the freeze got {read:?}"));
-    let (switch, cancel) =
-        (phase(ReshardOp::Switch { number }), phase(ReshardOp::Cancel { number: Some(number) }));
+    let (switch, cancel) = (
+        phase(ReshardOp::Switch { number, awaits_standby: true }),
+        phase(ReshardOp::Cancel { number: Some(number) }),
+    );
     match client.below(10) {
         0 => return None,
         1 => return answer(client.insist(&cancel).await).map(|_| drop(client.shop.reshard.take())),

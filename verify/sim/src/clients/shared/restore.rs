@@ -153,5 +153,5 @@ async fn switch_to(client: &Customer, contract: Contract, sections: &Backup) -> 
     let (successor, number) = reshard::begin(client, SuccessorContract::Restored(contract)).await?;
     client.insist(&phase(ReshardOp::Freeze { number })).await.ok()?;
     Transfer::new(client, &successor, true).send_all(sections).await?;
-    client.insist(&phase(ReshardOp::Switch { number })).await.ok().map(drop)
+    client.insist(&phase(ReshardOp::Switch { number, awaits_standby: true })).await.ok().map(drop)
 }

@@ -113,13 +113,14 @@ impl Operators {
             TopologyChange::Replace { node, with, .. } => [*node, *with].contains(&asked),
             TopologyChange::Add { node, .. }
             | TopologyChange::AddData { node, .. }
+            | TopologyChange::AddStandby { node, .. }
             | TopologyChange::Bind { node, .. }
             | TopologyChange::ReplaceDisk { node, .. }
             | TopologyChange::Promote(node)
             | TopologyChange::CancelRemoval(node)
             | TopologyChange::Remove(node, _)
             | TopologyChange::Update(node, _) => *node == asked,
-            TopologyChange::AddNext { .. } => false,
+            TopologyChange::AddNext { .. } | TopologyChange::Switch(_) => false,
         })
     }
 }

@@ -1,0 +1,78 @@
+//! A shard's state at one entry of a survivor's log, as far as the list of [losses](super::losses) needs it.
+
+use std::collections::BTreeMap;
+
+use keyspace::commit::{AttemptId, CommitState};
+use serde::{Deserialize, Serialize};
+use storage::{ReadRows, Store, StoreError};
+use types::GroupId;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::api::cuts::ShardPosition;
+
+/// The numbers that a shard has reached at one entry, and its unfinished transactions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LogMark {
+    /// The entry.
+    pub position: ShardPosition,
+    /// The next offset of each partition, by the stream's ID and the partition's number.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub ends: BTreeMap<u64, BTreeMap<u32, u64>>,
+    /// The partitions of Kafka's open transactions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub open: Vec<OpenRecords>,
+    /// The prepared parts, each with the [hash](key_hash) of a key that its first and its second branch change.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<(AttemptId, [Option<u64>; 2])>,
+    /// The decisions of transactions, each with whether it takes the first branch.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub decisions: Vec<(AttemptId, bool)>,
+    /// The producers whose transactions are committed, and may lack their markers in other shards.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub committing: Vec<i64>,
+}
+
+/// The records of an open transaction in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenRecords {
+    /// ID of the stream.
+    pub stream: u64,
+    /// Number of the partition.
+    pub partition: u32,
+    /// ID of the producer.
+    pub producer: i64,
+    /// Offset of the first record.
+    pub offset: u64,
+}
+
+/// The hash that stands for a key, since an inspection has no keys.
+pub(super) fn key_hash(key: &[u8]) -> u64 {
+    xxh3_64(key)
+}
+
+impl LogMark {
+    /// The mark of a group's applied rows.
+    pub(super) fn of(store: &Store, group: GroupId) -> Result<LogMark, StoreError> {
+        let (state, commits) = (store.state(group), CommitState::load(store, group)?);
+        let hashes = |keys: [Option<Vec<u8>>; 2]| keys.map(|key| key.as_deref().map(key_hash));
+        let markers = commits.decisions().filter_map(|decision| decision.markers.as_ref());
+        let mut mark = LogMark {
+            position: ShardPosition {
+                index: state.applied_index,
+                term: state.applied_term,
+                revision: state.revision,
+            },
+            parts: commits.changed_keys().map(|(attempt, keys)| (attempt, hashes(keys))).collect(),
+            decisions: commits.decisions().map(|decision| (decision.attempt, decision.succeeded)).collect(),
+            committing: markers.filter(|markers| markers.commit).map(|markers| markers.producer.id).collect(),
+            ..LogMark::default()
+        };
+        for stream::PartitionEnd { stream, partition, end, open } in stream::partition_ends(store, group)? {
+            mark.ends.entry(stream).or_default().insert(partition, end);
+            let records = |(producer, offset)| OpenRecords { stream, partition, producer, offset };
+            mark.open.extend(open.into_iter().map(records));
+        }
+        Ok(mark)
+    }
+}
