@@ -1,4 +1,5 @@
-//! A backup from the data directory of a stopped node. The logs are applied in memory, so no file is changed.
+//! A backup or a list of losses from the data directory of a stopped node. The logs are applied in memory, so no file
+//! is changed.
 
 use std::{collections::BTreeSet, fmt::Display, path::Path, sync::Arc};
 
@@ -10,7 +11,7 @@ use node::{KeyspaceInfo, recovery::StoppedState};
 use storage::OverlayFiles;
 use types::{ClusterId, NodeId, SYSTEM_KEYSPACE};
 
-use super::{OfflineError, check_path, load};
+use super::{LossVisitor, OfflineError, Plan, RecoveryError, check_path, load};
 
 /// The data of a stopped node. All calls block. No server can start on the directory while this value exists.
 #[derive(Debug)]
@@ -76,6 +77,14 @@ impl StoppedCopy {
         let copy = self.state.shard(keyspace, shard);
         let copy = copy.ok_or_else(|| OfflineError::NoCopy { keyspace: keyspace.to_owned(), shard })?;
         export(emit, |emit| stopped::export_shard(self.cluster, keyspace, shard, copy, known, emit))
+    }
+
+    /// Visits the writes on this disk that a recovery has not kept, until `visit` returns false.
+    ///
+    /// # Errors
+    /// If the plan has not removed this node, or the disk cannot be read.
+    pub fn visit_losses(&self, plan: &Plan, visit: &mut LossVisitor<'_>) -> Result<(), RecoveryError> {
+        self.state.visit_losses(plan, visit)
     }
 
     /// Passes the sections of the whole cluster to `emit`, until it returns false.

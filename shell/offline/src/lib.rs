@@ -2,6 +2,7 @@
 //! locked while it is used, so no server can start on it.
 
 mod copy;
+mod plan_file;
 
 use std::{path::Path, sync::Arc};
 
@@ -15,8 +16,10 @@ use types::Limits;
 
 pub use copy::StoppedCopy;
 pub use node::recovery::{
-    ApplyOutcome, Inspection, Plan, PlanRequest, Progress, RecoveryError, name_nodes, plan,
+    ApplyOutcome, Inspection, KeyspacePlan, Loss, LossVisitor, Plan, PlanRequest, Progress, RecoveryError,
+    name_nodes, plan,
 };
+pub use plan_file::{newest_plan_file, plan_file};
 
 /// Reasons why a step on a data directory did not complete.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +48,9 @@ pub enum OfflineError {
     /// The step itself was refused, or failed.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
+    /// The copy of the plan cannot be written.
+    #[error("the plan cannot be kept in the data directory: {0}")]
+    PlanFile(std::io::Error),
     /// A backup cannot read the node's data.
     #[error("{0}")]
     Unreadable(String),
@@ -71,6 +77,7 @@ impl OfflineError {
             OfflineError::NoMembers => {
                 Some("start the node once with this release, stop it, and inspect it again")
             }
+            OfflineError::PlanFile(_) => Some("free some space or repair the disk, and repeat the command"),
             OfflineError::DataDir(_) | OfflineError::Stopped => None,
             OfflineError::Unreadable(_) | OfflineError::NoCopy { .. } => {
                 Some("use the data directory of another node")
@@ -119,7 +126,7 @@ pub fn apply(
     Ok(outcome)
 }
 
-/// Applies a plan for the process that has locked the directory.
+/// Applies a plan for the process that has locked the directory. The directory [keeps the plan](plan_file()).
 ///
 /// # Errors
 /// See [`OfflineError`].
@@ -128,7 +135,8 @@ pub fn apply_locked(
     plan: &Plan,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<ApplyOutcome, OfflineError> {
-    Ok(recovery::apply(load(data_dir.files())?, plan, progress)?)
+    let node = load(data_dir.files())?;
+    plan_file::keep_while(data_dir.files().path(), plan, || recovery::apply(node, plan, progress))
 }
 
 fn lock(path: &Path) -> Result<DataDir, OfflineError> {

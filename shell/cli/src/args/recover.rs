@@ -14,6 +14,9 @@ With running survivors 0 and 3 of five nodes, on either of them:
   quorate recover run --data-dir DIR --lost 1,2,4                      shows the risks
   quorate recover run --data-dir DIR --lost 1,2,4 --accept-data-loss
 
+After the loss of the primary side with nodes 0 to 2, the same command on a standby node is the promotion:
+  quorate recover run --data-dir DIR --lost 0,1,2 --accept-data-loss
+
 With survivors that are stopped, or cannot start:
   quorate recover inspect --data-dir DIR > 0.json                      on each survivor
   quorate recover plan 0.json 3.json --lost 1,2,4 > plan.json          once; read the risks
@@ -38,7 +41,14 @@ Examples:
 
 Run it on one survivor, as the node's user or as root. All survivors must run. They stay closed, also after
 a restart, until the plan is accepted or cancelled. Copy their data directories meanwhile, if you may want
-to undo the recovery. After an interruption, repeat the command on the same node.")]
+to undo the recovery. After an interruption, repeat the command on the same node.
+
+If standby nodes survive and no voter does, the recovery is a promotion: the standby side becomes the primary
+side. The plan states the time before which every write is kept, and the keyspaces that keep whole
+transactions. First stop the old side, or cut it off from its clients.
+
+Each survivor keeps the applied plan in its data directory as RECOVERY-PLAN-N.json. With that file,
+`quorate lost-writes --data-dir OLD --plan FILE` lists the lost writes from the disk of a lost node.")]
     Run(RecoverRun),
     /// Describe a stopped survivor's disk as JSON. No data is changed.
     #[command(after_help = "\
@@ -101,7 +111,7 @@ pub struct RecoverRun {
     #[arg(long, value_name = "NODES", value_delimiter = ',', required_unless_present = "cancel")]
     pub lost: Vec<u64>,
     /// Open the survivors again without a recovery
-    #[arg(long, conflicts_with_all = ["accept_data_loss", "accept_empty"])]
+    #[arg(long, conflicts_with_all = ["accept_data_loss", "accept_empty", "accept_partial"])]
     pub cancel: bool,
     /// The operator's consent.
     #[command(flatten)]
@@ -117,4 +127,7 @@ pub struct RecoveryConsent {
     /// Accept that shards of which no survivor has any data are empty
     #[arg(long)]
     pub accept_empty: bool,
+    /// Accept that a promotion may keep half a transaction in the keyspaces that the plan names as partial
+    #[arg(long)]
+    pub accept_partial: bool,
 }

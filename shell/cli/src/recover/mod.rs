@@ -1,5 +1,7 @@
 //! `quorate recover`: the way back from a lost majority, with running or with stopped survivors.
 
+mod risks;
+
 use std::{
     fs::{self, File},
     io::Read,
@@ -13,10 +15,11 @@ use offline::{ApplyOutcome, Inspection, OfflineError, Plan, PlanRequest, name_no
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 use server::{RecoveryOrder, RecoveryOutcome, RecoveryStep, order_recovery};
-use types::{Applied, GroupId, NodeId};
+use types::{Applied, NodeId};
 
+use self::risks::{check_consent, print_risks};
 use crate::{
-    args::{RecoverCommand, RecoverRun, RecoveryConsent},
+    args::{RecoverCommand, RecoverRun},
     failure::Failure,
     output::{say, tell},
     progress::Progress,
@@ -38,7 +41,7 @@ pub async fn run(command: RecoverCommand, json: bool) -> Result<(), Failure> {
         RecoverCommand::Inspect { data_dir } => inspect(&data_dir, json),
         RecoverCommand::Plan { inspections, lost, undone } => plan(&inspections, lost, undone, json),
         RecoverCommand::Apply { plan, data_dir, consent } => {
-            let plan: Plan = read(&plan, "plan")?;
+            let plan: Plan = read(&plan, &output_of("plan"))?;
             check_consent(&plan, consent, json)?;
             apply(&plan, &data_dir, json)
         }
@@ -50,7 +53,7 @@ async fn with_running_nodes(args: &RecoverRun, json: bool) -> Result<(), Failure
     let lost: Vec<NodeId> = args.lost.iter().copied().map(NodeId).collect();
     let mut next =
         if args.cancel { RecoveryOrder::Cancel } else { RecoveryOrder::Plan { lost: lost.clone() } };
-    let mut is_accepted = false;
+    let (mut is_accepted, mut is_promotion) = (false, false);
     loop {
         match order(&args.data_dir, next, json).await? {
             RecoveryOutcome::Planned { id, plan } => {
@@ -65,15 +68,20 @@ async fn with_running_nodes(args: &RecoverRun, json: bool) -> Result<(), Failure
                 if !json && !is_accepted {
                     print_risks(&plan);
                 }
-                (next, is_accepted) = (RecoveryOrder::Accept { id }, true);
-            }
-            RecoveryOutcome::Recovered { is_changed, survivors } if json => {
-                say!("{}", json!({"changed": is_changed, "survivors": survivors, "lost": lost}));
-                return Ok(());
+                (next, is_accepted, is_promotion) = (RecoveryOrder::Accept { id }, true, plan.is_promotion);
             }
             RecoveryOutcome::Recovered { is_changed, survivors } => {
+                let file = offline::newest_plan_file(&args.data_dir);
+                if json {
+                    print_outcome(is_changed, &survivors, &lost, file.as_deref());
+                    return Ok(());
+                }
                 let state = if is_changed { "recovered" } else { "was already recovered" };
                 say!("the cluster {state} with {}", name_nodes(&survivors));
+                if is_promotion {
+                    say!("the standby side is now the primary side; lead the clients to it");
+                }
+                file.as_deref().into_iter().for_each(print_plan_file);
                 tell!("  next: see `quorate lost-writes`, and add nodes with `quorate node add`");
                 return Ok(());
             }
@@ -130,7 +138,7 @@ fn inspect(data_dir: &Path, json: bool) -> Result<(), Failure> {
 
 fn plan(files: &[PathBuf], lost: Vec<u64>, undone: u8, json: bool) -> Result<(), Failure> {
     let inspections: Vec<Inspection> =
-        files.iter().map(|file| read(file, "inspect")).collect::<Result<_, _>>()?;
+        files.iter().map(|file| read(file, &output_of("inspect"))).collect::<Result<_, _>>()?;
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let request = PlanRequest { undone, ..PlanRequest::new(lost.into_iter().map(NodeId).collect(), wall_ms) };
     let plan = offline::plan(&inspections, &request)
@@ -142,50 +150,13 @@ fn plan(files: &[PathBuf], lost: Vec<u64>, undone: u8, json: bool) -> Result<(),
     Ok(())
 }
 
-fn check_consent(plan: &Plan, consent: RecoveryConsent, json: bool) -> Result<(), Failure> {
-    if !consent.accept_data_loss {
-        if !json {
-            print_risks(plan);
-        }
-        return Err(Failure::usage("the plan may lose acknowledged writes; nothing was changed")
-            .next("read the plan's risks, and repeat this command with --accept-data-loss"));
-    }
-    let empty: Vec<String> = plan
-        .keyspaces
-        .iter()
-        .filter(|keyspace| keyspace.is_empty)
-        .map(|keyspace| {
-            format!(
-                "{} of {}",
-                empty_shards(plan, keyspace.group).unwrap_or_else(|| "a shard".to_owned()),
-                keyspace.name
-            )
-        })
-        .collect();
-    if !consent.accept_empty && !empty.is_empty() {
-        let message = format!("no survivor has data of {}; nothing was changed", empty.join(", "));
-        return Err(
-            Failure::usage(message).next("inspect further disks, or repeat this command with --accept-empty")
-        );
-    }
-    Ok(())
-}
-
-/// The shards of a Raft keyspace that become empty, as in "12 of 24 shards". `first` is the group of its first shard.
-fn empty_shards(plan: &Plan, first: GroupId) -> Option<String> {
-    let next = plan.keyspaces.iter().map(|keyspace| keyspace.group).filter(|group| *group > first).min();
-    let shards = plan.raft_groups.range(first..).filter(|(group, _)| next.is_none_or(|next| **group < next));
-    let all = shards.clone().count();
-    let empty = shards.filter(|(_, shard)| !shard.has_quorum && shard.last_index == 0).count();
-    (all > 1 && empty > 0).then(|| format!("{empty} of {all} shards"))
-}
-
 fn apply(plan: &Plan, data_dir: &Path, json: bool) -> Result<(), Failure> {
     let outcome =
         on_directory(data_dir, "recovering", json, |progress| offline::apply(data_dir, plan, progress))?;
     let (is_changed, survivors) = (outcome == ApplyOutcome::Applied, survivors(plan));
+    let file = offline::plan_file(data_dir, plan);
     if json {
-        say!("{}", json!({"changed": is_changed, "survivors": survivors, "lost": plan.lost}));
+        print_outcome(is_changed, &survivors, &plan.lost, Some(&file));
         return Ok(());
     }
     say!(
@@ -193,6 +164,7 @@ fn apply(plan: &Plan, data_dir: &Path, json: bool) -> Result<(), Failure> {
         if is_changed { "applied the plan to" } else { "the plan was already applied to" },
         data_dir.display()
     );
+    print_plan_file(&file);
     match survivors.len() {
         1 => tell!("  next: start the node, and add nodes with `quorate node add`"),
         _ => tell!("  next: start the survivors once all of them have the plan: {}", name_nodes(&survivors)),
@@ -229,11 +201,18 @@ fn on_directory<T>(
     })
 }
 
-/// Reads the result of an earlier step.
-fn read<T: DeserializeOwned>(path: &Path, step: &str) -> Result<T, Failure> {
+fn output_of(step: &str) -> String {
+    format!("the standard output of `quorate recover {step}` of this release")
+}
+
+/// Reads an inspection or a plan. `wanted` describes the right file to an operator who has named another.
+///
+/// # Errors
+/// If the file cannot be read, or has other content.
+pub fn read<T: DeserializeOwned>(path: &Path, wanted: &str) -> Result<T, Failure> {
     let failed = |reason: String| {
         Failure::error(format!("{} cannot be used: {reason}; nothing was changed", path.display()))
-            .next(format!("give the standard output of `quorate recover {step}` of this release"))
+            .next(format!("give {wanted}"))
     };
     let mut bytes = Vec::new();
     let result = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
@@ -249,29 +228,18 @@ fn print_document(document: &impl Serialize, json: bool) {
     say!("{}", text.expect("inspections and plans are plain data"));
 }
 
+fn print_outcome(is_changed: bool, survivors: &[NodeId], lost: &[NodeId], plan_file: Option<&Path>) {
+    let plan_file = plan_file.map(Path::to_string_lossy);
+    say!("{}", json!({"changed": is_changed, "survivors": survivors, "lost": lost, "plan_file": plan_file}));
+}
+
 fn survivors(plan: &Plan) -> Vec<NodeId> {
     plan.inspections.iter().map(|inspection| inspection.replica.node).collect()
 }
 
-fn print_risks(plan: &Plan) {
-    tell!("the cluster continues with {}", name_nodes(&survivors(plan)));
-    if !plan.lost.is_empty() {
-        tell!("removed for good: {}", name_nodes(&plan.lost));
-    }
-    for keyspace in &plan.keyspaces {
-        tell!("{}:", keyspace.name);
-        if let Some(shards) = empty_shards(plan, keyspace.group) {
-            tell!("  no survivor has data of {shards}");
-        }
-        keyspace.risks.iter().for_each(|risk| tell!("  {risk}"));
-        if keyspace.risks.is_empty() {
-            tell!("  no acknowledged write is lost");
-        }
-    }
-    for name in &plan.dropped_keyspaces {
-        tell!("{name}:\n  the keyspace is dropped, because the newest list of keyspaces lacks it");
-    }
-    tell!("revisions, offsets and IDs jump ahead, watches end, and open Kafka transactions are aborted");
-    tell!("versions of contracts jump ahead, and the members of Kafka groups must join again");
-    tell!("never start the lost nodes again: together they could still serve their old clients");
+/// Tells the operator where a survivor keeps the plan, and what the file is for.
+fn print_plan_file(file: &Path) {
+    let file = file.display();
+    tell!("the plan is kept in {file}");
+    tell!("  to list the lost writes from an old disk: quorate lost-writes --data-dir OLD --plan {file}");
 }

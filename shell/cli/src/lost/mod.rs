@@ -1,5 +1,7 @@
 //! `quorate lost-writes`: lists writes that were acknowledged early and did not survive a failover.
 
+mod old_disk;
+
 use quorate::{
     Client,
     api::lost_writes::{Loss, LostItem},
@@ -19,11 +21,15 @@ const ACKNOWLEDGED_AT_ONCE: usize = 100;
 /// Runs `quorate lost-writes`.
 ///
 /// # Errors
-/// If the cluster does not answer.
+/// If the cluster does not answer, or the old disk cannot be read.
 pub async fn run(args: LostWrites, json: bool) -> Result<(), Failure> {
+    let only = args.only.as_deref().or(args.connection.named_keyspace());
+    if let Some((data_dir, plan)) = args.data_dir.as_deref().zip(args.plan.as_deref()) {
+        return old_disk::list(data_dir, plan, only, json);
+    }
     let client = args.connection.client()?;
     let mut items = listed(&client).await?;
-    if let Some(keyspace) = args.only.as_deref().or(args.connection.named_keyspace()) {
+    if let Some(keyspace) = only {
         let is_named = |item: &LostItem| args.acknowledge.as_ref() == Some(&item.id);
         if let Some((other, _)) = items.iter().find(|(item, _)| is_named(item) && item.keyspace != keyspace) {
             let message = format!(
