@@ -118,6 +118,11 @@ impl EtcdApi {
         matches!(state, Some(NodeState::Active | NodeState::Data))
     }
 
+    /// Whether a node is a standby node. It is listed as a learner, although it serves all requests.
+    pub(super) fn is_standby(&self, node: NodeId) -> bool {
+        self.view().is_some_and(|view| view.topology().borrow().is_standby(node))
+    }
+
     /// Whether this node is a learner to etcd's clients: it still joins, or it leaves.
     pub(super) fn is_learner(&self) -> bool {
         self.view().is_some() && !self.is_full_member(self.0.gateway.node_id())

@@ -77,12 +77,21 @@ async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem
     Ok(Json(StatusInDetail {
         lost_items: Some(status.lost_items).filter(|items| *items > 0),
         keyspaces_with_conflicts: superseded.map(|shard| shard.keyspace.clone()).collect(),
+        standby: standby(&status),
         status: in_body(&state.api, status),
         disk_usage,
         data_nodes,
         shard_leaders,
         health,
     }))
+}
+
+/// This node's view of the standby side.
+pub(super) fn standby(status: &NodeStatus) -> Option<api::StandbyStatus> {
+    let node::StandbyStatus { nodes, is_switching, time_ms, lag_ms, slowest, partial, uncopied } =
+        status.standby.clone()?;
+    let nodes = nodes.into_iter().map(|node| node.0).collect();
+    Some(api::StandbyStatus { nodes, switching: is_switching, time_ms, lag_ms, slowest, partial, uncopied })
 }
 
 /// This node's status, for clients and for peers.

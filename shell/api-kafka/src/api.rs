@@ -141,6 +141,11 @@ impl KafkaApi {
         announced.filter_map(|member| self.config().broker(member, self.shared.port_number)).collect()
     }
 
+    /// Whether a node is a standby node. Such a broker leads nothing, and is listed for the consumers of its zone.
+    pub(super) fn is_standby(&self, node: NodeId) -> bool {
+        self.gateway().view().is_ok_and(|view| view.topology().borrow().is_standby(node))
+    }
+
     pub(super) fn current_replicas(&self) -> &CurrentReplicas {
         &self.shared.current_replicas
     }

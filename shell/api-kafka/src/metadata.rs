@@ -297,7 +297,9 @@ impl View {
         };
         if is_needed {
             let followers = self.brokers.iter().filter(|broker| Some(*broker) != self.leader.as_ref());
-            departed::add_stand_ins(&mut brokers, ids, followers.min_by_key(|broker| broker.node_id));
+            let nearest =
+                followers.min_by_key(|broker| (kafka_api.is_standby(node_of(broker)), broker.node_id));
+            departed::add_stand_ins(&mut brokers, ids, nearest);
         }
         brokers
     }

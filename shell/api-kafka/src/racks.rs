@@ -30,19 +30,20 @@ type ReplicasByShard = Arc<BTreeMap<u32, Vec<NodeId>>>;
 pub(super) struct CurrentReplicas(Mutex<Option<(Instant, ReplicasByShard)>>);
 
 impl CurrentReplicas {
-    async fn get(&self, keyspace: &Keyspace) -> ReplicasByShard {
+    async fn get(&self, kafka_api: &KafkaApi) -> ReplicasByShard {
         let mut known = self.0.lock().await;
         if let Some((_, replicas)) = known.as_ref().filter(|(at, _)| at.elapsed() < REFRESH_EVERY) {
             return replicas.clone();
         }
         let is_current = |replica: &&ReplicaStatus| {
-            replica.recent_active && !replica.is_learner && replica.lag_ms < LAGGING_FROM_MS
+            let stays = !replica.is_learner || kafka_api.is_standby(replica.node);
+            replica.recent_active && stays && replica.lag_ms < LAGGING_FROM_MS
         };
         let current = |group: GroupStatus| {
             (group.shard, group.replicas.iter().filter(is_current).map(|at| at.node).collect())
         };
         let replicas: ReplicasByShard =
-            Arc::new(keyspace.own_groups().await.into_iter().map(current).collect());
+            Arc::new(kafka_api.keyspace().own_groups().await.into_iter().map(current).collect());
         *known = Some((Instant::now(), replicas.clone()));
         replicas
     }
@@ -70,12 +71,15 @@ impl Rack {
         let is_connected =
             |node| kafka_api.gateway().known_members().is_some_and(|members| members.is_connected(node));
         let choose = |(shard, replicas): (&u32, &Vec<NodeId>)| {
-            let near: Vec<&NodeId> =
+            let mut near: Vec<&NodeId> =
                 replicas.iter().filter(|node| self.has(**node) && is_connected(**node)).collect();
+            if near.iter().any(|node| !kafka_api.is_standby(**node)) {
+                near.retain(|node| !kafka_api.is_standby(**node));
+            }
             let chosen = near[(*shard as usize).checked_rem(near.len())?];
             Some((*shard, i32::try_from(chosen.0).ok()?))
         };
-        kafka_api.current_replicas().get(kafka_api.keyspace()).await.iter().filter_map(choose).collect()
+        kafka_api.current_replicas().get(kafka_api).await.iter().filter_map(choose).collect()
     }
 }
 

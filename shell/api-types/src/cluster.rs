@@ -5,7 +5,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    health::ClusterHealth, keyspaces::Contract, nodes::Node, status::DiskStatus, upgrade::UpgradeStatus,
+    health::ClusterHealth,
+    keyspaces::Contract,
+    nodes::Node,
+    status::{DiskStatus, StandbyStatus},
+    upgrade::UpgradeStatus,
 };
 
 /// The state of all nodes and keyspaces, as one node has gathered it.
@@ -58,6 +62,9 @@ pub struct ClusterInDetail {
     /// The health of all shards; absent while the node joins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<ClusterHealth>,
+    /// The standby side; absent without standby nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyStatus>,
 }
 
 /// The streams and the present fault tolerance of a keyspace.

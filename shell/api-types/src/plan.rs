@@ -52,6 +52,10 @@ pub struct PredictionInDetail {
     /// Sentences about shards that are on only some nodes, or still move; absent if the faults do not harm them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shard_risks: Vec<String>,
+    /// Sentences about a promotion of the standby side; absent without standby nodes, and while the voters keep a
+    /// majority.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub promotion: Vec<String>,
 }
 
 /// The predicted behaviour of one keyspace.

@@ -105,6 +105,31 @@ pub struct StatusInDetail {
     /// The leaderless keyspaces in which this node lists superseded writes; absent if there are none.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub keyspaces_with_conflicts: BTreeSet<String>,
+    /// The standby side; absent without standby nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyStatus>,
+}
+
+/// The standby nodes, and the writes that a promotion of them would keep.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct StandbyStatus {
+    /// The standby nodes, with the voters that a switch turns into standby nodes.
+    pub nodes: Vec<u64>,
+    /// Whether a switch is under way.
+    pub switching: bool,
+    /// The standby side has every write to a Raft keyspace from before this time, in milliseconds since the Unix epoch;
+    /// null until it has a complete copy.
+    pub time_ms: Option<u64>,
+    /// Age of `time_ms`, in milliseconds; null without that time.
+    pub lag_ms: Option<u64>,
+    /// The keyspace whose copy is the oldest; null without Raft keyspaces.
+    pub slowest: Option<String>,
+    /// The keyspaces in which a promotion could keep a part of a transaction. In a node's status, only a standby node
+    /// judges its own copy.
+    pub partial: Vec<String>,
+    /// The Paxos and leaderless keyspaces, which standby nodes do not copy.
+    pub uncopied: Vec<String>,
 }
 
 /// Free space of a node's disk, and the writes that it suffices for.

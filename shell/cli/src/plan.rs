@@ -39,6 +39,7 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         cluster.shards = assumed_shards(&args, &cluster, &faults);
         cluster.assume_placement(&faults);
     }
+    let promotion = cluster.promotion(&faults);
     let resized = resize(&args, &mut cluster, &faults).await?;
     let all_faults = faults.clone();
     let holders =
@@ -81,6 +82,12 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         if !cluster.data_nodes.is_empty() {
             all["data_nodes"] = json!(cluster.data_nodes);
         }
+        if let Some(standby) = &cluster.standby {
+            all["standby"] = json!(standby);
+        }
+        if !promotion.is_empty() {
+            all["promotion"] = json!(promotion);
+        }
         if let Some(resized) = &resized {
             all["change"] = json!(resized);
         }
@@ -99,8 +106,8 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     if let Some(resized) = &resized {
         say!("{}\n", resized.says.join("\n"));
     }
-    say!("{}", heading(&cluster, &faults));
-    shard_risks.iter().for_each(|risk| say!("{risk}"));
+    say!("{}", heading(&cluster, &faults, &all_faults));
+    shard_risks.iter().chain(&promotion).for_each(|sentence| say!("{sentence}"));
     for (name, plan) in &plans {
         let contract = &cluster.contracts[name];
         let has_replica = |leader: &&NodeId| plan.nodes.iter().any(|node| node.node == **leader);
@@ -202,6 +209,11 @@ async fn resize(
     if resize == Resize::default() {
         return Ok(None);
     }
+    let standby = cluster.standby_nodes();
+    if let Some(node) = resize.add.iter().chain(&resize.remove).find(|node| standby.contains(node)) {
+        return Err(Failure::usage(format!("node {node} is a standby node, and counts for no quorum"))
+            .next("see `quorate node remove N --dry-run`, or `quorate standby switch --dry-run`"));
+    }
     // Release 0.1.0 has no cluster version.
     let allows_data_nodes = args.nodes.is_some() || !cluster.data_nodes.is_empty() || {
         let upgrade = args.connection.client()?.upgrade().send().await;
@@ -292,6 +304,7 @@ async fn running(
         cluster.full_for_appends.extend(health.full_for_appends.into_iter().map(NodeId));
     }
     cluster.set_data_nodes(&status::data_nodes(&answers));
+    cluster.set_standby(status::standby(&answers), &statuses);
     if !cluster.contracts.is_empty() {
         cluster.set_shards(&connection.client()?.nodes_in_detail(true).send().await?.into_result());
     }
@@ -302,7 +315,8 @@ fn wrong(error: FaultError) -> Failure {
     Failure::usage(error.message).next(error.next_step)
 }
 
-fn heading(cluster: &Cluster, faults: &Faults) -> String {
+/// The nodes and their faults. Only `all_faults` has those of the standby nodes.
+fn heading(cluster: &Cluster, faults: &Faults, all_faults: &Faults) -> String {
     let list = |nodes: &BTreeSet<NodeId>| {
         let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         names.join(", ")
@@ -311,13 +325,17 @@ fn heading(cluster: &Cluster, faults: &Faults) -> String {
     if !cluster.data_nodes.is_empty() {
         said[0] += &format!("; data nodes {}", list(&cluster.data_nodes));
     }
-    let lost: BTreeSet<NodeId> = faults.lost.difference(&cluster.silent).copied().collect();
+    let standby = cluster.standby_nodes();
+    if !standby.is_empty() {
+        said[0] += &format!("; standby nodes {}", list(&standby));
+    }
+    let lost = &(&faults.lost | &(&all_faults.lost & &standby)) - &cluster.silent;
     let slow = faults.slow.iter().map(|(node, ms)| format!("{node} by {ms} ms")).collect::<Vec<_>>();
     let cut = faults.cut.iter().map(|(one, other)| format!("{one}-{other}")).collect::<Vec<_>>();
     let all = [
         ("lost", list(&lost)),
         ("already unreachable", list(&cluster.silent)),
-        ("destroyed", list(&faults.destroyed)),
+        ("destroyed", list(&(&faults.destroyed | &(&all_faults.destroyed & &standby)))),
         ("full", list(&faults.full)),
         ("no link", cut.join(", ")),
         ("slow", slow.join(", ")),

@@ -1,14 +1,14 @@
 //! `quorate status`: the status of all endpoints side by side.
 
 use cli_support::status::{
-    Copies, HealthVerdict, Overview, StatusResult, ask_all, denial, notes, shard_leaders, statuses,
+    Copies, HealthVerdict, Overview, StatusResult, ask_all, denial, notes, shard_leaders, standby, statuses,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     args::{Connection, KEYSPACE_DEFAULT},
     failure::{Exit, Failure},
-    output::{cell, coloured_line, say, say_result, with_fields},
+    output::{cell, coloured_line, say, with_fields},
 };
 
 /// Runs `quorate status`.
@@ -20,8 +20,11 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let denied = denial(&answers);
     let verdict = HealthVerdict::of(&connection.keyspace, &answers);
     let mut notes = [verdict.lines(), notes(&endpoints, &answers)].concat();
+    let mut cluster = vec![("health", json!(verdict.health))];
+    cluster.extend(standby(&answers).map(|side| ("standby", json!(side))));
+    let document = |shown: Value| cluster.iter().cloned().fold(shown, |all, field| with_fields(all, [field]));
     let shown = match Copies::of(&connection.keyspace, &endpoints, &answers) {
-        Some(copies) => show_copies(&copies, &verdict, json),
+        Some(copies) => show_copies(&copies, &verdict, json.then(|| document(copies.json()))),
         None => {
             let leaders = shard_leaders(&connection.keyspace, &answers);
             let is_unknown = leaders.is_none() && is_unknown(&connection.keyspace, &answers);
@@ -30,7 +33,8 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
                 notes.insert(0, format!("leaders of the shards of {}: {leaders}", connection.keyspace));
             }
             // A cluster without a majority may only be waiting to create the keyspace.
-            match show_overview(&Overview::of(&connection.keyspace, &endpoints, answers), &verdict, json) {
+            let overview = Overview::of(&connection.keyspace, &endpoints, answers);
+            match show_overview(&overview, &verdict, json.then(|| document(overview.json()))) {
                 Ok(()) if is_unknown => {
                     let message =
                         format!("no node that answers knows the keyspace {:?}", connection.keyspace);
@@ -72,11 +76,14 @@ fn is_unknown(keyspace: &str, answers: &[StatusResult]) -> bool {
     keyspace != KEYSPACE_DEFAULT && groups.peek().is_some() && groups.all(|group| group.keyspace != keyspace)
 }
 
-fn show_overview(overview: &Overview, verdict: &HealthVerdict<'_>, json: bool) -> Result<(), Failure> {
-    if json {
-        say!("{}", with_fields(overview.json(), [("health", json!(verdict.health))]));
-    } else {
-        coloured_line(&overview.table(verdict.is_whole()).to_string());
+fn show_overview(
+    overview: &Overview,
+    verdict: &HealthVerdict<'_>,
+    json: Option<Value>,
+) -> Result<(), Failure> {
+    match json {
+        Some(document) => say!("{document}"),
+        None => coloured_line(&overview.table(verdict.is_whole()).to_string()),
     }
     let next = "NO_QUORUM is explained by `quorate explain NO_QUORUM`; look at the nodes that do not answer";
     match (overview.leader, overview.quorum) {
@@ -93,13 +100,11 @@ fn show_overview(overview: &Overview, verdict: &HealthVerdict<'_>, json: bool) -
     }
 }
 
-fn show_copies(copies: &Copies, verdict: &HealthVerdict<'_>, json: bool) -> Result<(), Failure> {
-    say_result!(
-        json,
-        with_fields(copies.json(), [("health", json!(verdict.health))]),
-        "{}",
-        copies.table(verdict.is_whole())
-    );
+fn show_copies(copies: &Copies, verdict: &HealthVerdict<'_>, json: Option<Value>) -> Result<(), Failure> {
+    match json {
+        Some(document) => say!("{document}"),
+        None => say!("{}", copies.table(verdict.is_whole())),
+    }
     if copies.serves() {
         return Ok(());
     }

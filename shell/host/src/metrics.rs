@@ -16,12 +16,16 @@ mod process;
 mod provisional;
 mod redis;
 mod scrub;
+mod standby;
 mod transactions;
 
 use std::{
     collections::BTreeMap,
     fmt::Debug,
-    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicU64},
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -46,6 +50,9 @@ pub use crate::peer::{LinkMetrics, PeerMetrics};
 use idempotency::IdempotencyMetrics;
 use provisional::ProvisionalMetrics;
 
+/// Round trip that the distance between the primary and the standby side explains.
+const BETWEEN_SIDES_MAX: Duration = Duration::from_millis(500);
+
 /// Metrics that are computed from the node's status when they are requested.
 pub trait StatusMetrics: Debug + Send + Sync {
     /// Updates the metrics. `status` is `None` while the node starts.
@@ -68,6 +75,7 @@ pub struct Metrics {
     placer: placer::PlacerMetrics,
     health: health::HealthMetrics,
     scrub: scrub::ScrubMetrics,
+    standby: standby::StandbyMetrics,
     pub(crate) groups: GroupMetrics,
     pub(crate) lanes: LaneMetrics,
     pub(crate) round_seconds: Counter<f64, AtomicU64>,
@@ -107,6 +115,7 @@ impl Default for Metrics {
             placer: placer::PlacerMetrics::register(of),
             health: health::HealthMetrics::register(of),
             scrub: scrub::ScrubMetrics::register(of),
+            standby: standby::StandbyMetrics::register(of),
             groups: GroupMetrics::register(of),
             lanes: LaneMetrics::register(of),
             round_seconds: Counter::default(),
@@ -188,10 +197,15 @@ impl Metrics {
         self.peers.clone()
     }
 
-    /// The sustained round trip to each peer that responds.
+    /// The sustained round trip to each peer that responds. A link between the sides is listed only if its distance
+    /// does not explain the time.
     pub fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
         let links = self.peers.get().map(|peers| peers.links()).unwrap_or_default();
-        links.into_iter().filter_map(|(peer, link)| Some((peer, link.round_trip.sustained()?))).collect()
+        let notable = |link: &LinkMetrics| {
+            let crosses_sides = link.crosses_sides.load(Ordering::Relaxed);
+            link.round_trip.sustained().filter(|took| !crosses_sides || *took > BETWEEN_SIDES_MAX)
+        };
+        links.into_iter().filter_map(|(peer, link)| Some((peer, notable(&link)?))).collect()
     }
 
     /// Adds the counters of the peer transport.
@@ -209,6 +223,7 @@ impl Metrics {
             self.placer.update(status);
             self.health.update(status);
             self.scrub.update(&status.scrub);
+            self.standby.update(status);
             self.groups.update(status);
             self.provisional.update(status);
             self.idempotency.update(status);

@@ -171,9 +171,9 @@ pub struct ServerConfig {
     pub kubernetes_keys: Option<KubernetesKeys>,
     /// `host:port` on which the node listens for peers. The default is the node's own `peer` address in `members`.
     pub peer_listen: Option<String>,
-    /// Whether messages to peers are compressed (LZ4).
-    #[serde(default)]
-    pub compress: bool,
+    /// Whether messages to peers are compressed (LZ4). Without this key, only messages between a standby node and the
+    /// primary side are compressed. With `false`, the node's peers do not compress their messages to it either.
+    pub compress: Option<bool>,
     /// Duration from which `quorate slow` lists a request, in milliseconds. With 0, every request is slow.
     #[serde(default = "slow_request_ms_default")]
     pub slow_request_ms: u64,
@@ -277,7 +277,7 @@ impl ServerConfig {
             kafka: None,
             kubernetes_keys: None,
             peer_listen: None,
-            compress: false,
+            compress: None,
             keyspaces: keyspaces_default(),
             members: Vec::new(),
             join: None,

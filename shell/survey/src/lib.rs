@@ -5,6 +5,7 @@ pub mod conditions;
 pub mod keyspaces;
 pub mod plan;
 pub mod provisional;
+pub mod standby;
 #[cfg(test)]
 mod tests;
 pub mod timeline;

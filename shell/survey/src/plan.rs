@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use planner::{Case, FaultError, Faults, Plan};
 use quorate_api::{
     nodes::{Membership, Node, NodesInDetail, ShardPlacement},
-    status::{self as api, Status},
+    status::{self as api, StandbyStatus, Status},
 };
 use types::{
     Contract, GroupId, NodeId, Timing,
@@ -14,7 +14,7 @@ use types::{
     topology::{Conditions, ShardReplicas},
 };
 
-use crate::{conditions, hears, newest_meta, suspects, words};
+use crate::{conditions, hears, newest_meta, standby, suspects, words};
 
 /// The cluster that the faults are applied to, running or described.
 #[derive(Debug, Default)]
@@ -25,6 +25,8 @@ pub struct Cluster {
     pub learners: BTreeSet<NodeId>,
     /// The data nodes among the other members.
     pub data_nodes: BTreeSet<NodeId>,
+    /// The standby side, whose nodes are among the other members, and count for no quorum.
+    pub standby: Option<StandbyStatus>,
     /// The zone of each member that has one.
     pub zones: BTreeMap<NodeId, String>,
     /// Whether the shards of balanced keyspaces are [assumed](Cluster::assume_placement).
@@ -155,6 +157,31 @@ impl Cluster {
     /// Takes the data nodes from a list that may also have invited nodes.
     pub fn set_data_nodes(&mut self, listed: &[u64]) {
         self.data_nodes = self.learners.iter().copied().filter(|node| listed.contains(&node.0)).collect();
+    }
+
+    /// Takes the standby side, whose nodes the cluster also lists as data nodes. Call it after
+    /// [`Cluster::set_data_nodes`].
+    pub fn set_standby(&mut self, standby: Option<StandbyStatus>, statuses: &[&Status]) {
+        self.standby = standby;
+        for node in self.standby_nodes() {
+            self.data_nodes.remove(&node);
+            if !statuses.iter().any(|status| status.node == node.0 || hears(status, node.0)) {
+                self.silent.insert(node);
+            }
+        }
+    }
+
+    /// The standby nodes, without the voters that a switch has not demoted yet.
+    pub fn standby_nodes(&self) -> BTreeSet<NodeId> {
+        let listed = self.standby.iter().flat_map(|side| &side.nodes).copied().map(NodeId);
+        listed.filter(|node| self.learners.contains(node)).collect()
+    }
+
+    /// The sentences about a promotion of the standby side; empty unless the faults take the voters' majority.
+    pub fn promotion(&self, faults: &Faults) -> Vec<String> {
+        let Some(side) = &self.standby else { return Vec::new() };
+        let down = self.members().into_iter().filter(|node| faults.is_down(*node)).map(|node| node.0);
+        standby::promotion(side, &self.nodes.iter().map(|node| node.0).collect(), &down.collect())
     }
 
     /// Takes the shards from a node's list. The cluster's own groups use Raft, as the default contract does.

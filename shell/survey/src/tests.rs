@@ -1,10 +1,10 @@
 //! Tests with statuses of made-up nodes.
 
-use quorate_api::status::Status;
+use quorate_api::status::{StandbyStatus, Status};
 use serde_json::{Value, json};
 use types::{NodeId, topology::Conditions};
 
-use crate::{conditions, keyspaces, tolerance, warnings};
+use crate::{conditions, keyspaces, standby, tolerance, warnings};
 
 fn merged(mut base: Value, fields: Value) -> Value {
     base.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -37,7 +37,8 @@ fn shard(shard: u32, term: u64, role: &str, leader: u64, keys: u64) -> Value {
 #[test]
 fn suspicions_and_slow_logs_are_described_in_words() {
     let log = json!({ "sync_us": 80_250, "hand_overs": 3, "last_hand_over_ms": 12_400 });
-    let found = warnings::of(&[&status(2, 3, &[], json!({ "log": log })), &status(1, 3, &[0], json!({}))]);
+    let found =
+        warnings::of(&[&status(2, 3, &[], json!({ "log": log })), &status(1, 3, &[0], json!({}))], None);
     assert_eq!(
         found.iter().map(|warning| warning.message.as_str()).collect::<Vec<_>>(),
         [
@@ -62,6 +63,55 @@ fn silent_nodes_and_links_reduce_the_tolerance() {
     assert_eq!(of(&[&node(0, 3, &[1, 2])]).0, None);
     let bridged = "With 1 silent link, the cluster has a majority, but can lose it with the next failure.";
     assert_eq!(of(&[&node(0, 3, &[1]), &node(2, 3, &[])]), (Some(0), bridged.to_owned()));
+}
+
+/// The standby nodes 3 and 4, with these fields replaced.
+fn side(fields: Value) -> StandbyStatus {
+    let base = json!({
+        "nodes": [3, 4], "switching": false, "time_ms": 43_421_250, "lag_ms": 1_400, "slowest": "shop", "partial": [],
+        "uncopied": [],
+    });
+    serde_json::from_value(merged(base, fields)).unwrap()
+}
+
+/// One of five nodes, whose replica of the meta group has applied this index.
+fn member(node: u64, suspected: &[u64], applied_index: u64) -> Status {
+    let meta = json!({ "group": types::GroupId::META.0, "keyspace": "meta", "applied_index": applied_index });
+    status(node, 5, suspected, json!({ "groups": [merged(shard(0, 1, "follower", 0, 0), meta)] }))
+}
+
+#[test]
+fn the_newest_node_states_the_time_and_any_node_names_partial_keyspaces() {
+    let (new, old) = (member(0, &[], 9), member(3, &[], 7));
+    let partial = side(json!({ "time_ms": 5, "lag_ms": 60_000, "partial": ["shop"] }));
+    let views = [(&new, Some(side(json!({})))), (&old, Some(partial))];
+    let summary = |views| standby::summary(&standby::merged(views).unwrap());
+    let time = "every write from before 12:03:41.2 UTC (1.4 s ago)";
+    assert_eq!(summary(&views[..1]), format!("{time}, with whole transactions"));
+    assert_eq!(summary(&views[..]), format!("{time}, but transactions may be partial in keyspace shop"));
+    assert!(summary(&views[1..]).ends_with("; keyspace shop is the slowest"));
+    assert_eq!(standby::summary(&side(json!({ "time_ms": null, "lag_ms": null }))), "no complete copy yet");
+}
+
+#[test]
+fn a_cut_between_the_sides_has_one_warning_for_each_standby_node() {
+    let (primary, far) = (member(0, &[3, 4], 9), member(3, &[0, 1, 2], 7));
+    let found = warnings::of(&[&primary, &far], Some(&side(json!({ "lag_ms": 11_000 }))));
+    assert_eq!(found.len(), 3, "{found:?}");
+    assert!(found.iter().all(|warning| warning.message.contains("writes are not affected")), "{found:?}");
+    let alone = warnings::of(&[&far], Some(&side(json!({}))));
+    assert!(alone.last().unwrap().message.contains("`quorate recover run --data-dir DIR --lost 0,1,2`"));
+}
+
+#[test]
+fn a_promotion_is_offered_once_the_voters_have_no_majority() {
+    let side = side(json!({ "uncopied": ["flags"] }));
+    let says = |down: &[u64]| standby::promotion(&side, &[0, 1, 2].into(), &down.iter().copied().collect());
+    assert!(says(&[0, 3, 4]).is_empty());
+    assert!(says(&[0, 1, 2])[2].contains("--lost 0,1,2 --accept-data-loss --accept-empty`"));
+    assert!(says(&[0, 1])[3].starts_with("Stop node 2 first"));
+    assert!(says(&[0, 1, 2, 3])[1].starts_with("No majority of the standby nodes"));
+    assert_eq!(says(&[0, 1, 2, 3, 4]).len(), 1);
 }
 
 #[test]

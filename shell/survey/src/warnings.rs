@@ -2,15 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::{cluster::Warning, status::Status};
+use quorate_api::{
+    cluster::Warning,
+    status::{StandbyStatus, Status},
+};
 use serde_json::Value;
 use types::phrases::{CHANGE_WAITS, LAST_BACKUP, PLACER, SUSPECTS};
 
-use crate::{provisional, words};
+use crate::{provisional, standby, words};
 
-/// The nodes' own warnings, then their suspicions, their slow logs, and the degradation of keyspaces.
-pub fn of(statuses: &[&Status]) -> Vec<Warning> {
-    let kinds: [fn(&Status) -> Vec<String>; 3] = [own, suspicions, slow_log];
+type StatusWarnings<'a> = &'a dyn Fn(&Status) -> Vec<String>;
+
+/// The nodes' own warnings, then their suspicions, their slow logs, the standby side, and the degradation of keyspaces.
+pub fn of(statuses: &[&Status], standby: Option<&StandbyStatus>) -> Vec<Warning> {
+    let is_standby = |node: u64| standby.is_some_and(|side| side.nodes.contains(&node));
+    let has_primary = statuses.iter().any(|status| !is_standby(status.node));
+    // The warning about a silent standby node stands for the suspicions in both directions.
+    let on_primary_side = |status: &Status| {
+        suspicions(status, |peer| !has_primary || !(is_standby(peer) || is_standby(status.node)))
+    };
+    let kinds: [StatusWarnings<'_>; 3] = [&own, &on_primary_side, &slow_log];
     let mut warnings = Vec::new();
     for kind in kinds {
         for status in statuses {
@@ -25,7 +36,8 @@ pub fn of(statuses: &[&Status]) -> Vec<Warning> {
     let rank = |status: &&&Status| {
         status.groups.first().map(|meta| (meta.leader.is_some(), meta.term, meta.role == "leader"))
     };
-    let messages = statuses.iter().max_by_key(rank).map(of_placer).unwrap_or_default();
+    let mut messages = standby.map(|side| standby::warnings(side, statuses)).unwrap_or_default();
+    messages.extend(statuses.iter().max_by_key(rank).map(of_placer).unwrap_or_default());
     warnings.extend(messages.into_iter().map(|message| Warning { node: None, keyspace: None, message }));
     for name in crate::conditions::paused(statuses) {
         let message = format!(
@@ -81,9 +93,9 @@ fn own(status: &Status) -> Vec<String> {
         .collect()
 }
 
-fn suspicions(status: &Status) -> Vec<String> {
+fn suspicions(status: &Status, is_listed: impl Fn(u64) -> bool) -> Vec<String> {
     let number = |value: Option<Value>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
-    let lines = status.peers.iter().filter(|peer| peer.suspected).map(|peer| {
+    let lines = status.peers.iter().filter(|peer| peer.suspected && is_listed(peer.node)).map(|peer| {
         let (by, of) = (status.node, peer.node);
         let (silent_ms, phi) = (number(peer.silent_ms.map(Value::from)), number(peer.phi.map(Value::from)));
         format!("node {by}{SUSPECTS}node {of}, which has been silent for {silent_ms} ms (phi {phi})")

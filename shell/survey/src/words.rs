@@ -42,10 +42,29 @@ pub fn with_refused_appends(verdict: String, full: &[u64]) -> String {
 /// The time of day of a Unix time in milliseconds, with its distance in days unless it is today.
 pub fn time(at_ms: u64) -> String {
     let (at_s, now) = (at_ms / 1_000, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
-    let clock = format!("{:02}:{:02}:{:02} UTC", at_s % DAY_S / 3_600, at_s % 3_600 / 60, at_s % 60);
+    let clock = format!("{} UTC", clock(at_s));
     match (now.as_secs() / DAY_S).saturating_sub(at_s / DAY_S) {
         0 => clock,
         days => format!("{clock} {} ago", counted(days, "day")),
+    }
+}
+
+/// The time of day of a Unix time in milliseconds, to the tenth of a second before it.
+pub(crate) fn precise_time(at_ms: u64) -> String {
+    format!("{}.{} UTC", clock(at_ms / 1_000), at_ms % 1_000 / 100)
+}
+
+fn clock(at_s: u64) -> String {
+    format!("{:02}:{:02}:{:02}", at_s % DAY_S / 3_600, at_s % 3_600 / 60, at_s % 60)
+}
+
+/// An age in milliseconds, in the unit that suits it.
+pub(crate) fn age(ms: u64) -> String {
+    let seconds = ms as f64 / 1_000.0;
+    match ms / 1_000 {
+        ..120 => format!("{seconds:.1} s"),
+        120..7_200 => format!("{:.1} min", seconds / 60.0),
+        _ => format!("{:.1} h", seconds / 3_600.0),
     }
 }
 

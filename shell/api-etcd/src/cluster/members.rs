@@ -36,8 +36,10 @@ pub(super) fn listed(gateway: &Gateway, topology: Option<&Topology>) -> Vec<pb::
     let staying = topology.nodes.iter().filter(|(_, record)| {
         matches!(record.state, NodeState::Learner | NodeState::Active | NodeState::Data)
     });
-    let bound =
-        staying.map(|(node, record)| started(*node, &record.addresses, record.state == NodeState::Learner));
+    // Clients that synchronize their endpoints skip learners, and so stay on the primary side.
+    let bound = staying.map(|(node, record)| {
+        started(*node, &record.addresses, record.state == NodeState::Learner || topology.is_standby(*node))
+    });
     // A member that has not started has neither a name nor client URLs.
     let invited = topology.invitations.iter().map(|(node, invitation)| pb::Member {
         id: member_id(*node),

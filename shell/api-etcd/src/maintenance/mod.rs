@@ -112,7 +112,7 @@ impl Maintenance {
             raft_applied_index: replica.applied_index,
             errors,
             db_size_in_use: signed(replica.bytes),
-            is_learner: self.api.is_learner(),
+            is_learner: self.api.is_learner() || self.api.is_standby(self.api.gateway().node_id()),
             storage_version: VERSION.to_owned(),
             db_size_quota: replica.quota_bytes.map_or(0, signed),
             downgrade_info: Some(pb::DowngradeInfo::default()),
@@ -221,7 +221,9 @@ impl Maintenance {
         }
         let holders = self.api.handle(&call)?.leadership().replicas(self.api.keyspace(), 0);
         let to = node_of(request.into_inner().target_id);
-        let to = to.filter(|node| self.api.is_full_member(*node) && holders.contains(node));
+        let to = to.filter(|node| {
+            self.api.is_full_member(*node) && !self.api.is_standby(*node) && holders.contains(node)
+        });
         let to = to.ok_or_else(|| refused(error::BAD_LEADER_TRANSFEREE))?;
         let begun = self.api.handle(&call)?.transfer_leadership(self.api.keyspace().to_owned(), to).await;
         begun.map_err(|problem| call.status(&problem))?;

@@ -90,7 +90,8 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
             message: problem.message.clone(),
         }));
     }
-    warnings.extend(survey::warnings::of(&statuses));
+    let standby = snapshot.standby();
+    warnings.extend(survey::warnings::of(&statuses, standby.as_ref()));
     let warnings_omitted = warnings.len().saturating_sub(WARNINGS_MAX) as u64;
     warnings.truncate(WARNINGS_MAX);
     let mut tolerance = survey::tolerance(observer, &shards, &conditions);
@@ -122,7 +123,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
         warnings_omitted,
     };
     let data_nodes = nodes::data_nodes(&node.topology().borrow());
-    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes, health }))
+    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes, health, standby }))
 }
 
 /// The size of a keyspace's streams, if it is known for all shards. This node's replicas come first.

@@ -51,6 +51,7 @@ pub(super) async fn predict(
     cluster.full.extend(own_view.full);
     cluster.full_for_appends = own_view.full_for_appends;
     cluster.set_data_nodes(&nodes::data_nodes(&node.topology().borrow()));
+    cluster.set_standby(snapshot.standby(), &snapshot.statuses());
     // A partial partition of many keyspaces takes the planner a while.
     let predicted = spawn_blocking(move || prediction(&cluster, &request)).await.map_err(|_| {
         Problem::not_applied(ErrorCode::Unavailable, "the planner ended without a result", "use another node")
@@ -87,7 +88,7 @@ fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<PredictionInDe
         keyspaces: plans.planned.into_iter().map(|(name, plan)| of_keyspace(name, plan, has_all)).collect(),
         not_planned: plans.not_planned,
     };
-    Ok(PredictionInDetail { prediction, shard_risks })
+    Ok(PredictionInDetail { prediction, shard_risks, promotion: cluster.promotion(&faults) })
 }
 
 /// A plan with all its operations, or only with the contract's default operations.

@@ -12,7 +12,7 @@ use gateway::{NodeHandle, StatusSource, Traffic};
 use node::NodeStatus;
 use quorate_api::{
     cluster::{PeerLink, RequestCounts},
-    status::{PeerStatus, Status},
+    status::{PeerStatus, StandbyStatus, Status},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -43,6 +43,8 @@ pub(super) struct Sample {
     /// The known sizes of the streams in complete replicas, by keyspace and shard.
     #[serde(default)]
     pub(super) stream_bytes: BTreeMap<String, BTreeMap<u32, u64>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    standby: Option<StandbyStatus>,
 }
 
 impl Sample {
@@ -55,6 +57,7 @@ impl Sample {
                 .or_default()
                 .extend(group.stream_bytes.map(|bytes| (group.shard, bytes)));
         }
+        let standby = status::standby(&status);
         let status = status::in_body(api, status);
         let transport = api.gateway.metrics().peers().get().map(|peers| peers.links()).unwrap_or_default();
         let link = |&PeerStatus { node, silent_ms, suspected, .. }: &PeerStatus| {
@@ -66,7 +69,7 @@ impl Sample {
         let links = status.peers.iter().map(link).collect();
         let Traffic { total, failed, latency_us, latency_buckets } = api.gateway.traffic();
         let requests = RequestCounts { total, failed, latency_us, latency_buckets };
-        Sample { status, links, requests, lost_writes, stream_bytes }
+        Sample { status, links, requests, lost_writes, stream_bytes, standby }
     }
 }
 
@@ -118,6 +121,12 @@ impl Snapshot {
     /// The statuses in [`Snapshot::current`].
     pub(super) fn statuses(&self) -> Vec<&Status> {
         self.current().map(|sample| &sample.status).collect()
+    }
+
+    /// The standby side according to the samples in [`Snapshot::current`].
+    pub(super) fn standby(&self) -> Option<StandbyStatus> {
+        let views = self.current().map(|sample| (&sample.status, sample.standby.clone()));
+        survey::standby::merged(&Vec::from_iter(views))
     }
 }
 

@@ -175,9 +175,11 @@ impl Masters {
         self.known().into_iter().filter(is_silent).max_by_key(answered)
     }
 
+    /// The other nodes of the primary side. A client learns of a standby node only from that node itself.
     fn peers(&self) -> Vec<NodeId> {
         let Ok(view) = self.gateway.view() else { return Vec::new() };
-        view.topology().borrow().peers_of(self.gateway.node_id()).collect()
+        let topology = view.topology().borrow();
+        topology.peers_of(self.gateway.node_id()).filter(|node| !topology.is_standby(*node)).collect()
     }
 }
 

@@ -16,7 +16,7 @@ use quorate::{
     Client,
     api::{
         replicas::GroupStatus,
-        status::{DiskUsage, Status},
+        status::{DiskUsage, StandbyStatus, Status},
     },
     wire::Endpoint,
 };
@@ -50,6 +50,22 @@ impl StatusReport {
     fn data_nodes(&self) -> Vec<u64> {
         Vec::deserialize(&self.json["data_nodes"]).unwrap_or_default()
     }
+
+    /// The node's view of the standby side.
+    fn standby(&self) -> Option<StandbyStatus> {
+        StandbyStatus::deserialize(&self.json["standby"]).ok()
+    }
+
+    /// Whether the node is a standby node. A voter that a switch demotes is none yet.
+    fn is_standby(&self, node: u64) -> bool {
+        self.data_nodes().contains(&node) && self.standby().is_some_and(|side| side.nodes.contains(&node))
+    }
+}
+
+/// The standby side according to all endpoints; `None` without standby nodes.
+pub fn standby(answers: &[StatusResult]) -> Option<StandbyStatus> {
+    let views = answers.iter().flatten().map(|report| (&report.status, report.standby()));
+    survey::standby::merged(&Vec::from_iter(views))
 }
 
 /// The data nodes according to the first endpoint that responded.
@@ -170,7 +186,9 @@ fn endpoint_at(address: &str, endpoints: &[Endpoint]) -> Option<Endpoint> {
 /// The lines below the table of `quorate status`.
 pub fn notes(endpoints: &[Endpoint], answers: &[StatusResult]) -> Vec<String> {
     let omitted = omitted_members(endpoints, answers);
+    let copied = standby(answers).map(|side| format!("standby: {}", survey::standby::summary(&side)));
     [
+        Vec::from_iter(copied),
         omitted,
         free_space(answers),
         disk_usage(answers),
@@ -206,10 +224,15 @@ fn membership(answers: &[StatusResult]) -> Vec<String> {
     let meta = newest_meta(statuses(answers)).filter(|meta| !meta.learners.is_empty());
     let line = |meta: &GroupStatus| {
         let is_data = |node: &u64| data_nodes(answers).contains(node);
-        let (data, learners): (Vec<u64>, Vec<u64>) = meta.learners.iter().copied().partition(is_data);
+        let is_standby = |node: &u64| answers.iter().flatten().any(|report| report.is_standby(*node));
+        let (standby, others): (Vec<u64>, Vec<u64>) = meta.learners.iter().copied().partition(is_standby);
+        let (data, learners): (Vec<u64>, Vec<u64>) = others.into_iter().partition(is_data);
         let mut line = format!("voters: {}", words::nodes(&meta.voters));
         if !data.is_empty() {
             line += &format!("; data {}", words::nodes(&data));
+        }
+        if !standby.is_empty() {
+            line += &format!("; standby {}", words::nodes(&standby));
         }
         if !learners.is_empty() {
             line += &format!(
@@ -225,7 +248,7 @@ fn membership(answers: &[StatusResult]) -> Vec<String> {
 /// Lists the warnings that `GET /v1/cluster` has too, one a line.
 fn warnings(answers: &[StatusResult]) -> Vec<String> {
     let statuses: Vec<&Status> = statuses(answers).collect();
-    survey::warnings::lines(&survey::warnings::of(&statuses))
+    survey::warnings::lines(&survey::warnings::of(&statuses, standby(answers).as_ref()))
 }
 
 /// Names the lists of lost and of superseded writes that have items, each with its command.

@@ -282,6 +282,12 @@ impl Overview {
         json!({ "nodes": nodes.collect::<Value>(), "leader": self.leader, "quorum": self.quorum })
     }
 
+    /// Whether a row's node is a standby node. The other nodes know that of a silent node.
+    fn is_standby(&self, row: &NodeRow) -> bool {
+        let mut reports = [row].into_iter().chain(&self.nodes).filter_map(|row| row.answer.as_ref().ok());
+        reports.next().zip(row.node).is_some_and(|(report, node)| report.is_standby(node))
+    }
+
     /// The table of `quorate status`. `is_whole` says whether all shards are served.
     pub fn table(&self, is_whole: bool) -> Table {
         let mut table = Table::new();
@@ -291,7 +297,8 @@ impl Overview {
             "NODE", "HTTP", "PID", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "LAG MS", "HEALTHY",
         ]);
         for row in &self.nodes {
-            let role = row.answer.as_ref().ok().and_then(|report| role_of(report, &self.keyspace));
+            let own_role = || row.answer.as_ref().ok().and_then(|report| role_of(report, &self.keyspace));
+            let role = if self.is_standby(row) { Some("standby") } else { own_role() };
             // The terms and indexes of different shards cannot be compared, so the first shard stands for all.
             let first =
                 row.status().and_then(|status| groups_of(status, &self.keyspace).find(|it| it.shard == 0));

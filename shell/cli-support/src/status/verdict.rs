@@ -3,15 +3,19 @@
 use quorate::api::health::{ClusterHealth, HealthState, KeyspaceHealth};
 use serde::Deserialize;
 
-use super::StatusResult;
+use super::{StatusReport, StatusResult};
 use crate::{
     args::KEYSPACE_DEFAULT,
     failure::{Exit, Failure},
 };
 
-/// The judgement of each endpoint. Nodes up to release 0.4.0 send none.
+/// The judgement of each endpoint. Nodes up to release 0.4.0 send none. A standby node counts only if no other node
+/// responds, since its links say nothing about the primary side.
 pub fn health_views(answers: &[StatusResult]) -> impl Iterator<Item = ClusterHealth> {
-    answers.iter().flatten().filter_map(|report| ClusterHealth::deserialize(&report.json["health"]).ok())
+    let is_primary = |report: &StatusReport| !report.is_standby(report.status.node);
+    let has_primary = answers.iter().flatten().any(is_primary);
+    let judges = answers.iter().flatten().filter(move |report| !has_primary || is_primary(report));
+    judges.filter_map(|report| ClusterHealth::deserialize(&report.json["health"]).ok())
 }
 
 /// The health of the named keyspace. The default keyspace stands for the whole cluster.
@@ -104,6 +108,25 @@ mod tests {
 
     use super::*;
     use crate::status::fixtures::report;
+
+    #[test]
+    fn a_standby_node_with_a_bad_link_does_not_lower_the_tolerance() {
+        let node = |node: u64, spare: u32| {
+            let default = json!({
+                "name": "default", "state": "ok", "shards": 1, "stopped_shards": 0, "failures_tolerated": spare,
+                "vital_zones": [], "problems": [],
+            });
+            let health = json!({
+                "state": "ok", "says": "", "failures_tolerated": spare, "has_users": false, "full_nodes": [],
+                "keyspaces": [default],
+            });
+            let standby = json!({ "nodes": [3], "switching": false, "partial": [], "uncopied": [] });
+            report(json!({ "node": node, "health": health, "data_nodes": [3], "standby": standby }))
+        };
+        let answers = [node(3, 0), node(0, 1)];
+        let spare = |answers| HealthVerdict::of("default", answers).health.unwrap().failures_tolerated;
+        assert_eq!([spare(&answers[..]), spare(&answers[..1])], [Some(1), Some(0)]);
+    }
 
     #[test]
     fn a_node_that_is_cut_off_does_not_overrule_older_nodes() {

@@ -29,6 +29,9 @@ same time. Nothing is changed.
 With --add and --remove, the plan first says whether the cluster would accept the change during these faults, and then
 shows the cluster after the change. Give both for a replacement. The exit code is 0 also if the change would be refused.
 
+Standby nodes count for no quorum. If the faults take the voters' majority, the plan says which writes a promotion of
+the standby nodes would keep, and names its command.
+
 Lost nodes keep their disks, destroyed nodes do not. A slow node responds to the others with the given additional delay.
 Operations marked * are those that the contract selects by default. With on_partition = degrade, a further column
 shows the responses after degrade_after_ms.")]

@@ -224,10 +224,12 @@ impl GroupMetrics {
                 let labels = Replica { group, keyspace, replica: replica.node.0 };
                 self.lag_entries.get_or_create(&labels).set(replica.lag_entries as i64);
                 self.lag_ms.get_or_create(&labels).set(replica.lag_ms as i64);
-                // Data nodes stay learners of the meta group.
+                // Data nodes stay learners of the meta group, and standby nodes of all groups.
+                let is_standby =
+                    status.standby.as_ref().is_some_and(|side| side.nodes.contains(&replica.node));
                 self.joining
                     .get_or_create(&labels)
-                    .set((replica.is_learner && of.group != GroupId::META).into());
+                    .set((replica.is_learner && of.group != GroupId::META && !is_standby).into());
             }
         }
     }

@@ -1,11 +1,14 @@
 //! Starts a dialer for each contact of the roster, and stops it when the contact is gone.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
 
 use tokio::{sync::watch, task::JoinSet};
 use types::NodeId;
 
-use super::{Shared, dialer, until_stopped};
+use super::{Shared, crosses_sides, dialer, until_stopped};
 
 /// The running dialers. Dropping this value ends them immediately.
 pub struct Dialers {
@@ -50,6 +53,17 @@ impl Dialers {
                 let link = self.shared.links.open(peer);
                 self.tasks.spawn(dialer::run(self.shared.clone(), peer, link, stopped));
             }
+        }
+        self.mark_sides();
+    }
+
+    /// Connections begin before the topology is known, so they negotiate only the ability to compress.
+    fn mark_sides(&self) {
+        let options = &self.shared.options;
+        for (peer, link) in self.shared.metrics.links() {
+            let crosses = options.disks.read(|roster| crosses_sides(roster.topology(), options.node, peer));
+            link.crosses_sides.store(crosses, Ordering::Relaxed);
+            link.compresses.store(options.compress.unwrap_or(crosses), Ordering::Relaxed);
         }
     }
 }

@@ -34,6 +34,10 @@ impl Counter {
 pub struct LinkMetrics {
     /// Whether this node can send to the peer now.
     pub connected: AtomicBool,
+    /// Whether exactly one of the two nodes is on the standby side.
+    pub crosses_sides: AtomicBool,
+    /// Whether this node compresses its frames, if the connection allows that.
+    pub compresses: AtomicBool,
     /// Successful connections to the peer; the first is not a reconnect.
     pub connects: Counter,
     /// Failed connections to the peer, including those that either side rejected.

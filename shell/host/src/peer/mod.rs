@@ -41,7 +41,7 @@ use tokio::{
     task::JoinSet,
     time::timeout,
 };
-use types::{ClusterId, NodeId};
+use types::{ClusterId, NodeId, Topology};
 use wire::{
     Features, Hello, PeerMessage,
     hello::{PROTOCOL_MAX, PROTOCOL_MIN},
@@ -74,8 +74,8 @@ pub struct PeerOptions {
     pub disks: Arc<Disks>,
     /// Certificates and keys.
     pub tls: PeerTls,
-    /// Whether to offer compression.
-    pub compress: bool,
+    /// Whether to compress all links or none. With `None`, only the links between the two sides are compressed.
+    pub compress: Option<bool>,
     /// Time limits.
     pub timeouts: PeerTimeouts,
 }
@@ -218,7 +218,7 @@ impl Shared {
         Hello {
             protocol_min: PROTOCOL_MIN,
             protocol_max: PROTOCOL_MAX,
-            features: if self.options.compress { Features::ALL } else { Features::NONE },
+            features: if self.options.compress == Some(false) { Features::NONE } else { Features::ALL },
             cluster: self.options.cluster,
             node: self.options.node,
             build: env!("CARGO_PKG_VERSION").into(),
@@ -266,6 +266,12 @@ pub fn start(listener: PeerListener, options: PeerOptions, events: EventSink) ->
     tasks.spawn(Dialers::start(shared.clone()).run(stopped.clone()));
     tasks.spawn(acceptor::run(shared.clone(), listener.listener, stopped));
     PeerTransport { handle: PeerHandle { shared }, address: listener.address, stop, tasks }
+}
+
+/// Whether exactly one of two nodes is on the standby side. A switch swaps the sides at its start.
+pub(crate) fn crosses_sides(topology: &Topology, one: NodeId, other: NodeId) -> bool {
+    let stands_by = |node| topology.nodes.get(&node).is_some_and(|record| record.promotion.standby.is_some());
+    stands_by(one) != stands_by(other)
 }
 
 /// Completes when the transport has to stop, or was dropped.

@@ -8,7 +8,7 @@ use std::{
     future::poll_fn,
     io, mem,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
@@ -81,14 +81,16 @@ impl Sender {
         if batch.is_empty() {
             return;
         }
-        let mut frame = FrameBuilder::new(self.features);
+        let unused =
+            if self.link.compresses.load(Ordering::Relaxed) { Features::NONE } else { Features::LZ4 };
+        let features = Features(self.features.0 & !unused.0);
+        let mut frame = FrameBuilder::new(features);
         for mut message in batch {
             if let Some(PeerBody::NodeHeartbeat(heartbeat)) = &mut message.body {
                 self.link.round_trip.on_send(heartbeat);
             }
             if frame.push(&message).expect(CHECKED) == Push::Full {
-                self.unsent
-                    .extend(mem::replace(&mut frame, FrameBuilder::new(self.features)).finish_in_pieces());
+                self.unsent.extend(mem::replace(&mut frame, FrameBuilder::new(features)).finish_in_pieces());
                 assert_eq!(frame.push(&message).expect(CHECKED), Push::Added, "an empty frame has room");
             }
         }

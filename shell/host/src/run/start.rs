@@ -74,8 +74,8 @@ pub struct PeerNetwork {
     pub addresses: BTreeMap<NodeId, String>,
     /// `host:port` of members whose numbers are unknown. Only a node without data dials them.
     pub join: Vec<String>,
-    /// Whether messages are compressed.
-    pub compress: bool,
+    /// Whether messages are compressed. With `None`, only those between the two sides are.
+    pub compress: Option<bool>,
     /// Receives the messages that clients of other nodes have published. It must not block.
     pub published: Arc<dyn Fn(ChannelMessage) + Send + Sync>,
     /// Receives the messages of other nodes about users, with their senders. It must not block.

@@ -10,7 +10,7 @@ use node::{META_NAME, Node, NodeEvent, SpaceLevel};
 use types::{GroupId, Members, NodeId, Now, Replica, Topology, topology::NodeState};
 
 use super::{Event, Kind, Timeline};
-use crate::metrics::Metrics;
+use crate::{metrics::Metrics, peer::crosses_sides};
 
 /// Time between two samples.
 const SAMPLE_EVERY_MS: u64 = 100;
@@ -154,18 +154,17 @@ impl Recorder {
 
     fn note_topology(&self, wall_ms: u64, before: &Topology, after: &Topology) {
         for node in BTreeSet::from_iter(before.node_ids().chain(after.node_ids())) {
-            let state = |topology: &Topology| topology.nodes.get(&node).map(|record| record.state);
-            let change = match state(after) {
-                same if same == state(before) => continue,
-                Some(NodeState::Learner) => "joins as a learner",
-                Some(NodeState::Data) => "is a data node",
-                Some(NodeState::Active) => "is a voter",
-                Some(NodeState::Leaving) => "leaves",
-                Some(NodeState::Lost) => "is declared lost",
-                None => "is removed",
-            };
+            let change = describe_node(after, node);
+            if change == describe_node(before, node) {
+                continue;
+            }
             let text = format!("learned that node {} {change}", node.0);
             self.timeline.add(Event::new(wall_ms, Kind::Membership, text).about(node));
+        }
+        if before.is_switching() != after.is_switching() {
+            let step = if after.is_switching() { "begun" } else { "ended" };
+            let text = format!("learned that the switch of the primary and the standby side has {step}");
+            self.timeline.add(Event::new(wall_ms, Kind::Membership, text));
         }
         if before.is_moving != after.is_moving {
             let step = if after.is_moving { "begun" } else { "ended" };
@@ -230,8 +229,10 @@ impl Recorder {
             }
         }
         self.slow_peers.retain(|peer, slow_ms| {
-            // The link to a silent member has not recovered.
-            let is_silent = self.peers.contains_key(peer) && !round_trips.contains_key(peer);
+            // The link to a silent member has not recovered. A distant member has no round trip while its link is fine.
+            let is_distant =
+                self.last.as_ref().is_some_and(|last| crosses_sides(&last.topology, self.own, *peer));
+            let is_silent = self.peers.contains_key(peer) && !round_trips.contains_key(peer) && !is_distant;
             let lasts = is_silent || now.mono_ms < *slow_ms + LINK_OK_AFTER_MS;
             if !lasts {
                 add(Kind::Heard, *peer, format!("no longer has a slow link to node {peer}"));
@@ -275,7 +276,8 @@ impl Recorder {
                 is_recorded: silent_ms >= limit_ms,
             };
             if known.is_recorded {
-                add(silent_ms, Kind::Silent, peer, format!("does not hear node {}", peer.0));
+                let side = if node.topology().is_standby(peer) { "standby " } else { "" };
+                add(silent_ms, Kind::Silent, peer, format!("does not hear {side}node {}", peer.0));
             }
         }
     }
@@ -289,6 +291,20 @@ impl Drop for Recorder {
 
 fn seconds(ms: u64) -> String {
     format!("{:.1} s", ms as f64 / 1_000.0)
+}
+
+fn describe_node(topology: &Topology, node: NodeId) -> &'static str {
+    let Some(record) = topology.nodes.get(&node) else { return "is removed" };
+    match record.state {
+        NodeState::Learner if topology.is_standby(node) => "joins as a standby node",
+        NodeState::Learner => "joins as a learner",
+        NodeState::Data if topology.is_standby(node) => "is a standby node",
+        NodeState::Data => "is a data node",
+        NodeState::Active => "is a voter",
+        NodeState::Leaving if record.is_demoted() => "hands over its vote, to become a standby node",
+        NodeState::Leaving => "leaves",
+        NodeState::Lost => "is declared lost",
+    }
 }
 
 fn describe_members(members: &Members) -> String {

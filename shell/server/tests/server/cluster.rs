@@ -52,7 +52,7 @@ pub fn configs(directory: &Path) -> Vec<ServerConfig> {
             let files = authority.issue(cluster, NodeId(node)).unwrap();
             config.node = node;
             config.members = members.clone();
-            config.compress = true;
+            config.compress = Some(true);
             config.redis = Some(RedisDoor::new("127.0.0.1:0".to_owned()));
             config.tls =
                 Some(TlsFiles { authority: files.authority, certificate: files.certificate, key: files.key });

@@ -123,7 +123,7 @@ pub fn options(certificates: &Certificates, node: u64, peers: &[(u64, SocketAddr
         peers: peers.iter().map(|(peer, address)| (NodeId(*peer), address.to_string())).collect(),
         disks: disks(node, &[0, 1, 2]),
         tls: certificates.tls(node),
-        compress: true,
+        compress: Some(true),
         timeouts: timeouts(),
     }
 }
