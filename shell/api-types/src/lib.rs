@@ -46,6 +46,7 @@ pub mod reshard;
 pub mod rewind;
 mod shapes;
 pub mod slow;
+pub mod standby;
 pub mod status;
 pub mod streams;
 pub mod strict;

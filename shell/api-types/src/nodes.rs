@@ -65,6 +65,26 @@ pub struct NodesInDetail {
     /// balanced keyspaces, and its membership stays `learner`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_nodes: Vec<u64>,
+    /// Those data nodes that are standby nodes; absent if there are none. A standby node copies the Raft keyspaces
+    /// without a vote.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standby_nodes: Vec<u64>,
+    /// Those standby nodes that become data nodes in a switch or a promotion; absent if there are none. The other
+    /// standby nodes become voters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standby_data_nodes: Vec<u64>,
+    /// The voters that a switch is turning into standby nodes; absent if there are none. Their membership is `leaving`
+    /// meanwhile, but they stay in the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub demoted_nodes: Vec<u64>,
+}
+
+impl NodesInDetail {
+    /// The members and invited nodes that neither are standby nodes, nor become standby nodes.
+    pub fn primary_side(&self) -> impl Iterator<Item = &Node> + Clone {
+        let stands_by = |node: &u64| self.standby_nodes.contains(node) || self.demoted_nodes.contains(node);
+        self.cluster.nodes.iter().filter(move |listed| !stands_by(&listed.node))
+    }
 }
 
 /// One condition that a change of nodes waits for.
@@ -270,12 +290,21 @@ pub struct NewNodeInDetail {
     /// Makes the node a data node, which keeps only shards of balanced keyspaces.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub data: bool,
+    /// Makes the node a standby node, which copies the Raft keyspaces without a vote. A switch or a promotion makes it
+    /// a voter, or with `data` a data node.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub standby: bool,
 }
 
 impl NewNode {
     /// The request to invite this node as a data node.
     pub fn for_data(self) -> NewNodeInDetail {
-        NewNodeInDetail { node: self, data: true }
+        NewNodeInDetail { node: self, data: true, standby: false }
+    }
+
+    /// The request to invite this node as a standby node. With `data`, it stands by as a data node.
+    pub fn for_standby(self, data: bool) -> NewNodeInDetail {
+        NewNodeInDetail { node: self, data, standby: true }
     }
 }
 

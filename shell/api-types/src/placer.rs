@@ -1,5 +1,7 @@
 //! The placer, which chooses the nodes of each shard in keyspaces with `placement = balanced`.
 
+use std::ops::Not;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +23,19 @@ pub struct PlacerStatus {
     pub moves: Vec<ShardMove>,
     /// The conditions that keep the placer from its goal.
     pub obstacles: Vec<PlacerObstacle>,
+    /// The keyspaces that prefer zones for their leaders; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lead_in: Vec<LeaderZones>,
+}
+
+/// The zones in which a keyspace's leaders belong.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct LeaderZones {
+    /// Name of the keyspace, or `meta`.
+    pub keyspace: String,
+    /// The zones, sorted. A zone without a voter of a shard has no effect on that shard.
+    pub zones: Vec<String>,
 }
 
 /// One node's share of the listed shards.
@@ -33,6 +48,9 @@ pub struct PlacedNode {
     pub zone: Option<String>,
     /// Whether the node is a data node, which keeps only shards of balanced keyspaces.
     pub is_data: bool,
+    /// Whether the node is a standby node, or a switch is turning it into a standby node; absent if it is neither.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_standby: bool,
     /// Whether the responding node has recently heard from this node.
     pub reachable: bool,
     /// Number of its replicas, including those that arrive or leave.
@@ -69,7 +87,7 @@ pub struct PlacedShard {
 pub struct PlacedReplica {
     /// Number of the node.
     pub node: u64,
-    /// `joining`, `voter`, `leaving` or `erasing`. Later releases may add states.
+    /// `joining`, `voter`, `leaving`, `erasing` or `standby`. Later releases may add states.
     pub state: String,
     /// Size of its keys and streams, in bytes; null if the node has not reported it.
     pub bytes: Option<u64>,
@@ -130,6 +148,22 @@ pub struct MoveRequest {
     #[serde(deserialize_with = "whole")]
     #[schemars(range(max = u64::MAX))]
     pub to: u64,
+}
+
+/// A request to keep a keyspace's leaders in some zones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct LeadInRequest {
+    /// The zones, in any order. Each zone must have a node. An empty list ends the preference.
+    pub zones: Vec<String>,
+}
+
+impl LeadInRequest {
+    /// A request for these zones.
+    pub fn new(zones: Vec<String>) -> LeadInRequest {
+        LeadInRequest { zones }
+    }
 }
 
 /// A request to let a replica lead its shard.

@@ -409,7 +409,9 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
         false if args.dry_run => client.nodes_in_detail(false).send().await.ok(),
         false => None,
     };
-    let data_nodes = listed.as_ref().map_or(0, |listed| listed.data_nodes.len() as u32);
+    let data_nodes = listed.as_ref().map_or(0, |listed| {
+        listed.primary_side().filter(|node| listed.data_nodes.contains(&node.node)).count() as u32
+    });
     let difference = Difference::of(&file, &client.keyspaces().send().await?.into_result(), data_nodes)?;
     if json {
         say!("{}", difference.json(args.dry_run));
@@ -417,8 +419,8 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
         difference.print();
     }
     if let Some(listed) = &listed {
-        let cluster =
-            Cluster::after_changes(&listed.cluster.nodes, &listed.data_nodes, file.keyspaces.clone());
+        let hosts = Vec::from_iter(listed.primary_side().cloned());
+        let cluster = Cluster::after_changes(&hosts, &listed.data_nodes, file.keyspaces.clone());
         cluster.zone_warnings().iter().for_each(|warning| note(warning, None));
     }
     if !difference.refused.is_empty() {

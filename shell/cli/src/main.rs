@@ -33,6 +33,7 @@ mod provisional;
 mod recover;
 mod server_command;
 mod slow;
+mod standby;
 mod status;
 mod streams;
 mod top;
@@ -156,6 +157,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Defragment(args) => erased(defragment::run(&args.connection, json)).await,
         Command::LostWrites(args) => erased(lost::run(args, json)).await,
         Command::Node(args) => erased(nodes::run(args.command, json)).await,
+        Command::Standby(args) => erased(standby::run(args.command, json)).await,
         Command::Placer(command) => erased(placer::run(command, json)).await,
         Command::Shard(command) => erased(placer::shard(command, json)).await,
         Command::Recover(args) => erased(recover::run(args.command, json)).await,

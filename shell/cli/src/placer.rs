@@ -7,16 +7,16 @@ use quorate::{
     Applied, Client, Read, ReadCall, Response, WriteCall,
     api::{
         nodes::Membership,
-        placer::{PlacedReplica, PlacerStatus, ShardMove},
+        placer::{LeaderZones, PlacedNode, PlacedReplica, PlacerStatus, ShardMove},
     },
 };
 use survey::words::counted;
 use tokio::time::sleep;
 
 use crate::{
-    args::{NamedShard, PlaceKeyspace, PlacerCommand, ShardCommand, ShowPlacer},
+    args::{LeadIn, NamedShard, PlaceKeyspace, PlacerCommand, ShardCommand, ShowPlacer},
     client::Call,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, note},
     nodes::wait::{self, POLL_EVERY, ProgressDisplay, SILENCE_MAX},
     output::{cell, readable_bytes, say, say_result},
 };
@@ -30,12 +30,35 @@ const HELD: &str = "the placer is held: it begins no move and no repair until `q
 pub async fn run(command: PlacerCommand, json: bool) -> Result<(), Failure> {
     let (call, summary) = match command {
         PlacerCommand::Show(args) => return show(&args, json).await,
+        PlacerCommand::LeadIn(args) => return lead_in(&args, json).await,
         PlacerCommand::Hold(args) => (args.connection.client()?.hold_placer(), HELD),
         PlacerCommand::Release(args) => (args.connection.client()?.release_placer(), "the placer runs"),
     };
     let status = submit(call).await?;
     say_result!(json, status.json(), "{summary}");
     Ok(())
+}
+
+async fn lead_in(LeadIn { name, zones, connection }: &LeadIn, json: bool) -> Result<(), Failure> {
+    let status = submit(connection.client()?.keyspace(name).lead_in(zones)).await?;
+    let summary = match status.lead_in.iter().find(|preference| preference.keyspace == *name) {
+        Some(preference) => describe_zones(preference),
+        None => format!("the leaders of {name} prefer no zone"),
+    };
+    say_result!(json, status.json(), "{summary}");
+    let may_lead = |node: &PlacedNode| !node.is_standby && node.zone.iter().any(|zone| zones.contains(zone));
+    if !json && !zones.is_empty() && !status.nodes.iter().any(may_lead) {
+        note(
+            "these zones have only standby nodes, so the preference applies after a switch or a promotion",
+            None,
+        );
+    }
+    Ok(())
+}
+
+fn describe_zones(LeaderZones { keyspace, zones, .. }: &LeaderZones) -> String {
+    let noun = if zones.len() == 1 { "zone" } else { "the zones" };
+    format!("the leaders of {keyspace} prefer {noun} {}", zones.join(", "))
 }
 
 /// Runs `quorate keyspace place`.
@@ -150,6 +173,7 @@ async fn show(args: &ShowPlacer, json: bool) -> Result<(), Failure> {
         (Some(_), false) => say!("\n{}", shard_table(&status)),
         (None, false) => {}
     }
+    status.lead_in.iter().for_each(|preference| say!("{}", describe_zones(preference)));
     say!("{}", activity(&status));
     Ok(())
 }
@@ -162,7 +186,12 @@ fn node_table(status: &PlacerStatus) -> Table {
         table.add_row([
             node.node.to_string(),
             cell(node.zone.as_ref()),
-            if node.is_data { "data" } else { "voter" }.to_owned(),
+            match (node.is_standby, node.is_data) {
+                (true, _) => "standby",
+                (false, true) => "data",
+                (false, false) => "voter",
+            }
+            .to_owned(),
             node.replicas.to_string(),
             node.leaders.to_string(),
             if node.reachable { readable_bytes(node.bytes) } else { "silent".to_owned() },
@@ -224,10 +253,18 @@ fn is_idle(status: &PlacerStatus) -> bool {
 
 /// The end of a progress line while a node joins, since the placer is not settled until then.
 async fn joining_node(client: &Client) -> Option<String> {
-    let listed = client.nodes().send().await.ok()?.into_result();
-    let step =
-        listed.nodes.iter().filter(|node| node.membership == Membership::Learner).find_map(wait::step_of)?;
+    let listed = client.nodes_in_detail(false).send().await.ok()?.into_result();
+    let mut learners = listed.cluster.nodes.iter().filter(|node| node.membership == Membership::Learner);
+    let step = learners.find_map(|node| wait::step_of(&listed, node))?;
     Some(format!("; waiting for a node to join: {step}"))
+}
+
+/// Waits until the placer has no further step to take. `quiet` shows no progress.
+///
+/// # Errors
+/// If no majority answers for a minute.
+pub async fn until_idle(client: &Client, quiet: bool) -> Result<PlacerStatus, Failure> {
+    Ok(until(client, || client.placer(), is_idle, quiet).await?.into_result())
 }
 
 /// Reads the placement until it has reached a goal. The placer plans one move at a time, so no share is known.

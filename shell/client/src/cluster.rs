@@ -18,6 +18,7 @@ use crate::{
         },
         plan::{PlanRequest, Prediction},
         slow::SlowRequests,
+        standby::{SwitchRequest, SwitchResult},
         status::{Defragmented, Status},
         timeline::Timeline,
         top::{Busiest, LargestKeys, TOP_WAIT},
@@ -112,6 +113,18 @@ impl Client {
     /// Invites a data node, which keeps only shards of balanced keyspaces.
     pub fn add_data_node(&self, node: u64, new: &NewNode) -> WriteCall<NodeChange> {
         self.change_node(Method::PUT, node, "", &new.clone().for_data()).repeatable()
+    }
+
+    /// Invites a standby node, which copies the Raft keyspaces without a vote. A [switch](Client::switch_sides) or a
+    /// promotion makes it a voter, or with `is_data` a data node.
+    pub fn add_standby_node(&self, node: u64, new: &NewNode, is_data: bool) -> WriteCall<NodeChange> {
+        self.change_node(Method::PUT, node, "", &new.clone().for_standby(is_data)).repeatable()
+    }
+
+    /// Swaps the primary side and the standby side, without the loss of a write. The call fails with
+    /// [`Code::Unavailable`](crate::Code::Unavailable) while a node is silent, or the standby side lags.
+    pub fn switch_sides(&self, request: &SwitchRequest) -> WriteCall<SwitchResult> {
+        self.administer(change(Method::POST, "/v1/standby/switch").json(request)).repeatable()
     }
 
     /// Changes the addresses of a node.

@@ -5,7 +5,7 @@ use http::Method;
 
 use crate::{
     Client, Keyspace, ReadCall, WriteCall,
-    api::placer::{LeaderRequest, MoveRequest, PlaceRequest, PlacerStatus},
+    api::placer::{LeadInRequest, LeaderRequest, MoveRequest, PlaceRequest, PlacerStatus},
     cluster::change,
     outgoing::{Class, Outgoing},
 };
@@ -38,6 +38,13 @@ impl Keyspace {
     pub fn place(&self, replicas: Option<u32>) -> WriteCall<PlacerStatus> {
         let outgoing = self.unkeyed(Class::Write, Method::POST, "place");
         self.client.administer(outgoing.json(&PlaceRequest { replicas })).repeatable()
+    }
+
+    /// Keeps the leaders of this Raft keyspace, or of the group `meta`, in these zones. Without a zone, the preference
+    /// ends.
+    pub fn lead_in(&self, zones: impl IntoIterator<Item = impl Into<String>>) -> WriteCall<PlacerStatus> {
+        let request = LeadInRequest::new(zones.into_iter().map(Into::into).collect());
+        self.client.administer(self.unkeyed(Class::Write, Method::PUT, "lead-in").json(&request)).repeatable()
     }
 
     /// Moves a shard's replica between two nodes, and pins the shard: the placer then only repairs it.

@@ -36,10 +36,17 @@ impl Keyspace {
         self.client.administer(outgoing).parameter("reshard", reshard.to_string()).repeatable()
     }
 
-    /// Gives the keyspace's name to the hidden shards, and erases the old shards.
+    /// Gives the keyspace's name to the hidden shards, and erases the old shards. The call fails with
+    /// [`Code::Unavailable`](crate::Code::Unavailable) while standby nodes lack the hidden shards.
     pub fn switch_shards(&self, reshard: u64) -> WriteCall<keyspaces::Keyspace> {
         let outgoing = self.unkeyed(Class::Write, Method::POST, "reshard/switch");
         self.client.administer(outgoing).parameter("reshard", reshard.to_string()).repeatable()
+    }
+
+    /// Like [`Keyspace::switch_shards`], but does not wait for standby nodes. A promotion loses the keyspace's data
+    /// until they have copied the new shards.
+    pub fn switch_shards_without_standby(&self, reshard: u64) -> WriteCall<keyspaces::Keyspace> {
+        self.switch_shards(reshard).parameter("without_standby", "true")
     }
 
     /// Cancels the reshard with this number, or any reshard.

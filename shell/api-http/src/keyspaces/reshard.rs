@@ -34,6 +34,12 @@ const RESTORE: Parameter = Parameter::query(
     flag,
     "Whether the new shards get a backup. The body is then their whole contract, and otherwise only `shards` and `hash`.",
 );
+const WITHOUT_STANDBY: Parameter = Parameter::query(
+    "without_standby",
+    flag,
+    "Do not wait until the standby nodes have the new shards. A promotion before that time loses the keyspace's data. \
+     Without this parameter, the request fails with `UNAVAILABLE` until they have the shards.",
+);
 
 pub(super) fn routes() -> Vec<Route> {
     let path = "/v1/keyspaces/{keyspace}/reshard";
@@ -80,7 +86,7 @@ pub(super) fn routes() -> Vec<Route> {
             "switchShards",
             switching,
         ))
-        .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
+        .parameters(&[KEYSPACE, REQUIRED_NUMBER, WITHOUT_STANDBY, DEADLINE])
         .response(200, Content::json::<api::Keyspace>("The keyspace with its new shards.")),
         changing(Route::new(
             Method::DELETE,
@@ -112,7 +118,11 @@ fn number(uri: &Uri) -> Result<Option<u64>, HttpProblem> {
 }
 
 fn required_number(uri: &Uri) -> Result<u64, HttpProblem> {
-    number(uri)?.ok_or_else(|| params::malformed("reshard", "the number of a reshard"))
+    number(uri)?.ok_or_else(missing_number)
+}
+
+fn missing_number() -> HttpProblem {
+    params::malformed("reshard", "the number of a reshard")
 }
 
 fn running(successor: &KeyspaceInfo, is_restore: bool) -> Reshard {
@@ -203,7 +213,10 @@ async fn switch(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Json<api::Keyspace>, HttpProblem> {
-    let op = ReshardOp::Switch { number: required_number(&uri)?, awaits_standby: true };
+    let mut query = params::Query::of(&uri)?;
+    let (number, awaits_standby) = (query.id("reshard")?, !query.flag("without_standby")?);
+    query.end("reshard, without_standby")?;
+    let op = ReshardOp::Switch { number: number.ok_or_else(missing_number)?, awaits_standby };
     match ask(&state, &uri, &headers, op).await? {
         CatalogAnswer::Altered { keyspace, .. } => Ok(Json(described(keyspace))),
         _ => Err(unexpected().into()),

@@ -14,7 +14,7 @@ use node::{
 use quorate_api::nodes::{self as api, Membership, Node, Nodes, NodesInDetail};
 use types::{
     ErrorCode, NodeId, Problem, Topology,
-    topology::{ChangeFacts, NodeReport, NodeState, ShardReplicas},
+    topology::{ChangeFacts, NodeReport, NodeState, Promotion, ShardReplicas, StandbyRole},
 };
 
 use super::progress::Progress;
@@ -125,6 +125,11 @@ pub(super) fn in_detail(
         waits: Vec::new(),
         shards: Vec::new(),
         data_nodes: data_nodes(&answer.topology),
+        standby_nodes: standby_nodes(&answer.topology),
+        standby_data_nodes: nodes_with(&answer.topology, |it| {
+            it.is_data && it.standby == Some(StandbyRole::Data)
+        }),
+        demoted_nodes: demoted_nodes(&answer.topology),
     };
     let node = state.node()?;
     let is_permitted = node.may(&Need::Cluster(Action::Monitor)) || node.may(&Need::Cluster(Action::Operate));
@@ -138,11 +143,23 @@ pub(super) fn in_detail(
 
 /// The members and invited nodes that are data nodes, sorted.
 pub(crate) fn data_nodes(topology: &Topology) -> Vec<u64> {
-    let invited =
-        topology.invitations.iter().filter(|(_, open)| open.promotion.is_data).map(|(node, _)| *node);
-    let nodes: BTreeSet<NodeId> =
-        topology.node_ids().filter(|node| topology.is_data(*node)).chain(invited).collect();
-    nodes.into_iter().map(|node| node.0).collect()
+    nodes_with(topology, |promotion| promotion.is_data)
+}
+
+/// The members and invited nodes that are standby nodes, sorted.
+pub(super) fn standby_nodes(topology: &Topology) -> Vec<u64> {
+    nodes_with(topology, |promotion| promotion.is_data && promotion.standby.is_some())
+}
+
+fn demoted_nodes(topology: &Topology) -> Vec<u64> {
+    topology.nodes.iter().filter(|(_, record)| record.is_demoted()).map(|(node, _)| node.0).collect()
+}
+
+fn nodes_with(topology: &Topology, has_role: impl Fn(&Promotion) -> bool) -> Vec<u64> {
+    let bound = topology.nodes.iter().map(|(node, record)| (node, &record.promotion));
+    let invited = topology.invitations.iter().map(|(node, open)| (node, &open.promotion));
+    let nodes = bound.chain(invited).filter(|(_, promotion)| has_role(promotion));
+    Vec::from_iter(BTreeSet::from_iter(nodes.map(|(node, _)| node.0)))
 }
 
 fn wait(ChangeWait { node, reason, is_stalled, message }: ChangeWait) -> api::ChangeWait {

@@ -3,6 +3,7 @@
 mod listing;
 mod losses;
 mod progress;
+mod switch;
 
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ use gateway::{NodeHandle, kafka_users::entropy};
 use node::TopologyAnswer;
 use quorate_api::{
     nodes::{
-        JoinToken, NewNode, NewNodeInDetail, NodeChange, NodeChangeInDetail, NodeUpdate, NodesInDetail,
-        Promotion, Removal, RemovalCancellation, Replacement,
+        JoinToken, NewNode, NewNodeInDetail, NodeChange, NodeChangeInDetail, NodeUpdate, Nodes,
+        NodesInDetail, Promotion, Removal, RemovalCancellation, Replacement,
     },
     strict::Object,
 };
@@ -102,6 +103,7 @@ pub(super) fn routes() -> Vec<Route> {
             replace_summary,
         ))
         .body(Content::json::<Replacement>("The successor: a new disk, or another node.")),
+        switch::route(),
     ]
 }
 
@@ -120,14 +122,17 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
 /// `PUT /v1/nodes/{node}`.
 async fn add(state: RequestState, Path(node): Path<String>, headers: HeaderMap, body: Body) -> ChangeResult {
     let (call, new) = ChangeCall::read(state, &node, &headers, body, r#"send {"peer": "HOST:PORT"}"#).await?;
-    let NewNodeInDetail { node: new, data } = new;
+    let NewNodeInDetail { node: new, data, standby } = new;
     let NewNode { peer, http, etcd, kafka, zone, learner, dry_run } = new;
     let addresses = NodeAddresses { peer: Some(peer), peer_scheme: None, http, etcd, kafka, zone };
     let random = entropy()?;
     let invitation = u64::from_be_bytes(std::array::from_fn(|at| random[at])).max(1);
-    let change = match data {
-        true => TopologyChange::AddData { node: call.number, addresses, invitation },
-        false => TopologyChange::Add { node: call.number, addresses, is_learner: learner, invitation },
+    let change = match (standby, data) {
+        (true, is_data) => TopologyChange::AddStandby { node: call.number, addresses, is_data, invitation },
+        (false, true) => TopologyChange::AddData { node: call.number, addresses, invitation },
+        (false, false) => {
+            TopologyChange::Add { node: call.number, addresses, is_learner: learner, invitation }
+        }
     };
     let answer = call.submit(change, dry_run).await?;
     let mut result = call.result(&answer, dry_run)?;
@@ -251,7 +256,7 @@ struct ChangeCall {
 }
 
 impl ChangeCall {
-    /// Reads a request. An empty body counts as an empty object. `form` describes a valid body.
+    /// Reads a request. `form` describes a valid body.
     async fn read<T: DeserializeOwned>(
         state: RequestState,
         number: &str,
@@ -266,10 +271,7 @@ impl ChangeCall {
             )
         })?;
         let time_limit = params::time_limit(headers)?;
-        let bytes =
-            body::read(&state, headers, body, Instant::now() + time_limit, DOCUMENT_BYTES_MAX).await?.bytes;
-        let Object(document) = serde_json::from_slice(if bytes.is_empty() { &b"{}"[..] } else { &bytes[..] })
-            .map_err(|error| HttpProblem::invalid(format!("the document is invalid: {error}"), form))?;
+        let document = read_document(&state, headers, body, time_limit, form).await?;
         Ok((ChangeCall { node: state.node()?, state, number, time_limit }, document))
     }
 
@@ -314,26 +316,47 @@ impl ChangeCall {
     }
 }
 
+/// Reads a request's body. An empty body counts as an empty object.
+async fn read_document<T: DeserializeOwned>(
+    state: &RequestState,
+    headers: &HeaderMap,
+    body: Body,
+    time_limit: Duration,
+    form: &str,
+) -> Result<T, HttpProblem> {
+    let bytes =
+        body::read(state, headers, body, Instant::now() + time_limit, DOCUMENT_BYTES_MAX).await?.bytes;
+    let Object(document) = serde_json::from_slice(if bytes.is_empty() { &b"{}"[..] } else { &bytes[..] })
+        .map_err(|error| HttpProblem::invalid(format!("the document is invalid: {error}"), form))?;
+    Ok(document)
+}
+
 /// Adds the warnings about delays of the change, and about the layout that it leads to.
 fn with_warnings(
     state: &RequestState,
     answer: &TopologyAnswer,
     change: NodeChange,
 ) -> Json<NodeChangeInDetail> {
-    let shards =
-        answer.facts.shards.iter().filter(|it| it.group != GroupId::META && it.keyspace != SYSTEM_KEYSPACE);
-    let contracts =
-        shards.map(|it| (it.keyspace.clone(), Contract { replicas: it.fixed_replicas, ..it.contract }));
-    let mut cluster =
-        Cluster::after_changes(&change.cluster.nodes, &data_nodes(&answer.topology), contracts.collect());
-    cluster.has_users = state.has_stored_users();
     let warnings = [
         planner::removal_warnings(&answer.topology, &answer.facts),
-        cluster.zone_warnings(),
+        zone_warnings(state, answer, &change.cluster),
         answer.warnings.clone(),
     ]
     .concat();
     Json(NodeChangeInDetail { change, warnings })
+}
+
+/// The warnings about the zones of the primary side, once all changes have ended.
+fn zone_warnings(state: &RequestState, answer: &TopologyAnswer, listed: &Nodes) -> Vec<String> {
+    let standby = listing::standby_nodes(&answer.topology);
+    let hosts = Vec::from_iter(listed.nodes.iter().filter(|it| !standby.contains(&it.node)).cloned());
+    let shards =
+        answer.facts.shards.iter().filter(|it| it.group != GroupId::META && it.keyspace != SYSTEM_KEYSPACE);
+    let contracts =
+        shards.map(|it| (it.keyspace.clone(), Contract { replicas: it.fixed_replicas, ..it.contract }));
+    let mut cluster = Cluster::after_changes(&hosts, &data_nodes(&answer.topology), contracts.collect());
+    cluster.has_users = state.has_stored_users();
+    cluster.zone_warnings()
 }
 
 /// The error of a step that follows a recorded change.

@@ -13,7 +13,7 @@ use axum::{
 use gateway::Scope;
 use node::PlacerOp;
 use quorate_api::{
-    placer::{LeaderRequest, MoveRequest, PlaceRequest, PlacerStatus},
+    placer::{LeadInRequest, LeaderRequest, MoveRequest, PlaceRequest, PlacerStatus},
     strict::Object,
 };
 use serde::de::DeserializeOwned;
@@ -29,8 +29,8 @@ use crate::route::{
 
 pub(crate) use view::warnings;
 
-/// Largest request, in bytes. A request has at most two numbers.
-const REQUEST_BYTES_MAX: usize = 1024;
+/// Largest request, in bytes. It has room for dozens of zones with the longest names.
+const REQUEST_BYTES_MAX: usize = 16 * 1024;
 
 const SHARD: Parameter = Parameter::path(
     "shard",
@@ -60,6 +60,7 @@ pub(super) fn routes() -> Vec<Route> {
     let show_summary =
         "Show the shards of the balanced keyspaces on their nodes, with their moves and obstacles";
     let place_summary = "Make a Raft keyspace balanced while it is in use, or change its number of replicas";
+    let lead_in_summary = "Keep the leaders of a Raft keyspace, or of the group `meta`, in some zones";
     vec![
         Route::new(Method::GET, "/v1/placer", show, "getPlacer", show_summary)
             .parameters(&[ONLY, READ_OF_PLACER, DEADLINE])
@@ -78,6 +79,11 @@ pub(super) fn routes() -> Vec<Route> {
             &[KEYSPACE, DEADLINE],
         )
         .optional_body(Content::json::<PlaceRequest>("The number of replicas.")),
+        changing(
+            Route::new(Method::PUT, "/v1/keyspaces/{keyspace}/lead-in", lead_in, "leadIn", lead_in_summary),
+            &[KEYSPACE, DEADLINE],
+        )
+        .body(Content::json::<LeadInRequest>("The zones.")),
         of_shard(Route::new(
             Method::POST,
             "/v1/keyspaces/{keyspace}/shards/{shard}/move",
@@ -149,6 +155,14 @@ async fn place(state: RequestState, uri: Uri, headers: HeaderMap, body: Body) ->
     let call = ChangeCall::new(state, uri, headers)?;
     let PlaceRequest { replicas } = call.read(body, r#"send no body, or {"replicas": 3}"#).await?;
     call.submit(PlacerOp::Place { replicas }).await
+}
+
+/// `PUT /v1/keyspaces/{keyspace}/lead-in`.
+async fn lead_in(state: RequestState, uri: Uri, headers: HeaderMap, body: Body) -> PlacerResult {
+    let call = ChangeCall::new(state, uri, headers)?;
+    let form = r#"send the zones, as in {"zones": ["eu-west-1a"]}; an empty list ends the preference"#;
+    let LeadInRequest { zones } = call.read(body, form).await?;
+    call.submit(PlacerOp::LeadIn(zones.into_iter().collect())).await
 }
 
 /// `POST /v1/keyspaces/{keyspace}/shards/{shard}/move`.

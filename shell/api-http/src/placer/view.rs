@@ -5,7 +5,9 @@ use node::{
     NodeStatus,
     api::placer::{NodeLoad, Obstacle, ObstacleKind, PlacedReplicaStatus, PlacedShardStatus, PlacerStatus},
 };
-use quorate_api::placer::{self as api, PlacedNode, PlacedReplica, PlacedShard, PlacerObstacle, ShardMove};
+use quorate_api::placer::{
+    self as api, LeaderZones, PlacedNode, PlacedReplica, PlacedShard, PlacerObstacle, ShardMove,
+};
 use survey::words;
 use types::{
     NodeId, Topology,
@@ -20,13 +22,15 @@ pub(super) fn in_body(
     only: Option<&str>,
 ) -> api::PlacerStatus {
     status.shards.retain(|shard| only.is_none_or(|name| shard.keyspace == name));
-    let PlacerStatus { is_settled, is_held, nodes, shards, obstacles, .. } = status;
+    status.lead_in.retain(|keyspace, _| only.is_none_or(|name| keyspace == name));
+    let PlacerStatus { is_settled, is_held, nodes, shards, obstacles, lead_in } = status;
     let share = |load: NodeLoad| {
         let own =
             || shards.iter().flat_map(|shard| &shard.replicas).filter(|replica| replica.node == load.node);
         PlacedNode {
             node: load.node.0,
             is_data: topology.is_data(load.node),
+            is_standby: topology.is_standby(load.node) || stands_by(topology, load.node),
             reachable: load.is_reachable,
             replicas: own().count() as u32,
             leaders: shards.iter().filter(|shard| shard.leader == Some(load.node)).count() as u32,
@@ -44,9 +48,18 @@ pub(super) fn in_body(
         is_held,
         nodes: nodes.into_iter().map(share).collect(),
         shards: shards.iter().map(shard).collect(),
-        moves: shards.iter().filter_map(move_of).collect(),
+        moves: shards.iter().filter_map(|shard| move_of(shard, topology)).collect(),
         obstacles: obstacles.into_iter().map(obstacle).collect(),
+        lead_in: lead_in
+            .into_iter()
+            .map(|(keyspace, zones)| LeaderZones { keyspace, zones: Vec::from_iter(zones) })
+            .collect(),
     }
+}
+
+/// Whether a node stays on the standby side, or a switch takes it there.
+fn stands_by(topology: &Topology, node: NodeId) -> bool {
+    topology.standby_side().any(|disk| disk.node == node)
 }
 
 fn shard(shard: &PlacedShardStatus) -> PlacedShard {
@@ -72,7 +85,8 @@ fn shard(shard: &PlacedShardStatus) -> PlacedShard {
     }
 }
 
-fn move_of(PlacedShardStatus { keyspace, shard, moving, .. }: &PlacedShardStatus) -> Option<ShardMove> {
+fn move_of(status: &PlacedShardStatus, topology: &Topology) -> Option<ShardMove> {
+    let PlacedShardStatus { keyspace, shard, moving, .. } = status;
     let moving = moving.as_ref()?;
     let (from, to) = (words::nodes(&moving.from), words::nodes(&moving.to));
     let way = match (moving.from.is_empty(), moving.to.is_empty()) {
@@ -81,7 +95,10 @@ fn move_of(PlacedShardStatus { keyspace, shard, moving, .. }: &PlacedShardStatus
         (true, false) => format!("is copied to {to}"),
         (true, true) => "confirms its voters".to_owned(),
     };
+    let is_switch = moving.reason == MoveReason::Leaving
+        && (topology.is_switching() || moving.from.iter().any(|node| stands_by(topology, *node)));
     let reason = match moving.reason {
+        _ if is_switch => "because the sides switch",
         MoveReason::Lost => "because a disk is lost",
         MoveReason::Silent => "because a node stayed silent",
         MoveReason::Leaving => "because a node leaves",
@@ -97,7 +114,7 @@ fn move_of(PlacedShardStatus { keyspace, shard, moving, .. }: &PlacedShardStatus
         shard: *shard,
         from: numbers(&moving.from),
         to: numbers(&moving.to),
-        reason: moving.reason.name().to_owned(),
+        reason: if is_switch { "switch" } else { moving.reason.name() }.to_owned(),
         waits_for: moving.waits_for.name().to_owned(),
         message: format!("shard {shard} of {keyspace} {way}, {reason}: {}", moving.message),
     })

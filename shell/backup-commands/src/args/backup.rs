@@ -169,6 +169,9 @@ pub struct Restore {
     /// Leave the users, roles, tokens, protections and enforcement of all APIs as they are
     #[arg(long)]
     pub keep_users: bool,
+    /// If a keyspace gets new shards, do not wait for the standby nodes' copy; a promotion until then loses its data
+    #[arg(long)]
+    pub without_standby: bool,
     /// Verify the backup and list its contents, but change nothing. Needs no cluster
     #[arg(long)]
     pub dry_run: bool,

@@ -19,7 +19,8 @@ Examples:
   quorate keyspace reshard orders --cancel
 
 The keyspace pauses while the command copies it through a file in TMPDIR. Clients get UNAVAILABLE, and retry. A failure
-or Ctrl-C cancels the reshard. If the command is killed, the nodes cancel the reshard after a minute."
+or Ctrl-C cancels the reshard. If the command is killed, the nodes cancel the reshard after a minute.
+In a cluster with standby nodes, the pause lasts until these nodes have the new shards too."
 )]
 pub struct Reshard {
     /// Name of the keyspace
@@ -36,11 +37,14 @@ pub struct Reshard {
     /// Continue although clients would break, or space seems short
     #[arg(long)]
     pub force: bool,
+    /// End the pause before the standby nodes have the new shards; a promotion until then loses the keyspace's data
+    #[arg(long)]
+    pub without_standby: bool,
     /// Show the disk space and the effects on clients, but change nothing
     #[arg(long)]
     pub dry_run: bool,
     /// End an unfinished reshard, and let the old shards serve again
-    #[arg(long, conflicts_with_all = ["hash", "drop", "force", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["hash", "drop", "force", "without_standby", "dry_run"])]
     pub cancel: bool,
     /// Connection to the cluster.
     #[command(flatten)]

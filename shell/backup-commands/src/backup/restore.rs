@@ -135,7 +135,7 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         }
     }
     let restrictions = Restrictions::of(&client).await?;
-    let target = Target::new(client, &id, args.replace);
+    let target = Target::new(client, &id, args.replace).without_standby(args.without_standby);
     let has_cluster_state = !verified.cluster_kinds.is_empty();
     let cluster_kinds = verified.cluster_kinds.iter().copied().filter(|_| only.is_none()).collect();
     let (mut notes, mut interruption) =
@@ -395,6 +395,7 @@ impl<'a> Transfer<'a> {
         self.is_ending = true;
         for chosen in self.chosen {
             self.target.finish(chosen.name).await?;
+            self.target.switch(chosen.name, self.changes).await?;
         }
         Ok(())
     }

@@ -14,9 +14,10 @@ use cli_support::{
     progress::Progress,
 };
 use quorate::{
-    Client, Condition, Response, WriteCall,
+    Client, Condition, Read, Response, WriteCall,
     api::{backup::SectionRestored, keyspaces::Contract, reshard::FrozenShard},
 };
+use tokio::time::{sleep, timeout};
 use types::contract::Replication;
 
 use super::{changes::Changes, deletion::delete_keys};
@@ -25,6 +26,10 @@ use super::{changes::Changes, deletion::delete_keys};
 const WAITS_MAX: u32 = 5;
 /// Pause between the renewals of a reshard, which the nodes expect once a minute.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
+/// Duration of a switch after which the command says that it waits for the standby nodes.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
+/// Pause before a switch is requested again.
+const SWITCH_EVERY: Duration = Duration::from_secs(1);
 
 /// The cluster that a backup is restored into. Clones share connections.
 #[derive(Clone)]
@@ -36,6 +41,8 @@ pub struct Target {
     /// The backup's id, in hexadecimal digits.
     id: String,
     replace: bool,
+    /// Whether a switch to hidden shards does not wait until the standby nodes have them.
+    skips_standby: bool,
     /// The number of the reshard of each keyspace whose sections go to hidden shards.
     successors: Arc<Mutex<BTreeMap<String, u64>>>,
 }
@@ -44,7 +51,13 @@ impl Target {
     /// A target for the backup with this id.
     pub fn new(client: Client, id: &[u8], replace: bool) -> Target {
         let id = id.iter().map(|byte| format!("{byte:02x}")).collect();
-        Target { writer: for_long_requests(&client), client, id, replace, successors: Arc::default() }
+        let writer = for_long_requests(&client);
+        Target { writer, client, id, replace, skips_standby: false, successors: Arc::default() }
+    }
+
+    /// This target, with the flag `--without-standby`.
+    pub fn without_standby(self, skips_standby: bool) -> Target {
+        Target { skips_standby, ..self }
     }
 
     /// The client for other requests to the cluster.
@@ -168,7 +181,7 @@ impl Target {
     /// Shows the nodes that this command is alive, until it has switched to the hidden shards or abandoned them.
     async fn keep_renewing(self, name: String, number: u64) {
         loop {
-            tokio::time::sleep(RENEW_EVERY).await;
+            sleep(RENEW_EVERY).await;
             if !self.has_successor(&name) {
                 return;
             }
@@ -283,15 +296,66 @@ impl Target {
                 Err(error) if error.is_temporary() && error.code().is_some() && waits < WAITS_MAX => {
                     waits += 1
                 }
-                ended => break ended.map(drop)?,
+                ended => return Ok(ended.map(drop)?),
             }
         }
-        let successor = self.successors().get(name).copied();
-        if let Some(number) = successor {
-            self.writer.keyspace(name).switch_shards(number).send().await?;
-            self.successors().remove(name);
+    }
+
+    /// Gives a finished keyspace's name to its hidden shards, if it has any.
+    ///
+    /// # Errors
+    /// If the reshard has ended, or the cluster does not respond.
+    pub async fn switch(&self, name: &str, changes: &Changes) -> Result<(), Failure> {
+        let Some(number) = self.successors().get(name).copied() else { return Ok(()) };
+        // A cluster without standby nodes may run a release that does not know the parameter.
+        if self.skips_standby && self.has_standby().await.unwrap_or(true) {
+            self.writer.keyspace(name).switch_shards_without_standby(number).send().await?;
+        } else {
+            let mut switched = Box::pin(self.switch_after_standby(name, number, changes));
+            match timeout(EXPLAIN_AFTER, &mut switched).await {
+                Ok(result) => result?,
+                Err(_) => tokio::join!(switched, self.explain_wait(name, changes)).0?,
+            }
         }
+        self.successors().remove(name);
         Ok(())
+    }
+
+    /// Repeats a switch while the standby nodes lack the hidden shards. The renewals continue meanwhile.
+    async fn switch_after_standby(
+        &self,
+        name: &str,
+        number: u64,
+        changes: &Changes,
+    ) -> Result<(), CallError> {
+        let mut maybe_applied = false;
+        loop {
+            let Err(error) = self.writer.keyspace(name).switch_shards(number).send().await else {
+                return Ok(());
+            };
+            maybe_applied |= error.maybe_applied;
+            let may_await_standby = error.is_temporary() && error.code() != Some("NO_QUORUM");
+            if !(may_await_standby && self.has_standby().await.unwrap_or(false)) {
+                return Err(CallError { maybe_applied, ..error });
+            }
+            changes.announce(&format!("still waiting: {error}"));
+            sleep(SWITCH_EVERY).await;
+        }
+    }
+
+    async fn explain_wait(&self, name: &str, changes: &Changes) {
+        if self.has_standby().await.unwrap_or(false) {
+            changes.announce(&format!(
+                "waiting until the standby nodes have the new shards of keyspace {name}; `quorate status` shows these \
+                 nodes. To skip the wait, press Ctrl-C, and repeat the command with --without-standby"
+            ));
+        }
+    }
+
+    /// Whether the cluster has standby nodes, according to a majority.
+    async fn has_standby(&self) -> Result<bool, CallError> {
+        let listed = self.client.nodes_in_detail(false).read(Read::Strong).send().await?;
+        Ok(!listed.standby_nodes.is_empty() || !listed.demoted_nodes.is_empty())
     }
 
     async fn send(

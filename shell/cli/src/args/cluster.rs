@@ -77,12 +77,16 @@ pub enum DevCommand {
 Examples:
   quorate dev add
   quorate dev add --data --count 6        six data nodes, for balanced keyspaces
+  quorate dev add --standby --count 3     a second region, for `quorate standby switch`
   quorate dev add --zone b
   quorate dev add --data-dir /tmp/q
 
 The running `quorate dev` invites the next number, issues its certificate, and starts the node. A single node is first
 prepared and restarted. A second node stays a learner until you add a third node.
-After `quorate access enable`, log in as a user with the action operate.")]
+After `quorate access enable`, log in as a user with the action operate.
+
+To rehearse the loss of a region, start `quorate dev` with --no-restart, add standby nodes, kill the voters, and run
+`quorate recover run` with the directory of a standby node. The lost nodes are not started again, and their files stay.")]
     Add(DevAdd),
     /// Retire a node of the running cluster, and wait until it has handed over its data.
     Remove(DevRemove),
@@ -97,7 +101,10 @@ pub struct DevAdd {
     /// Add data nodes, which keep only shards of balanced keyspaces; the default once there are 7 voters
     #[arg(long)]
     pub data: bool,
-    /// Zone of the new nodes [default: the zone with the fewest nodes, if the cluster has zones]
+    /// Add standby nodes, which copy the Raft keyspaces without a vote; with --data, they stand by as data nodes
+    #[arg(long)]
+    pub standby: bool,
+    /// Zone of the new nodes [default: their side's zone with the fewest nodes, if the cluster has zones]
     #[arg(long, value_name = "ZONE", value_parser = parse_zone)]
     pub zone: Option<String>,
     /// The login.

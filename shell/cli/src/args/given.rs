@@ -55,6 +55,14 @@ fn rule(ids: &'static [&'static str], reason: &str) -> Vec<Rule> {
     vec![(ids, reason.to_owned())]
 }
 
+/// The rule of a command that has its keyspace as an argument.
+fn of_named_keyspace(name: &str, connection: &Connection) -> Vec<Rule> {
+    match name == connection.keyspace {
+        true => Vec::new(),
+        false => rule(&KEYSPACE, &format!("the command applies to keyspace {name:?}")),
+    }
+}
+
 impl GivenOptions {
     /// The options of a command and its subcommands.
     pub fn of(mut matches: &ArgMatches) -> GivenOptions {
@@ -169,11 +177,10 @@ impl GivenOptions {
                     KeyspaceCommand::Place(args) => (&args.name, &args.connection),
                     KeyspaceCommand::Delete(args) => (&args.name, &args.connection),
                 };
-                match *name == connection.keyspace {
-                    true => Vec::new(),
-                    false => rule(&KEYSPACE, &format!("the command applies to keyspace {name:?}")),
-                }
+                of_named_keyspace(name, connection)
             }
+            Command::Placer(PlacerCommand::LeadIn(args)) => of_named_keyspace(&args.name, &args.connection),
+            Command::Standby(_) => [whole_cluster(), self.of_dry_run()].concat(),
             Command::Role(RoleCommand::Grant(_) | RoleCommand::Revoke(_))
             | Command::Access(AccessCommand::Check(_)) => Vec::new(),
             Command::User(_) | Command::Role(_) | Command::Token(_) => {
@@ -210,7 +217,7 @@ impl GivenOptions {
                 rule(&HTTP, "with --data-dir, the command asks no cluster")
             }
             Command::Restore(args) if args.dry_run => {
-                [rule(&HTTP, only_file), rule(&["replace"], only_file)].concat()
+                [rule(&HTTP, only_file), rule(&["replace", "without_standby"], only_file)].concat()
             }
             Command::Backup(_) | Command::Restore(_) => self.waits(backup_commands::PATIENCE),
             Command::Export(args) if args.etcd_snapshot.is_none() => {
@@ -257,10 +264,11 @@ impl GivenOptions {
             }
             _ => Vec::new(),
         };
-        match self.has("dry_run") {
-            true => [own, rule(&["wait"], "a dry run has nothing to wait for")].concat(),
-            false => own,
-        }
+        [own, self.of_dry_run()].concat()
+    }
+
+    fn of_dry_run(&self) -> Vec<Rule> {
+        if self.has("dry_run") { rule(&["wait"], "a dry run has nothing to wait for") } else { Vec::new() }
     }
 
     /// The rule of a command that has a shortest time limit.

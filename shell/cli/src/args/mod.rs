@@ -25,6 +25,7 @@ mod probe;
 pub mod provisional;
 mod recover;
 pub mod slow;
+mod standby;
 pub mod stream;
 mod style;
 mod top;
@@ -60,10 +61,11 @@ pub use node::{
     PromoteNode, Rebuild, RemoveNode, ReplaceNode, ResizeNodes, UpdateNode,
 };
 pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleCommand, RoleGrant, SetRole};
-pub use placer::{NamedShard, PlaceKeyspace, PlacerCommand, ShardCommand, ShowPlacer};
+pub use placer::{LeadIn, NamedShard, PlaceKeyspace, PlacerCommand, ShardCommand, ShowPlacer};
 pub use plan::Plan;
 pub use probe::Probe;
 pub use recover::{RecoverArgs, RecoverCommand, RecoverRun, RecoveryConsent};
+pub use standby::{StandbyArgs, StandbyCommand, SwitchSides};
 pub use top::Top;
 pub use txn::{Pipeline, Txn};
 pub use upgrade::{UpgradeArgs, UpgradeCommand};
@@ -178,7 +180,10 @@ space until their history is compacted: see `quorate compact`.")]
     /// List, add, remove and replace the cluster's nodes.
     #[command(display_order = Purpose::Cluster)]
     Node(NodeArgs),
-    /// Show or hold the placer, which spreads the shards of balanced keyspaces over the nodes.
+    /// Move the cluster to its standby nodes in another region.
+    #[command(display_order = Purpose::Cluster)]
+    Standby(StandbyArgs),
+    /// Show or hold the placer, which spreads the shards of balanced keyspaces, and choose the leaders' zones.
     #[command(
         subcommand,
         after_help = "\
@@ -186,6 +191,7 @@ Examples:
   quorate placer show
   quorate placer hold
   quorate placer release
+  quorate placer lead-in orders eu-west-1a
 
 During a hold, moves under way continue, but no replica is repaired and no leaving node is emptied."
     )]

@@ -123,7 +123,8 @@ Examples:
   quorate node list --json
 
 STATE says whether a node runs and is accepted. MEMBERSHIP says whether it is invited, a learner, a voter, a data node,
-leaving or lost. The list is the view of one node and needs no majority, so other nodes may see different states.")]
+a standby node, leaving or lost. During a switch, a demoted voter is becoming a standby node. The list is the view of
+one node and needs no majority, so other nodes may see different states.")]
 pub struct ListNodes {
     /// Wait until no change is under way, and show the progress; an unused invitation is no such change
     #[arg(long)]
@@ -143,13 +144,17 @@ Examples:
   quorate node add 3 --peer 10.0.0.4:7500 --ca-key ca.key > 3.token
   quorate server --data-dir /var/lib/quorate --join-token 3.token        on the new machine
   quorate node add 3 --peer 10.0.0.4:7500 --wait > /dev/null             wait until node 3 votes
+  quorate node add 5 --peer 10.9.0.1:7500 --standby > 5.token            a copy in another region
 
 Standard output has only the token, which admits one empty disk within an hour. With --ca-key, the token also holds the
 node's certificate and key: keep it secret. Without it, the node needs a certificate in its configuration's [tls].
 With --wait, the token is printed first, and the command then waits for the node that you start with it.
 
 The node copies the data as a learner, and becomes a voter when it has caught up. A second node waits for a third node,
-because two voters survive no failure. A single node needs `quorate node prepare` before others can join.")]
+because two voters survive no failure. A single node needs `quorate node prepare` before others can join.
+
+A standby node copies the Raft keyspaces, and never votes by itself. `quorate standby switch` makes it a voter, as does
+`quorate recover run` after the loss of all voters. With --standby --data, the node becomes a data node then.")]
 pub struct AddNode {
     /// Number of the new node; the number of a removed node may be used again
     #[arg(value_name = "NODE")]
@@ -169,6 +174,9 @@ pub struct AddNode {
     /// Make it a data node, which keeps only shards of balanced keyspaces; the default once there are 7 voters
     #[arg(long, conflicts_with = "learner")]
     pub data: bool,
+    /// Make it a standby node, for which no write waits
+    #[arg(long, conflicts_with = "learner")]
+    pub standby: bool,
     /// Options of the change.
     #[command(flatten)]
     pub options: ChangeOptions,
@@ -239,7 +247,7 @@ Examples:
 
 For nodes that share a configuration with [discovery], and so need no token. The command waits until each surplus node
 has left, but does not wait for invited nodes. It cancels the removal of a node below COUNT, and never declares a disk
-lost. Repeat it after an interruption.")]
+lost. It removes no standby node. Repeat it after an interruption.")]
 pub struct ResizeNodes {
     /// The new number of nodes, at least 3
     #[arg(value_name = "COUNT", value_parser = clap::value_parser!(u64).range(3..=types::limits::NODES_MAX as u64))]

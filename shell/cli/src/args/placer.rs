@@ -13,6 +13,34 @@ pub enum PlacerCommand {
     Hold(StatusArgs),
     /// End the hold.
     Release(StatusArgs),
+    /// Keep the leaders of a keyspace in some zones, near its clients.
+    LeadIn(LeadIn),
+}
+
+/// `quorate placer lead-in`.
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("keyspace", |keyspace| keyspace.hide(true)),
+    after_help = "\
+Examples:
+  quorate placer lead-in orders eu-west-1a eu-west-1b
+  quorate placer lead-in meta eu-west-1a        the group with the keyspaces, the nodes and the users
+  quorate placer lead-in orders                 end the preference
+
+The command works for every Raft keyspace, and moves no replica. A shard without a running voter in these zones is led
+elsewhere. Name a zone of each region, so that the preference outlasts a switch to the standby nodes.
+`quorate placer show` lists the nodes' zones and all preferences."
+)]
+pub struct LeadIn {
+    /// A Raft keyspace, or meta
+    #[arg(value_name = "KEYSPACE")]
+    pub name: String,
+    /// The zones, which replace any earlier zones; without a zone, the preference ends
+    #[arg(value_name = "ZONE")]
+    pub zones: Vec<String>,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
 }
 
 /// `quorate placer show`.

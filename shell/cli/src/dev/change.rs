@@ -69,9 +69,15 @@ pub async fn run(command: DevCommand, dir: &Path, json: bool) -> Result<(), Fail
     Ok(())
 }
 
-fn smallest_zone(nodes: &Nodes) -> Option<String> {
-    let zones = || nodes.nodes.iter().filter_map(|node| node.zone.as_ref());
-    zones().min_by_key(|zone| zones().filter(|other| other == zone).count()).cloned()
+/// The zone with the fewest nodes on one side. In a cluster with zones, the first standby node gets a new zone.
+fn default_zone(nodes: &NodesInDetail, is_standby: bool) -> Option<String> {
+    let all = || nodes.cluster.nodes.iter().filter_map(|node| Some((node.node, node.zone.as_ref()?)));
+    let of_side = || all().filter(|(node, _)| nodes.standby_nodes.contains(node) == is_standby);
+    let smallest = of_side().min_by_key(|(_, zone)| of_side().filter(|(_, other)| other == zone).count());
+    if smallest.is_none() && is_standby && all().next().is_some() {
+        return (2..).map(|number| format!("region-{number}")).find(|new| all().all(|(_, zone)| zone != new));
+    }
+    smallest.map(|(_, zone)| zone.clone())
 }
 
 impl RunningCluster {
@@ -95,8 +101,8 @@ impl RunningCluster {
     }
 
     async fn add(&self, args: &DevAdd) -> Result<(), Failure> {
-        let before = nodes::current(&self.client).await?;
-        let node = self.free_number(&before)?;
+        let before = nodes::current_in_detail(&self.client).await?;
+        let node = self.free_number(&before.cluster)?;
         let new_ports = DevNodes { numbers: [node].into(), has_peers: true };
         self.ports.without_kafka().claim(&new_ports).await.map_err(|(address, error)| {
             Failure::error(format!("node {node} cannot listen on {address}: {error}; nothing was changed"))
@@ -105,10 +111,10 @@ impl RunningCluster {
         if self.directory.founders == 1 {
             self.prepare().await?;
         }
-        let zone = args.zone.clone().or_else(|| smallest_zone(&before));
+        let zone = args.zone.clone().or_else(|| default_zone(&before, args.standby));
         let new = NewNode { peer: self.ports.peer(node).to_string(), zone, ..NewNode::default() };
-        let invite = if args.data { Client::add_data_node } else { Client::add_node };
-        let token = nodes::submit(invite(&self.client, node.into(), &new)).await?.into_result().token;
+        let invitation = nodes::invitation(&self.client, node.into(), &new, args.standby, args.data);
+        let token = nodes::submit(invitation).await?.into_result().token;
         let token = token.ok_or_else(|| {
             Failure::error(format!("another process has joined as node {node}")).next("repeat this command")
         })?;

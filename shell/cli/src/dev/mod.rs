@@ -4,6 +4,7 @@
 //! When the command is killed, its pipe to each node closes, and the node stops.
 
 mod change;
+mod recoveries;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,6 +17,7 @@ use crate::{
     failure::{Failure, note},
     output::{coloured_line, say},
 };
+use recoveries::Recoveries;
 
 /// Interval at which the directory is checked for added and removed nodes.
 const FOLLOW_EVERY: Duration = Duration::from_millis(100);
@@ -39,6 +41,7 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
         &args.kafka,
     )?;
     let layout = Layout::open(&args.data_dir, args.nodes)?;
+    let mut recoveries = Recoveries::before_start(layout.directory().clone())?;
     let (directory, first_nodes) = (layout.directory().clone(), layout.nodes()?.numbers);
     for (node, zone) in first_nodes.iter().zip(args.zones.iter().cycle()) {
         if directory.zone(*node)?.is_none() {
@@ -56,6 +59,7 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
     let (mut supervisor, mut events) =
         Supervisor::start(layout, Ports::new(args.http_port), !args.no_restart, apis).await?;
     let mut unsettled = first_nodes.clone();
+    let mut advice = endpoints_advice(supervisor.ports(), &first_nodes);
     let (mut stopping, mut last_failure) = (false, None);
     let mut ticks = interval(FOLLOW_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -66,7 +70,7 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
                 // A node that has just stopped for its restart is idle only until the directory is followed.
                 let was_idle = supervisor.is_idle();
                 if !stopping {
-                    follow(&mut supervisor, &mut last_failure);
+                    follow(&mut supervisor, &mut recoveries, &mut last_failure).await;
                 }
                 if was_idle && supervisor.is_idle() && events.is_empty() {
                     break;
@@ -87,12 +91,24 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
             }
         };
         show(&event, json);
-        if matches!(event.what, EventKind::Ready { .. })
-            && unsettled.remove(&event.node)
+        if json || stopping || !matches!(event.what, EventKind::Ready { .. } | EventKind::Removed) {
+            continue;
+        }
+        let Some(nodes) = directory.nodes().ok().map(|nodes| nodes.numbers).filter(|it| !it.is_empty())
+        else {
+            continue;
+        };
+        let current = endpoints_advice(supervisor.ports(), &nodes);
+        if unsettled.remove(&event.node) && unsettled.is_empty() {
+            say!("{}", how_to_try(supervisor.ports(), &nodes));
+            advice = current;
+        } else if event.what == EventKind::Removed
             && unsettled.is_empty()
-            && !json
+            && events.is_empty()
+            && current != advice
         {
-            say!("{}", how_to_try(supervisor.ports(), &first_nodes));
+            current.iter().for_each(|advice| say!("other commands reach the nodes after:\n  {advice}"));
+            advice = current;
         }
     }
     supervisor.finished().await;
@@ -105,8 +121,9 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
 }
 
 /// Follows the directory. A failure does not stop the running nodes, and is reported once.
-fn follow(supervisor: &mut Supervisor, last_failure: &mut Option<String>) {
-    let failure = supervisor.follow_directory().err();
+async fn follow(supervisor: &mut Supervisor, recoveries: &mut Recoveries, last_failure: &mut Option<String>) {
+    let recovered = recoveries.follow(supervisor.ports()).await.map_err(Failure::from);
+    let failure = supervisor.follow_directory().and(recovered).err();
     if let Some(failure) = failure.as_ref().filter(|failure| last_failure.as_ref() != Some(&failure.message))
     {
         note(&failure.message, failure.next_step.as_deref());

@@ -18,7 +18,7 @@ use survey::plan::Cluster;
 use types::{ErrorCode, Reason};
 
 use super::{
-    client_for, current, failed_change,
+    client_for, current_in_detail, failed_change, invitation,
     report::{self, DRY_RUN, losses, note_warnings, standing},
     submit,
     wait::{self, Goal},
@@ -32,16 +32,15 @@ use crate::{
 };
 
 pub(super) async fn add(args: AddNode, json: bool) -> Result<(), Failure> {
-    let AddNode { node, peer, addresses, ca_key, learner, data, options, connection } = args;
+    let AddNode { node, peer, addresses, ca_key, learner, data, standby, options, connection } = args;
     check_key(ca_key.as_deref())?;
     let client = client_for(&connection, &options).await?;
     let new = new_node(peer, addresses, learner, &options);
-    let change =
-        submit(if data { client.add_data_node(node, &new) } else { client.add_node(node, &new) }).await?;
+    let change = submit(invitation(&client, node, &new, standby, data)).await?;
     let token = token_of(&change, ca_key.as_deref())?;
     print_token(change.json(), token.as_deref(), json);
     if !json {
-        tell!("{}", invitation(&change));
+        tell!("{}", next_steps(&change, standby));
         note_warnings(&change.json());
     }
     conclude(&client, Goal::Joined(node), node, &options, json).await
@@ -65,12 +64,18 @@ pub(super) async fn replace(args: ReplaceNode, with: u64, json: bool) -> Result<
         let change = submit(client.replace_node(node, &replacement)).await?;
         return report::finish(&client, &change, &summary, goal, &options, json).await;
     };
-    let before = current(&client).await?;
+    let details = current_in_detail(&client).await?;
+    // After the old node's removal, a repeated command finds the role at the successor.
+    let model = if details.cluster.get(node).is_some() { node } else { with };
+    let (standby, data) =
+        (details.standby_nodes.contains(&model), details.standby_data_nodes.contains(&model));
+    let before = details.cluster;
     let is_new = before.get(with).is_none();
     let departure = if is_new { check_departure(&client, &before, node, &replacement).await? } else { None };
     // Until the replacement is recorded, the new node must not be promoted as a further voter.
     let learner = before.get(with).is_none_or(|listed| listed.replaces != Some(node));
-    let invited = submit(client.add_node(with, &new_node(peer, addresses, learner, &options))).await?;
+    let new = new_node(peer, addresses, learner, &options);
+    let invited = submit(invitation(&client, with, &new, standby, data)).await?;
     let token = token_of(&invited, ca_key.as_deref())?;
     let change = match is_new && options.dry_run {
         // The cluster cannot check a replacement by a node that it does not know.
@@ -91,7 +96,7 @@ pub(super) async fn replace(args: ReplaceNode, with: u64, json: bool) -> Result<
     }
     print_token(document.clone(), token.as_deref(), json);
     if !json {
-        tell!("{}\n{summary}", invitation(&invited));
+        tell!("{}\n{summary}", next_steps(&invited, standby));
         losses(&change).iter().for_each(|loss| note(loss, None));
         note_warnings(&document);
     }
@@ -105,9 +110,10 @@ async fn warnings_after_replacement(
     old: u64,
     json: bool,
 ) -> Result<Vec<String>, Failure> {
+    let listed = client.nodes_in_detail(false).send().await?;
     let mut nodes = invited.cluster.nodes.clone();
     nodes.iter_mut().filter(|new| new.node == invited.node).for_each(|new| new.replaces = Some(old));
-    let listed = client.nodes_in_detail(false).send().await?;
+    nodes.retain(|node| !listed.standby_nodes.contains(&node.replaces.unwrap_or(node.node)));
     let contracts = keyspaces::contracts(client, json).await?;
     let contracts = contracts.into_iter().map(|(name, contract)| (name, contract.known)).collect();
     Ok(Cluster::after_changes(&nodes, &listed.data_nodes, contracts).zone_warnings())
@@ -183,22 +189,28 @@ fn print_token(document: Value, token: Option<&str>, json: bool) {
     }
 }
 
-fn invitation(change: &NodeChange) -> String {
-    let node = change.node;
+fn next_steps(change: &NodeChange, is_standby: bool) -> String {
+    let (node, role) = (change.node, if is_standby { " as a standby node" } else { "" });
     let is_invited = change.cluster.get(node).is_some_and(|listed| listed.invitation_left_ms.is_some());
     match (is_invited, change.dry_run) {
         (false, _) => format!("node {node} has joined already, and needs no token"),
-        (true, true) => format!("node {node} would be invited"),
+        (true, true) => format!("node {node} would be invited{role}"),
         (true, false) => {
             let token = change.token.as_ref().and_then(|token| token.0.parse::<JoinToken>().ok());
             let settings =
                 Vec::from_iter(token.into_iter().flat_map(|token| token.setup.settings)).join(", ");
             let start = format!(
-                "node {node} is invited; start it with `quorate server --data-dir DIR --join-token FILE`"
+                "node {node} is invited{role}; start it with `quorate server --data-dir DIR --join-token FILE`"
             );
-            match settings.is_empty() {
+            let start = match settings.is_empty() {
                 true => start,
                 false => format!("{start}, and a --config with the other nodes' settings: {settings}"),
+            };
+            match is_standby {
+                true => format!(
+                    "{start}\nthe node then copies the data without a vote, and `quorate status` shows the lag"
+                ),
+                false => start,
             }
         }
     }

@@ -3,7 +3,7 @@
 use comfy_table::{Table, presets};
 use quorate::{
     Read,
-    api::nodes::{Membership, Node},
+    api::nodes::{Membership, Node, NodesInDetail},
 };
 
 use super::wait::{self, Goal};
@@ -27,8 +27,6 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
         say!("{}", answer.json());
         return Ok(());
     }
-    let is_data =
-        |node: &Node| node.membership == Membership::Learner && answer.data_nodes.contains(&node.node);
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     table.set_header(["NODE", "STATE", "DISK", "RELEASE", "ADDRESS", "MEMBERSHIP"]);
@@ -41,26 +39,39 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
             disk,
             cell(node.release.as_ref()),
             cell(node.peer.as_ref()),
-            if is_data(node) { "data".to_owned() } else { node.membership.to_string() },
+            role(&answer, node),
         ]);
     }
     say!("{table}");
     for node in &answer.cluster.nodes {
-        node.reason.iter().chain(&remarks(node, is_data(node))).for_each(|line| say!("{line}"));
+        node.reason.iter().chain(&remarks(&answer, node)).for_each(|line| say!("{line}"));
     }
     if answer.cluster.changing {
-        say!("a change is under way, and {:.0}% complete", answer.cluster.progress * 100.0);
+        let change = if answer.demoted_nodes.is_empty() { "a change" } else { "a switch" };
+        say!("{change} is under way, and {:.0}% complete", answer.cluster.progress * 100.0);
     }
     answer.waits.iter().for_each(|wait| say!("{}", wait.message));
     Ok(())
 }
 
-/// Lines about a node that joins or leaves.
-fn remarks(listed: &Node, is_data: bool) -> Vec<String> {
+/// The text in the column MEMBERSHIP.
+fn role(details: &NodesInDetail, listed: &Node) -> String {
+    match listed.membership {
+        Membership::Learner if details.standby_nodes.contains(&listed.node) => "standby".to_owned(),
+        Membership::Learner if details.data_nodes.contains(&listed.node) => "data".to_owned(),
+        Membership::Leaving if details.demoted_nodes.contains(&listed.node) => "demoted".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// Lines about a node that joins, leaves or stands by.
+fn remarks(details: &NodesInDetail, listed: &Node) -> Vec<String> {
     let node = listed.node;
+    let (is_data, is_standby) = (details.data_nodes.contains(&node), details.standby_nodes.contains(&node));
+    let flag = if is_standby { " --standby" } else { "" };
     let invitation = listed.invitation_left_ms.map(|left_ms| match left_ms {
         0 => format!(
-            "the invitation of node {node} has expired: repeat `quorate node add`, or remove the node"
+            "the invitation of node {node} has expired: repeat `quorate node add{flag}`, or remove the node"
         ),
         _ => format!("the invitation of node {node} ends in {}", readable_seconds(left_ms / 1_000)),
     });
@@ -70,5 +81,13 @@ fn remarks(listed: &Node, is_data: bool) -> Vec<String> {
         listed.replaces.filter(|old| *old != node).map(|old| format!("node {node} replaces node {old}"));
     let paces = listed.report.filter(|report| report.pacing);
     let paces = paces.map(|_| format!("node {node} slows down writes, so that a learner can catch up"));
-    [invitation.or_else(|| wait::step_of(listed)), waits, replaces, paces].into_iter().flatten().collect()
+    let stands_by = match listed.membership {
+        Membership::Invited | Membership::Learner if details.standby_data_nodes.contains(&node) => {
+            Some(format!("node {node} stands by as a data node"))
+        }
+        Membership::Invited if is_standby => Some(format!("node {node} is invited as a standby node")),
+        _ => None,
+    };
+    let step = invitation.or_else(|| wait::step_of(details, listed));
+    [stands_by, step, waits, replaces, paces].into_iter().flatten().collect()
 }

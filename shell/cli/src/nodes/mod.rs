@@ -12,7 +12,8 @@ use std::time::Duration;
 use quorate::{
     Applied, Client, Read, Response, WriteCall,
     api::nodes::{
-        Membership, NodeChange, NodeUpdate, Nodes, Promotion, Removal, RemovalCancellation, Replacement,
+        Membership, NewNode, NodeChange, NodeUpdate, Nodes, NodesInDetail, Promotion, Removal,
+        RemovalCancellation, Replacement,
     },
 };
 use tokio::time::timeout;
@@ -27,7 +28,7 @@ use crate::{
     failure::{Exit, Failure},
     output::{say, tell},
 };
-pub use report::{losses, standing};
+pub use report::{DRY_RUN, losses, standing};
 use wait::Goal;
 
 /// Shortest time limit of a disk's replacement: followers may lag, and registers are decided anew.
@@ -66,6 +67,29 @@ pub async fn current(client: &Client) -> Result<Nodes, Failure> {
     Ok(client.nodes().read(Read::Strong).send().await?.into_result())
 }
 
+/// The nodes after all earlier changes, with their roles.
+///
+/// # Errors
+/// If no majority responds.
+pub async fn current_in_detail(client: &Client) -> Result<NodesInDetail, Failure> {
+    Ok(client.nodes_in_detail(false).read(Read::Strong).send().await?.into_result())
+}
+
+/// The call that invites a node with the flags `--standby` and `--data`.
+pub fn invitation(
+    client: &Client,
+    node: u64,
+    new: &NewNode,
+    is_standby: bool,
+    is_data: bool,
+) -> WriteCall<NodeChange> {
+    match (is_standby, is_data) {
+        (true, _) => client.add_standby_node(node, new, is_data),
+        (false, true) => client.add_data_node(node, new),
+        (false, false) => client.add_node(node, new),
+    }
+}
+
 /// Requests a change of the nodes.
 ///
 /// # Errors
@@ -85,7 +109,10 @@ fn failed_change(error: CallError) -> Failure {
 }
 
 /// A client for a change. Before a wait, it learns the other nodes, because the named nodes may leave.
-async fn client_for(connection: &Connection, options: &ChangeOptions) -> Result<Client, Failure> {
+///
+/// # Errors
+/// If the connection's options are invalid.
+pub async fn client_for(connection: &Connection, options: &ChangeOptions) -> Result<Client, Failure> {
     let client = connection.client()?;
     if options.waits() {
         wait::follow(&client).await;

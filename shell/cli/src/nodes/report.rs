@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The last line of a dry run.
-pub(super) const DRY_RUN: &str = "dry run: nothing was changed";
+pub const DRY_RUN: &str = "dry run: nothing was changed";
 
 /// Prints the result of a change, and waits for its end if the options ask for that.
 pub(super) async fn finish(
@@ -80,13 +80,16 @@ pub fn losses(change: &NodeChange) -> Vec<String> {
 }
 
 /// Describes a node whose change is complete, and the cluster's voters.
-pub fn standing(NodesInDetail { cluster: nodes, data_nodes, .. }: &NodesInDetail, node: u64) -> String {
+pub fn standing(details: &NodesInDetail, node: u64) -> String {
+    let NodesInDetail { cluster: nodes, data_nodes, standby_nodes, demoted_nodes, .. } = details;
     let voters = nodes.nodes.iter().filter(|listed| listed.membership == Membership::Voter);
     let voters: Vec<String> = voters.map(|voter| voter.node.to_string()).collect();
     let state = match nodes.get(node) {
         None => "is removed".to_owned(),
         Some(listed) => match listed.membership {
             Membership::Voter => "is a voter".to_owned(),
+            Membership::Leaving if demoted_nodes.contains(&node) => "is becoming a standby node".to_owned(),
+            Membership::Learner if standby_nodes.contains(&node) => "is a standby node".to_owned(),
             Membership::Learner if data_nodes.contains(&node) => "is a data node".to_owned(),
             Membership::Learner if voters.len() == 1 && !listed.manual_promotion => {
                 format!(

@@ -120,7 +120,7 @@ pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<NodesInDe
                 let listed = answer.into_result();
                 answered = Instant::now();
                 let Some(part) = goal.progress(&listed.cluster)? else { return Ok(listed) };
-                let NodesInDetail { cluster: nodes, waits, .. } = listed;
+                let waits = &listed.waits;
                 let stall = waits.iter().find(|wait| wait.stalled);
                 stalled_since = stall.is_some().then(|| stalled_since.unwrap_or(answered));
                 let has_lasted = stalled_since.is_some_and(|since| since.elapsed() >= ADVISE_AFTER);
@@ -129,7 +129,7 @@ pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<NodesInDe
                     Some(wait) => format!("waiting for node {}", wait.node),
                     None => {
                         let handover = waits.iter().find(|wait| wait.reason == "handover");
-                        handover.map_or_else(|| activity(&nodes), |wait| wait.message.clone())
+                        handover.map_or_else(|| activity(&listed), |wait| wait.message.clone())
                     }
                 };
                 display.show(part, &text);
@@ -148,19 +148,22 @@ pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<NodesInDe
 }
 
 /// The steps that the cluster is taking.
-fn activity(nodes: &Nodes) -> String {
-    let steps: Vec<String> = nodes.nodes.iter().filter_map(step_of).collect();
+fn activity(details: &NodesInDetail) -> String {
+    let steps = Vec::from_iter(details.cluster.nodes.iter().filter_map(|node| step_of(details, node)));
     if steps.is_empty() { "the groups change their voters".to_owned() } else { steps.join("; ") }
 }
 
 /// The step that a joining or leaving node is taking.
-pub fn step_of(node: &Node) -> Option<String> {
+pub fn step_of(details: &NodesInDetail, node: &Node) -> Option<String> {
     let step = match (node.membership, &node.report) {
         _ if !node.changing => return None,
         (Membership::Voter | Membership::Other, _) => return None,
         (Membership::Invited, _) => "is invited, and has not joined yet".to_owned(),
         (Membership::Lost, _) => "is taken out of all groups".to_owned(),
         _ if !node.reachable => "cannot be reached".to_owned(),
+        (Membership::Leaving, _) if details.demoted_nodes.contains(&node.node) => {
+            "hands over its votes, and becomes a standby node".to_owned()
+        }
         (Membership::Leaving, _) => "hands over its data".to_owned(),
         (Membership::Learner, None) => "begins to copy the data".to_owned(),
         (Membership::Learner, Some(report)) => format!(

@@ -91,8 +91,8 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
         };
         return Err(Failure::error(message).next(next));
     }
-    let (target, mut changes) =
-        (Target::new(client, &fastrand::u128(..).to_le_bytes(), false), Changes::new(json));
+    let target = Target::new(client, &fastrand::u128(..).to_le_bytes(), false);
+    let (target, mut changes) = (target.without_standby(args.without_standby), Changes::new(json));
     let job = ReshardJob { target: &target, wanted, survey: &survey, is_checked, json };
     match Interruption::listen()?.guard(Box::pin(job.run(new, &mut changes))).await {
         Ok(()) => Ok(()),
