@@ -69,6 +69,8 @@ type route struct {
 
 type nodes struct {
 	scheme string
+	// named has the endpoints that the program gave.
+	named []string
 	// zone is the client's zone, if it has one.
 	zone string
 	// probe checks a failed node.
@@ -82,6 +84,7 @@ type nodes struct {
 
 func newNodes(endpoints []string, zone string, probe func(*node)) *nodes {
 	n, first := &nodes{scheme: "http://", zone: zone, probe: probe, routes: map[string]route{}}, rand.N(len(endpoints))
+	n.named = slices.Clone(endpoints)
 	for _, endpoint := range slices.Concat(endpoints[first:], endpoints[:first]) {
 		n.all = append(n.all, &node{endpoint: endpoint})
 		if strings.HasPrefix(endpoint, "https://") {
@@ -243,25 +246,31 @@ func (c *Client) probe(failed *node) {
 
 // RefreshNodes reads the cluster's nodes, and adds the voters and data nodes to the endpoints. Calls then bypass a
 // proxy. These addresses get the login, and use TLS if any named endpoint does. Nodes that have left are dropped.
+// A standby node gets calls only if it is a named endpoint, or in the client's zone.
 func (c *Client) RefreshNodes(ctx context.Context) error {
 	var wire struct {
 		Nodes []struct {
-			Node             int
-			Membership, HTTP string
-			Changing         bool
+			Node                   int
+			Membership, HTTP, Zone string
+			Changing               bool
 		}
-		DataNodes []int `json:"data_nodes"`
+		DataNodes    []int `json:"data_nodes"`
+		StandbyNodes []int `json:"standby_nodes"`
 	}
 	if _, err := c.request(read, "GET", "/v1/nodes").param("read", Strong).send(ctx, &wire); err != nil {
 		return err
 	}
 	var listed []string
 	for _, each := range wire.Nodes {
+		endpoint, isNear := c.nodes.scheme+each.HTTP, each.Zone != "" && each.Zone == c.nodes.zone
+		if slices.Contains(wire.StandbyNodes, each.Node) && !isNear && !slices.Contains(c.nodes.named, endpoint) {
+			continue
+		}
 		hasData := each.Membership == "learner" && slices.Contains(wire.DataNodes, each.Node) && !each.Changing
 		// A node that listens on all addresses may not know its host.
 		host, _, err := net.SplitHostPort(each.HTTP)
 		if (each.Membership == "voter" || hasData) && err == nil && !net.ParseIP(host).IsUnspecified() {
-			listed = append(listed, c.nodes.scheme+each.HTTP)
+			listed = append(listed, endpoint)
 		}
 	}
 	if len(listed) > 0 {

@@ -11,7 +11,7 @@ import pytest
 from test_policy import RECEIPT
 from test_resilience import PATIENT, Node, started
 
-from quorate import AsyncClient, BreakerPolicy, Client, InvalidArgumentError
+from quorate import AsyncClient, BreakerPolicy, Client, InvalidArgumentError, NodeList
 from quorate._sync.client import PROBE_EVERY_S
 
 Connect = Callable[..., Client]
@@ -64,6 +64,14 @@ def test_the_argument_or_the_environment_names_the_zone(
 ) -> None:
     monkeypatch.setenv("QUORATE_ZONE", variable)
     assert readers(connect(zone=zone), 6) == expected
+
+
+def test_standby_nodes_are_used_only_if_named_or_near() -> None:
+    common = {"state": "active", "peer": None, "membership": "learner"}
+    nodes = [{**common, "node": node, "http": f"node:{node}", "zone": zone} for node, zone in enumerate("abcc")]
+    listed = NodeList.parse({"nodes": nodes, "data_nodes": [0, 1, 2, 3], "standby_nodes": [1, 2, 3]})
+    assert listed.endpoints("http") == ["http://node:0"]
+    assert listed.endpoints("http", ["http://node:3"], "b") == ["http://node:0", "http://node:1", "http://node:3"]
 
 
 def test_a_zone_is_text(connect: Connect) -> None:

@@ -105,7 +105,8 @@ export class Client {
 
   /**
    * Reads the cluster's nodes, and adds the voters and data nodes to the endpoints. Calls then bypass a proxy. These
-   * addresses get the login, and use TLS if any named endpoint does. Nodes that have left are dropped.
+   * addresses get the login, and use TLS if any named endpoint does. Nodes that have left are dropped. A standby node
+   * gets calls only if it is a named endpoint, or in the client's zone.
    */
   async refreshNodes(options?: CallOptions): Promise<void> {
     const request = { method: 'GET', path: '/nodes', kind: 'read' } as const;

@@ -39,6 +39,7 @@ export class Nodes {
   #all: Node[];
   readonly #routes = new Map<string, { header: string; leaders: string[]; level: string | undefined }>();
   readonly #scheme: string;
+  readonly #named: readonly string[];
   /** The client's zone, with one character for each byte as in a header. */
   readonly #zone: string;
 
@@ -49,6 +50,7 @@ export class Nodes {
     zone?: string,
   ) {
     this.#zone = toBinary(zone ?? '');
+    this.#named = endpoints;
     const first = Math.floor(Math.random() * endpoints.length);
     this.#all = [...endpoints.slice(first), ...endpoints.slice(0, first)].map((endpoint) => new Node(endpoint));
     this.#scheme = endpoints.some((endpoint) => endpoint.startsWith('https:')) ? 'https' : 'http';
@@ -125,14 +127,17 @@ export class Nodes {
     return undefined;
   }
 
-  /** Takes the cluster's list of nodes. */
-  follow({ nodes, data_nodes = [] }: WireNodes): void {
+  /** Takes the cluster's list of nodes. A standby node counts only if it is named, or in the client's zone. */
+  follow({ nodes, data_nodes = [], standby_nodes = [] }: WireNodes): void {
     const listed = new Set<string>();
-    for (const { node, membership = 'voter', changing, http } of nodes) {
+    for (const { node, membership = 'voter', changing, http, zone } of nodes) {
       const serves = membership === 'voter' || (membership === 'learner' && data_nodes.includes(node) && !changing);
       const url = `${this.#scheme}://${http}`;
       // A node that listens on all addresses may not know its host.
-      if (serves && http && !/^(0\.0\.0\.0|\[::\]):/.test(http) && URL.canParse(url)) listed.add(new URL(url).origin);
+      if (!serves || !http || /^(0\.0\.0\.0|\[::\]):/.test(http) || !URL.canParse(url)) continue;
+      const { origin } = new URL(url);
+      const isNear = !!zone && toBinary(zone) === this.#zone;
+      if (!standby_nodes.includes(node) || isNear || this.#named.includes(origin)) listed.add(origin);
     }
     if (listed.size === 0) return;
     this.#all = this.#all.filter((node) => !node.wasListed || listed.has(node.endpoint));
@@ -144,8 +149,9 @@ export class Nodes {
 }
 
 export interface WireNodes {
-  nodes: { node: number; membership?: string; changing?: boolean; http: string | null }[];
+  nodes: { node: number; membership?: string; changing?: boolean; http: string | null; zone?: string | null }[];
   data_nodes?: number[];
+  standby_nodes?: number[];
 }
 
 /** Returns a key's slot in Redis Cluster: CRC-16/XMODEM of the key, or of its `{tag}`. */

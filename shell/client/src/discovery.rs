@@ -37,7 +37,7 @@ impl Client {
 
     /// Reads the cluster's nodes from a majority, and sends later calls to voters and data nodes. Their HTTP addresses
     /// get the client's token and certificate, and use TLS if any named endpoint does. A named endpoint stays in use
-    /// until the cluster has listed it and no longer does.
+    /// until the cluster has listed it and no longer does. A standby node gets calls only if it is a named endpoint.
     ///
     /// # Errors
     /// If no majority responds. The client then keeps its nodes.
@@ -48,8 +48,12 @@ impl Client {
             membership => membership == Membership::Voter,
         };
         let scheme = if self.endpoints().iter().any(Endpoint::is_https) { "https" } else { "http" };
-        let current: Vec<Endpoint> =
-            listed.cluster.nodes.iter().filter(serves).filter_map(|node| endpoint_of(node, scheme)).collect();
+        let usable = |node: &Node| {
+            let endpoint = endpoint_of(node, scheme)?;
+            let is_primary = !listed.standby_nodes.contains(&node.node);
+            (is_primary || self.endpoints().contains(&endpoint)).then_some(endpoint)
+        };
+        let current: Vec<Endpoint> = listed.cluster.nodes.iter().filter(serves).filter_map(usable).collect();
         if !current.is_empty() {
             // The lock orders concurrent refreshes.
             let mut policies = lock(&self.shared.policies);

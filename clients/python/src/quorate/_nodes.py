@@ -69,18 +69,26 @@ class NodeList:
     """Estimate of the completed part of the changes, from 0 to 1."""
     data_nodes: frozenset[int] = frozenset()
     """The data nodes, whose membership stays `learner`. The result of a change does not name them."""
+    standby_nodes: frozenset[int] = frozenset()
+    """Those data nodes that are standby nodes."""
 
     @staticmethod
     def parse(said: Mapping[str, Any]) -> NodeList:
         """Parses the list."""
         nodes = {node["node"]: NodeInfo.parse(node) for node in said["nodes"]}
-        return NodeList(
-            nodes, said.get("changing", False), said.get("progress", 1.0), frozenset(said.get("data_nodes", ()))
-        )
+        data_nodes, standby_nodes = (frozenset(said.get(name, ())) for name in ("data_nodes", "standby_nodes"))
+        return NodeList(nodes, said.get("changing", False), said.get("progress", 1.0), data_nodes, standby_nodes)
 
-    def endpoints(self, scheme: str) -> list[str]:
-        """Returns the serving nodes' endpoints. A node that listens on all addresses may not know its host."""
-        addresses = [node.http for node in self.nodes.values() if self._serves(node) and node.http]
+    def endpoints(self, scheme: str, named: Sequence[str] = (), zone: str = "") -> list[str]:
+        """Returns the serving nodes' endpoints. A standby node counts only if it is among the `named` endpoints, or in
+        the `zone`. A node that listens on all addresses may not know its host.
+        """
+
+        def is_wanted(node: NodeInfo) -> bool:
+            is_near = bool(zone) and node.zone == zone
+            return node.node not in self.standby_nodes or is_near or f"{scheme}://{node.http}" in named
+
+        addresses = [node.http for node in self.nodes.values() if self._serves(node) and is_wanted(node) and node.http]
         return [f"{scheme}://{address}" for address in addresses if not address.startswith(("0.0.0.0:", "[::]:"))]
 
     def _serves(self, node: NodeInfo) -> bool:

@@ -78,7 +78,8 @@ class Client:
         self._phases = phases
         self._dice = random.SystemRandom()
         self._budget = RetryBudget(self._retry.budget_burst, self._retry.budget_percent / 100)
-        self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)), breaker, named_zone(zone))
+        self._zone = named_zone(zone)
+        self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)), breaker, self._zone)
         self._bulkheads = PerProcess(lambda: Bulkheads(bulkhead)) if bulkhead else None
         self._endpoints = Endpoints(self.endpoints)
         self._routes = Routes()
@@ -148,11 +149,12 @@ class Client:
         """Reads the cluster's nodes from a majority, and sends later calls to the voters and data nodes.
 
         These addresses get the client's credentials, and use TLS if any named endpoint does. A named endpoint stays in
-        use until the cluster has listed it and no longer does.
+        use until the cluster has listed it and no longer does. A standby node gets calls only if it is a named
+        endpoint, or in the client's zone.
         """
         scheme = "https" if any(endpoint.lower().startswith("https:") for endpoint in self.endpoints) else "http"
         listed = self.nodes.list(read="strong")
-        if current := listed.endpoints(scheme):
+        if current := listed.endpoints(scheme, self.endpoints, self._zone):
             with self._lock():
                 self._nodes.set_in_use(self._endpoints.follow(current))
 
