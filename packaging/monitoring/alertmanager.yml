@@ -46,6 +46,10 @@ inhibit_rules:
     target_matchers: [alertname = QuoratePlacerBlocked, 'cause =~ "full_.+"']
     equal: [cluster]
 
+  - source_matchers: [alertname = QuorateStandbyIncomplete]
+    target_matchers: [alertname = QuorateStandbyPartial]
+    equal: [cluster]
+
   - source_matchers: [alertname = QuorateNodeChangeSlow]
     target_matchers: [alertname = QuorateMoveSlow]
     equal: [cluster]

@@ -279,3 +279,45 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, keyspace: orders }
             exp_annotations: { summary: transactions in orders hold keys and wait for a shard; quorate status names it }
+
+  - name: the best informed node states the standby side's lag, and a standby node without a leader is no outage
+    interval: 1m
+    input_series:
+      - { series: 'quorate_standby_lag_seconds{instance="a"}', values: 1.5x3 90x3 }
+      - { series: 'quorate_standby_lag_seconds{instance="d"}', values: 600x7 }
+      - { series: 'quorate_standby_member{instance="d"}', values: 1x7 }
+      - { series: 'quorate_raft_has_leader{instance="d", keyspace="meta"}', values: 0x7 }
+    alert_rule_test:
+      - { alertname: QuorateStandbyLags, eval_time: 3m }
+      - { alertname: QuorateNoLeader, eval_time: 3m }
+      - alertname: QuorateStandbyCutOff
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: d }
+            exp_annotations: { summary: standby node d reaches no leader }
+      - alertname: QuorateStandbyLags
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: a promotion of the standby side would lose the writes of 1m 30s }
+
+  - name: standby nodes have time for their first copy, and a cluster without them has no alert
+    interval: 1m
+    input_series:
+      - { series: 'quorate_standby_lag_seconds{instance="a"}', values: 0x39 -1x40 }
+      - { series: 'quorate_standby_partial_keyspaces{instance="a"}', values: 0x39 2x40 }
+    alert_rule_test:
+      - { alertname: QuorateStandbyIncomplete, eval_time: 69m }
+      - { alertname: QuorateStandbyPartial, eval_time: 69m }
+      - { alertname: QuorateStandbyLags, eval_time: 71m }
+      - alertname: QuorateStandbyIncomplete
+        eval_time: 71m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: "the standby side has no complete copy, so a promotion could lose any write" }
+      - alertname: QuorateStandbyPartial
+        eval_time: 71m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: a promotion could keep a part of a transaction; quorate status names the keyspaces

@@ -9,8 +9,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
 
+      - alert: QuorateStandbyCutOff
+        expr: quorate_standby_member == 1 and on (instance) quorate_raft_has_leader == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "standby node {{ $labels.instance }} reaches no leader"
+
       - alert: QuorateNoLeader
-        expr: quorate_raft_has_leader == 0 or quorate_paxos_majority == 0
+        # No write waits for a standby node.
+        expr: |
+          (quorate_raft_has_leader == 0 or quorate_paxos_majority == 0)
+          unless on (instance) ALERTS{alertname="QuorateStandbyCutOff"}
         for: 15s
         labels: { severity: critical }
         annotations:
@@ -127,6 +137,29 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the placer is held, and repairs no shard"
+
+      - alert: QuorateStandbyLags
+        # A node that is cut off knows only an old time.
+        expr: min(quorate_standby_lag_seconds > 0) > 10
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "a promotion of the standby side would lose the writes of {{ $value | humanizeDuration }}"
+
+      - alert: QuorateStandbyIncomplete
+        # The lag is -1 during the first copy, and 0 without standby nodes.
+        expr: max(quorate_standby_lag_seconds != 0) < 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "the standby side has no complete copy, so a promotion could lose any write"
+
+      - alert: QuorateStandbyPartial
+        expr: max(quorate_standby_partial_keyspaces) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "a promotion could keep a part of a transaction; quorate status names the keyspaces"
 
       - alert: QuorateLostWrites
         expr: max(quorate_lost_writes) > 0

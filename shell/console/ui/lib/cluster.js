@@ -36,7 +36,7 @@ export function healthBadge(health) {
   return badge(health.stopped_shards ? stopped : (SERVICES[worst?.serves] ?? 'serving'), HEALTH_TONES[health.state]);
 }
 
-/** The cluster's state. Each keyspace includes its details and health, and data nodes have their own membership. */
+/** The cluster's state, with each keyspace's details and health. Data and standby nodes get their own membership. */
 export async function getCluster() {
   const cluster = await get('/v1/cluster');
   cluster.health ??= UNKNOWN;
@@ -46,7 +46,8 @@ export async function getCluster() {
   cluster.problems = cluster.health.keyspaces.flatMap((/** @type {any} */ health) => health.problems);
   for (const node of cluster.nodes) {
     const hasJoined = node.membership === 'learner' && !node.changing;
-    if (hasJoined && cluster.data_nodes?.includes(node.node)) node.membership = 'data node';
+    if (hasJoined && cluster.data_nodes?.includes(node.node))
+      node.membership = cluster.standby?.nodes.includes(node.node) ? 'standby' : 'data node';
   }
   return cluster;
 }

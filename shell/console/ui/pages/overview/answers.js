@@ -1,8 +1,8 @@
-// The three answers at the top of the overview, the warnings, and the changes in progress.
+// The answers at the top of the overview, the warnings, and the changes in progress.
 import { disruptions, HEALTH_TONES, isOnlyPaused, silentNodes, toneOf } from '../../lib/cluster.js';
 import { h } from '../../lib/dom.js';
 import { withCode } from '../../lib/explain.js';
-import { capital, count, duration, list, nodeList, plural, sentence } from '../../lib/format.js';
+import { capital, count, duration, list, nodeList, plural, sentence, time } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { card, empty, meter, toneIcon } from '../../lib/ui.js';
 
@@ -33,6 +33,28 @@ function budget({ state, says, failures_tolerated: spare, keyspaces }) {
   return [vital ? 'warn' : 'ok', plural(spare, 'node'), `${spare + 1} failures can stop writes to ${names}.${vital}`];
 }
 
+/** The lag from which the server warns. */
+const STANDBY_LAG_MS_MAX = 10_000;
+
+/** @param {any} standby @returns {Answer} */
+function copy({ time_ms: timeMs, lag_ms: lagMs, slowest, partial, uncopied, switching }) {
+  const lags = lagMs > STANDBY_LAG_MS_MAX;
+  const names = (/** @type {string[]} */ all) => (all.length > 3 ? plural(all.length, 'keyspace') : list(all));
+  const transactions = partial.length
+    ? `but transactions may be partial in ${names(partial)}`
+    : 'with whole transactions';
+  const text = [
+    timeMs == null
+      ? 'A promotion could lose any write.'
+      : `It has every write from before ${time(timeMs)}, ${transactions}.`,
+    lags && slowest && `The slowest keyspace is ${slowest}.`,
+    uncopied.length > 0 && `It has no copy of ${names(uncopied)} (Paxos or leaderless).`,
+    switching && 'A switch is under way.',
+  ];
+  const tone = timeMs == null || lags || partial.length ? 'warn' : 'ok';
+  return [tone, timeMs == null ? 'No complete copy yet' : `${duration(lagMs)} behind`, text.filter(Boolean).join(' ')];
+}
+
 /** The warnings as sentences. All suspicions of one node become one sentence. @param {{message: string}[]} listed */
 function merged(listed) {
   const suspicion = /^node (\d+) suspects node (\d+), which has been silent for (\d+) ms/;
@@ -50,7 +72,8 @@ function merged(listed) {
 /** All warnings. A node that was silent from the start is never suspected. @param {any} cluster */
 function findings({ nodes, observer, warnings: listed }) {
   const texts = merged(listed);
-  const unnamed = silentNodes(nodes).filter((node) => !texts.some((text) => text.includes(`heard from node ${node} `)));
+  const isNamed = (/** @type {number} */ node) => texts.some((text) => text.match(`(heard from|Standby) node ${node} `));
+  const unnamed = silentNodes(nodes).filter((node) => !isNamed(node));
   return [...unnamed.map((node) => `Node ${observer} does not hear from node ${node}.`), ...texts];
 }
 
@@ -103,6 +126,7 @@ export const answers = (cluster) =>
     tile('Is my data safe now?', safety(cluster)),
     tile('What can still fail?', budget(cluster.health)),
     tile('What needs me?', needs(cluster)),
+    cluster.standby && tile('How current is the standby side?', copy(cluster.standby)),
   );
 
 /** @param {any} cluster */
@@ -117,14 +141,15 @@ export function warnings(cluster) {
 const move = (text, progress) =>
   h('div', h('p.row', h('span.grow', text), `${Math.floor(progress * 100)} %`), meter(progress, text));
 
-/** @param {{nodes: any[], upgrade: any, changing: boolean, progress: number, problems: any[]}} cluster */
-export function changes({ nodes, upgrade, changing, progress: overall, problems }) {
+/** @param {{nodes: any[], upgrade: any, changing: boolean, progress: number, problems: any[], standby?: any}} cluster */
+export function changes({ nodes, upgrade, changing, progress: overall, problems, standby }) {
   // All voters count as changing while any group gets its replicas, as the new shards of a reshard do.
   const moves = nodes
-    .filter((node) => node.changing && node.membership !== 'voter')
+    .filter((node) => node.changing && node.membership !== 'voter' && !standby?.switching)
     .map(({ node, membership, progress }) =>
       move(`Node ${node} ${['leaving', 'lost'].includes(membership) ? 'leaves' : 'joins'} the cluster`, progress),
     );
+  if (standby?.switching) moves.push(move('The primary and the standby side swap their roles', overall));
   const pauses = problems.filter(({ cause }) => cause === 'reshard');
   if (changing && !moves.length && !pauses.length) moves.push(move('The shards get their replicas', overall));
   const releases = [...new Set(nodes.flatMap((node) => node.release ?? []))];

@@ -41,8 +41,9 @@ function describe(cluster, node) {
   const states = [
     [node.membership === 'invited', 'absent', 'invited'],
     [node.state === 'refused', 'down', 'refused'],
+    [isSilent(node) && node.membership === 'standby', 'down', 'silent standby'],
     [isSilent(node), 'down', node.age_ms == null ? 'silent' : `silent ${duration(node.age_ms)}`],
-    [!['voter', 'data node'].includes(node.membership), 'absent', node.membership],
+    [!['voter', 'data node', 'standby'].includes(node.membership), 'absent', node.membership],
     [cluster.tolerance.failures === null, 'warn', 'no majority'],
     [work.degraded, 'warn', 'degraded'],
     [cluster.health.full_nodes.includes(node.node), 'warn', 'disk full'],
@@ -51,6 +52,7 @@ function describe(cluster, node) {
     [node.status?.ready === false, 'warn', cluster.health.state === 'outage' ? 'serves some' : 'not ready'],
     [work.leads, 'leader', work.leads > 1 ? `leader ×${work.leads}` : 'leader'],
     [leadsMeta, 'leader', 'meta leader'],
+    [node.membership === 'standby', 'ok', 'standby'],
   ];
   const [, state, text] = states.find(([holds]) => holds) ?? [true, 'ok', 'follower'];
   return { ...work, leadsMeta, state, text };

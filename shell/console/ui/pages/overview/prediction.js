@@ -1,6 +1,6 @@
 // The planner's prediction for the selected nodes and links.
 import { h } from '../../lib/dom.js';
-import { command } from '../../lib/explain.js';
+import { command, withCode } from '../../lib/explain.js';
 import { capital, list, nodeList, plural } from '../../lib/format.js';
 import { notice, toneIcon } from '../../lib/ui.js';
 
@@ -76,6 +76,7 @@ export function prediction(plan, lose, cut) {
     effects,
     plan.silent.length > 0 && h('p.muted', `The prediction also counts the silent ${nodeList(plan.silent)} as lost.`),
     (plan.shard_risks ?? []).map((/** @type {string} */ risk) => notice('bad', risk)),
+    plan.promotion && notice('warn', null, withCode(plan.promotion.join(' '))),
     sections,
     plan.not_planned.length > 0 && h('p.muted', `There is no prediction for ${few(plan.not_planned)}.`),
     command(
