@@ -338,7 +338,7 @@ impl Target {
             if !(may_await_standby && self.has_standby().await.unwrap_or(false)) {
                 return Err(CallError { maybe_applied, ..error });
             }
-            changes.announce(&format!("still waiting: {error}"));
+            changes.announce(&format!("still waiting for the standby nodes (last attempt: {error})"));
             sleep(SWITCH_EVERY).await;
         }
     }
