@@ -163,12 +163,12 @@ impl Cluster {
     /// [`Cluster::set_data_nodes`].
     pub fn set_standby(&mut self, standby: Option<StandbyStatus>, statuses: &[&Status]) {
         self.standby = standby;
-        for node in self.standby_nodes() {
-            self.data_nodes.remove(&node);
-            if !statuses.iter().any(|status| status.node == node.0 || hears(status, node.0)) {
-                self.silent.insert(node);
-            }
-        }
+        let standby_nodes = self.standby_nodes();
+        self.data_nodes = &self.data_nodes - &standby_nodes;
+        // A standby node that has started after the loss of the primary side suspects no voter.
+        let has_primary = statuses.iter().any(|status| !standby_nodes.contains(&NodeId(status.node)));
+        let judged = if has_primary { standby_nodes } else { self.members() };
+        self.silent.extend(judged.into_iter().filter(|node| !standby::is_heard(statuses, node.0)));
     }
 
     /// The standby nodes, without the voters that a switch has not demoted yet.

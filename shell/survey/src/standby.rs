@@ -10,6 +10,18 @@ use crate::{conditions, hears, newest_meta, words};
 /// Most keyspaces that a sentence names.
 const NAMES_MAX: usize = 8;
 
+/// Whether a node with a status is this node, or has recently heard it.
+pub(crate) fn is_heard(statuses: &[&Status], node: u64) -> bool {
+    statuses.iter().any(|status| status.node == node || hears_now(status, node))
+}
+
+/// A peer that fails just after it has connected is never suspected, so a long silence counts too.
+fn hears_now(status: &Status, node: u64) -> bool {
+    let is_recent = |silent_ms: u64| silent_ms < status.timing.no_quorum_after_ms;
+    hears(status, node)
+        && status.peers.iter().any(|peer| peer.node == node && peer.silent_ms.is_some_and(is_recent))
+}
+
 /// Combines the nodes' views. The newest replica of the meta group states the time. Only a standby node knows that its
 /// own copy is partial, so those lists are united.
 pub fn merged(views: &[(&Status, Option<StandbyStatus>)]) -> Option<StandbyStatus> {
@@ -60,9 +72,10 @@ fn keyspaces(names: &[String]) -> String {
 /// The warnings about a lost primary side, silent standby nodes and a high lag.
 pub(crate) fn warnings(standby: &StandbyStatus, statuses: &[&Status]) -> Vec<String> {
     let voters = newest_meta(statuses.iter().copied()).map_or(&[][..], |meta| &meta.voters);
-    let is_heard = |node: u64| statuses.iter().any(|status| status.node == node || hears(status, node));
-    if !voters.is_empty() && !is_majority(voters.iter().copied().map(NodeId), |node| is_heard(node.0)) {
-        let lost = voters.iter().copied().filter(|node| !is_heard(*node));
+    if !voters.is_empty()
+        && !is_majority(voters.iter().copied().map(NodeId), |node| is_heard(statuses, node.0))
+    {
+        let lost = voters.iter().copied().filter(|node| !is_heard(statuses, *node));
         return vec![format!(
             "no majority of the primary side is in reach. If it is lost and not only cut off, promote the standby \
              side with {} on a standby node",
@@ -75,7 +88,8 @@ pub(crate) fn warnings(standby: &StandbyStatus, statuses: &[&Status]) -> Vec<Str
     };
     let primary = || statuses.iter().filter(|status| !standby.nodes.contains(&status.node));
     let silence = |node: &u64| {
-        let deaf = Vec::from_iter(primary().filter(|status| !hears(status, *node)).map(|status| status.node));
+        let deaf =
+            Vec::from_iter(primary().filter(|status| !hears_now(status, *node)).map(|status| status.node));
         (!deaf.is_empty()).then(|| {
             let deaf = words::nodes(&deaf);
             format!("standby node {node} is silent for {deaf}; {effect}. Check its process and its link")
