@@ -72,7 +72,8 @@ function merged(listed) {
 /** All warnings. A node that was silent from the start is never suspected. @param {any} cluster */
 function findings({ nodes, observer, warnings: listed }) {
   const texts = merged(listed);
-  const isNamed = (/** @type {number} */ node) => texts.some((text) => text.match(`(heard from|Standby) node ${node} `));
+  const isNamed = (/** @type {number} */ node) =>
+    texts.some((text) => text.match(`(heard from|Standby) node ${node} `));
   const unnamed = silentNodes(nodes).filter((node) => !isNamed(node));
   return [...unnamed.map((node) => `Node ${observer} does not hear from node ${node}.`), ...texts];
 }
@@ -141,7 +142,9 @@ export function warnings(cluster) {
 const move = (text, progress) =>
   h('div', h('p.row', h('span.grow', text), `${Math.floor(progress * 100)} %`), meter(progress, text));
 
-/** @param {{nodes: any[], upgrade: any, changing: boolean, progress: number, problems: any[], standby?: any}} cluster */
+/**
+ * @param {{nodes: any[], upgrade: any, changing: boolean, progress: number, problems: any[], standby?: any}} cluster
+ */
 export function changes({ nodes, upgrade, changing, progress: overall, problems, standby }) {
   // All voters count as changing while any group gets its replicas, as the new shards of a reshard do.
   const moves = nodes
