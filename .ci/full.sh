@@ -423,6 +423,11 @@ step_nodes() {
     process recover_run
 }
 
+step regions waits 15 "two regions through a cut link, a switch, a promotion and a failback" release kafka-libraries
+step_regions() {
+    process_in_venv regions
+}
+
 step members waits 15 "changes of nodes with etcdctl, etcd's Go client and librdkafka" \
     release kafka-libraries etcd-3.5 go /usr/share/gocode/src/go.etcd.io/etcd
 step_members() {
