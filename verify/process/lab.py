@@ -145,6 +145,36 @@ def faults(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     return "kill, restart, pause, lost responses, a one-way link, slow links and reset"
 
 
+def standby(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    with lab_without_root(options, scratch) as lab:
+
+        def of_nodes(field: str) -> list[str]:
+            return [node[field] for node in lab.state()["nodes"]]
+
+        lab.quorate("put kept no")
+        lab.quorate("lab pause 1")
+        lab.quorate("lab reset --standby")
+        lab.quorate("get kept", 3)
+        assert of_nodes("membership") == ["voter", "standby", "standby"] and not lab.state()["faults"]
+        assert "no load runs" in lab.quorate("lab status")
+        assert "quorate lab reset" in lab.quorate("lab check", 2)
+        assert "quorate lab reset" in lab.quorate("lab save faults.toml", 4)
+
+        lab.quorate("lab cut 0")
+        assert lab.quorate("lab wait --leader --keyspace default").startswith("node 0 "), "one voter is a majority"
+        lab.quorate("lab kill 0")
+        lab.quorate(f"get kept --endpoints {lab.endpoint(1)}", 5)
+        lab.quorate(f"recover run --data-dir {lab.quorate('lab dir 1')} --lost 0 --accept-data-loss")
+        assert "settled" in lab.quorate("lab heal")
+        assert (of_nodes("membership"), of_nodes("process")) == (["none", "voter", "voter"], ["down", "up", "up"])
+
+        lab.quorate("lab reset")
+        assert of_nodes("membership") == ["voter"] * 3
+        wait_until("all nodes serve the load", lambda: serves_everywhere(lab), WAIT_S, every=0.5)
+        lab.quorate("lab check")
+    return "nothing is checked with standby nodes, the old node stays down, and a reset restores a valid cluster"
+
+
 def routes(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     with lab_without_root(options, scratch) as lab:
         key = "/v1/keyspaces/default/keys/a%2Fb%FF"
@@ -228,5 +258,5 @@ def mistakes(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    parts = {"partition": partition, "faults": faults, "routes": routes, "mistakes": mistakes}
+    parts = {"partition": partition, "faults": faults, "standby": standby, "routes": routes, "mistakes": mistakes}
     harness.main_of_parts("lab", __doc__, parts)

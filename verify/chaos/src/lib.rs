@@ -38,7 +38,7 @@ pub use cluster::ProcessState;
 pub use contracts::{KeyspaceLoad, Reconciled, RequestCounts};
 pub use error::ChaosError;
 pub use faults::{LiveFault, PlannedFault, kind::FAULTS};
-pub use live::{LiveNode, LiveOptions, LiveRun};
+pub use live::{Layout, LiveNode, LiveOptions, LiveRun};
 pub use outcome::Outcome;
 pub use plan::{ClientApi, Links, RunRequest, SkippedPart, Target};
 pub use report::html;

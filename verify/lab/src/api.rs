@@ -156,6 +156,14 @@ pub enum WaitGoal {
     Degraded(NodeName),
 }
 
+/// Request of `POST /lab/reset`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ResetRequest {
+    /// Whether a new cluster begins, in which node 0 votes and the others are standby nodes.
+    pub standby: bool,
+}
+
 /// The result of a wait or a reset.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Summary {
@@ -174,6 +182,8 @@ pub struct LabState {
     pub command: String,
     /// Whether all nodes serve all keyspaces, and keep up with the writes.
     pub settled: bool,
+    /// The reason why no load runs; `None` while the load runs.
+    pub without_load: Option<String>,
     /// All nodes.
     pub nodes: Vec<NodeState>,
     /// The disturbed directions of links.
@@ -198,6 +208,10 @@ pub struct NodeState {
     pub node: usize,
     /// URL for clients.
     pub endpoint: String,
+    /// The node's data directory.
+    pub data_dir: PathBuf,
+    /// `voter`, `standby`, or `none` for a node that has not joined or was removed.
+    pub membership: String,
     /// `up`, `paused` or `down`.
     pub process: String,
     /// ID of the process, unless the node is down.

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use crate::{
     ErrorKind, LabError,
     api::{
-        CheckResult, FaultRequest, FaultState, LabState, NodeState, ResolveRequest, Summary, WAIT_MS_MAX,
-        WaitRequest,
+        CheckResult, FaultRequest, FaultState, LabState, NodeState, ResetRequest, ResolveRequest, Summary,
+        WAIT_MS_MAX, WaitRequest,
     },
     directory,
     http::HttpClient,
@@ -81,9 +81,9 @@ impl LabClient {
         self.post("/lab/wait", request).await
     }
 
-    /// Ends all faults, and removes the lessons' keyspaces.
-    pub async fn reset(&self) -> Result<Summary, LabError> {
-        parse(&self.send(Method::POST, "/lab/reset", Vec::new()).await?)
+    /// Ends all faults, and removes the lessons' keyspaces or begins a new cluster.
+    pub async fn reset(&self, request: &ResetRequest) -> Result<Summary, LabError> {
+        self.post("/lab/reset", request).await
     }
 
     /// Runs the checkers.

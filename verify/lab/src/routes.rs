@@ -19,7 +19,10 @@ use serde::Deserialize;
 
 use crate::{
     ErrorKind, LabError,
-    api::{CheckResult, FaultRequest, FaultState, LabState, NodeState, ResolveRequest, Summary, WaitRequest},
+    api::{
+        CheckResult, FaultRequest, FaultState, LabState, NodeState, ResetRequest, ResolveRequest, Summary,
+        WaitRequest,
+    },
     forward::forward,
     lessons::{self, RunError},
     supervisor::Supervisor,
@@ -125,9 +128,9 @@ async fn wait(State(lab): LabRef, body: JsonBody<WaitRequest>) -> Result<Json<Su
     Ok(Json(Summary { text: lab.wait(&request).await? }))
 }
 
-async fn reset(State(lab): LabRef) -> Result<Json<Summary>, LabError> {
-    let (nodes, mut text) = (lab.run.nodes().len(), "reset; the cluster has settled".to_owned());
-    detached(async move { lab.reset().await }).await??;
+async fn reset(State(lab): LabRef, body: JsonBody<ResetRequest>) -> Result<Json<Summary>, LabError> {
+    let (Json(request), nodes) = (body?, lab.run.nodes().len());
+    let mut text = detached(async move { lab.reset(request).await }).await??;
     // Each lesson begins with a reset, so its reader sees the note both in a terminal and on the Lab page.
     if nodes != lessons::NODES {
         text += &format!(
@@ -147,8 +150,9 @@ async fn report(State(lab): LabRef) -> Result<Response, LabError> {
     Ok(([(CONTENT_SECURITY_POLICY, REPORT_POLICY)], Html(lab.report()?)).into_response())
 }
 
-async fn timeline(State(lab): LabRef) -> Response {
-    ([(CONTENT_TYPE, "application/toml")], lab.run.timeline()).into_response()
+async fn timeline(State(lab): LabRef) -> Result<Response, LabError> {
+    lab.require_load("no scenario can replay these faults")?;
+    Ok(([(CONTENT_TYPE, "application/toml")], lab.run.timeline()).into_response())
 }
 
 async fn tutorial() -> Response {

@@ -111,6 +111,11 @@ The node still carries out the requests, so a client cannot know whether its wri
 Examples:
   quorate get k --read eventual --endpoints $(quorate lab url follower)")]
     Url(LabNode),
+    /// Print a node's data directory.
+    #[command(after_help = "\
+Examples:
+  quorate recover run --data-dir \"$(quorate lab dir 1)\" --lost 0")]
+    Dir(LabNode),
     /// Run the checkers on all responses that the load has seen, and write a report.
     Check(LabCheck),
     /// Write the faults so far to a scenario file, which `quorate chaos run` replays.
@@ -119,9 +124,17 @@ Examples:
     #[command(after_help = "\
 Examples:
   quorate lab reset
+  quorate lab reset --standby      rehearse the loss of a region
 
-Each lesson of the tutorial begins with this command, so the lessons work in any order.")]
-    Reset,
+Each lesson of the tutorial begins with this command, so the lessons work in any order.
+
+With --standby, all nodes start again on empty disks, and no load runs. The next reset without
+--standby empties the disks again, and brings back the usual cluster.")]
+    Reset {
+        /// Delete all data, and start node 0 as the only voter and the others as standby nodes
+        #[arg(long)]
+        standby: bool,
+    },
 }
 
 /// A node of the lab.
@@ -231,7 +244,7 @@ Examples:
   quorate lab wait --degraded 0    after `quorate lab cut 0`
 
 The cluster has settled when every node serves every keyspace, has all writes from before the
-command, and holds no provisional write.")]
+command, and holds no provisional write. A standby side must have stated a time after the command.")]
 pub struct LabWait {
     /// Wait only until a majority follows a leader
     #[arg(long)]

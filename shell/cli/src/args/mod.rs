@@ -119,7 +119,7 @@ pub enum Command {
     /// Run a cluster on this machine, each node in its own process.
     #[command(display_order = Purpose::Start)]
     Dev(Dev),
-    /// Break a local cluster on purpose, and learn from it in nine lessons.
+    /// Break a local cluster on purpose, and learn from it in ten lessons.
     #[command(display_order = Purpose::Start)]
     Lab(LabArgs),
     /// Run one node, as on each machine of a real deployment.

@@ -7,7 +7,9 @@ use std::{fs, path::Path, process::ExitCode};
 
 use ::lab::{
     LabClient, LabError,
-    api::{FaultAction, FaultRequest, NodeState, ResolveRequest, Summary, WaitGoal, WaitRequest},
+    api::{
+        FaultAction, FaultRequest, NodeState, ResetRequest, ResolveRequest, Summary, WaitGoal, WaitRequest,
+    },
 };
 use jiff::Timestamp;
 use serde_json::json;
@@ -63,12 +65,13 @@ async fn act(lab: &LabClient, command: LabCommand, json: bool) -> Result<(), Fai
         }
         LabCommand::Clock(LabClock { target, ms: None }) => return clock(lab, target, json).await,
         LabCommand::Url(target) => return url(lab, target, json).await,
+        LabCommand::Dir(target) => return dir(lab, target, json).await,
         LabCommand::Status => return status::run(lab, json).await,
         LabCommand::Heal(options) => return heal(lab, &options, json).await,
         LabCommand::Wait(options) => return wait(lab, options, json).await,
         LabCommand::Save(options) => return save(lab, &options.file, json).await,
-        LabCommand::Reset => {
-            show(&lab.reset().await?, json);
+        LabCommand::Reset { standby } => {
+            show(&lab.reset(&ResetRequest { standby }).await?, json);
             return Ok(());
         }
         LabCommand::Check(_) => unreachable!("has exit codes of its own"),
@@ -100,6 +103,12 @@ async fn resolve(lab: &LabClient, LabNode { node, keyspace }: LabNode) -> Result
 async fn url(lab: &LabClient, target: LabNode, json: bool) -> Result<(), Failure> {
     let node = resolve(lab, target).await?;
     say_result!(json, json!(node), "{}", node.endpoint);
+    Ok(())
+}
+
+async fn dir(lab: &LabClient, target: LabNode, json: bool) -> Result<(), Failure> {
+    let node = resolve(lab, target).await?;
+    say_result!(json, json!(node), "{}", node.data_dir.display());
     Ok(())
 }
 

@@ -34,15 +34,25 @@ pub async fn run(lab: &LabClient, json: bool) -> Result<(), Failure> {
     }
     let settled = if state.settled { "settled" } else { "not settled" };
     say!("lab at {}, running for {}, {settled}\n", lab.console(), readable_seconds(state.now_ms / 1_000));
-    let nodes = state.nodes.iter();
-    let nodes = nodes
-        .map(|node| [node.node.to_string(), node.process.clone(), cell(node.pid), node.endpoint.clone()]);
-    say!("{}\n", table(["node", "process", "pid", "endpoint"], nodes));
+    let nodes = state.nodes.iter().map(|node| {
+        [
+            node.node.to_string(),
+            node.process.clone(),
+            cell(node.pid),
+            node.endpoint.clone(),
+            node.membership.clone(),
+        ]
+    });
+    say!("{}\n", table(["node", "process", "pid", "endpoint", "membership"], nodes));
     if state.faults.is_empty() {
         say!("no faults; try `quorate lab cut 0`");
     }
     for fault in &state.faults {
         say!("fault {}: {} (began {})", fault.id, fault.text, ago(&state, fault.since_ms));
+    }
+    if let Some(reason) = &state.without_load {
+        say!("\n{reason}; `quorate lab reset` brings back the usual cluster");
+        return Ok(());
     }
     state.keyspaces.iter().for_each(show_row);
     let legend = KINDS.map(|(symbol, name, _)| format!("{symbol} {name}"));

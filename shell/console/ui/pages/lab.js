@@ -3,7 +3,7 @@ import { get, request } from '../lib/api.js';
 import { h, render, slot } from '../lib/dom.js';
 import { drawing } from '../lib/drawing.js';
 import { commandLine } from '../lib/explain.js';
-import { capital, duration } from '../lib/format.js';
+import { capital, duration, sentence } from '../lib/format.js';
 import { attempt, badge, button, card, header, live, select } from '../lib/ui.js';
 import { lessons } from './lab/lessons.js';
 import { linkOf, sides } from './lab/network.js';
@@ -111,7 +111,9 @@ export default function show(page) {
         button('Cut off the leader', () => inject({ kind: 'cut', sides: [['leader']], keyspace }), needsLeader),
         button('Kill the leader', () => inject({ kind: 'kill', node: 'leader', keyspace }), needsLeader),
       ),
-      card('The same requests under three contracts', rows(state), legend()),
+      state.without_load
+        ? card('No load', h('p.muted', sentence(`${state.without_load}; a plain reset restores it`)))
+        : card('The same requests under three contracts', rows(state), legend()),
       state.check && verdict(state),
     ];
   }

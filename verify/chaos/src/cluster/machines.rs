@@ -30,12 +30,45 @@ impl Machines {
     /// If a file cannot be written.
     pub fn found(dir: PathBuf, configs: Vec<ServerConfig>, founders: usize) -> Result<Machines, ChaosError> {
         let machines = Machines { dir, configs };
-        for node in 0..founders {
-            let mut config = machines.configs[node].clone();
-            config.members.truncate(founders);
-            machines.write(node, &config)?;
-        }
+        machines.write_founders(founders)?;
         Ok(machines)
+    }
+
+    /// Like [`Machines::found`], after deleting the data and the tokens of all machines. They must be stopped.
+    ///
+    /// # Errors
+    /// If a file cannot be written or deleted.
+    pub fn found_again(&self, founders: usize) -> Result<(), ChaosError> {
+        for node in 0..self.configs.len() {
+            self.lose_disk(node)?;
+            let token = self.token_path(node);
+            if token.exists() {
+                fs::remove_file(&token).map_err(ChaosError::file(&token))?;
+            }
+        }
+        self.write_founders(founders)
+    }
+
+    fn write_founders(&self, founders: usize) -> Result<(), ChaosError> {
+        for node in 0..founders {
+            let mut config = self.configs[node].clone();
+            config.members.truncate(founders);
+            self.write(node, &config)?;
+        }
+        Ok(())
+    }
+
+    /// Configures the only founder to open its port for peers. With that configuration, it founds no cluster any more.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn prepare_for_peers(&self, node: usize) -> Result<(), ChaosError> {
+        self.write(node, &ServerConfig { join: Some(Vec::new()), ..self.alone(node) })
+    }
+
+    /// Returns a machine's data directory.
+    pub fn data_dir(&self, node: usize) -> &Path {
+        &self.configs[node].data_dir
     }
 
     /// Returns the request that invites a machine's node.
@@ -55,7 +88,7 @@ impl Machines {
     /// # Errors
     /// If the directory cannot be deleted.
     pub fn lose_disk(&self, node: usize) -> Result<(), ChaosError> {
-        let data_dir = &self.configs[node].data_dir;
+        let data_dir = self.data_dir(node);
         match fs::remove_dir_all(data_dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ChaosError::file(data_dir)(error)),
             _ => Ok(()),

@@ -15,7 +15,7 @@ use std::{
 
 use http::Method;
 use quorate::api::{
-    nodes::{self, NewNode, NodeChange, Nodes, Promotion, Removal, Replacement},
+    nodes::{self, NewNode, NodeChange, Nodes, NodesInDetail, Promotion, Removal, Replacement},
     placer::{MoveRequest, PlacerStatus},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -115,6 +115,28 @@ impl Operator {
         progress.ended += 1;
     }
 
+    /// Returns the reason for the last repetition of a request.
+    pub fn obstacle(&self) -> String {
+        self.progress().obstacle.clone()
+    }
+
+    /// Starts a standby node on a spare machine, and returns when it has joined.
+    ///
+    /// # Errors
+    /// If a file or the process cannot be created.
+    pub async fn add_standby(&self, node: usize) -> Result<(), ChaosError> {
+        let machines = self.cluster.machines.as_ref().expect("only Quorate has standby nodes");
+        self.send_invitation(machines, node, &json(machines.invitation(node).for_standby(false))).await?;
+        self.start(node, Membership::Joining).await?;
+        self.until(|| async {
+            let listed: NodesInDetail = self.send(Method::GET, "/v1/nodes?read=strong", "").await?;
+            let has_joined = !listed.cluster.changing && listed.standby_nodes.contains(&(node as u64));
+            has_joined.then_some(()).ok_or_else(|| "the cluster's change has not ended".to_owned())
+        })
+        .await;
+        Ok(())
+    }
+
     /// Takes the steps of a change that need an operator.
     async fn begin(&self, change: Change) -> Result<(), ChaosError> {
         let machines = self.cluster.machines.as_ref().expect("the plan has changes only for Quorate");
@@ -207,9 +229,12 @@ impl Operator {
 
     /// Invites the node of a spare machine, and gives that machine the token.
     async fn invite(&self, machines: &Machines, node: usize, learner: bool) -> Result<(), ChaosError> {
-        let (path, body) =
-            (format!("/v1/nodes/{node}"), json(NewNode { learner, ..machines.invitation(node) }));
-        let invited: NodeChange = self.until(|| self.send(Method::PUT, &path, &body)).await;
+        self.send_invitation(machines, node, &json(NewNode { learner, ..machines.invitation(node) })).await
+    }
+
+    async fn send_invitation(&self, machines: &Machines, node: usize, body: &str) -> Result<(), ChaosError> {
+        let path = format!("/v1/nodes/{node}");
+        let invited: NodeChange = self.until(|| self.send(Method::PUT, &path, body)).await;
         let no_token = || ChaosError::start(format!("the invitation of node {node} has no token"));
         machines.prepare_join(node, &invited.token.ok_or_else(no_token)?.0)
     }

@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 
-use super::{LiveRun, Round, Setup};
+use super::{Layout, LiveRun, Round, Setup};
 use crate::{
     ChaosError,
     checkers::{CHANGES, CONVERGENCE, PROCESSES, PROGRESS, TOTAL},
@@ -34,11 +34,14 @@ impl LiveRun {
     /// only the responses so far are checked, and the verdict is at best unknown.
     ///
     /// # Errors
-    /// If a history cannot be written, or the run was stopped.
+    /// If a history cannot be written, no load runs, or the run was stopped.
     pub fn check(&self) -> BoxFuture<'_, Result<Outcome, ChaosError>> {
         Box::pin(async move {
             let mut round = self.round.lock().await;
             self.ensure_running()?;
+            if self.layout() != Some(Layout::Voters) {
+                return Err(ChaosError::usage("no load runs on this cluster, so nothing can be checked"));
+            }
             let outcome = self.check_round(&mut round).await;
             round.resume();
             outcome

@@ -2,18 +2,20 @@
 
 use std::{
     net::SocketAddr,
+    path::PathBuf,
     sync::{MutexGuard, PoisonError},
 };
 
 use futures_util::future::BoxFuture;
-use scenario::ConcreteFault;
+use scenario::{ConcreteFault, Fault};
 
-use super::LiveRun;
+use super::{Layout, LiveRun};
 use crate::{
     ChaosError,
-    cluster::ProcessState,
+    cluster::{Machines, Membership, ProcessState},
     contracts::KeyspaceLoad,
     faults::{ActiveFault, LiveFault, kind, scenario_text},
+    network::Place,
 };
 
 /// Largest number of requested faults that are active at once.
@@ -34,6 +36,10 @@ pub struct LiveNode {
     pub client: SocketAddr,
     /// Address of the HTTP API without a relay.
     pub direct: SocketAddr,
+    /// Its data directory.
+    pub data_dir: PathBuf,
+    /// Whether it has exited because the cluster has removed it.
+    pub is_removed: bool,
 }
 
 impl LiveRun {
@@ -42,9 +48,14 @@ impl LiveRun {
         self.setup.clock.ms()
     }
 
+    pub(super) fn machines(&self) -> &Machines {
+        self.setup.cluster.machines.as_ref().expect("a live run has Quorate's nodes")
+    }
+
     /// Returns the nodes.
     pub fn nodes(&self) -> Vec<LiveNode> {
         let cluster = &self.setup.cluster;
+        let is_built = self.layout().is_some();
         let live = |node: usize| {
             let process = &cluster.nodes[node];
             let state = process.life();
@@ -54,6 +65,8 @@ impl LiveRun {
                 pid: process.process_id().filter(|_| state != ProcessState::Down),
                 client: cluster.doors[node],
                 direct: cluster.direct[node],
+                data_dir: self.machines().data_dir(node).to_owned(),
+                is_removed: is_built && process.membership() == Membership::Spare,
             }
         };
         (0..cluster.nodes.len()).map(live).collect()
@@ -65,7 +78,7 @@ impl LiveRun {
         setup.plan.contracts.iter().map(|contract| setup.tally.load(*contract, nodes, seconds)).collect()
     }
 
-    fn remembered(&self) -> MutexGuard<'_, Vec<LiveFault>> {
+    pub(super) fn remembered(&self) -> MutexGuard<'_, Vec<LiveFault>> {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -102,6 +115,12 @@ impl LiveRun {
             }
             let began_ms = self.elapsed_ms();
             let begun = self.injector.begin_fault(&fault, 0).await;
+            // A cut relay still acknowledges data, so TCP would never end a connection to the killed node. A promotion
+            // is refused while such a connection lasts.
+            if fault.kind == Fault::Kill && self.layout() == Some(Layout::Standby) {
+                let network = &self.setup.cluster.network;
+                fault.nodes.iter().for_each(|node| network.close_connections_to(Place::Node(*node)));
+            }
             let id = self.remember(fault, began_ms);
             active.insert(id, begun);
             Ok(id)

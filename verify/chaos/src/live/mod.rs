@@ -3,6 +3,7 @@
 
 mod check;
 mod control;
+mod layout;
 mod round;
 
 use std::{
@@ -34,6 +35,7 @@ use crate::{
 
 pub use self::check::Findings;
 pub use control::LiveNode;
+pub use layout::Layout;
 
 /// Longest time in which a cluster must start, before the first fault.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -74,6 +76,8 @@ pub struct LiveRun {
     active: AsyncMutex<BTreeMap<u64, ActiveFault>>,
     /// The newest requested faults.
     faults: Mutex<Vec<LiveFault>>,
+    /// Changes only while `round` and `active` are locked.
+    layout: Mutex<Option<Layout>>,
 }
 
 /// The parts of a run from which its clients are made.
@@ -213,6 +217,7 @@ impl LiveRun {
             round,
             active,
             faults,
+            layout: Mutex::new(Some(Layout::Voters)),
         })
     }
 

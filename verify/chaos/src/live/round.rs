@@ -8,7 +8,7 @@ use std::{
 
 use tokio::time::sleep;
 
-use super::{LiveRun, Setup};
+use super::{Layout, LiveRun, Setup};
 use crate::{
     ChaosError,
     client_pool::{ClientContext, ClientPool, KEYSPACE},
@@ -81,6 +81,13 @@ impl Round {
         Ok(Round { began_ms, measure, pool, loads, violations: Vec::new() })
     }
 
+    /// Replaces a round whose clients are paused. Only its violations remain.
+    pub fn begin_next(&mut self, setup: &Setup) -> Result<(), ChaosError> {
+        let next = Round::start(setup, Clock::start())?;
+        *self = Round { violations: std::mem::take(&mut self.violations), ..next };
+        Ok(())
+    }
+
     /// Stops all clients after their present requests.
     pub async fn pause(&mut self) {
         self.pool.end().await;
@@ -92,6 +99,16 @@ impl Round {
     /// Starts the clients of the contracts again.
     pub fn resume(&mut self) {
         self.loads.iter_mut().for_each(ContractLoad::resume);
+    }
+}
+
+impl LiveRun {
+    /// Drops the observations, the ended faults and the counts that belong to a round.
+    pub(super) fn forget_round(&self) {
+        self.observer.forget();
+        self.injector.forget_ended();
+        // No client asks for the outcomes of the old round any more.
+        self.setup.tally.reconciled().pending = 0;
     }
 }
 
@@ -108,7 +125,7 @@ pub async fn renew(run: Weak<LiveRun>) {
         let disturbed_ms = run.faults().iter().map(|fault| fault.ended_ms.unwrap_or(now_ms)).max();
         let is_quiet = disturbed_ms.is_none_or(|ms| ms + QUIET_MS < now_ms);
         let age_ms_max = if is_quiet { ROUND_MS } else { ROUND_MS_MAX };
-        if now_ms - round.began_ms < age_ms_max {
+        if run.layout() != Some(Layout::Voters) || now_ms - round.began_ms < age_ms_max {
             continue;
         }
         match run.check_round(&mut round).await {
@@ -120,13 +137,9 @@ pub async fn renew(run: Weak<LiveRun>) {
             }
             Err(error) => run.tell(&format!("the old histories were not checked: {error}")),
         }
-        run.observer.forget();
-        run.injector.forget_ended();
-        // No client asks for the outcomes of the old round any more.
-        run.setup.tally.reconciled().pending = 0;
-        match Round::start(&run.setup, Clock::start()) {
-            Ok(next) => *round = Round { violations: std::mem::take(&mut round.violations), ..next },
-            Err(error) => run.tell(&format!("the load is paused: {error}")),
+        run.forget_round();
+        if let Err(error) = round.begin_next(&run.setup) {
+            run.tell(&format!("the load is paused: {error}"));
         }
     }
 }

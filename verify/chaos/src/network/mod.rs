@@ -181,6 +181,11 @@ impl Network {
         self.renew_namespaces().await;
     }
 
+    /// Closes the connections that relays carry to a place. The bytes that the relays hold are lost.
+    pub fn close_connections_to(&self, place: Place) {
+        self.links.iter().filter(|((_, to), _)| *to == place).for_each(|(_, link)| link.reset());
+    }
+
     /// Returns the errors of disturbing and healing links.
     pub fn problems(&self) -> Vec<String> {
         self.problems.lock().unwrap_or_else(PoisonError::into_inner).clone()

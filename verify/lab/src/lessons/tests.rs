@@ -22,12 +22,12 @@ async fn run(runner: &Runner, lines: &str) -> Result<ScriptRun, RunError> {
 #[test]
 fn every_lesson_asks_resets_and_answers_with_a_link() {
     let lessons: Vec<_> = tutorial().lessons.iter().filter(|lesson| lesson.number.is_some()).collect();
-    assert!(lessons.iter().map(|lesson| lesson.number).eq((1..=9).map(Some)));
+    assert!(lessons.iter().map(|lesson| lesson.number).eq((1..=10).map(Some)));
     for lesson in lessons {
         let (title, blocks) = (&lesson.title, json!(lesson.blocks));
         assert_eq!(blocks[0]["spans"][0]["strong"], true, "{title} begins with a question");
         let first: &Script = lesson.blocks.iter().find_map(Block::script).expect("a lesson has commands");
-        assert_eq!(first.commands[0].command, "quorate lab reset", "{title}");
+        assert!(first.commands[0].command.starts_with("quorate lab reset"), "{title}");
         let answer = &blocks[lesson.blocks.len() - 1];
         assert_eq!(answer["summary"], "Answer", "{title}");
         assert!(answer.to_string().contains("\"link\":\"docs/concepts/"), "{title} links a concept");

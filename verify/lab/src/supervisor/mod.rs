@@ -9,7 +9,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use chaos::{LiveFault, LiveRun, ProcessState, Verdict};
+use chaos::{Layout, LiveFault, LiveRun, ProcessState, Verdict};
 use scenario::{ConcreteFault, Fault};
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     http::HttpClient,
     lessons::Runner,
     rows::{self, DEGRADE, Episode},
-    view::ClusterView,
+    view::{ClusterView, Sides},
 };
 
 /// Number of seconds in each row of the state.
@@ -43,6 +43,8 @@ pub struct Supervisor {
 #[derive(Default)]
 struct Findings {
     view: Arc<ClusterView>,
+    /// The sides in the last view that had them.
+    sides: Option<Sides>,
     /// Start of the observation at which the cluster was last found settled; `None` if it is not settled.
     settled_ms: Option<u64>,
     /// Time at which `view` and `settled_ms` were last set.
@@ -76,13 +78,31 @@ impl Supervisor {
         LabError::invalid(detail, "`quorate lab status` lists the nodes")
     }
 
+    /// The reason why no load runs.
+    fn without_load(&self) -> Option<&'static str> {
+        match self.run.layout() {
+            Some(Layout::Voters) => None,
+            Some(Layout::Standby) => Some("no load runs on the cluster of `quorate lab reset --standby`"),
+            None => Some("no load runs until a reset has built the new cluster"),
+        }
+    }
+
+    /// Refuses a request that needs the load. `effect` says what is impossible without the load.
+    pub fn require_load(&self, effect: &str) -> Result<(), LabError> {
+        let Some(reason) = self.without_load() else { return Ok(()) };
+        let next_step = "return to the usual cluster with `quorate lab reset`";
+        Err(LabError::new(ErrorKind::Conflict, format!("{reason}, so {effect}"), next_step))
+    }
+
     pub fn nodes(&self) -> Vec<NodeState> {
-        let active = self.active_faults();
+        let (active, sides) = (self.active_faults(), self.findings().sides.clone());
         let nodes = self.run.nodes().into_iter().map(|node| {
             let mut own = active.iter().filter(|active| active.fault.nodes == [node.node]);
             NodeState {
                 node: node.node,
                 endpoint: format!("http://{}", node.client),
+                data_dir: node.data_dir,
+                membership: sides.as_ref().map_or("voter", |sides| sides.membership(node.node)).to_owned(),
                 process: process_name(node.state).to_owned(),
                 pid: node.pid,
                 clock_offset_ms: own.find_map(|active| active.fault.offset_ms).unwrap_or(0),
@@ -104,7 +124,8 @@ impl Supervisor {
             now_ms: self.run.elapsed_ms(),
             data_dir: self.directory.path().display().to_string(),
             command: directory::command(self.directory.path()),
-            settled: findings.settled_ms >= Some(changed_ms),
+            settled: self.run.layout().is_some() && findings.settled_ms >= Some(changed_ms),
+            without_load: self.without_load().map(str::to_owned),
             nodes,
             links: faults::links(&active),
             faults: active.iter().map(described).collect(),
@@ -142,7 +163,7 @@ impl Supervisor {
                 }
             }
         }
-        if active.is_empty() {
+        if active.is_empty() && self.without_load().is_none() {
             self.findings().episode = episode;
         }
         Ok(injected)
@@ -205,6 +226,7 @@ impl Supervisor {
 
     /// Runs the checkers, and writes their report.
     pub async fn check(&self) -> Result<CheckResult, LabError> {
+        self.require_load("nothing can be checked")?;
         let _checking = self.checking.try_lock().map_err(|_| {
             LabError::new(
                 ErrorKind::Conflict,

@@ -6,7 +6,7 @@ use axum::http::Method;
 use chaos::ProcessState;
 use futures_util::future::join_all;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use quorate_api::{conflicts::Conflicts, status::Status};
+use quorate_api::conflicts::Conflicts;
 use scenario::Fault;
 use tokio::time::{Instant, sleep};
 
@@ -16,7 +16,7 @@ use crate::{
     api::{KEYSPACE_DEFAULT, NodeName, Role, WAIT_MS_DEFAULT, WAIT_MS_MAX, WaitGoal, WaitRequest},
     faults,
     rows::{ACCEPT, DEGRADE},
-    view::ClusterView,
+    view::{ClusterView, NodeView},
 };
 
 const OBSERVE_EVERY: Duration = Duration::from_secs(1);
@@ -49,6 +49,10 @@ impl Supervisor {
     async fn record(&self, view: ClusterView, settled_ms: Option<u64>) {
         {
             let mut findings = self.findings();
+            // During a rebuild, a joining node is a member before it is on the standby side.
+            if let Some(sides) = view.sides().filter(|_| self.run.layout().is_some()) {
+                findings.sides = Some(sides);
+            }
             findings.view = Arc::new(view);
             findings.settled_ms = settled_ms;
             findings.recorded_ms = self.run.elapsed_ms();
@@ -59,23 +63,24 @@ impl Supervisor {
     }
 
     async fn view(&self) -> ClusterView {
-        let mut requests = Vec::new();
-        for node in self.run.nodes() {
+        let (nodes, mut requests) = (self.run.nodes(), Vec::new());
+        for node in &nodes {
             requests.push(self.status(node.state, node.direct));
         }
         let statuses = join_all(requests).await;
         let links = faults::links(&self.active_faults());
         ClusterView {
             statuses,
+            removed: nodes.iter().filter(|node| node.is_removed).map(|node| node.node).collect(),
             cuts: links.iter().filter(|link| link.cut).map(|link| (link.from, link.to)).collect(),
         }
     }
 
-    async fn status(&self, state: ProcessState, node: SocketAddr) -> Option<Status> {
+    async fn status(&self, state: ProcessState, node: SocketAddr) -> Option<NodeView> {
         if state != ProcessState::Up {
             return None;
         }
-        self.http.call(Method::GET, node, "/v1/status", RESPONSE_WITHIN).await.ok()
+        NodeView::of(self.http.call(Method::GET, node, "/v1/status", RESPONSE_WITHIN).await.ok()?)
     }
 
     /// Counts the superseded writes of an episode that has ended. The next observation repeats a failed count.
@@ -235,7 +240,9 @@ impl Supervisor {
         let (began_ms, mut first) = (self.run.elapsed_ms(), None);
         let settled = |view: ClusterView| -> Result<ClusterView, String> {
             view.serves()?;
-            view.has_settled_since(first.get_or_insert_with(|| view.clone()))?;
+            let first = first.get_or_insert_with(|| view.clone());
+            view.has_settled_since(first)?;
+            view.has_copied_since(first)?;
             Ok(view)
         };
         let view = self.until(within, settled).await?;

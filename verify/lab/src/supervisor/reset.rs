@@ -3,12 +3,17 @@
 use std::time::Duration;
 
 use axum::http::Method;
+use chaos::Layout;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_api::{keyspaces::Keyspaces, lost_writes::LostWrites, problem::Applied};
+use scenario::node_list;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::Supervisor;
-use crate::{ErrorKind, LabError, api::WAIT_MS_DEFAULT};
+use super::{Findings, Supervisor};
+use crate::{
+    ErrorKind, LabError,
+    api::{ResetRequest, WAIT_MS_DEFAULT},
+};
 
 /// Prefix of the keyspaces that lessons create.
 const LESSON_PREFIX: &str = "lesson-";
@@ -16,12 +21,35 @@ const SETTLED_WITHIN: Duration = Duration::from_millis(WAIT_MS_DEFAULT);
 const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 
 impl Supervisor {
-    /// Ends all faults, deletes the lessons' keyspaces, and acknowledges their lost writes.
-    pub async fn reset(&self) -> Result<(), LabError> {
-        self.heal().await;
-        self.remove_lessons().await.map_err(|error| LabError { applied: Applied::Unknown, ..error })
+    /// Ends all faults, removes what lessons have left, and describes the result.
+    pub async fn reset(&self, request: ResetRequest) -> Result<String, LabError> {
+        let layout = if request.standby { Layout::Standby } else { Layout::Voters };
+        self.reset_to(layout).await.map_err(|error| LabError { applied: Applied::Unknown, ..error })?;
+        if !request.standby {
+            return Ok("reset; the cluster has settled".to_owned());
+        }
+        let standby = node_list(&Vec::from_iter(1..self.run.nodes().len()));
+        Ok(format!("reset; node 0 votes, and {standby} stand by"))
     }
 
+    async fn reset_to(&self, layout: Layout) -> Result<(), LabError> {
+        let changing = self.changing.lock().await;
+        if layout == Layout::Voters && self.run.layout() == Some(layout) {
+            self.run.heal().await;
+            drop(changing);
+            return self.remove_lessons().await;
+        }
+        // A promotion cannot be undone, so a cluster with standby nodes is never used again.
+        self.run.rebuild(layout).await.map_err(|error| {
+            let next_step =
+                "run `quorate lab reset` again, or look at the nodes' logs in the lab's directory";
+            LabError::new(ErrorKind::Failed, format!("the new cluster is incomplete: {error}"), next_step)
+        })?;
+        *self.findings() = Findings { recorded_ms: self.run.elapsed_ms(), ..Findings::default() };
+        self.settle(SETTLED_WITHIN).await
+    }
+
+    /// Deletes the lessons' keyspaces, and acknowledges their lost writes.
     async fn remove_lessons(&self) -> Result<(), LabError> {
         self.settle(SETTLED_WITHIN).await?;
         let keyspaces: Keyspaces = self.call(Method::GET, "/v1/keyspaces").await?;

@@ -44,15 +44,18 @@ function components(state) {
  * @returns {import('../../lib/drawing.js').Group[]}
  */
 export function sides(state, selected, keyspace) {
-  const total = state.nodes.length;
+  const votes = (/** @type {any} */ { membership }) => membership === 'voter';
+  const total = state.nodes.filter(votes).length;
   return components(state).map((side, _, all) => {
-    const running = side.filter(({ process }) => process === 'up').length;
+    const running = side.filter(votes).filter(({ process }) => process === 'up').length;
     const isMajority = running * 2 > total;
-    const nodes = side.map(({ node, process }) => {
+    const nodes = side.map(({ node, process, membership }) => {
       /** The first condition that holds is the state. @type {[boolean, any, string][]} */
       const states = [
+        [membership === 'none', process === 'up' ? 'absent' : 'down', 'no member'],
         [process === 'down', 'down', 'killed'],
         [process === 'paused', 'paused', 'paused'],
+        [membership === 'standby', isMajority ? 'ok' : 'warn', 'standby'],
         [!isMajority, 'warn', 'no majority'],
         [node === state.leaders[keyspace], 'leader', 'leader'],
         [state.leaders[keyspace] == null, 'ok', 'running'],
@@ -60,7 +63,8 @@ export function sides(state, selected, keyspace) {
       const [, look, text] = states.find(([holds]) => holds) ?? [true, 'ok', 'follower'];
       return { id: node, state: look, text, label: `Node ${node}: ${text}`, selected: node === selected };
     });
-    const label = `${isMajority ? 'Majority' : 'Minority'}: ${running} of ${total}`;
+    const share = `${isMajority ? 'Majority' : 'Minority'}: ${running} of ${total}`;
+    const label = side.some(votes) ? share : 'No voters';
     return all.length > 1 ? { label, tone: isMajority ? 'ok' : 'warn', nodes } : { nodes };
   });
 }
