@@ -8,7 +8,7 @@ each() {
 }
 
 # The folders of the simulator's scenarios that have required marks.
-folders=(fast degrade streams spread across redis threads topology placement)
+folders=(fast degrade streams spread across redis threads topology placement standby)
 
 # `simulate FILE_OR_FOLDER SEEDS ARGUMENT...` runs scenarios on the optimized simulator.
 simulate() {
@@ -25,6 +25,11 @@ done
 step sim_swarm computes 90 "1,000 seeds of the swarm, in which each pair of features overlaps or is excluded" simulator
 step_sim_swarm() {
     simulate swarm/swarm.toml 0..1000 --pairs --require-pairs
+}
+
+step sim_regions computes 40 "300 seeds of the swarm with switches and a promotion" simulator
+step_sim_regions() {
+    simulate swarm/swarm_regions.toml 0..300
 }
 
 step sim_others computes 40 "equal traces of equal seeds, slow scenarios, and nine nodes" simulator
@@ -146,6 +151,8 @@ step operations waits 30 "emptied disks, old copies, restarts, full disks, logs 
 step_operations() {
     each process disks restart readiness disk_space full_disk full_cluster events placer placer_obstacles surroundings
     process partial_outage
+    process standby_status
+    process standby_commands
     process backup --golden core/backup/testdata/golden.qbk
 }
 

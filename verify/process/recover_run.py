@@ -73,7 +73,8 @@ def two_survivors(options: argparse.Namespace, folder: str, _dice: Random) -> st
         refused(cluster, 1, "node 0 coordinates", "--lost=2,3,4", ACCEPT)
         refused(cluster, 0, "is under way", "--lost=2,3", ACCEPT)
         outcome = json.loads(cluster.cli(*command(cluster, 0, "--lost=2,3,4", ACCEPT, "--json")))
-        assert outcome == {"changed": True, "survivors": [0, 1], "lost": [2, 3, 4]}, outcome
+        plan_file = str(cluster.data_dir(0) / "RECOVERY-PLAN-1.json")
+        assert outcome == {"changed": True, "survivors": [0, 1], "lost": [2, 3, 4], "plan_file": plan_file}, outcome
         check_recovered(cluster)
         assert cluster.pids == pids
         assert "already recovered" in cluster.cli(*command(cluster, 1, "--lost=2,3,4", ACCEPT))

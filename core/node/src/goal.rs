@@ -71,6 +71,11 @@ impl<'a> Goal<'a> {
         self.topology.standby_side().map(|disk| disk.node).filter(move |node| self.has_node(*node))
     }
 
+    /// Number of standby replicas that the placer gives a placed shard; 0 for any other group.
+    pub fn standby_nodes_wanted(self) -> usize {
+        self.placement.map_or(0, |_| self.voters().count().min(self.topology.standby_side().count()))
+    }
+
     /// Whether a replica belongs on a node.
     pub fn has_node(self, node: NodeId) -> bool {
         self.on(node).is_some()

@@ -34,6 +34,8 @@ pub(crate) struct CutTaker {
     next_ms: u64,
     /// The keyspaces with a task.
     running: BTreeSet<GroupId>,
+    /// Those of these keyspaces whose task began with another standby side.
+    outdated: BTreeSet<GroupId>,
     ended: Shared<EndedCuts>,
     cuts: StandbyCuts,
     /// Time since which `cuts` has been newer than the row.
@@ -58,8 +60,8 @@ pub(crate) fn served<'a>(
 impl CutTaker {
     /// Begins with the recorded cuts, which no earlier leader can change any more.
     pub fn new(term: u64, cuts: StandbyCuts) -> CutTaker {
-        let (running, ended) = Default::default();
-        CutTaker { term, next_ms: 0, running, ended, cuts, changed_ms: None, awaited: None }
+        let (running, outdated, ended) = Default::default();
+        CutTaker { term, next_ms: 0, running, outdated, ended, cuts, changed_ms: None, awaited: None }
     }
 
     /// Starts the cuts that are due.
@@ -85,9 +87,11 @@ impl CutTaker {
 
     /// Records the stored cuts, and states their time.
     pub fn record(&mut self, now: Now, directory: &Directory, raft: &mut RaftGroups) {
+        self.follow_side(directory.topology().standby_side().collect());
         for (group, cut) in self.ended.with(std::mem::take) {
             self.running.remove(&group);
-            if let Some(cut) = cut {
+            let is_outdated = self.outdated.remove(&group);
+            if let Some(cut) = cut.filter(|_| !is_outdated) {
                 types::planted!(let cut = match types::Planted::TimeFromRoundTwo.is_planted() {
                     true => KeyspaceCut { time_ms: Some(now.wall_ms), ..cut },
                     false => cut,
@@ -96,7 +100,6 @@ impl CutTaker {
                 self.changed_ms.get_or_insert(now.mono_ms);
             }
         }
-        self.follow_side(directory.topology().standby_side().collect());
         let is_due = |since_ms: u64| self.running.is_empty() || now.mono_ms >= since_ms + GATHER_MS;
         if self.changed_ms.is_some_and(is_due) {
             self.update_row(directory);
@@ -115,11 +118,11 @@ impl CutTaker {
         }
     }
 
-    /// Forgets the times if a disk has left the standby side. The positions still serve the other disks.
+    /// Forgets the times if the standby side has other disks, and so other majorities. The positions stay useful.
     fn follow_side(&mut self, disks: Vec<Replica>) {
-        if self.cuts.disks.iter().any(|disk| !disks.contains(disk)) {
+        if self.cuts.disks != disks {
             self.cuts.keyspaces.values_mut().for_each(|cut| cut.time_ms = None);
-            (self.cuts.time_ms, self.awaited) = (None, None);
+            (self.cuts.time_ms, self.awaited, self.outdated) = (None, None, self.running.clone());
         }
         self.cuts.disks = disks;
     }

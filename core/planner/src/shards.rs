@@ -111,7 +111,7 @@ pub fn removal_warnings(topology: &Topology, facts: &ChangeFacts) -> Vec<String>
     let (held, others): (Vec<_>, Vec<_>) =
         stopped.partition(|shard| shard.all().any(|node| departing.contains(&node)));
     let mut silent = in_states([NodeState::Active, NodeState::Data]);
-    silent.retain(|node| !facts.reachable.contains(node));
+    silent.retain(|node| !facts.reachable.contains(node) && !topology.is_standby(*node));
     let warnings = [
         name_shards(&held)
             .map(|names| format!("the removal will wait until these stopped shards have a quorum: {names}")),

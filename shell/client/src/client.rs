@@ -62,7 +62,7 @@ pub(crate) struct ClientState {
     queues: Mutex<BTreeMap<String, Arc<KeyspaceQueues>>>,
     session: Arc<Mutex<Session>>,
     /// The zone of this process.
-    zone: OnceLock<String>,
+    pub(crate) zone: OnceLock<String>,
     pub(crate) reads: Mutex<SharedReads>,
     pub(crate) routes: Mutex<Routes>,
     /// Whether a degraded response has recently started a search for a node with a leader.

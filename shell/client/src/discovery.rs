@@ -37,7 +37,8 @@ impl Client {
 
     /// Reads the cluster's nodes from a majority, and sends later calls to voters and data nodes. Their HTTP addresses
     /// get the client's token and certificate, and use TLS if any named endpoint does. A named endpoint stays in use
-    /// until the cluster has listed it and no longer does. A standby node gets calls only if it is a named endpoint.
+    /// until the cluster has listed it and no longer does. A standby node gets calls only if it is named, or in the
+    /// client's zone.
     ///
     /// # Errors
     /// If no majority responds. The client then keeps its nodes.
@@ -51,7 +52,8 @@ impl Client {
         let usable = |node: &Node| {
             let endpoint = endpoint_of(node, scheme)?;
             let is_primary = !listed.standby_nodes.contains(&node.node);
-            (is_primary || self.endpoints().contains(&endpoint)).then_some(endpoint)
+            let is_near = node.zone.is_some() && node.zone.as_ref() == self.shared.zone.get();
+            (is_primary || is_near || self.endpoints().contains(&endpoint)).then_some(endpoint)
         };
         let current: Vec<Endpoint> = listed.cluster.nodes.iter().filter(serves).filter_map(usable).collect();
         if !current.is_empty() {

@@ -210,6 +210,14 @@ faults! {
     CancelRemoval "cancel_removal",
     /// A leader fails, or a message is late, between two steps of a transaction across shards.
     BetweenSteps "between_steps",
+    /// The links to the standby nodes are slow for a while.
+    SlowRegion "slow_region",
+    /// The links to the standby nodes are cut for a while.
+    RegionCut "region_cut",
+    /// An operator swaps the primary side and the standby side.
+    SwitchSides "switch_sides",
+    /// The primary side is lost, and an operator promotes the standby side.
+    RegionLoss "region_loss",
 }
 
 impl fmt::Display for Fault {

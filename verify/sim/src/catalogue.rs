@@ -244,6 +244,13 @@ pub fn search(bug: Planted) -> Search {
         Planted::LaggingPeerRefusesNewDisk => Breach(Promise::Liveness, "topology_new_disks"),
         Planted::KeysNotDecidedAnew => Outcomes("topology_paxos_exchange"),
         Planted::RetiredBeforeDrained => Worlds("topology_degrade"),
+        Planted::StandbyPacesWrites => Worlds("standby_slow_link"),
+        Planted::CutBeforeStored | Planted::TimeFromRoundTwo | Planted::ForgetPassesPause => {
+            Worlds("standby_transfers")
+        }
+        Planted::MarkerPassesPause => Worlds("standby_streams"),
+        Planted::CheckpointBeyondCutAccepted | Planted::LossesOmitRecords => Worlds("standby_promotion"),
+        Planted::DemotedBeforeDrained => Worlds("standby_switch_degrade"),
         Planted::LastBlockDeleted => Breach(Promise::Liveness, "topology_last_copy"),
         Planted::LogEndsDuringCopy => Breach(Promise::Liveness, "placement_busy_shards"),
         Planted::MemberIdReused
@@ -310,11 +317,21 @@ pub struct Detection {
 pub fn options(like: Planted, bug: Option<Planted>, left_out: OmittedInvariants) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
-        let folder =
-            ["across", "degrade", "placement", "redis", "spread", "streams", "swarm", "threads", "topology"]
-                .into_iter()
-                .find(|folder| name.starts_with(folder))
-                .unwrap_or("fast");
+        let folder = [
+            "across",
+            "degrade",
+            "placement",
+            "redis",
+            "spread",
+            "standby",
+            "streams",
+            "swarm",
+            "threads",
+            "topology",
+        ]
+        .into_iter()
+        .find(|folder| name.starts_with(folder))
+        .unwrap_or("fast");
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("scenarios/{folder}/{name}.toml"))
     };
     let scenarios = looks.scenario().map(|name| Constraints::load(&file(name)).map(Arc::new)).transpose()?;

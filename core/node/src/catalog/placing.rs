@@ -139,7 +139,7 @@ impl Draft {
         let known = BTreeSet::from_iter(topology.node_ids().filter_map(|node| topology.zone_of(node)));
         if let Some(zone) = zones.iter().find(|zone| !known.contains(zone.as_str())) {
             let next_step =
-                "use zones that `quorate node list` shows, or set them with `quorate node update`";
+                "use zones that `quorate placer show` lists, or set them with `quorate node update`";
             return Err(invalid(format!("no node is in zone {zone:?}"), next_step));
         }
         let mut settings = self.view.placed.settings.clone();

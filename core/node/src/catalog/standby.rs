@@ -18,7 +18,7 @@ const STATEMENT: &[u8] = b"standby/statement";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyspaceCut {
     /// The cut has every write that was committed before this time, in milliseconds since the Unix epoch. It is
-    /// `None` once a disk that may have stored the cut has left the standby side.
+    /// `None` once the standby side has other disks.
     pub time_ms: Option<u64>,
     /// The position of each shard, in order.
     pub shards: Vec<ShardPosition>,
@@ -46,7 +46,10 @@ impl StandbyCuts {
     }
 
     /// Brings these cuts to the state of a replica of the meta group.
-    pub(crate) fn follow(&mut self, rows: &dyn ReadRows) -> Result<(), Fatal> {
+    ///
+    /// # Errors
+    /// If the row cannot be read.
+    pub fn follow(&mut self, rows: &dyn ReadRows) -> Result<(), Fatal> {
         let revision = rows.meta(GroupId::META, CUTS)?.map_or(0, |row| row.mod_revision);
         if revision != self.revision {
             *self = StandbyCuts { revision, ..read(rows, CUTS)?.unwrap_or_default() };
@@ -63,7 +66,7 @@ impl StandbyCuts {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Statement {
     pub time_ms: u64,
-    /// The standby side at that time. The statement ends when one of these disks leaves that side.
+    /// The standby side at that time. The statement ends when that side changes.
     pub disks: Vec<Replica>,
 }
 

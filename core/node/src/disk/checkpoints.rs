@@ -13,6 +13,8 @@ use crate::{
 const CHECKPOINT_RETRY_MS: u64 = 1_000;
 /// Shortest time between checkpoints that only remove segment files or deletions.
 const SWEEP_EVERY_MS: u64 = 2_000;
+/// Size of the memtables of a node that holds a checkpoint, as a multiple of the usual size.
+const HELD_MEMTABLES_MAX: u64 = 8;
 
 /// The state of a checkpoint that has only the meta group. It takes turns with the attempts at a whole checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,11 +97,12 @@ impl Disk {
     }
 
     /// Whether the held checkpoint can wait no longer, since the node would soon refuse its leaders' entries.
+    /// `logged_bytes` counts the entries since the last whole checkpoint was written.
     pub fn must_checkpoint(&self, limits: &Limits, logged_bytes: u64) -> bool {
         let full = limits.overlay_bytes;
-        self.store.memtable_bytes() >= full + full / 2
+        self.store.memtable_bytes() + self.store.frozen_bytes() >= (HELD_MEMTABLES_MAX - 1) * full
             || self.store.tail_bytes() >= 2 * full
-            || logged_bytes >= 2 * limits.log_bytes_per_checkpoint
+            || logged_bytes >= HELD_MEMTABLES_MAX * limits.log_bytes_per_checkpoint
             || self.room() < SpaceLevel::Everything
             || self.checkpoint_grows_too_long()
     }
@@ -122,7 +125,10 @@ impl Disk {
 
     /// The size that the memtable may have now.
     pub fn allowance(&self, now: Now, limits: &Limits) -> MemtableAllowance {
-        self.checkpoint_times.allowance(now, limits)
+        match self.holds_checkpoint() {
+            true => MemtableAllowance::unpaced(HELD_MEMTABLES_MAX * limits.overlay_bytes),
+            false => self.checkpoint_times.allowance(now, limits),
+        }
     }
 
     pub fn finish_checkpoint(&mut self, now: Now, done: CheckpointDone) {

@@ -39,7 +39,7 @@ impl CheckpointTimes {
 
     pub fn allowance(&self, now: Now, limits: &Limits) -> MemtableAllowance {
         let (full, bytes_max) = (limits.overlay_bytes, limits.overlay_bytes.saturating_mul(2));
-        let Some(begun_ms) = self.begun_ms else { return MemtableAllowance { bytes: bytes_max, bytes_max } };
+        let Some(begun_ms) = self.begun_ms else { return MemtableAllowance::unpaced(bytes_max) };
         let (ran_ms, expected_ms) = (now.mono_ms.saturating_sub(begun_ms), self.last_took_ms);
         let earned = match ran_ms.checked_sub(expected_ms) {
             None => full.saturating_mul(ran_ms) / expected_ms,
@@ -64,6 +64,10 @@ pub(crate) struct MemtableAllowance {
 }
 
 impl MemtableAllowance {
+    pub(super) fn unpaced(bytes_max: u64) -> Self {
+        Self { bytes: bytes_max, bytes_max }
+    }
+
     /// Whether memory has no room for more changes before a checkpoint ends.
     pub fn is_used_up(self, store: &Store) -> bool {
         store.memtable_bytes() >= self.bytes_max

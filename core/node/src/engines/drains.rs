@@ -15,6 +15,10 @@ impl Engines {
     pub fn are_shards_drained(&mut self, context: &mut EngineContext<'_>) -> Result<bool, Fatal> {
         let mut are_drained = true;
         for group in self.raft.ids() {
+            // A placed replica has drained before it became a standby replica.
+            if context.goal(group).is_placed() && context.goal(group).is_standby(context.config.node) {
+                continue;
+            }
             let is_settled = self.raft.get(group).is_some_and(|running| running.is_settled(context));
             are_drained &= !context.goal(group).is_placed()
                 && (is_settled || self.is_stuck(context, group))

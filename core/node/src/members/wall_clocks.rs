@@ -70,6 +70,11 @@ pub(crate) struct WallClocks {
     echoes: BTreeMap<NodeId, (u64, u64)>,
 }
 
+/// Number of the nodes whose clocks count. A distant standby side must not take their majority away.
+fn primary_size(topology: &Topology) -> usize {
+    topology.node_ids().filter(|node| !topology.is_standby(*node)).count()
+}
+
 impl WallClocks {
     pub fn new(now: Now) -> WallClocks {
         WallClocks { started_ms: now.mono_ms, readings: BTreeMap::new(), echoes: BTreeMap::new() }
@@ -105,10 +110,13 @@ impl WallClocks {
         types::planted!(if _config.has_bug(types::Planted::WrongClockTrusted) {
             return own;
         });
-        let others = || self.readings.values().filter(|reading| !reading.agrees(own, own.wall_ms));
+        let others = || {
+            let differing = self.readings.iter().filter(|(_, reading)| !reading.agrees(own, own.wall_ms));
+            differing.filter(|(node, _)| !topology.is_standby(**node)).map(|(_, reading)| reading)
+        };
         let has_majority = |candidate: &&Reading| {
             let agreeing = others().filter(|reading| reading.agrees(own, candidate.wall_ms(own)));
-            agreeing.count() > topology.nodes.len() / 2
+            agreeing.count() > primary_size(topology) / 2
         };
         let newest = others().filter(has_majority).max_by_key(|reading| reading.at_ms);
         newest.map_or(own, |reading| Now { wall_ms: reading.wall_ms(own), ..own })
@@ -116,7 +124,8 @@ impl WallClocks {
 
     /// Whether every peer's clock was measured, or the node has waited long enough for that since its start.
     pub fn are_compared(&self, now: Now, topology: &Topology) -> bool {
-        self.readings.len() + 1 >= topology.nodes.len() || now.mono_ms >= self.started_ms + FIRST_READINGS_MS
+        let measured = || self.readings.keys().filter(|node| !topology.is_standby(**node)).count();
+        now.mono_ms >= self.started_ms + FIRST_READINGS_MS || measured() + 1 >= primary_size(topology)
     }
 
     pub fn status(&self, own: Now, config: &NodeConfig, topology: &Topology) -> ClockStatus {

@@ -41,8 +41,9 @@ impl Node {
             false => self.steering.reports.storage(*node).is_some_and(|disk| disk.refuses_appends),
         };
         conditions.full_for_appends = conditions.reachable.iter().copied().filter(refuses_appends).collect();
+        let primary = topology.node_ids().filter(|node| !topology.is_standby(*node));
         conditions.zones =
-            topology.node_ids().filter_map(|node| Some((node, topology.zone_of(node)?.to_owned()))).collect();
+            primary.filter_map(|node| Some((node, topology.zone_of(node)?.to_owned()))).collect();
         let overdue = self.overdue_elections(now).into_iter().map(|group| (group, None));
         let led = shards.iter().filter_map(|shard| Some((shard.group, Some(self.leader_of(shard.group)?.0))));
         conditions.leaders = overdue.chain(led).collect();

@@ -5,7 +5,7 @@
 //! memtable as usual, and writes it once cuts cover the frozen entries of all keyspaces with several shards.
 
 use storage::ReadRows;
-use types::{GroupId, Now, Role, contract::Replication};
+use types::{GroupId, Now, Role, contract::Replication, topology::NodeState};
 
 use super::Node;
 use crate::{
@@ -27,6 +27,8 @@ pub(super) struct StandbyState {
     /// The shards and indexes of the held checkpoint that no cut covers yet.
     uncovered: Vec<(GroupId, u64)>,
     held_since_ms: u64,
+    /// Bytes of the entries in the held checkpoint. They add up over the holds that were given up.
+    held_log_bytes: u64,
 }
 
 impl Node {
@@ -62,7 +64,7 @@ impl Node {
         // A reshard that did not wait for the standby side has erased the older copy.
         let is_erased = standby::served(&self.directory, &self.standby.cuts)
             .any(|(_, own, cut)| own.lineage.is_some() && cut.is_none());
-        (!is_erased && !disks.is_empty() && disks.iter().all(|disk| side.contains(disk))).then_some(time_ms)
+        (!is_erased && !disks.is_empty() && disks == side).then_some(time_ms)
     }
 
     pub(super) fn standby_status(&self, now: Now) -> Option<StandbyStatus> {
@@ -96,20 +98,29 @@ impl Node {
         })
     }
 
+    /// Whether this node leads a group, and slows its writes down for a learner.
+    pub fn paces_for_learner(&self, group: GroupId) -> bool {
+        self.engines.raft.get(group).is_some_and(|replica| replica.is_pacing_for_learner())
+    }
+
     /// Whether a promotion may have to end this node's replica of a shard at a cut.
     fn waits_for_cuts(&self, group: GroupId) -> bool {
         let own = self.config.node;
-        self.directory.topology().is_standby(own)
+        let topology = self.directory.topology();
+        topology.is_standby(own)
+            && topology.state_of(self.config.own()) != Some(NodeState::Leaving)
             && self.directory.goal(group).is_standby(own)
             && self.engines.raft.get(group).is_some_and(|replica| !replica.is_partial_copy())
     }
 
     /// Begins a checkpoint, which a standby node may hold.
     pub(super) fn begin_checkpoint(&mut self, now: Now) {
+        self.standby.held_log_bytes += self.engines.logged_bytes();
         self.engines.checkpoint_begins();
         self.standby.uncovered = self.unstored_positions();
         self.standby.held_since_ms = now.mono_ms;
         if !self.disk.freeze_checkpoint() {
+            self.standby.held_log_bytes = 0;
             self.on_checkpointed();
         }
     }
@@ -140,7 +151,10 @@ impl Node {
             self.standby.uncovered.pop();
         }
         let Some(&(group, _)) = self.standby.uncovered.last() else { return self.write_checkpoint(now) };
-        if self.disk.must_checkpoint(&self.config.limits, self.engines.logged_bytes()) {
+        if self
+            .disk
+            .must_checkpoint(&self.config.limits, self.standby.held_log_bytes + self.engines.logged_bytes())
+        {
             types::mark!("checkpoint_passed_cut");
             return self.write_checkpoint(now);
         }
@@ -158,6 +172,7 @@ impl Node {
     }
 
     fn write_checkpoint(&mut self, now: Now) {
+        self.standby.held_log_bytes = 0;
         let job = self.disk.release_checkpoint(now);
         self.outbox.push(Output::Checkpoint(job));
     }

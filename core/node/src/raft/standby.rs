@@ -109,6 +109,8 @@ impl Group {
         let stored = |node| self.raft.progress(node).filter(|_| is_member(node)).map_or(0, |at| at.matched);
         let mut indexes = Vec::from_iter(goal.standby_nodes().map(stored));
         indexes.sort_unstable_by(|one, other| other.cmp(one));
-        indexes.get(indexes.len() / 2).copied().unwrap_or(0)
+        // The replicas that the placer has yet to add count too.
+        let wanted = goal.standby_nodes_wanted().max(indexes.len());
+        indexes.get(wanted / 2).copied().unwrap_or(0)
     }
 }

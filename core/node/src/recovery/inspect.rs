@@ -6,7 +6,7 @@ use keyspace::{Effect, Outcome, entry::decode_entry};
 use serde::{Deserialize, Serialize};
 use storage::{ReadRows, RecoveredWal, Store};
 use types::{
-    Contract, GroupId, KnownStart, Members, Replica, Topology,
+    ClusterVersion, Contract, Feature, GroupId, KnownStart, Members, Replica, Topology,
     contract::Replication,
     topology::{PlacedReplica, ShardPlacement},
     versions,
@@ -159,6 +159,8 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
     let mut cuts = StandbyCuts::default();
     cuts.follow(&store)?;
     let cuts = (cuts.revision > 0).then_some(StandbyCuts { revision: 0, ..cuts });
+    // An earlier release may have to read this inspection.
+    let has_marks = cluster_version(&store)?.has(Feature::Standby);
     let mut raft_groups = BTreeMap::from([(GroupId::META, meta)]);
     let with_log = seen.values().filter(|keyspace| keyspace.contract.replication == Replication::Raft);
     let shards: Vec<(GroupId, u64)> = with_log
@@ -173,7 +175,8 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
         let cut_index =
             has_cuts.then(|| cuts.as_ref().and_then(|cuts| cuts.position(group)).map_or(0, |cut| cut.index));
         let members = first.first_members(&topology, group);
-        let found = inspect_group(&mut store, &log, group, &members, cut_index, &mut |_| Ok(()))?;
+        let mut found = inspect_group(&mut store, &log, group, &members, cut_index, &mut |_| Ok(()))?;
+        found.marks.retain(|_| has_marks);
         store.forget(group);
         if found.last_index > 0 {
             raft_groups.insert(group, found);

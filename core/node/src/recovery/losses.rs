@@ -16,7 +16,7 @@ use types::{GroupId, contract::Replication, limits::RESERVED_KEY_PREFIX, shard::
 
 use super::{
     Plan, RecoveryError, StoppedState,
-    marks::{LogMark, key_hash},
+    marks::{LogMark, OpenRecords, key_hash},
 };
 use crate::{catalog::KeyspaceInfo, degrade::stored_writes};
 
@@ -76,13 +76,14 @@ impl StoppedState {
             visit(crate::META_NAME, 0, Loss::Note(note.to_owned()));
         }
         for kept in plan.summaries().iter().filter(|kept| split_successor(&kept.name).is_none()) {
-            if self.keyspaces().iter().all(|own| own.name != kept.name) {
-                visit(
-                    &kept.name,
-                    0,
-                    Loss::Note("the recovery has this keyspace, and this disk does not".to_owned()),
-                );
-            }
+            let note = match self.keyspaces().iter().find(|own| own.name == kept.name) {
+                None => "the recovery has this keyspace, and this disk does not",
+                Some(own) if own.contract != kept.contract => {
+                    "the recovery has another contract than this disk"
+                }
+                Some(_) => continue,
+            };
+            visit(&kept.name, 0, Loss::Note(note.to_owned()));
         }
         for keyspace in self.keyspaces().iter().filter(|keyspace| split_successor(&keyspace.name).is_none()) {
             self.visit_keyspace(plan, keyspace, &mut |shard, loss| visit(&keyspace.name, shard, loss))?;
@@ -116,11 +117,22 @@ impl StoppedState {
         let marks = groups.map(|group| self.kept_mark(plan, group)).collect::<Result<Vec<_>, _>>()?;
         for (shard, mark) in (0..).zip(&marks) {
             let (group, visit) = (keyspace.group.shard(shard), &mut |loss| visit(shard, loss));
-            if self.shard(&keyspace.name, shard).is_none() {
+            let Some(own) = self.shard(&keyspace.name, shard) else {
                 visit(Loss::Note(
                     "this disk has no copy of the shard; list the losses of another disk too".into(),
                 ));
                 continue;
+            };
+            let term = self.store.state(group).applied_term;
+            if own.unconfirmed_entries > 0
+                && plan.raft_groups.get(&group).is_some_and(|it| term < it.last_term)
+            {
+                let note = format!(
+                    "the last {} entries of this disk are from an earlier leader, and are not listed; with ack = leader, \
+                     they may have been acknowledged, and `quorate backup --data-dir` saves them",
+                    own.unconfirmed_entries
+                );
+                visit(Loss::Note(note));
             }
             if plan.raft_groups.get(&group).is_some_and(|planned| planned.last_index != mark.position.index) {
                 let note =
@@ -230,6 +242,10 @@ impl LostShard<'_> {
             return Ok(());
         });
         let names = stream::stream_names(self.store, self.group)?;
+        if self.kept.ends.keys().any(|stream| !names.contains_key(stream)) {
+            let note = "the recovery has a stream that this disk does not; its later records are not listed";
+            (self.visit)(Loss::Note(note.to_owned()));
+        }
         for stream::PartitionEnd { stream, partition, end, .. } in
             stream::partition_ends(self.store, self.group)?
         {
@@ -237,12 +253,14 @@ impl LostShard<'_> {
             let kept_end =
                 self.kept.ends.get(&stream).and_then(|ends| ends.get(&partition)).copied().unwrap_or(0);
             // The recovery has aborted the open transactions, with their kept records.
-            let is_committed =
-                |producer| self.keyspace.iter().any(|mark| mark.committing.contains(&producer));
+            let is_committed = |open: &OpenRecords| {
+                let mut decided = self.keyspace.iter().flat_map(|mark| &mark.committing);
+                decided
+                    .any(|(producer, number)| (*producer, Some(*number)) == (open.producer, open.transaction))
+            };
             let open =
                 self.kept.open.iter().filter(|open| (open.stream, open.partition) == (stream, partition));
-            let aborted =
-                open.filter(|open| !is_committed(open.producer)).map(|open| (open.producer, open.offset));
+            let aborted = open.filter(|open| !is_committed(open)).map(|open| (open.producer, open.offset));
             self.visit_partition(&Partition::new(name, partition), kept_end..end, &aborted.collect())?;
         }
         Ok(())

@@ -28,9 +28,9 @@ pub struct LogMark {
     /// The decisions of transactions, each with whether it takes the first branch.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub decisions: Vec<(AttemptId, bool)>,
-    /// The producers whose transactions are committed, and may lack their markers in other shards.
+    /// Producer and number of each committed transaction that may lack its markers in other shards.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub committing: Vec<i64>,
+    pub committing: Vec<(i64, u64)>,
 }
 
 /// The records of an open transaction in one partition.
@@ -44,6 +44,8 @@ pub struct OpenRecords {
     pub producer: i64,
     /// Offset of the first record.
     pub offset: u64,
+    /// Number of the transaction, if another shard decides it.
+    pub transaction: Option<u64>,
 }
 
 /// The hash that stands for a key, since an inspection has no keys.
@@ -65,12 +67,21 @@ impl LogMark {
             },
             parts: commits.changed_keys().map(|(attempt, keys)| (attempt, hashes(keys))).collect(),
             decisions: commits.decisions().map(|decision| (decision.attempt, decision.succeeded)).collect(),
-            committing: markers.filter(|markers| markers.commit).map(|markers| markers.producer.id).collect(),
+            committing: markers
+                .filter(|markers| markers.commit)
+                .map(|it| (it.producer.id, it.transaction))
+                .collect(),
             ..LogMark::default()
         };
         for stream::PartitionEnd { stream, partition, end, open } in stream::partition_ends(store, group)? {
             mark.ends.entry(stream).or_default().insert(partition, end);
-            let records = |(producer, offset)| OpenRecords { stream, partition, producer, offset };
+            let records = |(producer, offset, transaction)| OpenRecords {
+                stream,
+                partition,
+                producer,
+                offset,
+                transaction,
+            };
             mark.open.extend(open.into_iter().map(records));
         }
         Ok(mark)

@@ -118,7 +118,8 @@ impl Model {
             let shards = (0..contract.shards).map(|shard| &self.shards[&group.shard(shard)]).collect();
             PlacedKeyspace { name: "k", group, contract, shards }
         });
-        PlacerInput { topology: &self.topology, keyspaces: keyspaces.collect(), is_held: self.is_held, facts }
+        let (topology, keyspaces) = (&self.topology, keyspaces.collect());
+        PlacerInput { topology, keyspaces, lead_in: BTreeMap::new(), is_held: self.is_held, facts }
     }
 
     fn status(&self) -> PlacerStatus {

@@ -96,7 +96,7 @@ impl Cluster {
             &self.topology,
             reports,
             [self.topology.holders(GroupId::of_keyspace(1), None)].iter(),
-            |_| true,
+            [].iter(),
         )
     }
 

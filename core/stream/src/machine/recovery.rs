@@ -83,8 +83,8 @@ pub struct PartitionEnd {
     pub partition: u32,
     /// The next offset.
     pub end: u64,
-    /// Producer and first offset of each open transaction.
-    pub open: Vec<(i64, u64)>,
+    /// Producer and first offset of each open transaction, with its number if another shard decides it.
+    pub open: Vec<(i64, u64, Option<u64>)>,
 }
 
 /// The ends of all partitions of a shard that have had a change.
@@ -92,10 +92,18 @@ pub struct PartitionEnd {
 /// # Errors
 /// If the rows cannot be read.
 pub fn partition_ends(rows: &dyn ReadRows, group: GroupId) -> Result<Vec<PartitionEnd>, StoreError> {
-    let logs = Rows::new(rows, group).take(key::log((0, 0)).onwards(0), usize::MAX)?.into_iter();
-    let end_of =
-        |Log { place: (stream, partition), end, open, .. }| PartitionEnd { stream, partition, end, open };
-    Ok(logs.map(|(_, log)| end_of(log)).collect())
+    let (rows, mut ends) = (Rows::new(rows, group), Vec::new());
+    for (_, Log { place: (stream, partition), end, open, .. }) in
+        rows.take(key::log((0, 0)).onwards(0), usize::MAX)?
+    {
+        let with_number = |(producer, offset)| {
+            let permit = rows.get(&key::guest(producer))?.and_then(|guest| guest.open);
+            Ok((producer, offset, permit.map(|permit| permit.transaction)))
+        };
+        let open = open.into_iter().map(with_number).collect::<Result<_, StoreError>>()?;
+        ends.push(PartitionEnd { stream, partition, end, open });
+    }
+    Ok(ends)
 }
 
 /// The names of a shard's streams, by ID.

@@ -128,7 +128,7 @@ impl Topology {
         let (before, after) = (self.goal_voters().len(), roles.count());
         if after < before.min(3) {
             let message =
-                format!("the standby side would have {after} voters, and the primary side has {before}");
+                format!("the primary side has {before} voters, and the standby side would have only {after}");
             return Err(refused(message, ADD_STANDBY));
         }
         if before > VOTERS_MAX {

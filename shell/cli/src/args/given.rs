@@ -180,6 +180,9 @@ impl GivenOptions {
                 of_named_keyspace(name, connection)
             }
             Command::Placer(PlacerCommand::LeadIn(args)) => of_named_keyspace(&args.name, &args.connection),
+            Command::LostWrites(args) if args.data_dir.is_some() => {
+                rule(&HTTP, "with --data-dir, the command asks no cluster")
+            }
             Command::Standby(_) => [whole_cluster(), self.of_dry_run()].concat(),
             Command::Role(RoleCommand::Grant(_) | RoleCommand::Revoke(_))
             | Command::Access(AccessCommand::Check(_)) => Vec::new(),

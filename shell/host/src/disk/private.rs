@@ -51,13 +51,14 @@ const NAMES: [&str; 20] = [
     RECOVERY_FILE,
 ];
 /// Prefixes and suffixes of the node's numbered files.
-const PATTERNS: [(&str, &str); 6] = [
+const PATTERNS: [(&str, &str); 7] = [
     ("run-", ".rows"),
     ("wal-", ".log"),
     ("wal-spare-", ""),
     ("seg-", ".log"),
     ("snapshot-", ".tmp"),
     ("differs-", ""),
+    ("RECOVERY-PLAN-", ".json"),
 ];
 
 /// Takes the permissions of the group and of other users from the node's files, and from the directory unless it is

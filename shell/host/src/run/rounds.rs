@@ -277,10 +277,7 @@ impl Rounds {
                 self.parts.node.handle(now, Input::Watch { token, request })
             }
             NodeMessage::Status(reply) => {
-                let (mut status, topology) = (self.parts.node.status(now), self.parts.node.topology());
-                // A primary side in one zone does not try to survive its loss, wherever the standby nodes are.
-                status.conditions.zones.retain(|node, _| !topology.is_standby(*node));
-                self.statuses.push((reply, status));
+                self.statuses.push((reply, self.parts.node.status(now)));
                 Ok(())
             }
             NodeMessage::Shrink(reply) => {

@@ -93,6 +93,7 @@ support! {
     TwoOperators => Never("one operator changes the nodes here; the simulator has several"),
     TwoDisksLost => Never("a shard may lose acknowledged writes; use verify/process/lost_disks.py"),
     MajorityLoss => Never("a recovery may lose acknowledged writes, which no checker of histories accepts"),
+    SlowRegion | RegionCut | SwitchSides | RegionLoss => Never("needs two regions; use verify/process/regions.py"),
     Release => Never("needs the binary of another release; use verify/process/upgrade.py"),
     LeaderTransfer | SnapshotCrash | CompactionUnderLoad | HotKey | HugeValue | RetryStorm | SlowConsumer
         => Never("only the simulator creates this load; here, clients follow the workload"),

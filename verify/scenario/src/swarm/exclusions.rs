@@ -30,7 +30,7 @@ pub struct Exclusion {
 /// The workloads without a client in the shared keyspace.
 pub const SEPARATE: &[Feature] = &[Keyspaces, Paxos, Leaderless, Increments, Degrade];
 /// The features under which not every machine is a founder with every shard.
-pub const CHANGES: &[Feature] = &[Joins, Removals, LostNodes, Recovery, Balanced];
+pub const CHANGES: &[Feature] = &[Joins, Removals, LostNodes, Recovery, Balanced, Standby];
 
 /// All exclusions.
 pub const EXCLUSIONS: &[Exclusion] = &[
@@ -55,6 +55,11 @@ pub const EXCLUSIONS: &[Exclusion] = &[
         reason: "Only the commit decides whether a write fits the quota.",
     },
     Exclusion {
+        sides: [&[Switch, Promotion], &[Upgrade]],
+        obstacle: Obstacle::Refused,
+        reason: "Standby nodes can join only once an upgrade is finalized.",
+    },
+    Exclusion {
         sides: [&[EarlyWrites, EarlyAcks], &[ForgetfulDisks]],
         obstacle: Obstacle::OutsideGuarantees(&["lost_writes_stay_listed"]),
         reason: "disks keep what they have synced",
@@ -70,7 +75,7 @@ pub const EXCLUSIONS: &[Exclusion] = &[
         reason: "The simulator cannot tell whether a forgotten block or promise was still needed.",
     },
     Exclusion {
-        sides: [&[Keyspaces, Paxos, Leaderless, Increments, Degrade, Bursts], &[Recovery]],
+        sides: [&[Keyspaces, Paxos, Leaderless, Increments, Degrade, Bursts], &[Recovery, Promotion]],
         obstacle: Obstacle::Missing { shares_cluster: false },
         reason: "The checkers of these workloads know no eras.",
     },

@@ -192,6 +192,12 @@ features! {
     Moves "moves" needs Balanced = Faults(&[MoveShard, PlaceKeyspace, DeadTarget, FullTarget]),
     /// The placer replaces the replicas of dead or full nodes.
     Repairs "repairs" needs Balanced = Faults(&[DeadNode, ZoneOutage, FillingDisk]),
+    /// Three standby nodes join in a distant region, whose links fail.
+    Standby "standby" = Faults(&[SlowRegion, RegionCut]),
+    /// The two regions swap their roles.
+    Switch "switch" needs Standby = Faults(&[SwitchSides]),
+    /// The primary region is lost.
+    Promotion "promotion" needs Standby = Faults(&[RegionLoss]),
 }
 
 impl Feature {

@@ -37,6 +37,8 @@ impl Swarm {
                 (Feature::HeldKeys | Feature::PartialBackup, _) => 100 + density,
                 // These need further keyspaces, which take the most time.
                 (Feature::Bursts | Feature::EditedNodes | Feature::DamagedSegments, _) => density / 5,
+                // Three further nodes double the time of a seed.
+                (Feature::Standby | Feature::Switch | Feature::Promotion, _) => density / 3,
                 _ if SEPARATE.contains(feature) => density / 5,
                 _ => density,
             };

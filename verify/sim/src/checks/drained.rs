@@ -8,19 +8,22 @@ use crate::{
 };
 
 impl World {
-    /// Checks a replica at the moment at which the topology removes it as drained.
-    pub(super) fn check_drained(&mut self, replica: Replica) -> Result<(), Violation> {
+    /// Checks a replica at the moment at which the topology removes it as drained, or makes it a standby node.
+    pub(super) fn check_drained(&mut self, replica: Replica, is_removed: bool) -> Result<(), Violation> {
         self.counts.add("nodes_drained", 1);
-        self.hosts[replica.node.0 as usize].is_drained = true;
+        self.hosts[replica.node.0 as usize].is_drained = is_removed;
         let host = &self.hosts[replica.node.0 as usize];
         let provisional = self.degradable.iter().find_map(|shard| shard.left_behind(host));
-        let placed =
-            self.oracle.placements.needs(replica).map(|group| format!("group {group} needs its replica"));
+        let placed = self
+            .oracle
+            .placements
+            .needs(replica, is_removed)
+            .map(|group| format!("group {group} needs its replica"));
         match provisional.or(placed).or_else(|| self.unshared_change(host)) {
             None => Ok(()),
             Some(left) => Err(Violation::safety(
                 "drained_loses_nothing",
-                format!("node {} is removed, and {left}", host.id),
+                format!("node {} has left the voters, and {left}", host.id),
             )),
         }
     }

@@ -353,6 +353,17 @@ families! {
         /// node ends (`faults/placement/shortage.rs`).
         full_disks_are_left,
     }
+    standby {
+        /// No leader slows its writes down for a standby node (`checks/standby`).
+        standby_delays_no_write,
+        /// Each recorded cut is on a standby node's disk, and has every entry from before its time. A promotion keeps
+        /// every entry from before the time that the status or the plan states.
+        stated_time_holds,
+        /// A cut with a transaction's decision, or a later step, has every entry that was committed before that step.
+        cuts_have_their_causes,
+        /// The list of a lost disk has each key and record of that disk whose committed entry is lost.
+        old_disks_list_losses,
+    }
     damage {
         /// A node does not start with a corrupt log, and does not change the log.
         corruption_is_refused | corrupt_logs_stay_as_they_are,

@@ -112,8 +112,9 @@ impl Membership {
                 Some(known) => {
                     let earlier = if before.is_data(*node) { NodeState::Data } else { NodeState::Active };
                     let stays = may_cancel && (known.state, record.state) == (NodeState::Leaving, earlier);
+                    let is_demoted = known.is_demoted() && topology.is_standby(*node);
                     known.disk == record.disk
-                        && (is_recovery || stays || rank(known.state) <= rank(record.state))
+                        && (is_recovery || stays || is_demoted || rank(known.state) <= rank(record.state))
                 }
                 None => (before.next_replica..topology.next_replica).contains(&record.replica),
             };

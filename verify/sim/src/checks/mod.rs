@@ -24,6 +24,7 @@ pub(crate) mod receipts;
 pub(crate) mod redis;
 pub(crate) mod rescue;
 pub(crate) mod sleep;
+pub(crate) mod standby;
 pub(crate) mod streams;
 pub(crate) mod times;
 pub(crate) mod verdict;

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use node::{Participation, Roster};
-use types::{GroupId, NodeId, ReplicaId, Topology, topology::NodeState};
+use types::{
+    GroupId, NodeId, Replica, ReplicaId, Topology,
+    topology::{NodeState, StandbyRole},
+};
 use wire::{PeerBody, PeerMessage};
 
 use crate::{
@@ -14,6 +17,14 @@ use crate::{
 
 /// Term, last index and leader of a replica.
 type RaftState = (u64, u64, Option<NodeId>);
+
+/// Returns the learners that a group without a placement has while nothing moves.
+pub(super) fn lasting_learners(topology: &Topology, group: GroupId) -> Vec<Replica> {
+    let copies = |disk: &Replica| {
+        group == GroupId::META || topology.standby_role(disk.node) == Some(StandbyRole::Voter)
+    };
+    topology.in_state(NodeState::Data).filter(copies).collect()
+}
 
 impl World {
     /// Checks a node's identity after its poll, and records its topology if no node has followed it before.
@@ -41,6 +52,8 @@ impl World {
     pub(super) fn on_newer_topology(&mut self, topology: Arc<Topology>) -> Result<(), Violation> {
         self.note(format_args!("new {}", TopologySummary(&topology)));
         self.counts.add("topologies", 1);
+        let has_switched = self.oracle.membership.newest().is_switching() && !topology.is_switching();
+        self.counts.add("sides_switched", has_switched.into());
         let staying = topology.nodes.iter().filter(|(_, record)| record.state != NodeState::Lost);
         self.endpoints = staying.map(|(node, _)| *node).collect();
         let before = self.oracle.membership.newest().clone();
@@ -51,8 +64,10 @@ impl World {
             // A recovery may continue from a topology that does not know the replica.
             let is_recovered =
                 self.operators.rescue.is_some() || self.hosts.iter().all(|host| host.process.is_none());
-            if topology.is_removed(replica) && !topology.is_lost(replica) && has_disk && !is_recovered {
-                self.check_drained(replica).unless_left_out()?;
+            let is_demoted = topology.is_standby(replica.node) && !before.is_standby(replica.node);
+            let is_removed = topology.is_removed(replica) && !topology.is_lost(replica);
+            if (is_removed || is_demoted) && has_disk && !is_recovered {
+                self.check_drained(replica, is_removed).unless_left_out()?;
             }
         }
         Ok(())
@@ -122,7 +137,7 @@ impl World {
                 return Err(format!("node {id} follows {}", TopologySummary(node.topology())));
             }
             for group in node.groups().into_iter().filter(|group| node.placement(*group).is_none()) {
-                let learners = if group == GroupId::META { &data[..] } else { &[] };
+                let learners = lasting_learners(topology, group);
                 let members = node.raft(group).expect("a group that is listed runs").members();
                 if members.voters != goal || members.learners != learners || members.is_joint() {
                     return Err(format!("node {id} group {group} has {}", MembersSummary(members)));

@@ -20,11 +20,11 @@ use node::{
 use storage::{Files, Identity, ReadRows, Row, Store, StoreOptions};
 use types::{
     GroupId, LogPosition, Members, NodeId, Replica,
-    topology::{NodeState, PlacedReplica, ReplicaState},
+    topology::{PlacedReplica, ReplicaState},
 };
 
 use crate::{
-    checks::{healed::Stage, invariants::CheckOutcome},
+    checks::{healed::Stage, invariants::CheckOutcome, moves::lasting_learners},
     clients::paxos,
     faults::{End, topology::Attempt},
     world::{
@@ -75,7 +75,7 @@ impl World {
             Some((node, _)) => self.intact_members().into_iter().filter(|member| *member == node).collect(),
             None => self.draw_survivors(),
         };
-        self.recover_from(survivors)
+        self.recover_from(survivors, None)
     }
 
     /// Cuts the power of all machines.
@@ -86,7 +86,12 @@ impl World {
     }
 
     /// Stops all nodes, and recovers the cluster from these nodes. If they need no recovery, all nodes start again.
-    pub(super) fn recover_from(&mut self, mut survivors: Vec<NodeId>) -> Result<(), Violation> {
+    /// A promotion must keep the writes from before `stated_ms`.
+    pub(super) fn recover_from(
+        &mut self,
+        mut survivors: Vec<NodeId>,
+        stated_ms: Option<u64>,
+    ) -> Result<(), Violation> {
         let machines: Vec<NodeId> = (0..self.machines()).map(NodeId).collect();
         self.stop_all();
         let Some(plan) = self.plan_recovery(&mut survivors)? else {
@@ -98,6 +103,7 @@ impl World {
         for (group, planned) in &plan.raft_groups {
             self.check_plan(*group, planned, &self.sources(*group, &plan)).unless_left_out()?;
         }
+        self.check_losses(&plan, stated_ms)?;
         let has_paxos = plan.keyspaces.iter().any(|keyspace| keyspace.name == paxos::NAME);
         let (requests, kept) =
             (if has_paxos { self.paxos_writes() } else { VecDeque::new() }, self.kept_state(&plan));
@@ -221,8 +227,11 @@ impl World {
         let last_revision =
             line.filter(|_| kept == planned.last_index).and_then(|line| line.revision_after(kept));
         let claims = [
-            ((planned.last_term, planned.last_index) == best, "the source has the best log"),
-            (kept >= known, "every entry is kept that a survivor knows to be committed"),
+            (
+                planned.is_cut || (planned.last_term, planned.last_index) == best,
+                "the source has the best log",
+            ),
+            (planned.is_cut || kept >= known, "every entry is kept that a survivor knows to be committed"),
             (!planned.has_quorum || kept == committed, "a quorum loses no committed entry"),
             (planned.last_index - kept <= planned.unconfirmed_entries, "uncommitted entries are counted"),
             (last_revision.is_none_or(|found| found == planned.last_revision), "the last revision is true"),
@@ -304,12 +313,16 @@ impl World {
         let topology = plan.topology.clone().at_revision(revision).map_err(|reason| untrue(reason.into()))?;
         let members = |group: GroupId, planned: &GroupPlan| {
             let mut all: Vec<Replica> = match plan.placements.get(&group) {
-                Some(row) => {
-                    row.in_state(ReplicaState::Voter).chain(row.in_state(ReplicaState::Leaving)).collect()
+                Some(row) => row
+                    .replicas
+                    .iter()
+                    .filter(|it| it.state != ReplicaState::Erasing)
+                    .map(|it| it.member)
+                    .collect(),
+                None => {
+                    topology.goal_voters().into_iter().chain(lasting_learners(&topology, group)).collect()
                 }
-                None => topology.goal_voters(),
             };
-            all.extend(topology.in_state(NodeState::Data).filter(|_| group == GroupId::META));
             all.sort_unstable();
             let (voters, learners) = all.into_iter().partition(|member| member.node == planned.source.node);
             Members {

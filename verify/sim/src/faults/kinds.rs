@@ -21,6 +21,8 @@ pub enum Family {
     Topology,
     /// The replicas of placed shards.
     Placement,
+    /// One of two regions.
+    Region,
 }
 
 /// Related kinds of fault, and their effect in the simulator.
@@ -230,6 +232,16 @@ effects! {
         /// All nodes of a zone are down for longer than `repair_after_s`.
         ZoneOutage,
     }
+    Region {
+        /// The links between the regions are late and carry 2 to 64 KiB/s, or drop all messages. In a world with any
+        /// fault of this family, three standby nodes join at the start, 2 to 40 ms away.
+        SlowRegion | RegionCut,
+        /// An operator swaps the sides. Missing standby nodes are added first, as in a failback.
+        SwitchSides,
+        /// All nodes stop, and only disks of the standby side remain. An operator promotes that side. Only a swarm
+        /// continues after this fault.
+        RegionLoss,
+    }
     ;
     // Only real processes have these faults.
     KillEverywhere | RollingRestart | Reset
@@ -243,7 +255,7 @@ pub fn simulated() -> impl Iterator<Item = Fault> {
 /// Whether a world may have a fault that its scenario does not name. The others need an operator or a certain workload.
 pub fn fits_any_world(fault: Fault) -> bool {
     let special = [Feature::DamagedSegments, Feature::EditedNodes, Feature::BrokenCommits, Feature::Upgrade];
-    !matches!(family(fault), Some(Family::Topology | Family::Placement))
+    !matches!(family(fault), Some(Family::Topology | Family::Placement | Family::Region))
         && !special.iter().any(|feature| feature.faults().contains(&fault))
 }
 

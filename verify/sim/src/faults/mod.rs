@@ -15,6 +15,7 @@ mod migration;
 mod network;
 pub(crate) mod placement;
 mod process;
+mod regions;
 pub(crate) mod rot;
 mod steps;
 pub(crate) mod topology;
@@ -156,6 +157,7 @@ impl World {
             Family::Load => self.harm_by_load(kind, node),
             Family::Topology => self.change_nodes(kind),
             Family::Placement => self.harm_placement(kind, node),
+            Family::Region => self.harm_region(kind),
         };
         if let Some(counter) = counter {
             self.counts.add(counter, happened.into());

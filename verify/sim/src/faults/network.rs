@@ -152,7 +152,7 @@ impl World {
     }
 
     /// Cuts the links selected by `cut` for a while. Sometimes both ends notice at once.
-    fn block(&mut self, cut: impl Fn(NodeId, NodeId) -> bool) -> bool {
+    pub(super) fn block(&mut self, cut: impl Fn(NodeId, NodeId) -> bool) -> bool {
         self.block_for(self.plan.lasting_us.unwrap_or(SECOND), cut)
     }
 

@@ -161,7 +161,9 @@ impl World {
         let now = self.now(node);
         let host = &mut self.hosts[node.0 as usize];
         let Some(process) = &mut host.process else { return Ok(()) };
-        self.times.on_clock(node, host.boot, process.node.corrected(now).wall_ms);
+        let wall_ms = process.node.corrected(now).wall_ms;
+        self.times.on_clock(node, host.boot, wall_ms);
+        self.standby.on_clock(self.now_us, wall_ms);
         self.trace.line(self.now_us, format_args!("node {node} <- {}", InputSummary(&input)));
         if let Input::Client { token, .. } = &input {
             process.arrivals_ms.insert(*token, now.mono_ms);
@@ -186,7 +188,9 @@ impl World {
         let now = self.now(node);
         let host = &mut self.hosts[node.0 as usize];
         let Some(process) = &mut host.process else { return Ok(()) };
-        self.times.on_clock(node, host.boot, process.node.corrected(now).wall_ms);
+        let wall_ms = process.node.corrected(now).wall_ms;
+        self.times.on_clock(node, host.boot, wall_ms);
+        self.standby.on_clock(self.now_us, wall_ms);
         process.poll_due = false;
         let silent = self.oracle.silent_group(now, node, &process.node);
         let mut outputs = std::mem::take(&mut self.spare_outputs);
@@ -204,6 +208,7 @@ impl World {
             seen.and_then(|()| self.oracle.after_poll(self.now_us, &self.hosts, node.0 as usize, &groups));
         let seen = seen.and_then(|()| self.check_redis_replica(node));
         let seen = seen.and_then(|()| self.follow_commits());
+        let seen = seen.and_then(|()| self.follow_standby(node, &groups));
         troubles.look(false);
         seen.unless_left_out().map_err(StopReason::Broken)?;
         self.check_version(node).unless_left_out().map_err(StopReason::Broken)?;

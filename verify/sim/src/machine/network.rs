@@ -68,6 +68,8 @@ pub struct Network {
     late: BTreeMap<NodeId, u64>,
     /// Additional delay of every frame to or from a node, in microseconds.
     slow: BTreeMap<NodeId, u64>,
+    /// The first machine of the second region, and the delay between the regions in microseconds.
+    distance: Option<(NodeId, u64)>,
     /// Whether receivers have the planted bug that they ignore checksums.
     careless: bool,
 }
@@ -87,6 +89,7 @@ impl Network {
             busy_until_us: BTreeMap::new(),
             late: BTreeMap::new(),
             slow: BTreeMap::new(),
+            distance: None,
             careless,
         }
     }
@@ -101,7 +104,9 @@ impl Network {
         counts: &mut Counts,
     ) -> Vec<(u64, Frame)> {
         let mut arriving = Vec::new();
-        let slow_us: u64 = [from, to].iter().filter_map(|node| self.slow.get(node)).sum();
+        let distance = self.distance.filter(|(first, _)| (from < *first) != (to < *first));
+        let slow_us = [from, to].iter().filter_map(|node| self.slow.get(node)).sum::<u64>()
+            + distance.map_or(0, |(_, distance_us)| distance_us);
         let here =
             self.episodes.iter().filter(|(_, node, _)| node.is_none_or(|node| node == from || node == to));
         let plan = here.fold(self.plan, |plan, (_, _, worse)| plan.and(*worse));
@@ -223,6 +228,11 @@ impl Network {
     /// Delays all frames to and from a node by this time.
     pub fn slow_down(&mut self, node: NodeId, by_us: u64) {
         self.slow.insert(node, by_us);
+    }
+
+    /// Puts the machines from `first` on into a second region, for good.
+    pub fn set_distance(&mut self, first: NodeId, distance_us: u64) {
+        self.distance = Some((first, distance_us));
     }
 
     /// Ends all faults: from now on every message arrives once, intact and soon.

@@ -24,6 +24,10 @@ pub(crate) struct KeptState {
     pub is_whole: bool,
     /// Whether the plan names a risk for the keyspace.
     pub has_risks: bool,
+    /// Whether the standby side was promoted.
+    pub is_promotion: bool,
+    /// Whether each transaction is kept wholly or not at all.
+    pub keeps_transactions: bool,
 }
 
 impl KeptState {
@@ -64,8 +68,16 @@ impl World {
     /// Compares a plan with the committed entries, before the plan changes the disks.
     pub(crate) fn kept_state(&self, plan: &Plan) -> KeptState {
         let has_risks = plan.keyspaces.iter().any(|it| it.name == KEYSPACE && !it.risks.is_empty());
-        let mut kept =
-            KeptState { at_us: self.now_us, certain_until_us: self.now_us, is_whole: true, has_risks };
+        let is_partial =
+            plan.keyspaces.iter().any(|it| it.name == KEYSPACE && (it.is_partial || it.is_empty));
+        let mut kept = KeptState {
+            at_us: self.now_us,
+            certain_until_us: self.now_us,
+            is_whole: true,
+            has_risks,
+            is_promotion: plan.is_promotion,
+            keeps_transactions: plan.is_promotion && !is_partial,
+        };
         for (&group, planned) in &plan.raft_groups {
             let index = self.kept_index(group, planned);
             let renumbered = if planned.has_quorum { 0 } else { planned.unconfirmed_entries };

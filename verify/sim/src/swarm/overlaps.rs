@@ -10,7 +10,10 @@ use scenario::{
     Fault, Kind,
     swarm::{Class, Feature},
 };
-use types::{topology::NodeState, versions};
+use types::{
+    topology::{NodeState, TopologyChange},
+    versions,
+};
 
 use crate::{
     clients::{
@@ -118,13 +121,23 @@ impl World {
                     || self.injector.active(self.now_us).any(|fault| fault == Fault::Release)
             }
             Feature::Balanced => !self.oracle.placements.shards.is_empty(),
-            Feature::DataNodes => topology.in_state(NodeState::Data).next().is_some(),
+            Feature::DataNodes => {
+                topology.in_state(NodeState::Data).any(|disk| !topology.is_standby(disk.node))
+            }
             Feature::LastingOutage => self.shop.outage.borrow().is_some(),
             Feature::Watches => {
                 self.watched.values().any(|(watcher, ..)| self.watchers.all[*watcher].keyspace == 0)
             }
             Feature::BrokenCommits => self.load.steps.loses_any(self.now_us),
             Feature::Recovery => self.shop.recovery.get().is_some() && self.shop.is_regrowing.get(),
+            Feature::Standby => {
+                let is_invited = |step: &TopologyChange| matches!(step, TopologyChange::AddStandby { .. });
+                topology.standby_side().next().is_some() || self.operators.open_steps().any(is_invited)
+            }
+            Feature::Switch => topology.is_switching(),
+            Feature::Promotion => {
+                self.shop.recovery.get().is_some_and(|kept| kept.is_promotion) && self.shop.is_regrowing.get()
+            }
             Feature::Joins | Feature::Removals | Feature::LostNodes => {
                 has_begun && self.moves_have_ended().is_err()
             }

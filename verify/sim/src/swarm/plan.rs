@@ -17,12 +17,14 @@ use crate::{
     faults::kinds,
     world::{
         dice::{Dice, number_of},
-        plan::{CLOCK_DRIFT_PPM, Plan},
+        plan::{CLOCK_DRIFT_PPM, Plan, SECOND},
     },
 };
 
 /// Number of shards with which the shared keyspace begins, if it has several.
 const SHARED_SHARDS: u32 = 3;
+/// Usual time until the standby side has its first cut.
+const STANDBY_JOINS_US: u64 = 2 * SECOND;
 
 /// The features of a world. Each choice has its own random numbers, so the removal of a feature changes no other.
 #[derive(Clone, Debug)]
@@ -124,7 +126,8 @@ impl SwarmPlan {
             is_drawn && other.with_needs().contains(&feature)
         };
         SEPARATE.contains(&feature)
-            || !self.features.contains(&Feature::Recovery) && self.features.iter().any(is_demanded_by)
+            || ![Feature::Recovery, Feature::Promotion].iter().any(|loss| self.features.contains(loss))
+                && self.features.iter().any(is_demanded_by)
     }
 
     fn faults_of(&self, feature: Feature) -> impl Iterator<Item = Fault> {
@@ -143,6 +146,9 @@ impl SwarmPlan {
         if plan.has(Feature::LargeValues) {
             (plan.limits.segment_bytes, plan.limits.log_cache_bytes_max) = (2 << 20, 4 << 20);
             plan.limits.snapshot_chunk_bytes = 256 << 10;
+        }
+        if plan.has(Feature::Standby) {
+            plan.chaos_us += STANDBY_JOINS_US;
         }
         if plan.has(Feature::LastingOutage) {
             plan.chaos_us += OUTAGE_US;

@@ -24,7 +24,7 @@ pub use self::options::{Options, StopPoint};
 use crate::{
     checks::{
         bank::Ledger, degrade, healed::Stage, invariants::CheckOutcome, oracle::Oracle, redis::RedisChecks,
-        times::TimestampChecker, verdict,
+        standby::StandbyChecks, times::TimestampChecker, verdict,
     },
     clients::{
         Clients, degrade::DegradeClients, early_acks::EarlyWrites, increments::IncrementClients,
@@ -114,6 +114,7 @@ pub struct World {
     pub(crate) spare_outputs: Vec<node::Output>,
     pub(crate) silence: Silence,
     pub(crate) times: TimestampChecker,
+    pub(crate) standby: StandbyChecks,
     pub(crate) counts: Counts,
     pub(crate) trace: Trace,
     pub(crate) stage: Stage,
@@ -242,6 +243,7 @@ impl World {
             spare_outputs: Vec::new(),
             silence: Silence::default(),
             times: TimestampChecker::default(),
+            standby: StandbyChecks::new(&plan),
             watchers: Watchers::new(dice.fork(), &plan),
             watched: BTreeMap::new(),
             watch_requests: BTreeMap::new(),
@@ -283,6 +285,7 @@ impl World {
         self.start_procedures();
         self.start_prober();
         self.start_operators();
+        self.start_standby();
         self.start_placement();
         if self.plan.swarm.is_some() {
             self.on_swarm_turn(true);

@@ -45,6 +45,8 @@ pub const WIDE_CLOCK_DRIFT_PPM: u64 = 50_000;
 pub const PROGRESS_US: u64 = 20 * SECOND;
 /// Number of spare machines in a world whose nodes change, beyond the founders or three machines.
 const SPARES: u64 = 2;
+/// Number of machines in the second region.
+pub const STANDBY_NODES: u64 = 3;
 /// Free space that puts require, in bytes. Every disk has more, except during faults.
 pub const DISK_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// Microseconds in a millisecond.
@@ -204,8 +206,14 @@ impl Plan {
     /// Returns the number of machines. Only a world whose nodes change has spare machines.
     pub fn machines(&self) -> u64 {
         let has_spares = self.faults.iter().copied().any(kinds::changes_nodes);
-        let usual = if has_spares { self.nodes.max(3) + SPARES } else { self.nodes };
+        let near = if has_spares { self.nodes.max(3) + SPARES } else { self.nodes };
+        let usual = near + if self.has_standby() { STANDBY_NODES } else { 0 };
         self.placement.map_or(usual, |placement| placement.growth.unwrap_or(usual + placement.data_nodes))
+    }
+
+    /// Whether the world has a second region.
+    pub fn has_standby(&self) -> bool {
+        self.faults.iter().any(|fault| kinds::family(*fault) == Some(kinds::Family::Region))
     }
 
     /// Returns the number of replicas with which keyspaces are placed; `None` if no keyspace is.

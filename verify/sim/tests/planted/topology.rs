@@ -94,3 +94,19 @@ fn silent_losses_with_two_disks_are_caught() {
         is_caught(bug, "no_loss_without_consent");
     }
 }
+
+#[test]
+fn bugs_of_the_standby_side_are_caught() {
+    for (bug, invariant) in [
+        (Planted::StandbyPacesWrites, "standby_delays_no_write"),
+        (Planted::CutBeforeStored, "stated_time_holds"),
+        (Planted::TimeFromRoundTwo, "stated_time_holds"),
+        (Planted::ForgetPassesPause, "cuts_have_their_causes"),
+        (Planted::MarkerPassesPause, "cuts_have_their_causes"),
+        (Planted::CheckpointBeyondCutAccepted, "recovery_loses_only_what_it_says"),
+        (Planted::DemotedBeforeDrained, "drained_loses_nothing"),
+        (Planted::LossesOmitRecords, "old_disks_list_losses"),
+    ] {
+        is_caught(bug, invariant);
+    }
+}

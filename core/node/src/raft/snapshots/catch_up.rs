@@ -93,9 +93,7 @@ impl CatchUps {
 
     /// Whether another leader of the group would have to repeat a copy.
     pub fn is_under_way(&self, id: GroupId) -> bool {
-        self.groups
-            .get(&id)
-            .is_some_and(|own| own.followers.values().any(|at| at.lags() && !at.is_given_up()))
+        self.groups.get(&id).is_some_and(|own| own.followers.values().any(LaggingFollower::needs_this_leader))
     }
 
     /// Shortens a group's log cache as [`RaftGroup::compact`] does, and spools the entries that are still needed.

@@ -34,6 +34,8 @@ pub(super) struct LaggingFollower {
     pub overflows: u32,
     is_given_up: bool,
     lags: bool,
+    /// Whether the follower is a standby replica that needs only entries. It may lag for good.
+    may_lag: bool,
     write_rate: Option<u64>,
     matched: u64,
     present_ms: u64,
@@ -68,6 +70,11 @@ impl LaggingFollower {
     /// Whether the follower is reachable, and has not reached the end of the log.
     pub fn lags(&self) -> bool {
         self.lags
+    }
+
+    /// Whether another leader would have to repeat a copy for which the group should wait.
+    pub fn needs_this_leader(&self) -> bool {
+        self.lags && !self.is_given_up && !self.may_lag
     }
 
     /// The bytes per second that the group may write; `None` without a limit.
@@ -114,6 +121,7 @@ impl LaggingFollower {
         let rate = self.backlog.and_then(|last| last.write_rate).into_iter().chain(for_space).min();
         let is_standby = group.goal(context).is_standby(at.node)
             && !types::has_bug!(context.has_bug(types::Planted::StandbyPacesWrites));
+        self.may_lag = is_standby && !is_copying;
         self.write_rate = rate.filter(|_| at.is_learner && !is_standby && !self.is_given_up);
         true
     }

@@ -256,6 +256,7 @@ impl World {
     /// Passes the commands that a poll has committed to the ledger, and to the faults that wait for a step.
     pub(crate) fn follow_commits(&mut self) -> Result<(), Violation> {
         for entry in self.oracle.past.take_applied() {
+            self.standby.on_commit(&entry);
             self.follow_rewind(&entry).unless_left_out()?;
             if let Some(step) = entry.step() {
                 self.on_step(entry.group, step);

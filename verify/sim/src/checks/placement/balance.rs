@@ -22,13 +22,13 @@ const QUIET_US: u64 = SECOND;
 /// Time after the last fault from which the placer hears all nodes.
 const HEARD_US: u64 = 3 * SECOND;
 
-/// Returns the nodes that may get replicas.
+/// Returns the nodes that may get voting replicas.
 pub(crate) fn staying_nodes(topology: &Topology) -> Vec<NodeId> {
     let staying = topology
         .nodes
         .iter()
         .filter(|(_, record)| matches!(record.state, NodeState::Active | NodeState::Data));
-    staying.map(|(node, _)| *node).collect()
+    staying.map(|(node, _)| *node).filter(|node| !topology.is_standby(*node)).collect()
 }
 
 /// Numbers of replicas or leaders, by keyspace and node. The keyspace `None` stands for all keyspaces.
@@ -132,13 +132,14 @@ impl World {
         for (group, shard) in shards {
             let (row, leader) = (&shard.row, shard.row.preferred_leader);
             let goal: Vec<_> = row.in_state(ReplicaState::Voter).collect();
-            let is_at_goal = goal.iter().all(|member| {
+            let (copies, side) = (Vec::from_iter(row.in_state(ReplicaState::Standby)), self.standby_nodes());
+            let is_at_goal = goal.iter().chain(&copies).all(|member| {
                 let process = self.hosts[member.node.0 as usize].process.as_ref();
                 let raft = process
                     .and_then(|process| process.node.raft(*group))
                     .filter(|raft| raft.own() == *member);
                 raft.is_some_and(|raft| {
-                    raft.members().voters == goal && raft.members().all().count() == goal.len()
+                    raft.members().voters == goal && raft.members().all().count() == goal.len() + copies.len()
                 })
             });
             let could_move = |from| {
@@ -147,8 +148,16 @@ impl World {
                 })
             };
             let flaws = [
-                (row.moving.is_some() || goal.len() != row.replicas.len() || !is_at_goal, "still moves"),
+                (
+                    row.moving.is_some() || goal.len() + copies.len() != row.replicas.len() || !is_at_goal,
+                    "still moves",
+                ),
                 (row.is_pinned, "is pinned"),
+                (copies.len() != shard.replicas.min(side.len()), "has the wrong number of standby replicas"),
+                (
+                    copies.iter().any(|copy| !side.contains(&copy.node)),
+                    "has a standby replica on the primary side",
+                ),
                 (goal.len() != shard.replicas, "has the wrong number of replicas"),
                 (shard.voters().any(|node| !staying.contains(&node)), "is on a node that does not stay"),
                 (self.zone_sizes(shard.voters()).len() < zones.min(goal.len()), "could be in more zones"),

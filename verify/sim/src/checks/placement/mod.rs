@@ -14,7 +14,7 @@ use types::{
 
 pub(crate) use self::{balance::staying_nodes, erasure::LastCopy};
 use crate::{
-    checks::{invariants::CheckOutcome, oracle::Oracle},
+    checks::{invariants::CheckOutcome, moves::lasting_learners, oracle::Oracle},
     machine::{host::disk_of, summaries::PlacementSummary},
     world::{
         World,
@@ -68,12 +68,14 @@ pub struct Placements {
 }
 
 impl Placements {
-    /// Returns a shard that has a replica on this disk, and does not erase it.
-    pub fn needs(&self, disk: Replica) -> Option<GroupId> {
+    /// Returns a shard that has a replica on this disk, and does not erase it. Standby replicas count only if the disk
+    /// `is_removed`.
+    pub fn needs(&self, disk: Replica, is_removed: bool) -> Option<GroupId> {
         self.shards.iter().find_map(|(group, shard)| {
             let replica = shard.row.on(disk.node)?;
-            (disk_of(replica.member.id) == disk.id && replica.state != ReplicaState::Erasing)
-                .then_some(*group)
+            let may_stay = replica.state == ReplicaState::Erasing
+                || replica.state == ReplicaState::Standby && !is_removed;
+            (disk_of(replica.member.id) == disk.id && !may_stay).then_some(*group)
         })
     }
 
@@ -97,7 +99,10 @@ pub(crate) fn is_holder(node: &Node, group: GroupId) -> bool {
     let own = node.own_replica().node;
     match node.placement(group) {
         Some(row) => row.on(own).is_some(),
-        None => group == GroupId::META || !node.topology().is_data(own),
+        None => {
+            !node.topology().is_data(own)
+                || lasting_learners(node.topology(), group).iter().any(|it| it.node == own)
+        }
     }
 }
 

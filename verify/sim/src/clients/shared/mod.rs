@@ -109,7 +109,7 @@ impl Shop {
         // The deleted keyspace may return.
         self.recreated.set(0);
         // The recovery may apply a rewind that was never committed.
-        self.is_total_unknown.set(!kept.is_whole || has_rewinds);
+        self.is_total_unknown.set(!kept.is_whole && !kept.keeps_transactions || has_rewinds);
         if self.is_restoring.get() || self.restored_us.get() >= Some(kept.certain_until_us) {
             self.is_restoring.set(true);
             self.is_disconnected.set(true);
@@ -125,6 +125,8 @@ impl Shop {
             certain_until_us: saved_us,
             is_whole: false,
             has_risks: false,
+            is_promotion: false,
+            keeps_transactions: true,
         });
     }
 
@@ -151,12 +153,13 @@ impl Shop {
 
     /// Whether a recovery may have lost such a write in only some of its shards. A restore keeps transactions whole.
     fn may_have_split(&self, times_us: &Range<u64>) -> bool {
-        self.recovery.get().is_some_and(|kept| kept.may_have_lost(times_us))
+        self.recovery.get().is_some_and(|kept| !kept.keeps_transactions && kept.may_have_lost(times_us))
     }
 
     /// Whether a recovery may have lost the keyspace or its streams.
     fn may_have_lost_all(&self) -> bool {
-        self.may_have_split(&(0..self.opened_us.get().unwrap_or(u64::MAX)))
+        let opening_us = 0..self.opened_us.get().unwrap_or(u64::MAX);
+        self.recovery.get().is_some_and(|kept| kept.may_have_lost(&opening_us))
     }
 }
 

@@ -135,7 +135,9 @@ async fn open(client: &Customer) -> Option<()> {
 
 /// Requests a pair that the product is said to refuse, in a keyspace of its own.
 async fn request_refused_pair(client: &Customer) {
-    let rows = Vec::from_iter(EXCLUSIONS.iter().filter(|row| row.obstacle == Obstacle::Refused));
+    // No contract has an upgrade. The operators who invite standby nodes meet that refusal.
+    let rows = EXCLUSIONS.iter().filter(|row| row.sides[1] != [Feature::Upgrade]);
+    let rows = Vec::from_iter(rows.filter(|row| row.obstacle == Obstacle::Refused));
     let pair = client.pick(&rows).sides.map(|side| client.pick(side));
     let catalog = |op| Request::new("refused", Op::Catalog(op));
     let mut refused = catalog(CatalogOp::Create(pair.into_iter().fold(Contract::default(), with_setting)));

@@ -63,8 +63,10 @@ impl World {
         let topology = self.oracle.membership.newest();
         let staying = staying_nodes(topology);
         // Other changes of the nodes may wait for the dead node, or take its shards' quorums.
-        let is_alone =
-            self.operators.count() == 0 && staying.len() == topology.nodes.len() && self.may_destroy();
+        let is_alone = self.operators.count() == 0
+            && staying.len() + self.standby_nodes().len() == topology.nodes.len()
+            && !topology.is_switching()
+            && self.may_destroy();
         if !is_alone || self.hosts[dead.0 as usize].process.is_some() {
             return None;
         }

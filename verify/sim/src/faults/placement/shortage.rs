@@ -112,7 +112,8 @@ impl World {
     fn movable_from(&self, node: NodeId) -> Option<GroupId> {
         let staying = staying_nodes(self.oracle.membership.newest());
         self.oracle.placements.shards.iter().find_map(|(group, shard)| {
-            let is_leaving = shard.row.on(node)?.state != ReplicaState::Voter;
+            let state = Some(shard.row.on(node)?.state).filter(|state| *state != ReplicaState::Standby)?;
+            let is_leaving = state != ReplicaState::Voter;
             (is_leaving || staying.iter().any(|to| self.keeps_spread(shard, node, *to))).then_some(*group)
         })
     }

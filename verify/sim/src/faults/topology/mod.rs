@@ -130,6 +130,7 @@ impl World {
         let membership = &self.oracle.membership;
         let lasts = |record: &NodeRecord| {
             !matches!(record.state, NodeState::Leaving | NodeState::Lost)
+                && record.promotion.standby.is_none()
                 && !membership.is_destroyed(record.replica)
         };
         let joins = |step: &&TopologyChange| {
@@ -144,9 +145,11 @@ impl World {
             + self.operators.open_steps().filter(joins).count()
     }
 
-    /// Returns the voters and data nodes that no order names.
+    /// Returns the voters, data nodes and standby nodes that no order names.
     fn unclaimed_staying(&self) -> Vec<NodeId> {
-        let staying = staying_nodes(self.oracle.membership.newest());
+        let topology = self.oracle.membership.newest();
+        let mut staying = staying_nodes(topology);
+        staying.extend(self.standby_nodes().into_iter().filter(|node| topology.is_standby(*node)));
         self.unclaimed_members(false).into_iter().filter(|node| staying.contains(node)).collect()
     }
 
@@ -221,6 +224,9 @@ impl World {
             true => (self.destroy(true)?, LOST),
             false => (self.any_of(self.unclaimed_staying())?, Departure::default()),
         };
+        if self.oracle.membership.newest().is_standby(node) {
+            return Some(vec![TopologyChange::Remove(node, departure)]);
+        }
         let (with, add) = self.addition(true)?;
         Some(vec![add, TopologyChange::Replace { node, with, departure }])
     }
@@ -241,7 +247,7 @@ impl World {
         };
         let shrinks = |step: &TopologyChange| match step {
             TopologyChange::Remove(_, departure) => departure.allows_below_three,
-            _ => false,
+            step => matches!(step, TopologyChange::Switch(_)),
         };
         let goal = topology.goal_voters();
         self.operators.shortage.is_none()

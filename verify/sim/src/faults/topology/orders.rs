@@ -131,7 +131,10 @@ fn is_given_up(step: &TopologyChange, problem: &Problem) -> bool {
         TopologyChange::Remove(_, departure) | TopologyChange::Replace { departure, .. } => {
             !departure.is_lost
         }
-        step => matches!(step, TopologyChange::Promote(_) | TopologyChange::CancelRemoval(_)),
+        step => matches!(
+            step,
+            TopologyChange::Promote(_) | TopologyChange::CancelRemoval(_) | TopologyChange::Switch(_)
+        ),
     };
     is_optional && problem.code == ErrorCode::InvalidArgument
 }
@@ -161,6 +164,7 @@ impl World {
         self.start_operators();
         match self.operators.doom.take().filter(|_| self.in_chaos()) {
             Some(Fault::TwoDisksLost) => return self.lose_two_disks(),
+            Some(Fault::RegionLoss) => return self.lose_region(),
             Some(_) => return self.lose_majority(),
             None => {}
         }
@@ -255,7 +259,9 @@ impl World {
             Err(problem) => {
                 self.counts.add("changes_refused", (problem.applied == Applied::NotApplied).into());
                 self.operators.follow_advice(number, &problem);
-                is_given_up(&change, &problem)
+                // A switch waits for the changes that operators complete only without other orders.
+                let is_late = matches!(change, TopologyChange::Switch(_)) && !self.in_chaos();
+                is_given_up(&change, &problem) || is_late && problem.applied == Applied::NotApplied
             }
         };
         if is_done {
@@ -279,7 +285,9 @@ impl World {
     /// repeated until the disk is bound, which renews an expired invitation.
     fn on_accepted(&mut self, change: &TopologyChange, topology: &Topology) -> bool {
         match change {
-            TopologyChange::Add { node, .. } | TopologyChange::AddData { node, .. } => {
+            TopologyChange::Add { node, .. }
+            | TopologyChange::AddData { node, .. }
+            | TopologyChange::AddStandby { node, .. } => {
                 let host = &mut self.hosts[node.0 as usize];
                 if let Some(invitation) = topology.invitations.get(node) {
                     host.join = Some(InvitationClaim { id: invitation.id, revision: topology.revision });
