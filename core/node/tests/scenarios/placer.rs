@@ -308,7 +308,7 @@ fn a_single_shard_takes_a_preferred_leader_only_once_it_is_placed() {
     let mut cluster = Cluster::new(3, Limits::default());
     cluster.elect();
     let prefer = PlacerOp::PreferLeader { shard: Some(0), node: AT };
-    assert_eq!(order(&mut cluster, "default", prefer).unwrap_err().code, ErrorCode::InvalidArgument);
+    assert_eq!(order(&mut cluster, "default", prefer.clone()).unwrap_err().code, ErrorCode::InvalidArgument);
     order(&mut cluster, "default", PlacerOp::Place { replicas: None }).unwrap();
     assert!(order(&mut cluster, "default", prefer).unwrap().shards[0].is_leader_pinned);
 }

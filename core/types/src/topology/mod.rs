@@ -6,6 +6,7 @@
 //! The row states the goal. A Raft group's log decides its members, and its leader moves them towards that goal. Groups
 //! without a log take their [`Holders`] from the row's [stages](Stage).
 
+mod addresses;
 mod cancellation;
 mod change;
 mod health;

@@ -33,7 +33,7 @@ enum Item {
 pub(super) struct CommittedWrite {
     group: GroupId,
     index: u64,
-    /// The entry with whose loss the write is lost. For a part of a transaction, that is the decision.
+    /// The deciding entry. The recovered cluster finishes a part whose decision is kept.
     decided_at: (GroupId, u64),
     items: Vec<Item>,
 }
@@ -175,7 +175,8 @@ impl World {
             plan.raft_groups.get(&group).is_some_and(|planned| planned.last_index < index)
         };
         let (log, mut checked) = (&self.hosts[node.0 as usize].durable, 0);
-        for write in self.standby.writes.iter().filter(|write| is_lost(write.decided_at)) {
+        let lost = |write: &&CommittedWrite| is_lost((write.group, write.index)) && is_lost(write.decided_at);
+        for write in self.standby.writes.iter().filter(lost) {
             let Some(shard) = write.group.shard_number().filter(|shard| first.shard(*shard) == write.group)
             else {
                 continue;

@@ -311,7 +311,11 @@ impl World {
             for learner in
                 topology.in_state(NodeState::Learner).filter(|learner| !topology.is_data(learner.node))
             {
-                self.order(vec![TopologyChange::Promote(learner.node)]);
+                // The machines of two regions can be more than the limit of voters.
+                self.order(vec![match topology.has_place(topology.nodes[&learner.node].promotion) {
+                    true => TopologyChange::Promote(learner.node),
+                    false => TopologyChange::Remove(learner.node, Departure::default()),
+                }]);
             }
             for node in topology.invitations.keys().filter(|node| !topology.nodes.contains_key(node)) {
                 self.order(vec![TopologyChange::Remove(*node, Departure::default())]);
