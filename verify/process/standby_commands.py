@@ -78,6 +78,9 @@ def add(operator: Operator) -> None:
     operator.expect("standby switch", "add another standby node", code=1)
     operator.expect("node promote 3", "quorate standby switch", code=1)
     operator.expect("node resize 3", "node 3 is a standby node", code=4)
+    operator.expect("node remove 3 --dry-run", "no standby node remains")
+    successor = f"--with 6 --peer {operator.cluster.address(6, ports.PEER)}"
+    operator.expect(f"node replace 3 {successor}", "quorate node add 6 --standby", code=1)
     operator.run("dev add --standby --count 2")
     assert roles(operator) == dict.fromkeys(FIRST, "voter") | dict.fromkeys(SECOND, "standby")
     assert "promote" not in operator.run("node list")
@@ -174,6 +177,27 @@ def promote(operator: Operator) -> None:
     assert operator.run(f"get k {ORDERS}", at=6).strip() == "orders"
 
 
+def promote_again(operator: Operator) -> None:
+    """A disk is compared only with the plan of the recovery that has removed it."""
+    cluster = operator.cluster
+    wait_for_copy(operator)
+    for node in FIRST:
+        cluster.kill(node)
+
+    def run(*arguments: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([cluster.binary, *arguments], capture_output=True, text=True, timeout=120)
+
+    promoted = f"{cluster.folder}/node-6"
+    order = ["recover", "run", "--data-dir", promoted, "--lost", "0,1,2", "--accept-data-loss", "--accept-partial"]
+    wait_until("the second promotion", lambda: run(*order).returncode == 0, every=0.2)
+    listed = [
+        run("lost-writes", "--data-dir", f"{cluster.folder}/node-{node}", "--plan", f"{promoted}/RECOVERY-PLAN-2.json")
+        for node in (0, 3)
+    ]
+    assert listed[0].returncode == 0, listed[0]
+    assert listed[1].returncode == 1 and "another recovery" in listed[1].stderr, listed[1]
+
+
 def test(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     flags, base = ("--no-restart", "--zones=a,b,c"), ports.reserve_nodes(NODES)
     with DevProcess(options.binary, f"{scratch}/data", *flags, base=base) as cluster:
@@ -184,6 +208,7 @@ def test(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         reshard(operator, Path(scratch))
         switch(operator)
         promote(operator)
+        promote_again(operator)
     return "the commands added a standby side, steered the leaders, switched the sides, and outlasted a promotion"
 
 

@@ -112,7 +112,10 @@ pub fn removal_warnings(topology: &Topology, facts: &ChangeFacts) -> Vec<String>
         stopped.partition(|shard| shard.all().any(|node| departing.contains(&node)));
     let mut silent = in_states([NodeState::Active, NodeState::Data]);
     silent.retain(|node| !facts.reachable.contains(node) && !topology.is_standby(*node));
+    let ends_standby =
+        departing.iter().any(|node| topology.is_standby(*node)) && topology.standby_side().next().is_none();
     let warnings = [
+        ends_standby.then(|| "no standby node remains, so no promotion will be possible".to_owned()),
         name_shards(&held)
             .map(|names| format!("the removal will wait until these stopped shards have a quorum: {names}")),
         name_shards(&others).map(|names| format!("these shards on other nodes have no quorum: {names}")),

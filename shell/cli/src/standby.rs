@@ -47,7 +47,7 @@ pub async fn run(command: StandbyCommand, json: bool) -> Result<(), Failure> {
     if options.waits() {
         let nodes = until_switched(&client, to, json).await?;
         let document = with_fields(result.json(), [("cluster", json!(nodes.cluster))]);
-        say_result!(json, document, "no switch is under way any more; voters: {}", list(&result.voters));
+        say_result!(json, document, "the switch is complete; voters: {}", list(&result.voters));
     } else if json {
         say!("{}", result.json());
     } else if options.dry_run {

@@ -45,6 +45,9 @@ pub enum RecoveryError {
     /// The disk whose losses are to be listed is that of a survivor.
     #[error("node {0} has survived in this plan, so its disk has no lost writes")]
     NotLost(NodeId),
+    /// The disk whose losses are to be listed was lost in another recovery than that of the plan.
+    #[error("this disk of node {0} was lost in another recovery than that of the plan")]
+    OtherRecovery(NodeId),
     /// The disk is not as it was inspected.
     #[error("the logs of node {0} have changed since its inspection, or its data directory is another one")]
     Outdated(NodeId),
@@ -82,6 +85,7 @@ impl RecoveryError {
                 "start the inspected nodes, and remove each lost node with `quorate node remove N --lost`"
             }
             RecoveryError::NotLost(_) => "use the data directory of a node that the recovery has removed",
+            RecoveryError::OtherRecovery(_) => "use the plan of the first recovery after this disk's loss",
             RecoveryError::NotPlanned(_) => {
                 "apply the plan to the inspected nodes, or plan again with this node"
             }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keyspace::{
     Command, KeyRange, TermLookup,
     history::{self, Events, PageRequest},
+    program::MARK,
     provisional::{self, Records},
 };
 use storage::{ReadRows, Store, StoreError};
@@ -17,11 +18,15 @@ use types::{GroupId, contract::Replication, limits::RESERVED_KEY_PREFIX, shard::
 use super::{
     Plan, RecoveryError, StoppedState,
     marks::{LogMark, OpenRecords, key_hash},
+    plan::recoveries,
 };
 use crate::{catalog::KeyspaceInfo, degrade::stored_writes};
 
 /// Most events and bytes that are read at once.
 const PAGE: (usize, usize) = (4_096, 4 * 1024 * 1024);
+/// The note about values that begin with [`MARK`].
+const ENCODED: &str = "Redis' collections and large values are listed in their stored form, which may lack their \
+                       content; `quorate backup --data-dir` saves them";
 
 /// A write that a recovery has lost, or a limit of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,8 +68,14 @@ impl StoppedState {
     /// If the plan has not removed this node, or the disk cannot be read.
     pub fn visit_losses(&self, plan: &Plan, visit: &mut LossVisitor<'_>) -> Result<(), RecoveryError> {
         super::apply::check_plan(plan, &self.cluster)?;
-        if plan.topology.nodes.contains_key(&self.node()) {
+        let earlier = plan.inspections.iter().map(|found| recoveries(&found.topology)).max();
+        let has_applied = self.recoveries == recoveries(&plan.topology);
+        if plan.topology.nodes.contains_key(&self.node()) && (has_applied || Some(self.recoveries) == earlier)
+        {
             return Err(RecoveryError::NotLost(self.node()));
+        }
+        if Some(self.recoveries) != earlier {
+            return Err(RecoveryError::OtherRecovery(self.node()));
         }
         let mut continues = true;
         let mut visit = |name: &str, shard, loss| {
@@ -139,6 +150,15 @@ impl StoppedState {
                     format!("the first writes after revision {} may have been kept", mark.position.revision);
                 visit(Loss::Note(note));
             }
+            let mut is_explained = false;
+            let visit = &mut |loss: Loss| {
+                let is_encoded =
+                    matches!(&loss, Loss::Key { value: Some(value), .. } if value.starts_with(MARK));
+                if is_encoded && !std::mem::replace(&mut is_explained, true) {
+                    visit(Loss::Note(ENCODED.to_owned()));
+                }
+                visit(loss)
+            };
             let mut shard = LostShard { store: &self.store, group, kept: mark, keyspace: &marks, visit };
             shard.visit_keys()?;
             shard.visit_records()?;

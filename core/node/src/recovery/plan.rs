@@ -336,9 +336,13 @@ fn jump(inspections: &[Inspection], undone: usize, _request: &PlanRequest) -> u6
     types::planted!(if _request.planted == Some(types::Planted::RecoveryIgnoresLostReshard) {
         return REVISIONS_SKIPPED;
     });
-    let recoveries =
-        |found: &Inspection| found.topology.stages.iter().filter(|stage| stage.is_recovery).count();
-    JUMP << (inspections.iter().map(recoveries).max().unwrap_or(0) + undone).min(DOUBLINGS_MAX)
+    let earlier = inspections.iter().map(|found| recoveries(&found.topology)).max().unwrap_or(0);
+    JUMP << (earlier + undone).min(DOUBLINGS_MAX)
+}
+
+/// Number of the recoveries that a topology knows, including undone recoveries.
+pub(super) fn recoveries(topology: &Topology) -> usize {
+    topology.stages.iter().filter(|stage| stage.is_recovery).count()
 }
 
 struct Planner<'a> {

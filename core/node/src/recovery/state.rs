@@ -27,6 +27,8 @@ pub struct StoppedState {
     pub(super) cluster: String,
     node: NodeId,
     nodes: u32,
+    /// Number of the recoveries that the node knows.
+    pub(super) recoveries: usize,
     keyspaces: Vec<KeyspaceInfo>,
     /// The groups of which the node has a usable copy, each with its number of unconfirmed entries.
     copies: BTreeMap<GroupId, u64>,
@@ -98,7 +100,8 @@ impl StoppedState {
             store.finish_checkpoint(job.run()?);
         }
         let cluster = identity.cluster.to_string();
-        Ok(StoppedState { cluster, node: own.node, nodes: topology.size(), keyspaces, copies, store })
+        let (nodes, recoveries) = (topology.size(), super::plan::recoveries(&topology));
+        Ok(StoppedState { cluster, node: own.node, nodes, recoveries, keyspaces, copies, store })
     }
 
     /// The stopped node.

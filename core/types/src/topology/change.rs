@@ -477,6 +477,14 @@ impl Topology {
             ));
         }
         let replica = self.replica_of(node).map(|id| Replica { node, id });
+        if self.is_standby(node) && !departure.is_lost {
+            // The node would leave before its successor has a copy.
+            let next_step = format!(
+                "run `quorate node add {with} --standby`, wait until `quorate status` states a time again, and run \
+                 `quorate node remove {node}`"
+            );
+            return Err(refused(format!("node {node} is a standby node, and is not lost"), next_step));
+        }
         if replica.is_some() && !self.is_standby(node) {
             self.refuse_standby(with)?;
         }

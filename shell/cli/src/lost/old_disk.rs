@@ -69,9 +69,10 @@ fn unopened(data_dir: &Path, error: &OfflineError) -> Failure {
 fn unlisted(data_dir: &Path, error: &RecoveryError) -> Failure {
     let (effect, next_step) = match error {
         RecoveryError::Disk(_) => ("the list is incomplete", "use the disk of another lost node".to_owned()),
-        RecoveryError::NotLost(_) | RecoveryError::OtherCluster(..) | RecoveryError::Format(_) => {
-            ("nothing was listed", error.next_step().to_owned())
-        }
+        RecoveryError::NotLost(_)
+        | RecoveryError::OtherRecovery(_)
+        | RecoveryError::OtherCluster(..)
+        | RecoveryError::Format(_) => ("nothing was listed", error.next_step().to_owned()),
         _ => ("nothing was listed", format!("give {WANTED_PLAN}")),
     };
     Failure::error(format!("{}: {error}; {effect}", data_dir.display())).next(next_step)

@@ -69,6 +69,10 @@ pub(super) async fn replace(args: ReplaceNode, with: u64, json: bool) -> Result<
     let model = if details.cluster.get(node).is_some() { node } else { with };
     let (standby, data) =
         (details.standby_nodes.contains(&model), details.standby_data_nodes.contains(&model));
+    if details.standby_nodes.contains(&node) && !replacement.lost {
+        // The cluster's refusal must come before the invitation.
+        submit(client.replace_node(node, &Replacement { dry_run: true, ..replacement })).await?;
+    }
     let before = details.cluster;
     let is_new = before.get(with).is_none();
     let departure = if is_new { check_departure(&client, &before, node, &replacement).await? } else { None };

@@ -51,7 +51,10 @@ impl Attempt {
             self.lost.iter().copied().filter(|node| links.is_connected(*node)).collect();
         match reached.is_empty() {
             true => Ok(()),
-            false => Err(format!("is connected to {}, which --lost names", name_nodes(&reached))),
+            false => Err(format!(
+                "is connected to {}, which --lost names; a frozen process keeps its connections until it is killed",
+                name_nodes(&reached)
+            )),
         }
     }
 }
