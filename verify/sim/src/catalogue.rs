@@ -249,8 +249,9 @@ pub fn search(bug: Planted) -> Search {
             Worlds("standby_transfers")
         }
         Planted::MarkerPassesPause => Worlds("standby_streams"),
-        Planted::CheckpointBeyondCutAccepted | Planted::LossesOmitRecords => Worlds("standby_promotion"),
-        Planted::DemotedBeforeDrained => Worlds("standby_switch_degrade"),
+        Planted::CheckpointBeyondCutAccepted => Worlds("standby_backlog"),
+        Planted::LossesOmitRecords => Worlds("standby_promotion"),
+        Planted::DemotedBeforeDrained => Worlds("standby_switch_cut_off"),
         Planted::LastBlockDeleted => Breach(Promise::Liveness, "topology_last_copy"),
         Planted::LogEndsDuringCopy => Breach(Promise::Liveness, "placement_busy_shards"),
         Planted::MemberIdReused

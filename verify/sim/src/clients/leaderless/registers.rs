@@ -100,7 +100,8 @@ impl World {
         for host in &mut self.hosts {
             let Some(process) = &mut host.process else { continue };
             let group = process.node.known_keyspace_group(NAME);
-            if group.is_none_or(|group| process.node.leaderless_replica(group).is_none()) {
+            // A former holder passes the request for its list on.
+            if !group.and_then(|group| process.node.leaderless_replica(group)).is_some_and(|own| own.serves()) {
                 continue;
             }
             let (mut listed, mut after) = (BTreeSet::new(), Vec::new());
