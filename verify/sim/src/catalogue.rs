@@ -251,7 +251,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::MarkerPassesPause => Worlds("standby_streams"),
         Planted::CheckpointBeyondCutAccepted => Worlds("standby_backlog"),
         Planted::LossesOmitRecords => Worlds("standby_promotion"),
-        Planted::DemotedBeforeDrained => Worlds("standby_switch_cut_off"),
+        Planted::DemotedBeforeDrained => Worlds("standby_switch_degrade"),
         Planted::LastBlockDeleted => Breach(Promise::Liveness, "topology_last_copy"),
         Planted::LogEndsDuringCopy => Breach(Promise::Liveness, "placement_busy_shards"),
         Planted::MemberIdReused

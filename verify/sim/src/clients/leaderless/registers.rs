@@ -101,7 +101,8 @@ impl World {
             let Some(process) = &mut host.process else { continue };
             let group = process.node.known_keyspace_group(NAME);
             // A former holder passes the request for its list on.
-            if !group.and_then(|group| process.node.leaderless_replica(group)).is_some_and(|own| own.serves()) {
+            if !group.and_then(|group| process.node.leaderless_replica(group)).is_some_and(|own| own.serves())
+            {
                 continue;
             }
             let (mut listed, mut after) = (BTreeSet::new(), Vec::new());
