@@ -212,9 +212,10 @@ def consent(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cluster.cli("keyspace", "create", "uncopied", "--shards=2", "--timeout-ms=60000")
         cluster.cli("put", "key", "kept", "--timeout-ms=60000")
         cluster.add_standby([standby], EAST, "--data")
-        weak_read = key_path("key") + "?read=eventual"
         wait_until("the copy", lambda: len(cluster.replicas("default", [standby])) == cluster.shape.shards, CHANGE_S)
-        wait_until("the key", lambda: cluster.ask(standby, "GET", weak_read)[2] == b"kept", CHANGE_S)
+        wait_until(
+            "the key", lambda: any(own["revision"] for _, own in cluster.replicas("default", [standby])), CHANGE_S
+        )
         cluster.kill(0)
         cluster.kill(1)
         says(cluster.recover(standby, [0, 1]), 2, "this is no promotion", "also name node 2 with --lost")

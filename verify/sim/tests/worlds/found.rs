@@ -32,9 +32,9 @@ const FOUND: &[(&str, u64, &str)] = &[
     ),
     ("swarm/swarm_restored_leases", 158, "a restore of a resharded keyspace assigned lease IDs again"),
     ("swarm/swarm", 315, "a read that failed at a start was reported as a damaged list of free pages"),
-    ("swarm/swarm", 980, "a restored lease was to end while its guest's shard was cut off"),
+    ("swarm/swarm_restored_guests", 980, "a restored lease was to end while its guest's shard was cut off"),
     ("swarm/swarm", 1645, "a full memtable on a full disk kept out the entries that let replicas leave"),
-    ("swarm/swarm", 2498, "a node stopped for a failed read only after its disk was repaired"),
+    ("swarm/swarm_repaired_disk", 2498, "a node stopped for a failed read only after its disk was repaired"),
     ("swarm/swarm_lagging_leader", 101, "a leader reported a block as damaged that it had not applied yet"),
 ];
 

@@ -261,7 +261,18 @@ impl World {
                 self.operators.follow_advice(number, &problem);
                 // A switch waits for the changes that operators complete only without other orders.
                 let is_late = matches!(change, TopologyChange::Switch(_)) && !self.in_chaos();
-                is_given_up(&change, &problem) || is_late && problem.applied == Applied::NotApplied
+                // A switch may have moved a new node to the other side, before its invitation was repeated.
+                let has_joined = match &change {
+                    TopologyChange::Add { node, .. }
+                    | TopologyChange::AddData { node, .. }
+                    | TopologyChange::AddStandby { node, .. } => {
+                        self.oracle.membership.newest().state_of(self.hosts[node.0 as usize].own()).is_some()
+                    }
+                    _ => false,
+                };
+                is_given_up(&change, &problem)
+                    || has_joined && problem.code == ErrorCode::Conflict && self.plan.has_standby()
+                    || is_late && problem.applied == Applied::NotApplied
             }
         };
         if is_done {
