@@ -493,6 +493,9 @@ pub struct SnapshotAck {
     /// With `failed`: the disk is full. The receiver's heartbeats report when it has space.
     #[prost(bool, tag = "5")]
     pub no_space: bool,
+    /// The receiver wants no further chunk until its next acknowledgement, to keep its rate of moves.
+    #[prost(bool, tag = "6")]
+    pub pauses: bool,
 }
 
 /// Number of an attempt to decide a key (Rystsov, "CASPaxos"). Zeros mean none.

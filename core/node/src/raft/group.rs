@@ -155,11 +155,7 @@ impl Group {
         self.programs.cleanup.request_check();
         self.programs.waiters.tick();
         self.counts.catch_up(context.store, self.id)?;
-        // A snapshot that the engine accepted is installed in the next poll, however late that poll comes.
-        if self.snapshot.is_stale(context.now.mono_ms) && !self.raft.is_installing() {
-            self.snapshot.abandon()?;
-        }
-        Ok(())
+        self.tick_snapshot(context)
     }
 
     /// Whether the group needs no turn until it gets a request, a message, a report of the disk or a tick. Timers, such
@@ -360,6 +356,11 @@ impl RaftGroups {
     /// Whether a checkpoint was asked for since the last one began.
     pub fn wants_checkpoint(&self) -> bool {
         self.groups.active().any(|group| group.wants_checkpoint)
+    }
+
+    /// Whether a group that this node leads has asked for a checkpoint since the last one began.
+    pub fn leader_wants_checkpoint(&self) -> bool {
+        self.groups.active().any(|group| group.wants_checkpoint && group.raft.role() == Role::Leader)
     }
 
     /// A checkpoint begins.

@@ -488,7 +488,7 @@ impl RaftGroups {
     /// The connection to a peer was lost: messages either way may be lost with it.
     pub fn on_peer_down(&mut self, peer: NodeId) {
         self.groups.values_mut().for_each(|group| group.on_peer_down(peer));
-        let ended = self.sending.drop_where(|_, to| to == peer);
+        let ended = self.sending.on_peer_down(peer);
         self.report_ended(ended);
     }
 

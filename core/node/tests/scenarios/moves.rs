@@ -11,7 +11,7 @@ use types::{
     topology::{ReplicaState, ShardPlacement},
 };
 
-use super::{lost, recovery::has_key, streams};
+use super::{keyspaces::call, lost, recovery::has_key, streams};
 use crate::cluster::{CLUSTER, Cluster, put};
 
 /// The newest placement of the keyspace `default`.
@@ -263,6 +263,26 @@ fn the_rows_for_a_learner_keep_the_rate_of_moves() {
     move_replica(&mut cluster, holders[1], others[0]);
     let took_ms = cluster.now.mono_ms - begun_ms;
     assert!((15_000..22_000).contains(&took_ms), "300 kB took {took_ms} ms");
+}
+
+#[test]
+fn all_senders_to_a_new_node_share_its_rate() {
+    let mut cluster =
+        Cluster::new(3, Limits { move_bytes_per_s: 20_000, snapshot_chunk_bytes: 1_024, ..lost::limits() });
+    let (at, contract) = (cluster.elect(), types::Contract { shards: 3, ..Default::default() });
+    call(&mut cluster, at, "wide", Op::Catalog(CatalogOp::Create(contract))).unwrap();
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    for key in 0..200 {
+        let mut value = vec![0; 1_500];
+        random.fill_bytes(&mut value);
+        let put = Command::Put { key: vec![key], value, expect: Expect::Anything, lease: None };
+        call(&mut cluster, at, "wide", Op::Command(put)).unwrap();
+    }
+    let begun_ms = cluster.now.mono_ms;
+    cluster.add_node(at, NodeId(3), false);
+    cluster.run_until("the node votes", Cluster::is_settled);
+    let took_ms = cluster.now.mono_ms - begun_ms;
+    assert!((14_000..25_000).contains(&took_ms), "300 kB took {took_ms} ms");
 }
 
 /// Whether a restart takes entries from a returned replica, on a disk that has had no checkpoint since the erasure.

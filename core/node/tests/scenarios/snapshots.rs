@@ -183,7 +183,7 @@ fn slow_reads_of_chunks_neither_delay_writes_nor_restart_the_transfer() {
     }
     cluster.busy.clear();
     assert_catches_up(&mut cluster, leader, lagging);
-    assert_eq!(sent_chunks(&cluster).iter().filter(|(_, number)| *number == 0).count(), 1);
+    assert_eq!(transfers(&cluster), 1);
 }
 
 #[test]
@@ -201,4 +201,52 @@ fn a_chunk_of_an_ended_transfer_is_not_sent() {
     cluster.busy.clear();
     assert_catches_up(&mut cluster, leader, lagging);
     assert_eq!(sent_chunks(&cluster).len(), 1);
+}
+
+/// Lets a leader send several chunks of a longer snapshot, and no more while it is busy.
+fn amid_a_transfer() -> (Cluster, NodeId, NodeId) {
+    let (mut cluster, leader, lagging) = lagging_with_chunks_of(2 * 1024);
+    cluster.busy.insert(leader);
+    cluster.cut.clear();
+    cluster.sent.clear();
+    while sent_chunks(&cluster).len() < 6 {
+        cluster.run_ms(100);
+        let machine = cluster.machines.get_mut(&leader).unwrap();
+        for job in machine.long_jobs.drain(..) {
+            machine.node.handle(cluster.now, Input::LongJobDone(job.run())).unwrap();
+        }
+    }
+    (cluster, leader, lagging)
+}
+
+fn transfers(cluster: &Cluster) -> usize {
+    sent_chunks(cluster).iter().filter(|(_, number)| *number == 0).count()
+}
+
+#[test]
+fn a_snapshot_continues_after_a_broken_connection_of_up_to_a_minute() {
+    for (broken_ms, expected) in [(100, 1), (50_000, 1), (70_000, 2)] {
+        let (mut cluster, leader, lagging) = amid_a_transfer();
+        cluster.isolate(lagging);
+        cluster.tell(leader, Input::PeerDown(lagging));
+        cluster.tell(lagging, Input::PeerDown(leader));
+        cluster.busy.clear();
+        for number in 0..100 {
+            cluster.call(leader, put(&format!("later{number}"), &"y".repeat(600))).unwrap();
+        }
+        cluster.run_ms(broken_ms);
+        cluster.cut.clear();
+        assert_catches_up(&mut cluster, leader, lagging);
+        assert_eq!(transfers(&cluster), expected, "after {broken_ms} ms");
+    }
+}
+
+#[test]
+fn a_restarted_receiver_gets_a_new_snapshot_at_once() {
+    let (mut cluster, leader, lagging) = amid_a_transfer();
+    let disk = cluster.kill(lagging);
+    cluster.boot(lagging, disk);
+    cluster.busy.clear();
+    assert_catches_up(&mut cluster, leader, lagging);
+    assert_eq!(transfers(&cluster), 2);
 }

@@ -78,6 +78,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             failed: false,
             done: true,
             no_space: false,
+            pauses: false,
         })),
     ];
     (any::<u64>(), any::<u64>(), prop::option::of(body)).prop_map(|(group, hlc, body)| PeerMessage {

@@ -8,14 +8,15 @@
 use raft_group::{Progress, ReplicationState};
 use types::Limits;
 
-use super::{spool::Spool, transfer::STALL_MS};
+use super::{
+    spool::Spool,
+    transfer::{ABSENT_MS, STALL_MS},
+};
 use crate::{
     engine::EngineContext,
     raft::{group::Group, members::lag_ms_max},
 };
 
-/// Time after which a follower is forgotten if it is unreachable, or takes no snapshot. It allows for a restart.
-const ABSENT_MS: u64 = 60_000;
 /// Interval of the measurements of a backlog, and the time without lag after which a follower has caught up.
 const INTERVAL_MS: u64 = 3_000;
 /// A backlog in memory up to this size is due to latency, which pacing does not cure.

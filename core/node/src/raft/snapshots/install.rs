@@ -8,7 +8,7 @@ use wire::{
     message::{RaftKind, RaftMessage, SnapshotAck, SnapshotChunk},
 };
 
-use super::transfer::{ChunkStep, IncomingSnapshot, TransferLimits, TransferResult};
+use super::transfer::{ChunkStep, IncomingSnapshot, Silence, TransferLimits, TransferResult};
 use crate::{
     api::{Fatal, NodeEvent, Output, long_jobs::LoadedChunk},
     engine::{Effect, EngineContext},
@@ -56,11 +56,6 @@ impl SnapshotReceiver {
         self.installing.is_some()
     }
 
-    /// Whether the sender of the snapshot being received has fallen silent.
-    pub fn is_stale(&self, now_ms: u64) -> bool {
-        self.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(now_ms))
-    }
-
     /// Size of the blocks that the staged snapshot lacks.
     pub fn missing_bytes(&self) -> u64 {
         self.receiving.as_ref().map_or(0, |receiving| receiving.blocks.bytes())
@@ -82,6 +77,25 @@ impl SnapshotReceiver {
 }
 
 impl Group {
+    /// Whether the sender of the snapshot being received is unreachable, and may still lead when it returns.
+    fn awaits_sender(&self, context: &EngineContext<'_>) -> bool {
+        self.snapshot.receiving.as_ref().is_some_and(|&IncomingSnapshot { from, .. }| {
+            !context.peers.seems_there(context.now, from)
+                && self.raft.leader().is_none_or(|leader| leader == from)
+        })
+    }
+
+    /// Gives up the snapshot being received if its sender has fallen silent.
+    pub(in crate::raft) fn tick_snapshot(&mut self, context: &EngineContext<'_>) -> Result<(), StoreError> {
+        let is_away = self.awaits_sender(context);
+        let Some(receiving) = &mut self.snapshot.receiving else { return Ok(()) };
+        // A snapshot that the engine accepted is installed in the next poll, however late that poll comes.
+        if receiving.silence.is_too_long(context.now.mono_ms, is_away) && !self.raft.is_installing() {
+            self.snapshot.abandon()?;
+        }
+        Ok(())
+    }
+
     /// Approximate size of a snapshot with its blocks.
     pub(super) fn stored_bytes(&self, store: &Store) -> u64 {
         let usage = store.usage().and_then(|usage| usage.get(&self.id()));
@@ -98,7 +112,7 @@ impl Group {
 
 /// The acknowledgement of a transfer's chunks before `next`.
 fn ack(transfer: u64, next: u64) -> SnapshotAck {
-    SnapshotAck { transfer, next, failed: false, done: false, no_space: false }
+    SnapshotAck { transfer, next, failed: false, done: false, no_space: false, pauses: false }
 }
 
 impl RaftGroups {
@@ -222,14 +236,23 @@ impl RaftGroups {
         }
         match IncomingSnapshot::step(group.snapshot.receiving.as_ref(), context.now.mono_ms, from, &chunk) {
             ChunkStep::Ignore => return Ok(()),
+            ChunkStep::Lost => {
+                context.send(
+                    id,
+                    from,
+                    PeerBody::SnapshotAck(SnapshotAck { failed: true, ..ack(transfer, 0) }),
+                );
+                return Ok(());
+            }
             ChunkStep::Repeat(next) => {
                 // A sender repeats its newest chunk while it reads the next.
                 if let Some(receiving) = &mut group.snapshot.receiving
                     && (!receiving.blocks.is_empty() || next.checked_sub(1) == Some(chunk.number))
                 {
-                    receiving.heard_ms = context.now.mono_ms;
+                    receiving.silence = Silence::since(context.now.mono_ms);
                 }
-                context.send(id, from, PeerBody::SnapshotAck(ack(transfer, next)));
+                let pauses = group.snapshot.receiving.as_ref().is_some_and(|receiving| receiving.pauses);
+                context.send(id, from, PeerBody::SnapshotAck(SnapshotAck { pauses, ..ack(transfer, next) }));
                 return Ok(());
             }
             ChunkStep::Begin => {
@@ -247,12 +270,12 @@ impl RaftGroups {
                     Ok(staging) => staging,
                     Err(error) => return self.refuse_snapshot(context, id, from, transfer, error),
                 };
-                let heard_ms = context.now.mono_ms;
                 group.snapshot.receiving = Some(IncomingSnapshot {
                     from,
                     transfer,
                     next: 0,
-                    heard_ms,
+                    pauses: false,
+                    silence: Silence::since(context.now.mono_ms),
                     staging,
                     blocks: MissingBlocks::from(from),
                     announce: None,
@@ -269,8 +292,7 @@ impl RaftGroups {
             receiving.blocks.add(block);
         }
         receiving.next += 1;
-        receiving.heard_ms = context.now.mono_ms;
-        let next = receiving.next;
+        receiving.silence = Silence::since(context.now.mono_ms);
         let required_bytes = receiving.staging.required_bytes(context.store.file_bytes());
         let staged_bytes = receiving.staging.received_bytes();
         if !receiving.staging.is_small()
@@ -278,8 +300,16 @@ impl RaftGroups {
         {
             return self.fail_snapshot(context, id, DiskError::NoSpace.into());
         }
+        // All senders to this node's learners share its rate.
+        let is_paced = id != GroupId::META && !group.raft.is_voter();
+        if is_paced {
+            let bytes_per_s = context.config.limits.move_bytes_per_s;
+            self.move_budget.spend(context.now.mono_ms, chunk.data.len() as u64, bytes_per_s);
+        }
+        receiving.pauses = is_paced && !chunk.last && !self.move_budget.has_room(context.now.mono_ms);
         if !chunk.last {
-            context.send(id, from, PeerBody::SnapshotAck(ack(transfer, next)));
+            let ack = SnapshotAck { pauses: receiving.pauses, ..ack(transfer, receiving.next) };
+            context.send(id, from, PeerBody::SnapshotAck(ack));
             return Ok(());
         }
         let announced = LogPosition { index: announce.snapshot_index, term: announce.snapshot_term };
@@ -292,15 +322,22 @@ impl RaftGroups {
         self.offer_snapshot(context, id)
     }
 
-    /// Requests the blocks that a group's staged snapshot lacks.
-    pub(in crate::raft) fn request_snapshot_blocks(
+    /// Requests the next chunks of a group's staged snapshot, and the blocks that it lacks.
+    pub(in crate::raft) fn continue_snapshot(
         &mut self,
         context: &mut EngineContext<'_>,
         id: GroupId,
     ) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
+        if group.awaits_sender(context) {
+            return Ok(());
+        }
         let is_learner = !group.snapshot.is_idle() && group.is_copying(context);
         let Some(receiving) = &mut group.snapshot.receiving else { return Ok(()) };
+        if receiving.pauses && self.move_budget.has_room(context.now.mono_ms) {
+            receiving.pauses = false;
+            context.send(id, receiving.from, PeerBody::SnapshotAck(ack(receiving.transfer, receiving.next)));
+        }
         if receiving.blocks.request(context, id, is_learner, &mut self.move_budget) {
             return self.offer_snapshot(context, id);
         }
@@ -323,7 +360,7 @@ impl RaftGroups {
             return Ok(());
         }
         types::mark!("block_copied_for_snapshot");
-        receiving.heard_ms = context.now.mono_ms;
+        receiving.silence = Silence::since(context.now.mono_ms);
         let required_bytes = receiving.staging.required_bytes(context.store.file_bytes())
             + context.config.limits.disk_free_bytes_min;
         if !context.space.has_room_for_rest(
@@ -498,7 +535,8 @@ impl RaftGroups {
 
     /// Repeats chunks, continues paced transfers, and gives up transfers whose receivers are silent.
     pub(in crate::raft) fn tick_snapshots(&mut self, context: &mut EngineContext<'_>) {
-        let (sends, ended) = self.sending.on_tick(context.now.mono_ms);
+        let (sends, ended) =
+            self.sending.on_tick(context.now.mono_ms, |to| !context.peers.seems_there(context.now, to));
         for (group, to, body) in sends {
             context.send(group, to, body);
         }

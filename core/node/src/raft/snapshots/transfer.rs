@@ -1,6 +1,7 @@
 //! Transfers of snapshots: which chunks are sent, and what a receiver does with each.
 //!
-//! A job reads each chunk, because each of its values can take a read of the disk.
+//! A job reads each chunk, because each of its values can take a read of the disk. Both sides keep a transfer while
+//! their connection is broken, so it continues with the first chunk that was not acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,8 +21,10 @@ const REPEAT_AFTER_MS: u64 = 500;
 /// Silence after which any other transfer may take the place of the one being received. A sender that
 /// restarted with its clock set back numbers its transfers lower than before.
 const GIVE_WAY_AFTER_MS: u64 = 3 * REPEAT_AFTER_MS;
-/// Silence after which a transfer is given up. Also bounds how long an idle transfer pins pages of the store.
+/// Silence of a reachable peer after which a transfer is given up.
 const GIVE_UP_AFTER_MS: u64 = 10_000;
+/// Time for which a copy waits for an unreachable peer. Also bounds how long an idle transfer pins files of the store.
+pub(super) const ABSENT_MS: u64 = 60_000;
 /// Time without progress after which a receiver that still responds is given up. It may wait for another group's
 /// installation that long.
 pub(super) const STALL_MS: u64 = 10 * 60 * 1_000;
@@ -33,6 +36,33 @@ pub(crate) struct TransferLimits {
     pub bytes_per_s: Option<u64>,
     /// Time beyond [`STALL_MS`] for the work that acknowledges no chunk: the copy of blocks, and the installation.
     pub work_ms: u64,
+}
+
+/// The time since the other side of a transfer was last heard.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Silence {
+    heard_ms: u64,
+    /// Last time at which the peer was unreachable.
+    away_ms: u64,
+}
+
+impl Silence {
+    pub(crate) fn since(heard_ms: u64) -> Silence {
+        Silence { heard_ms, away_ms: 0 }
+    }
+
+    /// Whether the transfer must be given up. Each tick calls this.
+    pub(crate) fn is_too_long(&mut self, now_ms: u64, is_peer_away: bool) -> bool {
+        if is_peer_away {
+            self.away_ms = now_ms;
+        }
+        now_ms >= (self.heard_ms.max(self.away_ms) + GIVE_UP_AFTER_MS).min(self.heard_ms + ABSENT_MS)
+    }
+}
+
+/// Whether a receiver without this chunk's transfer has lost it. An earlier chunk may just have overtaken the first.
+fn is_past_start(chunk: &SnapshotChunk) -> bool {
+    chunk.number >= WINDOW_CHUNKS as u64
 }
 
 /// Snapshots that this node sends.
@@ -55,13 +85,15 @@ struct Transfer {
     reader: Option<Box<SnapshotReader>>,
     /// The unacknowledged chunks. The newest chunk always stays, and its repeats keep the receiver waiting for a slow job.
     window: VecDeque<SnapshotChunk>,
-    heard_ms: u64,
+    silence: Silence,
     repeated_ms: u64,
     /// The chunk that the receiver expects, and the number of acknowledgements that have said so again.
     expected: u64,
     duplicate_acks: u64,
     /// Whether a chunk has overtaken another, and was dropped. The next tick then repeats the window.
     has_gap: bool,
+    /// Whether the receiver has asked for a pause.
+    is_paused: bool,
 }
 
 /// Result of a transfer, for the consensus engine.
@@ -95,19 +127,20 @@ impl OutgoingSnapshots {
             loaded_ms: now_ms,
             reader: Some(Box::new(reader)),
             window: VecDeque::new(),
-            heard_ms: now_ms,
+            silence: Silence::since(now_ms),
             repeated_ms: now_ms,
             expected: 0,
             duplicate_acks: 0,
             has_gap: false,
+            is_paused: false,
         };
         self.transfers.insert((group, to), transfer);
     }
 
     /// Returns the job for a transfer's next chunk, if the window and the budget have room, and no job is running.
     pub(crate) fn next_job(&mut self, now_ms: u64, group: GroupId, to: NodeId) -> Option<LongJob> {
-        let Transfer { id, reader, window, limits, .. } = self.transfers.get_mut(&(group, to))?;
-        if window.len() >= WINDOW_CHUNKS || window.back().is_some_and(|chunk| chunk.last) {
+        let Transfer { id, reader, window, limits, is_paused, .. } = self.transfers.get_mut(&(group, to))?;
+        if *is_paused || window.len() >= WINDOW_CHUNKS || window.back().is_some_and(|chunk| chunk.last) {
             return None;
         }
         if limits.bytes_per_s.is_some() && !self.budget.has_room(now_ms) {
@@ -132,7 +165,7 @@ impl OutgoingSnapshots {
         let transfer =
             self.transfers.get_mut(&(group, loaded.to)).filter(|transfer| transfer.id == loaded.transfer)?;
         if transfer.window.is_empty() {
-            (transfer.heard_ms, transfer.repeated_ms) = (now_ms, now_ms);
+            (transfer.silence, transfer.repeated_ms) = (Silence::since(now_ms), now_ms);
         }
         transfer.loaded_ms = now_ms;
         if let Some(bytes_per_s) = transfer.limits.bytes_per_s {
@@ -177,11 +210,15 @@ impl OutgoingSnapshots {
             self.transfers.remove(&key);
             return Some(TransferResult { group, to: from, ok: ack.done });
         }
-        transfer.heard_ms = now_ms;
+        if ack.next > transfer.expected && transfer.silence.away_ms > 0 {
+            types::mark!("snapshot_resumed");
+        }
+        transfer.silence = Silence::since(now_ms);
         transfer.repeated_ms = now_ms;
+        let was_paused = std::mem::replace(&mut transfer.is_paused, ack.pauses);
         if ack.next > transfer.expected {
             (transfer.expected, transfer.duplicate_acks, transfer.has_gap) = (ack.next, 0, false);
-        } else if ack.next == transfer.expected {
+        } else if ack.next == transfer.expected && was_paused == ack.pauses {
             // A receiver that is busy also repeats itself, so only the first duplicate counts.
             transfer.duplicate_acks += 1;
             transfer.has_gap |= transfer.duplicate_acks == 1 && transfer.window.len() > 1;
@@ -199,17 +236,21 @@ impl OutgoingSnapshots {
     }
 
     /// Repeats unacknowledged chunks, and gives up on receivers that stay silent or have stalled.
-    pub(crate) fn on_tick(&mut self, now_ms: u64) -> (Vec<(GroupId, NodeId, PeerBody)>, Vec<TransferResult>) {
+    pub(crate) fn on_tick(
+        &mut self,
+        now_ms: u64,
+        is_away: impl Fn(NodeId) -> bool,
+    ) -> (Vec<(GroupId, NodeId, PeerBody)>, Vec<TransferResult>) {
         let mut sends = Vec::new();
         let mut ended = Vec::new();
         for (&(group, to), transfer) in self.transfers.iter_mut().filter(|(_, at)| !at.window.is_empty()) {
             let has_stalled = transfer.window.back().is_some_and(|newest| newest.number >= transfer.expected)
                 && now_ms >= (transfer.loaded_ms + STALL_MS).saturating_add(transfer.limits.work_ms);
-            if has_stalled || now_ms >= transfer.heard_ms + GIVE_UP_AFTER_MS {
+            if has_stalled || transfer.silence.is_too_long(now_ms, is_away(to)) {
                 types::mark!("snapshot_given_up");
                 ended.push(TransferResult { group, to, ok: false });
-            } else if std::mem::take(&mut transfer.has_gap)
-                || now_ms >= transfer.repeated_ms + REPEAT_AFTER_MS
+            } else if !is_away(to)
+                && (std::mem::take(&mut transfer.has_gap) || now_ms >= transfer.repeated_ms + REPEAT_AFTER_MS)
             {
                 types::mark!("snapshot_chunks_repeated");
                 transfer.repeated_ms = now_ms;
@@ -223,15 +264,17 @@ impl OutgoingSnapshots {
         (sends, ended)
     }
 
+    /// Drops the transfers to a peer that have hardly begun, since it could not report their loss after a restart.
+    pub(crate) fn on_peer_down(&mut self, peer: NodeId) -> Vec<TransferResult> {
+        let is_short = |transfer: &Transfer| !transfer.window.back().is_some_and(is_past_start);
+        let dropped = self.transfers.extract_if(.., |(_, to), transfer| *to == peer && is_short(transfer));
+        dropped.map(|((group, to), _)| TransferResult { group, to, ok: false }).collect()
+    }
+
     /// Drops the transfers that `doomed` picks, and returns how they ended.
     pub(crate) fn drop_where(&mut self, doomed: impl Fn(GroupId, NodeId) -> bool) -> Vec<TransferResult> {
-        let keys: Vec<_> = self.transfers.keys().copied().filter(|(group, to)| doomed(*group, *to)).collect();
-        keys.into_iter()
-            .map(|(group, to)| {
-                self.transfers.remove(&(group, to));
-                TransferResult { group, to, ok: false }
-            })
-            .collect()
+        let dropped = self.transfers.extract_if(.., |(group, to), _| doomed(*group, *to));
+        dropped.map(|((group, to), _)| TransferResult { group, to, ok: false }).collect()
     }
 }
 
@@ -241,7 +284,9 @@ pub(crate) struct IncomingSnapshot {
     pub from: NodeId,
     pub transfer: u64,
     pub next: u64,
-    pub heard_ms: u64,
+    /// Whether the sender was asked to pause.
+    pub pauses: bool,
+    pub silence: Silence,
     pub staging: StagedSnapshot,
     /// Blocks of the staged rows that this replica lacks.
     pub blocks: MissingBlocks,
@@ -258,16 +303,13 @@ pub(crate) enum ChunkStep {
     Begin,
     /// The chunk is a duplicate, or came too early: repeat the number of the expected chunk.
     Repeat(u64),
-    /// The chunk is of a transfer that was never begun here, or was replaced.
+    /// The chunk has overtaken the first of its transfer, or the transfer was replaced.
     Ignore,
+    /// The chunk is of a transfer that this node has dropped, so the sender has to begin again.
+    Lost,
 }
 
 impl IncomingSnapshot {
-    /// Whether the sender has been silent for so long that the staged chunks are worth nothing.
-    pub(crate) fn is_stale(&self, now_ms: u64) -> bool {
-        now_ms >= self.heard_ms + GIVE_UP_AFTER_MS
-    }
-
     /// Decides what to do with a chunk of a leader that is not deposed.
     pub(crate) fn step(
         current: Option<&IncomingSnapshot>,
@@ -275,7 +317,7 @@ impl IncomingSnapshot {
         from: NodeId,
         chunk: &SnapshotChunk,
     ) -> ChunkStep {
-        let silent = |receiving: &IncomingSnapshot| now_ms >= receiving.heard_ms + GIVE_WAY_AFTER_MS;
+        let silent = |receiving: &IncomingSnapshot| now_ms >= receiving.silence.heard_ms + GIVE_WAY_AFTER_MS;
         match current {
             Some(receiving) if receiving.from == from && receiving.transfer == chunk.transfer => {
                 if chunk.number == receiving.next && !receiving.blocks.is_full() {
@@ -297,6 +339,7 @@ impl IncomingSnapshot {
                 ChunkStep::Ignore
             }
             _ if chunk.number == 0 => ChunkStep::Begin,
+            _ if is_past_start(chunk) => ChunkStep::Lost,
             _ => ChunkStep::Ignore,
         }
     }

@@ -292,6 +292,6 @@ impl RaftGroups {
             let is_learner = group.is_copying(context);
             group.streams.repairs.request(context, id, is_learner, &mut self.move_budget);
         }
-        self.request_snapshot_blocks(context, id)
+        self.continue_snapshot(context, id)
     }
 }
