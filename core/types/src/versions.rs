@@ -160,6 +160,8 @@ features! {
     11 FourthStreamRules: "a fourth set of rules for streams",
         else "a Kafka batch has at most 4 MiB, and a transaction's commit undoes a reset of its offsets";
     11 FourthRedisCommands: "Redis API: `SORT`, geo commands and functions", else "rejected";
+    11 WatchParts: "long revisions in parts, for watches at nodes without a replica",
+        else "a revision above 24 MiB ends such a watch";
     11 Standby: "standby nodes, and leaders in chosen zones", else "rejected";
 }
 

@@ -85,7 +85,7 @@ pub struct KeyEvent {
 
 impl KeyEvent {
     /// Approximate size.
-    fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let value_bytes =
             |version: &Option<Version>| version.as_ref().map_or(0, |version| version.value.len());
         EVENT_BYTES + self.key.len() + value_bytes(&self.put) + value_bytes(&self.prev)
@@ -218,6 +218,30 @@ fn read_page(
         return Err(error);
     }
     Ok(Events::Page { revisions, next })
+}
+
+/// The first changed key of a range that follows `bytes_max` of a revision's changes, counted without their values.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn key_after_part(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revision: u64,
+    range: &KeyRange,
+    bytes_max: usize,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let first = event_key(revision, seek_event(rows, group, revision, &range.start)?.0);
+    let (mut bytes, mut found) = (0, None);
+    rows.scan(group, &first, Some(&events_after(revision)), &mut |_, row| {
+        let Some((_, key)) = split_event(&row.value).filter(|(_, key)| *key < visible_end(range)) else {
+            return false;
+        };
+        found = (bytes >= bytes_max).then(|| key.to_vec());
+        bytes += EVENT_BYTES + key.len();
+        found.is_none()
+    })?;
+    Ok(found)
 }
 
 /// The number of a revision's events before a key, and the key's own event if it has one.

@@ -33,7 +33,9 @@ mod unchanged;
 
 pub use at::{NotReadable, at, has_no_version_after};
 pub use compact::{Floor, begin_above, count_records, floor};
-pub use events::{Events, KeyEvent, PageRequest, Revision, Version, events, events_with_heads, outline};
+pub use events::{
+    Events, KeyEvent, PageRequest, Revision, Version, events, events_with_heads, key_after_part, outline,
+};
 pub use marks::{MARK_SPAN_MS, MARKS_UNJOINED, RevisionAtTime, count_marks};
 pub use messages::RECLAIM_EVENTS_MAX;
 pub use unchanged::ReadSet;

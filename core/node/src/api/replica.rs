@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use keyspace::{KeyRange, history::Revision};
+use keyspace::{
+    KeyRange,
+    history::{KeyEvent, Revision},
+};
 use serde::{Deserialize, Serialize};
 use types::NodeId;
 
@@ -28,6 +31,29 @@ pub struct ChangeRead {
     pub(crate) bytes_max: u64,
     /// Longest wait for a change.
     pub(crate) wait_ms: u64,
+    pub(crate) paging: Paging,
+}
+
+/// How a [`ChangeRead`] gets a revision that is too long for one answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Paging {
+    /// The page includes it, or fails. Only for clusters without [`types::Feature::WatchParts`].
+    Whole,
+    /// The page ends before it.
+    BeforeLong,
+    /// The read is for the first changes that revision `from` made to the range.
+    Part,
+}
+
+/// Consecutive changes of a long revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RevisionPart {
+    pub(crate) revision: u64,
+    /// Start of the requested range.
+    pub(crate) start: Vec<u8>,
+    pub(crate) events: Vec<KeyEvent>,
+    /// The key with which the next part begins, if there is one.
+    pub(crate) rest: Option<Vec<u8>>,
 }
 
 /// The forward of a program whose term has ended.
@@ -52,7 +78,11 @@ pub enum ReplicaAnswer {
         next: u64,
         /// The revisions with such changes.
         revisions: Vec<Arc<Revision>>,
+        /// Whether revision `next` has to be read in parts.
+        is_next_long: bool,
     },
+    /// Some changes of one revision.
+    Part(Box<RevisionPart>),
     /// The program has no entry, and will never have one.
     NotRun,
     /// The program is applied, but the log lacks its result.

@@ -17,7 +17,7 @@ use types::{LeaseId, NodeId};
 use crate::api::{
     Op, ReplyBody,
     provisional::{Lookup, LookupAnswer, ProvisionalStatus, UnreachableNode, WriteState},
-    replica::{ChangeRead, ProgramSearch, ReplicaAnswer, ReplicaOp},
+    replica::{ChangeRead, Paging, ProgramSearch, ReplicaAnswer, ReplicaOp, RevisionPart},
     superseded::{SupersededPage, SupersededWrite},
 };
 
@@ -47,6 +47,8 @@ enum WireOp {
         bytes_max: u64,
         wait_ms: u64,
     },
+    /// The fields of a [`ChangeRead`] in their order, unless it has [`Paging::Whole`].
+    PagedChanges((Vec<u8>, Option<Vec<u8>>), Option<u64>, bool, bool, u64, u64, Paging),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -89,6 +91,17 @@ enum WireAnswer {
         reservations: Vec<(Vec<u8>, WireReservation)>,
         next: Option<Vec<u8>>,
     },
+    ChangesBeforeLong {
+        from: u64,
+        next: u64,
+        revisions: Vec<(u64, Vec<WireEvent>)>,
+    },
+    Part {
+        revision: u64,
+        start: Vec<u8>,
+        events: Vec<WireEvent>,
+        rest: Option<Vec<u8>>,
+    },
 }
 
 /// The fields of a [`KeyEvent`], in their order. The next three types are alike.
@@ -100,16 +113,21 @@ type WireReservation = (NodeId, u64, u64);
 pub(super) fn encode_op(op: &Op) -> Vec<u8> {
     let wire = match op.clone() {
         Op::Fetch(fetch) => WireOp::Fetch(fetch),
-        Op::Replica(ReplicaOp::Changes(ChangeRead {
-            range,
-            from,
-            outline: true,
-            bytes_max,
-            wait_ms,
-            ..
-        })) => WireOp::Outline { start: range.start, end: range.end, from, bytes_max, wait_ms },
-        Op::Replica(ReplicaOp::Changes(ChangeRead { range, from, prev, bytes_max, wait_ms, .. })) => {
-            WireOp::Changes { start: range.start, end: range.end, from, prev, bytes_max, wait_ms }
+        Op::Replica(ReplicaOp::Changes(read)) => {
+            let ChangeRead {
+                range: KeyRange { start, end },
+                from,
+                prev,
+                outline,
+                bytes_max,
+                wait_ms,
+                paging,
+            } = read;
+            match paging {
+                Paging::Whole if outline => WireOp::Outline { start, end, from, bytes_max, wait_ms },
+                Paging::Whole => WireOp::Changes { start, end, from, prev, bytes_max, wait_ms },
+                _ => WireOp::PagedChanges((start, end), from, prev, outline, bytes_max, wait_ms, paging),
+            }
         }
         Op::Replica(ReplicaOp::Search(search)) => WireOp::Search(search),
         Op::Superseded { after } => WireOp::Superseded(after),
@@ -128,30 +146,21 @@ pub(super) fn encode_op(op: &Op) -> Vec<u8> {
 
 /// `None` if the operation is malformed.
 pub(super) fn decode_op(bytes: &[u8]) -> Option<Op> {
+    let changes = |(start, end), from, prev: bool, outline: bool, bytes_max, wait_ms, paging| {
+        let (range, prev) = (KeyRange { start, end }, prev && !outline);
+        let read = ChangeRead { range, from, prev, outline, bytes_max, wait_ms, paging };
+        (from != Some(0)).then_some(Op::Replica(ReplicaOp::Changes(read)))
+    };
     Some(match stream::decode::<WireOp>(bytes).ok()? {
         WireOp::Fetch(fetch) => Op::Fetch(fetch),
-        WireOp::Changes { from: Some(0), .. } | WireOp::Outline { from: Some(0), .. } => return None,
         WireOp::Outline { start, end, from, bytes_max, wait_ms } => {
-            let (range, prev) = (KeyRange { start, end }, false);
-            Op::Replica(ReplicaOp::Changes(ChangeRead {
-                range,
-                from,
-                prev,
-                outline: true,
-                bytes_max,
-                wait_ms,
-            }))
+            changes((start, end), from, false, true, bytes_max, wait_ms, Paging::Whole)?
         }
         WireOp::Changes { start, end, from, prev, bytes_max, wait_ms } => {
-            let range = KeyRange { start, end };
-            Op::Replica(ReplicaOp::Changes(ChangeRead {
-                range,
-                from,
-                prev,
-                outline: false,
-                bytes_max,
-                wait_ms,
-            }))
+            changes((start, end), from, prev, false, bytes_max, wait_ms, Paging::Whole)?
+        }
+        WireOp::PagedChanges(range, from, prev, outline, bytes_max, wait_ms, paging) => {
+            changes(range, from, prev, outline, bytes_max, wait_ms, paging)?
         }
         WireOp::Search(search) => Op::Replica(ReplicaOp::Search(search)),
         WireOp::Superseded(after) => Op::Superseded { after },
@@ -171,11 +180,22 @@ pub(super) fn decode_op(bytes: &[u8]) -> Option<Op> {
 pub(super) fn encode_answer(body: &ReplyBody) -> Vec<u8> {
     let wire = match body {
         ReplyBody::Records(_) => WireAnswer::Records,
-        ReplyBody::Replica(ReplicaAnswer::Changes { from, next, revisions }) => {
-            let revisions =
-                revisions.iter().map(|one| (one.revision, one.events.iter().map(of_event).collect()));
-            WireAnswer::Changes { from: *from, next: *next, revisions: revisions.collect() }
+        &ReplyBody::Replica(ReplicaAnswer::Changes { from, next, ref revisions, is_next_long }) => {
+            let revisions = revisions
+                .iter()
+                .map(|one| (one.revision, one.events.iter().map(of_event).collect()))
+                .collect();
+            match is_next_long {
+                true => WireAnswer::ChangesBeforeLong { from, next, revisions },
+                false => WireAnswer::Changes { from, next, revisions },
+            }
         }
+        ReplyBody::Replica(ReplicaAnswer::Part(part)) => WireAnswer::Part {
+            revision: part.revision,
+            start: part.start.clone(),
+            events: part.events.iter().map(of_event).collect(),
+            rest: part.rest.clone(),
+        },
         ReplyBody::Replica(ReplicaAnswer::NotRun) => WireAnswer::NotRun,
         ReplyBody::Replica(ReplicaAnswer::ResultLost) => WireAnswer::ResultLost,
         ReplyBody::Replica(ReplicaAnswer::Forgotten) => WireAnswer::Forgotten,
@@ -229,15 +249,11 @@ pub(super) fn decode_answer(bytes: &[u8], records: &[u8]) -> Option<ReplyBody> {
         |(node, disk, remaining): WireReservation| Reservation { holder: Holder { node, disk }, remaining };
     Some(match stream::decode::<WireAnswer>(bytes).ok()? {
         WireAnswer::Records => ReplyBody::Records(LocatedBlocks::decode_loaded(records)?),
-        WireAnswer::Changes { from, next, revisions } => {
-            let fits =
-                (1..=next).contains(&from) && revisions.iter().all(|(one, _)| (from..next).contains(one));
-            let revisions = revisions
-                .into_iter()
-                .map(|(one, events)| Arc::new(Revision::of(one, events.into_iter().map(to_event).collect())));
-            fits.then(|| {
-                ReplyBody::Replica(ReplicaAnswer::Changes { from, next, revisions: revisions.collect() })
-            })?
+        WireAnswer::Changes { from, next, revisions } => to_changes(from, next, revisions, false)?,
+        WireAnswer::ChangesBeforeLong { from, next, revisions } => to_changes(from, next, revisions, true)?,
+        WireAnswer::Part { revision, start, events, rest } => {
+            let events = events.into_iter().map(to_event).collect();
+            ReplyBody::Replica(ReplicaAnswer::Part(Box::new(RevisionPart { revision, start, events, rest })))
         }
         WireAnswer::NotRun => ReplyBody::Replica(ReplicaAnswer::NotRun),
         WireAnswer::ResultLost => ReplyBody::Replica(ReplicaAnswer::ResultLost),
@@ -277,6 +293,20 @@ pub(super) fn decode_answer(bytes: &[u8], records: &[u8]) -> Option<ReplyBody> {
             lookup(LookupAnswer::ReservationsOf(ReservationPage { reservations, next }))
         }
     })
+}
+
+fn to_changes(
+    from: u64,
+    next: u64,
+    revisions: Vec<(u64, Vec<WireEvent>)>,
+    is_next_long: bool,
+) -> Option<ReplyBody> {
+    let fits = (1..=next).contains(&from) && revisions.iter().all(|(one, _)| (from..next).contains(one));
+    let revisions = revisions
+        .into_iter()
+        .map(|(one, events)| Arc::new(Revision::of(one, events.into_iter().map(to_event).collect())))
+        .collect();
+    fits.then_some(ReplyBody::Replica(ReplicaAnswer::Changes { from, next, revisions, is_next_long }))
 }
 
 fn each<A, B>(items: Vec<A>, decode: impl Fn(A) -> Option<B>) -> Option<Vec<B>> {
@@ -330,7 +360,7 @@ mod tests {
 
     /// Small bytes are mostly valid tags and lengths.
     fn likely_bytes() -> impl Strategy<Value = Vec<u8>> {
-        prop::collection::vec(prop_oneof![6 => 0..3_u8, 2 => 0..16_u8, 1 => any::<u8>()], 0..24)
+        prop::collection::vec(prop_oneof![6 => 0..3_u8, 2 => 0..18_u8, 1 => any::<u8>()], 0..24)
     }
 
     proptest! {

@@ -1,17 +1,23 @@
 //! Reads that wait at this node's replicas for the [watches of other nodes](super::remote). Each read is a watch that
 //! ends with its first events, so it shares the cache and the index of ordinary watches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use keyspace::Keys;
+use keyspace::{
+    KeyRange, Keys,
+    history::{self, Revision},
+};
 use storage::ReadRows;
 use types::{GroupId, Now, Problem, SessionToken};
 
-use super::{WatchEvent, WatchRequest, Watches, registry::Watcher};
+use super::{WatchEvent, WatchRequest, Watches, parts, registry::Watcher};
 use crate::{
     api::{
         Fatal, ReplyBody,
-        replica::{ChangeRead, ReplicaAnswer},
+        replica::{ChangeRead, Paging, ReplicaAnswer},
     },
     clock::NodeClock,
     engine::Effect,
@@ -33,6 +39,32 @@ struct WaitingRead {
     group: GroupId,
     from: u64,
     until_ms: u64,
+    paging: Paging,
+    /// For a part: the start of its range, and the key at which the replica has narrowed that range.
+    part: Option<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+impl WaitingRead {
+    /// The answer with the changes before revision `next`.
+    fn answer(self, mut next: u64, mut revisions: Vec<Arc<Revision>>, part_bytes: usize) -> ReplicaAnswer {
+        let WaitingRead { from, paging, part, .. } = self;
+        if let Some(keys) = part {
+            return match revisions.into_iter().find(|one| one.revision == from) {
+                Some(revision) => {
+                    ReplicaAnswer::Part(Box::new(parts::first_part(revision, keys, part_bytes)))
+                }
+                None => {
+                    ReplicaAnswer::Changes { from, next: from, revisions: Vec::new(), is_next_long: true }
+                }
+            };
+        }
+        let is_long = |one: &Arc<Revision>| parts::first_part_len(one, part_bytes).is_some();
+        let long = revisions.iter().position(is_long).filter(|_| paging == Paging::BeforeLong);
+        if let Some(at) = long {
+            next = revisions.split_off(at)[0].revision;
+        }
+        ReplicaAnswer::Changes { from, next, revisions, is_next_long: long.is_some() }
+    }
 }
 
 impl ChangeReads {
@@ -53,9 +85,21 @@ impl ChangeReads {
             ));
         }
         let from = read.from.unwrap_or(replicas.store.state(group).revision + 1);
+        // The narrower range only saves work. If the store fails, it also fails the read, which stops the node.
+        let part = (read.paging == Paging::Part).then(|| {
+            let end = history::key_after_part(
+                replicas.store,
+                group,
+                from,
+                &read.range,
+                parts::part_bytes(&config.limits),
+            );
+            (read.range.start.clone(), end.ok().flatten())
+        });
+        let end = part.as_ref().and_then(|(_, end)| end.clone()).or(read.range.end.clone());
         let mut watcher = Watcher::new(WatchRequest {
             keyspace: String::new(),
-            keys: Keys::Range(read.range.clone()),
+            keys: Keys::Range(KeyRange { start: read.range.start.clone(), end }),
             shard: None,
             from: Some(from),
             prev: read.prev,
@@ -66,7 +110,7 @@ impl ChangeReads {
         watcher.begin(from, now.mono_ms);
         let until_ms = now.mono_ms + read.wait_ms.min(deadline_ms.saturating_sub(config.late_ms(now)) / 2);
         self.watches.insert(group, id, watcher);
-        self.waiting.insert(id, WaitingRead { group, from, until_ms });
+        self.waiting.insert(id, WaitingRead { group, from, until_ms, paging: read.paging, part });
         self.ends.insert((until_ms, id));
         Ok(())
     }
@@ -100,7 +144,7 @@ impl ChangeReads {
         self.watches
             .serve(now, replicas, clock, &mut |id, event| ended.entry(id).or_default().push(event))?;
         for (id, mut events) in ended {
-            let Some(WaitingRead { group, from, .. }) = self.remove(id) else { continue };
+            let Some(read @ WaitingRead { group, .. }) = self.remove(id) else { continue };
             if let Some(WatchEvent::Ended(problem)) =
                 events.pop_if(|last| matches!(last, WatchEvent::Ended(_)))
             {
@@ -111,7 +155,8 @@ impl ChangeReads {
             let changed =
                 |event| if let WatchEvent::Changed(revision) = event { Some(revision) } else { None };
             let revisions = events.into_iter().filter_map(changed).collect();
-            let body = ReplyBody::Replica(ReplicaAnswer::Changes { from, next, revisions });
+            let body =
+                ReplyBody::Replica(read.answer(next, revisions, parts::part_bytes(&replicas.config.limits)));
             let facts = Box::new(replicas.raft.watch_facts(replicas.store, replicas.config, now, group));
             effects.push(Effect::Answer { id, body, facts });
         }

@@ -13,6 +13,7 @@
 //! Without a replica that serves here, a watch reads its changes from other nodes (`remote`, `change_reads`).
 
 mod change_reads;
+mod parts;
 mod recent;
 mod registry;
 mod remote;

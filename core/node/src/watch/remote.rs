@@ -2,20 +2,24 @@
 //!
 //! Guarantee G-WATCH holds because only this node keeps the watch's position. A page states the revisions that it
 //! covers, so any replica can answer, and a repeated page changes nothing. A request for progress is a second read,
-//! which does not wait.
+//! which does not wait. A long revision arrives in [parts](super::parts).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use types::{ErrorCode, GroupId, Now, Problem};
+use types::{ClusterVersion, ErrorCode, Feature, GroupId, Now, Problem};
 
 use super::{
     WatchEvent, Watches,
+    parts::JoinedParts,
     registry::{PROGRESS_MS, Watcher},
 };
 use crate::{
     api::{
         Op, Reply, ReplyBody, Request,
-        replica::{ChangeRead, ReplicaAnswer, ReplicaOp},
+        replica::{ChangeRead, Paging, ReplicaAnswer, ReplicaOp, RevisionPart},
     },
     outbox::Outbox,
     problems,
@@ -59,6 +63,8 @@ struct RemoteWatch {
     is_reading: bool,
     /// Whether a read for progress is under way.
     is_asking: bool,
+    /// The revision at the watch's position, if it is long.
+    long: Option<Box<JoinedParts>>,
 }
 
 impl RemoteWatches {
@@ -71,7 +77,7 @@ impl RemoteWatches {
         let number = self.last_number;
         self.watches.insert(
             token,
-            RemoteWatch { number, group, watcher, revision, is_reading: false, is_asking: false },
+            RemoteWatch { number, group, watcher, revision, is_reading: false, is_asking: false, long: None },
         );
         self.due.insert((0, token));
     }
@@ -101,7 +107,14 @@ impl Watches {
     }
 
     /// Sends the events of the pages that have arrived. Returns the next reads.
-    pub(crate) fn serve_remote(&mut self, now: Now, out: &mut Outbox) -> Vec<Submission> {
+    pub(crate) fn serve_remote(
+        &mut self,
+        now: Now,
+        cluster_version: u32,
+        out: &mut Outbox,
+    ) -> Vec<Submission> {
+        let paging =
+            if cluster_version.has(Feature::WatchParts) { Paging::BeforeLong } else { Paging::Whole };
         for (WatchRead { token, number, asks }, result) in std::mem::take(&mut self.remote.results) {
             let Some(watch) = self.remote.watches.get_mut(&token).filter(|watch| watch.number == number)
             else {
@@ -131,12 +144,12 @@ impl Watches {
                 continue;
             };
             if !std::mem::replace(&mut watch.is_reading, true) {
-                reads.push(watch.read(now, token, 0));
+                reads.push(watch.read(now, token, 0, paging));
             }
             let asks = watch.watcher.asked;
-            if asks > 0 && watch.watcher.position.is_some() && !std::mem::replace(&mut watch.is_asking, true)
-            {
-                reads.push(watch.read(now, token, asks));
+            let can_ask = watch.watcher.position.is_some() && watch.long.is_none();
+            if asks > 0 && can_ask && !std::mem::replace(&mut watch.is_asking, true) {
+                reads.push(watch.read(now, token, asks, paging));
             }
         }
         reads
@@ -145,7 +158,7 @@ impl Watches {
 
 impl RemoteWatch {
     /// The next read, which answers `asks` requests for progress.
-    fn read(&self, now: Now, token: u64, asks: u32) -> Submission {
+    fn read(&self, now: Now, token: u64, asks: u32, paging: Paging) -> Submission {
         let Watcher { request: watched, position, known, credit, .. } = &self.watcher;
         let wait_ms = match position {
             Some(position) if asks == 0 && position - 1 > *known => PROGRESS_MS,
@@ -153,8 +166,18 @@ impl RemoteWatch {
             _ => 0,
         };
         let (range, from, bytes_max) = (watched.range(), position.or(watched.from), credit.unsigned_abs());
-        let read =
-            ChangeRead { range, from, prev: watched.prev, outline: watched.outline, bytes_max, wait_ms };
+        let mut read = ChangeRead {
+            range,
+            from,
+            prev: watched.prev,
+            outline: watched.outline,
+            bytes_max,
+            wait_ms,
+            paging,
+        };
+        if let Some(long) = &self.long {
+            (read.range.start, read.bytes_max, read.paging) = (long.rest.clone(), 1, Paging::Part);
+        }
         let mut request = Request::new(watched.keyspace.clone(), Op::Replica(ReplicaOp::Changes(read)));
         if position.is_none() {
             request.options.session = watched.session.clone();
@@ -167,8 +190,12 @@ impl RemoteWatch {
     }
 
     fn take_page(&mut self, now_ms: u64, asks: u32, reply: Reply, mut notify: impl FnMut(WatchEvent)) {
-        let ReplyBody::Replica(ReplicaAnswer::Changes { from, mut next, revisions }) = reply.body else {
-            return;
+        let (from, mut next, revisions, mut is_next_long) = match reply.body {
+            ReplyBody::Replica(ReplicaAnswer::Changes { from, next, revisions, is_next_long }) => {
+                (from, next, revisions, is_next_long)
+            }
+            ReplyBody::Replica(ReplicaAnswer::Part(part)) => return self.take_part(*part, notify),
+            _ => return,
         };
         types::mark!("remote_watch_page");
         self.revision = self.revision.max(reply.receipt.revision.unwrap_or(0));
@@ -181,7 +208,7 @@ impl RemoteWatch {
         for revision in revisions.into_iter().filter(|one| one.revision >= position) {
             // The page of the other read has used the credit.
             if watcher.credit <= 0 {
-                next = revision.revision;
+                (next, is_next_long) = (revision.revision, false);
                 break;
             }
             notify(watcher.change(revision));
@@ -190,6 +217,10 @@ impl RemoteWatch {
             next = next.max(self.revision + 1);
         });
         watcher.position = Some(position.max(next));
+        self.long.take_if(|long| long.revision < next);
+        if is_next_long && position <= next && self.long.is_none() {
+            self.long = Some(Box::new(JoinedParts::new(next, watcher.request.range().start)));
+        }
         let revision = self.revision;
         (0..asks).map_while(|_| watcher.reached(now_ms, revision)).for_each(&mut notify);
         if let Some(progress) = watcher.progress(now_ms) {
@@ -197,9 +228,21 @@ impl RemoteWatch {
         }
     }
 
-    /// The error that ends the watch after a failed read. A watch that has begun outlasts any outage.
+    fn take_part(&mut self, part: RevisionPart, mut notify: impl FnMut(WatchEvent)) {
+        // Without credit, the part is read again later.
+        let long = self.long.as_mut().filter(|_| self.watcher.credit > 0);
+        if let Some(revision) = long.and_then(|long| long.join(part)) {
+            (self.long, self.watcher.position) = (None, Some(revision.revision + 1));
+            notify(self.watcher.change(Arc::new(revision)));
+        }
+    }
+
+    /// The error that ends the watch after a failed read. A watch that has begun outlasts any outage. Before that, it
+    /// waits for a replica that is behind or busy, as it would at that replica's node.
     fn reason_to_end(&self, problem: Problem) -> Option<Problem> {
-        let Some(position) = self.watcher.position else { return Some(problem) };
+        let Some(position) = self.watcher.position else {
+            return (problem.code != ErrorCode::DeadlineExceeded).then_some(problem);
+        };
         match (problem.code, problem.oldest_revision) {
             // The other read may have advanced the position meanwhile.
             (ErrorCode::Compacted, Some(oldest)) => {

@@ -1,6 +1,9 @@
 //! A node without a replica serves a shard's requests and watches, also through failovers and moves.
 
-use keyspace::{Command, KeyRange, Query, QueryAnswer, provisional::ProvisionalCommand};
+use keyspace::{
+    Command, KeyRange, Keys, PutLease, PutValue, Query, QueryAnswer, Txn, TxnOp, prefix_range,
+    provisional::ProvisionalCommand,
+};
 use node::{
     Acquire, CatalogOp, Input, LockLease, Op, Options, RedisAnswer, RedisOp, ReplyBody, WatchEvent,
     WatchRequest,
@@ -289,6 +292,63 @@ fn a_watch_reports_its_progress_and_ends_with_its_history() {
     );
     cluster.watch(at, 2, of_prefix("w", Some(1)));
     assert_eq!(cluster.ended(at, 2).unwrap().code, ErrorCode::Compacted);
+}
+
+#[test]
+fn a_revision_of_any_length_arrives_whole_also_if_its_replica_dies() {
+    let mut cluster = four();
+    let (holders, at) = placed(&mut cluster);
+    // The keys of the deletion have 28 MB.
+    for batch in 0..70 {
+        let put = |number| TxnOp::Put {
+            key: format!("w{batch:02}{number:03}{}", "-".repeat(4_000)).into(),
+            value: PutValue::Given(b"v".into()),
+            lease: PutLease::Given(None),
+            prev: false,
+        };
+        let txn = Txn { then: (0..100).map(put).collect(), ..Txn::default() };
+        cluster.call(at, Op::Command(Command::Txn(txn))).unwrap();
+    }
+    let delete = TxnOp::Delete { keys: Keys::Range(prefix_range(b"w")), prev: false };
+    let deleted = cluster.call(at, Op::Command(Command::Txn(Txn { then: vec![delete], ..Txn::default() })));
+    let from = deleted.unwrap().receipt.revision;
+    cluster.call(at, put("w", "later")).unwrap();
+    let watch = Input::Watch { token: 1, request: of_prefix("w", from) };
+    cluster.machines.get_mut(&at).unwrap().node.handle(cluster.now, watch).unwrap();
+    for _ in 0..12 {
+        cluster.poll(at);
+        cluster.poll(holders[0]);
+        cluster.deliver();
+    }
+    assert!(cluster.started(at, 1).is_some() && cluster.changes(at, 1).is_empty());
+    cluster.kill(holders[0]);
+    cluster.watch(holders[1], 1, of_prefix("w", from));
+    cluster.run_ms(3_000);
+    let [remote, local] = [at, holders[1]].map(|node| {
+        cluster.tell(node, Input::WatchCredit { token: 1, bytes: 1 << 30 });
+        cluster.run_ms(200);
+        let changed =
+            |event: &WatchEvent| if let WatchEvent::Changed(one) = event { Some(one.clone()) } else { None };
+        Vec::from_iter(cluster.received(node, 1).iter().filter_map(changed))
+    });
+    assert_eq!(Vec::from_iter(remote.iter().map(|revision| revision.events.len())), [7_000, 1]);
+    assert!(remote == local);
+}
+
+#[test]
+fn a_watch_waits_to_begin_until_a_replica_has_its_session() {
+    let mut cluster = four();
+    let (holders, at) = placed(&mut cluster);
+    cluster.slow.extend(&holders[1..]);
+    cluster.ask(holders[0], put("a", "1"), 60_000);
+    let (mut request, group) = (of_prefix("w", None), cluster.group());
+    request.session.see(group, cluster.machines[&holders[0]].node.raft(group).unwrap().last_index());
+    cluster.watch(at, 1, request);
+    cluster.run_ms(20_000);
+    assert!(cluster.received(at, 1).is_empty(), "{:?}", cluster.received(at, 1));
+    cluster.slow.clear();
+    cluster.run_ms(7_000);
+    assert!(cluster.started(at, 1).is_some());
 }
 
 /// Whether a leader that reaches no follower answers a strong read.
