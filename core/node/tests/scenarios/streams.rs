@@ -201,6 +201,29 @@ fn a_stream_with_ack_all_waits_for_every_replica() {
 }
 
 #[test]
+fn a_dead_letter_waits_as_its_own_stream_says() {
+    let (mut cluster, leader, _) = with_stream(Some(Ack::All));
+    let contract =
+        Box::new(Contract { attempts_max: Some(1), dead_letter: Some("s".into()), ..Contract::default() });
+    cluster.call(leader, change(Change::Create { stream: "jobs".into(), contract })).unwrap();
+    let records = vec![NewRecord::default()];
+    let appended = cluster.call(leader, change(Change::Append { stream: "jobs".into(), records }));
+    assert_eq!(appended.unwrap().receipt.acks.required, 2);
+    let query = stream::Query::Offer { group: "g".into(), stream: "jobs".into(), member: "m".into() };
+    let ReplyBody::Answer(keyspace::QueryAnswer::Stream {
+        result: Ok(stream::Answer::Offer { offer: Some(offer), .. }),
+        ..
+    }) = cluster.call(leader, Op::Query(Query::Stream(query))).unwrap().body
+    else {
+        panic!("no offer")
+    };
+    let (at, purpose) = (Partition::new("jobs", 0), stream::Purpose::DeadLetter(Box::default()));
+    let claim = Change::Claim { group: "g".into(), at, token: offer.token, until: offer.until, purpose };
+    assert_eq!(cluster.call(leader, change(claim)).unwrap().receipt.acks.required, 3);
+    assert_eq!(batches(&cluster.call(leader, fetch(0, 0))).unwrap().len(), 1);
+}
+
+#[test]
 fn streams_wait_for_the_upgrade() {
     let mut cluster = Cluster::of_first_version(3);
     let leader = cluster.elect();

@@ -303,3 +303,12 @@ pub fn needs_all_replicas(rows: &dyn ReadRows, group: GroupId, stream: &str) -> 
     let stream = Rows::new(rows, group).get(&key::stream(stream))?;
     Ok(stream.is_some_and(|stream| stream.contract.ack == Some(crate::Ack::All)))
 }
+
+/// The stream that gets a stream's dead letters.
+pub fn dead_letter_stream(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    stream: &str,
+) -> Result<Option<String>, StoreError> {
+    Ok(Rows::new(rows, group).get(&key::stream(stream))?.and_then(|stream| stream.contract.dead_letter))
+}

@@ -2,7 +2,7 @@
 
 use keyspace::{Command, Terms, entry::encode_entry};
 use storage::{ReadRows, StoreError};
-use stream::{Change, Purpose, RuleSet};
+use stream::{Change, PartitionAction, Purpose, RuleSet};
 use types::{GroupId, Now, Role};
 
 use crate::{
@@ -69,8 +69,20 @@ pub(in crate::raft) fn needs_all_replicas(
     op: &Op,
 ) -> Result<bool, StoreError> {
     let (Op::Command(command) | Op::Once(_, command)) = op else { return Ok(false) };
+    let of_letter = match command.inner() {
+        Command::Stream(stream::Command {
+            change: Change::Claim { at, purpose: Purpose::DeadLetter(_), .. },
+            ..
+        }) => stream::dead_letter_stream(context.store, group, &at.stream)?,
+        Command::StreamTxn { streams, .. } => streams
+            .steps()
+            .find(|step| matches!(step.action(), Some(PartitionAction::AppendDeadLetter(_))))
+            .map(|step| step.stream().to_owned()),
+        _ => None,
+    };
     streams_of(command)
         .into_iter()
+        .chain(of_letter.as_deref())
         .try_fold(false, |all, name| Ok(all || stream::needs_all_replicas(context.store, group, name)?))
 }
 
