@@ -9,7 +9,7 @@ use std::time::Duration;
 use backup::{Kind, Section, SectionError, Shard, Subject, Users};
 use futures_util::{StreamExt, TryStreamExt, future::BoxFuture};
 use keyspace::{Command, LeaseOutcome, Outcome, Query, QueryAnswer, Restore};
-use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Options};
+use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, ReplyBody};
 use quorate_api::backup::SectionReport;
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem,
@@ -272,9 +272,27 @@ impl<'a> Target<'a> {
     }
 
     /// Reads the keyspace's entry in the list of keyspaces.
+    ///
+    /// # Errors
+    /// Also while this node knows only a deleted keyspace of that name, since it would restore into that keyspace.
     pub async fn info(&self) -> Result<KeyspaceInfo, Problem> {
-        match self.catalog(&self.keyspace, CatalogOp::Show).await? {
-            CatalogAnswer::Shown(keyspace) => Ok(keyspace),
+        let info = self.show(None).await?;
+        if self.node.knows_fact(&self.mark_name(), &self.mark_value(&info))
+            || self.show(Some(Read::Eventual)).await?.group == info.group
+        {
+            return Ok(info);
+        }
+        Err(Problem::not_applied(
+            ErrorCode::Unavailable,
+            format!("this node has not yet learned that the keyspace {:?} was created again", self.keyspace),
+            "send the section again, or to another node",
+        ))
+    }
+
+    async fn show(&self, read: Option<Read>) -> Result<KeyspaceInfo, Problem> {
+        let options = Options { read, ..Options::default() };
+        match self.request(&self.keyspace, Op::Catalog(CatalogOp::Show), options).await?.body {
+            ReplyBody::Catalog(CatalogAnswer::Shown(keyspace)) => Ok(keyspace),
             _ => Err(unexpected()),
         }
     }

@@ -512,7 +512,8 @@ impl<'a> Transfer<'a> {
                 format!("{name} has all keys")
             }
         });
-        let (done, step) = if self.is_ending {
+        let is_hidden = self.chosen.iter().any(|it| self.target.has_successor(it.name));
+        let (done, step) = if self.is_ending && !is_hidden {
             let done = "all keys are restored, but streams and users may be missing".to_owned();
             (done, "run the same command again, with --replace")
         } else {
@@ -524,7 +525,6 @@ impl<'a> Transfer<'a> {
         // A stream of the backup that exists is replaced only at the end, and only with --replace.
         let replaces_streams =
             self.target.replaces() && self.chosen.iter().any(|it| !it.details.streams.is_empty());
-        let is_hidden = self.chosen.iter().any(|it| self.target.has_successor(it.name));
         let step = if self.target.replaces() && !self.is_ending && failure.exit == Exit::Conflict {
             // The keyspace was emptied, so a client has written to it since.
             "stop the clients that write to the keyspace, then run the same command again"

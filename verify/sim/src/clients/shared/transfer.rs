@@ -62,6 +62,8 @@ impl<'a> Transfer<'a> {
             if let Some(server) = Server::reach(client).await {
                 // Some deadlines fall between the steps of a section.
                 let time_ms = if client.chance(50) { 1 + client.below(30) } else { client.timeout_ms() };
+                // The command's attempts are long. Between two regions, a section takes dozens of round trips.
+                let time_ms = if client.in_chaos() { time_ms } else { 4 * time_ms };
                 let first = Target::new(
                     &server,
                     self.keyspace.into(),
