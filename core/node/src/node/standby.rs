@@ -15,8 +15,8 @@ use crate::{
     status::StandbyStatus,
 };
 
-/// Time after which the meta group no longer waits with a held checkpoint, in milliseconds.
-const META_WAITS_MS_MAX: u64 = 2_000;
+/// Time after which the meta group and this node's leaders no longer wait with a held checkpoint, in milliseconds.
+const OTHERS_WAIT_MS_MAX: u64 = 2_000;
 
 /// One node's knowledge of the standby side.
 #[derive(Debug, Default)]
@@ -151,9 +151,11 @@ impl Node {
             self.standby.uncovered.pop();
         }
         let Some(&(group, _)) = self.standby.uncovered.last() else { return self.write_checkpoint(now) };
-        if self
-            .disk
-            .must_checkpoint(&self.config.limits, self.standby.held_log_bytes + self.engines.logged_bytes())
+        let has_waited = now.mono_ms >= self.standby.held_since_ms + OTHERS_WAIT_MS_MAX;
+        let log_bytes = self.standby.held_log_bytes + self.engines.logged_bytes();
+        // After a switch or a recovery, this node may still lead a shard. The cuts then wait for its snapshots.
+        if self.disk.must_checkpoint(&self.config.limits, log_bytes)
+            || has_waited && self.engines.raft.leader_wants_checkpoint()
         {
             types::mark!("checkpoint_passed_cut");
             return self.write_checkpoint(now);
@@ -162,8 +164,7 @@ impl Node {
         // The cuts may in turn wait for a replica that starts only once the meta group is stored.
         let needed = self.directory.topology().revision.max(self.directory.placed.revision);
         let store = self.disk.store();
-        let is_late = self.standby.cuts.position(group).is_none()
-            || now.mono_ms >= self.standby.held_since_ms + META_WAITS_MS_MAX;
+        let is_late = self.standby.cuts.position(group).is_none() || has_waited;
         let stored = store.checkpointed(GroupId::META).revision;
         if is_late && stored < needed && needed <= store.state(GroupId::META).revision {
             self.disk.replace_by_meta_checkpoint(now, &mut self.outbox);

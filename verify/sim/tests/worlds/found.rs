@@ -36,6 +36,12 @@ const FOUND: &[(&str, u64, &str)] = &[
     ("swarm/swarm", 1645, "a full memtable on a full disk kept out the entries that let replicas leave"),
     ("swarm/swarm_repaired_disk", 2498, "a node stopped for a failed read only after its disk was repaired"),
     ("swarm/swarm_lagging_leader", 101, "a leader reported a block as damaged that it had not applied yet"),
+    (
+        "swarm/swarm_regions",
+        1219,
+        "a standby node held the checkpoint that a shard it led needed for a snapshot",
+    ),
+    ("swarm/swarm_regions", 1585, "a node that had missed a deletion restored into the deleted keyspace"),
 ];
 
 #[test]
