@@ -90,8 +90,18 @@ async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem
 pub(super) fn standby(status: &NodeStatus) -> Option<api::StandbyStatus> {
     let node::StandbyStatus { nodes, is_switching, time_ms, lag_ms, slowest, partial, uncopied } =
         status.standby.clone()?;
+    let from_standby = nodes.contains(&status.node);
     let nodes = nodes.into_iter().map(|node| node.0).collect();
-    Some(api::StandbyStatus { nodes, switching: is_switching, time_ms, lag_ms, slowest, partial, uncopied })
+    Some(api::StandbyStatus {
+        nodes,
+        switching: is_switching,
+        time_ms,
+        lag_ms,
+        slowest,
+        partial,
+        from_standby,
+        uncopied,
+    })
 }
 
 /// This node's status, for clients and for peers.

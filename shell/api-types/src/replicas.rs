@@ -158,6 +158,7 @@ pub struct LeaderlessStatus {
     pub changes: u64,
     /// Number of changes that this replica has seen of each replica, by the number under which that replica counts.
     #[schemars(with = "BTreeMap<String, u64>")]
+    #[serde(deserialize_with = "by_number")]
     pub seen: BTreeMap<u64, u64>,
     /// Number of changes that another replica reported as seen, and that this replica has not seen.
     pub behind_changes: u64,
@@ -254,4 +255,10 @@ pub struct RebuildStarted {
     pub node: u64,
     /// Name of the keyspace.
     pub keyspace: String,
+}
+
+/// Reads a map with numbers as keys. Within a flattened field, serde keeps these keys as text.
+fn by_number<'de, D: serde::Deserializer<'de>>(from: D) -> Result<BTreeMap<u64, u64>, D::Error> {
+    let entries = BTreeMap::<String, u64>::deserialize(from)?.into_iter();
+    entries.map(|(key, value)| Ok((key.parse().map_err(serde::de::Error::custom)?, value))).collect()
 }

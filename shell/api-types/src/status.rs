@@ -128,6 +128,9 @@ pub struct StandbyStatus {
     /// The keyspaces in which a promotion could keep a part of a transaction. In a node's status, only a standby node
     /// judges its own copy.
     pub partial: Vec<String>,
+    /// Whether `partial` includes the judgement of a standby node.
+    #[serde(default)]
+    pub from_standby: bool,
     /// The Paxos and leaderless keyspaces, which standby nodes do not copy.
     pub uncopied: Vec<String>,
 }

@@ -76,6 +76,15 @@ fn has_standby_voter(status: &PlacerStatus) -> bool {
 
 /// A standby node, or a voter of the new primary side while a switch is under way.
 fn default_target(nodes: &NodesInDetail, is_under_way: bool) -> Result<u64, Failure> {
+    if is_under_way && nodes.demoted_nodes.is_empty() {
+        return Err(Failure::new(
+            Exit::Conflict,
+            "standby nodes still vote in balanced shards after a switch or a recovery",
+        )
+        .next(
+            "wait with `quorate placer show --wait`, or name a node of the wanted primary side with --to",
+        ));
+    }
     let target = nodes.cluster.nodes.iter().find(|listed| match is_under_way {
         true => listed.membership == Membership::Voter,
         false => listed.membership == Membership::Learner && nodes.standby_nodes.contains(&listed.node),
@@ -154,6 +163,9 @@ mod tests {
 
     #[test]
     fn a_running_switch_is_followed_although_a_voter_has_become_a_standby_node() {
-        assert_eq!(default_target(&nodes(&["learner", "leaving", "voter"], &[0]), true).ok(), Some(2));
+        let mut nodes = nodes(&["learner", "leaving", "voter"], &[0]);
+        assert!(default_target(&nodes, true).is_err());
+        nodes.demoted_nodes.push(1);
+        assert_eq!(default_target(&nodes, true).ok(), Some(2));
     }
 }

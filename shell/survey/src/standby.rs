@@ -29,6 +29,7 @@ pub fn merged(views: &[(&Status, Option<StandbyStatus>)]) -> Option<StandbyStatu
     let mut newest = views.iter().max_by_key(|(status, _)| applied(status))?.1.clone()?;
     let partial = views.iter().filter_map(|(_, view)| view.as_ref()).flat_map(|view| &view.partial);
     newest.partial = BTreeSet::from_iter(partial).into_iter().cloned().collect();
+    newest.from_standby = views.iter().filter_map(|(_, view)| view.as_ref()).any(|view| view.from_standby);
     Some(newest)
 }
 
@@ -51,7 +52,8 @@ pub fn summary(standby: &StandbyStatus) -> String {
 fn copied(standby: &StandbyStatus) -> Option<String> {
     let (time, lag) = (words::precise_time(standby.time_ms?), words::age(standby.lag_ms?));
     let transactions = match &standby.partial[..] {
-        [] => "with whole transactions".to_owned(),
+        [] if standby.from_standby => "with whole transactions".to_owned(),
+        [] => "but only a standby node can tell whether transactions are whole".to_owned(),
         partial => format!("but transactions may be partial in {}", keyspaces(partial)),
     };
     Some(format!("every write from before {time} ({lag} ago), {transactions}"))
@@ -75,14 +77,20 @@ pub(crate) fn warnings(standby: &StandbyStatus, statuses: &[&Status]) -> Vec<Str
     if !voters.is_empty()
         && !is_majority(voters.iter().copied().map(NodeId), |node| is_heard(statuses, node.0))
     {
-        let lost = voters.iter().copied().filter(|node| !is_heard(statuses, *node));
+        let peers = statuses.iter().flat_map(|status| &status.peers).map(|peer| peer.node);
+        let lost = peers.filter(|node| !is_heard(statuses, *node)).chain(voters.iter().copied());
+        let running = Vec::from_iter(voters.iter().filter(|node| is_heard(statuses, **node)));
+        let stop =
+            if running.is_empty() { String::new() } else { format!("stop {}, and ", words::nodes(&running)) };
         return vec![format!(
-            "no majority of the primary side is in reach. If it is lost and not only cut off, promote the standby \
-             side with {} on a standby node",
+            "no majority of the primary side is in reach. If it is lost and not only cut off, {stop}promote the \
+             standby side with {} on a standby node",
             recover_command(&lost.collect(), "")
         )];
     }
-    let effect = match standby.switching || !conditions::paused(statuses).is_empty() {
+    let groups = || statuses.iter().flat_map(|status| &status.groups);
+    let has_votes = groups().any(|group| group.voters.iter().any(|node| standby.nodes.contains(node)));
+    let effect = match standby.switching || has_votes || !conditions::paused(statuses).is_empty() {
         true => "the running switch or reshard may wait for the standby side",
         false => "writes are not affected",
     };

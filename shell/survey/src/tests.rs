@@ -69,7 +69,7 @@ fn silent_nodes_and_links_reduce_the_tolerance() {
 fn side(fields: Value) -> StandbyStatus {
     let base = json!({
         "nodes": [3, 4], "switching": false, "time_ms": 43_421_250, "lag_ms": 1_400, "slowest": "shop", "partial": [],
-        "uncopied": [],
+        "from_standby": true, "uncopied": [],
     });
     serde_json::from_value(merged(base, fields)).unwrap()
 }
@@ -85,10 +85,12 @@ fn the_newest_node_states_the_time_and_any_node_names_partial_keyspaces() {
     let (new, old) = (member(0, &[], 9), member(3, &[], 7));
     let partial = side(json!({ "time_ms": 5, "lag_ms": 60_000, "partial": ["shop"] }));
     let views = [(&new, Some(side(json!({})))), (&old, Some(partial))];
-    let summary = |views| standby::summary(&standby::merged(views).unwrap());
+    let summary = |views: &[_]| standby::summary(&standby::merged(views).unwrap());
     let time = "every write from before 12:03:41.2 UTC (1.4 s ago)";
     assert_eq!(summary(&views[..1]), format!("{time}, with whole transactions"));
     assert_eq!(summary(&views[..]), format!("{time}, but transactions may be partial in keyspace shop"));
+    let of_primary = [(&new, Some(side(json!({ "from_standby": false }))))];
+    assert!(summary(&of_primary).ends_with("only a standby node can tell whether transactions are whole"));
     assert!(summary(&views[1..]).ends_with("; keyspace shop is the slowest"));
     assert_eq!(standby::summary(&side(json!({ "time_ms": null, "lag_ms": null }))), "no complete copy yet");
 }

@@ -127,7 +127,12 @@ impl Router {
                 problem.message = problem.message.replacen(&whole, &format!("shard {shard} of {whole}"), 1);
             }
             if keyspace.contract.is_placed() && problem.next_step == problems::RESTORE_MAJORITY {
-                problem.next_step = problems::restore_majority_of(directory.replica_nodes(group));
+                let mut holders = directory.replica_nodes(group);
+                holders.retain(|node| !directory.goal(group).is_standby(*node));
+                problem.next_step = problems::restore_majority_of(holders);
+            }
+            if directory.topology().standby_side().next().is_some() {
+                problem.next_step += "; if the primary region is lost, `quorate status` shows how to promote the standby nodes";
             }
         }
         problem

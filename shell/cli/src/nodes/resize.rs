@@ -90,8 +90,10 @@ fn steps(listed: &NodesInDetail, args: &ResizeNodes) -> Result<Vec<(u64, Step)>,
             .next("keep as many nodes as its `replicas`, which `quorate keyspace list` shows"));
     }
     let surplus = Vec::from_iter(nodes.nodes.iter().rev().filter(|node| node.node >= count));
-    if let Some(node) = surplus.iter().find(|node| listed.standby_nodes.contains(&node.node)) {
-        return Err(conflict(format!("node {} is a standby node", node.node)).next(
+    if let Some(node) =
+        listed.standby_nodes.first().or(listed.demoted_nodes.first()).filter(|_| !surplus.is_empty())
+    {
+        return Err(conflict(format!("node {node} is a standby node")).next(
             "add and remove the nodes of such a cluster with `quorate node add` and `quorate node remove`",
         ));
     }

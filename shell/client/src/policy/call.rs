@@ -398,11 +398,17 @@ impl<E> Call<E> {
 }
 
 /// Whether failure `now` is more informative for the caller than `before`. A node's own report is more informative
-/// than silence. For a change, an attempt of unknown outcome is always more informative.
+/// than silence, and a reason for its refusal more than the end of the last, short attempt. For a change, an attempt of unknown outcome is always more informative.
 fn tells_more(repeat: Repeat, before: &Failure, now: &Failure) -> bool {
     let silent = |failure: &Failure| matches!(failure.fault, Fault::Silent | Fault::Unreachable);
     if repeat != Repeat::Read && before.applied != now.applied && !now.decided {
         return now.applied != Applied::NotApplied;
+    }
+    if before.fault == Fault::Unavailable
+        && now.fault == Fault::Temporary
+        && now.applied == Applied::NotApplied
+    {
+        return false;
     }
     !silent(now) || silent(before)
 }

@@ -37,12 +37,13 @@ function budget({ state, says, failures_tolerated: spare, keyspaces }) {
 const STANDBY_LAG_MS_MAX = 10_000;
 
 /** @param {any} standby @returns {Answer} */
-function copy({ time_ms: timeMs, lag_ms: lagMs, slowest, partial, uncopied, switching }) {
+function copy({ time_ms: timeMs, lag_ms: lagMs, slowest, partial, from_standby: isJudged, uncopied, switching }) {
   const lags = lagMs > STANDBY_LAG_MS_MAX;
   const names = (/** @type {string[]} */ all) => (all.length > 3 ? plural(all.length, 'keyspace') : list(all));
-  const transactions = partial.length
-    ? `but transactions may be partial in ${names(partial)}`
-    : 'with whole transactions';
+  const whole = isJudged
+    ? 'with whole transactions'
+    : 'but only a standby node can tell whether transactions are whole';
+  const transactions = partial.length ? `but transactions may be partial in ${names(partial)}` : whole;
   const text = [
     timeMs == null
       ? 'A promotion could lose any write.'
