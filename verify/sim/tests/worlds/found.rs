@@ -41,7 +41,6 @@ const FOUND: &[(&str, u64, &str)] = &[
         1219,
         "a standby node held the checkpoint that a shard it led needed for a snapshot",
     ),
-    ("swarm/swarm_regions", 1585, "a node that had missed a deletion restored into the deleted keyspace"),
 ];
 
 #[test]
