@@ -260,8 +260,15 @@ impl<E> Call<E> {
         if self.repeat != Repeat::Read {
             self.outcome.learn(&failure);
         }
-        if self.reported_failure.as_ref().is_none_or(|(before, _)| tells_more(self.repeat, before, &failure))
-        {
+        // The last attempt of a refused change may be too short to get the reason again.
+        let hides_reason = |before: &Failure| {
+            (before.fault, failure.fault) == (Fault::Unavailable, Fault::Temporary)
+                && failure.applied == Applied::NotApplied
+                && self.repeat != Repeat::Read
+                && self.patience.is_none()
+        };
+        let replaces = |before: &Failure| tells_more(self.repeat, before, &failure) && !hides_reason(before);
+        if self.reported_failure.as_ref().is_none_or(|(before, _)| replaces(before)) {
             self.reported_failure = Some((failure, error));
         }
         if failure.fault == Fault::Final {
@@ -398,17 +405,11 @@ impl<E> Call<E> {
 }
 
 /// Whether failure `now` is more informative for the caller than `before`. A node's own report is more informative
-/// than silence, and a reason for its refusal more than the end of the last, short attempt. For a change, an attempt of unknown outcome is always more informative.
+/// than silence. For a change, an attempt of unknown outcome is always more informative.
 fn tells_more(repeat: Repeat, before: &Failure, now: &Failure) -> bool {
     let silent = |failure: &Failure| matches!(failure.fault, Fault::Silent | Fault::Unreachable);
     if repeat != Repeat::Read && before.applied != now.applied && !now.decided {
         return now.applied != Applied::NotApplied;
-    }
-    if before.fault == Fault::Unavailable
-        && now.fault == Fault::Temporary
-        && now.applied == Applied::NotApplied
-    {
-        return false;
     }
     !silent(now) || silent(before)
 }
