@@ -50,12 +50,15 @@ pub(super) struct JoinedParts {
     pub revision: u64,
     /// The key with which the next part begins.
     pub rest: Vec<u8>,
+    /// The revision's remaining room for previous versions; `None` once a version has not fitted. The later parts then
+    /// come without them, since a deletion can have removed gigabytes.
+    pub prev_room: Option<usize>,
     events: Vec<KeyEvent>,
 }
 
 impl JoinedParts {
     pub fn new(revision: u64, start: Vec<u8>) -> JoinedParts {
-        JoinedParts { revision, rest: start, events: Vec::new() }
+        JoinedParts { revision, rest: start, prev_room: Some(WATCH_PREV_BYTES_MAX), events: Vec::new() }
     }
 
     /// Takes a part, unless it is not the next. Returns the revision that it completes.
@@ -63,18 +66,18 @@ impl JoinedParts {
         if (part.revision, &part.start) != (self.revision, &self.rest) {
             return None;
         }
-        self.events.extend(part.events);
+        for mut event in part.events {
+            if let Some(prev) = &event.prev {
+                self.prev_room = self.prev_room.and_then(|room| room.checked_sub(prev.value.len()));
+            }
+            event.prev.take_if(|_| self.prev_room.is_none());
+            self.events.push(event);
+        }
         if let Some(rest) = part.rest {
             self.rest = rest;
             return None;
         }
         types::mark!("remote_watch_parts");
-        // Each part has had the whole revision's room for previous versions.
-        let mut room = WATCH_PREV_BYTES_MAX;
-        for event in &mut self.events {
-            event.prev.take_if(|prev| prev.value.len() > room);
-            room -= event.prev.as_ref().map_or(0, |prev| prev.value.len());
-        }
         Some(Revision::of(self.revision, std::mem::take(&mut self.events)))
     }
 }

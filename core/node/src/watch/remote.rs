@@ -177,6 +177,7 @@ impl RemoteWatch {
         };
         if let Some(long) = &self.long {
             (read.range.start, read.bytes_max, read.paging) = (long.rest.clone(), 1, Paging::Part);
+            read.prev &= long.prev_room.is_some();
         }
         let mut request = Request::new(watched.keyspace.clone(), Op::Replica(ReplicaOp::Changes(read)));
         if position.is_none() {

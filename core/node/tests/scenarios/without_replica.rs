@@ -336,6 +336,24 @@ fn a_revision_of_any_length_arrives_whole_also_if_its_replica_dies() {
 }
 
 #[test]
+fn a_deletion_of_large_values_sends_few_previous_versions() {
+    let mut cluster = four();
+    let (_, at) = placed(&mut cluster);
+    (0..40).for_each(|key| drop(cluster.call(at, put(&format!("w{key:02}"), &"x".repeat(500_000))).unwrap()));
+    cluster.watch(at, 1, of_prefix("w", None));
+    cluster.sent.clear();
+    let delete = TxnOp::Delete { keys: Keys::Range(prefix_range(b"w")), prev: false };
+    cluster.call(at, Op::Command(Command::Txn(Txn { then: vec![delete], ..Txn::default() }))).unwrap();
+    cluster.run_ms(200);
+    let Some(WatchEvent::Changed(deletion)) = cluster.received(at, 1).get(1) else { panic!("no change") };
+    let with_prev = Vec::from_iter(deletion.events.iter().map(|event| event.prev.is_some()));
+    assert_eq!(with_prev, Vec::from_iter((0..40).map(|key| key < 4)));
+    let to_watch = cluster.sent.iter().filter(|(_, to, _)| *to == at);
+    let bytes: usize = to_watch.map(|(.., message)| wire::frame::message_bytes(message).unwrap()).sum();
+    assert!((2_000_000..5_000_000).contains(&bytes), "{bytes} bytes");
+}
+
+#[test]
 fn a_watch_waits_to_begin_until_a_replica_has_its_session() {
     let mut cluster = four();
     let (holders, at) = placed(&mut cluster);
