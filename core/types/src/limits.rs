@@ -265,9 +265,9 @@ pub struct Limits {
     /// limit applies only while the leader also serves key-value requests. A higher percentage increases stream
     /// throughput, but also increases the latency of key-value requests.
     pub stream_share_percent: u64,
-    /// Maximum rate at which a node sends keys to new replicas, and gets keys and streams for its own, in bytes per second. A
-    /// leaving replica has the remaining copies verified at the same rate. A higher rate shortens these changes, but
-    /// takes more of the disks and the network from clients.
+    /// Maximum rate at which a node sends keys to new replicas, gets keys for its own, and copies streams, each in bytes
+    /// per second. A leaving replica has the remaining copies verified at the same rate. A higher rate shortens these
+    /// changes, but takes more of the disks and the network from clients.
     pub move_bytes_per_s: u64,
     /// Maximum rate at which the scrub reads a node's files, at least 65536 bytes per second. Each read counts as at least
     /// 32 KiB.

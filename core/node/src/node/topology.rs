@@ -54,6 +54,7 @@ impl Node {
             .filter(|peer| found.replica_of(*peer) != before.replica_of(*peer))
         {
             self.on_peer_down(now, peer);
+            self.engines.raft.end_snapshots_to(peer);
             self.peers.forget(peer);
             self.wall_clocks.forget(peer);
             self.steering.reports.forget(peer);

@@ -108,6 +108,8 @@ pub(crate) struct RaftGroups {
     time: Option<Arc<dyn redis::TimeSource>>,
     /// Limits the blocks that this node copies or verifies while it joins or leaves.
     move_budget: streams::budget::ByteBudget,
+    /// Limits the rows that this node's learners get. If they shared `move_budget`, rows or blocks could starve.
+    rows_budget: streams::budget::ByteBudget,
     /// While the disk is full: when this node next tries to transfer the leadership of its groups.
     transfer_not_before_ms: u64,
     /// Whether this node has been a data node since its start.
@@ -173,6 +175,7 @@ impl RaftGroups {
             scripts: ScriptEngines::default(),
             time: None,
             move_budget: streams::budget::ByteBudget::default(),
+            rows_budget: streams::budget::ByteBudget::default(),
             transfer_not_before_ms: 0,
         }
     }
@@ -495,6 +498,7 @@ impl RaftGroups {
     /// A peer's disk was replaced by an empty disk: its acknowledgements no longer count.
     pub fn forget_acknowledged(&mut self, peer: NodeId) {
         self.groups.values_mut().for_each(|group| group.raft.forget_acknowledged(peer));
+        self.end_snapshots_to(peer);
     }
 
     /// Proposes a command of the node's own in a group that it leads. Returns whether it entered the log.

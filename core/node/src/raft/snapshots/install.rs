@@ -189,6 +189,12 @@ impl RaftGroups {
         group.id() != GroupId::META && !members.is_voter(to) && self.sending.count_to(to) >= share.max(1)
     }
 
+    /// Ends the transfers to a node whose disk is gone.
+    pub fn end_snapshots_to(&mut self, peer: NodeId) {
+        let ended = self.sending.drop_where(|_, to| to == peer);
+        self.report_ended(ended);
+    }
+
     pub(in crate::raft) fn report_ended(&mut self, ended: impl IntoIterator<Item = TransferResult>) {
         for TransferResult { group, to, ok } in ended {
             if let Some(group) = self.groups.get_mut(group) {
@@ -251,7 +257,8 @@ impl RaftGroups {
                 {
                     receiving.silence = Silence::since(context.now.mono_ms);
                 }
-                let pauses = group.snapshot.receiving.as_ref().is_some_and(|receiving| receiving.pauses);
+                let pauses =
+                    group.snapshot.receiving.as_ref().is_some_and(|receiving| receiving.paused_at.is_some());
                 context.send(id, from, PeerBody::SnapshotAck(SnapshotAck { pauses, ..ack(transfer, next) }));
                 return Ok(());
             }
@@ -274,7 +281,7 @@ impl RaftGroups {
                     from,
                     transfer,
                     next: 0,
-                    pauses: false,
+                    paused_at: None,
                     silence: Silence::since(context.now.mono_ms),
                     staging,
                     blocks: MissingBlocks::from(from),
@@ -300,15 +307,11 @@ impl RaftGroups {
         {
             return self.fail_snapshot(context, id, DiskError::NoSpace.into());
         }
-        // All senders to this node's learners share its rate.
         let is_paced = id != GroupId::META && !group.raft.is_voter();
-        if is_paced {
-            let bytes_per_s = context.config.limits.move_bytes_per_s;
-            self.move_budget.spend(context.now.mono_ms, chunk.data.len() as u64, bytes_per_s);
-        }
-        receiving.pauses = is_paced && !chunk.last && !self.move_budget.has_room(context.now.mono_ms);
+        let bytes_per_s = is_paced.then_some(context.config.limits.move_bytes_per_s);
+        receiving.pace(context.now.mono_ms, &chunk, &mut self.rows_budget, bytes_per_s);
         if !chunk.last {
-            let ack = SnapshotAck { pauses: receiving.pauses, ..ack(transfer, receiving.next) };
+            let ack = SnapshotAck { pauses: receiving.paused_at.is_some(), ..ack(transfer, receiving.next) };
             context.send(id, from, PeerBody::SnapshotAck(ack));
             return Ok(());
         }
@@ -334,8 +337,7 @@ impl RaftGroups {
         }
         let is_learner = !group.snapshot.is_idle() && group.is_copying(context);
         let Some(receiving) = &mut group.snapshot.receiving else { return Ok(()) };
-        if receiving.pauses && self.move_budget.has_room(context.now.mono_ms) {
-            receiving.pauses = false;
+        if self.rows_budget.has_room(context.now.mono_ms) && receiving.paused_at.take().is_some() {
             context.send(id, receiving.from, PeerBody::SnapshotAck(ack(receiving.transfer, receiving.next)));
         }
         if receiving.blocks.request(context, id, is_learner, &mut self.move_budget) {
