@@ -77,6 +77,7 @@ use problem::HttpProblem;
 use route::{AnyHandler, Route};
 use state::{HttpApi, RequestState};
 
+pub use self::values::operation as operation_json;
 pub use console::ConsoleFiles;
 pub use server::serve;
 pub use state::HttpOptions;

@@ -17,7 +17,7 @@ use values::{
 use crate::receipt;
 
 /// An operation in the form in which clients send it. Other APIs have some operations that this API does not accept.
-pub(crate) fn operation(step: &Operation) -> Json {
+pub fn operation(step: &Operation) -> Json {
     let text = |bytes: &[u8]| Text::from(bytes);
     let fields = match step {
         Operation::Assign { value } => json!({"value": text(value)}),

@@ -5,7 +5,8 @@ mod expiry;
 mod part;
 mod request;
 
-pub(super) use answer::{operation, stored};
+pub use answer::operation;
+pub(super) use answer::stored;
 
 use axum::{
     body::Body,

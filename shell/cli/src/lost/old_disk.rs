@@ -176,11 +176,14 @@ fn describe(loss: &Loss) -> String {
     }
 }
 
-/// The name of a provisional write's operation, with its value, its amount, or a description of its steps.
+/// The name of a provisional write's operation, with its value, its amount, or its operations as JSON.
 fn change_of(command: &Command) -> (&'static str, Option<Vec<u8>>) {
     match command {
         Command::Put { value, .. } => ("put", Some(value.clone())),
-        Command::Operate { operations, .. } => ("operate", Some(format!("{operations:?}").into_bytes())),
+        Command::Operate { operations, .. } => {
+            let operations = Value::from_iter(operations.iter().map(server::operation_json));
+            ("operate", Some(operations.to_string().into_bytes()))
+        }
         Command::Provisional(ProvisionalCommand::Spend { amount, .. }) => {
             ("spend", Some(amount.to_string().into_bytes()))
         }
