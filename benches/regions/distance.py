@@ -7,13 +7,15 @@ The tables go to standard output, and the progress to standard error. README.md 
 import argparse
 import contextlib
 import multiprocessing
+import os
 import statistics
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor, wait
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 sys.path[1:1] = [str(Path(__file__).resolve().parents[2] / folder) for folder in ("benches", "verify/process")]
@@ -21,7 +23,7 @@ sys.path[1:1] = [str(Path(__file__).resolve().parents[2] / folder) for folder in
 from rounds import alternate
 
 import open_loop
-from cluster import wait_until
+from cluster import cpu_seconds, wait_until
 from open_loop import PLAIN
 from region_cluster import CHANGE_S, EAST, TWO_REGIONS, WEST, RegionCluster, RoundTrips, is_far
 
@@ -60,6 +62,7 @@ class Run:
     latencies_ms: list[float]
     lags_ms: list[int]
     seconds: float
+    primary_cpu_s: float
     # The bytes between the zones of one region, and those between regions.
     near_bytes: int
     far_bytes: int
@@ -76,6 +79,15 @@ def print_table(title: str, header: Sequence[str], rows: Iterable[Sequence[str]]
 
 def announce(step: str) -> None:
     print(f"{time.strftime('%X')} {step}", file=sys.stderr, flush=True)
+
+
+def yield_to_primary_side(cluster: RegionCluster) -> None:
+    """Gives the standby nodes and the relays the lowest priority, since a real second region has its own processors."""
+    threads = [int(thread) for node in WEST for thread in os.listdir(f"/proc/{cluster.pids[node]}/task")]
+    cluster.links.loop.call_soon_threadsafe(lambda: os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), 19))
+    for thread in threads:
+        with contextlib.suppress(ProcessLookupError):
+            os.setpriority(os.PRIO_PROCESS, thread, 19)
 
 
 class Bench:
@@ -104,7 +116,8 @@ class Bench:
             far = links.bytes_between(lambda *pair: links.round_trip_ms(*pair) == FAR_MS)
             return links.bytes_between(lambda *_pair: True) - far, far
 
-        began, before = time.monotonic(), traffic()
+        primary = [cluster.pids[node] for node in EAST]
+        began, before, cpu_before_s = time.monotonic(), traffic(), cpu_seconds(primary)
         if load:
             work = self.clients.submit(open_loop.at_rate, cluster.http_address(HOME), load, size.rate, size.seconds)
         else:
@@ -113,7 +126,9 @@ class Bench:
             if (lag_ms := cluster.standby(HOME).get("lag_ms")) is not None:
                 lags_ms.append(lag_ms)
         near, far = (after - earlier for after, earlier in zip(traffic(), before, strict=True))
-        return Run(work.result() or [], lags_ms, time.monotonic() - began, near, far)
+        return Run(
+            work.result() or [], lags_ms, time.monotonic() - began, cpu_seconds(primary) - cpu_before_s, near, far
+        )
 
     def standby_cost(self, alone: RegionCluster, copied: RegionCluster) -> None:
         loads, rows, lags_ms = ("put", "transfer across shards"), [], []
@@ -124,6 +139,7 @@ class Bench:
             announce(f"{load}, {'with' if cluster is copied else 'without'} standby nodes")
             return self.run(cluster, load)
 
+        yield_to_primary_side(copied)
         idle = self.run(copied, None)
         runs = alternate(candidates, self.size.rounds, measure)
         for load in loads:
@@ -134,9 +150,12 @@ class Bench:
                     for cluster in (alone, copied)
                 )
                 row += [f"{without:.2f}", f"{with_standby:.2f}", f"{with_standby / without:.2f}"]
+            cpu_s = [sum(run.primary_cpu_s for run in runs[load, cluster]) for cluster in (alone, copied)]
+            row.append(f"{cpu_s[1] / cpu_s[0]:.2f}")
             rows.append([*row, f"{bytes_per_write(runs[load, copied], idle, lambda run: run.far_bytes):,.0f}"])
             lags_ms += [lag_ms for run in runs[load, copied] for lag_ms in run.lags_ms]
-        header = ["p50 ms", "with standby", "ratio", "p99 ms", "with standby", "ratio", "bytes between regions"]
+        header = ["p50 ms", "with standby", "ratio", "p99 ms", "with standby", "ratio"]
+        header += ["ratio of the voters' CPU time", "bytes between regions"]
         print_table(f"Three standby nodes {FAR_MS} ms away", [f"{self.size.rate} a second", *header], rows)
         print(f"The stated lag has a median of {statistics.median(lags_ms):,.0f} ms, and at most {max(lags_ms):,} ms.")
         print(f"The idle cluster sends {idle.far_bytes / idle.seconds:,.0f} bytes a second between the regions.\n")
@@ -197,10 +216,12 @@ def main() -> None:
     parser.add_argument("binary")
     parser.add_argument("--quick", action="store_true", help="small loads, which a dev build can serve")
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
+    parser.add_argument("--rate", type=int, help=f"requests a second [default: {FULL.rate}]")
     options = parser.parse_args()
+    size = QUICK if options.quick else FULL
     assert len(set(map(TWO_REGIONS.shard_of, open_loop.TAGS))) == TWO_REGIONS.shards, "each shard needs a tag"
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as clients:
-        bench = Bench(options.binary, QUICK if options.quick else FULL, clients)
+        bench = Bench(options.binary, replace(size, rate=options.rate or size.rate), clients)
         if {"standby", "promotion"} & set(options.only):
             with bench.cluster(Layout(lambda *pair: FAR_MS * is_far(*pair), has_standby=True)) as copied:
                 if "standby" in options.only:
