@@ -95,11 +95,13 @@ impl ServerConfig {
     }
 
     /// A sentence for each API that leaves open what another API protects. There are none if the node's data directory
-    /// shows that access control is enforced. Before a node joins, a further sentence names the settings that it lacks.
+    /// shows that access control is enforced. A node that is about to join cannot know that, and only names the
+    /// settings that it lacks.
     pub fn access_warnings(&self) -> Vec<String> {
         let setup = self.api_setup();
-        let mut warnings = setup.warnings_before_start(&self.data_dir);
-        warnings.extend(self.inviting_cluster().and_then(|cluster| cluster.missing_in(&setup)));
-        warnings
+        match self.inviting_cluster() {
+            Some(cluster) => Vec::from_iter(cluster.missing_in(&setup)),
+            None => setup.warnings_before_start(&self.data_dir),
+        }
     }
 }

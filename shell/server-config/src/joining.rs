@@ -40,7 +40,7 @@ impl ServerConfig {
     }
 
     /// The members' APIs, if this node is about to join. An expired token only serves a new disk, and may be outdated.
-    pub(crate) fn inviting_cluster(&self) -> Option<ClusterSetup> {
+    pub fn inviting_cluster(&self) -> Option<ClusterSetup> {
         let token = self.join_token().ok()??;
         let is_new =
             !self.data_dir.join(JOIN_TOKEN_FILE).exists() && Clock::start().now().wall_ms < token.ends_ms;

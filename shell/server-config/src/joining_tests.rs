@@ -71,6 +71,18 @@ fn a_token_is_a_whole_configuration_and_the_directory_keeps_it() {
 }
 
 #[test]
+fn a_node_reports_no_open_api_before_it_has_joined() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("3.token");
+    fs::write(&file, token().to_text()).unwrap();
+    let mut config = ServerConfig::joining(&file, directory.path()).unwrap().completed().unwrap();
+    config.redis = Some(toml::from_str("listen = '127.0.0.1:0'\nlogin_required = true").unwrap());
+    assert_eq!(config.access_warnings(), [""; 0]);
+    config.keep_token(&token()).unwrap();
+    assert!(config.access_warnings()[0].contains("without a credential"));
+}
+
+#[test]
 fn a_token_that_does_not_fit_is_named_and_not_quoted() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("3.token");

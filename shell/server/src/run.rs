@@ -107,7 +107,7 @@ async fn serve(
     descriptors::raise_limit();
     let clock = Clock::start();
     let data_dir = Arc::new(DataDir::open(&config.data_dir)?);
-    let token = config.join_token()?;
+    let (token, is_joining) = (config.join_token()?, config.inviting_cluster().is_some());
     if let Some(token) = &token {
         // Another node's directory must not get the token.
         Identity::load_or_create(&*data_dir.files(), &Identity { cluster: token.cluster, node: token.node })
@@ -238,7 +238,10 @@ async fn serve(
     if config.holds_upgrade {
         background.spawn(node.clone().hold_upgrade());
     }
-    gateway.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    // A new node does not know yet whether the cluster enforces its users.
+    if !is_joining {
+        gateway.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    }
     background.spawn(server_config::shard_counts::follow(gateway.clone(), config.data_dir.clone()));
     background.spawn(gateway.clone().compact_streams(node.clone()));
     let own = config.own_addresses([Some(http), etcd, kafka], peer_address.as_deref());
