@@ -3,7 +3,7 @@
 use keyspace::KeyCounts;
 use raft_group::RaftGroup;
 use storage::{ReadRows, Store, StoreError};
-use types::{GroupId, NodeId, Now, Problem, Role, SessionToken};
+use types::{GroupId, LogPosition, NodeId, Now, Problem, Role, SessionToken};
 use wire::message::{Forward, RaftMessage};
 
 use super::{
@@ -372,5 +372,27 @@ impl RaftGroups {
     /// A checkpoint was not written, so it is still needed.
     pub fn checkpoint_failed(&mut self) {
         self.groups.values_mut().for_each(|group| group.wants_checkpoint = true);
+    }
+
+    /// Entry bytes that were applied since the last checkpoint began.
+    pub fn bytes(&self) -> u64 {
+        self.applied_bytes
+    }
+
+    /// Handles a completed checkpoint: followers can be sent the newer snapshot, and cached entries before it are
+    /// freed. `bytes_max` bounds the entries that each group keeps in memory. The second limit applies while a follower
+    /// lags.
+    pub fn checkpointed(&mut self, store: &Store, (bytes_max, lagging_bytes_max): (u64, u64)) {
+        for group in self.groups.values_mut() {
+            let state = store.checkpointed(group.id());
+            // A snapshot being installed is in the checkpoint before the engine counts it as applied.
+            if state.applied_index > 0 && state.applied_index <= group.raft.applied_index() {
+                let position = LogPosition { index: state.applied_index, term: state.applied_term };
+                group.membership.checkpointed(position.index);
+                group.raft.snapshot_available(position, group.membership.at(position.index));
+                self.catch_ups.compact(group, bytes_max, lagging_bytes_max);
+                group.forwarded_programs.compact(&group.raft);
+            }
+        }
     }
 }

@@ -540,28 +540,6 @@ impl RaftGroups {
         self.get(GroupId::META).expect("the meta group always runs")
     }
 
-    /// Entry bytes that were applied since the last checkpoint began.
-    pub fn bytes(&self) -> u64 {
-        self.applied_bytes
-    }
-
-    /// Handles a completed checkpoint: followers can be sent the newer snapshot, and cached entries before it are
-    /// freed. `bytes_max` bounds the entries that each group keeps in memory. The second limit applies while a follower
-    /// lags.
-    pub fn checkpointed(&mut self, store: &Store, (bytes_max, lagging_bytes_max): (u64, u64)) {
-        for group in self.groups.values_mut() {
-            let state = store.checkpointed(group.id());
-            // A snapshot being installed is in the checkpoint before the engine counts it as applied.
-            if state.applied_index > 0 && state.applied_index <= group.raft.applied_index() {
-                let position = LogPosition { index: state.applied_index, term: state.applied_term };
-                group.membership.checkpointed(position.index);
-                group.raft.snapshot_available(position, group.membership.at(position.index));
-                self.catch_ups.compact(group, bytes_max, lagging_bytes_max);
-                group.forwarded_programs.compact(&group.raft);
-            }
-        }
-    }
-
     /// Facts for the receipt of a watch or a degraded read, which see a group's state as it is here.
     pub fn watch_facts(&self, rows: &Store, _config: &NodeConfig, now: Now, id: GroupId) -> ReceiptFacts {
         let (group, state) = (&self.groups[id], rows.state(id));
