@@ -381,7 +381,7 @@ step_platform() {
 }
 
 step monitoring waits 10 "the alert rules and the dashboard's queries, with Prometheus and Alertmanager" \
-    markdown release prometheus prometheus-alertmanager
+    markdown release openssl prometheus prometheus-alertmanager
 step_monitoring() {
     process monitoring
 }

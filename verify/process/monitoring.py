@@ -28,6 +28,7 @@ from api_clients import b64, exchange
 from cluster import Cluster, Timeout, wait_until
 from fixture import with_users
 from ports import reserve_port
+from scripted_issuer import AUDIENCE, Key, ScriptedIssuer
 
 ROOT = Path(__file__).resolve().parents[2]
 FILES = ROOT / "packaging/monitoring"
@@ -93,14 +94,15 @@ class Prometheus:
         return [rule for group in self.ask("rules")["groups"] for rule in group["rules"]]
 
 
-def prepare(cluster: Cluster) -> None:
-    """Creates a keyspace of each kind, a reservation, and a consumer group that stays behind."""
+def prepare(cluster: Cluster, issuer: ScriptedIssuer) -> None:
+    """Creates a keyspace of each kind, an issuer, a reservation, and a consumer group that stays behind."""
     for node in range(NODES):
         for name, contract in CONTRACTS.items():
             cluster.admin("PUT", f"{SPACES}/{name}", contract, node)
     assert cluster.root
     connection = ["--endpoints", cluster.endpoint(), "--token-file", cluster.token_file(cluster.root)]
     for line in (
+        f"issuer add corp --audience {AUDIENCE} --url {issuer.url}",
         "value incr pen 1000000 --keyspace stock",
         "value reserve pen --node 0 --amount 1000000 --keyspace stock",
         "stream create orders",
@@ -191,7 +193,11 @@ def queries(options: argparse.Namespace, folder: str, dice: Random) -> str:
     programs.need("prometheus")
     dashboard = json.loads((FILES / "dashboard.json").read_text())
     panels = {panel["title"]: panel for panel in dashboard["panels"] if panel["type"] != "row"}
-    with with_users(options.binary, folder, NODES) as cluster, Prometheus(cluster, folder) as prometheus:
+    with (
+        ScriptedIssuer(Key(folder)) as issuer,
+        with_users(options.binary, folder, NODES) as cluster,
+        Prometheus(cluster, folder) as prometheus,
+    ):
 
         def shown(title: str) -> list[float]:
             return [value for _, value in prometheus.series(expanded(panels[title]["targets"][0]["expr"]))]
@@ -199,7 +205,7 @@ def queries(options: argparse.Namespace, folder: str, dice: Random) -> str:
         def active() -> set[str]:
             return {rule["name"] for rule in prometheus.rules() if rule["alerts"]}
 
-        prepare(cluster)
+        prepare(cluster, issuer)
         wait_until("Prometheus is ready", prometheus.is_ready, WAIT_S)
         wait_without_faults(
             lambda: send_load(cluster, dice),
