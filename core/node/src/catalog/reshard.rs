@@ -13,7 +13,7 @@ use keyspace::{
 };
 use storage::{GroupState, ReadRows, Row};
 use types::{
-    Applied, Contract, ErrorCode, Feature, GroupId, Problem, SessionToken,
+    Applied, Contract, ErrorCode, Feature, GroupId, Problem, Replica, SessionToken,
     contract::{Ack, OnPartition, Read, Replication, check_name},
     shard::successor_name,
     versions,
@@ -293,7 +293,9 @@ async fn switch(
             "finish the copy, or cancel the reshard",
         ));
     }
-    if awaits_standby && draft.view.topology.standby_side().next().is_some() {
+    let topology = &draft.view.topology;
+    let gets_copy = |disk: Replica| successor.contract.is_placed() || topology.keeps_unplaced(disk.node);
+    if awaits_standby && topology.standby_side().any(gets_copy) {
         await_standby(task, name, successor.group).await?;
     }
     draft.put(records::keyspace_key(name), record.mod_revision, records::switched(&successor, &hidden));

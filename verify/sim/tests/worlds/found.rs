@@ -41,6 +41,7 @@ const FOUND: &[(&str, u64, &str)] = &[
         1219,
         "a standby node held the checkpoint that a shard it led needed for a snapshot",
     ),
+    ("swarm/swarm_regions", 1988, "a reshard waited for a standby side that copies only balanced keyspaces"),
 ];
 
 #[test]
