@@ -5,12 +5,13 @@ import json
 import os
 import signal
 import subprocess
+import weakref
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Self
 
 from cluster import wait_until
-from ports import reserve_nodes
+from ports import release, reserve_nodes
 
 SUPERVISOR_OFFSET = 10
 WAIT_S = 120
@@ -23,6 +24,8 @@ class Lab:
         self.binary, self.scratch, self.nodes = binary, scratch, nodes
         self.data_dir = os.path.join(scratch, "lab")
         self.base = reserve_nodes(SUPERVISOR_OFFSET + 1)
+        # A test may start the lab again after a stop.
+        weakref.finalize(self, release, self.base)
         self.port = self.base + SUPERVISOR_OFFSET
         self.url = f"http://127.0.0.1:{self.port}"
         self._as_user: dict[str, Any] = {} if user is None else {"user": user, "group": user, "extra_groups": []}
