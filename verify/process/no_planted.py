@@ -32,9 +32,10 @@ def refuses(folder):
     """Returns whether the compiler rejects the crate with the feature and without debug assertions. The rejection
     precedes the search for dependencies, so they need not be built.
     """
+    root = next(path for path in (folder / "src/lib.rs", folder / "src/main.rs") if path.exists())
     with tempfile.TemporaryDirectory() as scratch:
         command = ["rustc", "--edition=2024", "--crate-type=lib", "--emit=metadata", "--out-dir", scratch]
-        command += ["--cfg", 'feature="planted"', "-C", "debug-assertions=off", folder / "src/lib.rs"]
+        command += ["--cfg", 'feature="planted"', "-C", "debug-assertions=off", root]
         ran = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     return ran.returncode != 0 and f"error: {REFUSAL}" in ran.stderr
 

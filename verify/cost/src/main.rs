@@ -1,5 +1,8 @@
 //! Counts the work of each kind of operation on three nodes. See `docs/internals/cost.md`.
 
+#[cfg(all(feature = "planted", not(debug_assertions)))]
+compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
+
 mod cluster;
 mod counts;
 mod disk;
