@@ -71,6 +71,8 @@ def faults(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
         node = page.locator(".drawing [data-node='0']")
         node.click()
+        # A request can leave the page before the page knows that its node is down.
+        tab.allow(503)
         press(tab, "Pause")
         expect(node).to_contain_text("paused")
         press(tab, "Restart")

@@ -16,7 +16,7 @@ SETUP = [
 
 
 def sorting(dice: Random) -> list:
-    key = dice.choice(["list:0", "list:0", "set:0", "scores:0", "missing:0", "weight-1"])
+    key = dice.choice(["list:0", "list:0", "set:0", "scores:0", "never-written", "weight-1"])
     unsorted = [] if key == "set:0" else ["BY", "nosort"]
     options = [
         option(dice, ["BY", "weight-*"], ["BY", "item-*->name"], unsorted),
