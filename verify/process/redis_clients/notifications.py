@@ -113,7 +113,7 @@ def failover(options: Namespace, folder: str, _dice: Random) -> str:
         cluster.admin("PUT", key_path("key"), b"1")
         cluster.admin("DELETE", key_path("key"))
         undone = "redis.call('INCR', KEYS[1]) redis.call('SET', KEYS[1], ARGV[1] .. ARGV[1])"
-        assert "not carried out" in client.one("EVAL", undone, 1, "key", "x" * 800_000)
+        assert "not carried out" in client.one("EVAL", undone, 1, "key", "x" * 4_000_000)
         equal(client.all(["RPUSH", "key", 1], ["PEXPIRE", "key", 300]), [1, 1])
         cluster.kill(leader)
         del everywhere[leader]
