@@ -160,7 +160,7 @@ impl StoppedState {
                 visit(loss)
             };
             let mut shard = LostShard { store: &self.store, group, kept: mark, keyspace: &marks, visit };
-            shard.visit_keys()?;
+            shard.visit_keys(self.revisions_from[&keyspace.group])?;
             shard.visit_records()?;
             shard.visit_provisional()?;
         }
@@ -199,11 +199,11 @@ struct LostShard<'a> {
 }
 
 impl LostShard<'_> {
-    fn visit_keys(&mut self) -> Result<(), StoreError> {
+    fn visit_keys(&mut self, revisions_from: u64) -> Result<(), StoreError> {
         let (store, group, kept) = (self.store, self.group, self.kept.position.revision);
         let floor = history::floor(store, group)?.revision;
         if floor > kept {
-            self.visit_compacted(floor)?;
+            self.visit_compacted(floor, revisions_from)?;
         }
         // A held key's next change is the Finish of its part.
         let decisions =
@@ -233,7 +233,7 @@ impl LostShard<'_> {
     }
 
     /// Visits the keys whose last change is lost, and is no longer in the history.
-    fn visit_compacted(&mut self, floor: u64) -> Result<(), StoreError> {
+    fn visit_compacted(&mut self, floor: u64, revisions_from: u64) -> Result<(), StoreError> {
         let (store, group, kept) = (self.store, self.group, self.kept.position.revision);
         let mut keys = Vec::new();
         store.scan_meta(group, &[], Some(&RESERVED_KEY_PREFIX), &mut |key, row| {
@@ -241,7 +241,7 @@ impl LostShard<'_> {
             true
         })?;
         // A new keyspace's history begins above its first revision.
-        if kept > 0 || !keys.is_empty() {
+        if floor > revisions_from || !keys.is_empty() {
             let note = format!(
                 "the history begins after revision {floor}, so earlier deletions and overwritten values are missing"
             );

@@ -30,6 +30,8 @@ pub struct StoppedState {
     /// Number of the recoveries that the node knows.
     pub(super) recoveries: usize,
     keyspaces: Vec<KeyspaceInfo>,
+    /// The number above which each keyspace's revisions begin, by its first group.
+    pub(super) revisions_from: BTreeMap<GroupId, u64>,
     /// The groups of which the node has a usable copy, each with its number of unconfirmed entries.
     copies: BTreeMap<GroupId, u64>,
     pub(super) store: Store,
@@ -63,9 +65,10 @@ impl StoppedState {
         let topology = topology::read(&store, &founders)?;
         let keyspaces = catalog::keyspaces(&topology, &store)?;
         let placements = placed::read(&store, &topology)?;
-        let mut copies = BTreeMap::new();
+        let (mut copies, mut beginnings) = (BTreeMap::new(), BTreeMap::new());
         for keyspace in &keyspaces {
             let revisions_from = first_revisions::revisions_from(&store, &keyspace.name)?;
+            beginnings.insert(keyspace.group, revisions_from);
             for group in (0..keyspace.contract.shards).map(|shard| keyspace.group.shard(shard)) {
                 let mut unconfirmed_entries = 0;
                 match keyspace.contract.replication {
@@ -101,7 +104,8 @@ impl StoppedState {
         }
         let cluster = identity.cluster.to_string();
         let (nodes, recoveries) = (topology.size(), super::plan::recoveries(&topology));
-        Ok(StoppedState { cluster, node: own.node, nodes, recoveries, keyspaces, copies, store })
+        let (node, revisions_from) = (own.node, beginnings);
+        Ok(StoppedState { cluster, node, nodes, recoveries, keyspaces, revisions_from, copies, store })
     }
 
     /// The stopped node.

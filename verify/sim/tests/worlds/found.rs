@@ -42,6 +42,11 @@ const FOUND: &[(&str, u64, &str)] = &[
         "a standby node held the checkpoint that a shard it led needed for a snapshot",
     ),
     ("swarm/swarm_regions", 1988, "a reshard waited for a standby side that copies only balanced keyspaces"),
+    (
+        "swarm/swarm_emptied_shard",
+        262,
+        "an old disk listed a wholly lost shard without the note about its compacted history",
+    ),
 ];
 
 #[test]
