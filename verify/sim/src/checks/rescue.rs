@@ -100,6 +100,7 @@ impl World {
         };
         self.note(format_args!("nodes {survivors:?} survive: {:?}", plan.raft_groups));
         self.counts.add("recoveries", 1);
+        self.observe_loss_in_switch(&survivors);
         for (group, planned) in &plan.raft_groups {
             self.check_plan(*group, planned, &self.sources(*group, &plan)).unless_left_out()?;
         }

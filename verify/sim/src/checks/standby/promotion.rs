@@ -83,19 +83,31 @@ fn records_of(entry: &AppliedCommand) -> Vec<Item> {
 }
 
 impl World {
-    /// Recovers the cluster from its standby side, which sometimes lacks a disk too.
+    /// Recovers the cluster from its standby side, which sometimes lacks a disk too. During a switch, either side
+    /// may survive.
     pub(crate) fn lose_region(&mut self) -> Result<(), Violation> {
         let (side, mut survivors) = (self.standby_nodes(), self.intact_members());
-        survivors.retain(|node| side.contains(node));
         if !self.may_destroy() {
             return Ok(());
         }
+        let loses_demoted = self.oracle.membership.newest().is_switching() && self.operators.dice.chance(500);
+        survivors.retain(|node| side.contains(node) != loses_demoted);
         if survivors.len() > 1 && self.operators.dice.chance(300) {
             survivors.remove(self.operators.dice.below(survivors.len() as u64) as usize);
         }
         // The stated time relies on a majority of each shard's standby replicas.
         let stated_ms = self.stated_ms().filter(|_| survivors == side);
         self.recover_from(survivors, stated_ms)
+    }
+
+    /// Records a recovery from one side during a switch. The recovery ends the switch, so no later look sees both.
+    pub(crate) fn observe_loss_in_switch(&self, survivors: &[NodeId]) {
+        let side = self.standby_nodes();
+        let sides = BTreeSet::from_iter(survivors.iter().map(|node| side.contains(node)));
+        let is_switching = self.oracle.membership.newest().is_switching();
+        if self.plan.has(Feature::Promotion) && is_switching && sides.len() == 1 {
+            drop(self.shop.overlaps.enter(Feature::Promotion, None));
+        }
     }
 
     /// Returns the latest time that the status of a running node states.
