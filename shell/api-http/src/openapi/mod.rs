@@ -113,6 +113,8 @@ mod tests {
 
     use super::*;
 
+    const RELEASED_NAMES: &str = include_str!("../../testdata/released_names.txt");
+
     fn references(value: &Value, found: &mut Vec<String>) {
         match value {
             Value::Object(fields) => {
@@ -141,7 +143,7 @@ mod tests {
         let (document, routes) = (document(), crate::routes(Router::new()));
         let operations: BTreeSet<&str> = routes.into_iter().map(|route| route.operation_id).collect();
         let mut releases = BTreeSet::new();
-        for line in include_str!("../../testdata/released_names.txt").lines().skip(1) {
+        for line in RELEASED_NAMES.lines().skip(1) {
             let words: Vec<&str> = line.split(' ').collect();
             let [release, kind, names @ ..] = &words[..] else { panic!("{line}") };
             releases.insert(*release);
@@ -208,6 +210,13 @@ mod tests {
             assert!(
                 !name.ends_with(|letter: char| letter.is_ascii_digit()),
                 "two types are named like {name}"
+            );
+            // Released configurations of the Go generator rename only the released names.
+            let constructor = format!("New{name}");
+            assert!(
+                document["components"]["schemas"][&constructor].is_null()
+                    || RELEASED_NAMES.split_whitespace().any(|released| released == constructor),
+                "in a generated Go client, {constructor} is the constructor of {name}"
             );
             for (field, property) in schema["properties"].as_object().into_iter().flatten() {
                 assert!(property["description"].is_string(), "{name}.{field} has no doc comment");

@@ -46,6 +46,7 @@ pub struct Issuer {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "IssuerToAdd")]
 pub struct NewIssuer {
     /// Name of the issuer.
     pub name: String,

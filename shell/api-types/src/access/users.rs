@@ -62,6 +62,7 @@ pub struct UserLimits {
     pub requests_per_s: Option<u32>,
     /// Bytes of requests and responses per second.
     #[serde(default, deserialize_with = "given_whole", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = u64::MAX))]
     pub bytes_per_s: Option<u64>,
     /// Open connections.
     #[serde(default, deserialize_with = "given_whole", skip_serializing_if = "Option::is_none")]
