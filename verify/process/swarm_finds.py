@@ -25,9 +25,11 @@ PATIENCE_S = 90
 Sign = tuple[str, str | None, str]
 
 UNAIDED: Mapping[str, Sign] = {
-    "a transaction commits one half after a restore": ("whole", "kafka_transactions", ""),
     "an abort in a reshard is fatal": ("survives", "kafka_transactions", "INVALID_TXN_STATE"),
     "a recovery leaves resharded shards paused": ("progress", None, "is paused"),
+}
+OF_RESTORES: Mapping[str, Sign] = {
+    "a transaction commits one half after a restore": ("whole", "kafka_transactions", ""),
 }
 OF_RESHARDS: Mapping[str, Sign] = {
     "a reshard hides lost writes": ("listed", "early_writes", "neither stored nor listed"),
@@ -65,6 +67,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 if __name__ == "__main__":
     PARTS = {
         "unaided": partial(find, UNAIDED, ""),
+        "restores": partial(find, OF_RESTORES, "kafka_transactions,restore"),
         "reshards": partial(find, OF_RESHARDS, "early_writes,reshard,lasting_outage"),
         "held_keys": partial(find, OF_HELD_KEYS, "partial_backup"),
     }

@@ -270,6 +270,7 @@ impl World {
 
     async fn restore(&self, dice: &mut fastrand::Rng) -> Result<(), Stuck> {
         let origin = self.back_up(Restore).await?;
+        self.has_new_backup.set(true);
         if dice.u8(..3) == 0 && self.can_reshard() {
             self.reshard(dice).await?;
         }

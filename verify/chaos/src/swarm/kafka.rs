@@ -83,14 +83,18 @@ impl World {
             let lacks_group = has_group_since.is_none_or(|since| {
                 self.ledger.borrow().eras.iter().any(|era| era.during.to >= since && !era.is_exact)
             });
+            // A restore cannot fence a producer that its backup lacks, and a first batch fits any sequence.
+            let takes_new_id = is_transactional && self.has_new_backup.take() && dice.bool();
+            // A transaction is half done for most of its time, so that commands and faults meet that state.
+            let half_done_ms = if takes_new_id { 4_000..12_000 } else { 0..3_000 };
             let records = Vec::from_iter((0..parts_of(feature)).map(|part| {
-                // A transaction is half done for most of its time, so that commands and faults meet that state.
                 let pause_ms =
-                    if is_transactional && part == 0 { dice.u64(..3_000) } else { dice.u64(..200) };
+                    dice.u64(if is_transactional && part == 0 { half_done_ms.clone() } else { 0..200 });
                 json!([format!("{write}.{part}"), part % PARTITIONS, pause_ms])
             }));
             let request = json!({
                 "records": records,
+                "new_id": takes_new_id.then(|| format!("{feature}-{write}")),
                 "sends_offsets": dice.u8(..3) == 0 || lacks_group,
                 "is_impatient": dice.bool(),
                 "commits": dice.u8(..8) > 0,

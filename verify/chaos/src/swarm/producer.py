@@ -33,7 +33,7 @@ def retried(call: Callable[[float], object]) -> None:
 
 
 class Client:
-    def __init__(self, brokers: str, topic: str, is_transactional: bool) -> None:
+    def __init__(self, brokers: str, topic: str, transactional_id: str | None) -> None:
         settings: dict[str, Any] = {
             "bootstrap.servers": brokers,
             "enable.idempotence": True,
@@ -45,15 +45,15 @@ class Client:
             # Only with this callback does `flush` raise a fatal error.
             "error_cb": lambda _error: None,
         }
-        if is_transactional:
-            settings["transactional.id"] = topic
+        if transactional_id:
+            settings["transactional.id"] = transactional_id
             settings["transaction.timeout.ms"] = TIMEOUT_MS
             # docs/reference/kafka.md asks for this setting in producers that send offsets.
             settings["metadata.recovery.strategy"] = "none"
             self.group = Consumer({"group.id": topic}).consumer_group_metadata()
         self.topic, self.producer = topic, Producer(settings)
         self.errors: list[KafkaError] = []
-        if is_transactional:
+        if transactional_id:
             retried(self.producer.init_transactions)
 
     def on_delivery(self, error: KafkaError | None, _record: object) -> None:
@@ -99,7 +99,7 @@ class Client:
 
 def main() -> None:
     brokers, topic, kind = sys.argv[1:]
-    is_transactional, client = kind == "transactional", None
+    transactional_id, client = topic if kind == "transactional" else None, None
     lines: queue.Queue[str] = queue.Queue()
 
     def read() -> None:
@@ -110,9 +110,11 @@ def main() -> None:
     threading.Thread(target=read, daemon=True).start()
     while True:
         write = json.loads(lines.get())
+        if write["new_id"]:
+            transactional_id, client = write["new_id"], None
         try:
-            client = client or Client(brokers, topic, is_transactional)
-            outcome, error = client.transact(write) if is_transactional else client.append(write)
+            client = client or Client(brokers, topic, transactional_id)
+            outcome, error = client.transact(write) if transactional_id else client.append(write)
         except (KafkaException, SystemError) as failure:
             # A fatal error that the library raises beside a callback arrives as the cause of a SystemError.
             outcome, error, client = "failed", failure.__cause__ or failure, None

@@ -73,6 +73,8 @@ pub struct World {
     pub steps: RefCell<String>,
     /// Writers of keys share this lock for each attempt. A restore takes it, since it refuses a keyspace with keys.
     pub writers: RwLock<()>,
+    /// Whether the backup for a restore has ended since the last Kafka transaction began.
+    pub has_new_backup: Cell<bool>,
     /// The nodes of the lasting outage.
     pub unreachable: RefCell<Vec<usize>>,
     /// Time at which the present faults end, in milliseconds.
@@ -126,6 +128,7 @@ impl World {
             actions: RefCell::default(),
             steps: RefCell::default(),
             writers: RwLock::default(),
+            has_new_backup: Cell::default(),
             unreachable: RefCell::default(),
             faults_end_ms: Cell::default(),
             is_ending: Cell::default(),
