@@ -1,6 +1,10 @@
 #!/usr/bin/env python3
-"""Fifty clients write and read values of 7 MiB at once, without an error, an election or unbounded memory."""
+"""Fifty clients write and read values of 7 MiB at once, without an error, an election or unbounded memory. Clients
+that stall in such a value do not hold them up.
+"""
 
+import select
+import socket
 import sys
 from argparse import Namespace
 from concurrent.futures import ThreadPoolExecutor
@@ -16,6 +20,8 @@ from ports import REDIS
 from resp import Connection
 
 CLIENTS = 50
+# Twice the number of large values that a node receives at once.
+STALLED = 32
 MEMORY_MIB_MAX = 1024
 FORMS = [(["SET"], ["GET"]), (["RPUSH"], ["BLPOP", 0]), (["HSET", "field"], ["HGET", "field"])]
 
@@ -44,9 +50,15 @@ def run(options: Namespace, folder: str, dice: Random) -> str:
             found = reply[1] if isinstance(reply, list) else reply
             assert found == noise[number : number + VALUE_BYTES], found[:300]
 
+        stalled = [socket.create_connection(("127.0.0.1", cluster.port(follower, REDIS))) for _ in range(STALLED)]
+        for connection in stalled:
+            connection.sendall(b"*3\r\n$3\r\nSET\r\n$7\r\nstalled\r\n$%d\r\n" % VALUE_BYTES)
         term = reported("term")
-        for step in write, read:
-            list(pool.map(step, range(CLIENTS)))
+        list(pool.map(write, range(CLIENTS)))
+        assert not select.select(stalled, [], [], 0)[0], "the writes have waited for the time limit of a stalled client"
+        for connection in stalled:
+            connection.close()
+        list(pool.map(read, range(CLIENTS)))
         peak = max(map(peak_mib, cluster.pids.values()))
         assert reported("term") == term and peak < MEMORY_MIB_MAX, (term, reported("term"), peak)
         for size in VALUE_BYTES + 1, 3 * VALUE_BYTES:

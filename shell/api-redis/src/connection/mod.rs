@@ -7,6 +7,7 @@ mod blocking;
 mod invalidations;
 mod read_ahead;
 mod replies;
+mod upload;
 
 use std::{future::pending, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
@@ -20,7 +21,7 @@ use redis::{
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink},
     sync::OwnedSemaphorePermit,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 use types::Problem;
 
@@ -36,6 +37,7 @@ use blocking::Waiter;
 use invalidations::without_delay;
 use read_ahead::ReadAhead;
 use replies::{PIECE_BYTES, Replies};
+use upload::UploadTurn;
 
 /// Size of an incomplete request that needs no reservation in the shared memory limit.
 const FREE_BYTES: usize = 64 * 1024;
@@ -98,6 +100,9 @@ pub(super) async fn serve(
                 _ = stop.next() => return Ok(()),
                 () = Box::pin(connection.await_upload()) => {}
             }
+            if connection.session.ends {
+                continue;
+            }
         }
         connection.scripts_arrived = None;
         let arrived = connection.arrived();
@@ -114,7 +119,7 @@ pub(super) async fn serve(
                     continue;
                 }
             },
-            late = overdue(connection.begun) => return Err(late),
+            late = overdue(connection.begun, &mut connection.upload) => return Err(late),
             () = arrived => continue,
         };
         return connection.close(&mut stream, interruption).await;
@@ -137,8 +142,9 @@ fn closing_signal(api: RedisApi, entry: Arc<ClientEntry>, mut stopped: Stopped) 
 }
 
 /// Completes when an incomplete request has exceeded its time limit. Between requests, no timer is needed.
-async fn overdue(begun: Option<Instant>) -> io::Error {
+async fn overdue(begun: Option<Instant>, upload: &mut Option<UploadTurn>) -> io::Error {
     let Some(begun) = begun else { return pending().await };
+    UploadTurn::expire(upload).await;
     sleep_until(begun + REQUEST_TIMEOUT).await;
     io::Error::new(io::ErrorKind::TimedOut, "a request did not arrive completely in time")
 }
@@ -159,7 +165,7 @@ struct Connection {
     /// Memory reservation of an incomplete request. All connections and the HTTP API share the limit.
     room: Option<OwnedSemaphorePermit>,
     /// The turn of a request with a large value.
-    upload: Option<OwnedSemaphorePermit>,
+    upload: Option<UploadTurn>,
     /// A time after the arrival of the buffered requests, and after this client's last change of functions.
     scripts_arrived: Option<Instant>,
     /// Arrival time of the first byte of an incomplete request.
@@ -275,8 +281,17 @@ impl Connection {
     /// Waits for the turn of a large value. A client without a login gets none, so that it cannot delay other clients.
     async fn await_upload(&mut self) {
         if self.session.is_admitted() || self.room.is_none() && self.session.admit().await.is_ok() {
-            self.upload = self.session.api.uploads().clone().acquire_owned().await.ok();
-            self.begun = Some(Instant::now());
+            let deadline = self.begun.unwrap_or_else(Instant::now) + REQUEST_TIMEOUT;
+            match timeout_at(deadline, self.session.api.uploads().clone().acquire_owned()).await {
+                Ok(Ok(permit)) => self.upload = Some(UploadTurn::new(permit, self.requests.waiting_bytes())),
+                _ => {
+                    self.reply(Reply::from(Failure::known(
+                        "OVERLOADED not carried out: too many clients send large values to this node; wait a moment, \
+                         then send it again",
+                    )));
+                    self.session.ends = true;
+                }
+            }
         }
     }
 
@@ -291,6 +306,9 @@ impl Connection {
             self.begun = None;
         }
         let waiting = self.requests.waiting_bytes();
+        if let Some(upload) = &mut self.upload {
+            upload.note(waiting);
+        }
         if waiting <= FREE_BYTES {
             self.room = None;
             return;
