@@ -36,7 +36,7 @@ pub fn merged(views: &[(&Status, Option<StandbyStatus>)]) -> Option<StandbyStatu
 /// The writes that the standby side has, as one line.
 pub fn summary(standby: &StandbyStatus) -> String {
     let mut parts = vec![copied(standby).unwrap_or_else(|| "no complete copy yet".to_owned())];
-    if let Some(name) = standby.slowest.as_ref().filter(|_| lags(standby)) {
+    if let Some(name) = standby.slowest.as_ref().filter(|_| standby.time_ms.is_none() || lags(standby)) {
         parts.push(format!("keyspace {name} is the slowest"));
     }
     if !standby.uncopied.is_empty() {

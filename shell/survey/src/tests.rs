@@ -92,7 +92,8 @@ fn the_newest_node_states_the_time_and_any_node_names_partial_keyspaces() {
     let of_primary = [(&new, Some(side(json!({ "from_standby": false }))))];
     assert!(summary(&of_primary).ends_with("only a standby node can tell whether transactions are whole"));
     assert!(summary(&views[1..]).ends_with("; keyspace shop is the slowest"));
-    assert_eq!(standby::summary(&side(json!({ "time_ms": null, "lag_ms": null }))), "no complete copy yet");
+    let incomplete = side(json!({ "time_ms": null, "lag_ms": null }));
+    assert_eq!(standby::summary(&incomplete), "no complete copy yet; keyspace shop is the slowest");
 }
 
 #[test]
