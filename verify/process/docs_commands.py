@@ -15,6 +15,7 @@ import subprocess
 from collections.abc import Callable
 
 import harness
+from cluster import alive, wait_until
 from dev_process import DevProcess
 from ports import ETCD, HTTP, KAFKA, REDIS, reserve_nodes
 
@@ -139,6 +140,11 @@ def replay(page: str, execute: Callable[[str], subprocess.CompletedProcess[str]]
     return len(found)
 
 
+def await_exit(pids: list[int]) -> None:
+    """Waits until one of these processes has exited. `kill` returns earlier, when a request can still reach it."""
+    wait_until("a node has exited", lambda: not all(map(alive, pids)), COMMAND_SECONDS)
+
+
 def docs_commands(options, scratch, _dice):
     commands, wrong, base = 0, [], reserve_nodes(3)
     for page in options.pages or [os.path.join(ROOT, page) for page in PAGES]:
@@ -150,7 +156,10 @@ def docs_commands(options, scratch, _dice):
         with DevProcess(options.binary, os.path.join(folder, "data"), base=base) as cluster:
             for number, command, expected in found:
                 commands += 1
+                pids = list(cluster.pids.values())
                 said = run(command, cluster, folder)
+                if command.startswith("kill ") and not said.strip():
+                    await_exit(pids)
                 if not pattern(expected).fullmatch(said):
                     wrong.append(difference(f"{name}:{number}", command, expected, said))
     assert not wrong, f"{len(wrong)} of {commands} commands are not as the page says\n" + "\n".join(wrong)
