@@ -145,7 +145,7 @@ impl Response<'_> {
         let step = &self.shard.replay.steps[self.index as usize];
         let mut done = step.done.clone();
         if let Some((Command::Provisional(ProvisionalCommand::Reserve { holder, .. }), _)) = &mut done {
-            holder.take_if(|holder| holder.node == self.host.id);
+            holder.take_if(|holder| holder.node == self.sent.node);
         }
         let disks =
             self.world.hosts.iter().filter(|host| host.held(self.shard.group, self.index, step.term)).count();
