@@ -27,18 +27,36 @@ proptest! {
 
     #[test]
     fn long_values_and_their_neighbours_reach_every_replica(seed in any::<u64>()) {
-        long_values_replicate(seed);
+        long_values_replicate(siblings_world(seed));
     }
 }
 
 /// A postponed write is between two of its pieces when the replicas first agree.
 #[test]
 fn the_pieces_of_a_postponed_write_are_removed() {
-    long_values_replicate(16_688_198_756_267_644_365);
+    long_values_replicate(siblings_world(16_688_198_756_267_644_365));
 }
 
-fn long_values_replicate(seed: u64) {
-    let mut world = World::new(Kind::Siblings, 3, Limits { window_bytes: 1_000, ..Limits::default() }, seed);
+#[cfg(feature = "planted")]
+#[test]
+fn the_planted_drop_of_long_responses_is_noticed() {
+    let fails = |seed: &u64| {
+        let run = || {
+            let mut world = siblings_world(*seed);
+            world.plant(types::Planted::LongValueDropped);
+            long_values_replicate(world);
+        };
+        std::panic::catch_unwind(run).is_err()
+    };
+    let seed = (0..100).find(fails).expect("the bug is noticed");
+    long_values_replicate(siblings_world(seed));
+}
+
+fn siblings_world(seed: u64) -> World {
+    World::new(Kind::Siblings, 3, Limits { window_bytes: 1_000, ..Limits::default() }, seed)
+}
+
+fn long_values_replicate(mut world: World) {
     world.conditions = Conditions { bytes_max: 4_000, splits: true, ..Conditions::default() };
     for at in 0..3 {
         world.crash(at);

@@ -452,8 +452,8 @@ fn planted_bugs_are_noticed() {
             why.lines().next().unwrap_or_default().to_owned()
         })
     };
-    // Values here are maps of counters and sets. Other kinds of values, and the age of copies, have their own test
-    // files. The simulator catches the bugs of increments.
+    // Values here are maps of counters and sets. Other kinds of values, long values and the age of copies have their
+    // own test files. The simulator catches the bugs of increments.
     let bugs = [
         Planted::DeletionForgotten,
         Planted::DotReused,
@@ -461,7 +461,6 @@ fn planted_bugs_are_noticed() {
         Planted::ClaimedTooMuch,
         Planted::CausesIgnored,
         Planted::CopiesNotMerged,
-        Planted::LongValueDropped,
     ];
     for bug in &bugs {
         let noticed = (0..100).find_map(|seed| Some((seed, fails(seed, Some(*bug))?)));

@@ -474,7 +474,7 @@ fn a_read_that_skips_the_index_is_caught() {
 }
 
 /// For each family of invariants, a bug that only this family finds in the given seeds.
-const ALONE: [(&str, Planted); 22] = [
+const ALONE: [(&str, Planted); 23] = [
     ("linearizability", Planted::ReadUnconfirmed),
     ("transactions", Planted::TxnAppliedInPart),
     ("sessions", Planted::SessionIgnored),
@@ -492,6 +492,7 @@ const ALONE: [(&str, Planted); 22] = [
     ("durability", Planted::VoteNotPersisted),
     ("topology", Planted::RetiredBeforeDrained),
     ("placement", Planted::RepairIgnoresZones),
+    ("standby", Planted::TimeFromRoundTwo),
     ("damage", Planted::RefusalLeavesNote),
     ("keyspaces", Planted::DeletionMissed),
     ("liveness", Planted::RoomNeverNoticed),
