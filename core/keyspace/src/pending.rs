@@ -41,7 +41,7 @@ impl Pending {
     /// Applies the next entry, without its history.
     ///
     /// # Errors
-    /// As for [`crate::apply`].
+    /// As for [`crate::apply()`].
     pub fn apply(
         &mut self,
         store: &dyn ReadRows,

@@ -1,4 +1,4 @@
-//! The meta group's two rows about the [standby side](crate::standby): the newest cuts, and the stated time.
+//! The meta group's two rows about the standby side: the newest cuts, and the stated time.
 //!
 //! Both change once a second. Transactions write them, so that no node takes a write for a change of the keyspaces.
 

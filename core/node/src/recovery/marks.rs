@@ -22,7 +22,7 @@ pub struct LogMark {
     /// The partitions of Kafka's open transactions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub open: Vec<OpenRecords>,
-    /// The prepared parts, each with the [hash](key_hash) of a key that its first and its second branch change.
+    /// The prepared parts, each with the `key_hash` of a key that its first and its second branch change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<(AttemptId, [Option<u64>; 2])>,
     /// The decisions of transactions, each with whether it takes the first branch.

@@ -100,7 +100,7 @@ impl Store {
         self.file_bytes().saturating_sub(self.view().hole_bytes)
     }
 
-    /// Returns the size of the rows in the state file at the last checkpoint; 0 before [`Format::Levels`].
+    /// Returns the size of the rows in the state file at the last checkpoint; 0 before [`crate::Format::Levels`].
     pub fn rows_bytes(&self) -> u64 {
         match &self.view().runs {
             Some(runs) => runs.catalog.old_bytes.max(runs.totals.table_bytes),
