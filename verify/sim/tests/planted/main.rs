@@ -5,6 +5,7 @@
 
 mod across;
 mod by_one_invariant;
+mod families;
 mod fencing;
 mod idempotency;
 mod list;
@@ -18,8 +19,8 @@ use std::{path::Path, sync::Arc};
 
 use sim::{
     Constraints, Options, Promise, Verdict,
-    catalogue::{self, SEEDS_MAX, Search, ablate, find},
-    invariants::{FAMILIES, OmittedInvariants},
+    catalogue::{self, SEEDS_MAX, Search, find},
+    invariants::OmittedInvariants,
     lab, run_seed, run_seeds,
     runner::RunnerOptions,
 };
@@ -471,46 +472,6 @@ fn counting_in_the_process_is_caught() {
 #[test]
 fn a_read_that_skips_the_index_is_caught() {
     is_caught(Planted::ReadSkipsIndex, "linearizable");
-}
-
-/// For each family of invariants, a bug that only this family finds in the given seeds.
-const ALONE: [(&str, Planted); 23] = [
-    ("linearizability", Planted::ReadUnconfirmed),
-    ("transactions", Planted::TxnAppliedInPart),
-    ("sessions", Planted::SessionIgnored),
-    ("staleness", Planted::StalenessHidden),
-    ("convergence", Planted::QuotaForgotten),
-    ("locks", Planted::StaleFenceAccepted),
-    ("effects", Planted::FirstOperationOverwritten),
-    ("receipts", Planted::AllMeansQuorum),
-    ("delivery", Planted::WatchSkipsCompacted),
-    ("degradation", Planted::DegradesBesideAMajority),
-    ("reconciliation", Planted::OverwrittenInSilence),
-    ("streams", Planted::DuplicateIsAGap),
-    ("redis", Planted::TicketRenewed),
-    ("consensus", Planted::LeaseOutlastsRefusal),
-    ("durability", Planted::VoteNotPersisted),
-    ("topology", Planted::RetiredBeforeDrained),
-    ("placement", Planted::RepairIgnoresZones),
-    ("standby", Planted::TimeFromRoundTwo),
-    ("damage", Planted::RefusalLeavesNote),
-    ("keyspaces", Planted::DeletionMissed),
-    ("liveness", Planted::RoomNeverNoticed),
-    ("crash", Planted::LateReplyPanics),
-    ("determinism", Planted::SeedOfTheProcess),
-];
-
-/// Every family of invariants is needed: without it, a bug goes unnoticed.
-#[test]
-fn no_family_is_idle() {
-    let mut families: Vec<&str> = FAMILIES.iter().map(|(family, _)| *family).collect();
-    for (family, bug) in ALONE {
-        let (seed, _) = catch(bug);
-        let found = ablate(bug, 0..seed + 1).expect("there is such a scenario");
-        assert_eq!(found, [family], "{bug:?} in seeds up to {seed}");
-        families.retain(|known| *known != family);
-    }
-    assert!(families.is_empty(), "no bug proves that these are needed: {families:?}");
 }
 
 /// Compares the planner's predictions with nodes that have a bug. Returns the first difference.
