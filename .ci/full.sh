@@ -32,10 +32,12 @@ step_sim_regions() {
     simulate swarm/swarm_regions.toml 0..300
 }
 
-step sim_others computes 40 "equal traces of equal seeds, slow scenarios, and nine nodes" simulator
+step sim_others computes 40 "equal traces of equal seeds, slow scenarios, two rare marks, and nine nodes" simulator
 step_sim_others() {
     target/ci/release/sim --seeds 0..8 --meta
     simulate slow 0..10
+    simulate fast/early_acks.toml 0..40 --require-marks verify/sim/marks/early_acks.txt
+    simulate fast/short_log_files.toml 0..100 --require-marks verify/sim/marks/short_log_files.txt
     simulate growth/nine_nodes.toml 0..4
 }
 
