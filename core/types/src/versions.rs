@@ -38,6 +38,7 @@ pub const RELEASES: &[Release] = &[
     Release { name: "0.3.0", commit: "2b346ad", version: 8 },
     Release { name: "0.4.0", commit: "99f4c56", version: 9 },
     Release { name: "0.5.0", commit: "6f5165ea", version: 10 },
+    Release { name: "0.6.0", commit: "619eb0af", version: 11 },
 ];
 
 macro_rules! features {
