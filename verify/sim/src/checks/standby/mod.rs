@@ -1,5 +1,6 @@
 //! The checks of the standby side. Each recorded cut is checked at once, since few cuts meet a promotion.
 
+mod old_disks;
 mod promotion;
 
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use raft_group::RaftGroup;
 use stream::Change;
 use types::{GroupId, NodeId, Role};
 
-use self::promotion::CommittedWrite;
+use self::old_disks::CommittedWrite;
 use crate::{
     checks::{invariants::CheckOutcome, past::AppliedCommand},
     world::{
