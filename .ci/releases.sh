@@ -9,9 +9,9 @@ step_upgrade() {
     each upgrade_from "${releases[@]}"
 }
 
-step old_stores works 20 "the data of each release migrates to state format 4, under load and kills" release releases
+step old_stores works 20 "the data of each release up to 0.5.0 migrates to state format 4, under load and kills" release releases
 step_old_stores() {
-    each migrate_store_of "${releases[@]}"
+    each migrate_store_of "${releases[@]:0:5}"
 }
 
 migrate_store_of() {

@@ -204,8 +204,9 @@ impl World {
             false => Trace::new(options.keep_trace, looked_for),
         };
         trace.line(0, format_args!("seed {seed} {plan:?}"));
-        // The shared keyspace needs the formats of the last release.
-        let last = versions::RELEASES.last().filter(|_| plan.swarm.is_some()).map(|release| release.version);
+        // The shared keyspace needs recent formats, and an upgrade needs a version to raise.
+        let last = versions::RELEASES.iter().rfind(|release| release.version < versions::NEWEST);
+        let last = last.filter(|_| plan.swarm.is_some()).map(|release| release.version);
         let older =
             plan.faults.contains(&Fault::Release).then(|| last.unwrap_or_else(|| releases::draw_older(seed)));
         if let Some(version) = older {
