@@ -76,6 +76,12 @@ impl<'a> Goal<'a> {
         self.placement.map_or(0, |_| self.voters().count().min(self.topology.standby_side().count()))
     }
 
+    /// Number of standby nodes whose loss leaves a copy of everything that a majority of the standby replicas has
+    /// stored. The surplus replica of a move does not count, since older cuts were stored without it.
+    pub fn spare_standby_nodes(self) -> usize {
+        (if self.is_placed() { self.standby_nodes_wanted() } else { self.standby_nodes().count() }) / 2
+    }
+
     /// Whether a replica belongs on a node.
     pub fn has_node(self, node: NodeId) -> bool {
         self.on(node).is_some()

@@ -3,8 +3,8 @@
 //! Once a second, the leader of the meta group takes a [cut](crate::cuts::standby) of each Raft keyspace. It records the
 //! cuts that the standby side has stored. Once that side has the record too, the leader states their time.
 //!
-//! Guarantee G-STANDBY-TIME: a promotion keeps every write that was committed before the stated time, if a majority of
-//! the standby nodes survives, and a majority of each shard's standby replicas.
+//! Guarantee G-STANDBY-TIME: a promotion keeps every write that was committed before the stated time, if as many standby
+//! nodes survive as the status demands. They include one of every majority of each shard's standby replicas.
 
 use std::collections::BTreeSet;
 

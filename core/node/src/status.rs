@@ -97,9 +97,14 @@ pub struct StandbyStatus {
     pub time_ms: Option<u64>,
     /// The age of that time.
     pub lag_ms: Option<u64>,
+    /// The time holds for a promotion of any set with so many of the standby nodes.
+    pub nodes_needed: usize,
+    /// The standby nodes that still make their first copy. No time is stated meanwhile.
+    pub joining: Vec<NodeId>,
     /// The keyspace with the oldest cut, or without any.
     pub slowest: Option<String>,
     /// The keyspaces with several shards that have no cut, or of which this node has stored entries beyond the cut.
+    /// During a switch, no recovery uses the cuts.
     pub partial: Vec<String>,
     /// The Paxos and leaderless keyspaces, which standby nodes do not copy.
     pub uncopied: Vec<String>,

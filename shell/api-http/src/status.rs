@@ -88,8 +88,17 @@ async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem
 
 /// This node's view of the standby side.
 pub(super) fn standby(status: &NodeStatus) -> Option<api::StandbyStatus> {
-    let node::StandbyStatus { nodes, is_switching, time_ms, lag_ms, slowest, partial, uncopied } =
-        status.standby.clone()?;
+    let node::StandbyStatus {
+        nodes,
+        is_switching,
+        time_ms,
+        lag_ms,
+        nodes_needed,
+        joining,
+        slowest,
+        partial,
+        uncopied,
+    } = status.standby.clone()?;
     let from_standby = nodes.contains(&status.node);
     let nodes = nodes.into_iter().map(|node| node.0).collect();
     Some(api::StandbyStatus {
@@ -97,6 +106,8 @@ pub(super) fn standby(status: &NodeStatus) -> Option<api::StandbyStatus> {
         switching: is_switching,
         time_ms,
         lag_ms,
+        nodes_needed: Some(nodes_needed as u64),
+        joining: joining.into_iter().map(|node| node.0).collect(),
         slowest,
         partial,
         from_standby,

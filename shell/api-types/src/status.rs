@@ -123,6 +123,13 @@ pub struct StandbyStatus {
     pub time_ms: Option<u64>,
     /// Age of `time_ms`, in milliseconds; null without that time.
     pub lag_ms: Option<u64>,
+    /// `time_ms` holds for a promotion of any set with so many of the standby nodes. A smaller set has only the time
+    /// of its own plan. Null from nodes before 0.7.0.
+    #[serde(default)]
+    pub nodes_needed: Option<u64>,
+    /// The standby nodes that still make their first copy. `time_ms` is null meanwhile.
+    #[serde(default)]
+    pub joining: Vec<u64>,
     /// The keyspace whose copy is the oldest; null without Raft keyspaces.
     pub slowest: Option<String>,
     /// The keyspaces in which a promotion could keep a part of a transaction. In a node's status, only a standby node

@@ -36,7 +36,10 @@ pub fn merged(views: &[(&Status, Option<StandbyStatus>)]) -> Option<StandbyStatu
 /// The writes that the standby side has, as one line.
 pub fn summary(standby: &StandbyStatus) -> String {
     let mut parts = vec![copied(standby).unwrap_or_else(|| "no complete copy yet".to_owned())];
-    if let Some(name) = standby.slowest.as_ref().filter(|_| standby.time_ms.is_none() || lags(standby)) {
+    if !standby.joining.is_empty() {
+        parts.push(format!("waiting for the first copy of {}", words::nodes(&standby.joining)));
+    } else if let Some(name) = standby.slowest.as_ref().filter(|_| standby.time_ms.is_none() || lags(standby))
+    {
         parts.push(format!("keyspace {name} is the slowest"));
     }
     if !standby.uncopied.is_empty() {
@@ -45,7 +48,16 @@ pub fn summary(standby: &StandbyStatus) -> String {
     if standby.switching {
         parts.push("a switch is under way".to_owned());
     }
+    let needed = nodes_needed(standby);
+    if standby.time_ms.is_some() && needed > 1 {
+        parts.push(format!("the time needs {needed} of the {} standby nodes", standby.nodes.len()));
+    }
     parts.join("; ")
+}
+
+/// Number of standby nodes with which a promotion keeps the stated time. Release 0.6.0 promises it for a majority.
+fn nodes_needed(standby: &StandbyStatus) -> usize {
+    standby.nodes_needed.map_or(standby.nodes.len() / 2 + 1, |needed| needed as usize)
 }
 
 /// The stated time with its age, and the state of the transactions; `None` without a time.
@@ -126,20 +138,24 @@ pub(crate) fn promotion(
     if survivors.is_empty() {
         return vec!["No standby node remains, so no promotion is possible.".to_owned()];
     }
-    let survivors_in_words = words::nodes(&survivors);
+    if standby.switching {
+        return vec![format!(
+            "A switch is under way, so only the plan of {} can state what a recovery keeps.",
+            recover_command(down, "")
+        )];
+    }
+    let (survivors_in_words, needed) = (words::nodes(&survivors), nodes_needed(standby));
+    let possible = format!("A promotion of the standby {survivors_in_words} is possible");
     let mut says = vec![match copied(standby) {
-        Some(copied) => {
-            format!("A promotion of the standby {survivors_in_words} is possible. It keeps {copied}.")
-        }
+        Some(copied) if survivors.len() >= needed => format!("{possible}. It keeps {copied}."),
+        Some(_) => format!(
+            "{possible}, but can lose any write: the stated time needs {needed} standby nodes. Its plan states its \
+             own time."
+        ),
         None => format!(
             "The standby side has no complete copy yet, so a promotion of {survivors_in_words} can lose any write."
         ),
     }];
-    if standby.time_ms.is_some() && 2 * survivors.len() <= standby.nodes.len() {
-        says.push(
-            "No majority of the standby nodes remains, so earlier writes can be missing too.".to_owned(),
-        );
-    }
     let mut flags = " --accept-data-loss".to_owned();
     if !standby.partial.is_empty() {
         flags += " --accept-partial";

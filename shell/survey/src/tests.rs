@@ -69,7 +69,7 @@ fn silent_nodes_and_links_reduce_the_tolerance() {
 fn side(fields: Value) -> StandbyStatus {
     let base = json!({
         "nodes": [3, 4], "switching": false, "time_ms": 43_421_250, "lag_ms": 1_400, "slowest": "shop", "partial": [],
-        "from_standby": true, "uncopied": [],
+        "from_standby": true, "uncopied": [], "nodes_needed": 1,
     });
     serde_json::from_value(merged(base, fields)).unwrap()
 }
@@ -113,8 +113,24 @@ fn a_promotion_is_offered_once_the_voters_have_no_majority() {
     assert!(says(&[0, 3, 4]).is_empty());
     assert!(says(&[0, 1, 2])[2].contains("--lost 0,1,2 --accept-data-loss --accept-empty`"));
     assert!(says(&[0, 1])[3].starts_with("Stop node 2 first"));
-    assert!(says(&[0, 1, 2, 3])[1].starts_with("No majority of the standby nodes"));
     assert_eq!(says(&[0, 1, 2, 3, 4]).len(), 1);
+}
+
+#[test]
+fn the_time_is_promised_only_to_enough_standby_nodes() {
+    let first = |fields: Value, down: &[u64]| {
+        let side = side(merged(json!({ "nodes": [3, 4, 5, 6, 7], "nodes_needed": 4 }), fields));
+        let down = [0, 1, 2].iter().chain(down).copied().collect();
+        (standby::summary(&side), standby::promotion(&side, &[0, 1, 2].into(), &down).remove(0))
+    };
+    let (summary, enough) = first(json!({}), &[3]);
+    assert!(summary.ends_with("; the time needs 4 of the 5 standby nodes"), "{summary}");
+    assert!(enough.contains("It keeps every write"), "{enough}");
+    assert!(first(json!({}), &[3, 4]).1.contains("can lose any write: the stated time needs 4"));
+    assert!(first(json!({ "nodes_needed": null }), &[3, 4, 5]).1.contains("the stated time needs 3"));
+    assert!(first(json!({ "switching": true }), &[]).1.starts_with("A switch is under way, so only"));
+    let (summary, _) = first(json!({ "time_ms": null, "lag_ms": null, "joining": [3, 4] }), &[]);
+    assert_eq!(summary, "no complete copy yet; waiting for the first copy of nodes 3, 4");
 }
 
 #[test]

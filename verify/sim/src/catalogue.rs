@@ -249,6 +249,8 @@ pub fn search(bug: Planted) -> Search {
             Worlds("standby_transfers")
         }
         Planted::MarkerPassesPause => Worlds("standby_streams"),
+        Planted::TimeNeedsNoMajority => Worlds("standby_straggler"),
+        Planted::EarlierLifeReturns => Worlds("standby_sequences"),
         Planted::CheckpointBeyondCutAccepted => Worlds("standby_backlog"),
         Planted::LossesOmitRecords => Worlds("standby_promotion"),
         Planted::DemotedBeforeDrained => Worlds("standby_switch_degrade"),

@@ -58,7 +58,12 @@ impl Node {
 
     /// The time before which the standby side has every write, as far as this node knows.
     pub(super) fn standby_time_ms(&self) -> Option<u64> {
-        let side = Vec::from_iter(self.directory.topology().standby_side());
+        let topology = self.directory.topology();
+        // A promotion accepts joining nodes too, which may be a majority and have nothing.
+        if topology.joining_standby().next().is_some() {
+            return None;
+        }
+        let side = Vec::from_iter(topology.standby_side());
         // A read error stops the node at its next tick.
         let Statement { time_ms, disks } = Statement::read(self.disk.store()).ok().flatten()?;
         // A reshard that did not wait for the standby side has erased the older copy.
@@ -80,14 +85,23 @@ impl Node {
             let index = self.disk.store().checkpointed(group).applied_index;
             self.waits_for_cuts(group) && cuts.position(group).is_none_or(|cut| cut.index < index)
         };
+        let is_switching = topology.is_switching();
         let partial = served().filter(|(_, own, cut)| {
-            own.contract.shards > 1 && (cut.is_none() || own.groups().any(is_beyond))
+            own.contract.shards > 1 && (is_switching || cut.is_none() || own.groups().any(is_beyond))
+        });
+        let groups = served().flat_map(|(_, own, _)| own.groups()).chain([GroupId::META]);
+        let spare = groups.map(|group| self.directory.goal(group).spare_standby_nodes()).min().unwrap_or(0);
+        types::planted!(let spare = match types::Planted::TimeNeedsNoMajority.is_planted() {
+            true => nodes.len() - 1,
+            false => spare,
         });
         let uncopied = self.directory.iter().filter(|(_, own)| own.contract.replication != Replication::Raft);
         let time_ms = self.standby_time_ms();
         Some(StandbyStatus {
+            nodes_needed: nodes.len() - spare,
+            joining: topology.joining_standby().collect(),
             nodes,
-            is_switching: topology.is_switching(),
+            is_switching,
             time_ms,
             lag_ms: time_ms.map(|time_ms| now.wall_ms.saturating_sub(time_ms)),
             slowest: served()

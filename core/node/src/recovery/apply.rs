@@ -77,6 +77,7 @@ pub fn apply(
             survivor.recover_group(&mut store, group, Some(keyspace))?;
         }
     }
+    super::holders::erase(&mut store, &log, plan, own.node)?;
     survivor.record(&mut store)?;
     // A source defines its group's state. The marks go first, because a repeated call ends early after the checkpoint.
     for (group, _) in plan.raft_groups.iter().filter(|(_, planned)| planned.source == own) {
@@ -93,7 +94,7 @@ pub(super) fn check_plan(plan: &Plan, cluster: &str) -> Result<(), RecoveryError
     if plan.format != FORMAT {
         return Err(RecoveryError::Format(plan.format));
     }
-    if super::plan(&plan.inspections, &plan.request)? != *plan {
+    if !plan.follows_from_inputs()? {
         return Err(RecoveryError::Edited("the plan does not follow from its inspections"));
     }
     let planned = &plan.inspections[0].cluster;

@@ -7,7 +7,7 @@
 //! The source of a Raft group is the survivor with the highest last term and index. It applies its whole log, becomes
 //! the only voter, and continues far ahead in term, index and revision. Every other survivor applies only the entries
 //! that it knows to be committed, and is no member until it has the source's snapshot. Groups without a log begin a
-//! [stage](types::topology::Stage) in which the data of all survivors is merged. A placed shard keeps its surviving
+//! [stage](types::topology::Stage) in which the survivors' data is merged (`holders`). A placed shard keeps its surviving
 //! replicas (`placed`), and the placer adds the missing replicas once the nodes run.
 //!
 //! Guarantee G-RECOVERY: a write is kept if any survivor knows that it was committed, unless it follows the cut of a
@@ -22,6 +22,7 @@
 mod apply;
 mod disks;
 mod error;
+mod holders;
 mod inspect;
 mod losses;
 mod marks;

@@ -15,7 +15,8 @@ use types::{
 };
 
 use super::{
-    FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, placed, promotion, risks,
+    FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, holders, placed, promotion,
+    risks,
 };
 use crate::directory::{META_NAME, TERMS_SKIPPED};
 
@@ -32,6 +33,14 @@ const DOUBLINGS_MAX: usize = 10;
 const NUMBER_MAX: u64 = u64::MAX / 4 * 3;
 /// Number of data nodes that become voters if no other node survives.
 const PROMOTED_MAX: usize = 3;
+
+/// The rules by which a plan is made. The plans of earlier releases stay valid, because survivors keep them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PlanRules {
+    /// No copy of a keyspace without a log is erased, and damage does not withdraw the kept time.
+    UpToRelease6,
+    Current,
+}
 
 /// The operator's part of a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +121,9 @@ pub struct KeyspacePlan {
     /// Whether a promotion cannot end the shards at a cut, and so may keep half a transaction.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,
+    /// The survivors that erase their copy of a Paxos or leaderless keyspace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub erased: Vec<NodeId>,
     /// Sentences for the operator.
     pub risks: Vec<String>,
 }
@@ -155,6 +167,12 @@ impl GroupPlan {
 }
 
 impl Plan {
+    /// Whether a release has made this plan from its inspections and its request.
+    pub(super) fn follows_from_inputs(&self) -> Result<bool, RecoveryError> {
+        let by = |rules| plan_by(rules, &self.inspections, &self.request);
+        Ok(by(PlanRules::Current)? == *self || by(PlanRules::UpToRelease6)? == *self)
+    }
+
     /// Revision of the meta group at which the recovery takes effect.
     pub(super) fn revision(&self) -> u64 {
         self.raft_groups[&GroupId::META].revision
@@ -175,6 +193,14 @@ fn inspection_of(inspections: &[Inspection], survivor: Replica) -> &Inspection {
 /// # Errors
 /// If the inputs contradict each other, or if the survivors need no recovery.
 pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, RecoveryError> {
+    plan_by(PlanRules::Current, inspections, request)
+}
+
+fn plan_by(
+    rules: PlanRules,
+    inspections: &[Inspection],
+    request: &PlanRequest,
+) -> Result<Plan, RecoveryError> {
     let mut inspections = inspections.to_vec();
     inspections.sort_by_key(|inspection| inspection.replica);
     check_inputs(&inspections, request)?;
@@ -204,6 +230,7 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
         has_quorum: meta.has_quorum,
         is_empty: !meta.has_quorum && meta.last_index == 0,
         is_partial: false,
+        erased: Vec::new(),
         risks: risks::of_meta(&meta),
     }];
     // Running nodes refuse each removal while the active nodes have no majority, even if no group has promoted them.
@@ -212,7 +239,7 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
     let mut is_needed = is_repeated || !meta.has_quorum || surviving <= active.len() / 2;
     let is_promotion = promotion::is_promotion(&known.topology, &inspections);
     for keyspace in &known.keyspaces {
-        let mut is_partial = false;
+        let (mut is_partial, mut erased) = (false, Vec::new());
         let (has_quorum, is_empty, risks) = if keyspace.contract.replication == Replication::Raft {
             let mut shards: Vec<GroupPlan> =
                 keyspace.groups().map(|group| planner.raft_group(group, keyspace.floors(), known)).collect();
@@ -231,15 +258,15 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
                 risks::of_raft(&keyspace.contract, &shards),
             )
         } else {
-            let (has_quorum, is_empty) = planner.holders(keyspace, &known.topology);
-            // Without its quorum, the meta group may not know the last holders.
-            let has_quorum = has_quorum && meta.has_quorum;
-            (has_quorum, is_empty, risks::of_holders(&keyspace.contract, has_quorum, is_empty))
+            let planned = holders::plan(keyspace, &known.topology, &inspections, meta.has_quorum, rules);
+            let risks = risks::of_holders(&keyspace.contract, &planned);
+            erased = planned.erased;
+            (planned.has_quorum, planned.is_empty, risks)
         };
         is_needed |= !has_quorum && keyspace.contract.replication != Replication::Leaderless;
         is_needed |= planner.blocks_removal(keyspace, known);
         let (name, group) = (keyspace.name.clone(), keyspace.group);
-        keyspaces.push(KeyspacePlan { name, group, has_quorum, is_empty, is_partial, risks });
+        keyspaces.push(KeyspacePlan { name, group, has_quorum, is_empty, is_partial, erased, risks });
     }
     if !is_needed {
         return Err(RecoveryError::HasQuorum);
@@ -250,7 +277,7 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
         BTreeSet::from_iter(dropped.map(|listed| listed.name.clone())).into_iter().collect();
     let (jump, topology) = (planner.jump, planner.topology(known, meta.revision, undone));
     let placements = planner.placements(known, &raft_groups, &topology);
-    let kept_time_ms = promotion::kept_time_ms(known, &raft_groups).filter(|_| is_promotion);
+    let kept_time_ms = promotion::kept_time_ms(known, &raft_groups, rules).filter(|_| is_promotion);
     let request = request.clone();
     Ok(Plan {
         format: FORMAT,
@@ -506,21 +533,6 @@ impl<'a> Planner<'a> {
             }
         }
         after
-    }
-
-    /// For a keyspace without a log: whether the survivors are a quorum of each shard, and whether a shard has no
-    /// survivor.
-    fn holders(&self, keyspace: &KeyspaceSummary, topology: &Topology) -> (bool, bool) {
-        let (mut has_quorum, mut is_empty) = (true, false);
-        let KeyspaceSummary { name, contract, fixed_replicas, .. } = keyspace;
-        let survivors = || self.inspections.iter().map(|found| found.replica);
-        let intact = survivors().filter(|own| self.is_intact(*own)).map(|own| own.node).collect();
-        for group in keyspace.groups() {
-            let shard = topology.shard_replicas(name, group, *contract, *fixed_replicas, None);
-            has_quorum &= shard.judge(&[], &intact).spare_nodes.is_some();
-            is_empty |= !survivors().any(|own| topology.has_held(group, *fixed_replicas, own));
-        }
-        (has_quorum, is_empty)
     }
 
     /// The topology in which each survivor is a voter or a data node, whatever change was under way. The lost nodes may

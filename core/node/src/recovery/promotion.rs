@@ -11,7 +11,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use types::{GroupId, Topology, contract::Replication, shard::split_successor};
 
-use super::{GroupInspection, GroupPlan, Inspection, KeyspaceSummary};
+use super::{GroupInspection, GroupPlan, Inspection, KeyspaceSummary, plan::PlanRules};
 use crate::api::cuts::ShardPosition;
 
 /// Whether these survivors of a topology have standby nodes, and no voter.
@@ -64,9 +64,15 @@ pub(super) fn at_cut(
     keyspace.groups().zip(whole).map(end_at_cut).collect()
 }
 
-/// The time before which these plans keep every committed write; `None` if the survivors lack a part of the cuts.
-pub(super) fn kept_time_ms(known: &Inspection, planned: &BTreeMap<GroupId, GroupPlan>) -> Option<u64> {
-    let cuts = known.cuts.as_ref()?;
+/// The time before which these plans keep every committed write; `None` if the survivors lack a part of the cuts, or
+/// if a source is damaged.
+pub(super) fn kept_time_ms(
+    known: &Inspection,
+    planned: &BTreeMap<GroupId, GroupPlan>,
+    rules: PlanRules,
+) -> Option<u64> {
+    let is_damaged = planned.values().any(|group| group.differs || group.missing_bytes > 0);
+    let cuts = known.cuts.as_ref().filter(|_| !is_damaged || rules == PlanRules::UpToRelease6)?;
     let has_cut = |keyspace: &KeyspaceSummary| {
         keyspace.groups().all(|group| match cuts.position(group) {
             Some(cut) => (planned[&group].last_term, planned[&group].last_index) >= (cut.term, cut.index),

@@ -3,7 +3,7 @@
 
 use types::{Contract, contract::Replication};
 
-use super::GroupPlan;
+use super::{GroupPlan, holders::HolderPlan, name_nodes};
 
 const SINGLE_COPY: &str = "the contract allows writes that are on a single disk, and these may be lost";
 const RENUMBERED: &str = "the keys, locks and records of these entries get new revisions, tokens and offsets, and the \
@@ -77,9 +77,17 @@ fn of_shard(shard: &GroupPlan) -> Vec<String> {
 }
 
 /// The risks of a Paxos or leaderless keyspace.
-pub(super) fn of_holders(contract: &Contract, has_quorum: bool, is_empty: bool) -> Vec<String> {
+pub(super) fn of_holders(contract: &Contract, planned: &HolderPlan) -> Vec<String> {
+    let HolderPlan { has_quorum, is_empty, former_holders, .. } = planned;
     let mut risks = Vec::new();
-    if is_empty {
+    if !former_holders.is_empty() {
+        risks.push(format!(
+            "the data that a switch has left on {} may be outdated, and is erased; `quorate backup --data-dir` saves \
+             it from a copy of the directory",
+            name_nodes(former_holders)
+        ));
+    }
+    if *is_empty {
         risks.push("no survivor holds one of the shards, so all its writes are lost".to_owned());
     }
     if contract.replication == Replication::Leaderless || !has_quorum {

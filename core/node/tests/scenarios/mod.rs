@@ -36,6 +36,7 @@ mod placer;
 mod preferred_leaders;
 mod program_data;
 mod programs;
+mod promotions;
 mod read_leases;
 mod recovery;
 mod reshards;

@@ -67,11 +67,11 @@ impl Disks {
             .expect("it is a plan"))
     }
 
-    fn apply(&self, node: NodeId, plan: &Plan) -> Result<ApplyOutcome, RecoveryError> {
+    pub fn apply(&self, node: NodeId, plan: &Plan) -> Result<ApplyOutcome, RecoveryError> {
         recovery::apply(self.open(node), plan, &mut |_| {})
     }
 
-    fn start(&self, cluster: &mut Cluster, nodes: &[NodeId]) {
+    pub fn start(&self, cluster: &mut Cluster, nodes: &[NodeId]) {
         cluster.cut.clear();
         nodes.iter().for_each(|node| cluster.boot(*node, self.0[node].clone()));
         cluster.run_ms(10_000);

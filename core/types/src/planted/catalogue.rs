@@ -520,6 +520,10 @@ catalogue! {
     ForgetPassesPause,
     /// The ends and markers of Kafka's transactions pass the pause of a cut.
     MarkerPassesPause,
+    /// The status states its time for any set of standby nodes.
+    TimeNeedsNoMajority,
+    /// A promotion keeps the Paxos and leaderless rows that its nodes have from before a switch.
+    EarlierLifeReturns,
     /// A promotion takes a shard from a survivor whose checkpoint is beyond the cut.
     CheckpointBeyondCutAccepted,
     /// A switch makes a standby node of a voter that has not handed over its data.

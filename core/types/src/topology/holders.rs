@@ -148,6 +148,15 @@ impl Topology {
         self.holders_by_stage(group, fixed_replicas).iter().any(|holders| holders.contains(&replica))
     }
 
+    /// Whether a switch moves a group back to a replica that has held it before, and that move has not ended.
+    pub fn returns_by_switch(&self, group: GroupId, replica: Replica) -> bool {
+        let earlier = &self.stages[self.first_stage_of(group)..self.stages.len() - 1];
+        self.is_switching()
+            && self.is_moving
+            && self.last_stage().contains(&replica)
+            && earlier.iter().any(|stage| stage.replicas.contains(&replica))
+    }
+
     /// Whether a bound node keeps a copy of a leaderless group. Learners copy the groups that are on every active node,
     /// so that no quorum waits for the copy after their promotion.
     pub fn has_copy(&self, group: GroupId, fixed_replicas: Option<u32>, replica: Replica) -> bool {

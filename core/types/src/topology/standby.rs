@@ -61,6 +61,11 @@ impl Topology {
         nodes.map(|(node, record)| Replica { node: *node, id: record.replica })
     }
 
+    /// The standby nodes that still make their first copy, sorted.
+    pub fn joining_standby(&self) -> impl Iterator<Item = NodeId> {
+        self.in_state(NodeState::Learner).map(|disk| disk.node).filter(|node| self.is_standby(*node))
+    }
+
     /// Whether a switch has begun, and has not ended.
     pub fn is_switching(&self) -> bool {
         self.nodes.values().any(NodeRecord::is_demoted)

@@ -106,9 +106,12 @@ fn print_promotion(plan: &Plan) {
         }
         None => tell!("  no time can be stated before which it keeps every write: the copy is incomplete"),
     }
+    tell!(
+        "  this plan decides, since the time in `quorate status` does not hold for every set of standby nodes"
+    );
     let is_copied = |keyspace: &KeyspacePlan| plan.raft_groups.contains_key(&keyspace.group);
     if let Some(uncopied) = names(plan, |keyspace| !is_copied(keyspace)) {
-        tell!("  without a standby copy, so none of their writes is promised: {uncopied}");
+        tell!("  without a standby copy, so they become empty: {uncopied}");
     }
     if let Some(whole) = names(plan, |keyspace| is_copied(keyspace) && !keyspace.is_partial) {
         tell!("  with whole transactions: {whole}");

@@ -172,7 +172,10 @@ mod tests {
             assert_eq!(is_drawn, exclusion(*one, *other).is_none(), "{one} and {other}");
         }
         for features in seeds {
-            assert_eq!(draw(&Swarm { features: features.clone(), exact: true }, &all, 0), features);
+            assert_eq!(
+                draw(&Swarm { features: features.clone(), exact: true, ..Swarm::default() }, &all, 0),
+                features
+            );
         }
     }
 }

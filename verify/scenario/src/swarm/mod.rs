@@ -21,6 +21,8 @@ pub struct Swarm {
     pub features: BTreeSet<Feature>,
     /// Whether the seeds draw no further features.
     pub exact: bool,
+    /// Number of promotions that may follow the first, each after a failback. The faults last longer for each.
+    pub further_promotions: u8,
 }
 
 impl Swarm {
@@ -84,6 +86,10 @@ impl Swarm {
     /// Returns the table as it is written in a scenario file.
     pub fn to_toml(&self) -> String {
         let names = Vec::from_iter(self.features.iter().map(|feature| feature.name()));
-        format!("[swarm]\nfeatures = {names:?}\nexact = {}\n", self.exact)
+        let further = match self.further_promotions {
+            0 => String::new(),
+            count => format!("further_promotions = {count}\n"),
+        };
+        format!("[swarm]\nfeatures = {names:?}\nexact = {}\n{further}", self.exact)
     }
 }

@@ -359,6 +359,9 @@ families! {
         /// Each recorded cut is on a standby node's disk, and has every entry from before its time. A promotion keeps
         /// every entry from before the time that the status or the plan states.
         stated_time_holds,
+        /// A promotion empties each keyspace of which a status has stated no copy, and no key returns there. It keeps the
+        /// transactions whole where its nodes have stated that.
+        promotion_does_as_stated,
         /// A cut with a transaction's decision, or a later step, has every entry that was committed before that step.
         cuts_have_their_causes,
         /// The list of a lost disk has each key and record of that disk whose committed entry is lost.

@@ -75,7 +75,7 @@ impl World {
 
     /// Recovers the cluster from all intact disks. If the recovery refers back to a refused removal, the moves never end.
     pub(crate) fn recover_as_advised(&mut self) -> Result<(), Violation> {
-        self.recover_from(self.intact_members(), None)
+        self.recover_from(self.intact_members())
     }
 
     /// Checks a quorum read of a set against the marks that a quorum had acknowledged.

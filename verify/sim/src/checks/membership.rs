@@ -31,7 +31,7 @@ pub struct Membership {
     /// Every topology, with the time at which a node first followed it.
     topologies: Vec<(u64, Arc<Topology>)>,
     groups: BTreeMap<GroupId, GroupMembers>,
-    /// The index at which each group continues after a recovery.
+    /// The index at which each group continues after the last recovery.
     jumps: Option<BTreeMap<GroupId, u64>>,
     /// The meta group's revision at that recovery. Groups that are created later have no jump.
     recovered_revision: u64,
@@ -106,7 +106,7 @@ impl Membership {
             [NodeState::Learner, NodeState::Data, NodeState::Active, NodeState::Leaving, NodeState::Lost];
         let rank = |state: NodeState| order.iter().position(|known| *known == state);
         // A recovery makes every survivor active.
-        let is_recovery = self.jumps.is_some() && !before.stages.iter().any(|stage| stage.is_recovery);
+        let is_recovery = recoveries_in(&topology) > recoveries_in(&before);
         for (node, record) in &topology.nodes {
             let is_in_order = match before.nodes.get(node).filter(|known| known.replica == record.replica) {
                 Some(known) => {
@@ -160,6 +160,16 @@ impl Membership {
             let voters = placed.map_or(stage, |members| &members.voters);
             place.insert(GroupMembers::above(Members::first(voters.to_vec())));
         }
+        self.first_index(group)
+    }
+
+    /// Returns the number of recoveries.
+    pub fn recoveries(&self) -> u64 {
+        recoveries_in(self.newest())
+    }
+
+    /// Returns the index below which a group's entries are from before the last recovery.
+    pub fn first_index(&self, group: GroupId) -> u64 {
         let jumps = self.jumps.as_ref().filter(|_| group.create_revision() <= self.recovered_revision);
         jumps.map_or(0, |jumps| jumps.get(&group).copied().unwrap_or(u64::MAX))
     }
@@ -317,6 +327,10 @@ impl Membership {
             self.topologies().rev().take_while(move |topology| topology.generation() + 2 >= at_arrival);
         recent.map(move |topology| topology.holders(group, None))
     }
+}
+
+fn recoveries_in(topology: &Topology) -> u64 {
+    topology.stages.iter().filter(|stage| stage.is_recovery).count() as u64
 }
 
 fn is_on_quorum(hosts: &[Host], members: &Members, entry: EntryPlace) -> bool {

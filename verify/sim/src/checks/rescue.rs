@@ -75,7 +75,7 @@ impl World {
             Some((node, _)) => self.intact_members().into_iter().filter(|member| *member == node).collect(),
             None => self.draw_survivors(),
         };
-        self.recover_from(survivors, None)
+        self.recover_from(survivors)
     }
 
     /// Cuts the power of all machines.
@@ -86,13 +86,9 @@ impl World {
     }
 
     /// Stops all nodes, and recovers the cluster from these nodes. If they need no recovery, all nodes start again.
-    /// A promotion must keep the writes from before `stated_ms`.
-    pub(super) fn recover_from(
-        &mut self,
-        mut survivors: Vec<NodeId>,
-        stated_ms: Option<u64>,
-    ) -> Result<(), Violation> {
+    pub(super) fn recover_from(&mut self, mut survivors: Vec<NodeId>) -> Result<(), Violation> {
         let machines: Vec<NodeId> = (0..self.machines()).map(NodeId).collect();
+        let stated = self.stated_copies();
         self.stop_all();
         let Some(plan) = self.plan_recovery(&mut survivors)? else {
             machines.into_iter().for_each(|node| self.start_later(node, 100 * MS));
@@ -104,7 +100,7 @@ impl World {
         for (group, planned) in &plan.raft_groups {
             self.check_plan(*group, planned, &self.sources(*group, &plan)).unless_left_out()?;
         }
-        self.check_losses(&plan, stated_ms)?;
+        self.check_losses(&plan, &stated)?;
         let has_paxos = plan.keyspaces.iter().any(|keyspace| keyspace.name == paxos::NAME);
         let (requests, kept) =
             (if has_paxos { self.paxos_writes() } else { VecDeque::new() }, self.kept_state(&plan));
@@ -202,7 +198,11 @@ impl World {
         let is_kept = |index: &u64| {
             self.oracle.committed_term(group, *index).is_some_and(|term| log.holds(group, *index, term))
         };
-        (1..=planned.last_index).rev().find(is_kept).unwrap_or(0)
+        // No entry lies in the gap of an earlier recovery.
+        let first =
+            Some(self.oracle.membership.first_index(group)).filter(|first| *first <= planned.last_index);
+        let first = first.unwrap_or(0);
+        (first + 1..=planned.last_index).rev().find(is_kept).unwrap_or(first)
     }
 
     /// Returns the survivors, except those that rightly erase their replica of a group.

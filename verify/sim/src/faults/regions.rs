@@ -44,8 +44,11 @@ impl World {
             Fault::SwitchSides => self.switch_sides(side),
             Fault::RegionLoss => {
                 let has_cuts = self.standby.cuts_seen >= 2 || self.dice.chance(30);
-                let may_happen = has_cuts && !side.is_empty() && !self.operators.has_lost_disks;
-                let is_due = may_happen && self.dice.chance(400) && self.may_destroy();
+                let recoveries = self.oracle.membership.recoveries();
+                let may_repeat = (1..=self.plan.further_promotions()).contains(&recoveries);
+                let may_happen =
+                    has_cuts && !side.is_empty() && (!self.operators.has_lost_disks || may_repeat);
+                let is_due = may_happen && (may_repeat || self.dice.chance(400)) && self.may_destroy();
                 self.operators.doom = is_due.then_some(kind).or(self.operators.doom);
                 is_due
             }
@@ -76,14 +79,21 @@ impl World {
         let concerns_sides = |step: &TopologyChange| {
             matches!(step, TopologyChange::AddStandby { .. } | TopologyChange::Switch(_))
         };
-        if self.operators.open_steps().any(concerns_sides) || !self.may_destroy() || !self.dice.chance(500) {
+        let awaits_failback = side.is_empty() && self.plan.further_promotions() > 0;
+        if self.operators.open_steps().any(concerns_sides)
+            || !self.may_destroy()
+            || !(awaits_failback || self.dice.chance(500))
+        {
             return false;
         }
         let missing = (STANDBY_NODES as usize).saturating_sub(side.len());
         let added = Vec::from_iter(self.spares().into_iter().take(missing));
         let Some(&target) = side.first().or(added.first()) else { return false };
         let mut steps = Vec::from_iter(added.into_iter().map(|node| self.standby_invitation(node)));
-        steps.push(TopologyChange::Switch(target));
+        // A failback can end without a switch, so that new standby nodes are promoted too.
+        if steps.is_empty() || self.plan.further_promotions() == 0 || self.dice.chance(500) {
+            steps.push(TopologyChange::Switch(target));
+        }
         self.order(steps);
         true
     }

@@ -111,6 +111,11 @@ impl World {
                 restarted.map_err(|error| Violation::crash("store_works", error.to_string()))?;
             }
         }
+        let emptied = plan.keyspaces.iter().filter(|keyspace| keyspace.is_empty);
+        self.shop
+            .emptied_us
+            .borrow_mut()
+            .extend(emptied.map(|keyspace| (keyspace.name.clone(), self.now_us)));
         self.oracle.effects = Effects::default();
         self.shop.on_recovery(kept, self.plan.has(Feature::Rewind));
         self.observe_features(None);

@@ -25,12 +25,16 @@ use crate::{
 const SHARED_SHARDS: u32 = 3;
 /// Usual time until the standby side has its first cut.
 const STANDBY_JOINS_US: u64 = 2 * SECOND;
+/// Usual time of a failback and the switches around it.
+const FAILBACK_US: u64 = 8 * SECOND;
 
 /// The features of a world. Each choice has its own random numbers, so the removal of a feature changes no other.
 #[derive(Clone, Debug)]
 pub struct SwarmPlan {
     /// The features, with their needs.
     pub features: BTreeSet<Feature>,
+    /// Number of promotions that may follow the first.
+    pub further_promotions: u8,
     salt: u64,
 }
 
@@ -56,7 +60,8 @@ pub(crate) fn with_setting(base: Contract, feature: Feature) -> Contract {
 
 impl SwarmPlan {
     pub(crate) fn draw(swarm: &Swarm, salt: u64) -> SwarmPlan {
-        SwarmPlan { features: swarm.draw(&|name| number_of(name, salt)), salt }
+        let features = swarm.draw(&|name| number_of(name, salt));
+        SwarmPlan { features, further_promotions: swarm.further_promotions, salt }
     }
 
     /// Returns the generator of one choice or client.
@@ -148,7 +153,7 @@ impl SwarmPlan {
             plan.limits.snapshot_chunk_bytes = 256 << 10;
         }
         if plan.has(Feature::Standby) {
-            plan.chaos_us += STANDBY_JOINS_US;
+            plan.chaos_us += STANDBY_JOINS_US + plan.further_promotions() * FAILBACK_US;
         }
         if plan.has(Feature::LastingOutage) {
             plan.chaos_us += OUTAGE_US;
@@ -181,6 +186,11 @@ impl SwarmPlan {
 }
 
 impl Plan {
+    /// Returns the number of promotions that may follow the first.
+    pub(crate) fn further_promotions(&self) -> u64 {
+        self.swarm.as_ref().map_or(0, |swarm| swarm.further_promotions.into())
+    }
+
     /// Whether the world is of a swarm, and has a feature.
     pub(crate) fn has(&self, feature: Feature) -> bool {
         self.swarm.as_ref().is_some_and(|swarm| swarm.features.contains(&feature))

@@ -223,7 +223,11 @@ impl Constraints {
             use Feature::{Balanced, HeldKeys, Holders, Producer, Reshard};
             let features =
                 [HeldKeys, Holders, Producer, Reshard].into_iter().chain(plan.replicas().map(|_| Balanced));
-            SwarmPlan::draw(&Swarm { features: features.collect(), exact: true }, dice.next()).install(plan);
+            SwarmPlan::draw(
+                &Swarm { features: features.collect(), exact: true, ..Swarm::default() },
+                dice.next(),
+            )
+            .install(plan);
         }
     }
 

@@ -58,7 +58,11 @@ pub fn shrink(seed: u64, options: &Options, failure: &Failure) -> SmallestFailur
     }
     search.shrunk.faults_before = search.shrunk.faults.len();
     if let Some(swarm) = search.plan().swarm {
-        search.fewer_features(Swarm { features: swarm.features, exact: true });
+        search.fewer_features(Swarm {
+            features: swarm.features,
+            exact: true,
+            further_promotions: swarm.further_promotions,
+        });
         return search.shrunk;
     }
     search.shorten();

@@ -101,6 +101,8 @@ fn bugs_of_the_standby_side_are_caught() {
         (Planted::StandbyPacesWrites, "standby_delays_no_write"),
         (Planted::CutBeforeStored, "stated_time_holds"),
         (Planted::TimeFromRoundTwo, "stated_time_holds"),
+        (Planted::TimeNeedsNoMajority, "stated_time_holds"),
+        (Planted::EarlierLifeReturns, "promotion_does_as_stated"),
         (Planted::ForgetPassesPause, "cuts_have_their_causes"),
         (Planted::MarkerPassesPause, "cuts_have_their_causes"),
         (Planted::CheckpointBeyondCutAccepted, "recovery_loses_only_what_it_says"),

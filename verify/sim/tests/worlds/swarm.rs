@@ -41,7 +41,7 @@ fn seeds_draw_every_possible_feature_and_no_excluded_pair() {
     for seed in 0..500 {
         let features = Swarm::default().draw(&|name| xxh3_64_with_seed(name.as_bytes(), seed));
         seen.extend(features.clone());
-        assert_eq!(Swarm { features, exact: true }.check(), Ok(()), "seed {seed}");
+        assert_eq!(Swarm { features, exact: true, ..Swarm::default() }.check(), Ok(()), "seed {seed}");
     }
     assert_eq!(
         seen,
@@ -70,8 +70,11 @@ fn the_field_reshards_runs_the_shared_keyspace() {
 
 #[test]
 fn a_printed_scenario_replays_and_counts_its_pairs() {
-    let swarm =
-        Swarm { features: [Feature::Holders, Feature::Reshard, Feature::Recovery].into(), exact: true };
+    let swarm = Swarm {
+        features: [Feature::Holders, Feature::Reshard, Feature::Recovery].into(),
+        exact: true,
+        ..Swarm::default()
+    };
     let read = scenario::parse("printed", &format!("about = 'x'\n{}", swarm.to_toml())).expect("it is valid");
     let [printed, original] =
         [Constraints::of(read).expect("it can run"), Constraints::default().with_swarm(swarm)].map(

@@ -2,6 +2,7 @@
 
 mod old_disks;
 mod promotion;
+mod statements;
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,7 @@ pub(crate) struct StandbyChecks {
     /// The proposal of each dependent step, by group, index and term.
     steps_us: BTreeMap<(GroupId, u64, u64), u64>,
     cuts: StandbyCuts,
-    /// Number of rows with a time.
+    /// Number of rows with a time since the last recovery.
     pub cuts_seen: u64,
     /// The time since which each leader has slowed its writes down without a cause.
     pacing_us: BTreeMap<(GroupId, NodeId), u64>,
@@ -130,13 +131,16 @@ impl World {
         let before = self.standby.cuts.revision;
         let followed = self.standby.cuts.follow(meta.rows());
         followed.map_err(|error| Violation::crash("node_goes_on", error.to_string()))?;
-        // The cuts from before a recovery describe logs that have ended.
-        if self.standby.cuts.revision == before || self.operators.has_lost_disks {
+        if self.standby.cuts.revision == before {
             return Ok(());
         }
         self.standby.cuts_seen += u64::from(self.standby.cuts.time_ms.is_some());
         self.counts.add("standby_cuts", self.standby.cuts.keyspaces.len() as u64);
-        for (first, cut) in &self.standby.cuts.keyspaces {
+        // The cuts from before a recovery describe logs that have ended.
+        let is_current = |(first, cut): &(&GroupId, &KeyspaceCut)| {
+            cut.shards[0].index >= self.oracle.membership.first_index(**first)
+        };
+        for (first, cut) in self.standby.cuts.keyspaces.iter().filter(is_current) {
             self.check_cut_time(*first, cut).unless_left_out()?;
             self.check_cut_causes(*first, cut).unless_left_out()?;
         }

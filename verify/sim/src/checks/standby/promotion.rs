@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 
 use node::recovery::Plan;
 use scenario::swarm::Feature;
-use types::{GroupId, NodeId, shard::split_successor};
+use types::{GroupId, NodeId};
 
-use crate::{
-    checks::invariants::CheckOutcome,
-    world::{World, failure::Violation},
-};
+use super::statements::StatedCopy;
+use crate::world::{World, failure::Violation};
+
+/// Lag in the meta group with which a standby node lacks a whole cut: the rows of that cut and of its statement.
+const STRAGGLER_LAG_ENTRIES: u64 = 2;
 
 impl World {
-    /// Recovers the cluster from its standby side, which sometimes lacks a disk too. During a switch, either side
-    /// may survive.
+    /// Recovers the cluster from its standby side, which sometimes lacks a disk too, or has only a lagging disk. During
+    /// a switch, either side may survive.
     pub(crate) fn lose_region(&mut self) -> Result<(), Violation> {
         let (side, mut survivors) = (self.standby_nodes(), self.intact_members());
         if !self.may_destroy() {
@@ -21,12 +22,15 @@ impl World {
         }
         let loses_demoted = self.oracle.membership.newest().is_switching() && self.operators.dice.chance(500);
         survivors.retain(|node| side.contains(node) != loses_demoted);
-        if survivors.len() > 1 && self.operators.dice.chance(300) {
+        let stored = |node: &NodeId| self.hosts[node.0 as usize].durable.last_index(GroupId::META);
+        let newest = survivors.iter().map(stored).max().unwrap_or(0);
+        let straggler = survivors.iter().copied().find(|node| stored(node) + STRAGGLER_LAG_ENTRIES <= newest);
+        if let Some(node) = straggler.filter(|_| self.operators.dice.chance(500)) {
+            survivors = vec![node];
+        } else if survivors.len() > 1 && self.operators.dice.chance(300) {
             survivors.remove(self.operators.dice.below(survivors.len() as u64) as usize);
         }
-        // The stated time relies on a majority of each shard's standby replicas.
-        let stated_ms = self.stated_ms().filter(|_| survivors == side);
-        self.recover_from(survivors, stated_ms)
+        self.recover_from(survivors)
     }
 
     /// Records a recovery from one side during a switch. The recovery ends the switch, so no later look sees both.
@@ -39,37 +43,17 @@ impl World {
         }
     }
 
-    /// Returns the latest time that the status of a running node states.
-    fn stated_ms(&self) -> Option<u64> {
-        let stated = self.hosts.iter().filter_map(|host| {
-            host.troubles.look(true);
-            let status = host.process.as_ref().map(|process| process.node.status(self.now(host.id)));
-            host.troubles.look(false);
-            status?.standby?.time_ms
-        });
-        stated.max()
-    }
-
-    /// Checks a plan against the stated times, and the lists of the lost disks against the lost writes.
-    pub(crate) fn check_losses(&mut self, plan: &Plan, stated_ms: Option<u64>) -> Result<(), Violation> {
+    /// Checks a plan against the statuses, and the lists of the lost disks against the lost writes.
+    pub(crate) fn check_losses(&mut self, plan: &Plan, stated: &[StatedCopy]) -> Result<(), Violation> {
         if !self.standby.is_on {
             return Ok(());
         }
         self.counts.add("promotions", plan.is_promotion.into());
         self.counts.add("promotions_at_cuts", plan.raft_groups.values().any(|group| group.is_cut).into());
         self.counts.add("promotions_partial", plan.keyspaces.iter().any(|it| it.is_partial).into());
-        let served = plan.keyspaces.iter().filter(|keyspace| split_successor(&keyspace.name).is_none());
-        for keyspace in served.filter(|_| plan.is_promotion) {
-            let is_own = |group: &GroupId| match keyspace.group {
-                GroupId::META => *group == GroupId::META,
-                first => *group != GroupId::META && group.create_revision() == first.create_revision(),
-            };
-            for (group, planned) in plan.raft_groups.iter().filter(|(group, _)| is_own(group)) {
-                for time_ms in stated_ms.into_iter().chain(plan.kept_time_ms) {
-                    self.check_time(time_ms, *group, self.kept_index(*group, planned)).unless_left_out()?;
-                }
-            }
-        }
+        self.counts.add("promotions_repeated", (plan.is_promotion && self.operators.has_lost_disks).into());
+        self.check_statements(plan, stated)?;
+        self.standby.cuts_seen = 0;
         self.check_old_disks(plan)
     }
 }

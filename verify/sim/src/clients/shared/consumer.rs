@@ -88,7 +88,7 @@ pub(super) async fn run(client: Customer) -> Option<()> {
     }
     appends.check(&client, "the number of records", records);
     // After a recovery, a record with a new offset is delivered again.
-    let is_exact = client.shop.recovery.get().is_none_or(|kept| kept.certain_until_us == kept.at_us);
+    let is_exact = !client.shop.any_recovery(|kept| kept.certain_until_us != kept.at_us);
     loop {
         let (is_idle, counted) =
             (work(&client).await == Some(false), client.read_after(COUNTER, None).await?);

@@ -17,6 +17,7 @@ mod restore;
 mod rewind;
 mod server;
 mod transfer;
+mod uncopied;
 mod users;
 mod watcher;
 
@@ -53,9 +54,13 @@ pub(crate) struct Shop {
     pub is_resharding: Cell<bool>,
     /// Whether the cluster still lacks nodes after its recovery.
     pub is_regrowing: Cell<bool>,
-    /// A world has at most one recovery.
+    /// The last recovery.
     pub recovery: Cell<Option<KeptState>>,
-    /// The recovery and the restores, in the order of their beginnings.
+    /// The earlier recoveries.
+    earlier_recoveries: RefCell<Vec<KeptState>>,
+    /// The time at which a recovery has last emptied each keyspace.
+    pub emptied_us: RefCell<BTreeMap<String, u64>>,
+    /// The recoveries and the restores, in the order of their beginnings.
     eras: RefCell<Vec<KeptState>>,
     /// The time at which the last restore has ended.
     pub restored_us: Cell<Option<u64>>,
@@ -104,12 +109,13 @@ pub(crate) struct Shop {
 impl Shop {
     /// Forgets the facts that a recovery has made uncertain.
     pub fn on_recovery(&self, kept: KeptState, has_rewinds: bool) {
-        self.recovery.set(Some(kept));
+        self.earlier_recoveries.borrow_mut().extend(self.recovery.replace(Some(kept)));
         self.is_regrowing.set(true);
         // The deleted keyspace may return.
         self.recreated.set(0);
         // The recovery may apply a rewind that was never committed.
-        self.is_total_unknown.set(!kept.is_whole && !kept.keeps_transactions || has_rewinds);
+        self.is_total_unknown
+            .update(|is_unknown| is_unknown || !kept.is_whole && !kept.keeps_transactions || has_rewinds);
         if self.is_restoring.get() || self.restored_us.get() >= Some(kept.certain_until_us) {
             self.is_restoring.set(true);
             self.is_disconnected.set(true);
@@ -153,13 +159,17 @@ impl Shop {
 
     /// Whether a recovery may have lost such a write in only some of its shards. A restore keeps transactions whole.
     fn may_have_split(&self, times_us: &Range<u64>) -> bool {
-        self.recovery.get().is_some_and(|kept| !kept.keeps_transactions && kept.may_have_lost(times_us))
+        self.any_recovery(|kept| !kept.keeps_transactions && kept.may_have_lost(times_us))
     }
 
     /// Whether a recovery may have lost the keyspace or its streams.
     fn may_have_lost_all(&self) -> bool {
         let opening_us = 0..self.opened_us.get().unwrap_or(u64::MAX);
-        self.recovery.get().is_some_and(|kept| kept.may_have_lost(&opening_us))
+        self.any_recovery(|kept| kept.may_have_lost(&opening_us))
+    }
+
+    fn any_recovery(&self, holds: impl Fn(&KeptState) -> bool) -> bool {
+        self.earlier_recoveries.borrow().iter().chain(&self.recovery.get()).any(holds)
     }
 }
 
@@ -209,6 +219,13 @@ impl World {
         self.spawn_feature(Feature::PartialBackup, 0, backup::take_partial);
         self.spawn_feature(Feature::Rewind, 0, rewind::run);
         self.spawn_feature(Feature::LastingOutage, 0, liveness::probe_outage);
+        if self.plan.further_promotions() > 0 {
+            for feature in uncopied::FEATURES {
+                self.spawn_customer(&format!("uncopied {feature}"), move |client| {
+                    uncopied::run(client, feature)
+                });
+            }
+        }
     }
 
     fn spawn_feature<F: Future + 'static>(
