@@ -121,11 +121,9 @@ def reshard(operator: Operator, scratch: Path) -> None:
         operator.expect(f"restore {backup} {ORDERS} --replace --without-standby", "restored 1 keyspace")
         wait_until("silent standby nodes", lambda: "silent" in operator.run("placer show"), every=0.2)
         expect_refusal(cluster, 3, "cannot be reached")
-        line = [cluster.binary, "keyspace", "reshard", "orders", "--shards=4", f"--endpoints={cluster.address()}"]
-        waiting = subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        assert any("--without-standby" in said for said in waiting.stdout or ()), "the reshard has not waited"
-    said = waiting.communicate(timeout=120)[0]
-    assert waiting.returncode == 0 and "has 4 shards" in said, said
+        operator.expect("keyspace reshard orders --shards 4", "--without-standby", code=5)
+    wait_for_copy(operator)
+    operator.expect("keyspace reshard orders --shards 4", "has 4 shards")
 
 
 def switch(operator: Operator) -> None:

@@ -21,6 +21,10 @@ pub struct ReshardState {
     pub etcd_connections: u64,
     /// Number of the node's watches that name a shard, or cover an untagged range without `after`.
     pub watches_without_position: u64,
+    /// The reason why the standby nodes cannot store new shards, so that a switch would wait for them in vain; absent if
+    /// the node knows none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby_obstacle: Option<String>,
 }
 
 /// A reshard that has begun.

@@ -167,7 +167,11 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
             Failure::usage("no change is given").next("`quorate keyspace alter --help` shows examples")
         );
     }
-    let found = change(args.connection.client()?.keyspace(&args.name).alter(&given), args.if_version).await?;
+    let client = args.connection.client()?;
+    if given["ack"] == "all" && !args.force {
+        check_all_can_acknowledge(&client, &args.name).await?;
+    }
+    let found = change(client.keyspace(&args.name).alter(&given), args.if_version).await?;
     if json {
         say!("{}", found.json());
         return Ok(());
@@ -184,6 +188,28 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+/// Refuses a change to `ack = all` after which every write would wait for a silent replica.
+async fn check_all_can_acknowledge(client: &quorate::Client, name: &str) -> Result<(), Failure> {
+    // A user may have the right to alter but not to see the replicas. The change itself reports any outage.
+    let Ok(listed) = client.nodes_in_detail(true).read(Read::Eventual).await else { return Ok(()) };
+    let shards = Vec::from_iter(listed.shards.iter().filter(|shard| shard.keyspace == name));
+    let silent = listed.cluster.nodes.iter().filter(|node| !node.reachable).map(|node| node.node);
+    let silent =
+        Vec::from_iter(silent.filter(|node| shards.iter().any(|shard| shard.current.contains(node))));
+    let has_all = async || {
+        let found = client.keyspace(name).describe().read(Read::Eventual).await;
+        found.is_ok_and(|found| found.keyspace.contract.ack.as_deref() == Some("all"))
+    };
+    if silent.is_empty() || has_all().await {
+        return Ok(());
+    }
+    let nodes = words::nodes(&silent);
+    let message = format!(
+        "nothing was changed: with ack = all, the writes of keyspace {name} would wait for the silent {nodes}"
+    );
+    Err(Failure::error(message).next("repair the nodes first, which `quorate status` shows, or pass --force"))
 }
 
 async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {

@@ -83,6 +83,8 @@ pub struct ReshardFacts {
     pub shards: BTreeMap<u32, ShardSize>,
     /// The most idempotency keys of a shard, if this node's configuration limits them.
     pub idempotency_keys_max: Option<u64>,
+    /// The reason why the standby side cannot store the new shards, as far as this node knows.
+    pub standby_obstacle: Option<String>,
 }
 
 /// The data of a replica.

@@ -22,6 +22,7 @@ pub(crate) mod requests;
 pub mod reshard;
 pub(crate) mod scripts;
 pub mod standby;
+mod standby_copy;
 pub mod topology;
 mod view;
 

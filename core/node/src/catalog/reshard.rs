@@ -26,6 +26,7 @@ use super::{
     records::{self, Creation},
     renewals,
     standby::StandbyCuts,
+    standby_copy,
     view::MetaView,
 };
 use crate::{
@@ -56,9 +57,10 @@ pub(super) async fn run(
         let mut draft = Draft::read(meta).await?;
         let answer = match op {
             ReshardOp::Show => {
+                let obstacle = standby_copy::obstacle(&draft.view, name, &facts.placer);
                 let (name, successor) = (name.to_owned(), draft.view.successor_of(name));
                 CatalogAnswer::Reshard(Box::new(
-                    meta.task.read(move |local| facts_of(local, &name, successor)).await,
+                    meta.task.read(move |local| facts_of(local, &name, successor, obstacle)).await,
                 ))
             }
             ReshardOp::Begin(wanted) => {
@@ -132,7 +134,12 @@ fn gets_backup(record: &Row) -> bool {
     records::creation(&record.value).lineage.is_some_and(|it| it.origin.is_none())
 }
 
-fn facts_of(local: &LocalState<'_>, name: &str, successor: Option<(KeyspaceInfo, Row)>) -> ReshardFacts {
+fn facts_of(
+    local: &LocalState<'_>,
+    name: &str,
+    successor: Option<(KeyspaceInfo, Row)>,
+    standby_obstacle: Option<String>,
+) -> ReshardFacts {
     let (store, limits) = (local.store, &local.config.limits);
     let groups = local.directory.get(name).into_iter().flat_map(|keyspace| (0..).zip(keyspace.groups()));
     // A read error only makes the estimate too low. The copy then fails.
@@ -153,6 +160,7 @@ fn facts_of(local: &LocalState<'_>, name: &str, successor: Option<(KeyspaceInfo,
         successor: successor.map(|(info, record)| (info, gets_backup(&record))),
         shards: shards.collect(),
         idempotency_keys_max: limits.caps_idempotency_keys.then_some(limits.idempotency_keys_max),
+        standby_obstacle,
     }
 }
 
@@ -316,6 +324,9 @@ async fn await_standby(task: &mut Task, name: &str, successor: GroupId) -> Resul
     // The rest of the time is for the switch itself.
     let until_ms = task.now_ms() + task.left_ms() / 4 * 3;
     while !task.read(has_cut).await {
+        if task.read(move |local| local.directory.of_group(successor).is_none()).await {
+            return Err(is_over(name));
+        }
         if task.now_ms() >= until_ms {
             return Err(Problem::not_applied(
                 ErrorCode::Unavailable,

@@ -39,6 +39,7 @@ mod programs;
 mod promotions;
 mod read_leases;
 mod recovery;
+mod reshard_standby;
 mod reshards;
 mod shard_clock;
 mod shards;

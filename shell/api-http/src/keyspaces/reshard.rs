@@ -152,6 +152,7 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
         idempotency_keys_max: facts.idempotency_keys_max,
         etcd_connections: state.bound_clients().count(&name, BoundKind::Etcd),
         watches_without_position: state.bound_clients().count(&name, BoundKind::Watch),
+        standby_obstacle: facts.standby_obstacle,
     }))
 }
 

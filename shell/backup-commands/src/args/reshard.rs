@@ -20,7 +20,8 @@ Examples:
 
 The keyspace pauses while the command copies it through a file in TMPDIR. Clients get UNAVAILABLE, and retry. A failure
 or Ctrl-C cancels the reshard. If the command is killed, the nodes cancel the reshard after a minute.
-In a cluster with standby nodes, the pause lasts until these nodes have the new shards too."
+In a cluster with standby nodes, the pause lasts until these nodes have the new shards too. The command refuses
+while too few of them run, and cancels the reshard if too few have run for 10 s."
 )]
 pub struct Reshard {
     /// Name of the keyspace

@@ -23,6 +23,7 @@ mod restore;
 mod restrictions;
 mod save;
 mod spread;
+mod standby_wait;
 mod stopped;
 mod target;
 mod voters;

@@ -196,7 +196,7 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         }
     }
     if let Err(failure) = sent {
-        return Err(target.abandon(transfer.stopped(failure)).await);
+        return Err(target.abandon(transfer.stopped(target.cause_of(failure).await)).await);
     }
     let Transfer { keys, skipped, withheld, mut notes, changes, .. } = transfer;
     let keys: u64 = keys.iter().sum();

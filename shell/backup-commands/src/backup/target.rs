@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use backup::{End, KeyspaceContent, Kind, Section, Shard};
@@ -20,7 +20,11 @@ use quorate::{
 use tokio::time::{sleep, timeout};
 use types::contract::Replication;
 
-use super::{changes::Changes, deletion::delete_keys};
+use super::{
+    changes::Changes,
+    deletion::delete_keys,
+    standby_wait::{self, StandbyWait},
+};
 
 /// Attempts to wait for the leaders of a new keyspace, or for the end of a restore. Each is one request.
 const WAITS_MAX: u32 = 5;
@@ -45,6 +49,7 @@ pub struct Target {
     skips_standby: bool,
     /// The number of the reshard of each keyspace whose sections go to hidden shards.
     successors: Arc<Mutex<BTreeMap<String, u64>>>,
+    standby_wait: StandbyWait,
 }
 
 impl Target {
@@ -52,7 +57,15 @@ impl Target {
     pub fn new(client: Client, id: &[u8], replace: bool) -> Target {
         let id = id.iter().map(|byte| format!("{byte:02x}")).collect();
         let writer = for_long_requests(&client);
-        Target { writer, client, id, replace, skips_standby: false, successors: Arc::default() }
+        Target {
+            writer,
+            client,
+            id,
+            replace,
+            skips_standby: false,
+            successors: Arc::default(),
+            standby_wait: StandbyWait::new(),
+        }
     }
 
     /// This target, with the flag `--without-standby`.
@@ -150,8 +163,12 @@ impl Target {
         Ok(number)
     }
 
-    /// Pauses a keyspace that has hidden shards.
+    /// Pauses a keyspace that has hidden shards, unless the pause would wait for the standby side in vain.
     pub async fn freeze(&self, name: &str, number: u64) -> Result<Vec<FrozenShard>, Failure> {
+        if !self.skips_standby {
+            standby_wait::check(&self.client, name).await?;
+            tokio::spawn(self.clone().watch_standby(name.to_owned(), number));
+        }
         Ok(self.writer.keyspace(name).freeze_shards(number).send().await?.into_result().shards)
     }
 
@@ -160,12 +177,24 @@ impl Target {
         self.successors().contains_key(name)
     }
 
+    /// The failure of a copy or a switch, or its cause if this command has given up its wait for the standby side.
+    pub async fn cause_of(&self, failure: Failure) -> Failure {
+        let given_up = self.standby_wait.given_up().await;
+        given_up.first_key_value().map_or(failure, |(name, obstacle)| standby_wait::hopeless(name, obstacle))
+    }
+
     /// Deletes all hidden shards after a failure, so that no keyspace stays paused. Adds the outcome to the failure.
     pub async fn abandon(&self, mut failure: Failure) -> Failure {
         let successors = std::mem::take(&mut *self.successors());
+        let given_up = self.standby_wait.given_up().await;
+        if !given_up.is_empty() {
+            failure = failure.next(standby_wait::NEXT_STEP);
+        }
         for (name, number) in successors {
             let state = match self.writer.keyspace(&name).cancel_reshard(Some(number)).send().await {
-                Ok(response) if response.cancelled => format!("keyspace {name} serves its old shards again"),
+                Ok(response) if response.cancelled || given_up.contains_key(&name) => {
+                    format!("keyspace {name} serves its old shards again")
+                }
                 Ok(_) => format!(
                     "this reshard has ended, and `quorate status` shows the shards of keyspace {name}"
                 ),
@@ -176,6 +205,12 @@ impl Target {
             failure.message = format!("{}; {state}", failure.message);
         }
         failure
+    }
+
+    /// Cancels a reshard once its wait for the standby side is hopeless. The copy or the switch then fails.
+    async fn watch_standby(self, name: String, number: u64) {
+        let is_running = || self.has_successor(&name);
+        self.standby_wait.watch(&self.client, &name, number, is_running).await;
     }
 
     /// Shows the nodes that this command is alive, until it has switched to the hidden shards or abandoned them.
@@ -322,13 +357,8 @@ impl Target {
     }
 
     /// Repeats a switch while the standby nodes lack the hidden shards. The renewals continue meanwhile.
-    async fn switch_after_standby(
-        &self,
-        name: &str,
-        number: u64,
-        changes: &Changes,
-    ) -> Result<(), CallError> {
-        let mut maybe_applied = false;
+    async fn switch_after_standby(&self, name: &str, number: u64, changes: &Changes) -> Result<(), Failure> {
+        let (mut maybe_applied, begun, limit) = (false, Instant::now(), self.standby_wait.limit());
         loop {
             let Err(error) = self.writer.keyspace(name).switch_shards(number).send().await else {
                 return Ok(());
@@ -336,7 +366,10 @@ impl Target {
             maybe_applied |= error.maybe_applied;
             let may_await_standby = error.is_temporary() && error.code() != Some("NO_QUORUM");
             if !(may_await_standby && self.has_standby().await.unwrap_or(false)) {
-                return Err(CallError { maybe_applied, ..error });
+                return Err(CallError { maybe_applied, ..error }.into());
+            }
+            if begun.elapsed() >= limit {
+                return Err(standby_wait::overdue(name, limit, CallError { maybe_applied, ..error }.into()));
             }
             changes.announce(&format!("still waiting for the standby nodes (last attempt: {error})"));
             sleep(SWITCH_EVERY).await;

@@ -29,7 +29,7 @@ use crate::{
         plan::refused,
         prepare::KeyspaceRestore,
         restore::{Transfer, UserRules},
-        selected,
+        selected, standby_wait,
         target::Target,
     },
 };
@@ -91,12 +91,17 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
         };
         return Err(Failure::error(message).next(next));
     }
+    // An unfinished reshard is replaced first. Its cancellation then ends the pause.
+    if let Some(obstacle) = standby_obstacle(&args, &survey).filter(|_| survey.running.is_none()) {
+        let failure = standby_wait::hopeless(name, obstacle);
+        return Err(Failure { message: format!("nothing was changed: {}", failure.message), ..failure });
+    }
     let target = Target::new(client, &fastrand::u128(..).to_le_bytes(), false);
     let (target, mut changes) = (target.without_standby(args.without_standby), Changes::new(json));
     let job = ReshardJob { target: &target, wanted, survey: &survey, is_checked, json };
     match Interruption::listen()?.guard(Box::pin(job.run(new, &mut changes))).await {
         Ok(()) => Ok(()),
-        Err(failure) => Err(target.abandon(failure).await),
+        Err(failure) => Err(target.abandon(target.cause_of(failure).await).await),
     }
 }
 
@@ -120,7 +125,12 @@ fn report(json: bool, event: &serde_json::Value, text: &str) {
     }
 }
 
-/// Returns a sentence for each obstacle. A dry run prints them, with the space and the effects.
+/// The obstacle that only `--without-standby` overrides.
+fn standby_obstacle<'a>(args: &Reshard, survey: &'a NodeSurvey) -> Option<&'a str> {
+    survey.standby_obstacle.as_deref().filter(|_| !args.without_standby)
+}
+
+/// Returns a sentence for each obstacle of the primary side. A dry run prints all obstacles, the space and the effects.
 fn preview(args: &Reshard, survey: &NodeSurvey, (old, new): (Contract, Contract), json: bool) -> Vec<String> {
     let (name, (mut least, mut most)) = (&args.name, survey.size());
     if args.drop.contains(&Unmovable::IdempotencyKeys) {
@@ -136,6 +146,9 @@ fn preview(args: &Reshard, survey: &NodeSurvey, (old, new): (Contract, Contract)
         );
     }
     if args.dry_run {
+        let standby = standby_obstacle(args, survey).map(|obstacle| standby_wait::hopeless(name, obstacle));
+        let standby = standby.map(|failure| format!("{}; {}", failure.message, standby_wait::NEXT_STEP));
+        let obstacles = Vec::from_iter(obstacles.iter().cloned().chain(standby));
         let (disk_bytes, spare_bytes, effects) =
             (survey.disk_bytes(most, new), survey.spare_bytes(new), effects(new));
         let event = json!({

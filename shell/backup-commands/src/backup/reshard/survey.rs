@@ -35,6 +35,8 @@ pub struct NodeSurvey {
     pub silent: Vec<u64>,
     /// A sentence for each problem of nodes that stops shards of the keyspace.
     pub outages: Vec<String>,
+    /// The reason why the standby side cannot store new shards.
+    pub standby_obstacle: Option<String>,
     /// Whether the keyspace has ever allowed provisional writes.
     has_degraded: bool,
     states: BTreeMap<u64, ReshardState>,
@@ -67,6 +69,7 @@ impl NodeSurvey {
             let call = client.keyspace(name).reshard_state();
             calls.spawn(async move { (call.response_of(&endpoint, PROBE_TIMEOUT).await, endpoint) });
         }
+        let standby_obstacle = first.standby_obstacle.clone();
         let (running, mut states) = (first.running.clone(), BTreeMap::from([(first.node, first)]));
         for (response, endpoint) in calls.join_all().await {
             match response {
@@ -86,7 +89,7 @@ impl NodeSurvey {
             .flat_map(|it| it.problems)
             .filter(|it| it.state == HealthState::Outage && !it.nodes.is_empty());
         let outages = problems.map(|problem| problem.message).collect();
-        Ok(Some(NodeSurvey { running, endpoints, silent, outages, has_degraded, states }))
+        Ok(Some(NodeSurvey { running, endpoints, silent, outages, standby_obstacle, has_degraded, states }))
     }
 
     /// A sentence about the silent nodes, if they may have writes that only the old shards can reconcile.
