@@ -256,6 +256,7 @@ func (c *Client) RefreshNodes(ctx context.Context) error {
 		}
 		DataNodes    []int `json:"data_nodes"`
 		StandbyNodes []int `json:"standby_nodes"`
+		DemotedNodes []int `json:"demoted_nodes"`
 	}
 	if _, err := c.request(read, "GET", "/v1/nodes").param("read", Strong).send(ctx, &wire); err != nil {
 		return err
@@ -263,13 +264,16 @@ func (c *Client) RefreshNodes(ctx context.Context) error {
 	var listed []string
 	for _, each := range wire.Nodes {
 		endpoint, isNear := c.nodes.scheme+each.HTTP, each.Zone != "" && each.Zone == c.nodes.zone
-		if slices.Contains(wire.StandbyNodes, each.Node) && !isNear && !slices.Contains(c.nodes.named, endpoint) {
+		// A voter that a switch demotes counts as a standby node, since a promotion may need it next.
+		isDemoted := slices.Contains(wire.DemotedNodes, each.Node)
+		standsBy := isDemoted || slices.Contains(wire.StandbyNodes, each.Node)
+		if standsBy && !isNear && !slices.Contains(c.nodes.named, endpoint) {
 			continue
 		}
 		hasData := each.Membership == "learner" && slices.Contains(wire.DataNodes, each.Node) && !each.Changing
 		// A node that listens on all addresses may not know its host.
 		host, _, err := net.SplitHostPort(each.HTTP)
-		if (each.Membership == "voter" || hasData) && err == nil && !net.ParseIP(host).IsUnspecified() {
+		if (each.Membership == "voter" || hasData || isDemoted) && err == nil && !net.ParseIP(host).IsUnspecified() {
 			listed = append(listed, endpoint)
 		}
 	}

@@ -66,18 +66,20 @@ func TestCallsGoToWorkingLeadersAndFollowNodesOnRequest(t *testing.T) {
 }
 
 func TestStandbyNodesAreUsedOnlyIfNamedOrNear(t *testing.T) {
-	server := httptest.NewServer(ok(`{"data_nodes":[1,2,3],"standby_nodes":[1,2,3],"nodes":[
+	server := httptest.NewServer(ok(`{"data_nodes":[1,2,3],"standby_nodes":[1,2,3],"demoted_nodes":[4,5],"nodes":[
 		{"node":0,"membership":"voter","http":"127.0.0.1:1"},
 		{"node":1,"membership":"learner","http":"127.0.0.1:2","zone":"near"},
 		{"node":2,"membership":"learner","http":"127.0.0.1:3","zone":"far"},
-		{"node":3,"membership":"learner","http":"127.0.0.1:4"}]}`))
+		{"node":3,"membership":"learner","http":"127.0.0.1:4"},
+		{"node":4,"membership":"leaving","changing":true,"http":"127.0.0.1:5"},
+		{"node":5,"membership":"leaving","changing":true,"http":"127.0.0.1:6"}]}`))
 	defer server.Close()
 	client := must(New(Config{Endpoints: []string{server.URL}, Zone: "near"}))
 	defer client.Close()
-	client.nodes.named = append(client.nodes.named, "http://127.0.0.1:4")
+	client.nodes.named = append(client.nodes.named, "http://127.0.0.1:4", "http://127.0.0.1:5")
 	must(0, client.RefreshNodes(background))
 	got := convert(client.nodes.all[1:], func(each *node) string { return each.endpoint })
-	if fmt.Sprint(got) != "[http://127.0.0.1:1 http://127.0.0.1:2 http://127.0.0.1:4]" {
+	if fmt.Sprint(got) != "[http://127.0.0.1:1 http://127.0.0.1:2 http://127.0.0.1:4 http://127.0.0.1:5]" {
 		t.Fatal(got)
 	}
 }

@@ -74,6 +74,13 @@ def test_standby_nodes_are_used_only_if_named_or_near() -> None:
     assert listed.endpoints("http", ["http://node:3"], "b") == ["http://node:0", "http://node:1", "http://node:3"]
 
 
+def test_a_named_node_stays_in_use_while_a_switch_demotes_it() -> None:
+    common = {"state": "active", "peer": None, "zone": None, "membership": "leaving", "changing": True}
+    nodes = [{**common, "node": node, "http": f"node:{node}"} for node in range(3)]
+    listed = NodeList.parse({"nodes": nodes, "demoted_nodes": [0, 1]})
+    assert listed.endpoints("http", ["http://node:1", "http://node:2"]) == ["http://node:1"]
+
+
 def test_a_zone_is_text(connect: Connect) -> None:
     with pytest.raises(InvalidArgumentError, match="zone"):
         connect(zone=1)

@@ -128,16 +128,20 @@ export class Nodes {
   }
 
   /** Takes the cluster's list of nodes. A standby node counts only if it is named, or in the client's zone. */
-  follow({ nodes, data_nodes = [], standby_nodes = [] }: WireNodes): void {
+  follow({ nodes, data_nodes = [], standby_nodes = [], demoted_nodes = [] }: WireNodes): void {
     const listed = new Set<string>();
     for (const { node, membership = 'voter', changing, http, zone } of nodes) {
-      const serves = membership === 'voter' || (membership === 'learner' && data_nodes.includes(node) && !changing);
+      // A voter that a switch demotes counts as a standby node, since a promotion may need it next.
+      const isDemoted = demoted_nodes.includes(node);
+      const hasData = membership === 'learner' && data_nodes.includes(node) && !changing;
+      const serves = membership === 'voter' || hasData || isDemoted;
       const url = `${this.#scheme}://${http}`;
       // A node that listens on all addresses may not know its host.
       if (!serves || !http || /^(0\.0\.0\.0|\[::\]):/.test(http) || !URL.canParse(url)) continue;
       const { origin } = new URL(url);
       const isNear = !!zone && toBinary(zone) === this.#zone;
-      if (!standby_nodes.includes(node) || isNear || this.#named.includes(origin)) listed.add(origin);
+      const standsBy = isDemoted || standby_nodes.includes(node);
+      if (!standsBy || isNear || this.#named.includes(origin)) listed.add(origin);
     }
     if (listed.size === 0) return;
     this.#all = this.#all.filter((node) => !node.wasListed || listed.has(node.endpoint));
@@ -152,6 +156,7 @@ export interface WireNodes {
   nodes: { node: number; membership?: string; changing?: boolean; http: string | null; zone?: string | null }[];
   data_nodes?: number[];
   standby_nodes?: number[];
+  demoted_nodes?: number[];
 }
 
 /** Returns a key's slot in Redis Cluster: CRC-16/XMODEM of the key, or of its `{tag}`. */

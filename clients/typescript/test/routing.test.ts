@@ -50,3 +50,23 @@ test('a long session is split unless the node is old, and its changes can preced
   assert.deepEqual([revision, receipt.session, client.session.token], [3n, expected, expected]);
   assert.deepEqual(seen, [sent.replace(/.{3900}/g, '$&+ '), sent]);
 });
+
+test('a named node stays in use while a switch demotes it', async (t) => {
+  const nodes = [
+    { node: 1, membership: 'leaving', changing: true, http: 'node:1' },
+    { node: 2, membership: 'voter', http: 'node:2' },
+  ];
+  let listed: object = { nodes: nodes.map((node) => ({ ...node, membership: 'voter' })) };
+  let lost = '';
+  const fetch: Fetch = async (url) => {
+    if (new URL(url).port === lost) throw new Error('cut');
+    return Response.json(listed, { headers });
+  };
+  const client = new Client(['http://node:1', 'http://node:2'], { fetch });
+  t.after(() => client.close());
+  await client.refreshNodes();
+  listed = { nodes, demoted_nodes: [1] };
+  await client.refreshNodes();
+  lost = '2';
+  await client.refreshNodes();
+});

@@ -125,16 +125,15 @@ impl KafkaApi {
     }
 
     /// The voters and data nodes, whether they run or not. A node that leaves stays a broker while it is one of the
-    /// `leaders`.
+    /// `leaders`. A voter that a switch demotes stays a broker throughout, since a promotion may need it next.
     pub(super) fn brokers(&self, leaders: &[NodeId]) -> Vec<Broker> {
         let Ok(view) = self.gateway().view() else { return Vec::new() };
         let topology = view.topology().borrow().clone();
         let is_announced = |node: NodeId| {
             leaders.contains(&node)
-                || topology
-                    .nodes
-                    .get(&node)
-                    .is_some_and(|record| matches!(record.state, NodeState::Active | NodeState::Data))
+                || topology.nodes.get(&node).is_some_and(|record| {
+                    record.is_demoted() || matches!(record.state, NodeState::Active | NodeState::Data)
+                })
         };
         let members = self.gateway().members();
         let announced = members.iter().filter(|member| is_announced(NodeId(member.node)));
@@ -144,6 +143,12 @@ impl KafkaApi {
     /// Whether a node is a standby node. Such a broker leads nothing, and is listed for the consumers of its zone.
     pub(super) fn is_standby(&self, node: NodeId) -> bool {
         self.gateway().view().is_ok_and(|view| view.topology().borrow().is_standby(node))
+    }
+
+    /// The nodes that a promotion can make the primary side.
+    pub(super) fn standby_side(&self) -> Vec<NodeId> {
+        let Ok(view) = self.gateway().view() else { return Vec::new() };
+        view.topology().borrow().standby_side().map(|disk| disk.node).collect()
     }
 
     pub(super) fn current_replicas(&self) -> &CurrentReplicas {

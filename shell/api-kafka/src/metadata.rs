@@ -41,6 +41,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
             .operations(&stream.name, request.include_topic_authorized_operations),
         ..view.describe(stream)
     };
+    let names_topics = request.topics.as_ref().is_some_and(|wanted| !wanted.is_empty());
     // Version 0 has no null, and asks for all topics with an empty list.
     let topics = match request.topics.filter(|wanted| call.version() > 0 || !wanted.is_empty()) {
         // An empty list would end the subscriptions of consumers with a pattern.
@@ -92,6 +93,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
     let brokers = match call.librdkafka_release() {
         Some(release) if release >= departed::LIBRDKAFKA_FROM => view.with_departed(kafka_api).await,
         Some(_) => view.replicas,
+        None if names_topics => view.with_standby_side(kafka_api),
         None => view.brokers,
     };
     Ok(call.respond(&MetadataResponse {
@@ -277,6 +279,15 @@ impl View {
 
     fn controller_id(&self) -> i32 {
         self.shards[FIRST_SHARD as usize].leader_id
+    }
+
+    /// The brokers that run, and the silent standby nodes. kafka-python and aiokafka know only the brokers of their last
+    /// response, and a promotion often follows a cut link. Admin clients name no topic before they call all brokers, so
+    /// they do not get this list.
+    fn with_standby_side(&self, kafka_api: &KafkaApi) -> Vec<Broker> {
+        let side = kafka_api.standby_side();
+        let is_listed = |broker: &&Broker| self.brokers.contains(broker) || side.contains(&node_of(broker));
+        self.replicas.iter().filter(is_listed).cloned().collect()
     }
 
     /// All brokers, with stand-ins for the departed brokers unless the keyspace has no transactional producers.

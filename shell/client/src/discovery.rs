@@ -46,12 +46,12 @@ impl Client {
         let listed = self.nodes_in_detail(false).read(Read::Strong).await?;
         let serves = |node: &&Node| match node.membership {
             Membership::Learner => listed.data_nodes.contains(&node.node) && !node.changing,
-            membership => membership == Membership::Voter,
+            membership => membership == Membership::Voter || listed.demoted_nodes.contains(&node.node),
         };
         let scheme = if self.endpoints().iter().any(Endpoint::is_https) { "https" } else { "http" };
         let usable = |node: &Node| {
             let endpoint = endpoint_of(node, scheme)?;
-            let is_primary = !listed.standby_nodes.contains(&node.node);
+            let is_primary = listed.primary_side().any(|primary| primary.node == node.node);
             let is_near = node.zone.is_some() && node.zone.as_ref() == self.shared.zone.get();
             (is_primary || is_near || self.endpoints().contains(&endpoint)).then_some(endpoint)
         };

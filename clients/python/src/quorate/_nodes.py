@@ -71,13 +71,15 @@ class NodeList:
     """The data nodes, whose membership stays `learner`. The result of a change does not name them."""
     standby_nodes: frozenset[int] = frozenset()
     """Those data nodes that are standby nodes."""
+    demoted_nodes: frozenset[int] = frozenset()
+    """The voters that a switch is turning into standby nodes. Their membership is `leaving` meanwhile."""
 
     @staticmethod
     def parse(said: Mapping[str, Any]) -> NodeList:
         """Parses the list."""
         nodes = {node["node"]: NodeInfo.parse(node) for node in said["nodes"]}
-        data_nodes, standby_nodes = (frozenset(said.get(name, ())) for name in ("data_nodes", "standby_nodes"))
-        return NodeList(nodes, said.get("changing", False), said.get("progress", 1.0), data_nodes, standby_nodes)
+        data, standby, demoted = (frozenset(said.get(f"{kind}_nodes", ())) for kind in ("data", "standby", "demoted"))
+        return NodeList(nodes, said.get("changing", False), said.get("progress", 1.0), data, standby, demoted)
 
     def endpoints(self, scheme: str, named: Sequence[str] = (), zone: str = "") -> list[str]:
         """Returns the serving nodes' endpoints. A standby node counts only if it is among the `named` endpoints, or in
@@ -86,7 +88,8 @@ class NodeList:
 
         def is_wanted(node: NodeInfo) -> bool:
             is_near = bool(zone) and node.zone == zone
-            return node.node not in self.standby_nodes or is_near or f"{scheme}://{node.http}" in named
+            stands_by = node.node in self.standby_nodes or node.node in self.demoted_nodes
+            return not stands_by or is_near or f"{scheme}://{node.http}" in named
 
         addresses = [node.http for node in self.nodes.values() if self._serves(node) and is_wanted(node) and node.http]
         return [f"{scheme}://{address}" for address in addresses if not address.startswith(("0.0.0.0:", "[::]:"))]
@@ -94,7 +97,7 @@ class NodeList:
     def _serves(self, node: NodeInfo) -> bool:
         if node.membership == "learner":
             return node.node in self.data_nodes and not node.changing
-        return node.membership == "voter"
+        return node.membership == "voter" or node.node in self.demoted_nodes
 
 
 @dataclass(frozen=True, slots=True)

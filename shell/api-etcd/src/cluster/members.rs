@@ -34,11 +34,13 @@ pub(super) fn listed(gateway: &Gateway, topology: Option<&Topology>) -> Vec<pb::
         return known.iter().map(voter).collect();
     };
     let staying = topology.nodes.iter().filter(|(_, record)| {
-        matches!(record.state, NodeState::Learner | NodeState::Active | NodeState::Data)
+        record.is_demoted()
+            || matches!(record.state, NodeState::Learner | NodeState::Active | NodeState::Data)
     });
     // Clients that synchronize their endpoints skip learners, and so stay on the primary side.
     let bound = staying.map(|(node, record)| {
-        started(*node, &record.addresses, record.state == NodeState::Learner || topology.is_standby(*node))
+        let stands_by = topology.is_standby(*node) || record.is_demoted();
+        started(*node, &record.addresses, record.state == NodeState::Learner || stands_by)
     });
     // A member that has not started has neither a name nor client URLs.
     let invited = topology.invitations.iter().map(|(node, invitation)| pb::Member {
