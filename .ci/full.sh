@@ -258,7 +258,7 @@ step_streams() {
 step kafka waits 40 "Kafka's clients, bad input, a full disk, faults" \
     release python-client kafka-libraries kcat mount npm go /usr/share/gocode/src/github.com/Shopify/sarama
 step_kafka() {
-    each process_in_venv kafka_clients/{clients,bad_input,full_disk,faults,racks}
+    each process_in_venv kafka_clients/{clients,bad_input,full_disk,faults,racks,held_partitions,sides}
 }
 
 # The needs of the tests with Kafka's own programs and its Go clients.
@@ -435,6 +435,7 @@ step_nodes() {
 step regions waits 15 "two regions through a cut link, a switch, a promotion and a failback" release kafka-libraries
 step_regions() {
     process_in_venv regions
+    process standby_waits
 }
 
 step members waits 15 "changes of nodes with etcdctl, etcd's Go client and librdkafka" \

@@ -2,9 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicUsize, Ordering},
     time::UNIX_EPOCH,
 };
 
+use futures_util::future::join_all;
 use gateway::{streams::off_runtime, unexpected};
 use kafka::{
     Code, Failure, Pattern, Role, Topics,
@@ -219,16 +221,17 @@ pub(super) async fn describe_producers(call: &Call) -> Result<Response, Close> {
     }
     let (keyspace, readable) = (call.kafka_api().keyspace(), call.topics());
     readable.prepare(topics.iter().map(|topic| topic.name.as_str())).await;
-    let mut found = match keyspace.topics(Read::Strong).await {
-        Ok(known) => producers(keyspace, places(&known, keyspace.shards(), &topics, readable))
-            .await
-            .map(|producers| (known, producers)),
-        Err(failure) => Err(failure),
+    let (known, unconfirmed) = match keyspace.topics(Read::Strong).await {
+        Ok(known) => (known, None),
+        Err(failure) => (keyspace.unconfirmed_topics().await, Some(failure)),
     };
+    let mut found = producers(keyspace, places(&known, keyspace.shards(), &topics, readable)).await;
     let mut answer = |name: &str, partition_index: i32| {
-        let result = found.as_mut().map_err(|failure| failure.clone()).and_then(|(known, producers)| {
-            readable.permit(name)?;
-            Ok(producers.remove(&place_of(known, name, partition_index)?).unwrap_or_default())
+        let result = readable.permit(name).and_then(|()| {
+            // Only the first shard knows that a partition does not exist.
+            let missing = |refusal: Refusal| unconfirmed.clone().unwrap_or_else(|| refusal.into());
+            let place = place_of(&known, name, partition_index).map_err(missing)?;
+            found.as_mut().map_err(|failure| failure.clone())?.remove(&place).unwrap_or(Ok(Vec::new()))
         });
         let (error_code, error_message) = Role::Reader.report(&result);
         PartitionProducers {
@@ -263,24 +266,46 @@ fn places(
     places
 }
 
+/// The producers of each partition that has any, or the failure of its shard.
+type Producers = BTreeMap<Place, Result<Vec<ActiveProducer>, Failure>>;
+
+/// Fails only beyond [`PRODUCERS_MAX`].
 async fn producers(
     keyspace: &Keyspace,
-    mut places: BTreeMap<u32, BTreeSet<Place>>,
+    places: BTreeMap<u32, BTreeSet<Place>>,
+) -> Result<Producers, Failure> {
+    let (mut all, count) = (Producers::new(), AtomicUsize::new(0));
+    let asked = places.iter().map(|(shard, partitions)| producers_in(keyspace, *shard, partitions, &count));
+    for (partitions, found) in places.values().zip(join_all(asked).await) {
+        match found {
+            Ok(found) => all.extend(found.into_iter().map(|(place, producers)| (place, Ok(producers)))),
+            Err(failure) => all.extend(partitions.iter().map(|place| (*place, Err(failure.clone())))),
+        }
+    }
+    if count.into_inner() > PRODUCERS_MAX {
+        let message =
+            format!("the partitions have more than {PRODUCERS_MAX} producers; name fewer partitions");
+        return Err(Code::POLICY_VIOLATION.because(message));
+    }
+    Ok(all)
+}
+
+/// The producers in one shard. It stops early once the `count` of all shards exceeds [`PRODUCERS_MAX`].
+async fn producers_in(
+    keyspace: &Keyspace,
+    shard: u32,
+    partitions: &BTreeSet<Place>,
+    count: &AtomicUsize,
 ) -> Result<BTreeMap<Place, Vec<ActiveProducer>>, Failure> {
-    let (mut all, mut count, mut after) = (BTreeMap::<Place, Vec<ActiveProducer>>::new(), 0, None);
-    while let Some((&shard, partitions)) = places.first_key_value() {
+    let (mut all, mut after) = (BTreeMap::<Place, Vec<ActiveProducer>>::new(), None);
+    loop {
         let page = Query::Producers { partitions: partitions.iter().copied().collect(), after };
         let Answer::Producers { producers, next } =
             keyspace.query_prechecked(Some(shard), page, Read::Strong).await?
         else {
             return Err(unexpected().into());
         };
-        count += producers.len();
-        if count > PRODUCERS_MAX {
-            let message =
-                format!("the partitions have more than {PRODUCERS_MAX} producers; name fewer partitions");
-            return Err(Code::POLICY_VIOLATION.because(message));
-        }
+        let total = count.fetch_add(producers.len(), Ordering::Relaxed) + producers.len();
         for ProducerInfo { partition, producer, last_sequence, appended_ms, open_from } in producers {
             all.entry(partition).or_default().push(ActiveProducer {
                 producer_id: producer.id,
@@ -292,9 +317,8 @@ async fn producers(
             });
         }
         after = next;
-        if after.is_none() {
-            places.remove(&shard);
+        if after.is_none() || total > PRODUCERS_MAX {
+            return Ok(all);
         }
     }
-    Ok(all)
 }

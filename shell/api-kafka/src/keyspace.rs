@@ -209,6 +209,15 @@ impl Keyspace {
         Ok(self.query_through(&self.prechecked, query, reading(shard, read)).await?.0)
     }
 
+    /// A topic as the first shard has it now. No held partition delays that. The request must have checked the name.
+    pub(super) async fn stream(&self, name: String) -> Result<stream::Stream, Failure> {
+        let options = Options { allows_partial: true, ..reading(Some(FIRST_SHARD), Read::Strong) };
+        let (answer, _) =
+            self.query_through(&self.prechecked, Query::Stream { stream: name }, options).await?;
+        let Answer::Stream { stream, .. } = answer.into_parts().0 else { return Err(unexpected().into()) };
+        Ok(*stream)
+    }
+
     async fn query_through(
         &self,
         node: &NodeHandle,

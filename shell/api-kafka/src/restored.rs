@@ -30,9 +30,7 @@ pub(super) async fn may_return(
     {
         return true;
     }
-    let look_up = |stream| {
-        kafka_api.keyspace().query_prechecked(Some(FIRST_SHARD), Query::Stream { stream }, Read::Strong)
-    };
+    let look_up = |name| kafka_api.keyspace().stream(name);
     let answers = join_all(missing.into_iter().take(LOOKUPS_MAX).map(look_up)).await;
     answers.iter().any(|answer| !matches!(answer, Err(Failure::Refused(Refusal::NoStream(_)))))
 }

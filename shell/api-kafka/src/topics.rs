@@ -15,16 +15,12 @@ use kafka::{
     },
     settings::Settings,
 };
-use stream::{
-    Answer, Change, ChangeResult, Cleanup, Contract, Query, Refusal, Stream, TopicDefaults,
-    limits::STREAMS_MAX,
-};
+use stream::{Change, ChangeResult, Cleanup, Contract, Refusal, Stream, TopicDefaults, limits::STREAMS_MAX};
 use types::contract::Read;
 
 use super::{
     Call, Close, Response,
     api::KafkaApi,
-    keyspace::FIRST_SHARD,
     permissions::{CREATE, Permissions, WRITE},
 };
 
@@ -305,13 +301,7 @@ impl Admin<'_> {
                 Err(Failure::Refused(Refusal::OtherVersion(_))) => {}
                 result => return result.map(drop),
             }
-            current = match keyspace
-                .query_prechecked(Some(FIRST_SHARD), Query::Stream { stream: name }, Read::Strong)
-                .await?
-            {
-                Answer::Stream { stream, .. } => *stream,
-                _ => return Err(unexpected().into()),
-            };
+            current = keyspace.stream(name).await?;
         }
         Err(Code::REQUEST_TIMED_OUT
             .because("other clients kept changing the topic, so this change was not applied; retry"))

@@ -79,7 +79,7 @@ class RecordPage:
 
 @dataclass(frozen=True, slots=True)
 class UnavailablePartition:
-    """A partition whose shard did not answer."""
+    """A partition that a stopped shard has, or holds with an open transaction."""
 
     stream: str
     partition: int

@@ -21,7 +21,8 @@ pub struct Options {
     /// With it, a read of leases omits the keys in other shards.
     /// Other requests ignore it. A count in one of several shards needs [`types::Feature::Slots`].
     pub shard: Option<u32>,
-    /// Whether a query of streams may have an [answer](stream::Answer::Partial) without the shards that have stopped.
+    /// Whether a query of streams may have an [answer](stream::Answer::Partial) without the partitions that
+    /// stopped shards have or hold. A command with this option is refused instead of waiting for such a partition.
     pub allows_partial: bool,
     /// Token of the session: the state that its client has seen.
     pub session: SessionToken,

@@ -149,7 +149,7 @@ impl Group {
         self.follow_catch_up(context);
         self.move_members(context);
         self.pace.tick(context);
-        self.holds.tick(context.now.mono_ms);
+        self.holds.tick(context);
         self.retention.request_check();
         self.streams.request_check();
         self.programs.cleanup.request_check();

@@ -7,7 +7,7 @@ use keyspace::codec::{
     DecodeError, decode_answer, decode_command, decode_outcome, decode_query, encode_answer, encode_command,
     encode_outcome, encode_query,
 };
-use keyspace::{Fence, IdempotencyKey};
+use keyspace::{Fence, IdempotencyKey, QueryAnswer};
 use prost::Message;
 use types::{
     Acks, Applied, ErrorCode, Guarantee, Hlc, LeaseId, NodeId, Problem, ReadLease, Reason, Receipt, Role,
@@ -63,6 +63,9 @@ struct WireOptions {
     pause_age: Option<u64>,
     #[prost(uint32, tag = "13")]
     pause_ms: u32,
+    /// A leader of release 0.6.0 or earlier skips this field, so its reads wait for held partitions.
+    #[prost(bool, tag = "14")]
+    allows_partial: bool,
     #[prost(bytes = "vec", optional, tag = "20")]
     cut_step: Option<Vec<u8>>,
 }
@@ -101,7 +104,7 @@ struct WireOnce {
 struct WireReply {
     #[prost(message, optional, tag = "1")]
     receipt: Option<WireReceipt>,
-    #[prost(oneof = "WireBody", tags = "2, 3, 4, 5, 6, 7, 20, 40")]
+    #[prost(oneof = "WireBody", tags = "2, 3, 4, 5, 6, 7, 8, 20, 40")]
     body: Option<WireBody>,
 }
 
@@ -119,6 +122,9 @@ enum WireBody {
     Part(WirePart),
     #[prost(bytes, tag = "7")]
     OfReplica(Vec<u8>),
+    /// Only for a request with `allows_partial`: the revision, the answer about streams, and the partitions that it lacks.
+    #[prost(bytes, tag = "8")]
+    Partial(Vec<u8>),
     #[prost(bytes, tag = "20")]
     OfCutStep(Vec<u8>),
     #[prost(message, tag = "40")]
@@ -272,13 +278,13 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         may_cross,
         gives_way,
         pause,
+        allows_partial,
         key_names_lock: _,
         // The span is a field of the message.
         span: _,
         cut: _,
         copies: _,
         shard: _,
-        allows_partial: _,
         may_degrade: _,
         reconcile: _,
     } = options;
@@ -298,6 +304,7 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         cut_step: options.cut_step().map(|step| stream::encode(step, Vec::new())),
         may_cross: *may_cross,
         gives_way: *gives_way,
+        allows_partial: *allows_partial,
         pause_age: pause.map(|pause| pause.age.0),
         pause_ms: pause.map_or(0, |pause| pause.ms),
     })
@@ -326,6 +333,7 @@ fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
         refuses_records: wire.refuses_records,
         may_cross: wire.may_cross,
         gives_way: wire.gives_way,
+        allows_partial: wire.allows_partial,
         pause: wire.pause_age.map(|age| Pause { age: Hlc(age), ms: wire.pause_ms }),
         cut,
         span: None,
@@ -340,6 +348,10 @@ pub fn encode_reply(result: &Result<Reply, Problem>) -> Vec<u8> {
             receipt: Some(encode_receipt(&reply.receipt)),
             body: Some(match &reply.body {
                 ReplyBody::Outcome(outcome) => WireBody::Outcome(encode_outcome(outcome)),
+                ReplyBody::Answer(QueryAnswer::Stream {
+                    revision,
+                    result: Ok(stream::Answer::Partial { answer, unavailable }),
+                }) => WireBody::Partial(stream::encode(&(revision, answer, unavailable), Vec::new())),
                 ReplyBody::Answer(answer) => WireBody::Answer(encode_answer(answer)),
                 ReplyBody::Accepted => WireBody::Accepted(WireAccepted {}),
                 ReplyBody::Redis(answer) => WireBody::Redis(WireRedis::of_answer(answer)),
@@ -417,6 +429,12 @@ fn decode_whole(wire: WireReply, records: &[u8]) -> Result<Result<Reply, Problem
     let body = match wire.body {
         Some(WireBody::Outcome(bytes)) => ReplyBody::Outcome(decode_outcome(&bytes)?),
         Some(WireBody::Answer(bytes)) => ReplyBody::Answer(decode_answer(&bytes)?),
+        Some(WireBody::Partial(bytes)) => {
+            let (revision, answer, unavailable) =
+                stream::decode(&bytes).map_err(|_| malformed("a partial answer"))?;
+            let result = Ok(stream::Answer::Partial { answer, unavailable });
+            ReplyBody::Answer(QueryAnswer::Stream { revision, result })
+        }
         Some(WireBody::Accepted(_)) => ReplyBody::Accepted,
         Some(WireBody::Problem(problem)) => return Ok(Err(decode_problem(problem)?)),
         Some(WireBody::Redis(answer)) => {

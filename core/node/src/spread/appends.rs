@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 
 use keyspace::{Command, IdempotencyKey, Outcome, Txn};
 use stream::{
-    Answer, Change, ChangeResult, EarlierRoute, NameState, NewRecord, Partition, PartitionAction, Purpose,
-    Query, Refusal, Route, TxnStep, batch::partition_of,
+    Change, ChangeResult, EarlierRoute, NameState, NewRecord, Partition, PartitionAction, Purpose, Refusal,
+    Route, TxnStep, batch::partition_of,
 };
-use types::{Applied, ErrorCode, Problem, limits::AUTOMATIC_KEY_TTL_MS};
+use types::{Applied, ErrorCode, Problem, Reason, limits::AUTOMATIC_KEY_TTL_MS};
 
 use super::{
     ends,
-    link::{Link, Stop, answer_of, command_op, op_of, refusal_of},
+    link::{Link, Stop, command_op, refusal_of},
 };
 use crate::api::{Reply, ReplyBody};
 
@@ -114,18 +114,22 @@ pub(super) async fn append(
     let is_free = key.is_none() && selected.iter().all(Option::is_none);
     loop {
         let shard = link.shard_of(spread.as_ref(), partition);
-        let stop = match link
-            .call(shard, command_op(key, Command::Stream(routed(id, partitions, Some(partition)).into())))
-            .await
-        {
-            // The records were not appended, and no repetition will look for them, so any other shard may take them.
-            Err(stop) if is_free && (stop.is_outage() || is_full(&stop)) && link.left_ms() > 0 => stop,
+        let append = command_op(key, Command::Stream(routed(id, partitions, Some(partition)).into()));
+        // The last partition that is left waits for its holder.
+        let has_others = is_free && refusing.len() + 1 < partitions as usize;
+        // The records were not appended, and no repetition will look for them, so any other partition may take them.
+        let stop = match link.call_with(shard, append, has_others).await {
+            Err(stop) if is_free && link.left_ms() > 0 => stop,
             result => return result.map(Some),
         };
-        refusing.insert(shard);
-        let others = Vec::from_iter(
-            (0..partitions).filter(|other| !refusing.contains(&link.shard_of(spread.as_ref(), *other))),
-        );
+        if stop.is_outage() || is_full(&stop) {
+            refusing.extend((0..partitions).filter(|other| link.shard_of(spread.as_ref(), *other) == shard));
+        } else if is_held(&stop) {
+            refusing.insert(partition);
+        } else {
+            return Err(stop);
+        }
+        let others = Vec::from_iter((0..partitions).filter(|other| !refusing.contains(other)));
         if others.is_empty() {
             return Err(stop);
         }
@@ -133,6 +137,10 @@ pub(super) async fn append(
         let lot = [&lot.to_be_bytes()[..], &shard.to_be_bytes()].concat();
         partition = others[partition_of(&lot, others.len() as u32) as usize];
     }
+}
+
+fn is_held(stop: &Stop) -> bool {
+    matches!(stop, Stop::Failed(problem) if (problem.reason, problem.applied) == (Reason::Held, Applied::NotApplied))
 }
 
 fn is_full(stop: &Stop) -> bool {
@@ -201,8 +209,7 @@ pub(super) async fn move_dead_letter(
     if !link.may_cross().await {
         return Ok(None);
     }
-    let mut shown = link.call(0, op_of(Query::Stream { stream: at.stream.clone() })).await?;
-    let Some(Answer::Stream { stream: origin, .. }) = answer_of(&mut shown) else { return Ok(None) };
+    let Some(origin) = link.stream(&at.stream).await? else { return Ok(None) };
     let Some(target) = origin.contract.dead_letter.clone() else { return Ok(None) };
     let state = link.states([target.clone()].into()).await?.remove(&target);
     let Some(route) = state.and_then(|state| state.route) else { return Ok(None) };

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Command, IdempotencyKey, Outcome, QueryAnswer};
-use stream::{Answer, Change, ChangeResult, NameState, Partition, Query, Refusal, Route};
+use stream::{
+    Answer, Change, ChangeResult, NameState, Partition, Query, Refusal, Route, UnavailablePartition,
+};
 use types::{
     Applied, ClusterVersion, Contract, ErrorCode, Feature, GroupId, Problem,
     contract::{Ack, Read},
@@ -176,12 +178,26 @@ impl Link {
 
     /// Sends a request while no other is awaited, and waits for its result. A command gets the client's fence.
     pub async fn call(&mut self, shard: u32, op: Op) -> Result<Reply, Stop> {
+        self.call_with(shard, op, self.options.allows_partial).await
+    }
+
+    /// Like [`Link::call`], with its own [`Options::allows_partial`].
+    pub async fn call_with(&mut self, shard: u32, op: Op, allows_partial: bool) -> Result<Reply, Stop> {
         let mut request = self.request(shard, op, None);
+        request.options.allows_partial = allows_partial;
         if !matches!(request.op, Op::Query(_)) {
             request.options.fence.clone_from(&self.options.fence);
         }
         let result = self.task.call(request).await;
         self.accept(result)
+    }
+
+    /// Reads a stream's contract from shard 0. No held partition delays that.
+    pub async fn stream(&mut self, name: &str) -> Result<Option<stream::Stream>, Stop> {
+        let mut reply = self.call_with(0, op_of(Query::Stream { stream: name.to_owned() }), true).await?;
+        take_held(&mut reply);
+        let Some(Answer::Stream { stream, .. }) = answer_of(&mut reply) else { return Ok(None) };
+        Ok(Some((**stream).clone()))
     }
 
     /// Like [`Link::call`], for a change that only prepares the client's request.
@@ -373,6 +389,14 @@ pub(super) fn op_of(query: Query) -> Op {
 pub(super) fn answer_of(reply: &mut Reply) -> Option<&mut Answer> {
     let ReplyBody::Answer(QueryAnswer::Stream { result, .. }) = &mut reply.body else { return None };
     result.as_mut().ok()
+}
+
+/// Makes a shard's partial answer an ordinary one, and returns the held partitions that it lacks.
+pub(super) fn take_held(reply: &mut Reply) -> Vec<UnavailablePartition> {
+    let Some(answer) = answer_of(reply) else { return Vec::new() };
+    let held;
+    (*answer, held) = std::mem::replace(answer, Answer::Version(0)).into_parts();
+    held
 }
 
 pub(super) fn refusal_of(reply: &Reply) -> Option<&Refusal> {

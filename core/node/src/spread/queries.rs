@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stream::{Answer, Backlog, GroupOffset, Partition, Query, UnavailablePartition};
+use stream::{Answer, Backlog, GroupOffset, NameState, Partition, Query, UnavailablePartition};
 use types::{Receipt, contract::Read};
 
-use super::link::{Link, Stop, answer_of, mismatch, op_of};
+use super::link::{Link, Stop, answer_of, mismatch, op_of, take_held};
 use crate::api::Reply;
 
 /// A stream's ID and a partition's number.
@@ -26,12 +26,13 @@ pub(super) async fn answer(link: &mut Link, query: &Query) -> Result<Reply, Stop
     if let Query::Offer { group, stream: name, member } = query
         && let Some(route) = link.route(name).await?
     {
-        let found = backlogs(link, &ends_of(route.id, route.partitions), None).await?;
-        let bounds =
-            found.backlogs.iter().map(|((_, partition), backlog)| (*partition, backlog.bounds)).collect();
+        let mut found = backlogs(link, &ends_of(route.id, route.partitions), None).await?;
+        let bounds = found.backlogs.iter().map(|((_, partition), backlog)| (*partition, backlog.bounds));
+        let bounds = bounds.filter(|(partition, _)| found.home_of(name, *partition).is_none()).collect();
         let (group, stream, member) = (group.clone(), name.clone(), member.clone());
         let mut reply =
             link.call(0, op_of(Query::OfferWithin { group, stream, member, id: route.id, bounds })).await?;
+        found.note_held(take_held(&mut reply));
         let found = match answer_of(&mut reply) {
             Some(Answer::Offer { contract, .. }) if contract.partitions != route.partitions => {
                 return Err(Stop::Misdirected);
@@ -49,6 +50,7 @@ pub(super) async fn answer(link: &mut Link, query: &Query) -> Result<Reply, Stop
         }
         result => (result?, false),
     };
+    let held = take_held(&mut reply);
     let (found, unavailable) = match answer_of(&mut reply) {
         Some(Answer::Stream { stream, partitions }) if stream.is_spread(link.contract().shards) => {
             // A caller that finds its change in a whole answer acknowledges it without a command.
@@ -59,6 +61,7 @@ pub(super) async fn answer(link: &mut Link, query: &Query) -> Result<Reply, Stop
                 .await?
                 .tolerated(link)?;
             found.failed.extend(is_copy.then_some(0));
+            found.note_held(held);
             for (partition, bounds) in (0..).zip(partitions) {
                 *bounds = found.get((stream.id, partition)).map_or(*bounds, |backlog| backlog.bounds);
             }
@@ -66,7 +69,7 @@ pub(super) async fn answer(link: &mut Link, query: &Query) -> Result<Reply, Stop
             (found, unavailable)
         }
         Some(Answer::Offsets { offsets, .. }) => add_lags(link, offsets).await?,
-        _ => (Backlogs::default(), Vec::new()),
+        _ => (Backlogs::default(), held),
     };
     Ok(found.beside(link, reply, unavailable))
 }
@@ -91,9 +94,16 @@ async fn add_lags(
         ))
     };
     let asked: Vec<(Place, u64)> = offsets.iter().filter_map(position).collect();
-    let (found, mut unavailable) = (backlogs(link, &asked, None).await?.tolerated(link)?, Vec::new());
+    let (mut found, mut unavailable) = (backlogs(link, &asked, None).await?.tolerated(link)?, Vec::new());
+    if link.allows_partial() {
+        found.note_held(held_in_first_shard(link, offsets, &states).await?);
+    }
     for offset in offsets {
-        let Some((place, _)) = position(offset) else { continue };
+        let Some((place, _)) = position(offset) else {
+            let home = found.home_of(&offset.at.stream, offset.at.partition);
+            unavailable.extend(home.map(|shard| UnavailablePartition { at: offset.at.clone(), shard }));
+            continue;
+        };
         unavailable.extend(found.unavailable(link, &offset.at.stream, place.0, [place.1]));
         let Some(backlog) = found.get(place) else { continue };
         (offset.bounds, offset.lag, offset.oldest_ms) = (backlog.bounds, backlog.lag, backlog.oldest_ms);
@@ -105,6 +115,24 @@ async fn add_lags(
     Ok((found, unavailable))
 }
 
+/// The held partitions of shard 0 among those of these offsets. A read of offsets meets no hold, so it names none.
+async fn held_in_first_shard(
+    link: &mut Link,
+    offsets: &[GroupOffset],
+    states: &BTreeMap<String, NameState>,
+) -> Result<Vec<UnavailablePartition>, Stop> {
+    let own = offsets.iter().filter_map(|GroupOffset { at, .. }| {
+        let route = states.get(&at.stream)?.route?;
+        (route.shard_of(at.partition, link.contract().shards) == 0)
+            .then_some(((route.id, at.partition), u64::MAX))
+    });
+    let offsets = Vec::from_iter(own);
+    if offsets.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(take_held(&mut link.call(0, op_of(Query::Backlogs { offsets })).await?))
+}
+
 /// The answers of the shards other than shard 0.
 #[derive(Default)]
 pub(super) struct Backlogs {
@@ -114,11 +142,25 @@ pub(super) struct Backlogs {
     failed: BTreeSet<u32>,
     /// The error of such a shard. It is an outage only if all errors are.
     failure: Option<Stop>,
+    /// The partitions that the shards have left out, by their streams, each with the stopped shard that holds it. Only
+    /// a request that allows a partial answer has any.
+    held: BTreeMap<String, BTreeMap<u32, u32>>,
 }
 
 impl Backlogs {
     pub fn get(&self, place: Place) -> Option<Backlog> {
         self.backlogs.get(&place).copied()
+    }
+
+    fn note_held(&mut self, held: Vec<UnavailablePartition>) {
+        for UnavailablePartition { at, shard } in held {
+            self.held.entry(at.stream).or_default().insert(at.partition, shard);
+        }
+    }
+
+    /// The stopped shard that holds a partition.
+    fn home_of(&self, name: &str, partition: u32) -> Option<u32> {
+        self.held.get(name)?.get(&partition).copied()
     }
 
     /// Fails unless all shards have answered.
@@ -135,7 +177,7 @@ impl Backlogs {
         }
     }
 
-    /// Those of a stream's partitions whose shards have not answered.
+    /// Those of a stream's partitions that are held, or whose shards have not answered.
     fn unavailable(
         &self,
         link: &Link,
@@ -145,9 +187,8 @@ impl Backlogs {
     ) -> Vec<UnavailablePartition> {
         let if_failed = |partition| {
             let shard = stream::shard_of(id, partition, link.contract().shards);
-            self.failed
-                .contains(&shard)
-                .then(|| UnavailablePartition { at: Partition::new(name, partition), shard })
+            let shard = self.failed.get(&shard).copied().or_else(|| self.home_of(name, partition))?;
+            Some(UnavailablePartition { at: Partition::new(name, partition), shard })
         };
         partitions.into_iter().filter_map(if_failed).collect()
     }
@@ -158,7 +199,7 @@ impl Backlogs {
             && !unavailable.is_empty()
             && let Some(answer) = answer_of(&mut reply)
         {
-            *answer = Answer::Partial { answer: Box::new(answer.clone()), unavailable };
+            *answer = answer.clone().without(unavailable);
         }
         self.receipts.insert(0, reply.receipt);
         Reply { body: reply.body, receipt: receipt_of(self.receipts) }
@@ -195,6 +236,7 @@ pub(super) async fn backlogs(
     for _ in 0..asked.len() {
         match link.receive().await {
             (shard, Ok(mut reply)) => {
+                found.note_held(take_held(&mut reply));
                 let Some(Answer::Backlogs(backlogs)) = answer_of(&mut reply) else { return Err(mismatch()) };
                 found
                     .backlogs

@@ -18,6 +18,7 @@ mod follower_reads;
 mod foreign_sessions;
 mod forwards;
 mod guests;
+mod held_partitions;
 mod idempotency;
 mod inventory;
 mod keyspaces;

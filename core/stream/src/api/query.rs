@@ -188,8 +188,8 @@ pub enum Answer {
     /// Each name with its current stream; `None` if the changes are unknown, or too many.
     Changes(Option<Vec<(String, Option<Stream>)>>),
     Overview(Overview),
-    /// An answer to `Stream`, `Offsets`, `Committed` or `Offer` whose bounds and lags are unknown in some partitions.
-    /// The client's node makes it on request, so no node sends it to another.
+    /// An answer whose bounds and lags are unknown in some partitions. Only a request that allows it gets one. Nodes
+    /// send its two parts separately, so no bytes can nest it.
     #[serde(skip_deserializing)]
     Partial {
         answer: Box<Answer>,
@@ -198,6 +198,11 @@ pub enum Answer {
 }
 
 impl Answer {
+    /// This answer, as a `Partial` if it lacks any partitions.
+    pub fn without(self, unavailable: Vec<UnavailablePartition>) -> Answer {
+        if unavailable.is_empty() { self } else { Answer::Partial { answer: Box::new(self), unavailable } }
+    }
+
     /// The answer without a `Partial` around it, and the partitions that it lacks.
     pub fn into_parts(self) -> (Answer, Vec<UnavailablePartition>) {
         match self {
@@ -215,10 +220,11 @@ pub struct Overview {
     pub groups: u64,
 }
 
-/// A partition whose shard did not answer.
+/// A partition that a stopped shard has, or holds with an open transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnavailablePartition {
     pub at: Partition,
+    /// The stopped shard.
     pub shard: u32,
 }
 

@@ -32,7 +32,7 @@ fn exclusive<T>(key: Key<T>) -> Hold {
 }
 
 /// A partition by the name of its stream. No stream has the ID 0, and no name has a zero byte.
-fn named(stream: &str, partition: u32) -> Key<()> {
+pub(super) fn named(stream: &str, partition: u32) -> Key<()> {
     Key::new(StreamRow::Partition, &[0], &[stream.as_bytes(), &[0], &partition.to_be_bytes()].concat())
 }
 

@@ -52,7 +52,7 @@ impl<T: Serialize> Page<T> {
 }
 
 impl Rows<'_> {
-    fn answer(&self, query: &Query) -> Step<Answer> {
+    pub(super) fn answer(&self, query: &Query) -> Step<Answer> {
         Ok(match query {
             Query::Version => Answer::Version(self.get(&key::head())?.map_or(0, |head| head.version)),
             Query::Streams { after } => {

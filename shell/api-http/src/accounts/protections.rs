@@ -77,6 +77,11 @@ async fn check_exists(call: &Call, Protected { keyspace, stream }: &Protected) -
     };
     let options = Options { read: Some(Read::Strong), ..Options::default() };
     let streams = NodeStreams::new(node, call.state.fetch_budget().clone(), keyspace.clone(), options);
-    streams.only_in(0).until(Instant::now() + time_limit).query(Query::Stream { stream }).await?;
+    streams
+        .only_in(0)
+        .partial(true)
+        .until(Instant::now() + time_limit)
+        .query(Query::Stream { stream })
+        .await?;
     Ok(())
 }

@@ -196,10 +196,10 @@ impl Call {
         Ok(EventStream::open(&node, &self.keyspace, Some(shard), self.stopped.clone(), duration)?)
     }
 
-    /// The stream in the path. Other shards are asked only if shard 0 has stopped.
+    /// The stream in the path. Other shards are asked only if shard 0 has stopped, and no held partition delays it.
     pub(super) async fn stream(&self) -> Result<Stream, Problem> {
         let query = stream::Query::Stream { stream: self.name() };
-        let answer = match self.streams()?.only_in(0).query(query.clone()).await {
+        let answer = match self.streams()?.only_in(0).partial(true).query(query.clone()).await {
             Err(problem) if matches!(problem.code, ErrorCode::NoQuorum | ErrorCode::TooStale) => {
                 self.streams()?.partial(true).query(query).await
             }

@@ -1,4 +1,4 @@
-//! Responses without the partitions of stopped shards. A client that knows no field `unavailable` would take such a
+//! Responses without the partitions that stopped shards have or hold. A client that knows no field `unavailable` would take such a
 //! response for the whole stream, so the client must ask for it. Earlier releases ignore the header.
 
 use axum::http::HeaderMap;
@@ -15,7 +15,8 @@ const NAMED_MAX: usize = 20;
 pub(super) const PARTIAL: Parameter = Parameter::header(
     HEADER,
     || serde_json::json!({"type": "string", "example": "true"}),
-    "Send `true` to get a response although some shards have no leader. Its field `unavailable` names their partitions.",
+    "Send `true` to get a response although some shards have no leader. Its field `unavailable` names the \
+     partitions that these shards have, or hold with an open transaction.",
 );
 
 pub(super) fn is_allowed(headers: &HeaderMap) -> bool {

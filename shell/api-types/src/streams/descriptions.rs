@@ -53,7 +53,7 @@ pub struct StreamState {
     pub stream: StreamSummary,
     /// The requested partitions, in order; by default all.
     pub partitions: Vec<Bounds>,
-    /// The partitions that the response omits, since their shards have no leader. It needs `Quorate-Partial`, and is
+    /// The partitions that the response omits, since stopped shards have or hold them. It needs `Quorate-Partial`, and is
     /// absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unavailable: Vec<UnavailablePartition>,
@@ -61,7 +61,7 @@ pub struct StreamState {
     pub receipt: Receipt,
 }
 
-/// A partition whose shard did not answer.
+/// A partition that a stopped shard has, or holds with an open transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct UnavailablePartition {
@@ -70,7 +70,7 @@ pub struct UnavailablePartition {
     pub stream: String,
     /// Number of the partition.
     pub partition: u32,
-    /// Number of its shard.
+    /// Number of the stopped shard.
     pub shard: u32,
 }
 

@@ -51,7 +51,7 @@ pub struct GroupState {
     /// The group's lag in each stream that it consumes. The field is present only if the request has a `limit`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub streams: Vec<StreamLag>,
-    /// The partitions that the response omits, since their shards have no leader. It needs `Quorate-Partial`, and is
+    /// The partitions that the response omits, since stopped shards have or hold them. It needs `Quorate-Partial`, and is
     /// absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unavailable: Vec<UnavailablePartition>,

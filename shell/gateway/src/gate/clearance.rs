@@ -273,12 +273,14 @@ impl Pass {
         let query = stream::Query::Stream { stream: stream.to_owned() };
         let mut request = Request::new(keyspace, Op::Query(Query::Stream(query)));
         (request.options.read, request.options.shard) = (Some(Read::Strong), Some(0));
+        // The contract does not depend on a held partition.
+        request.options.allows_partial = true;
         let ReplyBody::Answer(QueryAnswer::Stream { result, .. }) =
             self.look_up(request, deadline).await?.body
         else {
             return Err(not_applied(unexpected()));
         };
-        match result? {
+        match result?.into_parts().0 {
             stream::Answer::Stream { stream, .. } => Ok(stream.contract),
             _ => Err(not_applied(unexpected())),
         }

@@ -85,7 +85,7 @@ impl NodeStreams {
         NodeStreams { shard: Some(shard), ..self }
     }
 
-    /// Sets whether queries succeed without the shards that have stopped. The caller must then heed
+    /// Sets whether queries succeed without the partitions that stopped shards have or hold. The caller must then heed
     /// [`NodeStreams::unavailable`].
     pub fn partial(self, allows_partial: bool) -> NodeStreams {
         NodeStreams { allows_partial, ..self }

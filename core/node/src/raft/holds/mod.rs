@@ -4,6 +4,7 @@
 //! pass an exclusive hold. A follower leaves such a read to its leader, where reads and writes wait in one `queue`.
 
 mod queue;
+mod stalled;
 
 use keyspace::{
     Command, KeyRange,
@@ -12,7 +13,10 @@ use keyspace::{
 use storage::{ReadRows, Store, StoreError};
 use types::{GroupId, Phase, Problem, Role};
 
-use self::queue::{HoldQueue, Rank, ShardState, Verdict, Waiter, WaiterKind};
+use self::{
+    queue::{HoldQueue, Rank, ShardState, Verdict, Waiter, WaiterKind},
+    stalled::StalledParts,
+};
 use super::{NextStep, RaftGroups, group::Group, requests::Stage, strong_reads::ConfirmedReads};
 use crate::{
     api::{Op, Request, redis::RedisOp},
@@ -30,6 +34,7 @@ pub(super) struct Holds {
     /// Invariant: it matches the replica's applied rows.
     pub commits: CommitState,
     queue: HoldQueue,
+    stalled: StalledParts,
 }
 
 /// The holds of a Prepare that may enter the log.
@@ -56,7 +61,10 @@ impl Holds {
         self.queue.propose(index, holder, footprint);
     }
 
-    pub fn tick(&mut self, now_ms: u64) {
+    pub fn tick(&mut self, context: &EngineContext<'_>) {
+        let now_ms = context.now.mono_ms;
+        // By then, the requests for a home without a leader are refused too.
+        self.stalled.follow(&self.commits, now_ms, context.config.timing.no_quorum_after_ms);
         self.queue.follow_time(now_ms);
     }
 
@@ -136,7 +144,7 @@ impl Group {
         let footprint = footprint_of(context.store, self.id(), request)?;
         let until_ms = context.now.mono_ms + u64::from(pause.ms.min(PAUSE_MS_MAX));
         self.holds.queue.pause(pause.age, footprint, until_ms, self.raft.last_index());
-        self.holds.tick(context.now.mono_ms);
+        self.holds.queue.follow_time(context.now.mono_ms);
         Ok(())
     }
 
@@ -219,12 +227,9 @@ impl RaftGroups {
         if let Some(&Step::Prepare { attempt, age, .. }) = request.op.step() {
             *holds = Some(NewHolds((age, attempt), footprint.clone()));
         }
-        Ok(self.admit_waiter(
-            context,
-            group,
-            rank,
-            Waiter::new(id, kind, footprint, request.options.gives_way),
-        ))
+        let mut waiter = Waiter::new(id, kind, footprint, request.options.gives_way);
+        waiter.avoids_stalled = request.options.allows_partial;
+        Ok(self.admit_waiter(context, group, rank, waiter))
     }
 
     /// Whether a program may run now. Otherwise it waits in the queue. `used` has its keys, if a run has shown them.
@@ -270,6 +275,7 @@ impl RaftGroups {
         let kind = WaiterKind::Read(ConfirmedReads { ids: Vec::new(), ..*confirmed });
         let mut waiter = Waiter::new(id, kind, footprint, false);
         waiter.is_program = matches!(request.op, Op::Redis(_));
+        waiter.avoids_stalled = stalled::passing_query(request).is_some();
         Ok(self.admit_waiter(context, group, rank, waiter))
     }
 
@@ -280,9 +286,13 @@ impl RaftGroups {
         rank: Rank,
         mut waiter: Waiter,
     ) -> bool {
-        let Holds { commits, queue } = &mut group.holds;
-        let shard =
-            ShardState { commits, applied_index: group.raft.applied_index(), now_ms: context.now.mono_ms };
+        let Holds { commits, queue, stalled } = &mut group.holds;
+        let shard = ShardState {
+            commits,
+            stalled,
+            applied_index: group.raft.applied_index(),
+            now_ms: context.now.mono_ms,
+        };
         queue.remove(waiter.id);
         // The other half of the node's limit stays free for the requests that can be served.
         let limit = context.config.limits.pending_requests_max / 2;
@@ -351,9 +361,13 @@ impl RaftGroups {
 
     /// Returns the requests whose turn has come to the front of their queues. Returns whether there were any.
     pub(super) fn wake_at_holds(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> bool {
-        let Holds { commits, queue } = &mut group.holds;
-        let shard =
-            ShardState { commits, applied_index: group.raft.applied_index(), now_ms: context.now.mono_ms };
+        let Holds { commits, queue, stalled } = &mut group.holds;
+        let shard = ShardState {
+            commits,
+            stalled,
+            applied_index: group.raft.applied_index(),
+            now_ms: context.now.mono_ms,
+        };
         let [mut reads, mut writes, mut programs, mut prepares, mut restarts] = [const { Vec::new() }; 5];
         let is_open = |id| self.requests.get(id).is_some();
         let mut held = Vec::new();

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use keyspace::commit::{Age, AttemptId, CommitState, Footprint, HoldIndex};
 use types::GroupId;
 
+use super::stalled::StalledParts;
 use crate::raft::strong_reads::ConfirmedReads;
 
 /// Time behind one holder after which a waiter lets Prepares pass, in milliseconds. That holder's home has probably
@@ -58,6 +59,8 @@ pub(super) struct Waiter {
     gives_way: bool,
     /// A program that only reads has the kind `Read`.
     pub is_program: bool,
+    /// Whether the request waits for no [stalled part](super::stalled). A read passes it, and a write is refused.
+    pub avoids_stalled: bool,
     /// Whether the request is on its way out of the queue. It keeps its place until it has run.
     is_woken: bool,
     /// The oldest conflicting holder, and the time since which it has been that.
@@ -67,7 +70,16 @@ pub(super) struct Waiter {
 impl Waiter {
     pub fn new(id: u64, kind: WaiterKind, footprint: Footprint, gives_way: bool) -> Waiter {
         let is_program = matches!(kind, WaiterKind::Program);
-        Waiter { id, kind, footprint, gives_way, is_program, is_woken: false, holder: None }
+        Waiter {
+            id,
+            kind,
+            footprint,
+            gives_way,
+            is_program,
+            avoids_stalled: false,
+            is_woken: false,
+            holder: None,
+        }
     }
 
     fn is_stuck(&self, now_ms: u64) -> bool {
@@ -82,7 +94,7 @@ pub(super) enum Verdict {
     Wait,
     /// The step's attempt must release its parts, and begin again.
     Restart,
-    /// The program is refused, because this home has held its keys for too long.
+    /// The request is refused, because this home has held its keys for too long.
     Held(GroupId),
 }
 
@@ -98,6 +110,7 @@ struct ActivePause {
 #[derive(Clone, Copy)]
 pub(super) struct ShardState<'a> {
     pub commits: &'a CommitState,
+    pub stalled: &'a StalledParts,
     pub applied_index: u64,
     pub now_ms: u64,
 }
@@ -168,6 +181,11 @@ impl HoldQueue {
         if waiter.holder.map(|(before, _)| before) != holder {
             waiter.holder = holder.map(|holder| (holder, shard.now_ms));
         }
+        if let Some(holder) =
+            holder.filter(|it| waiter.avoids_stalled && shard.stalled.has(*it, shard.now_ms))
+        {
+            return Verdict::Held(holder.group);
+        }
         if let Some((holder, since_ms)) = waiter.holder.filter(|_| waiter.is_program) {
             if shard.now_ms >= since_ms + PROGRAM_WAIT_MS {
                 self.overdue.insert(holder.group, holder);
@@ -191,7 +209,8 @@ impl HoldQueue {
             WaiterKind::Read(_) => {
                 let is_early =
                     self.pauses.get(&rank.age).is_some_and(|pause| shard.applied_index < pause.last_index);
-                let holder = holders.first().map(|(_, holder)| *holder);
+                let is_passed = |holder| waiter.avoids_stalled && shard.stalled.has(holder, shard.now_ms);
+                let holder = holders.iter().map(|(_, holder)| *holder).find(|holder| !is_passed(*holder));
                 return (if is_early || holder.is_some() { Verdict::Wait } else { Verdict::Run }, holder);
             }
             WaiterKind::Prepare(own) if holders.contains(&(rank.age, *own)) => return (Verdict::Run, None),

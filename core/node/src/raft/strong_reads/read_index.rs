@@ -173,6 +173,10 @@ impl RaftGroups {
                     self.answer_read(context, group, id, body, &confirmed);
                     continue;
                 }
+                if let Some(answer) = group.answer_without_held(context.store, &waiting.request)? {
+                    self.answer_read(context, group, id, ReplyBody::Answer(answer), &confirmed);
+                    continue;
+                }
                 types::planted!(let query = &crate::raft::planted::query(context.config, query));
                 let mut answer = group.answer(context.store, context.now, query)?;
                 let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;

@@ -8,7 +8,7 @@ import { ago, compact, count, duration, plural } from '../../lib/format.js';
 import { plot } from '../../lib/plot.js';
 import { href } from '../../lib/router.js';
 import { button, card, empty, field, live, pager, select, stat, table } from '../../lib/ui.js';
-import { localNotice, read } from './reads.js';
+import { localNotice, read, unavailableNotice } from './reads.js';
 
 /** @typedef {import('./stream.js').Selection} Selection */
 /** @typedef {{partition: number, now: number, next: number}} Move */
@@ -140,7 +140,7 @@ export function showGroup(selection, root) {
   let points = [];
   const pages = pager(() => refresh());
   const refresh = live(signal, root.appendChild(h('div.stack')), 2000, async () => {
-    const group = await read(path`/v1/keyspaces/${keyspace}/groups/${name}`, { limit: ROWS }, signal);
+    const group = await read(path`/v1/keyspaces/${keyspace}/groups/${name}`, { limit: ROWS }, signal, true);
     /** @type {{streams?: any[], partitions: any[]}} */
     const { streams = [], partitions } = group;
     points = [...points.slice(1 - POINTS), [Date.now(), lagOf(group)]];
@@ -152,6 +152,7 @@ export function showGroup(selection, root) {
       h('a', { href: href('streams', { keyspace, stream: at.stream, ...more }) }, at.stream);
     return [
       localNotice(),
+      unavailableNotice(group.unavailable),
       card(
         name,
         h(

@@ -16,7 +16,7 @@ const SEARCH_PARTITIONS = 128;
 async function firstFilled(url, signal) {
   for (let first = 0; ; first += SEARCH_PARTITIONS) {
     /** @type {{contract: any, partitions: {partition: number, start: number, stable: number}[]}} */
-    const { contract, partitions } = await read(url, { first, limit: SEARCH_PARTITIONS }, signal);
+    const { contract, partitions } = await read(url, { first, limit: SEARCH_PARTITIONS }, signal, true);
     const filled = partitions.find(({ start, stable }) => start < stable);
     if (filled || first + SEARCH_PARTITIONS >= contract.partitions) return filled?.partition ?? null;
   }

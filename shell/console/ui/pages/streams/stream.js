@@ -5,7 +5,7 @@ import { h, slot } from '../../lib/dom.js';
 import { bytes, count, duration, list, plural } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { button, card, facts, field, live, pager, table } from '../../lib/ui.js';
-import { localNotice, read } from './reads.js';
+import { localNotice, read, unavailableNotice } from './reads.js';
 import { recordsView } from './records.js';
 
 /** @typedef {import('../../lib/router.js').Page} Page */
@@ -64,7 +64,7 @@ export function showStream(selection, root) {
   const refresh = live(signal, content, 3000, async () => {
     const first = Number(pages.cursor ?? 0);
     const url = path`/v1/keyspaces/${keyspace}/streams/${name}`;
-    const { contract, partitions } = await read(url, { first, limit: PARTITIONS }, signal);
+    const { contract, partitions, unavailable } = await read(url, { first, limit: PARTITIONS }, signal, true);
     const { dead_letter: dead } = contract;
     const named = page.params.get('partition');
     const start = named === null ? null : Math.min(Number(named) || 0, contract.partitions - 1);
@@ -73,6 +73,7 @@ export function showStream(selection, root) {
     const open = showPartition;
     return [
       localNotice(),
+      unavailableNotice(unavailable),
       card(
         name,
         facts([
