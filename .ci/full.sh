@@ -438,6 +438,11 @@ step_regions() {
     process standby_waits
 }
 
+step returning waits 10 "clients that return after a promotion, a recovery and a restore" release
+step_returning() {
+    process returning_clients
+}
+
 step members waits 15 "changes of nodes with etcdctl, etcd's Go client and librdkafka" \
     release kafka-libraries etcd-3.5 go /usr/share/gocode/src/go.etcd.io/etcd
 step_members() {

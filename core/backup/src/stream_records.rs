@@ -44,7 +44,7 @@ pub struct StreamRecord {
     /// The contract, as JSON.
     #[prost(string, tag = "4")]
     pub contract: String,
-    /// Only in a restore with other shards: whether the ID stays, provided that the shard has never had a stream.
+    /// Only with other shards: whether the ID stays, provided that this is a reshard and the shard has never had a stream.
     #[prost(bool, tag = "5")]
     pub keeps_id: bool,
 }

@@ -233,7 +233,9 @@ fn refusal_code(refusal: &Refusal, role: Role) -> Code {
         Refusal::Damaged(_) => Code::KAFKA_STORAGE_ERROR,
         Refusal::Restoring(_) if appends => Code::LEADER_NOT_AVAILABLE,
         Refusal::Restoring(_) => Code::UNKNOWN_TOPIC_OR_PARTITION,
-        Refusal::NoRestore | Refusal::Inconsistent(_) | Refusal::Recreated(_) => Code::INVALID_REQUEST,
+        Refusal::NoRestore | Refusal::Inconsistent(_) | Refusal::Recreated(_) | Refusal::InGap { .. } => {
+            Code::INVALID_REQUEST
+        }
     }
 }
 

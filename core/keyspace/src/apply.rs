@@ -50,7 +50,7 @@ pub enum Effect {
     KeyReused,
     /// No effect: a running restore has removed the key's command, and may yet bring it back.
     AwaitsRestore,
-    /// No effect: a restore has contradicted the outcome of the key's command, and the command cannot run again.
+    /// No effect: a restore or a recovery has contradicted the outcome of the key's command, and the command cannot run again.
     PartlyUndone,
     /// No effect: a transaction across shards holds a key of the command. The idempotency key is not used.
     Held,

@@ -1,6 +1,8 @@
 //! Changes that the recovery from a lost majority makes to a stopped replica. They are no log entries: the other
 //! replicas get their result as a snapshot.
 
+use std::collections::BTreeSet;
+
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows};
 use stream::{Change, Gaps, Machine};
 use types::{
@@ -13,10 +15,12 @@ use crate::{
     ApplyError, Command, Effect, LeaseCommand, LeaseOutcome, Outcome,
     apply::{add, subtract},
     commit::{self, CommitState},
-    entry::decode_entry,
+    entry::{LogCommand, decode_entry},
     history,
     lease::{self, Records},
-    program, remembered, restore, streams, term_table,
+    program,
+    remembered::{IdempotencyTable, Shift},
+    restore, streams, term_table,
 };
 
 /// The numbers at which a group continues.
@@ -30,6 +34,8 @@ pub struct Jump {
     pub has_streams: bool,
     /// Distance by which the offsets and IDs of streams jump; at least 1.
     pub by: u64,
+    /// Whether the cluster has [`types::Feature::RecoveryGaps`].
+    pub records_gaps: bool,
     /// See [`crate::Terms::ids_from`].
     pub ids_from: u64,
     /// The time, in milliseconds since the Unix epoch.
@@ -40,7 +46,8 @@ pub struct Jump {
 ///
 /// `unproven` are the entries after the group's state that may be those of a deposed leader. The lost nodes may have
 /// acknowledged these entries, or may have given their numbers to other writes. The entries run with their original
-/// revisions, so their conditions on keys decide as before. Their results then move above the jump.
+/// revisions, so their conditions on keys decide as before. Their results then move above the jump, and so do the
+/// responses that retries get.
 ///
 /// # Errors
 /// If the store cannot be read, or an entry cannot be applied.
@@ -54,8 +61,9 @@ pub fn jump(
     unproven: &[Entry],
 ) -> Result<(), ApplyError> {
     let proven = rows.state(group);
-    let mut gaps = jump.has_streams.then(|| Gaps::new(&*rows, group, jump.by)).transpose()?;
-    let leases = apply_unproven(rows, group, unproven, &mut gaps)?;
+    let mut gaps =
+        jump.has_streams.then(|| Gaps::new(&*rows, group, jump.by, jump.records_gaps)).transpose()?;
+    let Unproven { leases, keys_across } = apply_unproven(rows, group, unproven, &mut gaps)?;
     let (mut state, LogPosition { index, term }) = (rows.state(group), jump.position);
     assert!(
         index > state.applied_index && term > state.applied_term && jump.revision > state.revision,
@@ -64,8 +72,13 @@ pub fn jump(
     if state.revision > proven.revision {
         let by = jump.revision - state.revision;
         renumber_keys(rows, group, &mut state, proven.revision, by)?;
+        let shift = Shift { above: proven.revision, by };
+        IdempotencyTable::of(rows, group, index, &mut state).renumber_after(
+            proven.applied_index,
+            &keys_across,
+            shift,
+        )?;
     }
-    remembered::withhold_after(rows, group, &mut state, proven.applied_index)?;
     // Another client may have the same lease ID from the lost nodes, and would share the lease's locks and tokens.
     for id in leases {
         if lease::record(&*rows, group, id)?.is_some() {
@@ -120,18 +133,31 @@ pub fn skip_lease_ids(rows: &mut dyn WriteRows, group: GroupId, jump: &Jump) -> 
     Ok(())
 }
 
-/// Applies entries behind the gaps of all partitions. Returns the lease IDs that the entries have chosen.
+/// The results of unproven entries that need more than new revisions.
+#[derive(Default)]
+struct Unproven {
+    /// The lease IDs that the entries have chosen.
+    leases: Vec<LeaseId>,
+    /// The idempotency keys of requests across shards. Their responses mix the revisions of several shards.
+    keys_across: BTreeSet<Vec<u8>>,
+}
+
+/// Applies entries behind the gaps of all partitions.
 fn apply_unproven(
     rows: &mut dyn WriteRows,
     group: GroupId,
     entries: &[Entry],
     gaps: &mut Option<Gaps>,
-) -> Result<Vec<LeaseId>, ApplyError> {
-    let mut leases = Vec::new();
+) -> Result<Unproven, ApplyError> {
+    let mut found = Unproven::default();
     open_gaps(rows, group, gaps)?;
     for entry in entries {
-        let command = decode_entry(&entry.data).ok().map(|decoded| decoded.command.inner().clone());
-        let change = if let Some(Command::Stream(own)) = &command { Some(&own.change) } else { None };
+        let decoded = decode_entry(&entry.data).ok();
+        if let Some(LogCommand { terms, command: Command::Step { .. } }) = &decoded {
+            found.keys_across.extend(terms.once.as_ref().map(|once| once.key.as_bytes().to_vec()));
+        }
+        let command = decoded.as_ref().map(|decoded| decoded.command.inner());
+        let change = if let Some(Command::Stream(own)) = command { Some(&own.change) } else { None };
         // Compacted batches have their original offsets, so the compaction is left unfinished.
         let data: &[u8] = if matches!(change, Some(Change::EndRewrite { .. })) { &[] } else { &entry.data };
         let effect = crate::apply(rows, group, LogPosition { index: entry.index, term: entry.term }, data)?;
@@ -145,10 +171,10 @@ fn apply_unproven(
             && let Some(Effect::Done { outcome, deduplicated: false }) = effect
             && let Outcome::Lease(LeaseOutcome::Granted { id, .. }) = *outcome.own()
         {
-            leases.push(id);
+            found.leases.push(id);
         }
     }
-    Ok(leases)
+    Ok(found)
 }
 
 fn open_gaps(rows: &mut dyn WriteRows, group: GroupId, gaps: &mut Option<Gaps>) -> Result<(), StoreError> {

@@ -306,9 +306,10 @@ pub(crate) fn key_awaits_restore() -> Problem {
 }
 
 pub(crate) fn key_partly_undone() -> Problem {
-    Problem::not_applied(
+    Problem::unknown(
         ErrorCode::IdempotencyKeyReused,
-        "an earlier request with this idempotency key was carried out, but a restore may have undone some or all of it",
+        "an earlier request with this idempotency key was carried out, but a restore or a recovery may have undone some \
+         or all of it",
         "read the data, and send the missing changes under a new idempotency key",
     )
 }

@@ -185,6 +185,7 @@ impl Query {
             Query::Admitted { .. } | Query::Stranded => Feature::ThirdStreamRules.since(),
             Query::Changes { .. } | Query::Overview => Feature::KafkaLimits.since(),
             Query::Restored { .. } => Feature::CompleteRestores.since(),
+            Query::EndsInGap { .. } => Feature::RecoveryGaps.since(),
             _ => Feature::Streams.since(),
         }
     }

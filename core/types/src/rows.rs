@@ -160,6 +160,8 @@ letters! {
         Journal = b'J',
         /// The first shards of deleted streams.
         LastShards = b'L',
+        /// The offsets that a recovery has skipped in a partition.
+        Skipped = b'S',
         /// An aborted transaction.
         Aborted = b'a',
         /// A block of record batches.

@@ -164,6 +164,8 @@ features! {
     11 WatchParts: "long revisions in parts, for watches at nodes without a replica",
         else "a revision above 24 MiB ends such a watch";
     11 Standby: "standby nodes, and leaders in chosen zones", else "rejected";
+    12 RecoveryGaps: "recoveries that record the offsets which they skip, and keep the sequence numbers of producers",
+        else "after a recovery, an earlier delivery can take effect twice, and a retried Kafka batch can be stored twice";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

@@ -118,7 +118,7 @@ async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -
             if target.shard == 0 && info.contract.shards > 1 {
                 Box::pin(offsets::note(target, section)).await?;
             }
-            streams::restore(target, owned).await
+            streams::restore(target, info.contract.shards, owned).await
         }
         Subject::Provisional => provisional::restore(target, &info.contract, section, skipped).await,
         Subject::LeaseTimes => leases::restore_times(target, section).await,
@@ -160,11 +160,16 @@ async fn take_head(
     }
     let least = head.restored_revision().map_err(inconsistent)?;
     let first = target.begin_shard(least).await?;
-    if head.lease_floor > 0 && target.has_reshards() {
+    // Clients may have leases from after the backup, whose IDs a new cluster would assign again.
+    let entries = if text.is_some() { head.revision.saturating_add(head.index) } else { 0 };
+    let assigned = entries.saturating_mul(info.contract.shards.into());
+    let saved_floor =
+        head.lease_floor.max(if assigned > 0 { CHOSEN_LEASES_END.saturating_add(assigned) } else { 0 });
+    if saved_floor > 0 && target.has_reshards() {
         // IDs count a shard's entries from its floor, so the saved floor would assign them again. The floor of a client's
         // own head already covers the revisions up to `least`.
         let skipped = first.saturating_sub(if text.is_some() { head.revision } else { least });
-        let raised = head.lease_floor.saturating_add(skipped.saturating_mul(LEASE_IDS_PER_REVISION));
+        let raised = saved_floor.saturating_add(skipped.saturating_mul(LEASE_IDS_PER_REVISION));
         let floor = raised.min(CHOSEN_LEASES_END.midpoint(LEASE_ID_MAX)).max(head.lease_floor);
         target.restore(Restore::LeaseFloor(floor)).await?;
     }

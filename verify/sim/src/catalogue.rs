@@ -253,6 +253,8 @@ pub fn search(bug: Planted) -> Search {
         Planted::EarlierLifeReturns => Worlds("standby_sequences"),
         Planted::CheckpointBeyondCutAccepted => Worlds("standby_backlog"),
         Planted::LossesOmitRecords => Worlds("standby_promotion"),
+        Planted::CommitIntoGap | Planted::RecoveryForgetsSequences => Worlds("standby_returning"),
+        Planted::RetryKeepsOldRevision => Worlds("swarm_returning"),
         Planted::DemotedBeforeDrained => Worlds("standby_switch_degrade"),
         Planted::LastBlockDeleted => Breach(Promise::Liveness, "topology_last_copy"),
         Planted::LogEndsDuringCopy => Breach(Promise::Liveness, "placement_busy_shards"),

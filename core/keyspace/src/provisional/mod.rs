@@ -21,7 +21,7 @@ use types::GroupId;
 pub use command::{ProvisionalCommand, ProvisionalOutcome};
 pub use decision::{Decision, Reason, Verdict};
 pub use differences::{Difference, PriorVersion};
-pub use records::{OUTCOMES_MAX, Records, Totals};
+pub use records::{OUTCOMES_MAX, Records, Totals, skip_decisions};
 pub use reservations::{Holder, RESERVATIONS_MAX, Reservation, ReservationPage, ReservationSpend};
 pub use saved::{RestoreStep, SavedDecision, SavedReservation};
 pub use write::{Base, Preview, ProvisionalId, Write, key_of, preview};

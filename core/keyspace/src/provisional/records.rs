@@ -36,6 +36,13 @@ pub struct Totals {
     pub reservations: u64,
 }
 
+impl Totals {
+    fn encode(self) -> Vec<u8> {
+        let Totals { decisions, differences, difference_bytes, held, held_bytes, reservations } = self;
+        encode_numbers([decisions, differences, difference_bytes, held, held_bytes, reservations])
+    }
+}
+
 /// Read access to a shard's records. Every method fails if the store cannot be read or a record is damaged.
 #[derive(Clone, Copy)]
 pub struct Records<'a> {
@@ -185,9 +192,7 @@ impl<'a> Shard<'a> {
     }
 
     pub fn close(mut self) -> Result<(), StoreError> {
-        let Totals { decisions, differences, difference_bytes, held, held_bytes, reservations } = self.totals;
-        let totals = [decisions, differences, difference_bytes, held, held_bytes, reservations];
-        self.put(&ProvisionalRow::Totals.key([]), encode_numbers(totals))
+        self.put(&ProvisionalRow::Totals.key([]), self.totals.encode())
     }
 
     pub fn records(&self) -> Records<'_> {
@@ -273,5 +278,17 @@ pub(crate) fn note_forgotten(
     if Records::of(rows, group).forgotten_chosen_index()?.is_some_and(|known| known < index) {
         records::put(rows, group, state, &ProvisionalRow::Forgotten.key([]), encode_numbers([index]))?;
     }
+    Ok(())
+}
+
+/// Moves the numbers of a stopped shard's next decisions ahead, so that no cursor from before a recovery passes them.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn skip_decisions(rows: &mut dyn WriteRows, group: GroupId, by: u64) -> Result<(), StoreError> {
+    let (mut state, mut totals) = (rows.state(group), Records::of(rows, group).totals()?);
+    totals.decisions += by;
+    records::put(rows, group, &mut state, &ProvisionalRow::Totals.key([]), totals.encode())?;
+    rows.set_state(group, state);
     Ok(())
 }

@@ -12,6 +12,7 @@
 
 mod expiry;
 mod outcomes;
+mod recoveries;
 mod restores;
 mod summary;
 
@@ -31,7 +32,8 @@ use crate::{
 };
 pub use expiry::{AutomaticRetention, ExpiryEntry, Retention};
 use outcomes::{Fingerprint, fingerprint};
-pub(crate) use outcomes::{client_fingerprint, repetition, withhold_after};
+pub(crate) use outcomes::{client_fingerprint, repetition};
+pub(crate) use recoveries::Shift;
 pub(crate) use restores::read;
 use summary::KeyKind;
 pub use summary::Summary;

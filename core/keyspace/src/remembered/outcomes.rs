@@ -1,11 +1,11 @@
 //! The record of one idempotency key: its command's fingerprint, and the outcome in as many rows as it needs.
 
-use storage::{GroupState, ReadRows, StoreError, WriteRows, rows::RECORD_BYTES_MAX};
+use storage::{ReadRows, StoreError, rows::RECORD_BYTES_MAX};
 use stream::Change;
 use types::{GroupId, Sharding, rows::RaftRow};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{IdempotencyTable, damaged, summary::KeyKind};
+use super::{IdempotencyTable, damaged};
 use crate::{
     Command, Effect, IdempotencyKey, LeaseCommand, Outcome,
     codec::{decode_outcome, encode_command, encode_outcome},
@@ -19,6 +19,9 @@ const FIRST_BYTES_MAX: usize = RECORD_BYTES_MAX - FINGERPRINT_BYTES;
 
 /// The digest by which a repeated command is recognized.
 pub(super) type Fingerprint = [u8; FINGERPRINT_BYTES];
+
+/// The fingerprint of a record whose outcome no longer holds, after a restore or the recovery of an earlier release.
+const WITHHELD: Fingerprint = [0; FINGERPRINT_BYTES];
 
 /// The fingerprint that a client's request has with any number of shards. Entries below cluster version 10 name no
 /// shards for a lock, and so keep their fingerprints.
@@ -89,6 +92,9 @@ impl KeyRecord {
         let is_same = self.fingerprint == fingerprint;
         if self.is_undone(rows, group, is_same.then_some(command))? && !restore::is_running(rows, group)? {
             return Ok(None);
+        }
+        if self.fingerprint == WITHHELD {
+            return Ok(Some(Effect::PartlyUndone));
         }
         if !is_same {
             return Ok(Some(Effect::KeyReused));
@@ -205,31 +211,6 @@ impl IdempotencyTable<'_> {
         }
         Ok(true)
     }
-}
-
-/// Makes the keys that were used after an index match no command. A retry then neither runs again nor gets the
-/// remembered outcome.
-pub(crate) fn withhold_after(
-    rows: &mut dyn WriteRows,
-    group: GroupId,
-    state: &mut GroupState,
-    index: u64,
-) -> Result<(), StoreError> {
-    let mut keys = Vec::new();
-    for queue in KeyKind::ALL.map(KeyKind::row) {
-        let start = queue.key(&[&(index + 1).to_be_bytes()]);
-        rows.scan_meta(group, &start, Some(&queue.end()), &mut |row_key, _| {
-            keys.extend(row_key.get(start.len()..).map(|key| RaftRow::IdempotencyKey.key(&[key])));
-            true
-        })?;
-    }
-    for key in keys {
-        if let Some(mut record) = rows.get(group, &key)? {
-            record.value.iter_mut().take(FINGERPRINT_BYTES).for_each(|byte| *byte = 0);
-            records::put(rows, group, state, &key, record.value)?;
-        }
-    }
-    Ok(())
 }
 
 /// Key of a further piece of an outcome that exceeds the first row. The length before the idempotency key separates

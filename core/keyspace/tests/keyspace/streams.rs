@@ -246,7 +246,7 @@ impl Shard {
         )
     }
 
-    /// Jumps as after a lost majority.
+    /// Jumps as after a lost majority below cluster version 12, whose digests the scripts keep.
     fn recover(&mut self) -> String {
         self.term += 1;
         let position = LogPosition { index: self.log.len() as u64 + 1, term: self.term };
@@ -255,6 +255,7 @@ impl Shard {
             revision: 1_000,
             has_streams: true,
             by: 1_000,
+            records_gaps: false,
             ids_from: 0,
             wall_ms: self.now.wall_ms,
         };

@@ -11,6 +11,7 @@ pub mod deleted_terms;
 pub mod facts;
 pub mod first_revisions;
 mod fixed_replicas;
+pub mod lost_positions;
 mod meta_link;
 mod pins;
 pub(crate) mod placements;

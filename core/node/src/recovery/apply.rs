@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 
 use keyspace::{Command, recovery::Jump};
 use storage::{ReadRows, RecoveredWal, Store, StoreError};
-use types::{ClusterVersion, Feature, GroupId, LogPosition, Members, Replica, contract::Replication};
+use types::{
+    ClusterVersion, Feature, GroupId, LogPosition, Members, Replica,
+    contract::{OnPartition, Replication},
+};
 
 use super::{
     FORMAT, GroupPlan, Inspection, KeyspaceSummary, Plan, Progress, RecoveryError, StoppedNode, disks,
@@ -18,7 +21,7 @@ use super::{
 };
 use crate::{
     api::{Fatal, lost_writes::RecoveryRisks},
-    catalog::{first_revisions, placements, records, topology},
+    catalog::{first_revisions, lost_positions, placements, records, topology},
     goal::Goal,
 };
 
@@ -188,11 +191,13 @@ impl Survivor<'_> {
             if index <= tail.last.index || term <= tail.term || revision <= store.state(group).revision {
                 return Err(RecoveryError::Edited("the plan is not ahead of this node's data"));
             }
+            let version = inspect::cluster_version(store)?;
             let jump = Jump {
                 position: LogPosition { index, term },
                 revision,
                 has_streams: keyspace.is_some(),
                 by: self.plan.jump,
+                records_gaps: version.has(Feature::RecoveryGaps),
                 ids_from,
                 wall_ms: self.plan.request.wall_ms,
             };
@@ -200,9 +205,12 @@ impl Survivor<'_> {
                 .map_err(|error| replay::fatal(group, store.state(group).applied_index + 1, error))?;
             if keyspace.is_some()
                 && !self.plan.raft_groups[&GroupId::META].has_quorum
-                && inspect::cluster_version(store)?.has(Feature::Reshard)
+                && version.has(Feature::Reshard)
             {
                 keyspace::recovery::skip_lease_ids(store, group, &jump)?;
+            }
+            if keyspace.is_some_and(|keyspace| keyspace.contract.on_partition == OnPartition::Degrade) {
+                keyspace::provisional::skip_decisions(store, group, jump.by)?;
             }
             learners.extend(
                 self.goal(group).replicas().map(|(member, _)| member).filter(|member| *member != voter),
@@ -248,6 +256,12 @@ impl Survivor<'_> {
         // A keyspace that only the lost nodes knew is deleted in effect, and may be created again.
         if is_source && store.meta(GroupId::META, &first_revisions::deleted_key())?.is_none() {
             rows.push((first_revisions::deleted_key(), Vec::new()));
+        }
+        if is_source {
+            let doubted =
+                plan.raft_groups.iter().filter(|(group, it)| **group != GroupId::META && !it.has_quorum);
+            let skipped = doubted.map(|(group, it)| (*group, it.last_index + 1..it.index));
+            rows.push(lost_positions::row(store, skipped)?);
         }
         // The lost nodes may have given the next versions to other contracts.
         for keyspace in plan.summaries().iter().filter(|_| is_source) {

@@ -1,24 +1,28 @@
 //! The ends of other shards' partitions, which limit the offsets in shard 0. An end never goes back, so a check needs
-//! no hold.
+//! no hold. Neither does the check for the gaps of recoveries, which never change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Command, IdempotencyKey};
-use stream::{Bounds, Change, Delivery, NameState, Partition, Refusal, Route, TxnStep};
+use stream::{Answer, Bounds, Change, Delivery, NameState, Partition, Query, Refusal, Route, TxnStep};
 use types::{Problem, contract::Read};
 
 use super::{
-    link::{Link, Stop, command_op, refusal_of},
+    link::{Link, Stop, answer_of, command_op, mismatch, op_of, refusal_of},
     queries::{Place, backlogs},
 };
 use crate::api::Reply;
 
 /// Most readings of the ends for one command. Consumers may pass a reading before a new contract arrives.
 const READINGS_MAX: usize = 8;
+/// Least distance from an offset in a gap to the partition's end. A recovery skips ten times as many offsets.
+const GAP_MIN: u64 = keyspace::restore::REVISIONS_SKIPPED;
 
 /// An offset of a native client's command, which must not be beyond the end of its partition.
 struct BoundedOffset<'a> {
     at: &'a Partition,
+    /// The group for which a transaction commits the offset.
+    group: Option<&'a str>,
     next: u64,
     /// The ID of the only stream for which shard 0 accepts the offset.
     stream_id: Option<u64>,
@@ -26,17 +30,18 @@ struct BoundedOffset<'a> {
 
 fn bounded_offsets(command: &Command) -> Vec<BoundedOffset<'_>> {
     match command {
-        Command::Stream(stream::Command { change: Change::Reset { offsets, .. }, .. }) => {
-            offsets.iter().map(|(at, next)| BoundedOffset { at, next: *next, stream_id: None }).collect()
-        }
+        Command::Stream(stream::Command { change: Change::Reset { offsets, .. }, .. }) => offsets
+            .iter()
+            .map(|(at, next)| BoundedOffset { at, group: None, next: *next, stream_id: None })
+            .collect(),
         Command::StreamTxn { streams, .. } => streams
             .steps()
             .filter_map(|step| match step {
-                TxnStep::CommitOffset { at, next, .. } => {
-                    Some(BoundedOffset { at, next: *next, stream_id: None })
+                TxnStep::CommitOffset { group, at, next } => {
+                    Some(BoundedOffset { at, group: Some(group), next: *next, stream_id: None })
                 }
-                TxnStep::CommitPolled { at, next, stream_id, .. } => {
-                    Some(BoundedOffset { at, next: *next, stream_id: Some(*stream_id) })
+                TxnStep::CommitPolled { group, at, next, stream_id } => {
+                    Some(BoundedOffset { at, group: Some(group), next: *next, stream_id: Some(*stream_id) })
                 }
                 TxnStep::Append { .. } | TxnStep::Routed(_) => None,
             })
@@ -88,8 +93,8 @@ pub(super) async fn read(link: &mut Link, places: Vec<Place>) -> Result<Vec<(Pla
 /// Refuses an offset beyond the end of another shard's partition. Returns the partitions of spread streams.
 async fn check_ends(link: &mut Link, offsets: Vec<BoundedOffset<'_>>) -> Result<Vec<Place>, Stop> {
     let states = current_states(link, &offsets).await?;
-    let mut asked = Vec::new();
-    for BoundedOffset { at, next, stream_id } in offsets {
+    let (mut asked, mut committers) = (Vec::new(), Vec::new());
+    for BoundedOffset { at, group, next, stream_id } in offsets {
         // Shard 0 itself checks an unspread stream, and refuses another ID.
         let route = states.get(&at.stream).and_then(|state| state.route);
         let route = route.filter(|route| route.is_spread && stream_id.is_none_or(|id| id == route.id));
@@ -99,16 +104,43 @@ async fn check_ends(link: &mut Link, offsets: Vec<BoundedOffset<'_>>) -> Result<
             return Err(Problem::from(Refusal::NoPartition { partition: at.partition, partitions }).into());
         }
         asked.push(((id, at.partition), next));
+        committers.push((group, at));
     }
     let found = backlogs(link, &asked, Some(Read::Strong)).await?.complete()?;
-    for &(place, offset) in &asked {
-        if let Some(Bounds { start, end, .. }) = found.get(place).map(|backlog| backlog.bounds)
-            && offset > end
-        {
+    for (&(place, offset), (group, at)) in asked.iter().zip(committers) {
+        let Some(Bounds { start, end, .. }) = found.get(place).map(|backlog| backlog.bounds) else {
+            continue;
+        };
+        if offset > end {
             return Err(Problem::from(Refusal::OutOfRange { offset, start, end }).into());
+        }
+        if let Some(group) = group.filter(|_| end - offset >= GAP_MIN) {
+            check_gap(link, group, at, offset).await?;
         }
     }
     Ok(asked.into_iter().map(|(place, _)| place).collect())
+}
+
+/// Refuses a commit that would move a group into a gap of another shard's partition. A commit that the group has
+/// reached may be a retry, which shard 0 answers.
+async fn check_gap(link: &mut Link, group: &str, at: &Partition, next: u64) -> Result<(), Stop> {
+    if !link.records_gaps().await {
+        return Ok(());
+    }
+    let mut reply = link.call_at(at, op_of(Query::EndsInGap { at: at.clone(), next })).await?;
+    if !matches!(answer_of(&mut reply), Some(Answer::EndsInGap(true))) {
+        return Ok(());
+    }
+    link.send(
+        0,
+        op_of(Query::Committed { group: group.to_owned(), partitions: vec![at.clone()] }),
+        Some(Read::Strong),
+    );
+    let mut reply = link.receive().await.1?;
+    let Some(Answer::Offsets { offsets, .. }) = answer_of(&mut reply) else { return Err(mismatch()) };
+    let is_reached =
+        offsets.iter().filter_map(|it| it.committed.as_ref()).any(|committed| committed.next >= next);
+    if is_reached { Ok(()) } else { Err(Problem::from(Refusal::InGap { next }).into()) }
 }
 
 /// The states of the offsets' streams. Shard 0 trusts the check, so nothing would reveal an outdated route. A cached

@@ -110,6 +110,11 @@ impl Link {
         self.task.read(|local| local.cluster_version.has(Feature::ThirdStreamRules)).await
     }
 
+    /// Whether all nodes can name the gaps of recoveries.
+    pub async fn records_gaps(&mut self) -> bool {
+        self.task.read(|local| local.cluster_version.has(Feature::RecoveryGaps)).await
+    }
+
     pub fn is_fenced(&self) -> bool {
         self.options.fence.is_some()
     }

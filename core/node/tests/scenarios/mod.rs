@@ -42,6 +42,7 @@ mod read_leases;
 mod recovery;
 mod reshard_standby;
 mod reshards;
+mod returning_clients;
 mod shard_clock;
 mod shards;
 mod shared_reads;

@@ -34,7 +34,7 @@ impl Disks {
         Disks(nodes.into_iter().map(|node| (node, cluster.kill(node))).collect(), topology)
     }
 
-    fn open(&self, node: NodeId) -> StoppedNode {
+    pub fn open(&self, node: NodeId) -> StoppedNode {
         let (files, identity) = (&self.0[&node], Identity { cluster: CLUSTER, node });
         let record = self.1.nodes.get(&node);
         StoppedNode {
@@ -215,7 +215,7 @@ fn a_survivor_without_its_source_is_no_member_and_knows_the_lost_nodes() {
 }
 
 #[test]
-fn offsets_jump_and_producers_are_forgotten() {
+fn offsets_jump_and_transactional_ids_are_forgotten() {
     let (mut cluster, leader, followers) = with_key(Cluster::new(3, Limits::default()));
     let survivor = followers[0];
     let append = |cluster: &mut Cluster, at| {

@@ -124,6 +124,11 @@ pub enum Query {
         since: u64,
     },
     Overview,
+    /// Whether a recovery has skipped the offset before `next`.
+    EndsInGap {
+        at: Partition,
+        next: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,6 +193,7 @@ pub enum Answer {
     /// Each name with its current stream; `None` if the changes are unknown, or too many.
     Changes(Option<Vec<(String, Option<Stream>)>>),
     Overview(Overview),
+    EndsInGap(bool),
     /// An answer whose bounds and lags are unknown in some partitions. Only a request that allows it gets one. Nodes
     /// send its two parts separately, so no bytes can nest it.
     #[serde(skip_deserializing)]

@@ -70,6 +70,8 @@ pub enum Refusal {
     /// Only the client's node makes this refusal, for a part of a fetch.
     #[error("the partition is in shard {0}, which has no leader")]
     ShardStopped(u32),
+    #[error("a recovery has lost the records before offset {next}, or has moved them to later offsets")]
+    InGap { next: u64 },
 }
 
 impl Refusal {
@@ -120,7 +122,9 @@ impl From<Refusal> for Problem {
             Refusal::GroupBusy => (Conflict, "stop the group's Kafka clients first, or use another group"),
             Refusal::Taken => (Conflict, "send the request again"),
             Refusal::Fenced => (Fenced, "poll again: another member may have got these records"),
-            Refusal::Recreated(_) => (Fenced, "discard the polled records, and poll again"),
+            Refusal::Recreated(_) | Refusal::InGap { .. } => {
+                (Fenced, "discard the polled records, and poll again")
+            }
             Refusal::Backwards { .. } => (
                 Conflict,
                 "continue from that offset; to go back: quorate stream reset GROUP STREAM --to POSITION --backwards",

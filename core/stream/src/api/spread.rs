@@ -98,6 +98,7 @@ impl Query {
             | Query::EpochEnd { at, .. }
             | Query::Segments { at, .. }
             | Query::SegmentAge { at, .. }
+            | Query::EndsInGap { at, .. }
             | Query::Bounds { at } => Some(at),
             _ => None,
         }

@@ -169,6 +169,7 @@ impl Machine<'_> {
         self.touched.extend((0..stream.contract.partitions).map(|partition| (stream.id, partition)));
         self.purge(key::aborted((stream.id, 0), 0).onwards(1))?;
         self.purge(key::epoch((stream.id, 0), 0).onwards(1))?;
+        self.purge(key::gap((stream.id, 0), 0).onwards(1))?;
         self.dismantle(stream.id)
     }
 

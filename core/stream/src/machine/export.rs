@@ -270,6 +270,7 @@ impl Source<'_> {
         let recent_of =
             |ProducedBatch { first, next, offset, append_ms }| RecentBatch { first, next, offset, append_ms };
         self.each(key::producer(0).onwards(0), |_, row| {
+            let ended = row.ended.filter(|_| row.transactional_id.is_some());
             let mut record = ProducerRecord {
                 id: row.producer.id,
                 epoch: row.producer.epoch.into(),
@@ -277,8 +278,8 @@ impl Source<'_> {
                 transactional_id: row.transactional_id,
                 timeout_ms: row.timeout_ms,
                 is_open: row.open.is_some(),
-                ended_by: row.ended.map(|(by, _)| epoch_of(by)),
-                has_committed: row.ended.is_some_and(|(_, commit)| commit),
+                ended_by: ended.map(|(by, _)| epoch_of(by)),
+                has_committed: ended.is_some_and(|(_, commit)| commit),
                 previous: row.previous.map(epoch_of),
                 has_timed_out: row.timed_out,
                 sequences: Vec::new(),

@@ -211,6 +211,9 @@ impl Machine<'_> {
         }
         let least = committed + u64::from(once);
         require(next >= least, Refusal::Backwards { committed })?;
+        if committed < next && next < log.end {
+            require(!self.rows.ends_in_gap(log.place, next)?, Refusal::InGap { next })?;
+        }
         self.set_next(&stream, &mut progress, next)?;
         self.renew_lease(&mut progress);
         self.save_progress(progress);

@@ -12,6 +12,7 @@ mod claims;
 mod consumed;
 mod copies;
 mod export;
+mod gaps;
 mod groups;
 mod guests;
 mod held;

@@ -31,6 +31,11 @@ struct Sender {
     guest: Option<Guest>,
 }
 
+/// Whether a sequence number is in the half of all numbers that follows another number.
+fn is_ahead(number: i32, other: i32) -> bool {
+    number.wrapping_sub(other) & i32::MAX <= i32::MAX / 2
+}
+
 impl ProducerRow {
     pub(super) fn new(id: i64, returned: bool) -> ProducerRow {
         ProducerRow {
@@ -178,7 +183,9 @@ impl Machine<'_> {
         let first = header.base_sequence;
         let next = first.wrapping_add_unsigned(header.last_offset_delta).wrapping_add(1) & i32::MAX;
         let key = key::sequence(producer.id, log.place);
-        let (mut recent, expected) = match self.rows.get(&key)? {
+        let known = self.rows.get(&key)?;
+        let last_offset = known.as_ref().and_then(|sequence| Some(sequence.recent.last()?.offset));
+        let (mut recent, expected) = match known {
             Some(sequence) if sequence.epoch > producer.epoch => return Err(Refusal::ProducerFenced.into()),
             Some(Sequence { epoch, recent }) if epoch == producer.epoch => {
                 let expected = recent.last().map_or(0, |last| last.next);
@@ -194,7 +201,14 @@ impl Machine<'_> {
             types::mark!("batch_repeated");
             return Ok(BatchPosition { offset, start: log.start, append_ms, duplicate: true });
         }
-        require(first == expected, Refusal::OutOfOrder { expected })?;
+        if first != expected {
+            // Clients treat a refusal as fatal, so the producer may continue after batches that a recovery has lost.
+            let may_skip = match last_offset.filter(|_| is_ahead(first, expected)) {
+                Some(offset) => self.rows.precedes_recovery(log.place, offset)?,
+                None => false,
+            };
+            require(may_skip, Refusal::OutOfOrder { expected })?;
+        }
 
         if is_host && header.is_transactional() {
             let is_admitted = guest.as_ref().is_some_and(|guest| guest.admits(producer, log.place));

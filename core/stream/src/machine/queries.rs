@@ -116,6 +116,9 @@ impl Rows<'_> {
                 );
                 Answer::Overview(Overview { defaults, producers: head.producers, groups: head.groups })
             }
+            Query::EndsInGap { at, next } => {
+                Answer::EndsInGap(self.ends_in_any_gap(&self.partition(at)?.1, *next)?)
+            }
             Query::Stranded => Answer::Stranded(self.stranded()?),
             Query::Copies { with_starts } => Answer::Copies(self.copies(*with_starts)?),
         })

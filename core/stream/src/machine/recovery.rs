@@ -13,7 +13,7 @@ use types::{GroupId, Now};
 use super::{
     Machine, Step, Writes,
     rows::Rows,
-    schema::{Log, Place, ShardRow, key},
+    schema::{Gap, Log, Place, ProducerRow, ShardRow, key},
     split,
 };
 use crate::{GroupSummary, Producer, Stream, batch};
@@ -37,6 +37,8 @@ pub struct Gaps {
     last_id: u64,
     /// First offset of each partition's gap; the highest number for a partition of another shard.
     starts: BTreeMap<Place, u64>,
+    /// Whether the cluster's version allows the rows of [gaps](super::gaps).
+    is_recorded: bool,
 }
 
 impl Gaps {
@@ -44,9 +46,9 @@ impl Gaps {
     ///
     /// # Errors
     /// If the rows cannot be read.
-    pub fn new(rows: &dyn ReadRows, group: GroupId, by: u64) -> Result<Gaps, StoreError> {
+    pub fn new(rows: &dyn ReadRows, group: GroupId, by: u64, is_recorded: bool) -> Result<Gaps, StoreError> {
         let last_id = Rows::new(rows, group).get(&key::head())?.map_or(0, |head| head.last_id);
-        Ok(Gaps { by, last_id, starts: BTreeMap::new() })
+        Ok(Gaps { by, last_id, starts: BTreeMap::new(), is_recorded })
     }
 
     /// Moves the end of each partition ahead that has no gap yet.
@@ -124,7 +126,7 @@ fn unrecoverable(group: GroupId, refusal: &crate::Refusal) -> StoreError {
 
 impl<'a> Machine<'a> {
     /// Completes a jump once all gaps are open. IDs, versions and generations move ahead. Open transactions
-    /// are aborted, and all producers are forgotten, because their last sequence numbers and epochs may be lost.
+    /// are aborted, and producers lose their transactional IDs, because their last epochs may be lost.
     ///
     /// # Errors
     /// If the rows cannot be read, or contradict each other.
@@ -172,6 +174,9 @@ impl<'a> Machine<'a> {
                     continue;
                 }
                 let mut log = self.rows.log((stream.id, partition))?;
+                if let Some(&start) = gaps.starts.get(&log.place).filter(|_| gaps.is_recorded) {
+                    self.rows.put(key::gap(log.place, log.end), &Gap { start, end: start + gaps.by - 1 });
+                }
                 self.close_segment(&mut log);
                 self.review_in(&mut log, 0);
                 self.append_batch(&stream.contract, &mut log, marker.clone())?;
@@ -180,7 +185,11 @@ impl<'a> Machine<'a> {
         // The markers of the aborted transactions follow the gap, where no offset was assigned before.
         for (_, mut row) in self.rows.take(key::producer(0).onwards(0), usize::MAX)? {
             self.finish_transaction(&mut row, false, true)?;
-            self.forget_producer(row.producer.id)?;
+            if gaps.is_recorded && !has_bug!(RecoveryForgetsSequences) {
+                self.keep_for_retries(&row);
+            } else {
+                self.forget_producer(row.producer.id)?;
+            }
             let shard = self.rows.shard_row()?;
             if shard.shards > 1 {
                 self.rows.put(
@@ -190,6 +199,20 @@ impl<'a> Machine<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Keeps a producer's sequence numbers, and its last end if that has raised the epoch. The end of an older protocol
+    /// looks like the end of any lost transaction that followed it.
+    fn keep_for_retries(&mut self, row: &ProducerRow) {
+        if let Some(name) = &row.transactional_id {
+            self.rows.delete(key::transactional(name));
+        }
+        let ended = row.ended.filter(|(by, _)| *by != row.producer);
+        self.save_producer(&mut ProducerRow {
+            producer: row.producer,
+            ended,
+            ..ProducerRow::new(row.producer.id, true)
+        });
     }
 
     /// Gives a gap to the partitions from `first` on, which this shard lost wholly in a recovery. Shard 0 may still have
@@ -214,10 +237,13 @@ impl<'a> Machine<'a> {
     /// records across the gap.
     fn renumber_progress(&mut self, gaps: &Gaps) -> Step {
         for (_, mut progress) in self.rows.take(key::progress(0, (0, 0)).onwards(0), usize::MAX)? {
-            let Some(start) = gaps.starts.get(&progress.place).filter(|_| progress.stamp > gaps.last_id)
-            else {
+            let Some(start) = gaps.starts.get(&progress.place) else { continue };
+            // A range may end in the gap of another shard. The next delivery would end there too, and never commit.
+            if *start == u64::MAX && !progress.deliveries.is_empty() {
+                progress.deliveries.clear();
+            } else if progress.stamp <= gaps.last_id {
                 continue;
-            };
+            }
             if progress.claim.is_some_and(|(token, _)| token > gaps.last_id) {
                 self.void_claim(&mut progress);
             }

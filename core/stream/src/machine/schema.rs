@@ -83,6 +83,9 @@ pub mod key {
     pub fn epoch((stream, partition): Place, epoch: u64) -> Key<u64> {
         Key::new(StreamRow::Epoch, &[stream, partition.into(), epoch], &[])
     }
+    pub fn gap((stream, partition): Place, marker: u64) -> Key<Gap> {
+        Key::new(StreamRow::Skipped, &[stream, partition.into(), marker], &[])
+    }
     pub fn aborted((stream, partition): Place, marker: u64) -> Key<AbortedTxn> {
         Key::new(StreamRow::Aborted, &[stream, partition.into(), marker], &[])
     }
@@ -340,6 +343,13 @@ impl Value for BlockRow {
     }
 }
 
+/// The offsets that one recovery has skipped. Moved records follow them, and then the marker whose offset is in the key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    pub start: u64,
+    pub end: u64,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbortedTxn {
     pub producer: i64,
@@ -357,7 +367,8 @@ pub struct ProducerRow {
     pub transactional_id: Option<String>,
     pub timeout_ms: u64,
     pub open: Option<Transaction>,
-    /// Producer and decision (true for a commit) of the last `End`, so that a retry is recognized.
+    /// Producer and decision (true for a commit) of the last `End`, so that a retry is recognized. It
+    /// outlasts the transactional ID only in a recovery.
     pub ended: Option<(Producer, bool)>,
     /// The producer's ID and epoch before the last epoch bump, unless another client has fenced the producer.
     pub previous: Option<Producer>,

@@ -194,7 +194,13 @@ impl Machine<'_> {
     }
 
     pub(super) fn end(&mut self, by: &Transactional, commit: bool, bumps: bool) -> Step<Producer> {
-        let mut row = self.sender(by)?;
+        let row = self.transactional(&by.id)?;
+        if row.as_ref().is_none_or(|row| row.producer.id != by.producer.id)
+            && let Some(producer) = self.ended_before_recovery(by, commit)?
+        {
+            return Ok(producer);
+        }
+        let mut row = row.ok_or(Refusal::UnknownProducer)?;
         let is_aborted = bumps && !commit && row.timed_out && row.previous == Some(by.producer);
         if row.ended == Some((by.producer, commit)) || is_aborted {
             types::mark!("transaction_end_repeated");
@@ -213,6 +219,14 @@ impl Machine<'_> {
         row.ended = Some((by.producer, commit));
         self.save_producer(&mut row);
         Ok(row.producer)
+    }
+
+    /// The response to the same end, if it took effect before a recovery took the producer's transactional ID.
+    fn ended_before_recovery(&self, by: &Transactional, commit: bool) -> Step<Option<Producer>> {
+        let row = self.rows.get(&key::producer(by.producer.id))?;
+        let row =
+            row.filter(|row| row.transactional_id.is_none() && row.ended == Some((by.producer, commit)));
+        Ok(row.map(|row| row.producer))
     }
 
     pub(super) fn time_out(&mut self, producer: i64) -> Step {

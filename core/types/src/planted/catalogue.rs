@@ -530,6 +530,12 @@ catalogue! {
     DemotedBeforeDrained,
     /// The losses on an old disk lack the records of streams.
     LossesOmitRecords,
+    /// A transaction commits a delivery whose records a recovery has lost or moved.
+    CommitIntoGap,
+    /// A recovery leaves the original revisions in the responses that it remembers for retries.
+    RetryKeepsOldRevision,
+    /// A recovery forgets the sequence numbers of Kafka's producers.
+    RecoveryForgetsSequences,
 }
 
 thread_local! {

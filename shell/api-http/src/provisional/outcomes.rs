@@ -77,7 +77,11 @@ async fn watch(
         let (_, last, receipt) = page(&call, shard, u64::MAX).await?;
         match after {
             None => *position = last,
-            Some(OLDEST) => *position = last.saturating_sub(OUTCOMES_MAX),
+            // A recovery skips numbers, so the oldest decision may be much later.
+            Some(OLDEST) => {
+                let (oldest, ..) = page(&call, shard, last.saturating_sub(OUTCOMES_MAX)).await?;
+                *position = oldest.first().map_or(last, |first| first.number - 1);
+            }
             Some(_) => {}
         }
         receipts.push(receipt);

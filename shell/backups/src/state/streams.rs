@@ -28,6 +28,8 @@ use crate::{
 const TURN_PAUSE: Duration = Duration::from_millis(3);
 /// Streams of a section whose commands are in flight together, and so share their syncs.
 const STREAMS_AT_ONCE: usize = 32;
+/// An ID that no stream can keep, so that shard 0 assigns a new ID. A spread stream always gets a new ID.
+const ANY_NEW_ID: u64 = 0;
 
 /// Sends the streams of a Raft shard. Closed segments with a `known` digest come without their batches.
 pub(crate) fn export(
@@ -40,21 +42,28 @@ pub(crate) fn export(
 }
 
 /// Restores a section of streams, and returns the number of its records.
-pub(crate) async fn restore(target: &Target<'_>, section: Section) -> Result<u64, Problem> {
+pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) -> Result<u64, Problem> {
     let run = if section.kind() == Kind::StreamCounters { target.run().await? } else { 0 };
     let (steps, records) = RestoreStep::of_section(&section, run)?;
     // The steps have their own copy of the batches, and may wait long for a checkpoint.
     drop(section);
     let (mut runs, mut unordered) = (Vec::new(), Vec::new());
+    // Only a reshard has all records. After a restore, new records get offsets that clients may hold for other records.
+    let is_reshard = steps.iter().any(|step| matches!(step, RestoreStep::KeptStream(_)))
+        && target.has_reshards()
+        && transactions::is_reshard(target).await?;
     for step in steps {
-        let keeps_id = matches!(step, RestoreStep::KeptStream(_)) && target.has_reshards();
+        let keeps_id = matches!(step, RestoreStep::KeptStream(_)) && is_reshard;
         match step {
             RestoreStep::Blocks(run) => runs.push(run),
-            RestoreStep::Stream { stream, .. } | RestoreStep::KeptStream(stream) => {
+            RestoreStep::Stream { mut stream, .. } | RestoreStep::KeptStream(mut stream) => {
                 // The order matters only where shard 0 assigns the IDs.
                 if keeps_id || target.shard > 0 {
                     unordered.push((stream, keeps_id));
                 } else {
+                    if !stream.is_spread(shards) {
+                        stream.id = ANY_NEW_ID;
+                    }
                     restore_stream(target, &stream, false).await?;
                 }
             }

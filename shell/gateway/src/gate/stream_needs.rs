@@ -144,6 +144,7 @@ impl<'a> Walk<'a, '_> {
             | Query::OfferWithin { .. }
             | Query::Admitted { .. }
             | Query::Stranded
+            | Query::EndsInGap { .. }
             | Query::Changes { .. }
             | Query::Overview
             | Query::Copies { .. } => self.whole(Need::Admin),

@@ -22,6 +22,7 @@ use host::{
 use node::{
     CatalogOp, Op, Reply, Request,
     api::{ForwardedSpan, Journey, failure_code},
+    catalog::lost_positions,
     shared_keep_alives,
 };
 use tokio::time::Instant;
@@ -54,6 +55,12 @@ pub(crate) struct Recorders {
 impl Recorders {
     pub(crate) fn new(slow: Arc<SlowList>, locator: Locator, tracer: Option<Arc<dyn Tracer>>) -> Recorders {
         Recorders { slow, locator, tracer, logged: LogLimit::default() }
+    }
+
+    /// Whether a response hides from its session that a recovery has lost writes of that session.
+    fn passes_lost(&self, sent: &SessionToken, returned: &SessionToken) -> bool {
+        let view = self.locator.view.get().filter(|_| lost_positions::has_jumped(sent, returned));
+        view.is_some_and(|view| lost_positions::passes_lost(&view.facts().borrow(), sent, returned))
     }
 }
 
@@ -166,7 +173,8 @@ impl<'a> Observation<'a> {
         let Some(api) = self.api.take() else { return };
         // Any node on the request's way can have dropped a position.
         if let (Ok(reply), Some(sent)) = (&mut result, &self.session)
-            && !reply.receipt.session.covers(sent)
+            && (!reply.receipt.session.covers(sent)
+                || self.recorders.passes_lost(sent, &reply.receipt.session))
         {
             reply.receipt.hint = Some(SESSION_DROPPED.to_owned());
         }

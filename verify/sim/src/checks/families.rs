@@ -366,6 +366,9 @@ families! {
         cuts_have_their_causes,
         /// The list of a lost disk has each key and record of that disk whose committed entry is lost.
         old_disks_list_losses,
+        /// The deliveries, idempotency keys and sequence numbers from before a recovery or a restore give right results,
+        /// or are refused (`checks/held.rs`).
+        held_state_is_right_or_refused,
     }
     damage {
         /// A node does not start with a corrupt log, and does not change the log.

@@ -7,6 +7,7 @@ mod drained;
 pub(crate) mod effects;
 mod families;
 pub(crate) mod healed;
+pub(crate) mod held;
 pub(crate) mod histories;
 pub mod invariants;
 pub(crate) mod keyspaces;

@@ -96,6 +96,13 @@ fn silent_losses_with_two_disks_are_caught() {
 }
 
 #[test]
+fn bugs_that_mislead_returning_clients_are_caught() {
+    for bug in [Planted::CommitIntoGap, Planted::RecoveryForgetsSequences, Planted::RetryKeepsOldRevision] {
+        is_caught(bug, "held_state_is_right_or_refused");
+    }
+}
+
+#[test]
 fn bugs_of_the_standby_side_are_caught() {
     for (bug, invariant) in [
         (Planted::StandbyPacesWrites, "standby_delays_no_write"),

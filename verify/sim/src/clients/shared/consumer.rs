@@ -9,7 +9,7 @@ use scenario::swarm::Feature;
 use stream::{
     Answer, Change, ChangeResult, Fetch, FetchResults, NewRecord, OffsetCompare, Partition, Refusal,
     Relation, TxnPart, TxnStep,
-    consume::{self, Claim, PageLimits, Poll, Streams},
+    consume::{self, Claim, PageLimits, Poll, PollResult, Streams},
 };
 use types::{Applied, Problem, SessionToken};
 
@@ -104,33 +104,48 @@ pub(super) async fn run(client: Customer) -> Option<()> {
 
 /// Polls once. Returns whether the group had records.
 async fn work(client: &Customer) -> Option<bool> {
-    let (group, wanted) = (GROUP.to_owned(), PageLimits { records: 100, bytes: 1 << 20, wait_ms: 0 });
-    let poll = Poll {
-        group: group.clone(),
-        stream: STREAM.into(),
-        member: "one".into(),
-        lease_ms: 300,
-        wanted,
-        is_repeated: false,
-    };
-    client.choose_node();
-    let polled = consume::poll(&Connection(client, RefCell::default()), &poll).await.ok()?;
-    let Some(Claim { partition, committed, page, .. }) = polled.claim else { return Some(false) };
+    let Some(delivery) = poll(client, GROUP, STREAM).await?.claim else { return Some(false) };
     if client.in_chaos() {
         client.pause(client.below(client.plan.think_us)).await;
     }
-    let at = Partition::new(STREAM, partition);
-    let streams = TxnPart {
-        compares: vec![OffsetCompare {
-            group: group.clone(),
-            at: at.clone(),
-            relation: Relation::Equal,
-            value: committed,
-        }],
-        then: vec![TxnStep::CommitOffset { group, at, next: page.next }],
-        otherwise: Vec::new(),
-    };
-    let then = vec![TxnOp::Increment { key: COUNTER.into(), by: page.records.len() as i64 }];
-    let commit = Command::StreamTxn { txn: Txn { then, ..Txn::default() }, streams };
+    let effects = vec![TxnOp::Increment { key: COUNTER.into(), by: delivery.page.records.len() as i64 }];
+    let commit = commit(GROUP, STREAM, &delivery, None, effects);
     client.attempt(request(Op::Command(commit))).await.ok().map(|_| true)
+}
+
+pub(super) async fn poll(client: &Customer, group: &str, stream: &str) -> Option<PollResult> {
+    let poll = Poll {
+        group: group.into(),
+        stream: stream.into(),
+        member: "one".into(),
+        lease_ms: 300,
+        wanted: PageLimits { records: 100, bytes: 1 << 20, wait_ms: 0 },
+        is_repeated: false,
+    };
+    client.choose_node();
+    consume::poll(&Connection(client, RefCell::default()), &poll).await.ok()
+}
+
+/// The transaction that commits a delivery together with its effects.
+pub(super) fn commit(
+    group: &str,
+    stream: &str,
+    delivery: &Claim,
+    stream_id: Option<u64>,
+    then: Vec<TxnOp>,
+) -> Command {
+    let (group, at, next) =
+        (group.to_owned(), Partition::new(stream, delivery.partition), delivery.page.next);
+    let compare = OffsetCompare {
+        group: group.clone(),
+        at: at.clone(),
+        relation: Relation::Equal,
+        value: delivery.committed,
+    };
+    let step = match stream_id {
+        Some(stream_id) => TxnStep::CommitPolled { group, at, next, stream_id },
+        None => TxnStep::CommitOffset { group, at, next },
+    };
+    let streams = TxnPart { compares: vec![compare], then: vec![step], otherwise: Vec::new() };
+    Command::StreamTxn { txn: Txn { then, ..Txn::default() }, streams }
 }

@@ -122,7 +122,9 @@ impl Customer {
 
     /// Sends a request to any nodes until it has a result that a client library would not retry.
     pub async fn insist(&self, request: &Request) -> Result<Reply, Problem> {
-        use ErrorCode::{Conflict, IdempotencyKeyReused, InvalidArgument, KeyspaceNotFound, LeaseNotFound};
+        use ErrorCode::{
+            Conflict, Fenced, IdempotencyKeyReused, InvalidArgument, KeyspaceNotFound, LeaseNotFound,
+        };
         if !self.is_operator {
             self.choose_node();
         }
@@ -139,7 +141,12 @@ impl Customer {
                 Err(problem)
                     if !matches!(
                         problem.code,
-                        Conflict | IdempotencyKeyReused | InvalidArgument | KeyspaceNotFound | LeaseNotFound
+                        Conflict
+                            | Fenced
+                            | IdempotencyKeyReused
+                            | InvalidArgument
+                            | KeyspaceNotFound
+                            | LeaseNotFound
                     ) => {}
                 result => return result,
             }

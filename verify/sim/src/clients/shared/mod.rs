@@ -14,6 +14,7 @@ mod operator;
 mod redis;
 mod reshard;
 mod restore;
+mod returning;
 mod rewind;
 mod server;
 mod transfer;
@@ -215,6 +216,9 @@ impl World {
         self.spawn_feature(Feature::Redis, 1, redis::expire);
         self.spawn_feature(Feature::Watches, 0, watcher::run);
         self.spawn_feature(Feature::Streams, 0, consumer::run);
+        if returning::is_present(&self.plan) {
+            self.spawn_customer("returning", returning::run);
+        }
         self.spawn_feature(Feature::BackupCut, 0, backup::take_cuts);
         self.spawn_feature(Feature::PartialBackup, 0, backup::take_partial);
         self.spawn_feature(Feature::Rewind, 0, rewind::run);

@@ -12,6 +12,7 @@ use types::{Applied, Contract, ErrorCode, Sharding};
 use super::{
     Customer, consumer, early, kafka, liveness, request, reshard,
     restore::RestoreJob,
+    returning,
     users::{self, PARTITIONS, change},
 };
 use crate::{
@@ -101,7 +102,7 @@ pub(super) async fn create(client: &Customer, contract: Contract) -> KeyspaceInf
 async fn create_stream(client: &Customer, name: &str) {
     let mut contract =
         Box::new(stream::Contract { partitions: PARTITIONS as u32, ..stream::Contract::default() });
-    if name == consumer::STREAM {
+    if name == consumer::STREAM || name == returning::STREAM {
         contract.delivery = Delivery::ExactlyOnce;
     }
     client.obtain(&change(Change::Create { stream: name.to_owned(), contract })).await;
@@ -122,6 +123,9 @@ async fn open(client: &Customer) -> Option<()> {
             if client.plan.has(feature) {
                 create_stream(client, stream).await;
             }
+        }
+        if returning::is_present(&client.plan) {
+            create_stream(client, returning::STREAM).await;
         }
     }
     let revoked = shop.revoked.borrow().clone();
