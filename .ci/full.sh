@@ -443,6 +443,11 @@ step_returning() {
     process returning_clients
 }
 
+step two_sides waits 15 "an old side that still serves, hangs, or starts on empty disks" release releases
+step_two_sides() {
+    process two_sides --old target/releases/quorate-619eb0af
+}
+
 step members waits 15 "changes of nodes with etcdctl, etcd's Go client and librdkafka" \
     release kafka-libraries etcd-3.5 go /usr/share/gocode/src/go.etcd.io/etcd
 step_members() {

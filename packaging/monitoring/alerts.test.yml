@@ -321,3 +321,29 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: a promotion could keep a part of a transaction; quorate status names the keyspaces
+
+  - name: two lasting leaders of a group are a split, but a deposed leader and the leaders of two groups are none
+    interval: 30s
+    input_series:
+      - { series: 'quorate_raft_role{job="quorate", instance="a", group="1", role="leader"}', values: 1 1 0x7 1x5 }
+      - { series: 'quorate_raft_role{job="quorate", instance="a", group="1", role="follower"}', values: 0 0 1x7 0x5 }
+      - { series: 'quorate_raft_role{job="quorate", instance="a", group="128", role="leader"}', values: 1x15 }
+      - { series: 'quorate_raft_role{job="quorate", instance="d", group="1", role="leader"}', values: 0 1x14 }
+      - { series: 'quorate_raft_role{job="other", instance="x", group="1", role="leader"}', values: 1x15 }
+      - { series: 'quorate_split{job="quorate", instance="d"}', values: 0x15 }
+    alert_rule_test:
+      - { alertname: QuorateSplit, eval_time: 1m }
+      - { alertname: QuorateSplit, eval_time: 4m }
+      - alertname: QuorateSplit
+        eval_time: 7m
+        exp_alerts: &split
+          - exp_labels: { severity: critical, job: quorate }
+            exp_annotations: { summary: the cluster is split into two sides that accept writes; stop one side now }
+
+  - name: a survivor reports a split, although the old side is not scraped
+    interval: 1m
+    input_series:
+      - { series: 'quorate_split{job="quorate", instance="d"}', values: 0 1x3 }
+      - { series: 'quorate_split{job="quorate", instance="e"}', values: 0x4 }
+    alert_rule_test:
+      - { alertname: QuorateSplit, eval_time: 3m, exp_alerts: *split }

@@ -9,6 +9,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
 
+      - alert: QuorateSplit
+        # No node may reach the other side, so two leaders of one group count too. A deposed leader steps down in seconds.
+        expr: |
+          max by (job) (quorate_split) == 1
+          or max by (job) (count by (job, group) (quorate_raft_role{role="leader"} == 1)) > 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "the cluster is split into two sides that accept writes; stop one side now"
+
       - alert: QuorateStandbyCutOff
         expr: quorate_standby_member == 1 and on (instance) quorate_raft_has_leader == 0
         for: 1m

@@ -14,7 +14,7 @@ from random import Random
 import harness
 import shapes
 from cluster import WAIT_S, Cluster, wait_until
-from lost_disks import FIVE, apply_plan, destroy, make_plan
+from lost_disks import FIVE, apply_plan, destroy, make_plan, wait_output
 from topology_cluster import with_spares
 
 ACCEPT = "--accept-data-loss"
@@ -74,8 +74,10 @@ def two_survivors(options: argparse.Namespace, folder: str, _dice: Random) -> st
         refused(cluster, 0, "is under way", "--lost=2,3", ACCEPT)
         outcome = json.loads(cluster.cli(*command(cluster, 0, "--lost=2,3,4", ACCEPT, "--json")))
         plan_file = str(cluster.data_dir(0) / "RECOVERY-PLAN-1.json")
+        assert outcome.pop("acknowledging_disks") == {"at_first": 1, "once_copied": 2, "voters": 2}
         assert outcome == {"changed": True, "survivors": [0, 1], "lost": [2, 3, 4], "plan_file": plan_file}, outcome
         check_recovered(cluster)
+        wait_output(cluster, "status", "a write is acknowledged by 2 disks")
         assert cluster.pids == pids
         assert "already recovered" in cluster.cli(*command(cluster, 1, "--lost=2,3,4", ACCEPT))
     return "the plan is shown first, and the write that only the other survivor had is kept"

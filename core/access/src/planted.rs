@@ -58,9 +58,11 @@ pub enum Bug {
     CacheKeepsRoles,
     /// A subject acts as the stored user of the same name.
     SubjectIsUser,
+    /// The status takes a side with lower terms for deposed, although that side has its own majority.
+    OlderSideIgnored,
 }
 
-words!(Bug, "a planted bug", 23, {
+words!(Bug, "a planted bug", 24, {
     SharedReadUnchecked = "shared-read-unchecked",
     ElseBranchUnchecked = "else-branch-unchecked",
     RangeCheckedByStart = "range-checked-by-start",
@@ -84,6 +86,7 @@ words!(Bug, "a planted bug", 23, {
     EtcdSessionExtendsToken = "etcd-session-extends-token",
     CacheKeepsRoles = "cache-keeps-roles",
     SubjectIsUser = "subject-is-user",
+    OlderSideIgnored = "older-side-ignored",
 });
 
 static CHOSEN: OnceLock<Bug> = OnceLock::new();

@@ -85,6 +85,8 @@ pub struct Introduction {
     pub topology: Option<TopologyExcerpt>,
     /// For a receiver whose disk was admitted: the last known starts of the remaining founders, as many as fit.
     pub founder_starts: Vec<(NodeId, KnownStart)>,
+    /// Whether the node is new, and has met a member of a cluster that exists already. Releases before 0.7 send false.
+    pub has_met_cluster: bool,
 }
 
 /// Protocol and features that two hellos agreed on, for the connection's life.
@@ -197,6 +199,8 @@ struct Body {
     topology: Option<ExcerptBody>,
     #[prost(message, repeated, tag = "21")]
     founder_starts: Vec<FounderStart>,
+    #[prost(bool, tag = "22")]
+    has_met_cluster: bool,
 }
 
 /// An encoded item of [`Introduction::founder_starts`].
@@ -243,6 +247,7 @@ impl Body {
             cluster_version: self.cluster_version,
             members: self.members.iter().copied().map(NodeId).collect(),
             is_new: self.is_new,
+            has_met_cluster: self.has_met_cluster,
             knows,
             replica: (self.replica != 0).then_some(ReplicaId(self.replica)),
             invitation: self.invitation,
@@ -262,6 +267,7 @@ impl Body {
             invitation,
             topology,
             founder_starts,
+            has_met_cluster,
         } = introduction;
         self.replica = replica.map_or(0, |replica| replica.0);
         self.invitation = *invitation;
@@ -275,7 +281,7 @@ impl Body {
         if bytes <= MEMBERS_BYTES_MAX {
             self.members = members.iter().map(|node| node.0).collect();
         }
-        self.is_new = *is_new;
+        (self.is_new, self.has_met_cluster) = (*is_new, *has_met_cluster);
         if let Some(KnownStart { disk, count, boot }) = knows {
             (self.known_disk_id, self.known_start_count, self.known_boot_id) =
                 (disk.0.to_vec(), *count, *boot);

@@ -39,6 +39,7 @@ mod login;
 mod lost;
 mod metrics;
 mod nodes;
+mod old_side;
 mod older_clients;
 mod openapi;
 mod options;
@@ -79,6 +80,7 @@ use state::{HttpApi, RequestState};
 
 pub use self::values::operation as operation_json;
 pub use console::ConsoleFiles;
+pub use old_side::{OldSide, Sighting};
 pub use server::serve;
 pub use state::HttpOptions;
 

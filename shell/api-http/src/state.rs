@@ -10,7 +10,7 @@ use gateway::{Caller, Gateway, NodeHandle};
 use tokio::sync::Semaphore;
 use types::{ErrorCode, Problem};
 
-use crate::{ConsoleFiles, cluster::PeerSamples, metrics::HttpMetrics};
+use crate::{ConsoleFiles, OldSide, cluster::PeerSamples, metrics::HttpMetrics};
 
 /// Maximum number of shards that a node sends as backups at once. The state file grows while they are read.
 pub(crate) const BACKUPS_MAX: usize = 4;
@@ -22,6 +22,8 @@ pub struct HttpOptions {
     pub zone: Option<String>,
     /// The console's files; `None` if the console is off.
     pub console: Option<ConsoleFiles>,
+    /// The removed nodes that still respond.
+    pub old_side: OldSide,
 }
 
 /// State of one HTTP API.
@@ -33,6 +35,7 @@ pub(crate) struct HttpApi {
     pub metrics: HttpMetrics,
     pub console: Option<ConsoleFiles>,
     pub peer_samples: PeerSamples,
+    pub old_side: OldSide,
     backups: Arc<Semaphore>,
 }
 
@@ -44,6 +47,7 @@ impl HttpApi {
             address,
             zone: options.zone.and_then(|zone| HeaderValue::from_str(&zone).ok()),
             console: options.console,
+            old_side: options.old_side,
             peer_samples: PeerSamples::new(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
         }

@@ -74,15 +74,20 @@ async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem
     let shard_leaders = spread.map(|(name, _)| (name.clone(), leaders_of(&status, &name))).collect();
     let health = health::in_body(&status.shards, &status.conditions);
     let superseded = status.leaderless.iter().filter(|shard| shard.superseded > 0);
+    let keyspaces_with_conflicts = superseded.map(|shard| shard.keyspace.clone()).collect();
+    let (lost_items, standby) = (Some(status.lost_items).filter(|items| *items > 0), standby(&status));
+    let status = in_body(&state.api, status);
+    let split = state.api.old_side.split(&status);
     Ok(Json(StatusInDetail {
-        lost_items: Some(status.lost_items).filter(|items| *items > 0),
-        keyspaces_with_conflicts: superseded.map(|shard| shard.keyspace.clone()).collect(),
-        standby: standby(&status),
-        status: in_body(&state.api, status),
+        lost_items,
+        keyspaces_with_conflicts,
+        standby,
+        status,
         disk_usage,
         data_nodes,
         shard_leaders,
-        health,
+        health: health.map(|health| survey::split::overrule(health, split.as_ref())),
+        split,
     }))
 }
 
@@ -137,6 +142,9 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(status.scrub.warning());
     warnings.extend(disk_space::migration(&status.disk));
     warnings.extend(status.groups.iter().filter_map(disk_space::quota_warning));
+    warnings.extend(
+        state.view().ok().and_then(|view| survey::disks::warning(&view.topology().borrow(), &status.shards)),
+    );
     let NodeStatus {
         node,
         members,
@@ -171,7 +179,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let remote = remote_shards.iter().find(|shard| shard.keyspace == KEYSPACE_DEFAULT && group.is_none());
     let announced = state.members();
     let own = |id: NodeId| announced.iter().find(move |member| member.node == id.0);
-    Status {
+    let mut body = Status {
         node: node.0,
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -201,7 +209,9 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         groups: groups.into_iter().map(replicas::group).collect(),
         leaderless: leaderless.into_iter().map(replicas::leaderless).collect(),
         paxos: paxos.into_iter().map(replicas::paxos).collect(),
-    }
+    };
+    body.warnings.extend(http.old_side.warnings(&body));
+    body
 }
 
 /// The keyspaces that a restore fills. The copy of a reshard has a report of its own.

@@ -8,7 +8,7 @@ use crate::{
     health::ClusterHealth,
     keyspaces::Contract,
     nodes::Node,
-    status::{DiskStatus, StandbyStatus},
+    status::{DiskStatus, Split, StandbyStatus},
     upgrade::UpgradeStatus,
 };
 
@@ -65,6 +65,9 @@ pub struct ClusterInDetail {
     /// The standby side; absent without standby nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<StandbyStatus>,
+    /// The alarm that removed nodes still accept writes; absent unless a node has found such nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split: Option<Split>,
 }
 
 /// The streams and the present fault tolerance of a keyspace.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ClusterHealth {
-    /// The worst state of any keyspace.
+    /// The worst state of any keyspace. It is at least `impaired` while the cluster is split into two sides.
     pub state: HealthState,
     /// The verdict as one sentence.
     pub says: String,

@@ -108,6 +108,23 @@ pub struct StatusInDetail {
     /// The standby side; absent without standby nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<StandbyStatus>,
+    /// The alarm that removed nodes still accept writes; absent unless this node has found such nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split: Option<Split>,
+}
+
+/// Two sides with one cluster ID. Neither side ever gets the other side's writes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct Split {
+    /// The cause: `removed` or `founded_twice`.
+    pub cause: String,
+    /// The responding nodes of one side. With the cause `removed`, these are the removed nodes.
+    pub nodes: Vec<u64>,
+    /// The responding nodes of the other side.
+    pub other_nodes: Vec<u64>,
+    /// The sides, the cause and the next step in words.
+    pub message: String,
 }
 
 /// The standby nodes, and the writes that a promotion of them would keep.

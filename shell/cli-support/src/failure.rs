@@ -24,6 +24,8 @@ pub enum Exit {
     Unavailable = 5,
     /// The write is provisional, and has no final outcome yet. Code 6 belongs to `quorate lock`.
     Provisional = 7,
+    /// The cluster is split into two sides.
+    Split = 8,
     /// The server cannot start until an operator intervenes (`EX_DATAERR` of sysexits).
     Permanent = 65,
     /// The server's data directory was removed from its cluster, so a restart is useless (`EX_CONFIG` of sysexits).

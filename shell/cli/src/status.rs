@@ -4,6 +4,7 @@ use cli_support::status::{
     Copies, HealthVerdict, Overview, StatusResult, ask_all, denial, notes, shard_leaders, standby, statuses,
 };
 use serde_json::{Value, json};
+use survey::words;
 
 use crate::{
     args::{Connection, KEYSPACE_DEFAULT},
@@ -14,7 +15,7 @@ use crate::{
 /// Runs `quorate status`.
 ///
 /// # Errors
-/// If no leader with a quorum is known; the known part is printed first.
+/// If no leader with a quorum is known, or the cluster is split into two sides; the known part is printed first.
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, answers) = ask_all(connection).await?;
     let denied = denial(&answers);
@@ -22,6 +23,7 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let mut notes = [verdict.lines(), notes(&endpoints, &answers)].concat();
     let mut cluster = vec![("health", json!(verdict.health))];
     cluster.extend(standby(&answers).map(|side| ("standby", json!(side))));
+    cluster.extend(verdict.split.iter().map(|split| ("split", json!(split))));
     let document = |shown: Value| cluster.iter().cloned().fold(shown, |all, field| with_fields(all, [field]));
     let shown = match Copies::of(&connection.keyspace, &endpoints, &answers) {
         Some(copies) => show_copies(&copies, &verdict, json.then(|| document(copies.json()))),
@@ -47,6 +49,11 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     };
     if !json {
         notes.iter().for_each(|note| say!("{note}"));
+    }
+    if let Some(split) = &verdict.split {
+        let sides = format!("{}, and {}", words::nodes(&split.nodes), words::nodes(&split.other_nodes));
+        return Err(Failure::new(Exit::Split, format!("the cluster is split into two sides: {sides}"))
+            .next("stop one side now; docs/operating/recover.md#two-sides says which"));
     }
     denied.map_or(shown.and_then(|()| verdict.check()), |denied| {
         Err(Failure { exit: Exit::Unavailable, ..denied })

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
-use api_http::{ConsoleFiles, HttpOptions};
+use api_http::{ConsoleFiles, HttpOptions, OldSide};
 use api_kafka::{KafkaMetrics, KafkaOptions};
 use api_redis::{Arrivals, Channels, RedisOptions, RedisService};
 use futures_util::future::BoxFuture;
@@ -22,7 +22,7 @@ use gateway::{
 use host::{
     disk::DataDir,
     metrics::Metrics,
-    peer::PeerListener,
+    peer::{PeerListener, PeerTransport},
     run::{Clock, Host, HostOptions, PeerNetwork, RecoveredNode, SurvivorLinks, guard},
     tls::PeerTls,
 };
@@ -37,7 +37,7 @@ use crate::{
     error::ServerError,
     ports::{Ports, resolve},
     recover::recover,
-    survivor::{Closure, closed::ClosedNode, open::OpenNode},
+    survivor::{Closure, closed::ClosedNode, old_side, open::OpenNode},
     telemetry::Telemetry,
 };
 
@@ -155,7 +155,9 @@ async fn serve(
     let [etcd, redis, kafka] =
         [&ports.etcd, &ports.redis, &ports.kafka].map(|port| port.as_ref().map(Port::address));
     let console = config.console.then_some(console);
-    let options = HttpOptions { zone: config.zone().map(str::to_owned), console };
+    let sightings = OldSide::default();
+    let options =
+        HttpOptions { zone: config.zone().map(str::to_owned), console, old_side: sightings.clone() };
     let mut apis = vec![api_http::serve(ports.http, gateway.clone(), options)];
     if let Some(port) = ports.etcd {
         let progress_every = Duration::from_millis(config.etcd_progress_ms);
@@ -226,6 +228,9 @@ async fn serve(
         channels.connect(transport.handle());
     }
     let node = gateway.open(&host);
+    let peers = host.transport().map(PeerTransport::handle);
+    background
+        .spawn(old_side::Watch { config: config.clone(), node: host.link().clone(), peers, sightings }.run());
     background.spawn(channels.share_counts(gateway.clone()));
     if let Some((service, _)) = &redis_service {
         background.spawn(service.follow_changes(node.clone()));

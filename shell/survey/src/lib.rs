@@ -2,9 +2,11 @@
 //! running cluster. The command line requests the statuses over HTTP, and a node gathers them from its peers.
 
 pub mod conditions;
+pub mod disks;
 pub mod keyspaces;
 pub mod plan;
 pub mod provisional;
+pub mod split;
 pub mod standby;
 #[cfg(test)]
 mod tests;

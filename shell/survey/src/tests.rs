@@ -6,13 +6,13 @@ use types::{NodeId, topology::Conditions};
 
 use crate::{conditions, keyspaces, standby, tolerance, warnings};
 
-fn merged(mut base: Value, fields: Value) -> Value {
+pub(crate) fn merged(mut base: Value, fields: Value) -> Value {
     base.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
     base
 }
 
 /// The status of one of `count` nodes, which suspects these nodes.
-fn status(node: u64, count: u64, suspected: &[u64], fields: Value) -> Status {
+pub(crate) fn status(node: u64, count: u64, suspected: &[u64], fields: Value) -> Status {
     let peer = |node| json!({ "node": node, "silent_ms": 900, "phi": 15.21, "suspected": suspected.contains(&node) });
     let peers: Value = (0..count).filter(|other| *other != node).map(peer).collect();
     let members: Value = (0..count).map(|node| json!({ "node": node })).collect();
@@ -26,7 +26,7 @@ fn status(node: u64, count: u64, suspected: &[u64], fields: Value) -> Status {
     serde_json::from_value(merged(base, fields)).unwrap()
 }
 
-fn shard(shard: u32, term: u64, role: &str, leader: u64, keys: u64) -> Value {
+pub(crate) fn shard(shard: u32, term: u64, role: &str, leader: u64, keys: u64) -> Value {
     json!({
         "group": 1 + shard, "keyspace": "shop", "shard": shard, "role": role, "term": term, "leader": leader,
         "commit_index": 0, "applied_index": 0, "last_index": 0, "first_index": 0, "revision": 0, "state_hash": "",

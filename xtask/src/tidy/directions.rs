@@ -13,7 +13,7 @@ const ALLOWED: [(&str, &[&str]); 29] = [
     ("error-pages", &[]),
     ("quorate-console", &[]),
     ("planner", &[]),
-    ("survey", &["planner"]),
+    ("survey", &["access", "planner"]),
     ("access", &[]),
     ("oidc", &["access"]),
     ("node", &["redis"]),

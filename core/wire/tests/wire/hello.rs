@@ -30,6 +30,7 @@ fn introduced(members: Vec<NodeId>) -> Hello {
         cluster_version: u32::MAX,
         members,
         is_new: true,
+        has_met_cluster: true,
         knows: Some(KnownStart { disk: DiskId([8; 16]), count: u64::MAX, boot: u64::MAX }),
         starts,
         founder_starts: Vec::new(),

@@ -73,10 +73,13 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
         KeyspaceSummary { name, contract: keyspaces::settings(contract), ..summary }
     };
     let keyspaces: Vec<KeyspaceSummary> = contracts(&node).into_iter().map(summary).collect();
-    let mut warnings: Vec<Warning> =
-        (!snapshot.is_gathered).then(|| not_gathered(observer)).into_iter().collect();
+    let split = snapshot.current().find_map(|sample| sample.split.clone());
+    let alarm =
+        split.iter().map(|split| Warning { node: None, keyspace: None, message: split.message.clone() });
+    let mut warnings = Vec::from_iter(alarm.chain((!snapshot.is_gathered).then(|| not_gathered(observer))));
     let conditions = survey::conditions::gathered(own_view, &statuses);
-    let health = health::in_body(&shards, &conditions);
+    let health =
+        health::in_body(&shards, &conditions).map(|health| survey::split::overrule(health, split.as_ref()));
     for keyspace in health.iter().flat_map(|health| &health.keyspaces) {
         // A pause has a warning of its own.
         let failing = keyspace
@@ -123,7 +126,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
         warnings_omitted,
     };
     let data_nodes = nodes::data_nodes(&node.topology().borrow());
-    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes, health, standby }))
+    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes, health, standby, split }))
 }
 
 /// The size of a keyspace's streams, if it is known for all shards. This node's replicas come first.

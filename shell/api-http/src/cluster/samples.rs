@@ -12,7 +12,7 @@ use gateway::{NodeHandle, StatusSource, Traffic};
 use node::NodeStatus;
 use quorate_api::{
     cluster::{PeerLink, RequestCounts},
-    status::{PeerStatus, StandbyStatus, Status},
+    status::{PeerStatus, Split, StandbyStatus, Status},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -45,6 +45,8 @@ pub(super) struct Sample {
     pub(super) stream_bytes: BTreeMap<String, BTreeMap<u32, u64>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     standby: Option<StandbyStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) split: Option<Split>,
 }
 
 impl Sample {
@@ -69,7 +71,8 @@ impl Sample {
         let links = status.peers.iter().map(link).collect();
         let Traffic { total, failed, latency_us, latency_buckets } = api.gateway.traffic();
         let requests = RequestCounts { total, failed, latency_us, latency_buckets };
-        Sample { status, links, requests, lost_writes, stream_bytes, standby }
+        let split = api.old_side.split(&status);
+        Sample { status, links, requests, lost_writes, stream_bytes, standby, split }
     }
 }
 

@@ -16,7 +16,7 @@ use quorate::{
     Client,
     api::{
         replicas::GroupStatus,
-        status::{DiskUsage, StandbyStatus, Status},
+        status::{DiskUsage, Split, StandbyStatus, Status},
     },
     wire::Endpoint,
 };
@@ -66,6 +66,13 @@ impl StatusReport {
 pub fn standby(answers: &[StatusResult]) -> Option<StandbyStatus> {
     let views = answers.iter().flatten().map(|report| (&report.status, report.standby()));
     survey::standby::merged(&Vec::from_iter(views))
+}
+
+/// The split between the endpoints, or else a split that an endpoint has found.
+pub fn split(answers: &[StatusResult]) -> Option<Split> {
+    let reported =
+        || answers.iter().flatten().find_map(|report| Split::deserialize(&report.json["split"]).ok());
+    survey::split::find(&Vec::from_iter(statuses(answers))).or_else(reported)
 }
 
 /// The data nodes according to the first endpoint that responded.

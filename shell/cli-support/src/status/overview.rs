@@ -21,7 +21,7 @@ use spelling::printable;
 use survey::suspects;
 use types::GroupId;
 
-use super::{StatusReport, StatusResult, shard_leaders, statuses};
+use super::{StatusReport, StatusResult, shard_leaders, split, statuses};
 use crate::{
     args::KEYSPACE_DEFAULT,
     output::{cell, with_fields},
@@ -50,6 +50,8 @@ pub struct NodeRow {
     pub answer: StatusResult,
     /// Lag of the node's replica.
     pub lag: Lag,
+    /// Whether the cluster is split into two sides. No node is healthy then.
+    is_split: bool,
 }
 
 /// Lag of a replica according to its leader. `None` if no leader reports it.
@@ -70,10 +72,11 @@ impl NodeRow {
                 Some((endpoint.authority().to_owned(), member.node))
             })
             .collect();
+        let is_split = split(&answers).is_some();
         let rows = endpoints.iter().cloned().zip(answers).map(|(endpoint, answer)| {
             let own = answer.as_ref().ok().map(|report| report.status.node);
             let node = own.or(names.get(endpoint.authority()).copied());
-            NodeRow { node, endpoint, answer, lag: Lag::default() }
+            NodeRow { node, endpoint, answer, lag: Lag::default(), is_split }
         });
         rows.collect()
     }
@@ -85,7 +88,7 @@ impl NodeRow {
 
     /// Whether the node responded, and is healthy.
     pub fn is_healthy(&self) -> bool {
-        self.status().is_some_and(|status| status.healthy)
+        !self.is_split && self.status().is_some_and(|status| status.healthy)
     }
 
     /// The cells NODE, HTTP and PID.
@@ -104,6 +107,7 @@ impl NodeRow {
         };
         match &self.answer {
             Err(error) => format!("no: {}", error.error),
+            Ok(_) if self.is_split => "no: the cluster is split".to_owned(),
             Ok(report) if report.status.healthy && is_whole => "yes".to_owned(),
             Ok(report) if report.status.healthy => "ready, but the cluster is impaired".to_owned(),
             Ok(report) if is_degraded(&report.status) => "no: degraded".to_owned(),
@@ -116,10 +120,13 @@ impl NodeRow {
         let document = match &self.answer {
             Ok(report) => report.json.clone(),
             Err(error) => {
-                json!({ "node": self.node, "pid": null, "healthy": false, "error": error.error.to_string() })
+                json!({ "node": self.node, "pid": null, "error": error.error.to_string() })
             }
         };
-        with_fields(document, [("http", json!(self.endpoint.to_string()))])
+        with_fields(
+            document,
+            [("http", json!(self.endpoint.to_string())), ("healthy", json!(self.is_healthy()))],
+        )
     }
 }
 

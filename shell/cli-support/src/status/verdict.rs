@@ -1,9 +1,12 @@
 //! The nodes' judgement of the shards, for `quorate status`.
 
-use quorate::api::health::{ClusterHealth, HealthState, KeyspaceHealth};
+use quorate::api::{
+    health::{ClusterHealth, HealthState, KeyspaceHealth},
+    status::Split,
+};
 use serde::Deserialize;
 
-use super::{StatusReport, StatusResult};
+use super::{StatusReport, StatusResult, split};
 use crate::{
     args::KEYSPACE_DEFAULT,
     failure::{Exit, Failure},
@@ -26,6 +29,8 @@ pub struct HealthVerdict<'a> {
     pub health: Option<ClusterHealth>,
     /// Whether a shown keyspace gets other shards. A warning says so.
     is_paused: bool,
+    /// The alarm, which outweighs the health of any keyspace.
+    pub split: Option<Split>,
 }
 
 impl<'a> HealthVerdict<'a> {
@@ -35,8 +40,10 @@ impl<'a> HealthVerdict<'a> {
         let groups = answers.iter().flatten().flat_map(|it| &it.status.groups);
         let mut successors = groups.filter_map(|group| types::shard::split_successor(&group.keyspace));
         let is_paused = successors.any(|(name, _)| keyspace == KEYSPACE_DEFAULT || name == keyspace);
-        let views =
-            health_views(answers).map(|health| HealthVerdict { keyspace, health: Some(health), is_paused });
+        let split = split(answers);
+        let verdict = |health| HealthVerdict { keyspace, health, is_paused, split: split.clone() };
+        let views = health_views(answers)
+            .map(|health| verdict(Some(survey::split::overrule(health, split.as_ref()))));
         let best = views.min_by_key(|view| {
             let problems = view.shown().flat_map(|shown| &shown.problems);
             let failing = problems.filter(|it| it.state > HealthState::AtRisk).map(|it| it.shards.len());
@@ -49,7 +56,7 @@ impl<'a> HealthVerdict<'a> {
         // During an upgrade, the only nodes with a view may be cut off from the older nodes, which serve.
         let is_partial =
             answers.iter().flatten().any(|it| it.json["health"].is_null() && it.status.leader.is_some());
-        best.filter(|_| !is_partial).unwrap_or(HealthVerdict { keyspace, health: None, is_paused })
+        best.filter(|_| !is_partial).unwrap_or_else(|| verdict(None))
     }
 
     fn shown(&self) -> impl Iterator<Item = &KeyspaceHealth> {
@@ -69,6 +76,7 @@ impl<'a> HealthVerdict<'a> {
     /// The verdict, and a line for each problem. Mere risks are listed only for the named keyspace.
     pub fn lines(&self) -> Vec<String> {
         let summary = match self.keyspace {
+            _ if let Some(split) = &self.split => Some(format!("ALARM: {}", split.message)),
             _ if self.is_paused && self.is_whole() => None,
             KEYSPACE_DEFAULT => self.health.as_ref().map(|health| health.says.clone()),
             _ if self.is_paused => None,

@@ -45,7 +45,8 @@ to undo the recovery. After an interruption, repeat the command on the same node
 
 If standby nodes survive and no voter does, the recovery is a promotion: the standby side becomes the primary
 side. The plan states the time before which every write is kept, and the keyspaces that keep whole
-transactions. First stop the old side, or cut it off from its clients.
+transactions. First stop the old side, or cut it off from its clients. If it hangs and you cannot reach it,
+add --even-if-connected.
 
 Each survivor keeps the applied plan in its data directory as RECOVERY-PLAN-N.json. With that file,
 `quorate lost-writes --data-dir OLD --plan FILE` lists the lost writes from the disk of a lost node.")]
@@ -111,8 +112,11 @@ pub struct RecoverRun {
     #[arg(long, value_name = "NODES", value_delimiter = ',', required_unless_present = "cancel")]
     pub lost: Vec<u64>,
     /// Open the survivors again without a recovery
-    #[arg(long, conflicts_with_all = ["accept_data_loss", "accept_empty", "accept_partial"])]
+    #[arg(long, conflicts_with_all = ["accept_data_loss", "accept_empty", "accept_partial", "even_if_connected"])]
     pub cancel: bool,
+    /// Give up lost nodes that still have connections, such as frozen processes. They exit when they reach a survivor
+    #[arg(long)]
+    pub even_if_connected: bool,
     /// The operator's consent.
     #[command(flatten)]
     pub consent: RecoveryConsent,

@@ -1,5 +1,6 @@
 //! `quorate recover`: the way back from a lost majority, with running or with stopped survivors.
 
+mod disks;
 mod risks;
 
 use std::{
@@ -17,7 +18,10 @@ use serde_json::json;
 use server::{RecoveryOrder, RecoveryOutcome, RecoveryStep, order_recovery};
 use types::{Applied, NodeId};
 
-use self::risks::{check_consent, print_risks};
+use self::{
+    disks::AcknowledgingDisks,
+    risks::{check_consent, print_risks},
+};
 use crate::{
     args::{RecoverCommand, RecoverRun},
     failure::Failure,
@@ -51,9 +55,13 @@ pub async fn run(command: RecoverCommand, json: bool) -> Result<(), Failure> {
 /// Runs `quorate recover run`.
 async fn with_running_nodes(args: &RecoverRun, json: bool) -> Result<(), Failure> {
     let lost: Vec<NodeId> = args.lost.iter().copied().map(NodeId).collect();
-    let mut next =
-        if args.cancel { RecoveryOrder::Cancel } else { RecoveryOrder::Plan { lost: lost.clone() } };
-    let (mut is_accepted, mut is_promotion) = (false, false);
+    let even_if_connected = args.even_if_connected;
+    let mut next = if args.cancel {
+        RecoveryOrder::Cancel
+    } else {
+        RecoveryOrder::Plan { lost: lost.clone(), even_if_connected }
+    };
+    let mut accepted: Option<Box<Plan>> = None;
     loop {
         match order(&args.data_dir, next, json).await? {
             RecoveryOutcome::Planned { id, plan } => {
@@ -65,22 +73,27 @@ async fn with_running_nodes(args: &RecoverRun, json: bool) -> Result<(), Failure
                     return Err(Failure::usage(format!("{failure} yet, but the survivors are closed"))
                         .next(format!("{step}; --cancel opens them without a recovery")));
                 }
-                if !json && !is_accepted {
+                if !json && accepted.is_none() {
                     print_risks(&plan);
                 }
-                (next, is_accepted, is_promotion) = (RecoveryOrder::Accept { id }, true, plan.is_promotion);
+                (next, accepted) = (RecoveryOrder::Accept { id, even_if_connected }, Some(plan));
             }
             RecoveryOutcome::Recovered { is_changed, survivors } => {
                 let file = offline::newest_plan_file(&args.data_dir);
+                // An interrupted command may have accepted the plan.
+                let kept = || read(file.as_deref().filter(|_| is_changed)?, "the plan").ok();
+                let plan = accepted.or_else(kept);
+                let disks = plan.as_deref().map(AcknowledgingDisks::after);
                 if json {
-                    print_outcome(is_changed, &survivors, &lost, file.as_deref());
+                    print_outcome(is_changed, &survivors, &lost, file.as_deref(), disks);
                     return Ok(());
                 }
                 let state = if is_changed { "recovered" } else { "was already recovered" };
                 say!("the cluster {state} with {}", name_nodes(&survivors));
-                if is_promotion {
+                if plan.is_some_and(|plan| plan.is_promotion) {
                     say!("the standby side is now the primary side; lead the clients to it");
                 }
+                disks.iter().for_each(|disks| say!("{disks}"));
                 file.as_deref().into_iter().for_each(print_plan_file);
                 tell!("  next: see `quorate lost-writes`, and add nodes with `quorate node add`");
                 return Ok(());
@@ -155,8 +168,9 @@ fn apply(plan: &Plan, data_dir: &Path, json: bool) -> Result<(), Failure> {
         on_directory(data_dir, "recovering", json, |progress| offline::apply(data_dir, plan, progress))?;
     let (is_changed, survivors) = (outcome == ApplyOutcome::Applied, survivors(plan));
     let file = offline::plan_file(data_dir, plan);
+    let disks = is_changed.then(|| AcknowledgingDisks::after(plan));
     if json {
-        print_outcome(is_changed, &survivors, &plan.lost, Some(&file));
+        print_outcome(is_changed, &survivors, &plan.lost, Some(&file), disks);
         return Ok(());
     }
     say!(
@@ -165,6 +179,7 @@ fn apply(plan: &Plan, data_dir: &Path, json: bool) -> Result<(), Failure> {
         data_dir.display()
     );
     print_plan_file(&file);
+    disks.iter().for_each(|disks| tell!("{disks}"));
     match survivors.len() {
         1 => tell!("  next: start the node, and add nodes with `quorate node add`"),
         _ => tell!("  next: start the survivors once all of them have the plan: {}", name_nodes(&survivors)),
@@ -228,9 +243,18 @@ fn print_document(document: &impl Serialize, json: bool) {
     say!("{}", text.expect("inspections and plans are plain data"));
 }
 
-fn print_outcome(is_changed: bool, survivors: &[NodeId], lost: &[NodeId], plan_file: Option<&Path>) {
+fn print_outcome(
+    is_changed: bool,
+    survivors: &[NodeId],
+    lost: &[NodeId],
+    plan_file: Option<&Path>,
+    disks: Option<AcknowledgingDisks>,
+) {
     let plan_file = plan_file.map(Path::to_string_lossy);
-    say!("{}", json!({"changed": is_changed, "survivors": survivors, "lost": lost, "plan_file": plan_file}));
+    let outcome = json!({
+        "changed": is_changed, "survivors": survivors, "lost": lost, "plan_file": plan_file, "acknowledging_disks": disks,
+    });
+    say!("{outcome}");
 }
 
 fn survivors(plan: &Plan) -> Vec<NodeId> {

@@ -82,7 +82,7 @@ export default function show(page) {
   live(page.signal, body, 1000, async () => {
     const before = silent();
     cluster = await getCluster();
-    body.classList.toggle('outage', cluster.health.state === 'outage');
+    body.classList.toggle('outage', cluster.health.state === 'outage' || Boolean(cluster.split));
     load.add(cluster.nodes);
     // A prediction includes the nodes that are lost already.
     if (before && before !== silent()) predict();

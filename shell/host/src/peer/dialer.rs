@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use node::{Mismatch, Roster};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpStream, lookup_host},
     sync::{Mutex, watch},
     time::{Instant, sleep, timeout},
@@ -33,12 +33,14 @@ pub async fn run(shared: Arc<Shared>, peer: NodeId, link: Arc<Link>, mut stopped
         let addresses = shared.contacts().remove(&peer).unwrap_or_default();
         dialer.logged.retain(|address, _| addresses.contains(address));
         resolvers.retain(|address, _| addresses.contains(address));
+        let mut has_answered = false;
         for address in addresses {
             let resolver = resolvers.entry(address.clone()).or_default();
             let connection = tokio::select! {
                 connection = dialer.dial(&address, resolver) => connection,
                 () = until_stopped(&mut stopped) => return,
             };
+            has_answered |= connection.as_ref().err().is_none_or(DialError::follows_hello);
             match connection {
                 Ok(connection) => {
                     let since = Instant::now();
@@ -51,10 +53,31 @@ pub async fn run(shared: Arc<Shared>, peer: NodeId, link: Arc<Link>, mut stopped
                 Err(error) => dialer.record(address, &error),
             }
         }
+        if !has_answered {
+            shared.options.disks.report_absent(peer).await;
+        }
         tokio::select! {
             () = sleep(backoff.next(timeouts)) => {}
             () = link.reached_us.notified() => {}
             () = until_stopped(&mut stopped) => return,
+        }
+    }
+}
+
+/// Exchanges hellos with a node at the first of these addresses that answers, and closes the connection.
+pub async fn greet(shared: &Shared, peer: NodeId, addresses: &[String]) {
+    let timeouts = &shared.options.timeouts;
+    for address in addresses {
+        let attempt = async {
+            let stream = connect(address, &mut Resolver::default(), timeouts.connect).await?;
+            let dialed = timeout(timeouts.handshake, handshake::dial(shared, peer, stream)).await;
+            let mut connection = dialed.map_err(|_| Refusal::Timeout)??;
+            // A clean close fails if the connection is dead, which does not matter.
+            let _ = timeout(SHUTDOWN_TIMEOUT, connection.stream.shutdown()).await;
+            Ok(())
+        };
+        if attempt.await.as_ref().err().is_none_or(DialError::follows_hello) {
+            return;
         }
     }
 }
@@ -119,6 +142,13 @@ enum DialError {
     Connect(io::Error),
     #[error(transparent)]
     Refused(#[from] Refusal),
+}
+
+impl DialError {
+    /// Whether the peer has introduced itself to the roster.
+    fn follows_hello(&self) -> bool {
+        matches!(self, DialError::Refused(Refusal::Mismatch(_) | Refusal::Unrecorded(_)))
+    }
 }
 
 struct Dialer<'a> {

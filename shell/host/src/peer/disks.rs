@@ -92,6 +92,15 @@ impl Disks {
         Ok(checked?)
     }
 
+    /// Notes that a peer has sent no hello, if a first election waits for that peer.
+    pub(super) async fn report_absent(self: &Arc<Self>, peer: NodeId) {
+        if self.read(|roster| roster.awaits(peer)) {
+            let disks = self.clone();
+            // After an error, the next hello or the next peer's absence repeats the write.
+            let _ = spawn_blocking(move || disks.change(|roster, _| roster.on_absent(peer))).await;
+        }
+    }
+
     /// Asks the node to bind the disk of a dialled peer, if that peer is invited.
     pub(super) fn report_applicant(&self, hello: &Hello) {
         if let Some(applicant) = self.read(|roster| roster.applicant(hello)) {

@@ -352,6 +352,21 @@ impl PeerHandle {
         self.shared.inbound.close(peer, reason);
     }
 
+    /// Exchanges hellos with a node over a connection of its own, so that a removed node on either end learns of its
+    /// removal. `last_address` is tried after the known addresses. The future also completes if the node does not answer.
+    pub fn greet(
+        &self,
+        peer: NodeId,
+        last_address: Option<String>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let shared = self.shared.clone();
+        let configured = Vec::from_iter(shared.addresses().get(&peer).cloned());
+        let mut addresses = shared.contacts().remove(&peer).unwrap_or(configured);
+        addresses.extend(last_address);
+        addresses.dedup();
+        Box::pin(async move { dialer::greet(&shared, peer, &addresses).await })
+    }
+
     /// The transport's counters.
     pub fn metrics(&self) -> Arc<PeerMetrics> {
         self.shared.metrics.clone()

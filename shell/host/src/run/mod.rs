@@ -28,6 +28,7 @@ mod survivors;
 mod ticks;
 mod verifying;
 mod view;
+mod waking;
 mod watch_queue;
 mod watching;
 

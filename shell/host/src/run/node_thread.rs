@@ -66,11 +66,12 @@ impl Runner {
         let task = runtime.spawn(self.clone().run_task());
         progress.record();
         while self.inbox.wait() {
-            let rounds = self.shared.try_lock().unwrap_or_else(|| {
+            let mut rounds = self.shared.try_lock().unwrap_or_else(|| {
                 // A worker may be waiting for the disk. An empty task wakes another worker, which then serves the sockets.
                 runtime.spawn(async {});
                 self.shared.lock()
             });
+            rounds.iter_mut().for_each(|rounds| rounds.wake(runtime));
             assert!(run_round(rounds), "only this thread takes the rounds away");
             progress.record();
             self.send_queued();
@@ -98,7 +99,11 @@ impl Runner {
 
     /// Runs a round in the task's turn, and sends its messages. Returns whether more input waits.
     fn take_turn(&self) -> bool {
-        let ran = self.shared.try_lock().is_some_and(run_round);
+        // Only the node's thread may wait for the peers after a pause.
+        let ran = self
+            .shared
+            .try_lock()
+            .is_some_and(|mut locked| locked.as_mut().is_some_and(Rounds::stays_awake) && run_round(locked));
         let has_backlog = self.inbox.task_done(ran);
         self.send_queued();
         has_backlog

@@ -12,7 +12,10 @@ use node::{
     api::{BlockResponse, Journey},
 };
 use storage::ShrinkResult;
-use tokio::sync::{oneshot, watch};
+use tokio::{
+    runtime::Handle,
+    sync::{oneshot, watch},
+};
 use types::{Contract, GroupId, NodeId, Now, Topology, shard::split_successor};
 use wire::PeerMessage;
 
@@ -30,6 +33,7 @@ use super::{
     store_thread::{StoreJob, StoreQueue},
     ticks::Ticks,
     verifying::Verifications,
+    waking::Waking,
     watch_queue,
 };
 use crate::{metrics::Metrics, peer::PeerHandle, timeline::Recorder};
@@ -65,6 +69,7 @@ pub(crate) type Leaderless = Arc<BTreeMap<String, BTreeSet<u32>>>;
 
 /// Parts that a round works with.
 pub(crate) struct Parts {
+    pub(crate) id: NodeId,
     pub(crate) node: Node,
     /// `None` with a single lane.
     pub(crate) lanes: Option<LaneThreads>,
@@ -116,6 +121,7 @@ pub(super) struct Rounds {
     /// Notified once the node [may stop](Node::may_stop).
     stopping: Option<oneshot::Sender<()>>,
     ticks: Ticks,
+    waking: Waking,
     /// The time of the last poll.
     polled: Now,
     inputs: Vec<NodeMessage>,
@@ -128,6 +134,7 @@ impl Rounds {
     pub(super) fn new(parts: Parts) -> Rounds {
         Rounds {
             ticks: Ticks::new(parts.tick, Instant::now()),
+            waking: Waking::new(),
             polled: parts.clock.now(),
             parts,
             waiting: BTreeMap::new(),
@@ -196,6 +203,19 @@ impl Rounds {
         }
         self.parts.metrics.round_seconds.inc_by(begun.elapsed().as_secs_f64());
         Ok(())
+    }
+
+    /// Whether a round may run without [`Rounds::wake`].
+    pub(super) fn stays_awake(&mut self) -> bool {
+        self.waking.stays_awake()
+    }
+
+    /// Lets the next round run after a [pause](super::waking). It may block.
+    pub(super) fn wake(&mut self, runtime: &Handle) {
+        if !self.stays_awake() {
+            let Parts { node, peers, id, .. } = &self.parts;
+            self.waking.greet_standby_side(runtime, peers.as_ref(), node.topology(), *id);
+        }
     }
 
     /// Takes the proofs of the last round. The caller sends them after it has let readers in again.

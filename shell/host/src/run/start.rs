@@ -164,6 +164,7 @@ impl Host {
             progress: liveness.log,
         });
         let parts = rounds::Parts {
+            id: options.node,
             node,
             lanes: lanes::LaneThreads::start(options.lanes, &metrics.lanes),
             clock,

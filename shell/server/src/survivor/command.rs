@@ -31,11 +31,17 @@ pub enum RecoveryOrder {
     Plan {
         /// The nodes whose disks are lost.
         lost: Vec<NodeId>,
+        /// Whether a connection to a lost node is no objection.
+        #[serde(default)]
+        even_if_connected: bool,
     },
     /// Applies a plan.
     Accept {
         /// The attempt that has made the plan.
         id: u64,
+        /// Whether a connection to a lost node is no objection.
+        #[serde(default)]
+        even_if_connected: bool,
     },
     /// Opens the survivors again without a change.
     Cancel,

@@ -85,14 +85,16 @@ impl Coordination {
     async fn on_order(&mut self, node: &mut ClosedNode, order: RecoveryOrder) -> Result<Next, Problem> {
         let Attempt { id: own, lost: planned, .. } = &node.closure.attempt;
         match order {
-            RecoveryOrder::Plan { lost } if BTreeSet::from_iter(&lost) != BTreeSet::from_iter(planned) => {
+            RecoveryOrder::Plan { lost, .. }
+                if BTreeSet::from_iter(&lost) != BTreeSet::from_iter(planned) =>
+            {
                 let message = format!("a recovery from the loss of {} is under way", name_nodes(planned));
                 Err(refusal(
                     message,
                     "repeat the command with these nodes, or end that recovery with --cancel",
                 ))
             }
-            RecoveryOrder::Accept { id } if id != *own => {
+            RecoveryOrder::Accept { id, .. } if id != *own => {
                 Err(refusal("another command has replaced the plan".to_owned(), "repeat the command"))
             }
             RecoveryOrder::Cancel if node.closure.plan.is_some() => Err(refusal(
@@ -100,12 +102,12 @@ impl Coordination {
                 "complete the recovery by repeating the command with --lost",
             )),
             RecoveryOrder::Cancel => Ok(Next::Open),
-            RecoveryOrder::Accept { .. } if node.closure.plan.is_none() => {
+            RecoveryOrder::Accept { even_if_connected, .. } if node.closure.plan.is_none() => {
                 // After a restart, the command gets the plan again.
                 if let Some(plan) = self.proposed.clone() {
                     self.objections.insert(node.id, node.closure.attempt.check_lost(&node.links));
                     if let Some((by, Err(reason))) =
-                        self.objections.iter().find(|(_, result)| result.is_err())
+                        self.objections.iter().find(|(_, result)| result.is_err() && !even_if_connected)
                     {
                         return Err(refusal(format!("node {by} {reason}"), "end the recovery with --cancel"));
                     }

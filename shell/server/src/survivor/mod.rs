@@ -13,6 +13,7 @@
 pub(crate) mod closed;
 pub mod command;
 mod coordinator;
+pub(crate) mod old_side;
 pub(crate) mod open;
 
 use std::{io, path::Path, time::Duration};
@@ -38,6 +39,9 @@ struct Attempt {
     lost: Vec<NodeId>,
     /// All other members, with the coordinator.
     survivors: Vec<NodeId>,
+    /// Whether the survivors close although they are connected to lost nodes.
+    #[serde(default)]
+    even_if_connected: bool,
 }
 
 impl Attempt {
@@ -52,7 +56,8 @@ impl Attempt {
         match reached.is_empty() {
             true => Ok(()),
             false => Err(format!(
-                "is connected to {}, which --lost names; a frozen process keeps its connections until it is killed",
+                "is connected to {}, which --lost names; a frozen process keeps its connections until it is killed, and \
+                 --even-if-connected gives it up",
                 name_nodes(&reached)
             )),
         }

@@ -77,7 +77,9 @@ impl OpenNode {
 
     /// This node's objection to an attempt.
     fn check(&self, attempt: &Attempt, release: &str) -> Result<(), String> {
-        attempt.check_lost(&self.links)?;
+        if !attempt.even_if_connected {
+            attempt.check_lost(&self.links)?;
+        }
         if release != RELEASE {
             return Err(format!("runs release {RELEASE}, and not {release}"));
         }
@@ -95,9 +97,10 @@ impl OpenNode {
     /// Returns whether the node has closed.
     async fn on_request(&mut self, Request { number, order, .. }: Request) -> bool {
         let report = match order {
-            RecoveryOrder::Plan { lost } => {
-                self.begin(number, lost).await.unwrap_or_else(|problem| Report::Ended(Err(problem)))
-            }
+            RecoveryOrder::Plan { lost, even_if_connected } => self
+                .begin(number, lost, even_if_connected)
+                .await
+                .unwrap_or_else(|problem| Report::Ended(Err(problem))),
             RecoveryOrder::Cancel => Report::Ended(Ok(RecoveryOutcome::Cancelled { is_changed: false })),
             RecoveryOrder::Accept { .. } => Report::Ended(Err(Problem::unknown(
                 ErrorCode::Conflict,
@@ -110,7 +113,12 @@ impl OpenNode {
         is_closed
     }
 
-    async fn begin(&mut self, id: u64, mut lost: Vec<NodeId>) -> Result<Report, Problem> {
+    async fn begin(
+        &mut self,
+        id: u64,
+        mut lost: Vec<NodeId>,
+        even_if_connected: bool,
+    ) -> Result<Report, Problem> {
         lost.sort();
         lost.dedup();
         let topology = self.node.view().topology().borrow().clone();
@@ -132,7 +140,7 @@ impl OpenNode {
             let message = format!("this directory is that of node {}, which is no survivor", self.id);
             return Err(refusal(message, "run the command on a survivor"));
         }
-        let attempt = Attempt { id, coordinator: self.id, lost, survivors };
+        let attempt = Attempt { id, coordinator: self.id, lost, survivors, even_if_connected };
         let objection = |node: NodeId, reason: String| {
             refusal(format!("node {node} {reason}"), "correct that or --lost, and repeat the command")
         };

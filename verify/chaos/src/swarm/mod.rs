@@ -86,6 +86,7 @@ impl SwarmRunner {
         let no_kafka = kafka::obstacle(&request.python);
         let obstacle = |feature| match feature {
             Feature::Producer | Feature::KafkaTransactions => no_kafka.clone(),
+            Feature::RecoverRun => recovery::run_obstacle(&request.binary),
             Feature::WrongClocks => FakeClocks::new(scratch.path(), 0).err(),
             Feature::FullDisks => SmallDisks::mount(&[scratch.path().join("disk")], 1).err(),
             _ => plan::obstacle(feature).map(str::to_owned),

@@ -31,7 +31,7 @@ pub fn obstacle(feature: Feature) -> Option<&'static str> {
     match feature {
         Payments | Holders | ExpiringLeases | Producer | KafkaTransactions | RedisList | EarlyWrites => None,
         HeldKeys | Slots | LeaderAck | LeaseReads | Quota | Balanced | LastingOutage => None,
-        Reshard | BackupCut | PartialBackup | Restore | Rewind | Recovery | Repairs => None,
+        Reshard | BackupCut | PartialBackup | Restore | Rewind | Recovery | RecoverRun | Repairs => None,
         _ if injectable(feature).next().is_some() => None,
         Threads => Some("the load is too light for a second thread; use `quorate chaos run threads`"),
         _ if matches!(feature.class(), Class::Workload(_)) => {

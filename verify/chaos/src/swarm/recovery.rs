@@ -1,6 +1,6 @@
 //! The loss of a majority of the disks, and the steps of `docs/operating/recover.md`.
 
-use std::fs;
+use std::{fs, path::Path, process::Command};
 
 use http::Method;
 use scenario::swarm::Feature::*;
@@ -8,11 +8,23 @@ use serde_json::json;
 
 use super::{
     Check,
-    ledger::Period,
+    ledger::{Era, Period},
     liveness::key_in,
     world::{SHARED, Stuck, World, rest},
 };
 use crate::faults::{Action, Injector};
+
+/// Returns the reason why a program cannot recover running survivors.
+pub fn run_obstacle(binary: &Path) -> Option<String> {
+    let help = Command::new(binary).args(["recover", "run", "--help"]).output();
+    let is_unknown = help.is_ok_and(|help| !help.status.success());
+    is_unknown.then(|| "the tested release has no `quorate recover run`".to_owned())
+}
+
+/// Returns the nodes as the value of an option.
+fn listed(nodes: &[usize]) -> String {
+    Vec::from_iter(nodes.iter().map(usize::to_string)).join(",")
+}
 
 impl World {
     /// Writes to every replica. Any survivor then has the writes that were acknowledged before the returned time.
@@ -30,7 +42,7 @@ impl World {
         self.eventually(Check::Progress, None, "a write with ack = all", attempt).await
     }
 
-    /// Kills all nodes, and recovers from a minority. The lost nodes stay down, and are listed as unreachable.
+    /// Recovers from a minority of the nodes. The lost nodes stay down, and are listed as unreachable.
     pub async fn recover(&self, injector: &Injector, mut safe_ms: u64) -> Result<(), Stuck> {
         let (mut dice, mut survivors) = (self.plan.dice(Recovery.name()), self.members());
         dice.shuffle(&mut survivors);
@@ -48,12 +60,16 @@ impl World {
             self.tell(&format!("the disks of the nodes {lost:?} are lost"));
             self.begin_era(Recovery, self.since(safe_ms));
             self.unreachable.replace(lost.clone());
-            drop(injector.begin(Action::Kill(lost.clone())).await);
-            rest(&mut dice, 0..1_500).await;
-            let stopped = injector.begin(Action::Kill(survivors.clone())).await;
-            let apply = async || self.apply_plan(&survivors, &lost).await;
-            self.eventually(Check::Command, Some(Recovery), "the recovery", apply).await?;
-            injector.end(stopped).await;
+            if self.plan.has(RecoverRun) {
+                self.recover_running(injector, survivors[0], &lost).await?;
+            } else {
+                drop(injector.begin(Action::Kill(lost.clone())).await);
+                rest(&mut dice, 0..1_500).await;
+                let stopped = injector.begin(Action::Kill(survivors.clone())).await;
+                let apply = async || self.apply_plan(&survivors, &lost).await;
+                self.eventually(Check::Command, Some(Recovery), "the recovery", apply).await?;
+                injector.end(stopped).await;
+            }
             // The list of streams is lost with an empty first shard.
             self.eventually(Check::Progress, None, "the streams", async || self.create_streams().await)
                 .await?;
@@ -63,12 +79,54 @@ impl World {
         tokio::try_join!(reshard, recovery).map(drop)
     }
 
+    /// Runs `quorate recover run` while faults hit the survivors. The lost nodes are dead, or hang until it has ended.
+    async fn recover_running(
+        &self,
+        injector: &Injector,
+        coordinator: usize,
+        lost: &[usize],
+    ) -> Result<(), Stuck> {
+        let (from, mut dice) = (self.clock.ms(), self.plan.dice(RecoverRun.name()));
+        let mut run = format!("recover run --data-dir node-{coordinator}/data --lost {}", listed(lost));
+        // A fault that restarts a frozen node would let that node serve.
+        let hangs =
+            dice.bool() && !self.plan.has(Crashes) && !self.plan.has(Pauses) && !self.plan.has(Repairs);
+        let loss = if hangs { Action::Pause(lost.to_vec()) } else { Action::Kill(lost.to_vec()) };
+        drop(injector.begin(loss).await);
+        if hangs {
+            run += " --even-if-connected";
+        }
+        rest(&mut dice, 0..1_500).await;
+        if dice.bool() {
+            // The operator reads the plan first, and the survivors stay closed meanwhile.
+            drop(self.quorate(&run).await);
+            rest(&mut dice, 0..1_500).await;
+        }
+        self.eventually(Check::Command, Some(RecoverRun), "the recovery", async || self.accept(&run).await)
+            .await?;
+        drop(injector.begin(Action::Kill(lost.to_vec())).await);
+        self.acted(RecoverRun, from);
+        Ok(())
+    }
+
+    /// Runs a command that applies a plan, with the consent that the seed's features can need.
+    async fn accept(&self, command: &str) -> Result<(), String> {
+        let Err(error) = self.quorate(&format!("{command} --accept-data-loss")).await else { return Ok(()) };
+        // Any other survivor has a replica of every shard.
+        if !error.contains("--accept-empty") || (!self.plan.has(Balanced) && !self.plan.has(Reshard)) {
+            return Err(error);
+        }
+        // The command may take effect although it fails.
+        let origin = |era: &mut Era| era.origin = Period { from: 0, ..era.origin };
+        origin(self.ledger.borrow_mut().eras.last_mut().expect("the recovery has begun"));
+        self.quorate(&format!("{command} --accept-data-loss --accept-empty")).await.map(drop)
+    }
+
     async fn apply_plan(&self, survivors: &[usize], lost: &[usize]) -> Result<(), String> {
         let save = |name: &str, text: String| {
             fs::write(self.dir.join(name), text).map_err(|error| format!("{name}: {error}"))
         };
-        let mut plan =
-            format!("recover plan --lost {}", Vec::from_iter(lost.iter().map(usize::to_string)).join(","));
+        let mut plan = format!("recover plan --lost {}", listed(lost));
         for node in survivors {
             let name = format!("inspection-{node}.json");
             save(&name, self.quorate(&format!("recover inspect --data-dir node-{node}/data")).await?)?;
@@ -76,17 +134,7 @@ impl World {
         }
         save("plan.json", self.quorate(&plan).await?)?;
         for node in survivors {
-            let apply = format!("recover apply plan.json --data-dir node-{node}/data --accept-data-loss");
-            if let Err(error) = self.quorate(&apply).await {
-                // Any other survivor has a replica of every shard.
-                if !self.plan.has(Balanced) && !self.plan.has(Reshard) {
-                    return Err(error);
-                }
-                self.quorate(&format!("{apply} --accept-empty")).await?;
-                let mut ledger = self.ledger.borrow_mut();
-                let era = ledger.eras.last_mut().expect("the recovery has begun");
-                era.origin = Period { from: 0, ..era.origin };
-            }
+            self.accept(&format!("recover apply plan.json --data-dir node-{node}/data")).await?;
         }
         Ok(())
     }

@@ -14,6 +14,8 @@ pub enum Obstacle {
         /// Whether the pair still runs in one cluster, in different keyspaces.
         shares_cluster: bool,
     },
+    /// The feature is outside the core, so only `quorate chaos swarm` runs it. Both sides of the row name it.
+    OutsideCore,
 }
 
 /// The pairs of one feature from each side.
@@ -68,6 +70,11 @@ pub const EXCLUSIONS: &[Exclusion] = &[
         sides: [&[Increments], &[WrongClocks]],
         obstacle: Obstacle::OutsideGuarantees(&["increments_end_with_their_expiry"]),
         reason: "no majority of right clocks",
+    },
+    Exclusion {
+        sides: [&[RecoverRun], &[RecoverRun]],
+        obstacle: Obstacle::OutsideCore,
+        reason: "The server coordinates the survivors.",
     },
     Exclusion {
         sides: [&[DamagedSegments, Paxos], &[ForgetfulDisks]],
@@ -143,9 +150,12 @@ impl Exclusion {
     /// Returns the row that keeps two features, or their needs, out of one run.
     pub fn separating(one: Feature, other: Feature) -> Option<&'static Exclusion> {
         let (ones, others) = (one.with_needs(), other.with_needs());
-        EXCLUSIONS.iter().find(|row| {
-            matches!(row.obstacle, Obstacle::Refused | Obstacle::Missing { shares_cluster: false })
-                && ones.iter().any(|one| others.iter().any(|other| row.has(*one, *other)))
+        EXCLUSIONS.iter().find(|row| match row.obstacle {
+            Obstacle::Refused | Obstacle::Missing { shares_cluster: false } => {
+                ones.iter().any(|one| others.iter().any(|other| row.has(*one, *other)))
+            }
+            Obstacle::OutsideCore => ones.union(&others).any(|feature| row.has(*feature, *feature)),
+            Obstacle::OutsideGuarantees(_) | Obstacle::Missing { shares_cluster: true } => false,
         })
     }
 

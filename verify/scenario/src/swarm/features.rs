@@ -188,6 +188,8 @@ features! {
     LostNodes "lost_nodes" = Faults(&[ReplaceDisk, RemoveLostNode]),
     /// Several disks are lost at once, and an operator recovers the cluster.
     Recovery "recovery" = Faults(&[MajorityLoss, TwoDisksLost]),
+    /// The survivors keep running, and `quorate recover run` recovers them.
+    RecoverRun "recover_run" needs Recovery = Cluster,
     /// An operator moves replicas.
     Moves "moves" needs Balanced = Faults(&[MoveShard, PlaceKeyspace, DeadTarget, FullTarget]),
     /// The placer replaces the replicas of dead or full nodes.

@@ -39,6 +39,7 @@ fn swarm_tables() -> Tables {
             Obstacle::OutsideGuarantees(omitted) => {
                 format!("**Outside the guarantees:** \"{}\". Omits `{}`.", row.reason, omitted.join("`, `"))
             }
+            Obstacle::OutsideCore => format!("**Only on real processes.** {}", row.reason),
             Obstacle::Missing { shares_cluster: false } => format!("**Missing.** {}", row.reason),
             Obstacle::Missing { shares_cluster: true } => {
                 format!("**Missing** in one keyspace. {}", row.reason)

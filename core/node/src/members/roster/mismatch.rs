@@ -85,6 +85,17 @@ pub enum Mismatch {
         /// The peer.
         by: NodeId,
     },
+    /// This node and the peer have no data, and the peer has met a member of the cluster.
+    #[error(
+        "this node has no data, and node {by} reports that the cluster exists already, so this node founds no second \
+         cluster; mount its disk, or run `quorate node add {node} --peer HOST:PORT` at the cluster"
+    )]
+    Founded {
+        /// The peer.
+        by: NodeId,
+        /// This node.
+        node: NodeId,
+    },
     /// The peer's release does not report whether the peer is new.
     #[error(
         "this node has no data, and node {peer} runs an earlier release, which does not say whether it has any; upgrade node {peer}, or, if \
@@ -201,7 +212,8 @@ pub enum Mismatch {
 impl Mismatch {
     /// Whether it is this node that is refused.
     pub fn is_own(&self) -> bool {
-        let waits = matches!(self, Mismatch::NotInvited { .. } | Mismatch::Invited { .. });
+        let waits =
+            matches!(self, Mismatch::NotInvited { .. } | Mismatch::Invited { .. } | Mismatch::Founded { .. });
         waits
             || self.is_final()
             || matches!(

@@ -9,7 +9,8 @@
 //! disk.
 //!
 //! A node without data takes part only once every other member has said that it is new as well, or knows this node's
-//! disk. Nodes whose disks are not mounted therefore elect no leader of an empty cluster.
+//! disk. Nodes whose disks are not mounted therefore elect no leader of an empty cluster. A new node that has met the
+//! cluster tells the other new nodes. An operator can excuse members that do not answer (`founding`).
 //!
 //! Any other disk is admitted under a new replica ID (`admission`). A node that is configured to join never founds a
 //! cluster.
@@ -19,6 +20,7 @@
 //! founder then refuse each other. The node has learned the founders' disks at its admission.
 
 mod admission;
+mod founding;
 mod mismatch;
 mod replacement;
 #[cfg(test)]
@@ -63,8 +65,10 @@ pub struct Roster {
     own: OwnDisk,
     address: Option<String>,
     records: PeerRecords,
-    /// Whether the disk had entries, votes or rows when the node started, or the node was configured not to wait.
+    /// Whether the disk had entries, votes or rows when the node started, or the node may hold a first election.
     has_begun: bool,
+    /// The members that keep this node from a first election; `None` unless it waits for such an election.
+    awaited: Option<BTreeSet<NodeId>>,
     /// Members that have reported, since this node started, that they are new or know this disk.
     heard: BTreeSet<NodeId>,
     peers: BTreeMap<NodeId, PeerDisk>,
@@ -79,8 +83,8 @@ pub struct Roster {
 
 impl Roster {
     /// Roster of a node that starts. `records` are its stored records, if it has any. `has_data` is whether its log or
-    /// state has anything. `first_election` lets it take part although members are missing. A disk without members
-    /// waits to be admitted.
+    /// state has anything. `first_election` lets it take part once each other member has agreed or is
+    /// [absent](Roster::on_absent). A disk without members waits to be admitted.
     pub fn new(
         node: NodeId,
         own: OwnDisk,
@@ -92,10 +96,13 @@ impl Roster {
         // Directories of earlier releases have no records.
         let mut records = records.unwrap_or(PeerRecords { formed: has_data, ..PeerRecords::default() });
         records.formed |= own.members == [node];
+        let others = own.members.iter().copied().filter(|member| *member != node);
         let mut roster = Roster {
             node,
             address,
-            has_begun: has_data || (first_election && !own.members.is_empty() && !records.has_changed),
+            has_begun: has_data,
+            awaited: (first_election && !own.members.is_empty() && !has_data && !records.formed)
+                .then(|| others.collect()),
             heard: BTreeSet::new(),
             peers: BTreeMap::new(),
             topology: Arc::new(Topology::founding(own.founders(&records))),
@@ -164,6 +171,7 @@ impl Roster {
             invitation: self.claim.filter(|_| self.is_new()),
             topology: self.excerpt(to),
             founder_starts: self.founder_starts(to),
+            has_met_cluster: self.is_new() && self.records.has_changed,
         }
     }
 
@@ -185,6 +193,7 @@ impl Roster {
             }
             Err(_) => {}
         }
+        self.on_answer(peer, said, result.is_ok());
         let is_listed = self.peers.contains_key(&peer) || self.topology.invitations.contains_key(&peer);
         let is_kept = match &result {
             Ok(()) => true,
@@ -229,6 +238,10 @@ impl Roster {
         }
         if said.is_new {
             self.check_new_peer(peer, said)?;
+        }
+        if self.is_new() && said.has_met_cluster {
+            self.heard.remove(&peer);
+            return Err(Mismatch::Founded { by: peer, node: self.node });
         }
         if !self.has_our_members(said) {
             let (ours, theirs) = (self.founders().to_vec(), said.members.clone());

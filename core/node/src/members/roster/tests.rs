@@ -21,6 +21,10 @@ fn founder(node: u8) -> Roster {
     Roster::new(NodeId(node.into()), disk(node, &FOUNDERS), None, None, true, false)
 }
 
+fn emptied(node: u8, first_election: bool) -> Roster {
+    Roster::new(NodeId(node.into()), disk(10 + node, &FOUNDERS), None, None, false, first_election)
+}
+
 fn joiner(number: u8) -> Roster {
     Roster::new(NEW, disk(number, &[]), Some("d:1".into()), None, false, false).invited(Some(CLAIM))
 }
@@ -197,16 +201,55 @@ fn a_copy_from_before_the_admission_is_not_admitted_again() {
 
 #[test]
 fn emptied_founders_that_know_of_a_change_do_not_form_the_cluster_again() {
-    let empty =
-        |node: u8| Roster::new(NodeId(node.into()), disk(10 + node, &FOUNDERS), None, None, false, false);
+    let empty = |node: u8| emptied(node, false);
     let (mut member, mut new, mut first) = (inviting(), joiner(9), empty(1));
     admit(&mut member, &mut new);
     new.follow(&member.topology, Feature::NodeChanges.since());
     assert!(meet(&mut new, &mut first).iter().all(Result::is_err));
-    for other in [0, 2] {
-        assert!(meet(&mut first, &mut empty(other))[0].is_err());
+    // The other two would be a majority.
+    let [mut second, mut third] = [0, 2].map(empty);
+    assert_eq!(meet(&mut second, &mut third), [Ok(()), Ok(())]);
+    for other in [&mut second, &mut third] {
+        let [here, there] = meet(&mut first, other);
+        assert!(here.is_err());
+        assert_eq!(there, Err(Mismatch::Founded { by: first.node, node: other.node }));
     }
+    assert_eq!([first, second, third].map(|founder| founder.standing()), [Participation::Waiting; 3]);
+}
+
+#[test]
+fn a_first_election_waits_only_for_an_attempt_to_reach_each_member() {
+    let [mut first, mut second, mut late] = [0, 1, 2].map(|node| emptied(node, true));
+    first.on_absent(late.node);
     assert_eq!(first.standing(), Participation::Waiting);
+    first.on_absent(second.node);
+    assert_eq!(first.standing(), Participation::Member);
+    assert_eq!(meet(&mut second, &mut first), [Ok(()), Ok(())]);
+    assert_eq!(second.standing(), Participation::Waiting);
+    second.on_absent(late.node);
+    assert_eq!(second.standing(), Participation::Member);
+    // The first hello of a member that has begun does not know the late founder yet.
+    assert!(meet(&mut first, &mut late)[1].is_err());
+    assert_eq!(
+        [meet(&mut late, &mut first), meet(&mut late, &mut second)],
+        [[Ok(()), Ok(())], [Ok(()), Ok(())]]
+    );
+    assert_eq!(late.standing(), Participation::Member);
+}
+
+#[test]
+fn no_first_election_is_held_while_a_member_answers_for_the_cluster() {
+    for has_met in [false, true] {
+        let (mut member, mut first, mut second) = (founder(0), emptied(1, true), emptied(2, true));
+        if has_met {
+            assert_eq!(meet(&mut member, &mut founder(1)), [Ok(()), Ok(())]);
+        }
+        assert_eq!(meet(&mut first, &mut second), [Ok(()), Ok(())]);
+        assert_eq!(first.standing(), Participation::Waiting);
+        assert!(meet(&mut first, &mut member).iter().all(Result::is_err));
+        first.on_absent(second.node);
+        assert_ne!(first.standing(), Participation::Member);
+    }
 }
 
 #[test]

@@ -12,7 +12,8 @@ import { card, empty, meter, toneIcon } from '../../lib/ui.js';
 const VERDICTS = { ok: 'Yes', at_risk: 'Yes, with fewer copies', impaired: 'Writes are impaired', unknown: 'Unknown' };
 
 /** @param {any} cluster @returns {Answer} */
-function safety({ health, nodes, problems, tolerance }) {
+function safety({ health, nodes, problems, tolerance, split }) {
+  if (split) return ['bad', 'No: the cluster is split', 'Neither side ever gets the writes of the other side.'];
   if (tolerance.failures === null)
     return ['bad', 'No majority in reach', `${health.says} Other nodes may have a majority on their side.`];
   if (health.state === 'outage') return ['bad', 'Shards are stopped', health.says];
@@ -81,7 +82,8 @@ function findings({ nodes, observer, warnings: listed }) {
 
 /** @param {any} cluster @returns {Answer} */
 function needs(cluster) {
-  const { nodes, attention, health, problems, warnings_omitted: omitted } = cluster;
+  const { nodes, attention, health, problems, split, warnings_omitted: omitted } = cluster;
+  if (split) return ['bad', 'Stop one side', withCode(sentence(split.message))];
   /** @type {[number, string][]} */
   const kinds = [
     [attention.lost_writes, 'lost write'],
@@ -135,7 +137,10 @@ export const answers = (cluster) =>
 export function warnings(cluster) {
   const [listed, omitted] = [findings(cluster), cluster.warnings_omitted];
   if (!listed.length) return empty('No warnings', 'Stopped shards, silent nodes, slow links and full disks appear here.');
-  const items = listed.map((text) => h('li.warn', toneIcon('warn'), h('span', withCode(text))));
+  const items = listed.map((text) => {
+    const tone = cluster.split && text === sentence(cluster.split.message) ? 'bad' : 'warn';
+    return h(`li.${tone}`, toneIcon(tone), h('span', withCode(text)));
+  });
   return h('ul.findings', { tabindex: 0 }, items, omitted > 0 && h('li.muted', `${count(omitted)} more are omitted.`));
 }
 

@@ -1,0 +1,95 @@
+//! The number of disks that acknowledge a write, from a recovery until the cluster has its voters again.
+
+use types::{
+    Topology,
+    contract::Replication,
+    topology::{ShardReplicas, Stage, name_keyspaces},
+};
+
+use crate::words;
+
+/// The beginning of the warning. It concerns the whole cluster.
+pub(crate) const PREFIX: &str = "since the recovery, ";
+/// Number of voters with which a cluster is whole, even if it had more. Fewer voters survive no failure.
+const WHOLE_VOTERS_MAX: usize = 3;
+
+/// Number of disks that have a write when a quorum of this many voters acknowledges it.
+pub fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+/// The number of voters that the cluster has to regain; `None` without a recovery, or after a later change of a cluster
+/// that had regained them.
+fn whole_voters(topology: &Topology) -> Option<usize> {
+    let (before, since) =
+        topology.stages.split_at(topology.stages.iter().rposition(|stage| stage.is_recovery)?);
+    let voters = |stage: &Stage| stage.replicas.len();
+    let whole = before.iter().map(voters).max()?.min(WHOLE_VOTERS_MAX);
+    since.split_last()?.1.iter().all(|stage| voters(stage) < whole).then_some(whole)
+}
+
+/// The warning while a recovery has left a Raft shard with too few voters.
+pub fn warning(topology: &Topology, shards: &[ShardReplicas]) -> Option<String> {
+    let whole = whole_voters(topology)?;
+    // During a move, the earlier voters may still decide alone.
+    let voters = |shard: &ShardReplicas| match shard.is_moving() {
+        true => shard.current.len().min(shard.outgoing.len()),
+        false => shard.current.len(),
+    };
+    let is_short = |shard: &&ShardReplicas| {
+        let wanted = shard.fixed_replicas.map_or(whole, |replicas| whole.min(replicas as usize));
+        shard.contract.replication == Replication::Raft && voters(shard) < wanted
+    };
+    let fewest = shards.iter().filter(is_short).map(voters).min()?;
+    let names = name_keyspaces(shards.iter().filter(is_short).filter(|shard| voters(shard) == fewest))?;
+    let next_step = match whole.saturating_sub(topology.goal_voters().len()) {
+        0 => "wait until the other nodes have copied these shards".to_owned(),
+        missing => format!("add {} with `quorate node add`", words::counted(missing as u64, "node")),
+    };
+    Some(format!(
+        "{PREFIX}a write is acknowledged by {}: shards of {names} have {fewest} of {whole} voters; {next_step}",
+        words::counted(majority(fewest) as u64, "disk")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{Contract, GroupId, NodeId};
+
+    use super::*;
+
+    fn nodes(count: u64) -> Vec<NodeId> {
+        (0..count).map(NodeId).collect()
+    }
+
+    /// The warning for a shard with this many voters. The second of the stages' sizes is that of a recovery.
+    fn after(sizes: &[u64], voters: u64) -> Option<String> {
+        let stage = |(at, size): (usize, &u64)| Stage {
+            is_recovery: at == 1,
+            ..Topology::founding(&nodes(*size)).stages.remove(0)
+        };
+        let stages = sizes.iter().enumerate().map(stage).collect();
+        let topology = Topology { stages, ..Topology::founding(&nodes(sizes[sizes.len() - 1])) };
+        let shard =
+            ShardReplicas::settled("shop", GroupId::of_keyspace(1), Contract::default(), nodes(voters));
+        warning(&topology, &[shard])
+    }
+
+    #[test]
+    fn the_warning_counts_the_voters_of_the_shards_until_the_cluster_is_whole() {
+        for (sizes, voters, disks, next_step) in [
+            (&[3, 1][..], 1, "by 1 disk:", "add 2 nodes"),
+            (&[3, 3], 1, "by 1 disk:", "wait until"),
+            (&[5, 2], 2, "by 2 disks:", "add 1 node "),
+            (&[3, 1, 2, 3], 2, "by 2 disks:", "wait until"),
+        ] {
+            let said = after(sizes, voters).unwrap_or_default();
+            assert!(said.contains(disks) && said.contains(next_step), "{sizes:?}: {said}");
+        }
+        for (sizes, voters) in
+            [(&[1][..], 1), (&[1, 1], 1), (&[3, 3], 3), (&[5, 1, 3], 3), (&[3, 1, 3, 1], 1)]
+        {
+            assert_eq!(after(sizes, voters), None, "{sizes:?}");
+        }
+    }
+}
