@@ -142,15 +142,12 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(status.scrub.warning());
     warnings.extend(disk_space::migration(&status.disk));
     warnings.extend(status.groups.iter().filter_map(disk_space::quota_warning));
-    warnings.extend(
-        state.view().ok().and_then(|view| survey::disks::warning(&view.topology().borrow(), &status.shards)),
-    );
     let NodeStatus {
         node,
         members,
         timing,
         groups,
-        shards: _,
+        shards,
         conditions: _,
         remote_shards,
         leaderless,
@@ -210,6 +207,9 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         leaderless: leaderless.into_iter().map(replicas::leaderless).collect(),
         paxos: paxos.into_iter().map(replicas::paxos).collect(),
     };
+    let topology = state.view().ok().map(|view| view.topology().borrow().clone());
+    body.warnings
+        .extend(topology.and_then(|topology| survey::disks::warning(&topology, &shards, &body.groups)));
     body.warnings.extend(http.old_side.warnings(&body));
     body
 }

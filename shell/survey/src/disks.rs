@@ -1,12 +1,15 @@
 //! The number of disks that acknowledge a write, from a recovery until the cluster has its voters again.
 
+use std::collections::BTreeMap;
+
+use quorate_api::{replicas::GroupStatus, status::Status};
 use types::{
     Topology,
     contract::Replication,
     topology::{ShardReplicas, Stage, name_keyspaces},
 };
 
-use crate::words;
+use crate::{newest_meta, words};
 
 /// The beginning of the warning. It concerns the whole cluster.
 pub(crate) const PREFIX: &str = "since the recovery, ";
@@ -28,14 +31,13 @@ fn whole_voters(topology: &Topology) -> Option<usize> {
     since.split_last()?.1.iter().all(|stage| voters(stage) < whole).then_some(whole)
 }
 
-/// The warning while a recovery has left a Raft shard with too few voters.
-pub fn warning(topology: &Topology, shards: &[ShardReplicas]) -> Option<String> {
+/// The warning while a recovery has left a Raft shard with too few voters. `groups` are the reporting node's replicas.
+pub fn warning(topology: &Topology, shards: &[ShardReplicas], groups: &[GroupStatus]) -> Option<String> {
     let whole = whole_voters(topology)?;
-    // During a move, the earlier voters may still decide alone.
-    let voters = |shard: &ShardReplicas| match shard.is_moving() {
-        true => shard.current.len().min(shard.outgoing.len()),
-        false => shard.current.len(),
-    };
+    let led = groups.iter().filter(|own| own.leader.is_some() && !own.voters.is_empty());
+    let led = BTreeMap::from_iter(led.map(|own| (own.group, own.voters.len())));
+    // A placement names its voters before the shard's log has them, so a replica knows better.
+    let voters = |shard: &ShardReplicas| led.get(&shard.group.0).copied().unwrap_or(shard.current.len());
     let is_short = |shard: &&ShardReplicas| {
         let wanted = shard.fixed_replicas.map_or(whole, |replicas| whole.min(replicas as usize));
         shard.contract.replication == Replication::Raft && voters(shard) < wanted
@@ -52,6 +54,15 @@ pub fn warning(topology: &Topology, shards: &[ShardReplicas]) -> Option<String> 
     ))
 }
 
+/// The warning with the fewest disks, among those of the nodes that follow a leader. No node need have every shard.
+pub(crate) fn merged(statuses: &[&Status]) -> Option<String> {
+    let has_leader =
+        |status: &&&Status| newest_meta([**status].into_iter()).is_some_and(|meta| meta.leader.is_some());
+    let warnings = statuses.iter().filter(has_leader).flat_map(|status| &status.warnings);
+    // The warnings first differ in their number of disks, which has one digit.
+    warnings.filter(|warning| warning.starts_with(PREFIX)).min().cloned()
+}
+
 #[cfg(test)]
 mod tests {
     use types::{Contract, GroupId, NodeId};
@@ -62,7 +73,7 @@ mod tests {
         (0..count).map(NodeId).collect()
     }
 
-    /// The warning for a shard with this many voters. The second of the stages' sizes is that of a recovery.
+    /// The warning for a shard whose log has this many of its three voters. The second stage is a recovery.
     fn after(sizes: &[u64], voters: u64) -> Option<String> {
         let stage = |(at, size): (usize, &u64)| Stage {
             is_recovery: at == 1,
@@ -70,9 +81,10 @@ mod tests {
         };
         let stages = sizes.iter().enumerate().map(stage).collect();
         let topology = Topology { stages, ..Topology::founding(&nodes(sizes[sizes.len() - 1])) };
-        let shard =
-            ShardReplicas::settled("shop", GroupId::of_keyspace(1), Contract::default(), nodes(voters));
-        warning(&topology, &[shard])
+        let shard = ShardReplicas::settled("shop", GroupId::of_keyspace(1), Contract::default(), nodes(3));
+        let own = serde_json::json!({ "group": shard.group.0, "voters": Vec::from_iter(0..voters) });
+        let own = crate::tests::merged(crate::tests::shard(0, 1, "leader", 0, 0), own);
+        warning(&topology, &[shard], &[serde_json::from_value(own).unwrap()])
     }
 
     #[test]

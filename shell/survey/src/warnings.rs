@@ -11,13 +11,13 @@ use types::phrases::{CHANGE_WAITS, LAST_BACKUP, PLACER, SUSPECTS};
 
 use crate::{disks, provisional, split, standby, words};
 
-/// The beginnings of the warnings about the whole cluster, of which one node's view suffices.
-const OF_CLUSTER: [&str; 2] = [PLACER, disks::PREFIX];
+/// The beginnings of the warnings that concern the whole cluster, and not the reporting node.
+const OF_CLUSTER: [&str; 3] = [PLACER, disks::PREFIX, split::PREFIX];
 
 type StatusWarnings<'a> = &'a dyn Fn(&Status) -> Vec<String>;
 
 /// The nodes' own warnings, then their suspicions, their slow logs, the standby side, and the degradation of keyspaces.
-/// The alarm of a [split] is not among them.
+/// The alarm of a [`split`] is not among them.
 pub fn of(statuses: &[&Status], standby: Option<&StandbyStatus>) -> Vec<Warning> {
     let is_standby = |node: u64| standby.is_some_and(|side| side.nodes.contains(&node));
     let has_primary = statuses.iter().any(|status| !is_standby(status.node));
@@ -33,15 +33,16 @@ pub fn of(statuses: &[&Status], standby: Option<&StandbyStatus>) -> Vec<Warning>
             warnings.extend(kind(status).into_iter().map(warning));
         }
     }
-    let of_cluster = |status: &&Status| {
-        Vec::from_iter(status.warnings.iter().filter(|warning| is_of_cluster(warning)).cloned())
+    let of_placer = |status: &&Status| {
+        Vec::from_iter(status.warnings.iter().filter(|warning| warning.starts_with(PLACER)).cloned())
     };
     // The leader of the meta group runs the placer, so its view counts.
     let rank = |status: &&&Status| {
         status.groups.first().map(|meta| (meta.leader.is_some(), meta.term, meta.role == "leader"))
     };
     let mut messages = standby.map(|side| standby::warnings(side, statuses)).unwrap_or_default();
-    messages.extend(statuses.iter().max_by_key(rank).map(of_cluster).unwrap_or_default());
+    messages.extend(disks::merged(statuses));
+    messages.extend(statuses.iter().max_by_key(rank).map(of_placer).unwrap_or_default());
     warnings.extend(messages.into_iter().map(|message| Warning { node: None, keyspace: None, message }));
     for name in crate::conditions::paused(statuses) {
         let message = format!(
@@ -88,15 +89,11 @@ fn shared_subject(warning: &Warning) -> Option<&str> {
     }
 }
 
-fn is_of_cluster(warning: &str) -> bool {
-    OF_CLUSTER.iter().any(|prefix| warning.starts_with(prefix))
-}
-
 fn own(status: &Status) -> Vec<String> {
     status
         .warnings
         .iter()
-        .filter(|warning| !is_of_cluster(warning) && !warning.starts_with(split::PREFIX))
+        .filter(|warning| !OF_CLUSTER.iter().any(|prefix| warning.starts_with(prefix)))
         .map(|warning| format!("node {}: {warning}", status.node))
         .collect()
 }
