@@ -23,7 +23,7 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 pub fn serve(port: Port, gateway: Gateway, options: HttpOptions) -> Server {
     let api = Arc::new(HttpApi::new(gateway, port.address(), options));
     api.gateway.share_status(cluster::status_source(&api));
-    crate::old_side::SplitMetric::register(&api);
+    crate::old_side::metrics::SplitMetric::register(&api);
     Server::start(port, |_| HttpProtocol { app: router(api.clone()), api })
 }
 
