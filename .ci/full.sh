@@ -448,6 +448,11 @@ step_two_sides() {
     process two_sides --old target/releases/quorate-619eb0af
 }
 
+step old_disks works 15 "the lists of a promotion's lost writes, and their second application" release redis-py
+step_old_disks() {
+    process_in_venv old_disks
+}
+
 step members waits 15 "changes of nodes with etcdctl, etcd's Go client and librdkafka" \
     release kafka-libraries etcd-3.5 go /usr/share/gocode/src/go.etcd.io/etcd
 step_members() {

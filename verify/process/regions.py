@@ -123,7 +123,7 @@ def listed_losses(cluster: RegionCluster) -> tuple[set[str], set[str]]:
         before, command = digests(cluster.data_dir(node)), ["lost-writes", f"--data-dir={cluster.data_dir(node)}", plan]
         *lines, counts = map(json.loads, cluster.cli(*command, "--json").splitlines())
         assert digests(cluster.data_dir(node)) == before, f"the list has changed the disk of node {node}"
-        assert counts["keys"] + counts["records"] + counts["notes"] == len(lines), counts
+        assert sum(counts[kind] for kind in ("keys", "records", "settings", "notes")) == len(lines), counts
         keys |= {decoded(line["key_base64"]) for line in lines if line["kind"] == "key"}
         orders |= {line["value"] for line in lines if line["kind"] == "record" and line["stream"] == STREAM}
 

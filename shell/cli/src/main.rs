@@ -156,6 +156,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Rewind(args) => backup_commands::rewind(args, json).await,
         Command::Defragment(args) => erased(defragment::run(&args.connection, json)).await,
         Command::LostWrites(args) => erased(lost::run(args, json)).await,
+        Command::Reapply(args) => erased(lost::reapply::run(args, json)).await,
         Command::Node(args) => erased(nodes::run(args.command, json)).await,
         Command::Standby(args) => erased(standby::run(args.command, json)).await,
         Command::Placer(command) => erased(placer::run(command, json)).await,

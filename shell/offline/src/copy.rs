@@ -7,11 +7,14 @@ use backup::Section;
 use backup_service::stopped;
 use backups::{Emit, ExportError};
 use host::disk::ReadOnlyDir;
-use node::{KeyspaceInfo, recovery::StoppedState};
+use node::{
+    KeyspaceInfo,
+    recovery::{OldDisk, StoppedNode, StoppedState},
+};
 use storage::OverlayFiles;
 use types::{ClusterId, NodeId, SYSTEM_KEYSPACE};
 
-use super::{LossVisitor, OfflineError, Plan, RecoveryError, check_path, load};
+use super::{OfflineError, Plan, RecoveryError, check_path, load};
 
 /// The data of a stopped node. All calls block. No server can start on the directory while this value exists.
 #[derive(Debug)]
@@ -27,13 +30,7 @@ impl StoppedCopy {
     /// # Errors
     /// If the directory is in use or damaged, or is not a member's.
     pub fn open(path: &Path) -> Result<StoppedCopy, OfflineError> {
-        check_path(path)?;
-        let files = OverlayFiles::new(Arc::new(ReadOnlyDir::open(path)?)).map_err(unreadable)?;
-        // The next step of these errors would be that of a recovery.
-        let node = load(Arc::new(files)).map_err(|error| match error {
-            OfflineError::NotDataDir | OfflineError::NoMembers => error,
-            error => unreadable(error),
-        })?;
+        let node = load_unchanged(path)?;
         let cluster = node.identity.cluster;
         let state = StoppedState::of(node).map_err(unreadable)?;
         let keyspaces = state
@@ -79,14 +76,6 @@ impl StoppedCopy {
         export(emit, |emit| stopped::export_shard(self.cluster, keyspace, shard, copy, known, emit))
     }
 
-    /// Visits the writes on this disk that a recovery has not kept, until `visit` returns false.
-    ///
-    /// # Errors
-    /// If the plan has not removed this node, or the disk cannot be read.
-    pub fn visit_losses(&self, plan: &Plan, visit: &mut LossVisitor<'_>) -> Result<(), RecoveryError> {
-        self.state.visit_losses(plan, visit)
-    }
-
     /// Passes the sections of the whole cluster to `emit`, until it returns false.
     ///
     /// # Errors
@@ -94,6 +83,28 @@ impl StoppedCopy {
     pub fn export_cluster(&self, emit: &mut dyn FnMut(Section) -> bool) -> Result<(), OfflineError> {
         export(emit, |emit| stopped::export_cluster(&self.state, emit))
     }
+}
+
+/// Reads a data directory from before a recovery, for the list of its losses.
+///
+/// # Errors
+/// If the directory is in use or damaged, or is not from just before the plan's recovery.
+pub fn open_old_disk<'a>(path: &Path, plan: &'a Plan) -> Result<OldDisk<'a>, OfflineError> {
+    OldDisk::of(load_unchanged(path)?, plan).map_err(|error| match error {
+        RecoveryError::Disk(error) => unreadable(error),
+        error => error.into(),
+    })
+}
+
+/// Opens a data directory so that all changes stay in memory.
+fn load_unchanged(path: &Path) -> Result<StoppedNode, OfflineError> {
+    check_path(path)?;
+    let files = OverlayFiles::new(Arc::new(ReadOnlyDir::open(path)?)).map_err(unreadable)?;
+    // The next step of these errors would be that of a recovery.
+    load(Arc::new(files)).map_err(|error| match error {
+        OfflineError::NotDataDir | OfflineError::NoMembers => error,
+        error => unreadable(error),
+    })
 }
 
 fn export(

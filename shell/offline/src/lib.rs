@@ -14,10 +14,10 @@ use storage::{
 };
 use types::Limits;
 
-pub use copy::StoppedCopy;
+pub use copy::{StoppedCopy, open_old_disk};
 pub use node::recovery::{
-    ApplyOutcome, Inspection, KeyspacePlan, Loss, LossVisitor, Plan, PlanRequest, Progress, RecoveryError,
-    name_nodes, plan,
+    ApplyOutcome, Doubt, Inspection, KeyspacePlan, Loss, LossPlace, LostKey, OldDisk, Plan, PlanRequest,
+    Progress, RecoveryError, RedisPages, Subject, name_nodes, plan,
 };
 pub use plan_file::{newest_plan_file, plan_file};
 

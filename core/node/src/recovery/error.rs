@@ -42,8 +42,8 @@ pub enum RecoveryError {
     /// The plan has no inspection of this node.
     #[error("node {0} is not a survivor in this plan")]
     NotPlanned(NodeId),
-    /// The disk whose losses are to be listed is that of a survivor.
-    #[error("node {0} has survived in this plan, so its disk has no lost writes")]
+    /// The disk whose losses are to be listed is that of a survivor, after the recovery.
+    #[error("node {0} has survived, and the plan has erased the dropped writes from this disk")]
     NotLost(NodeId),
     /// The disk whose losses are to be listed was lost in another recovery than that of the plan.
     #[error("this disk of node {0} was lost in another recovery than that of the plan")]
@@ -84,7 +84,9 @@ impl RecoveryError {
             RecoveryError::HasQuorum => {
                 "start the inspected nodes, and remove each lost node with `quorate node remove N --lost`"
             }
-            RecoveryError::NotLost(_) => "use the data directory of a node that the recovery has removed",
+            RecoveryError::NotLost(_) => {
+                "use the data directory of a removed node, or a copy of this directory from before the recovery"
+            }
             RecoveryError::OtherRecovery(_) => "use the plan of the first recovery after this disk's loss",
             RecoveryError::NotPlanned(_) => {
                 "apply the plan to the inspected nodes, or plan again with this node"

@@ -10,13 +10,18 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::api::cuts::ShardPosition;
 
+/// The number that no partition has, under which a mark has the last ID of the shard's streams. Release 0.6.0 rejects an
+/// inspection with a new field, and ignores this entry.
+const LAST_ID: u32 = u32::MAX;
+
 /// The numbers that a shard has reached at one entry, and its unfinished transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogMark {
     /// The entry.
     pub position: ShardPosition,
-    /// The next offset of each partition, by the stream's ID and the partition's number.
+    /// The next offset of each partition, by the stream's ID and the partition's number. One stream also has the
+    /// partition `LAST_ID`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ends: BTreeMap<u64, BTreeMap<u32, u64>>,
     /// The partitions of Kafka's open transactions.
@@ -84,6 +89,14 @@ impl LogMark {
             };
             mark.open.extend(open.into_iter().map(records));
         }
+        if let Some((last_id, stream)) = stream::WrittenStreams::of(store, group)?.last_id()? {
+            mark.ends.entry(stream).or_default().insert(LAST_ID, last_id);
+        }
         Ok(mark)
+    }
+
+    /// The last ID of the shard's streams; `None` without a stream, and in the marks of release 0.6.0.
+    pub(super) fn last_id(&self) -> Option<u64> {
+        self.ends.values().find_map(|ends| ends.get(&LAST_ID)).copied()
     }
 }

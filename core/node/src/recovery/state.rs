@@ -21,10 +21,12 @@ use crate::{
     leaderless::log::Replicas,
 };
 
+/// A function that applies all entries after a Raft group's checkpoint.
+type ApplyTail<'a> = dyn FnMut(&mut Store, &LogTail<'_>, GroupId) -> Result<(), Fatal> + 'a;
+
 /// All keyspaces of a stopped node, in one checkpoint.
 #[derive(Debug)]
 pub struct StoppedState {
-    pub(super) cluster: String,
     node: NodeId,
     nodes: u32,
     /// Number of the recoveries that the node knows.
@@ -52,11 +54,18 @@ impl StoppedState {
     /// # Errors
     /// If the disk is damaged, is from a newer release, or has no usable list of keyspaces.
     pub fn of(node: StoppedNode) -> Result<StoppedState, Fatal> {
+        StoppedState::replayed_by(node, &mut |store, tail, group| {
+            tail.entries.iter().try_for_each(|entry| replay::apply_entry(store, group, entry).map(drop))
+        })
+    }
+
+    /// Like [`StoppedState::of`], for a caller that watches the entries of the Raft groups.
+    pub(super) fn replayed_by(node: StoppedNode, apply: &mut ApplyTail<'_>) -> Result<StoppedState, Fatal> {
         inspect::cluster_version(&node.store)?;
         let (own, replicas) = (node.own(), placed::own_replicas(&node)?);
-        let StoppedNode { identity, founders, mut log, mut store, .. } = node;
+        let StoppedNode { founders, mut log, mut store, .. } = node;
         let differing = storage::differing::list(&*store.files()).map_err(StoreError::from)?;
-        apply_raft_log(&mut store, &log, GroupId::META)?;
+        apply_raft_log(&mut store, &log, GroupId::META, apply)?;
         inspect::cluster_version(&store)?;
         if store.state(GroupId::META).applied_index == 0 || differing.contains_key(&GroupId::META) {
             let reason = "the node has no list of keyspaces, or its list differs from the others".to_owned();
@@ -75,7 +84,7 @@ impl StoppedState {
                     _ if differing.contains_key(&group) || placed::is_erasing(&replicas, group) => continue,
                     Replication::Raft => {
                         replay::begin(&mut store, group, revisions_from)?;
-                        unconfirmed_entries = apply_raft_log(&mut store, &log, group)?;
+                        unconfirmed_entries = apply_raft_log(&mut store, &log, group, apply)?;
                         apply_own_log(&mut store, &mut log, group.provisional_log())?;
                     }
                     Replication::Paxos => apply_own_log(&mut store, &mut log, group)?,
@@ -102,10 +111,9 @@ impl StoppedState {
         if let Some(job) = store.begin_checkpoint() {
             store.finish_checkpoint(job.run()?);
         }
-        let cluster = identity.cluster.to_string();
         let (nodes, recoveries) = (topology.size(), super::plan::recoveries(&topology));
         let (node, revisions_from) = (own.node, beginnings);
-        Ok(StoppedState { cluster, node, nodes, recoveries, keyspaces, revisions_from, copies, store })
+        Ok(StoppedState { node, nodes, recoveries, keyspaces, revisions_from, copies, store })
     }
 
     /// The stopped node.
@@ -135,11 +143,14 @@ impl StoppedState {
 }
 
 /// Applies a Raft group's whole log, and returns the number of unconfirmed entries.
-fn apply_raft_log(store: &mut Store, log: &RecoveredWal, group: GroupId) -> Result<u64, Fatal> {
+fn apply_raft_log(
+    store: &mut Store,
+    log: &RecoveredWal,
+    group: GroupId,
+    apply: &mut ApplyTail<'_>,
+) -> Result<u64, Fatal> {
     let tail = LogTail::of(store, log, group)?;
-    for entry in tail.entries {
-        replay::apply_entry(store, group, entry)?;
-    }
+    apply(store, &tail, group)?;
     Ok(tail.unconfirmed.len() as u64)
 }
 

@@ -536,6 +536,8 @@ catalogue! {
     RetryKeepsOldRevision,
     /// A recovery forgets the sequence numbers of Kafka's producers.
     RecoveryForgetsSequences,
+    /// The earlier copy of a survivor's disk lists no losses, although a cut has dropped some of its writes.
+    SurvivorDeniesLosses,
 }
 
 thread_local! {

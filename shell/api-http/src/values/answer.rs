@@ -48,7 +48,7 @@ pub fn operation(step: &Operation) -> Json {
 }
 
 /// A stored value of a keyspace with this kind of values. A register is stored as its bytes.
-pub(crate) fn stored(bytes: &[u8], kind: Kind) -> Json {
+pub fn stored(bytes: &[u8], kind: Kind) -> Json {
     let typed = (kind != Kind::Register).then(|| codec::decode_value(bytes).ok()).flatten();
     typed.map_or_else(|| Content::Register(Some(bytes.into())), |value| content(&value)).into()
 }

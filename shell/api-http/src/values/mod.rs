@@ -6,7 +6,7 @@ mod part;
 mod request;
 
 pub use answer::operation;
-pub(super) use answer::stored;
+pub use answer::stored;
 
 use axum::{
     body::Body,

@@ -104,7 +104,11 @@ impl GivenOptions {
         }
         let writes_in_bulk = matches!(
             cli.command,
-            Command::Import(_) | Command::Restore(_) | Command::Migrate(_) | Command::Rewind(_)
+            Command::Import(_)
+                | Command::Restore(_)
+                | Command::Migrate(_)
+                | Command::Rewind(_)
+                | Command::Reapply(_)
         );
         if writes_in_bulk && std::env::var_os(FENCE_VARIABLE).is_some() {
             let reason = "the command continues to write after the lock is lost".to_owned();
@@ -138,6 +142,7 @@ impl GivenOptions {
             Command::LostWrites(args) if differs(&args.only) => two,
             Command::Plan(args) if differs(&args.only) => two,
             Command::LostWrites(args) if is_empty && args.only.is_none() && args.acknowledge.is_some() => all,
+            Command::Reapply(args) if is_empty && args.yes => all,
             Command::Restore(args) if is_empty && !args.dry_run => all,
             Command::Export(args)
                 if args.etcd_snapshot.is_none() && self.has("etcd_endpoints") && !self.has("endpoints") =>

@@ -54,7 +54,7 @@ pub use lease::{
     Campaign, ElectionArgs, ElectionCommand, Grant, LeaseArgs, LeaseCommand, Leases, Lock, LockedCommand,
     NamedLease, Observe, Proclaim, Resign,
 };
-pub use lost::LostWrites;
+pub use lost::{LostWrites, Reapply};
 pub use names::{CHANNELS, SelectedNames};
 pub use node::{
     AddNode, Certificates, ChangeOptions, ClientAddresses, ListNodes, NodeArgs, NodeCommand, PrepareNode,
@@ -177,6 +177,9 @@ space until their history is compacted: see `quorate compact`.")]
     /// List acknowledged writes that a failover or a recovery has lost.
     #[command(display_order = Purpose::Conflicts)]
     LostWrites(LostWrites),
+    /// Write the keys and records again that a recovery has lost.
+    #[command(display_order = Purpose::Conflicts)]
+    Reapply(Reapply),
     /// List, add, remove and replace the cluster's nodes.
     #[command(display_order = Purpose::Cluster)]
     Node(NodeArgs),

@@ -1,6 +1,10 @@
 //! `quorate lost-writes`: lists writes that were acknowledged early and did not survive a failover.
 
+mod decoded;
+mod lines;
 mod old_disk;
+pub mod reapply;
+mod users;
 
 use quorate::{
     Client,

@@ -114,8 +114,14 @@ fn bugs_of_the_standby_side_are_caught() {
         (Planted::MarkerPassesPause, "cuts_have_their_causes"),
         (Planted::CheckpointBeyondCutAccepted, "recovery_loses_only_what_it_says"),
         (Planted::DemotedBeforeDrained, "drained_loses_nothing"),
-        (Planted::LossesOmitRecords, "old_disks_list_losses"),
     ] {
         is_caught(bug, invariant);
+    }
+}
+
+#[test]
+fn lists_that_deny_losses_are_caught() {
+    for bug in [Planted::LossesOmitRecords, Planted::SurvivorDeniesLosses] {
+        is_caught(bug, "old_disks_list_losses");
     }
 }

@@ -1,0 +1,82 @@
+//! Transactions across shards that an old disk has not finished. A client has its answer once the home has decided, so
+//! an acknowledged write may exist only as a prepared part.
+
+use keyspace::{
+    Terms,
+    commit::{CommitState, Decision},
+    entry::encode_entry,
+};
+use storage::{ReadRows, Store, StoreError};
+use stream::RuleSet;
+use types::{GroupId, LogPosition, Now};
+
+use super::{LostShard, OldDisk};
+use crate::{
+    api::Fatal,
+    catalog::KeyspaceInfo,
+    recovery::{inspect, replay},
+};
+
+impl OldDisk<'_> {
+    /// Finishes the parts of the lost decisions in memory, so that the list has their keys and records.
+    pub(super) fn finish_decided(&mut self) -> Result<(), Fatal> {
+        let stream_rules = RuleSet::of_cluster(inspect::cluster_version(&self.state.store)?);
+        for KeyspaceInfo { group: first, contract, .. } in Vec::from_iter(self.served().cloned()) {
+            let store = &mut self.state.store;
+            let groups = (0..contract.shards).map(|shard| first.shard(shard));
+            let mut lost = Vec::new();
+            for (home, boundary) in groups.filter_map(|group| self.boundaries.get_key_value(&group)) {
+                let commits = CommitState::load(store, *home)?;
+                lost.extend(commits.decisions().filter(|it| it.index > boundary.shared_index).cloned());
+            }
+            for decision in &lost {
+                for (shard, command) in decision.finishes() {
+                    let group = first.shard(shard);
+                    if !self.boundaries.contains_key(&group) || !is_open(store, group, decision)? {
+                        continue;
+                    }
+                    let terms = Terms {
+                        sharding: Some(contract.sharding()),
+                        now: Some(Now { mono_ms: 0, wall_ms: self.plan.request.wall_ms }),
+                        clock_ms: keyspace::clock::stamp(store, group)?.map(|stamp| stamp.now_ms),
+                        stream_rules,
+                        ..Terms::default()
+                    };
+                    let state = store.state(group);
+                    let position = LogPosition { index: state.applied_index + 1, term: state.applied_term };
+                    keyspace::apply(store, group, position, &encode_entry(&terms, &command))
+                        .map_err(|error| replay::fatal(group, position.index, error))?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a shard waits for the Finish of a decision.
+fn is_open(store: &Store, group: GroupId, decision: &Decision) -> Result<bool, StoreError> {
+    Ok(match &decision.markers {
+        Some(markers) => stream::partition_ends(store, group)?.iter().flat_map(|end| &end.open).any(
+            |(producer, _, number)| (*producer, *number) == (markers.producer.id, Some(markers.transaction)),
+        ),
+        None => CommitState::load(store, group)?
+            .parts()
+            .any(|(attempt, _, is_finished)| attempt == decision.attempt && !is_finished),
+    })
+}
+
+impl LostShard<'_> {
+    /// Notes the prepared parts whose decision neither the plan nor this disk has.
+    pub(super) fn note_undecided(&mut self) -> Result<(), StoreError> {
+        let commits = CommitState::load(self.store, self.group)?;
+        let open = commits.parts().filter(|(_, _, is_finished)| !is_finished);
+        let count = open.filter(|(attempt, ..)| !self.decisions.attempts.contains_key(attempt)).count();
+        if count > 0 {
+            self.note(format!(
+                "this disk lacks the outcome of {count} prepared transactions, which are not listed; list the losses of \
+                 another disk too"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,148 @@
+//! The lost records of a shard's streams: those after the kept ends, those of aborted transactions, and delayed records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use storage::StoreError;
+use stream::{DelayedRecord, Fetch, FetchPart, Partition, PartitionEnd, WrittenStreams, batch::Record};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Doubt, Loss, LostShard, PAGE};
+use crate::recovery::{LogMark, OpenRecords};
+
+/// A record by its stream's ID, its partition, and a hash of its content.
+pub(super) type Fingerprint = (u64, u32, u64);
+
+/// The fingerprint of a delayed record, which its append does not change.
+pub(super) fn fingerprint(stream: u64, partition: u32, record: &Record) -> Fingerprint {
+    let content = stream::encode(&(&record.key, &record.value, &record.headers), Vec::new());
+    (stream, partition, xxh3_64(&content))
+}
+
+fn end_in(mark: &LogMark, own: &PartitionEnd) -> u64 {
+    mark.ends.get(&own.stream).and_then(|ends| ends.get(&own.partition)).copied().unwrap_or(0)
+}
+
+impl LostShard<'_> {
+    pub(super) fn visit_records(&mut self) -> Result<(), StoreError> {
+        types::planted!(if types::Planted::LossesOmitRecords.is_planted() {
+            return Ok(());
+        });
+        let streams = WrittenStreams::of(self.store, self.group)?;
+        let mut released = self.released(&streams)?;
+        for own in stream::partition_ends(self.store, self.group)? {
+            if let Some(at) = streams.partition((own.stream, own.partition)) {
+                self.visit_partition(&streams, &at, &own, &mut released)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the kept delayed records that this disk has appended since. The recovered cluster appends them too.
+    fn released(&self, streams: &WrittenStreams<'_>) -> Result<BTreeMap<Fingerprint, u32>, StoreError> {
+        let (mut waiting, mut released) = (BTreeSet::new(), BTreeMap::new());
+        streams.visit_delayed(&mut |delayed| {
+            waiting.insert(delayed.number);
+            true
+        })?;
+        let kept = self.boundary.baseline.iter().flat_map(|baseline| &baseline.delayed);
+        for (_, fingerprint) in kept.filter(|(number, _)| !waiting.contains(number)) {
+            *released.entry(*fingerprint).or_default() += 1;
+        }
+        Ok(released)
+    }
+
+    /// The producers whose open transactions the recovery has aborted in a partition, each with its first offset.
+    fn aborted_by_recovery(&self, own: &PartitionEnd) -> BTreeMap<i64, u64> {
+        let is_committed = |open: &OpenRecords| {
+            open.transaction
+                .is_some_and(|number| self.decisions.committing.contains(&(open.producer, number)))
+        };
+        let open = self.boundary.recovered().unwrap_or(&self.boundary.from).open.iter();
+        let here = open.filter(|open| (open.stream, open.partition) == (own.stream, own.partition));
+        here.filter(|open| !is_committed(open)).map(|open| (open.producer, open.offset)).collect()
+    }
+
+    fn visit_partition(
+        &mut self,
+        streams: &WrittenStreams<'_>,
+        at: &Partition,
+        own: &PartitionEnd,
+        released: &mut BTreeMap<Fingerprint, u32>,
+    ) -> Result<(), StoreError> {
+        let (boundary, aborted) = (self.boundary, self.aborted_by_recovery(own));
+        let shared_end = end_in(&boundary.from, own);
+        let kept_end = boundary.until.as_ref().map_or(u64::MAX, |mark| end_in(mark, own));
+        let mut offset = aborted.values().copied().fold(shared_end, u64::min);
+        while offset < own.end {
+            let (records, next) = self.read_page(streams, at, own, offset)?;
+            for (producer, record) in records.into_iter().filter(|(_, record)| record.offset >= offset) {
+                let is_aborted = aborted.get(&producer).is_some_and(|first| record.offset >= *first);
+                let is_open =
+                    own.open.iter().any(|(open, first, _)| *open == producer && record.offset >= *first);
+                let doubt = if record.offset < shared_end && !is_aborted {
+                    continue;
+                } else if is_open {
+                    Some(Doubt::Uncommitted)
+                } else {
+                    self.doubt(record.offset < kept_end && !(is_aborted && boundary.recovered().is_some()))
+                };
+                if !released.is_empty()
+                    && let Some(count @ 1..) =
+                        released.get_mut(&fingerprint(own.stream, own.partition, &record))
+                {
+                    *count -= 1;
+                } else if !(self.visit)(Loss::Record { at: at.clone(), stream_id: own.stream, record, doubt })
+                {
+                    return Ok(());
+                }
+            }
+            offset = if next > offset { next } else { own.end };
+        }
+        Ok(())
+    }
+
+    /// Reads records with their producers, and the next offset. Records that are gone or damaged get a note.
+    fn read_page(
+        &mut self,
+        streams: &WrittenStreams<'_>,
+        at: &Partition,
+        own: &PartitionEnd,
+        offset: u64,
+    ) -> Result<(Vec<(i64, Record)>, u64), StoreError> {
+        let max_bytes = PAGE.1 as u64;
+        let parts = vec![FetchPart { at: at.clone(), offset, max_bytes }];
+        // A transaction that this disk has not seen end may have been committed.
+        let fetch = Fetch { parts, min_bytes: 0, wait_ms: 0, max_bytes, committed: false };
+        let mut next = offset;
+        let cause = match stream::locate(self.store, self.group, &fetch)?.load().remove(0) {
+            Err(stream::Refusal::OutOfRange { start, .. }) if offset < start => {
+                next = start;
+                format!("retention has removed the records before offset {next}")
+            }
+            Err(refusal) => format!("the records from offset {offset} on cannot be read: {refusal}"),
+            Ok(mut fetched) => {
+                fetched.aborted = streams.aborted((own.stream, own.partition), offset)?;
+                match stream::consume::visible_records(fetched, &mut next) {
+                    Ok(records) => return Ok((records, next)),
+                    Err(error) => format!("the records from offset {offset} on cannot be read: {error}"),
+                }
+            }
+        };
+        self.note(format!("stream {:?}, partition {}: {cause}", at.stream, at.partition));
+        Ok((Vec::new(), next))
+    }
+
+    pub(super) fn visit_delayed(&mut self) -> Result<(), StoreError> {
+        let boundary = self.boundary;
+        let (shared_id, kept_id) =
+            (boundary.from.last_id(), boundary.until.as_ref().and_then(LogMark::last_id));
+        let ends = stream::partition_ends(self.store, self.group)?;
+        let ends = BTreeMap::from_iter(ends.iter().map(|own| ((own.stream, own.partition), own.end)));
+        WrittenStreams::of(self.store, self.group)?.visit_delayed(&mut |delayed: DelayedRecord| {
+            let partition_end = ends.get(&(delayed.stream_id, delayed.at.partition)).copied().unwrap_or(0);
+            let doubt = self.doubt(kept_id.map_or(boundary.may_keep_change(), |id| delayed.number <= id));
+            shared_id.is_some_and(|id| delayed.number <= id)
+                || (self.visit)(Loss::Delayed { delayed, partition_end, doubt })
+        })
+    }
+}

@@ -1,0 +1,307 @@
+//! The lists of several old disks, merged in memory: the last change of each key, and each record once.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    fs::File,
+    io::{self, BufRead, BufReader, Read},
+    os::unix::ffi::OsStrExt,
+    path::Path,
+};
+
+use bytes::Bytes;
+use offline::Doubt;
+use quorate::api::{
+    binary::{in_base64, optional_base64},
+    streams::NewHeader,
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{RECEIPTS_PREFIX, report::WriteName};
+use crate::{
+    args::Reapply,
+    failure::Failure,
+    input,
+    lost::{decoded::Decoded, lines::FORMAT},
+};
+
+/// Longest line. It has up to three forms of a Redis key that one reply can hold.
+const LINE_BYTES_MAX: u64 = 1 << 30;
+const LIST_AGAIN: &str = "list the disk with `quorate lost-writes --data-dir DIR --plan FILE --json` of this release, and keep the last line";
+
+#[derive(Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+enum Line {
+    Key(KeyWrite),
+    Record(RecordWrite),
+    Delayed(RecordWrite),
+    Setting(Place),
+    Provisional(Place),
+    Note(Place),
+    Counts { format: u32, cluster: String, recovery: u64, terms: BTreeMap<String, Vec<u64>> },
+}
+
+/// The fields of every line.
+#[derive(Deserialize)]
+pub(super) struct Place {
+    keyspace: String,
+    shard: usize,
+    pub term: u64,
+    pub doubt: Option<Doubt>,
+}
+
+/// A lost change of a key.
+#[derive(Deserialize)]
+pub(super) struct KeyWrite {
+    #[serde(flatten)]
+    pub place: Place,
+    #[serde(rename = "key_base64", with = "in_base64")]
+    pub key: Bytes,
+    pub revision: u64,
+    #[serde(rename = "value_base64", with = "optional_base64")]
+    pub value: Option<Bytes>,
+    pub decoded: Option<Decoded>,
+    pub expires_ms: Option<u64>,
+    pub lease: Option<String>,
+    pub existed: bool,
+    pub recovered_revision: u64,
+}
+
+/// A lost record, which may be delayed.
+#[derive(Deserialize)]
+pub(super) struct RecordWrite {
+    #[serde(flatten)]
+    pub place: Place,
+    pub stream: String,
+    pub stream_id: u64,
+    pub partition: u32,
+    /// The old offset, or the number of a delayed record.
+    #[serde(alias = "offset")]
+    pub number: u64,
+    pub deliver_at_ms: Option<u64>,
+    #[serde(default)]
+    pub partition_end: u64,
+    pub timestamp_ms: i64,
+    pub key_base64: Option<String>,
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub value_base64: Option<String>,
+    pub headers: Vec<NewHeader>,
+}
+
+/// The identity of a record in its partition. A deposed leader's record can have the offset of another record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RecordId {
+    pub is_delayed: bool,
+    pub number: u64,
+    pub content_hash: u64,
+}
+
+impl KeyWrite {
+    /// The order of a key's changes on all disks.
+    pub fn order(&self) -> [u64; 2] {
+        [self.place.term, self.revision]
+    }
+
+    pub fn name(&self) -> WriteName<'_> {
+        WriteName::Key { key: &self.key, is_deletion: self.value.is_none() }
+    }
+}
+
+impl RecordWrite {
+    fn id(&self) -> RecordId {
+        let content = json!([self.key_base64, self.value_base64, self.headers]).to_string();
+        RecordId {
+            is_delayed: self.deliver_at_ms.is_some(),
+            number: self.number,
+            content_hash: xxh3_64(content.as_bytes()),
+        }
+    }
+
+    pub fn name(&self) -> WriteName<'_> {
+        let RecordWrite { ref stream, partition, number, deliver_at_ms, .. } = *self;
+        WriteName::Record { stream, partition, number, is_delayed: deliver_at_ms.is_some() }
+    }
+}
+
+/// The records of each partition, by the stream's name, its ID and the partition's number.
+pub(super) type Partitions = BTreeMap<(String, u64, u32), BTreeMap<RecordId, RecordWrite>>;
+
+/// The selected writes of a keyspace.
+#[derive(Default)]
+pub(super) struct KeyspaceWrites {
+    pub keys: BTreeMap<Bytes, KeyWrite>,
+    pub partitions: Partitions,
+}
+
+impl KeyspaceWrites {
+    pub fn names(&self) -> impl Iterator<Item = WriteName<'_>> {
+        let records = self.partitions.values().flat_map(BTreeMap::values).map(RecordWrite::name);
+        self.keys.values().map(KeyWrite::name).chain(records)
+    }
+}
+
+/// The content of all lists.
+#[derive(Default)]
+pub(super) struct Lists {
+    pub cluster: String,
+    /// The revision of the meta group at which the recovery took effect.
+    pub recovery: u64,
+    pub keyspaces: BTreeMap<String, KeyspaceWrites>,
+    /// Number of the lines with settings, provisional writes and the audit log.
+    pub other_lines: u64,
+    pub notes: u64,
+    /// The latest term of each shard of each keyspace.
+    terms: BTreeMap<(String, usize), u64>,
+}
+
+impl Lists {
+    /// Reads the selected writes.
+    pub fn read(args: &Reapply) -> Result<Lists, Failure> {
+        let mut lists = Lists::default();
+        for path in &args.lists {
+            lists.read_file(path, args).map_err(|failure| Failure {
+                message: format!("{}: {}; nothing was written", path.display(), failure.message),
+                ..failure
+            })?;
+        }
+        // A disk of a later term has every write that was committed in an earlier term.
+        for KeyspaceWrites { keys, partitions } in lists.keyspaces.values_mut() {
+            let records = partitions.values_mut().flat_map(BTreeMap::values_mut).map(|it| &mut it.place);
+            for place in keys.values_mut().map(|it| &mut it.place).chain(records) {
+                if lists.terms.get(&(place.keyspace.clone(), place.shard)) > Some(&place.term) {
+                    place.doubt = Some(Doubt::Uncommitted);
+                }
+            }
+        }
+        lists.check_selection(args)?;
+        Ok(lists)
+    }
+
+    /// An empty plan for a misspelled name would suggest that nothing is left to write.
+    fn check_selection(&self, args: &Reapply) -> Result<(), Failure> {
+        let writes = || self.keyspaces.values();
+        let is_listed =
+            |name: &&String| writes().flat_map(|it| it.partitions.keys()).any(|it| it.0 == **name);
+        let keyspace = args.connection.named_keyspace();
+        let missing = if let Some(name) = keyspace.filter(|name| self.terms.keys().all(|it| it.0 != *name)) {
+            format!("keyspace {name:?}")
+        } else if let Some(name) = args.stream.iter().find(|name| !is_listed(name)) {
+            format!("record of a stream {name:?}")
+        } else if let Some(prefix) = args.prefix.iter().find(|prefix| {
+            !writes().flat_map(|it| it.keys.keys()).any(|key| key.starts_with(prefix.as_bytes()))
+        }) {
+            format!("key with the prefix \"{}\"", prefix.display())
+        } else {
+            return Ok(());
+        };
+        Err(Failure::usage(format!("the lists have no {missing}; nothing was written"))
+            .next("correct the option, or omit it"))
+    }
+
+    fn read_file(&mut self, path: &Path, args: &Reapply) -> Result<(), Failure> {
+        let unreadable =
+            |error: io::Error| Failure::error(error.to_string()).next("name a file that you can read");
+        let file: Box<dyn Read> = match path.as_os_str() == "-" {
+            true => Box::new(io::stdin()),
+            false => Box::new(File::open(path).map_err(unreadable)?),
+        };
+        let mut file = BufReader::new(input::record_lines(file, LINE_BYTES_MAX).map_err(unreadable)?);
+        let (mut text, mut is_complete) = (Vec::new(), false);
+        for number in 1_u64.. {
+            text.clear();
+            if file.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut text).map_err(unreadable)? == 0 {
+                break;
+            }
+            if !text.trim_ascii().is_empty() {
+                let line = serde_json::from_slice(&text).map_err(|error| invalid(number, &text, &error))?;
+                is_complete = matches!(line, Line::Counts { .. });
+                self.add(line, args)?;
+            }
+        }
+        // A list without its end may lack the last values of its keys.
+        let cut_off =
+            || Failure::error("the list does not end with its counts, so it is incomplete").next(LIST_AGAIN);
+        is_complete.then_some(()).ok_or_else(cut_off)
+    }
+
+    fn add(&mut self, line: Line, args: &Reapply) -> Result<(), Failure> {
+        let is_chosen =
+            |place: &Place| args.connection.named_keyspace().is_none_or(|name| name == place.keyspace);
+        let selects_all = args.prefix.is_empty() && args.stream.is_empty();
+        match line {
+            // Only the cluster writes its audit log.
+            Line::Key(KeyWrite { place, .. }) | Line::Record(RecordWrite { place, .. })
+                if place.keyspace == types::SYSTEM_KEYSPACE =>
+            {
+                self.other_lines += u64::from(is_chosen(&place));
+            }
+            Line::Key(write) => {
+                let is_selected =
+                    selects_all || args.prefix.iter().any(|it| write.key.starts_with(it.as_bytes()));
+                if is_selected
+                    && is_chosen(&write.place)
+                    && !write.key.starts_with(RECEIPTS_PREFIX.as_bytes())
+                {
+                    let keys = &mut self.keyspaces.entry(write.place.keyspace.clone()).or_default().keys;
+                    keep_best(keys.entry(write.key.clone()), write, |it| {
+                        (it.order(), it.place.doubt.is_none())
+                    });
+                }
+            }
+            Line::Record(write) | Line::Delayed(write) => {
+                if (selects_all || args.stream.contains(&write.stream)) && is_chosen(&write.place) {
+                    let partitions =
+                        &mut self.keyspaces.entry(write.place.keyspace.clone()).or_default().partitions;
+                    let records = partitions.entry((write.stream.clone(), write.stream_id, write.partition));
+                    let rank = |it: &RecordWrite| (it.place.term, it.place.doubt.is_none(), it.partition_end);
+                    keep_best(records.or_default().entry(write.id()), write, rank);
+                }
+            }
+            Line::Setting(place) | Line::Provisional(place) => {
+                self.other_lines += u64::from(is_chosen(&place))
+            }
+            Line::Note(place) => self.notes += u64::from(is_chosen(&place)),
+            Line::Counts { format, .. } if format != FORMAT => {
+                let message = format!("the list has format {format}, and this release reads format {FORMAT}");
+                return Err(Failure::error(message).next(LIST_AGAIN));
+            }
+            Line::Counts { cluster, recovery, terms, .. } => {
+                if self.recovery != 0 && (&self.cluster, self.recovery) != (&cluster, recovery) {
+                    let message = "the list is of another cluster or recovery than the lists before it";
+                    return Err(Failure::usage(message).next("give the lists of one plan"));
+                }
+                (self.cluster, self.recovery) = (cluster, recovery);
+                for (keyspace, terms) in terms {
+                    for (shard, term) in terms.into_iter().enumerate() {
+                        keep_best(self.terms.entry((keyspace.clone(), shard)), term, |term| *term);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn keep_best<K: Ord, V, R: Ord>(entry: Entry<'_, K, V>, new: V, rank: impl Fn(&V) -> R) {
+    match entry {
+        Entry::Occupied(mut old) if rank(old.get()) < rank(&new) => drop(old.insert(new)),
+        Entry::Occupied(_) => {}
+        Entry::Vacant(free) => drop(free.insert(new)),
+    }
+}
+
+fn invalid(number: u64, text: &[u8], error: &serde_json::Error) -> Failure {
+    let line: Value = serde_json::from_slice(text).unwrap_or_default();
+    let lacks = |field: &str| line["kind"].is_string() && line.get(field).is_none();
+    let is_old = match line["kind"] == "counts" {
+        true => lacks("format"),
+        false => line["shard"].is_u64() && lacks("term"),
+    };
+    let message = match is_old {
+        true => "the list is from release 0.6.0, whose lines do not tell whether a key has changed since"
+            .to_owned(),
+        false => format!("line {number} is not a line of a list of lost writes: {error}"),
+    };
+    Failure::error(message).next(LIST_AGAIN)
+}
