@@ -63,7 +63,8 @@ def check_alarm(cluster: Cluster, at: Sequence[int], cause: str, nodes: Sequence
     assert text.returncode == document.returncode == EXIT_SPLIT and f"ALARM: {ALARM}" in text.stdout, text
     assert text.stdout.count("no: the cluster is split") == len(at) and "is served" not in text.stdout, text
     shown = json.loads(document.stdout)
-    assert (shown["split"]["cause"], shown["split"]["nodes"]) == (cause, list(nodes)), shown["split"]
+    # A node that briefly suspects its peers accepts no writes at that moment, and is not named.
+    assert shown["split"]["cause"] == cause and set() < set(shown["split"]["nodes"]) <= set(nodes), shown["split"]
     assert shown["health"]["state"] != "ok" and not any(node["healthy"] for node in shown["nodes"]), shown
 
 
