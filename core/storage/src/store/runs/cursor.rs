@@ -17,6 +17,8 @@ use crate::{
 
 /// Longest read of a scan. Each read is twice as long as the one before, so short scans waste little.
 const READ_BYTES_MAX: u64 = 128 * 1024;
+/// The work that a passed row counts for beside its body, so that deletions also use up a merge's budget.
+const PASSED_KEY_BYTES: u64 = 8;
 
 /// The rows that a scan wants.
 pub(super) struct Scope {
@@ -47,8 +49,9 @@ pub(super) struct Cursor {
     piece: usize,
     /// Whether the current block may have rows beyond the range.
     is_last: bool,
-    /// The last read of the piece's file, with its offset.
-    ahead: (usize, Bytes),
+    /// The last read of the piece's file, and its offset.
+    ahead: Bytes,
+    ahead_at: usize,
     read_bytes: u64,
     pub rows: BlockRows,
 }
@@ -67,7 +70,8 @@ impl Cursor {
             chapters: 0..0,
             blocks: None,
             is_last: true,
-            ahead: (0, Bytes::new()),
+            ahead: Bytes::new(),
+            ahead_at: 0,
             read_bytes: 0,
             rows: BlockRows::default(),
         })
@@ -106,7 +110,7 @@ impl Cursor {
                     (self.blocks, is_first) = (Some((chapter, blocks)), true);
                 }
             } else if let Some(piece) = self.scope.take(&mut self.pieces) {
-                (self.piece, self.ahead) = (piece, (0, Bytes::new()));
+                (self.piece, self.ahead_at, self.ahead) = (piece, 0, Bytes::new());
                 self.chapters = self.file().top(&self.scope.chunks)?.within(self.bounds());
             } else {
                 return Ok(false);
@@ -120,13 +124,14 @@ impl Cursor {
             self.read_bytes = extent.bytes.into();
             return file.block(&self.scope.chunks, extent);
         }
-        if wanted.start < self.ahead.0 || wanted.end > self.ahead.0 + self.ahead.1.len() {
+        if wanted.start < self.ahead_at || wanted.end > self.ahead_at + self.ahead.len() {
             let left_bytes = file.own_bytes().saturating_sub(extent.offset.into());
+            // Each read doubles the last, so a short scan reads little, and a long scan needs few reads.
             let bytes = (2 * self.read_bytes).min(READ_BYTES_MAX).min(left_bytes).max(extent.bytes.into());
-            self.ahead = (wanted.start, file.read_raw(extent.offset.into(), bytes)?.into());
+            (self.ahead_at, self.ahead) = (wanted.start, file.read_raw(extent.offset.into(), bytes)?.into());
             self.read_bytes = bytes;
         }
-        let mut block = self.ahead.1.slice(wanted.start - self.ahead.0..wanted.end - self.ahead.0);
+        let mut block = self.ahead.slice(wanted.start - self.ahead_at..wanted.end - self.ahead_at);
         block.truncate(file.check(extent.offset, &block)?);
         Ok(block)
     }
@@ -195,7 +200,7 @@ impl MergedRuns {
 
     fn advance_at(&mut self, mut rank: usize) -> Result<(), StoreError> {
         let number = self.order[rank];
-        self.passed_bytes += self.cursors[number].rows.body().len() as u64 + 8;
+        self.passed_bytes += self.cursors[number].rows.body().len() as u64 + PASSED_KEY_BYTES;
         if !self.cursors[number].advance()? {
             self.order.remove(rank);
             return Ok(());

@@ -79,6 +79,7 @@ impl RunDirectory {
     /// Notes a file that a crash has left, if it belongs to a run.
     pub fn note_leftover(&self, name: String) {
         if let Some((_, number)) = parse_name(&name) {
+            // A foreign file's name must not use up the numbers.
             self.skip_numbers_below(number.min(u64::MAX / 2) + 1);
             lock(&self.unused).push(name);
         }
@@ -105,6 +106,7 @@ impl RunDirectory {
 }
 
 /// The number of a block's file, and its offset. No file has the number 0.
+/// A file's number, and an offset in that file.
 type BlockId = (u64, u32);
 
 /// The last blocks that were read singly. A short scan begins in each run, and is often repeated. All other blocks are
@@ -115,10 +117,10 @@ pub(super) struct RecentBlocks(Vec<Mutex<(BlockId, Bytes)>>);
 impl RecentBlocks {
     pub fn get(
         &self,
-        id: BlockId,
+        id @ (file, offset): BlockId,
         read: impl FnOnce() -> Result<Vec<u8>, StoreError>,
     ) -> Result<Bytes, StoreError> {
-        let slot = &self.0[xxh3_64_with_seed(&id.1.to_le_bytes(), id.0) as usize % RECENT_BLOCKS];
+        let slot = &self.0[xxh3_64_with_seed(&offset.to_le_bytes(), file) as usize % RECENT_BLOCKS];
         if let (own, block) = &*lock(slot)
             && *own == id
         {

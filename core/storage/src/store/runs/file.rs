@@ -66,8 +66,11 @@ pub(super) struct FileInfo {
 /// file without that kind.
 #[inline]
 pub(super) fn section_bits(first: &[u8], last: Option<&[u8]>) -> u64 {
-    let bit = |key| crate::store::key::section(key).saturating_sub(64).min(63);
-    u64::MAX << bit(first) & u64::MAX >> (63 - last.map_or(63, bit))
+    // The kinds are letters, so the bits begin below `A`.
+    const FIRST_SECTION: u16 = b'@' as u16;
+    const LAST_BIT: u16 = u64::BITS as u16 - 1;
+    let bit = |key| crate::store::key::section(key).saturating_sub(FIRST_SECTION).min(LAST_BIT);
+    u64::MAX << bit(first) & u64::MAX >> (LAST_BIT - last.map_or(LAST_BIT, bit))
 }
 
 /// The checksum of the block or index at this offset.

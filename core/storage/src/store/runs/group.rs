@@ -60,6 +60,12 @@ pub(super) fn files_of<'a>(pieces: impl IntoIterator<Item = &'a Piece>) -> BTree
     pieces.into_iter().map(|piece| (piece.file.info.number, &piece.file)).collect()
 }
 
+/// Checks a run that has changed. The time grows with the run, so only builds with debug assertions check.
+fn check_run(run: &[Piece]) {
+    debug_assert!(run.iter().all(|piece| piece.start < piece.end), "a piece has a range");
+    debug_assert!(run.is_sorted_by(|one, next| one.end <= next.start), "the pieces of a run ascend");
+}
+
 /// The runs of one [`Kind`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stack {
@@ -81,6 +87,7 @@ impl Stack {
         let gap = overlapping(run, &first.start, Some(&last.end));
         assert!(gap.is_empty(), "the pieces of a run are disjoint");
         run.splice(gap, pieces);
+        check_run(run);
     }
 
     /// Removes the range of a merge from its runs.
@@ -94,14 +101,18 @@ impl Stack {
             let after =
                 end.clone().filter(|end| *end < last.end).map(|start| Piece { start, ..last.clone() });
             Arc::make_mut(run).splice(within, before.into_iter().chain(after));
+            check_run(run);
         }
         self.runs.retain(|_, run| !run.is_empty());
     }
 }
 
+/// The usual size of a row's lengths and revisions. The catalog stores sums of weights, so this number never changes.
+const ROW_HEAD_BYTES: u64 = 16;
+
 /// The approximate size of a row in a block. It does not depend on the row's neighbours, so its sums are exact.
 pub(super) fn weight(key: &[u8], inline_bytes: u64) -> u64 {
-    key.len() as u64 + inline_bytes + 16
+    key.len() as u64 + inline_bytes + ROW_HEAD_BYTES
 }
 
 /// Sizes of a group's visible rows. The rest of its files is waste. During a migration, the sums are incomplete.
@@ -144,7 +155,7 @@ pub(in crate::store) struct GroupRuns {
     /// Set while the old tables have rows of the group. They are below all runs, and never change.
     pub migration: Option<GroupMigration>,
     /// By [`Kind`].
-    pub(super) stacks: [Stack; 3],
+    pub(super) stacks: [Stack; Kind::ALL.len()],
     pub(super) kept: BTreeMap<u64, KeptFile>,
     /// Follows from the other fields.
     pub(super) totals: Totals,
@@ -159,6 +170,10 @@ impl GroupRuns {
 
     /// Moves the boundary, and drops the files that only the removed history needed.
     pub(super) fn move_boundary(&mut self, boundary: &Boundary) {
+        debug_assert!(
+            self.boundary.event.revision <= boundary.event.revision,
+            "removed history never returns"
+        );
         self.boundary = boundary.clone();
         let remains = |revision| revision >= boundary.event.revision;
         self.kept.retain(|_, kept| remains(kept.until));

@@ -5,12 +5,21 @@ use std::ops::Range;
 
 use crate::store::format::{array, u64_at};
 
+/// An index begins with the number of its entries.
+const COUNT_BYTES: usize = 4;
+/// The offsets of an entry's fields, and its length.
+const KEY_END_AT: usize = 0;
+const OFFSET_AT: usize = 4;
+const LENGTH_AT: usize = 8;
+const NEWEST_AT: usize = 12;
 const ENTRY_BYTES: usize = 20;
 /// Bits of the filter for each key, and the number of bits that a key sets. About 1 % of absent keys then pass.
 const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 6;
 /// All bits of a key are within so many bytes, which the CPU loads together.
 const LINE_BYTES: usize = 64;
+/// Bits of the hash that choose one bit of a line.
+const PROBE_BITS: u32 = (8 * LINE_BYTES).ilog2();
 
 /// A block or an index within its file, with its checksum.
 #[derive(Clone, Copy, Debug)]
@@ -36,8 +45,10 @@ pub(super) struct Index {
 impl Index {
     pub fn decode(bytes: Vec<u8>) -> Option<Index> {
         let len = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
-        let keys_at =
-            len.checked_mul(ENTRY_BYTES)?.checked_add(4).filter(|end| len > 0 && *end <= bytes.len())?;
+        let keys_at = len
+            .checked_mul(ENTRY_BYTES)?
+            .checked_add(COUNT_BYTES)
+            .filter(|end| len > 0 && *end <= bytes.len())?;
         let mut index = Index { bytes, len, filter_at: 0 };
         index.filter_at = keys_at + index.key_end(len - 1);
         ((0..len).map(|at| index.key_end(at)).is_sorted() && index.filter_at <= index.bytes.len())
@@ -54,26 +65,26 @@ impl Index {
 
     #[inline]
     fn field(&self, entry: usize, offset: usize) -> u32 {
-        u32::from_le_bytes(array(&self.bytes, 4 + entry * ENTRY_BYTES + offset))
+        u32::from_le_bytes(array(&self.bytes, COUNT_BYTES + entry * ENTRY_BYTES + offset))
     }
 
     #[inline]
     fn key_end(&self, entry: usize) -> usize {
-        self.field(entry, 0) as usize
+        self.field(entry, KEY_END_AT) as usize
     }
 
     pub fn extent(&self, entry: usize) -> Extent {
-        Extent { offset: self.field(entry, 4), bytes: self.field(entry, 8) }
+        Extent { offset: self.field(entry, OFFSET_AT), bytes: self.field(entry, LENGTH_AT) }
     }
 
     /// The highest modification revision among an entry's rows.
     pub fn newest(&self, entry: usize) -> u64 {
-        u64_at(&self.bytes, 4 + entry * ENTRY_BYTES + 12)
+        u64_at(&self.bytes, COUNT_BYTES + entry * ENTRY_BYTES + NEWEST_AT)
     }
 
     /// The only entry that may have a key.
     pub fn position(&self, key: &[u8]) -> usize {
-        let (keys, mut low, mut high) = (&self.bytes[4 + self.len * ENTRY_BYTES..], 1, self.len);
+        let (keys, mut low, mut high) = (&self.bytes[COUNT_BYTES + self.len * ENTRY_BYTES..], 1, self.len);
         while low < high {
             let middle = low.midpoint(high);
             if keys[self.key_end(middle - 1)..self.key_end(middle)] <= *key {
@@ -98,12 +109,13 @@ impl Index {
     }
 }
 
+/// Scales the hash's upper half to the number of lines, which needs no division.
 fn line_of(hash: u64, lines: usize) -> usize {
     (((hash >> 32) * lines as u64) >> 32) as usize
 }
 
 fn bits(hash: u64) -> impl Iterator<Item = usize> {
-    (0..PROBES).map(move |probe| (hash >> (9 * probe)) as usize % (8 * LINE_BYTES))
+    (0..PROBES).map(move |probe| (hash >> (PROBE_BITS * probe)) as usize % (8 * LINE_BYTES))
 }
 
 /// Collects the entries of an index.

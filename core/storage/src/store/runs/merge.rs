@@ -22,11 +22,18 @@ use crate::{
     store::{DiskRoom, engine::Engine, key::Key, view::View},
 };
 
-/// Files that a job writes while the disk has room, and the most files that it reads for each.
+/// Files that a job writes while the disk has room. They share one commit, which the next checkpoint waits for.
 const FILES_PER_JOB: usize = 4;
+/// Most files that a job reads for each written file. It ends a step through a range that is nearly all deleted.
 const READ_PER_WRITTEN: u64 = 4;
 /// Runs of rows beyond which checkpoints merge too, which paces the writes.
 const DEPTH_MAX: usize = 12;
+/// Jobs that a checkpoint runs for each further run. They write as much as a full memtable does.
+const JOBS_PER_EXCESS_RUN: usize = 2;
+/// A disk counts as full once fewer whole jobs fit above the space that puts need.
+const SPARE_JOBS_MIN: u64 = 4;
+/// Free space for a step of the migration, as a multiple of the copied bytes: the old rows stay until its end.
+const MIGRATION_SPACE_FACTOR: u64 = 2;
 
 /// The work of a job that merges.
 #[derive(Clone, Debug)]
@@ -59,7 +66,8 @@ impl MergeOrder {
             return Ok(false);
         }
         let free_bytes = engine.files.free_bytes()?;
-        let must_free = free_bytes < self.room.for_puts.saturating_add(4 * FILES_PER_JOB as u64 * file_bytes);
+        let must_free = free_bytes
+            < self.room.for_puts.saturating_add(SPARE_JOBS_MIN * FILES_PER_JOB as u64 * file_bytes);
         // A snapshot or a backup may keep the files that earlier steps have replaced.
         let pinned_bytes = engine.directory.used_bytes.load(Relaxed).saturating_sub(totals.file_bytes);
         if free_bytes < self.room.for_deletes && pinned_bytes > file_bytes {
@@ -96,7 +104,8 @@ impl MergeOrder {
             }
             let copied_bytes = file_bytes.min(totals.unmigrated_bytes.unwrap_or(0));
             if migrates
-                && engine.files.free_bytes()? >= self.room.for_deletes.saturating_add(2 * copied_bytes)
+                && engine.files.free_bytes()?
+                    >= self.room.for_deletes.saturating_add(MIGRATION_SPACE_FACTOR * copied_bytes)
             {
                 commit.migrate()?;
             } else if !budget.has_merged
@@ -112,7 +121,7 @@ impl MergeOrder {
     pub fn catch_up(&self, engine: &Arc<Engine>) -> Result<(), StoreError> {
         let depth = || engine.catalog().as_deref().map_or(0, |catalog| Totals::of_all(catalog).depth);
         let mut jobs = 0;
-        while jobs < 2 * depth().saturating_sub(DEPTH_MAX) {
+        while jobs < JOBS_PER_EXCESS_RUN * depth().saturating_sub(DEPTH_MAX) {
             types::mark!("checkpoint_merges");
             match self.run(engine) {
                 Ok(true) => jobs += 1,
@@ -171,6 +180,7 @@ impl Commit<'_> {
             return Ok(Some(merge));
         }
         let stack = &mut own.stacks[kind as usize];
+        // An older run, or an old table, may still have the row that a deletion hides.
         let is_oldest = own.migration.is_none() && stack.runs.range(..merge.runs.start()).next().is_none();
         let drops_deletions = is_oldest || types::has_bug!(types::Planted::MergeDropsDeletion.is_planted());
         let chunks = self.before.runs.as_ref().expect("only a store with runs merges").chunks.clone();
@@ -195,6 +205,7 @@ impl Commit<'_> {
             }
             rows.advance()?;
         }
+        // The new pieces take the place of the merged range, so that range leaves first.
         stack.remove(&Merge { end: end.clone(), ..merge.clone() });
         stack.insert(*merge.runs.start(), writer.finish(&mut self.sink)?);
         (budget.bytes, budget.has_merged) = (budget.bytes.saturating_sub(rows.passed_bytes), true);

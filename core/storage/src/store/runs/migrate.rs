@@ -19,6 +19,9 @@ use crate::{
     store::{engine::corrupt, usage::DiskUsage, view::View},
 };
 
+/// The work that a row counts for beside its key and its value, so that a step through short rows is short too.
+const COPIED_ROW_BYTES: u64 = 32;
+
 /// The progress of one group.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(in crate::store) struct GroupMigration {
@@ -82,7 +85,7 @@ impl Commit<'_> {
                 runs.migration = Some(GroupMigration { next: key.to_vec(), left_hash, left_bytes });
                 break;
             }
-            *budget_bytes = budget_bytes.saturating_sub((key.len() + inline.len()) as u64 + 32);
+            *budget_bytes = budget_bytes.saturating_sub((key.len() + inline.len()) as u64 + COPIED_ROW_BYTES);
             hash = hash.wrapping_sub(row_hash(key, &meta));
             copied.count(1, key, meta.value_bytes, inline);
             // A checkpoint has subtracted the row if it was replaced or removed since.

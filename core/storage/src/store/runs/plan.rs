@@ -12,10 +12,45 @@ use super::{
 };
 use crate::store::key::Key;
 
-/// A run of versions is joined up to this part of all versions.
+/// Fewest runs of rows in a merge. With two, each checkpoint would rewrite its predecessor's run.
+const ROW_RUNS_MIN: usize = 3;
+/// A run of versions is joined up to this part of all versions. The boundary drops only whole files, so about this
+/// part of the history outlives its compaction.
 const HISTORY_PARTS: u64 = 12;
+/// Fewest runs of versions in a merge. Most versions are dropped unread, so they are rewritten less often than rows.
+const VERSION_RUNS_MIN: usize = 4;
+/// Runs of versions beyond which any two are merged, because a read of the past searches each run.
+const VERSION_RUNS_MAX: usize = 2 * HISTORY_PARTS as usize;
+/// Fewest files of events that are joined. A read finds its file at once, so a join only saves records of the catalog.
+const EVENT_FILES_MIN: usize = 8;
+/// Waste is merged unasked once it is this part of a stack, so that a merge frees at least as much as it writes.
+const DUE_WASTE_PARTS: u64 = 2;
+/// Waste below this part of the longest embedded file is not worth a commit.
+const NEGLIGIBLE_WASTE_PARTS: u64 = 4;
 /// Smallest part of a stack that is worth a merge on a full disk, unless it is a whole file.
 const WASTE_PARTS: u64 = 64;
+
+/// Files into which a full memtable is written, so that a step of a merge is much shorter than a checkpoint.
+const FILES_PER_MEMTABLE: u64 = 8;
+/// Bounds of that length. A file needs room for several blocks, and is built in memory.
+const BASE_FILE_BYTES: RangeInclusive<u64> = 2 * 1024..=4 * 1024 * 1024;
+/// Files from which a store makes its new files longer. Each file has a record of the catalog, and needs a descriptor.
+const FILES_WANTED: u64 = 256;
+/// Most that files grow by this rule, because a merge needs free space in proportion to their length.
+const FILE_GROWTH_MAX: u64 = 4;
+/// A file is embedded below this part of the base length, and always below a disk's sector.
+const EMBEDDED_PARTS: u64 = 16;
+const EMBEDDED_BYTES_MIN: u64 = 512;
+/// Two full blocks fit into a page of redb.
+const BLOCK_BYTES_MAX: usize = 2_000;
+/// Blocks that even a short file has.
+const FILE_BLOCKS_MIN: usize = 8;
+/// A chapter has one block for each such part of a file, so that a short file has several chapters too.
+const FILE_BYTES_PER_CHAPTER_BLOCK: usize = 4_096;
+/// Bounds of a chapter's blocks. A get reads the chapter's whole index, which must stay within a few KiB.
+const CHAPTER_BLOCKS: RangeInclusive<usize> = 3..=64;
+/// Files' worth of free space that a step needs beside its begun inputs: the file that it writes, and as much again.
+const STEP_FILES: u64 = 2;
 
 /// The sizes of new files. They follow the memtable, so that a small store has the same structure as a large one.
 #[derive(Clone, Copy, Debug)]
@@ -28,18 +63,19 @@ pub(in crate::store) struct Sizes {
 
 impl Sizes {
     pub fn new(memtable_bytes: u64, all_files_bytes: u64) -> Sizes {
-        let least_bytes = (memtable_bytes / 8).clamp(2 * 1024, 4 * 1024 * 1024);
-        let file_bytes = (all_files_bytes / 256).clamp(least_bytes, 4 * least_bytes);
-        Sizes { file_bytes, embedded_bytes: (least_bytes / 16).max(512) }
+        let base_bytes =
+            (memtable_bytes / FILES_PER_MEMTABLE).clamp(*BASE_FILE_BYTES.start(), *BASE_FILE_BYTES.end());
+        let file_bytes = (all_files_bytes / FILES_WANTED).clamp(base_bytes, FILE_GROWTH_MAX * base_bytes);
+        Sizes { file_bytes, embedded_bytes: (base_bytes / EMBEDDED_PARTS).max(EMBEDDED_BYTES_MIN) }
     }
 
-    /// Two full blocks fit into a page of redb.
     pub(super) fn block_bytes(self) -> usize {
-        (self.file_bytes as usize / 8).min(2_000)
+        (self.file_bytes as usize / FILE_BLOCKS_MIN).min(BLOCK_BYTES_MAX)
     }
 
     pub(super) fn chapter_blocks(self) -> usize {
-        (self.file_bytes as usize / 4_096).clamp(3, 64)
+        (self.file_bytes as usize / FILE_BYTES_PER_CHAPTER_BLOCK)
+            .clamp(*CHAPTER_BLOCKS.start(), *CHAPTER_BLOCKS.end())
     }
 }
 
@@ -109,11 +145,13 @@ impl GroupRuns {
         if stack.merges.is_empty()
             && let Some(waste) = self.waste(kind)
         {
-            let is_half = waste.bytes >= (waste.all_bytes / 2).max(sizes.embedded_bytes / 4);
-            if is_half || waste.first_file < waste_below && waste.is_notable(sizes) {
+            let is_due = waste.bytes
+                >= (waste.all_bytes / DUE_WASTE_PARTS).max(sizes.embedded_bytes / NEGLIGIBLE_WASTE_PARTS);
+            if is_due || waste.first_file < waste_below && waste.is_notable(sizes) {
                 return self.merge_of_waste(kind, waste_below == u64::MAX);
             }
         }
+        // Only runs that are newer than all unfinished work may merge, so that no two merges share a run.
         let busy =
             stack.merges.last().map(|merge| *merge.runs.end()).or(self.migration.as_ref().map(|_| FIRST_RUN));
         let free = Vec::from_iter(stack.runs.range(busy.map_or(FIRST_RUN, |run| run + 1)..));
@@ -121,15 +159,16 @@ impl GroupRuns {
             |pieces: &[Piece]| files_of(pieces).values().map(|file| u64::from(file.info.bytes)).sum();
         let bytes: Vec<u64> = free.iter().map(|(_, run)| bytes_of(run)).collect();
         let due = match kind {
-            Kind::Rows => window(&bytes, 3, u64::MAX)?,
+            Kind::Rows => window(&bytes, ROW_RUNS_MIN, u64::MAX)?,
             Kind::Versions => {
                 let part_bytes = (bytes.iter().sum::<u64>() / HISTORY_PARTS).max(sizes.file_bytes);
-                window(&bytes, if bytes.len() as u64 > 2 * HISTORY_PARTS { 2 } else { 4 }, part_bytes)?
+                let runs_min = if bytes.len() > VERSION_RUNS_MAX { 2 } else { VERSION_RUNS_MIN };
+                window(&bytes, runs_min, part_bytes)?
             }
             Kind::Events => {
                 let (_, pieces) = free.first()?;
                 let bytes = Vec::from_iter(pieces.iter().map(|piece| u64::from(piece.file.info.bytes)));
-                let due = window(&bytes, 8, sizes.file_bytes)?;
+                let due = window(&bytes, EVENT_FILES_MIN, sizes.file_bytes)?;
                 return Some(Merge::of_pieces(
                     FIRST_RUN..=FIRST_RUN,
                     &pieces[due.start],
@@ -181,7 +220,7 @@ pub(in crate::store) struct Totals {
     pub depth: usize,
     /// Size of the rows that the migration has not copied; `None` after its end.
     pub unmigrated_bytes: Option<u64>,
-    pub(super) sections: [u64; 3],
+    pub(super) sections: [u64; Kind::ALL.len()],
     pub(super) waste_bytes: u64,
     is_due: bool,
     /// The lowest number of a file with notable waste.
@@ -204,7 +243,8 @@ impl Totals {
         let rows = runs.stacks[Kind::Rows as usize].runs.values();
         let begun_bytes: u64 =
             rows.filter_map(|run| run.iter().map(|piece| piece.file.own_bytes()).max()).sum();
-        totals.merge_bytes = begun_bytes + 2 * sizes.file_bytes.min(totals.file_bytes + totals.table_bytes);
+        totals.merge_bytes =
+            begun_bytes + STEP_FILES * sizes.file_bytes.min(totals.file_bytes + totals.table_bytes);
         for (kind, stack) in Kind::ALL.into_iter().zip(&runs.stacks) {
             totals.sections[kind as usize] =
                 stack.pieces().fold(0, |bits, piece| bits | piece.file.info.sections);

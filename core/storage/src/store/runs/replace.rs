@@ -47,7 +47,7 @@ impl Commit<'_> {
         &mut self,
         group: GroupId,
         mut runs: GroupRuns,
-        writers: [RunWriter; 3],
+        writers: [RunWriter; Kind::ALL.len()],
     ) -> Result<(), StoreError> {
         for (stack, writer) in runs.stacks.iter_mut().zip(writers) {
             stack.insert(FIRST_RUN, writer.finish(&mut self.sink)?);

@@ -24,6 +24,12 @@ pub(super) struct Body<'a> {
     pub value: Location<'a>,
 }
 
+/// The stored forms of a [`Location`].
+const INLINE: u64 = 0;
+const INLINE_WITH_SHARE: u64 = 1;
+const PLACED: u64 = 2;
+const IN_FILE: u64 = 3;
+
 /// Where a row's value is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Location<'a> {
@@ -43,15 +49,15 @@ impl<'a> Body<'a> {
         put_numbers(bytes, [mod_revision, create_revision, version, lease_number(lease)]);
         let apart = match self.value {
             Location::Inline(value, share) => {
-                bytes.push(share.is_some().into());
+                bytes.push(if share.is_some() { INLINE_WITH_SHARE } else { INLINE } as u8);
                 if let Some(share) = share {
                     put_numbers(bytes, [share.bytes]);
                     bytes.extend_from_slice(&share.hash.to_le_bytes());
                 }
                 return bytes.extend_from_slice(value);
             }
-            Location::Placed(Place { revision, number }) => [2, value_bytes, revision, number],
-            Location::InFile { file, offset } => [3, value_bytes, file, offset],
+            Location::Placed(Place { revision, number }) => [PLACED, value_bytes, revision, number],
+            Location::InFile { file, offset } => [IN_FILE, value_bytes, file, offset],
         };
         put_numbers(bytes, apart);
         bytes.extend_from_slice(&value_hash.to_le_bytes());
@@ -63,16 +69,16 @@ impl<'a> Body<'a> {
         let (mod_revision, create_revision, version) = (number(rest)?, number(rest)?, number(rest)?);
         let (lease, form) = (lease_of_number(number(rest)?), number(rest)?);
         let (value, value_bytes, value_hash) = match form {
-            0 => (Location::Inline(rest, None), rest.len() as u64, 0),
-            1 => {
+            INLINE => (Location::Inline(rest, None), rest.len() as u64, 0),
+            INLINE_WITH_SHARE => {
                 let (bytes, (hash, value)) = (number(rest)?, rest.split_first_chunk()?);
                 let share = Share { bytes, hash: u128::from_le_bytes(*hash) };
                 (Location::Inline(value, Some(share)), value.len() as u64, 0)
             }
-            2 | 3 => {
+            PLACED | IN_FILE => {
                 let (value_bytes, first, second) = (number(rest)?, number(rest)?, number(rest)?);
                 let value = match form {
-                    2 => Location::Placed(Place { revision: first, number: second }),
+                    PLACED => Location::Placed(Place { revision: first, number: second }),
                     _ => Location::InFile { file: first, offset: second },
                 };
                 (value, value_bytes, u64::from_le_bytes((*rest).try_into().ok()?))
