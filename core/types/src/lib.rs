@@ -14,6 +14,7 @@ pub mod error;
 pub mod ids;
 pub mod lease;
 pub mod limits;
+pub mod machine_limits;
 pub mod marks;
 pub mod members;
 pub mod phases;
@@ -29,6 +30,7 @@ pub mod shard;
 pub mod time;
 pub mod timing;
 pub mod topology;
+pub mod tunables;
 pub mod versions;
 
 pub use clock::{Hlc, HybridClock};
@@ -38,7 +40,7 @@ pub use entry::{Entry, GroupWrite, HardState, LogPosition, WriteBatch, WriteSeq}
 pub use error::{Applied, ErrorCode, Problem};
 pub use ids::{ClusterId, GroupId, NodeId};
 pub use lease::LeaseId;
-pub use limits::Limits;
+pub use machine_limits::Limits;
 pub use members::{Members, Replica, ReplicaId};
 pub use phases::{Phase, Phases, SpanIds};
 #[cfg(feature = "planted")]

@@ -70,7 +70,7 @@ pub const LEASE_TTL_MS_MIN: u64 = 200;
 /// Longest time to live of a lease, in milliseconds: what etcd allows, some 285 years.
 pub const LEASE_TTL_MS_MAX: u64 = 9_000_000_000 * 1_000;
 /// Most leases of a group. Their leader keeps their times in memory, about 100 bytes for each. A new leader first
-/// reads them, some in each poll ([`Limits::leases_per_poll`]).
+/// reads them, some in each poll ([`crate::Limits::leases_per_poll`]).
 pub const LEASES_MAX: u64 = 2_000_000;
 /// The same limit without [`crate::Feature::RaisedLimits`].
 pub const OLD_LEASES_MAX: u64 = 262_144;
@@ -221,102 +221,3 @@ pub fn is_commit_key(key: &[u8]) -> bool {
 /// Longest key of a row, in bytes: that of a version in the history. It has a prefix of 9 bytes, the escaped key
 /// (at most twice as long, plus 2 bytes at its end), and a revision of 8 bytes.
 pub const ROW_KEY_BYTES_MAX: usize = RESERVED_KEY_PREFIX.len() + 1 + 2 * KEY_BYTES_MAX + 2 + 8;
-
-/// Limits that depend on the machine. The simulator uses small ones to reach rare paths quickly.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// Maximum size of the log entries that a node caches for lagging followers, in bytes. All Raft groups on the
-    /// node share this limit. An entry counts toward the limit only after a checkpoint has saved the entry's
-    /// changes. If a follower needs entries that are no longer cached, the follower gets a snapshot. While no
-    /// follower lags, the node uses only one eighth of this limit.
-    pub log_cache_bytes_max: u64,
-    /// Maximum size of a Raft group's entries that are proposed but not yet applied, in bytes. Further proposals
-    /// are rejected with `OVERLOADED`.
-    pub unapplied_bytes_max: u64,
-    /// Maximum number of pending client requests on a node. Further requests are rejected with `OVERLOADED`.
-    pub pending_requests_max: usize,
-    /// Memtable size at which the node starts a checkpoint, in bytes. The memtable holds applied writes in memory
-    /// until a checkpoint saves them to the state file.
-    pub overlay_bytes: u64,
-    /// The node starts a checkpoint when the log has grown by this many bytes since the last checkpoint. A
-    /// checkpoint lets the node free old log segments. This limit matters when clients overwrite the same key
-    /// repeatedly: the log then grows, but the memtable stays too small to trigger a checkpoint.
-    pub log_bytes_per_checkpoint: u64,
-    /// Size of a segment file of the write-ahead log, in bytes. A server uses at least 8 MiB.
-    pub segment_bytes: u64,
-    /// Size of the cache for the pages of the state file and the indexes of its runs, in bytes.
-    pub store_cache_bytes: usize,
-    /// Minimum free disk space, in bytes. If less space is free, client writes are rejected with `NO_SPACE`, except
-    /// writes that free space.
-    pub disk_free_bytes_min: u64,
-    /// Number of the newest idempotency keys of each kind that a shard retains for the contract's time in any case.
-    pub idempotency_keys_max: u64,
-    /// Whether the operator has set `idempotency_keys_max`. A shard then retains no further keys, whatever their age.
-    pub caps_idempotency_keys: bool,
-    /// Maximum number of revisions that each shard of a keyspace retains for watches. Beyond this limit, the oldest
-    /// revisions are compacted regardless of their age.
-    pub history_revisions_max: u64,
-    /// Maximum number of watches per node. Further watches are rejected with `OVERLOADED`. Each watch uses about
-    /// half a KiB of memory, plus a buffer for its undelivered changes. The constant [`WATCH_BUFFER_BYTES_MAX`] (64
-    /// KiB) limits this buffer. Watches also cost CPU time, because the node checks every batch of changes against
-    /// each watch.
-    pub watchers_max: usize,
-    /// Percentage of time, from 1 to 100, that a leader may spend replicating appends to a keyspace's streams. The
-    /// limit applies only while the leader also serves key-value requests. A higher percentage increases stream
-    /// throughput, but also increases the latency of key-value requests.
-    pub stream_share_percent: u64,
-    /// Maximum rate at which a node sends keys to new replicas, gets keys for its own, and copies streams, each in bytes
-    /// per second. A leaving replica has the remaining copies verified at the same rate. A higher rate shortens these
-    /// changes, but takes more of the disks and the network from clients.
-    pub move_bytes_per_s: u64,
-    /// Maximum rate at which the scrub reads a node's files, at least 65536 bytes per second. Each read counts as at least
-    /// 32 KiB.
-    pub scrub_bytes_per_s: u64,
-    /// Time between the beginnings of two passes of the scrub, which finds damaged files, in seconds. A value of 0
-    /// disables the passes.
-    pub scrub_every_s: u64,
-    /// CPU time after which a leader stops a Lua script of the Redis API, from 100 to 30000 milliseconds. The writes
-    /// of the script's shard wait while it runs.
-    pub script_cpu_ms: u64,
-    /// Most changes of a log entry that the event loop applies. A job applies a larger entry.
-    pub loop_changes_max: usize,
-    /// Leases that a new leader reads in one poll, before it measures their time.
-    pub leases_per_poll: usize,
-    /// Size of the rows in one chunk of a sent snapshot, in bytes; at most [`SNAPSHOT_CHUNK_BYTES`].
-    pub snapshot_chunk_bytes: usize,
-    /// Size of its own changes that a leaderless replica keeps for nodes that are unreachable, in bytes. A node
-    /// that needs older ones compares its data with other replicas.
-    pub handoff_bytes_max: usize,
-    /// Most pending and held provisional writes of a shard; see [`PROVISIONAL_WRITES_MAX`].
-    pub provisional_writes_max: u64,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        const MIB: u64 = 1024 * 1024;
-        Limits {
-            log_cache_bytes_max: 128 * MIB,
-            unapplied_bytes_max: 32 * MIB,
-            pending_requests_max: 16_384,
-            overlay_bytes: 32 * MIB,
-            log_bytes_per_checkpoint: 64 * MIB,
-            segment_bytes: 32 * MIB,
-            store_cache_bytes: 64 * MIB as usize,
-            disk_free_bytes_min: 128 * MIB,
-            idempotency_keys_max: 100_000,
-            caps_idempotency_keys: false,
-            history_revisions_max: 1_000_000,
-            watchers_max: 65_536,
-            stream_share_percent: 30,
-            move_bytes_per_s: 50 * MIB,
-            scrub_bytes_per_s: 8 * MIB,
-            scrub_every_s: 86_400,
-            script_cpu_ms: 5_000,
-            loop_changes_max: 4_096,
-            leases_per_poll: 8_192,
-            snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
-            handoff_bytes_max: 16 * MIB as usize,
-            provisional_writes_max: PROVISIONAL_WRITES_MAX,
-        }
-    }
-}

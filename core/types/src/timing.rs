@@ -2,24 +2,32 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Timing of a node, in milliseconds and ticks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timing {
-    /// Length of one tick in milliseconds.
-    pub tick_ms: u64,
-    /// Ticks between a leader's heartbeats.
-    pub heartbeat_ticks: u64,
-    /// Minimum election timeout, in ticks. A follower starts an election if it receives no message from a leader
-    /// within the timeout. The actual timeout is chosen at random, between this number and twice this number.
-    pub election_ticks: u64,
-    /// If a node has had no leader for this many milliseconds, it rejects requests with `NO_QUORUM`. A request
-    /// fails sooner if its deadline passes first.
-    pub no_quorum_after_ms: u64,
-}
+use crate::tunables::tunables;
 
-impl Default for Timing {
-    fn default() -> Self {
-        Timing { tick_ms: 20, heartbeat_ticks: 3, election_ticks: 20, no_quorum_after_ms: 2_500 }
+/// Default of `repair_after_s`. A reboot takes less time, and so moves no data.
+pub const REPAIR_AFTER_S: u64 = 600;
+
+tunables! {
+    /// Timing of a node, in milliseconds and ticks.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub struct Timing {
+        /// Length of one tick in milliseconds.
+        pub tick_ms: u64 = 20, in 1..;
+        /// Ticks between a leader's heartbeats.
+        pub heartbeat_ticks: u64 = 3, in 1..;
+        /// Minimum election timeout, in ticks. A follower starts an election if it receives no message from a leader
+        /// within the timeout. The actual timeout is chosen at random, between this number and twice this number.
+        pub election_ticks: u64 = 20;
+        /// If a node has had no leader for this many milliseconds, it rejects requests with `NO_QUORUM`. A request
+        /// fails sooner if its deadline passes first.
+        pub no_quorum_after_ms: u64 = 2_500, in 1..;
+    } without keys {}
+
+    /// The table `[timing]`: the parts of [`Timing`] that differ from their defaults, and the placer's patience.
+    pub struct TimingConfig in "timing" {
+        /// Seconds for which a node has to be silent until the placer replaces its replicas. The value on the leader of
+        /// `meta` applies, so give all nodes the same value.
+        pub repair_after_s: u64 = REPAIR_AFTER_S, in 1..;
     }
 }
 

@@ -196,7 +196,7 @@ fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
         let listen = redis.to_string();
         match &mut config.redis {
             Some(door) => door.listen = listen,
-            None => config.redis = Some(RedisDoor::new(listen)),
+            None => config.redis = Some(RedisDoor::with_defaults(listen)),
         }
     }
     if let Some(kafka) = args.kafka {

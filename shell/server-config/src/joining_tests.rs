@@ -56,7 +56,7 @@ fn a_token_is_a_whole_configuration_and_the_directory_keeps_it() {
     let first = ServerConfig::joining(&file, data_dir).unwrap().completed().unwrap();
     first.check().unwrap();
     assert_eq!((first.node, first.joins(), first.peer_listen_address()), (3, true, Some("d:7500")));
-    assert_eq!(first.timing.timing().tick_ms, 7);
+    assert_eq!(first.timing.over_defaults().tick_ms, 7);
 
     first.keep_token(&token()).unwrap();
     let certificate = first.token_files().certificate;

@@ -1,31 +1,12 @@
 //! Checks the table `[kafka]`, and that Kafka's clients can find the members.
 
 use kafka::messages::Broker;
-use stream::limits::{STREAM_PARTITIONS_MAX, TRANSACTION_MS_MAX};
 
-use super::{ConfigError, KafkaDoor, ServerConfig, check_keyspace, value};
-
-/// Longest initial delay of a rebalance. Clients wait five minutes for one by default.
-const REBALANCE_DELAY_MS_MAX: u64 = 300_000;
+use super::{ConfigError, KafkaDoor, ServerConfig, split_address, value};
 
 impl ServerConfig {
     pub(crate) fn check_kafka(&self, door: &KafkaDoor) -> Result<(), ConfigError> {
-        check_keyspace("kafka.keyspace", &door.keyspace)?;
-        if !(1..=STREAM_PARTITIONS_MAX).contains(&door.default_partitions) {
-            return Err(value("kafka.default_partitions", format!("must be 1 to {STREAM_PARTITIONS_MAX}")));
-        }
-        if door.initial_rebalance_delay_ms > REBALANCE_DELAY_MS_MAX {
-            return Err(value(
-                "kafka.initial_rebalance_delay_ms",
-                format!("must be at most {REBALANCE_DELAY_MS_MAX}"),
-            ));
-        }
-        if !(1..=TRANSACTION_MS_MAX).contains(&door.transaction_max_timeout_ms) {
-            return Err(value(
-                "kafka.transaction_max_timeout_ms",
-                format!("must be 1 to {TRANSACTION_MS_MAX}"),
-            ));
-        }
+        door.check_keys()?;
         if door.sasl && door.allow_anonymous {
             return Err(value(
                 "kafka.allow_anonymous",
@@ -63,8 +44,5 @@ impl ServerConfig {
 }
 
 fn split<'a>(key: &'static str, address: &'a str) -> Result<(&'a str, u16), ConfigError> {
-    let parts = address
-        .rsplit_once(':')
-        .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
-    parts.ok_or_else(|| value(key, format!("{address:?} is not an address; write it as host:port")))
+    split_address(address).map_err(|reason| value(key, reason))
 }

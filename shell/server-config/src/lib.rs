@@ -4,6 +4,7 @@
 
 mod announced;
 mod apis;
+mod declaration;
 mod discovery;
 mod joining;
 #[cfg(test)]
@@ -25,7 +26,9 @@ mod unknown;
 use std::{io, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
-use types::{ClusterId, NodeId};
+use types::{ClusterId, NodeId, limits::KEYSPACES_MAX, tunables::InvalidSetting};
+
+use declaration::{settings, within};
 
 pub use discovery::Discovery;
 pub use gateway::{
@@ -35,18 +38,12 @@ pub use gateway::{
     tls::{ClientCertificates, DoorCertificates},
 };
 pub use kafka_door::KafkaDoor;
-pub use overrides::{LimitsConfig, TimingConfig};
 pub use redis::RedisDoor;
 pub use secrets::SecretsFile;
+pub use types::{machine_limits::LimitsConfig, timing::TimingConfig};
 
 /// Default port of a node's HTTP API. The next local node uses the port after it.
 pub const HTTP_PORT_DEFAULT: u16 = 7400;
-/// Default limit of concurrent connections to each client API.
-pub const HTTP_CONNECTIONS_MAX_DEFAULT: usize = 4_096;
-/// Default interval of progress notifications for etcd's watches, as in etcd.
-pub const ETCD_PROGRESS_MS_DEFAULT: u64 = 10 * 60 * 1_000;
-/// Shortest allowed interval of progress notifications.
-const ETCD_PROGRESS_MS_MIN: u64 = 100;
 /// Longest name of a zone.
 const ZONE_BYTES_MAX: usize = 64;
 
@@ -85,6 +82,12 @@ pub enum ConfigError {
     },
 }
 
+impl From<InvalidSetting> for ConfigError {
+    fn from(InvalidSetting { key, reason }: InvalidSetting) -> ConfigError {
+        value(key, reason)
+    }
+}
+
 impl ConfigError {
     /// Whether the configuration's own text is at fault. Another program may still deliver or correct a file that it names.
     pub fn is_permanent(&self) -> bool {
@@ -115,128 +118,95 @@ pub struct TlsFiles {
     pub key: PathBuf,
 }
 
-/// Configuration of a server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ServerConfig {
-    /// The cluster's ID: 32 hexadecimal digits. A join token provides it.
-    pub cluster: String,
-    /// This node's number, as listed in `members`. The value `"hostname"` takes the number from the end of the host
-    /// name. A join token provides the number.
-    pub node: u64,
-    /// Directory of the node's files. It is created if it does not exist.
-    pub data_dir: PathBuf,
-    /// `host:port` of the HTTP API; port 0 selects a free port.
-    #[serde(default = "http_default")]
-    pub http: String,
-    /// TLS of the HTTP API. Without it, connections are not encrypted.
-    pub http_tls: Option<DoorCertificates>,
-    /// File with the bearer tokens that HTTP clients may use, one per line. Each request must carry one of these tokens
-    /// or the credential of a stored user, except `/healthz`, `/readyz` and `/servez`. Without the file, no token is
-    /// required.
-    pub http_tokens_file: Option<PathBuf>,
-    /// File whose first line is the first password of the user `root`. A new cluster then enforces access control
-    /// before it admits a client. Later starts do not reset the password. Set it on all founders.
-    pub root_password_file: Option<PathBuf>,
-    /// Host names that clients may use to address this node's HTTP and etcd APIs. `localhost` and IP addresses are
-    /// always allowed. Requests for any other host name are rejected, which prevents DNS rebinding attacks. Without
-    /// this setting, every host name is accepted.
-    pub allowed_hosts: Option<Vec<String>>,
-    /// Whether the HTTP API serves the console at `/ui`.
-    #[serde(default = "console_default")]
-    pub console: bool,
-    /// Maximum number of open connections to each client API. Additional connections wait to be accepted.
-    #[serde(default = "http_connections_max_default")]
-    pub http_connections_max: usize,
-    /// `host:port` of the etcd API. Without this setting, the etcd API is disabled.
-    pub etcd: Option<String>,
-    /// The keyspace that the etcd API serves.
-    #[serde(default = "etcd_keyspace_default")]
-    pub etcd_keyspace: String,
-    /// TLS of the etcd API. Without it, connections are not encrypted.
-    pub etcd_tls: Option<DoorCertificates>,
-    /// Interval between progress notifications on an idle etcd watch, in milliseconds. A watch receives progress
-    /// notifications only if its client asked for them.
-    #[serde(default = "etcd_progress_ms_default")]
-    pub etcd_progress_ms: u64,
-    /// Whether every client of the etcd API may add, promote, update and remove members. Otherwise only etcd's user
-    /// `root` may.
-    #[serde(default)]
-    pub etcd_member_changes: bool,
-    /// The Redis API. Without it, the API is off.
-    pub redis: Option<RedisDoor>,
-    /// The Kafka API. Without it, the API is off.
-    pub kafka: Option<KafkaDoor>,
-    /// The source of the keys of Kubernetes' service accounts.
-    pub kubernetes_keys: Option<KubernetesKeys>,
-    /// `host:port` on which the node listens for peers. The default is the node's own `peer` address in `members`.
-    pub peer_listen: Option<String>,
-    /// Whether messages to peers are compressed (LZ4). Without this key, only messages between a standby node and the
-    /// primary side are compressed. With `false`, the node's peers do not compress their messages to it either.
-    pub compress: Option<bool>,
-    /// Duration from which `quorate slow` lists a request, in milliseconds. With 0, every request is slow.
-    #[serde(default = "slow_request_ms_default")]
-    pub slow_request_ms: u64,
-    /// Keyspaces to create when a new cluster first starts.
-    #[serde(default = "keyspaces_default")]
-    pub keyspaces: Vec<String>,
-    /// The nodes that found the cluster, including this one. If empty, this node is the only one. Once the nodes have
-    /// changed, the list only provides addresses, and may be stale or absent.
-    #[serde(default)]
-    pub members: Vec<Member>,
-    /// Peer addresses of members, which a node without data dials. With this key, even if the list is empty, the node
-    /// never founds a cluster: on an empty directory, it waits until a member admits it. The only founder of a cluster
-    /// opens its port for peers only with this key.
-    pub join: Option<Vec<String>>,
-    /// File with the token from `quorate node add`. It implies `join`. The node keeps a copy in its data directory, so
-    /// the file is needed again only after the loss of that directory.
-    pub join_token_file: Option<PathBuf>,
-    /// Templates of the members' addresses.
-    pub discovery: Option<Discovery>,
-    /// Whether a node without data takes part in elections although other members have not reported that they are
-    /// new too. It is a flag at start, never in a file: after the first election it would be wrong.
-    #[serde(skip)]
-    pub first_election: bool,
-    /// Whether the node holds a pending upgrade at its start. It is no key of the file, which the earlier release must
-    /// still read after a rollback.
-    #[serde(skip)]
-    pub holds_upgrade: bool,
-    /// Certificates between peers. Required if there are several members.
-    pub tls: Option<TlsFiles>,
-    /// Limits that differ from the defaults.
-    #[serde(default)]
-    pub limits: LimitsConfig,
-    /// Timings that differ from the defaults.
-    #[serde(default)]
-    pub timing: TimingConfig,
-}
-
-fn http_default() -> String {
-    format!("127.0.0.1:{HTTP_PORT_DEFAULT}")
-}
-
-fn console_default() -> bool {
-    true
-}
-
-fn http_connections_max_default() -> usize {
-    HTTP_CONNECTIONS_MAX_DEFAULT
-}
-
-fn etcd_keyspace_default() -> String {
-    KEYSPACE_DEFAULT.to_owned()
-}
-
-fn slow_request_ms_default() -> u64 {
-    100
-}
-
-fn etcd_progress_ms_default() -> u64 {
-    ETCD_PROGRESS_MS_DEFAULT
-}
-
-fn keyspaces_default() -> Vec<String> {
-    vec![KEYSPACE_DEFAULT.to_owned()]
+settings! {
+    /// Configuration of a server.
+    pub struct ServerConfig in "" {
+        /// The cluster's ID: 32 hexadecimal digits. A join token provides it.
+        pub cluster: String;
+        /// This node's number, as listed in `members`. The value `"hostname"` takes the number from the end of the host
+        /// name. A join token provides the number.
+        pub node: u64;
+        /// Directory of the node's files. It is created if it does not exist.
+        pub data_dir: PathBuf;
+    } with defaults {
+        /// `host:port` of the HTTP API; port 0 selects a free port.
+        pub http: String = format!("127.0.0.1:{HTTP_PORT_DEFAULT}");
+        /// TLS of the HTTP API. Without it, connections are not encrypted.
+        pub http_tls: Option<DoorCertificates> = None;
+        /// File with the bearer tokens that HTTP clients may use, one per line. Each request must carry one of these
+        /// tokens or the credential of a stored user, except `/healthz`, `/readyz` and `/servez`. Without the file, no
+        /// token is required.
+        pub http_tokens_file: Option<PathBuf> = None;
+        /// File whose first line is the first password of the user `root`. A new cluster then enforces access control
+        /// before it admits a client. Later starts do not reset the password. Set it on all founders.
+        pub root_password_file: Option<PathBuf> = None;
+        /// Host names that clients may use to address this node's HTTP and etcd APIs. `localhost` and IP addresses are
+        /// always allowed. Requests for any other host name are rejected, which prevents DNS rebinding attacks. Without
+        /// this setting, every host name is accepted.
+        pub allowed_hosts: Option<Vec<String>> = None,
+            check |names| names.iter().flatten().try_for_each(|name| check_host_name(name));
+        /// Whether the HTTP API serves the console at `/ui`.
+        pub console: bool = true;
+        /// Maximum number of open connections to each client API. Additional connections wait to be accepted.
+        pub http_connections_max: usize = 4_096, check within(1..);
+        /// `host:port` of the etcd API. Without this setting, the etcd API is disabled.
+        pub etcd: Option<String> = None;
+        /// The keyspace that the etcd API serves.
+        pub etcd_keyspace: String = KEYSPACE_DEFAULT.to_owned();
+        /// TLS of the etcd API. Without it, connections are not encrypted.
+        pub etcd_tls: Option<DoorCertificates> = None;
+        /// Interval between progress notifications on an idle etcd watch, in milliseconds. A watch receives progress
+        /// notifications only if its client asked for them.
+        pub etcd_progress_ms: u64 = 10 * 60 * 1_000, check |ms| {
+            within(100..)(ms)
+                .map_err(|rule| format!("{rule}: every watch with progress notifications receives one in this interval"))
+        };
+        /// Whether every client of the etcd API may add, promote, update and remove members. Otherwise only etcd's user
+        /// `root` may.
+        pub etcd_member_changes: bool = false;
+        /// The Redis API. Without it, the API is off.
+        pub redis: Option<RedisDoor> = None;
+        /// The Kafka API. Without it, the API is off.
+        pub kafka: Option<KafkaDoor> = None;
+        /// The source of the keys of Kubernetes' service accounts.
+        pub kubernetes_keys: Option<KubernetesKeys> = None;
+        /// `host:port` on which the node listens for peers. The default is the node's own `peer` address in `members`.
+        pub peer_listen: Option<String> = None;
+        /// Whether messages to peers are compressed (LZ4). Without this key, only messages between a standby node and
+        /// the primary side are compressed. With `false`, the node's peers do not compress their messages to it either.
+        pub compress: Option<bool> = None;
+        /// Duration from which `quorate slow` lists a request, in milliseconds. With 0, every request is slow.
+        pub slow_request_ms: u64 = 100;
+        /// Keyspaces to create when a new cluster first starts.
+        pub keyspaces: Vec<String> = vec![KEYSPACE_DEFAULT.to_owned()],
+            check |names| check_keyspaces(names);
+        /// The nodes that found the cluster, including this one. If empty, this node is the only one. Once the nodes
+        /// have changed, the list only provides addresses, and may be stale or absent.
+        pub members: Vec<Member> = Vec::new();
+        /// Peer addresses of members, which a node without data dials. With this key, even if the list is empty, the
+        /// node never founds a cluster: on an empty directory, it waits until a member admits it. The only founder of a
+        /// cluster opens its port for peers only with this key.
+        pub join: Option<Vec<String>> = None,
+            check |peers| peers.iter().flatten().try_for_each(|peer| split_address(peer).map(drop));
+        /// File with the token from `quorate node add`. It implies `join`. The node keeps a copy in its data directory,
+        /// so the file is needed again only after the loss of that directory.
+        pub join_token_file: Option<PathBuf> = None;
+        /// Templates of the members' addresses.
+        pub discovery: Option<Discovery> = None;
+        /// Certificates between peers. Required if there are several members.
+        pub tls: Option<TlsFiles> = None;
+        /// Limits that differ from the defaults.
+        pub limits: LimitsConfig = LimitsConfig::default();
+        /// Timings that differ from the defaults.
+        pub timing: TimingConfig = TimingConfig::default();
+    } without keys {
+        /// Whether a node without data takes part in elections although other members have not reported that they are
+        /// new too. It is a flag at start, never in a file: after the first election it would be wrong.
+        pub first_election: bool;
+        /// Whether the node holds a pending upgrade at its start. It is no key of the file, which the earlier release
+        /// must still read after a rollback.
+        pub holds_upgrade: bool;
+    }
 }
 
 /// Checks the name of a zone.
@@ -256,39 +226,7 @@ pub fn check_zone(zone: &str) -> Result<(), String> {
 impl ServerConfig {
     /// Configuration of a single-node cluster with defaults for everything else.
     pub fn single(cluster: ClusterId, data_dir: PathBuf) -> ServerConfig {
-        ServerConfig {
-            cluster: cluster.to_string(),
-            node: 0,
-            data_dir,
-            http: http_default(),
-            http_tls: None,
-            http_tokens_file: None,
-            root_password_file: None,
-            allowed_hosts: None,
-            console: console_default(),
-            http_connections_max: HTTP_CONNECTIONS_MAX_DEFAULT,
-            etcd: None,
-            etcd_keyspace: etcd_keyspace_default(),
-            etcd_tls: None,
-            etcd_progress_ms: etcd_progress_ms_default(),
-            etcd_member_changes: false,
-            slow_request_ms: slow_request_ms_default(),
-            redis: None,
-            kafka: None,
-            kubernetes_keys: None,
-            peer_listen: None,
-            compress: None,
-            keyspaces: keyspaces_default(),
-            members: Vec::new(),
-            join: None,
-            join_token_file: None,
-            discovery: None,
-            first_election: false,
-            holds_upgrade: false,
-            tls: None,
-            limits: LimitsConfig::default(),
-            timing: TimingConfig::default(),
-        }
+        ServerConfig::with_defaults(cluster.to_string(), 0, data_dir)
     }
 
     /// The cluster's id.
@@ -392,11 +330,7 @@ impl ServerConfig {
                 return Err(value("tls", reason.to_owned()));
             }
         }
-        let has_port =
-            |address: &str| address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        if let Some(address) = self.join.iter().flatten().find(|address| !has_port(address)) {
-            return Err(value("join", format!("{address:?} is not an address; write it as host:port")));
-        }
+        self.check_keys()?;
         if self.etcd_tls.is_some() && self.etcd.is_none() {
             return Err(value(
                 "etcd_tls",
@@ -414,46 +348,37 @@ impl ServerConfig {
         if let Some(keys) = &self.kubernetes_keys {
             keys.check().map_err(|reason| value("kubernetes_keys.url", reason.to_owned()))?;
         }
-        if self.keyspaces.is_empty() {
-            return Err(value("keyspaces", "name at least one".to_owned()));
-        }
-        for name in &self.keyspaces {
-            check_keyspace("keyspaces", name)?;
-        }
-        let most = types::limits::KEYSPACES_MAX;
-        if self.keyspaces.len() > most {
-            return Err(value("keyspaces", format!("name at most {most}, the limit of a cluster")));
-        }
-        if let Some(name) = self.allowed_hosts.iter().flatten().find(|name| !is_host_name(name)) {
-            let reason = format!(
-                "{name:?} is not a host name; write it without scheme and port, as in \"db.example\""
-            );
-            return Err(value("allowed_hosts", reason));
-        }
-        if self.http_connections_max == 0 {
-            return Err(value("http_connections_max", "must be at least 1".to_owned()));
-        }
-        if self.etcd_progress_ms < ETCD_PROGRESS_MS_MIN {
-            let reason = format!(
-                "must be at least {ETCD_PROGRESS_MS_MIN}: every watch with progress notifications receives one in this interval"
-            );
-            return Err(value("etcd_progress_ms", reason));
-        }
         self.check_protection()?;
-        self.limits.check()?;
-        self.timing.check()
+        self.check_overrides()
     }
 }
 
-fn is_host_name(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+fn check_host_name(name: &str) -> Result<(), String> {
+    if !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
+        return Ok(());
+    }
+    Err(format!("{name:?} is not a host name; write it without scheme and port, as in \"db.example\""))
 }
 
-fn check_keyspace(key: &'static str, name: &str) -> Result<(), ConfigError> {
+/// The host and the port of an address.
+fn split_address(address: &str) -> Result<(&str, u16), String> {
+    let parts = address
+        .rsplit_once(':')
+        .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
+    parts.ok_or_else(|| format!("{address:?} is not an address; write it as host:port"))
+}
+
+fn check_keyspaces(names: &[String]) -> Result<(), String> {
+    match names.len() {
+        0 => Err("name at least one".to_owned()),
+        1..=KEYSPACES_MAX => names.iter().try_for_each(|name| check_keyspace(name)),
+        _ => Err(format!("name at most {KEYSPACES_MAX}, the limit of a cluster")),
+    }
+}
+
+fn check_keyspace(name: &str) -> Result<(), String> {
     types::contract::check_name(name).map_err(|problem| {
-        let reason =
-            format!("{name:?} is not a valid keyspace name: {}; {}", problem.message, problem.next_step);
-        value(key, reason)
+        format!("{name:?} is not a valid keyspace name: {}; {}", problem.message, problem.next_step)
     })
 }
 

@@ -6,72 +6,74 @@ use gateway::{
     ClusterPort,
     member::{names_host, reachable},
 };
-use serde::{Deserialize, Serialize};
 
-use super::{ConfigError, DoorCertificates, KEYSPACE_DEFAULT, value};
+use super::{ConfigError, DoorCertificates, KEYSPACE_DEFAULT, check_keyspace, declaration::settings, value};
 
 /// Number of databases without the setting `databases`, as in Redis.
 const DATABASES_DEFAULT: u32 = 16;
 
-/// Configuration of the Redis API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RedisDoor {
-    /// `host:port` of the Redis API.
-    pub listen: String,
-    /// `host:port` for clients of Redis Cluster. This port serves database 0, with the other settings of this table.
-    pub cluster_listen: Option<String>,
-    /// `host:port` at which clients reach this node's cluster port. Without it, the node names `cluster_listen`, with
-    /// the host of its peer address in place of `0.0.0.0`.
-    pub cluster_announce: Option<String>,
-    /// Whether the node runs without its cluster port if the port is busy, or once a `quorate dev` on this machine
-    /// needs the port for another API. `quorate dev` sets it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub cluster_optional: bool,
-    /// Whether the cluster port runs a pipeline's shards at the same time, which is much faster. Only each shard
-    /// then keeps the order of its commands.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub cluster_parallel: bool,
-    /// The master's name for clients of Sentinel, such as `mymaster`. With it, `listen` also answers as a sentinel.
-    pub sentinel: Option<String>,
-    /// `host:port` at which clients of Sentinel reach `listen`. Its default is like that of `cluster_announce`.
-    pub sentinel_announce: Option<String>,
-    /// Whether `ROLE`, `INFO` and `HELLO` call this node a replica while Sentinel names another master, for clients
-    /// that demand a single master. The node still accepts writes. The setting needs `sentinel`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub sentinel_roles: bool,
-    /// Maps each Redis database number to a keyspace. Without it, database 0 is the keyspace `default`, and the first
-    /// write to a database from 1 to 15 creates the keyspace `redis-N`.
-    pub databases: Option<BTreeMap<String, String>>,
-    /// File with the password that clients must send. Without the file, a client is accepted only if it has a
-    /// certificate, runs on this machine, or logs in as a stored user.
-    pub password_file: Option<PathBuf>,
-    /// Whether every client must log in, even without `password_file`. Local clients then also need the credential of a
-    /// stored user, and a certificate counts only if it names a stored user.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub login_required: bool,
-    /// Whether a degraded node (a node that cannot reach a majority) keeps serving Redis clients. If true, the node
-    /// serves stale reads, and accepts `SET` and `DEL` as provisional writes, which the leader may refuse later.
-    /// Clients cannot distinguish a degraded node's replies from ordinary replies.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub provisional: bool,
-    /// Whether this node accepts Lua scripts from its clients. A leader also runs the scripts that other nodes accept,
-    /// so set it to `false` on all nodes to turn scripts off.
-    #[serde(default = "enabled", skip_serializing_if = "Clone::clone")]
-    pub scripts: bool,
-    /// Whether each expiry is a granted lease, which lists of leases include. Without it, the
-    /// other APIs still see a lease for each expiry. Granted leases are slower, and their number is limited.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub expiry_leases: bool,
-    /// Whether errors in an outage begin with Redis' code `LOADING`, at which workers wait and reconnect. With
-    /// `false`, they begin with Quorate's code, such as `NO_QUORUM`.
-    #[serde(default = "enabled", skip_serializing_if = "Clone::clone")]
-    pub loading_prefix: bool,
-    /// The version of Redis that `HELLO` and `INFO` report instead of 7.0.15. It adds no commands. The client-side caches
-    /// of redis-py and Jedis demand `"7.4.0"`.
-    pub reported_version: Option<String>,
-    /// TLS of the Redis API. Without it, connections are not encrypted.
-    pub tls: Option<DoorCertificates>,
+settings! {
+    /// Configuration of the Redis API.
+    pub struct RedisDoor in "redis." {
+        /// `host:port` of the Redis API.
+        pub listen: String;
+    } with defaults {
+        /// `host:port` for clients of Redis Cluster. This port serves database 0, with the other settings of this
+        /// table.
+        pub cluster_listen: Option<String> = None;
+        /// `host:port` at which clients reach this node's cluster port. Without it, the node names `cluster_listen`,
+        /// with the host of its peer address in place of `0.0.0.0`.
+        pub cluster_announce: Option<String> = None;
+        /// Whether the node runs without its cluster port if the port is busy, or once a `quorate dev` on this machine
+        /// needs the port for another API. `quorate dev` sets it.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub cluster_optional: bool = false;
+        /// Whether the cluster port runs a pipeline's shards at the same time, which is much faster. Only each shard
+        /// then keeps the order of its commands.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub cluster_parallel: bool = false;
+        /// The master's name for clients of Sentinel, such as `mymaster`. With it, `listen` also answers as a sentinel.
+        pub sentinel: Option<String> = None;
+        /// `host:port` at which clients of Sentinel reach `listen`. Its default is like that of `cluster_announce`.
+        pub sentinel_announce: Option<String> = None;
+        /// Whether `ROLE`, `INFO` and `HELLO` call this node a replica while Sentinel names another master, for clients
+        /// that demand a single master. The node still accepts writes. The setting needs `sentinel`.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub sentinel_roles: bool = false;
+        /// Maps each Redis database number to a keyspace. Without it, database 0 is the keyspace `default`, and the
+        /// first write to a database from 1 to 15 creates the keyspace `redis-N`.
+        pub databases: Option<BTreeMap<String, String>> = None;
+        /// File with the password that clients must send. Without the file, a client is accepted only if it has a
+        /// certificate, runs on this machine, or logs in as a stored user.
+        pub password_file: Option<PathBuf> = None;
+        /// Whether every client must log in, even without `password_file`. Local clients then also need the credential
+        /// of a stored user, and a certificate counts only if it names a stored user.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub login_required: bool = false;
+        /// Whether a degraded node (a node that cannot reach a majority) keeps serving Redis clients. If true, the node
+        /// serves stale reads, and accepts `SET` and `DEL` as provisional writes, which the leader may refuse later.
+        /// Clients cannot distinguish a degraded node's replies from ordinary replies.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub provisional: bool = false;
+        /// Whether this node accepts Lua scripts from its clients. A leader also runs the scripts that other nodes
+        /// accept, so set it to `false` on all nodes to turn scripts off.
+        #[serde(skip_serializing_if = "Clone::clone")]
+        pub scripts: bool = true;
+        /// Whether each expiry is a granted lease, which lists of leases include. Without it, the other APIs still see
+        /// a lease for each expiry. Granted leases are slower, and their number is limited.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub expiry_leases: bool = false;
+        /// Whether errors in an outage begin with Redis' code `LOADING`, at which workers wait and reconnect. With
+        /// `false`, they begin with Quorate's code, such as `NO_QUORUM`.
+        #[serde(skip_serializing_if = "Clone::clone")]
+        pub loading_prefix: bool = true;
+        /// The version of Redis that `HELLO` and `INFO` report instead of 7.0.15. It adds no commands. The client-side
+        /// caches of redis-py and Jedis demand `"7.4.0"`.
+        pub reported_version: Option<String> = None,
+            check |version| version.as_deref().map_or(Ok(()), check_version);
+        /// TLS of the Redis API. Without it, connections are not encrypted.
+        pub tls: Option<DoorCertificates> = None;
+    }
 }
 
 /// The parts of an address. Redis writes IPv6 addresses without brackets.
@@ -98,43 +100,16 @@ fn announced(
         .ok_or_else(|| value(key, format!("clients cannot reach {address:?}; write HOST:PORT")))
 }
 
-fn enabled() -> bool {
-    true
+fn check_version(version: &str) -> Result<(), String> {
+    if version.split('.').map(|part| part.parse::<u8>().is_ok()).eq([true; 3]) {
+        return Ok(());
+    }
+    Err(format!("{version:?} is not three numbers, such as \"7.4.0\""))
 }
 
 impl RedisDoor {
-    /// A Redis API on this address, with the default settings.
-    pub fn new(listen: String) -> RedisDoor {
-        RedisDoor {
-            listen,
-            cluster_listen: None,
-            cluster_announce: None,
-            cluster_optional: false,
-            cluster_parallel: false,
-            sentinel: None,
-            sentinel_announce: None,
-            sentinel_roles: false,
-            databases: None,
-            password_file: None,
-            login_required: false,
-            provisional: false,
-            scripts: enabled(),
-            expiry_leases: false,
-            loading_prefix: enabled(),
-            reported_version: None,
-            tls: None,
-        }
-    }
-
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        if let Some(version) = &self.reported_version
-            && !version.split('.').map(|part| part.parse::<u8>().is_ok()).eq([true; 3])
-        {
-            return Err(value(
-                "redis.reported_version",
-                format!("{version:?} is not three numbers, such as \"7.4.0\""),
-            ));
-        }
+        self.check_keys()?;
         if self.sentinel_roles && self.sentinel.is_none() {
             return Err(value(
                 "redis.sentinel_roles",
@@ -193,12 +168,7 @@ impl RedisDoor {
             let parsed = parsed.ok_or_else(|| {
                 wrong(format!("{number:?} is not a database number; write it as in 0 = \"default\""))
             })?;
-            types::contract::check_name(name).map_err(|problem| {
-                wrong(format!(
-                    "{name:?} is not a valid keyspace name: {}; {}",
-                    problem.message, problem.next_step
-                ))
-            })?;
+            check_keyspace(name).map_err(wrong)?;
             keyspaces.insert(parsed, name.clone());
         }
         if keyspaces.is_empty() {

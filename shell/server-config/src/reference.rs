@@ -4,7 +4,6 @@
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
 use toml::{Table, Value};
-use types::{ClusterId, Limits};
 
 use super::{KafkaDoor, LimitsConfig, RedisDoor, ServerConfig, TimingConfig};
 
@@ -29,16 +28,15 @@ This page is generated from the code.
 ";
 
 /// Source files with the fields and their descriptions.
-const SOURCES: [&str; 10] = [
+const SOURCES: [&str; 9] = [
     include_str!("lib.rs"),
     include_str!("discovery.rs"),
-    include_str!("overrides.rs"),
     include_str!("redis.rs"),
     include_str!("kafka_door.rs"),
     include_str!("../../gateway/src/member.rs"),
     include_str!("../../gateway/src/tls.rs"),
     include_str!("../../oidc/src/fetch.rs"),
-    include_str!("../../../core/types/src/limits.rs"),
+    include_str!("../../../core/types/src/machine_limits.rs"),
     include_str!("../../../core/types/src/timing.rs"),
 ];
 
@@ -124,125 +122,47 @@ fn page() -> String {
 /// Default value of each key.
 fn defaults(name: &str) -> BTreeMap<String, Value> {
     let table = match name {
-        "ServerConfig" => {
-            let mut table = table(&ServerConfig::single(ClusterId([0; 16]), "".into()));
-            for required in ["cluster", "node", "data_dir"] {
-                table.remove(required);
-            }
-            table
-        }
-        "RedisDoor" => {
-            let mut table = table(&RedisDoor::new(String::new()));
-            table.remove("listen");
-            table.insert("cluster_optional".to_owned(), false.into());
-            table.insert("cluster_parallel".to_owned(), false.into());
-            table.insert("sentinel_roles".to_owned(), false.into());
-            table.insert("login_required".to_owned(), false.into());
-            table.insert("provisional".to_owned(), false.into());
-            table.insert("scripts".to_owned(), true.into());
-            table.insert("expiry_leases".to_owned(), false.into());
-            table.insert("loading_prefix".to_owned(), true.into());
-            table
-        }
+        "ServerConfig" => ServerConfig::defaults(),
+        "RedisDoor" => RedisDoor::defaults(),
         "DoorCertificates" => {
             [("client_certificates".to_owned(), Value::from("required"))].into_iter().collect()
         }
-        "KafkaDoor" => table(&KafkaDoor::default()),
-        "LimitsConfig" => table(&limits()),
-        "TimingConfig" => {
-            let repair_after_s = Some(TimingConfig::default().repair_after_s());
-            let mut all = table(&TimingConfig { repair_after_s, ..TimingConfig::default() });
-            all.extend(table(&TimingConfig::default().timing()));
-            all
-        }
+        "KafkaDoor" => KafkaDoor::defaults(),
+        "LimitsConfig" => table(&LimitsConfig::with_defaults()),
+        "TimingConfig" => table(&TimingConfig::with_defaults()),
         _ => Table::new(),
     };
     table.into_iter().collect()
-}
-
-/// The default limits. The destructuring makes a missing field a compile error.
-fn limits() -> LimitsConfig {
-    let Limits {
-        log_cache_bytes_max,
-        unapplied_bytes_max,
-        pending_requests_max,
-        overlay_bytes,
-        log_bytes_per_checkpoint,
-        segment_bytes,
-        store_cache_bytes,
-        disk_free_bytes_min,
-        history_revisions_max,
-        watchers_max,
-        stream_share_percent,
-        move_bytes_per_s,
-        scrub_bytes_per_s,
-        scrub_every_s,
-        script_cpu_ms,
-        ..
-    } = Limits::default();
-    LimitsConfig {
-        log_cache_bytes_max: Some(log_cache_bytes_max),
-        unapplied_bytes_max: Some(unapplied_bytes_max),
-        pending_requests_max: Some(pending_requests_max),
-        overlay_bytes: Some(overlay_bytes),
-        log_bytes_per_checkpoint: Some(log_bytes_per_checkpoint),
-        segment_bytes: Some(segment_bytes),
-        store_cache_bytes: Some(store_cache_bytes),
-        disk_free_bytes_min: Some(disk_free_bytes_min),
-        idempotency_keys_max: None,
-        history_revisions_max: Some(history_revisions_max),
-        watchers_max: Some(watchers_max),
-        stream_share_percent: Some(stream_share_percent),
-        move_bytes_per_s: Some(move_bytes_per_s),
-        scrub_bytes_per_s: Some(scrub_bytes_per_s),
-        scrub_every_s: Some(scrub_every_s),
-        script_cpu_ms: Some(script_cpu_ms),
-        memory_reserve_bytes: Some(LimitsConfig::default().memory_reserve_bytes()),
-        lanes: None,
-    }
 }
 
 fn table(value: &impl serde::Serialize) -> Table {
     Table::try_from(value).expect("a configuration is a table")
 }
 
-/// The fields of a type with their comments. A comment that refers to a field of another type is replaced by that
-/// field's comment.
+/// The keys of a type with their comments. A table of overrides begins with the keys of the struct that it overrides.
 fn fields(name: &str) -> Vec<Field> {
-    let start = format!("pub struct {name} {{");
-    let source = SOURCES
-        .into_iter()
-        .find(|source| source.contains(&start))
-        .expect("the type is in one of the sources");
-    let body = source.split(&start).nth(1).and_then(|rest| rest.split("\n}").next()).expect("it has an end");
-    let (mut fields, mut about, mut skipped) = (Vec::new(), String::new(), false);
+    let start = format!("pub struct {name} ");
+    let rest =
+        SOURCES.into_iter().find_map(|source| source.split(&start).nth(1)).expect("a source has the type");
+    let body = rest
+        .split("\n}")
+        .next()
+        .and_then(|body| body.split("} without keys {").next())
+        .expect("it has an end");
+    let overridden = name.strip_suffix("Config").filter(|base| *base != "Server");
+    let (mut fields, mut about) = (overridden.map(fields).unwrap_or_default(), String::new());
     for line in body.lines().map(str::trim) {
         if let Some(text) = line.strip_prefix("/// ") {
             about += if about.is_empty() { "" } else { " " };
             about += text;
-        } else if line == "#[serde(skip)]" {
-            skipped = true;
         } else if let Some((key, kind)) = line.strip_prefix("pub ").and_then(|line| line.split_once(": ")) {
-            let about = std::mem::take(&mut about);
-            if std::mem::take(&mut skipped) {
-                continue;
-            }
-            let about = described(&about);
             fields.push(Field {
                 name: key.to_owned(),
-                about,
-                optional: kind.starts_with("Option<") || kind.starts_with("Vec<"),
+                about: std::mem::take(&mut about).replace("[`", "`").replace("`]", "`"),
+                optional: overridden.is_some() || kind.starts_with("Option<") || kind.starts_with("Vec<"),
             });
         }
     }
     assert!(fields.iter().all(|field| !field.about.is_empty()), "{name} has a field without a comment");
     fields
-}
-
-fn described(about: &str) -> String {
-    let referred = about.strip_prefix("See [`").and_then(|rest| rest.strip_suffix("`]."));
-    match referred.and_then(|path| path.split_once("::")) {
-        Some((of, key)) => fields(of).into_iter().find(|field| field.name == key).expect("it is there").about,
-        None => about.replace("[`", "`").replace("`]", "`"),
-    }
 }

@@ -59,9 +59,9 @@ fn a_cluster_of_three_is_read_in_full() {
     let config = ServerConfig::from_toml(THREE).unwrap();
     assert_eq!(config.member_ids(), [NodeId(0), NodeId(1), NodeId(2)]);
     assert_eq!(config.peer_listen_address(), Some("b:7501"));
-    assert_eq!(config.limits.limits().pending_requests_max, 7);
-    assert_eq!(config.limits.limits().overlay_bytes, types::Limits::default().overlay_bytes);
-    assert_eq!(config.timing.timing().tick_ms, 5);
+    assert_eq!(config.node_limits().pending_requests_max, 7);
+    assert_eq!(config.node_limits().overlay_bytes, types::Limits::default().overlay_bytes);
+    assert_eq!(config.timing.over_defaults().tick_ms, 5);
     let text = toml::to_string(&config).unwrap();
     assert_eq!(ServerConfig::from_toml(&text).unwrap(), config);
 }
@@ -70,35 +70,9 @@ fn a_cluster_of_three_is_read_in_full() {
 fn every_key_that_can_be_written_can_be_read() {
     let mut config = ServerConfig::from_toml(THREE).unwrap();
     config.peer_listen = Some("0.0.0.0:7501".into());
-    let limits = config.limits.limits();
-    config.limits = LimitsConfig {
-        log_cache_bytes_max: Some(limits.log_cache_bytes_max),
-        unapplied_bytes_max: Some(limits.unapplied_bytes_max),
-        pending_requests_max: Some(limits.pending_requests_max),
-        overlay_bytes: Some(limits.overlay_bytes),
-        log_bytes_per_checkpoint: Some(limits.log_bytes_per_checkpoint),
-        segment_bytes: Some(limits.segment_bytes),
-        store_cache_bytes: Some(limits.store_cache_bytes),
-        disk_free_bytes_min: Some(limits.disk_free_bytes_min),
-        idempotency_keys_max: Some(limits.idempotency_keys_max),
-        history_revisions_max: Some(limits.history_revisions_max),
-        watchers_max: Some(limits.watchers_max),
-        stream_share_percent: Some(limits.stream_share_percent),
-        move_bytes_per_s: Some(limits.move_bytes_per_s),
-        scrub_bytes_per_s: Some(limits.scrub_bytes_per_s),
-        scrub_every_s: Some(limits.scrub_every_s),
-        script_cpu_ms: Some(limits.script_cpu_ms),
-        memory_reserve_bytes: Some(1),
-        lanes: Some(1),
-    };
-    let timing = config.timing.timing();
-    config.timing = TimingConfig {
-        tick_ms: Some(timing.tick_ms),
-        heartbeat_ticks: Some(timing.heartbeat_ticks),
-        election_ticks: Some(timing.election_ticks),
-        no_quorum_after_ms: Some(timing.no_quorum_after_ms),
-        repair_after_s: Some(node::api::REPAIR_AFTER_S),
-    };
+    config.limits =
+        LimitsConfig { idempotency_keys_max: Some(5), lanes: Some(1), ..LimitsConfig::with_defaults() };
+    config.timing = TimingConfig::with_defaults();
     let text = toml::to_string(&config).unwrap();
     assert_eq!(ServerConfig::from_toml(&text).unwrap(), config);
 }

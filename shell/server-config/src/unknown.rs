@@ -1,116 +1,65 @@
 //! Errors for unknown keys, which name the nearest known one.
 
+use serde::de::{self, DeserializeOwned, Deserializer, Visitor};
 use toml::{Table, Value};
 
-use super::ConfigError;
+use super::{
+    ConfigError, Discovery, DoorCertificates, KafkaDoor, KubernetesKeys, LimitsConfig, Member, RedisDoor,
+    ServerConfig, TimingConfig, TlsFiles,
+};
 
 /// Minimum similarity (0 to 1, Jaro-Winkler) of a name to be suggested.
 const ALIKE_MIN: f64 = 0.7;
 
-const SERVER: &[&str] = &[
-    "cluster",
-    "node",
-    "data_dir",
-    "http",
-    "http_tls",
-    "http_tokens_file",
-    "root_password_file",
-    "allowed_hosts",
-    "console",
-    "http_connections_max",
-    "etcd",
-    "etcd_keyspace",
-    "etcd_tls",
-    "etcd_progress_ms",
-    "etcd_member_changes",
-    "redis",
-    "kafka",
-    "kubernetes_keys",
-    "peer_listen",
-    "compress",
-    "slow_request_ms",
-    "keyspaces",
-    "members",
-    "join",
-    "join_token_file",
-    "discovery",
-    "tls",
-    "limits",
-    "timing",
-];
-const MEMBER: &[&str] = &["node", "peer", "http", "etcd", "kafka", "zone"];
-const DISCOVERY: &[&str] = &["founders", "peer", "http", "etcd", "kafka", "zone_variable"];
-const KUBERNETES_KEYS: &[&str] = &["issuer", "url", "authority", "token_file"];
-const TLS: &[&str] = &["authority", "certificate", "key"];
-const DOOR_TLS: &[&str] = &["certificate", "key", "client_authority", "client_certificates"];
-const REDIS: &[&str] = &[
-    "listen",
-    "cluster_listen",
-    "cluster_announce",
-    "cluster_optional",
-    "cluster_parallel",
-    "sentinel",
-    "sentinel_announce",
-    "sentinel_roles",
-    "databases",
-    "password_file",
-    "login_required",
-    "provisional",
-    "scripts",
-    "expiry_leases",
-    "loading_prefix",
-    "reported_version",
-    "tls",
-];
-const KAFKA: &[&str] = &[
-    "listen",
-    "keyspace",
-    "auto_create_topics",
-    "default_partitions",
-    "initial_rebalance_delay_ms",
-    "transaction_max_timeout_ms",
-    "sasl",
-    "allow_anonymous",
-    "tls",
-];
-const LIMITS: &[&str] = &[
-    "log_cache_bytes_max",
-    "unapplied_bytes_max",
-    "pending_requests_max",
-    "overlay_bytes",
-    "log_bytes_per_checkpoint",
-    "segment_bytes",
-    "store_cache_bytes",
-    "disk_free_bytes_min",
-    "idempotency_keys_max",
-    "history_revisions_max",
-    "watchers_max",
-    "stream_share_percent",
-    "move_bytes_per_s",
-    "scrub_bytes_per_s",
-    "scrub_every_s",
-    "script_cpu_ms",
-    "memory_reserve_bytes",
-    "lanes",
-];
-const TIMING: &[&str] =
-    &["tick_ms", "heartbeat_ticks", "election_ticks", "no_quorum_after_ms", "repair_after_s"];
+/// Stands in for a table, and only notes the keys that its reader expects.
+struct KeyProbe<'a>(&'a mut &'static [&'static str]);
+
+impl<'de> Deserializer<'de> for KeyProbe<'_> {
+    type Error = de::value::Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+        Err(de::Error::custom("the probe has no value"))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        keys: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Self::Error> {
+        *self.0 = keys;
+        self.deserialize_any(visitor)
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+    }
+}
+
+/// The keys of a table, in the order of their declaration.
+fn keys_of<T: DeserializeOwned>() -> &'static [&'static str] {
+    let mut keys: &[&str] = &[];
+    drop(T::deserialize(KeyProbe(&mut keys)));
+    assert!(!keys.is_empty(), "a table is read as a struct");
+    keys
+}
 
 /// Rejects the first unknown key.
 pub(crate) fn check(table: &Table) -> Result<(), ConfigError> {
-    check_keys("", table, SERVER)?;
+    check_keys("", table, keys_of::<ServerConfig>())?;
     let tables: [(&[&str], _); 11] = [
-        (&["discovery"], DISCOVERY),
-        (&["tls"], TLS),
-        (&["http_tls"], DOOR_TLS),
-        (&["etcd_tls"], DOOR_TLS),
-        (&["redis"], REDIS),
-        (&["redis", "tls"], DOOR_TLS),
-        (&["kafka"], KAFKA),
-        (&["kafka", "tls"], DOOR_TLS),
-        (&["kubernetes_keys"], KUBERNETES_KEYS),
-        (&["limits"], LIMITS),
-        (&["timing"], TIMING),
+        (&["discovery"], keys_of::<Discovery>()),
+        (&["tls"], keys_of::<TlsFiles>()),
+        (&["http_tls"], keys_of::<DoorCertificates>()),
+        (&["etcd_tls"], keys_of::<DoorCertificates>()),
+        (&["redis"], keys_of::<RedisDoor>()),
+        (&["redis", "tls"], keys_of::<DoorCertificates>()),
+        (&["kafka"], keys_of::<KafkaDoor>()),
+        (&["kafka", "tls"], keys_of::<DoorCertificates>()),
+        (&["kubernetes_keys"], keys_of::<KubernetesKeys>()),
+        (&["limits"], keys_of::<LimitsConfig>()),
+        (&["timing"], keys_of::<TimingConfig>()),
     ];
     for (path, known) in tables {
         if let Some(inner) = path.iter().try_fold(table, |table, name| table.get(*name)?.as_table()) {
@@ -119,7 +68,7 @@ pub(crate) fn check(table: &Table) -> Result<(), ConfigError> {
     }
     if let Some(Value::Array(members)) = table.get("members") {
         for member in members.iter().filter_map(Value::as_table) {
-            check_keys("members.", member, MEMBER)?;
+            check_keys("members.", member, keys_of::<Member>())?;
         }
     }
     Ok(())

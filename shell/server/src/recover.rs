@@ -56,10 +56,10 @@ fn open(
     if let Some(own) = recorded.as_ref().filter(|_| !has_changed && !config.joins()) {
         check_members(&own.members, &config.member_ids()).map_err(disk_error)?;
     }
-    let limits = config.limits.limits();
+    let limits = config.node_limits();
     let options = WalOptions::new(
         limits.segment_bytes,
-        config.limits.entry_reserve_bytes(),
+        config.entry_reserve_bytes(),
         getrandom::u64().map_err(ServerError::Entropy)?,
     );
     let (wal, recovered) = Wal::open(files.clone(), &identity, options)
@@ -91,13 +91,13 @@ fn open(
     let mut node_config = NodeConfig::new(identity.cluster, identity.node, roster.founders().to_vec(), seed);
     node_config.replica = roster.replica();
     node_config.keyspaces.clone_from(&config.keyspaces);
-    node_config.timing = config.timing.timing();
+    node_config.timing = config.timing.over_defaults();
     node_config.repair_after_s = config.timing.repair_after_s();
     let zones =
         config.members.iter().filter_map(|member| Some((types::NodeId(member.node), member.zone.clone()?)));
     node_config.zones = zones.collect();
     node_config.limits = limits;
-    node_config.lanes = config.limits.lanes();
+    node_config.lanes = config.lanes();
     let job_cpu_ms = node_config.limits.script_cpu_ms;
     node_config.scripts = Some(node::ScriptsFactory::new(move |cpu_ms| {
         // A trial delays its lane's heartbeats. On a starved machine, its CPU time could outlast an election timeout

@@ -50,7 +50,7 @@ impl Apis {
         config.allowed_hosts = Some(self.allowed_hosts.clone());
         config.etcd = Some(ports.etcd(node).to_string());
         config.etcd_member_changes = true;
-        let mut redis = RedisDoor::new(ports.redis(node).to_string());
+        let mut redis = RedisDoor::with_defaults(ports.redis(node).to_string());
         if !self.redis_databases.is_empty() {
             // Database 0 keeps its default unless a flag names it.
             let all =

@@ -60,7 +60,7 @@ impl Machine {
             lanes: 1,
             newest_version: versions::NEWEST,
             finalize_after_s: versions::FINALIZE_AFTER_S,
-            repair_after_s: node::api::REPAIR_AFTER_S,
+            repair_after_s: types::timing::REPAIR_AFTER_S,
             zones: BTreeMap::new(),
             seed: node.0,
             scripts: None,

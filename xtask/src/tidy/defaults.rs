@@ -6,7 +6,7 @@ use super::SourceFile;
 
 const CLIENTS: &str = "docs/reference/client-settings.md";
 const SIZING: &str = "docs/reference/resources.md";
-const LIMITS: &str = "core/types/src/limits.rs";
+const LIMITS: &str = "core/types/src/machine_limits.rs";
 
 /// A part of a source file with default values, and the page that lists them.
 struct Source {
@@ -51,7 +51,7 @@ const SOURCES: [Source; 12] = [
     Source {
         page: SIZING,
         path: LIMITS,
-        between: ("fn default() -> Self {", "\n    }"),
+        between: ("pub struct Limits {", "\n    }"),
         prefix: "limits.",
         all: false,
     },
@@ -68,7 +68,7 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
             continue;
         };
         let rows = text(page).unwrap_or_default();
-        for (field, default) in fields.split([',', '\n']).filter_map(default) {
+        for (field, default) in fields.split([',', ';', '\n']).filter_map(default) {
             let name = format!("`{prefix}{field}`");
             match row(rows, &name) {
                 Some(stated) if stated != default => {
@@ -88,11 +88,11 @@ fn row<'a>(page: &'a str, first: &str) -> Option<&'a str> {
     page.lines().find_map(|line| line.strip_prefix(&start)?.split(" |").next())
 }
 
-/// Parses `name: value` in Rust, or `name: type = value` in Python. Returns the value in the form of the pages.
+/// Parses `name: value` or `name: type = value`. Returns the value in the form of the pages.
 fn default(part: &str) -> Option<(&str, String)> {
     // If a structure is on one line, its name precedes the first field.
     let part = part.rsplit("{ ").next()?.trim_end_matches('}').trim();
-    let (name, value) = part.split_once(": ")?;
+    let (name, value) = part.trim_start_matches("pub ").split_once(": ")?;
     let value = value.split_once(" = ").map_or(value, |(_, value)| value);
     Some((name, shown(name, value)?))
 }

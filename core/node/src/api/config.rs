@@ -2,12 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use types::{ClusterId, Limits, NodeId, Now, Replica, ReplicaId, Timing};
+use types::{ClusterId, Limits, NodeId, Now, Replica, ReplicaId, Timing, timing::REPAIR_AFTER_S};
 
 use super::redis::ScriptsFactory;
-
-/// Default of [`NodeConfig::repair_after_s`]. A reboot takes less time, and so moves no data.
-pub const REPAIR_AFTER_S: u64 = 600;
 
 /// Identity, limits and timing of a node.
 #[derive(Clone, Debug)]

@@ -39,7 +39,7 @@ use wire::PeerMessage;
 
 pub use self::{
     blocks::BlockResponse,
-    config::{NodeConfig, REPAIR_AFTER_S},
+    config::NodeConfig,
     failure::failure_code,
     fatal::Fatal,
     options::{CLIENT_BYTES_MAX, Options, Pause},

@@ -245,7 +245,7 @@ impl Cluster {
             lanes: if self.lanes.is_some() { LANES } else { 1 },
             newest_version: self.knows.get(&id).copied().unwrap_or(versions::NEWEST),
             finalize_after_s: self.finalize_after_s,
-            repair_after_s: node::api::REPAIR_AFTER_S,
+            repair_after_s: types::timing::REPAIR_AFTER_S,
             zones: BTreeMap::new(),
             seed: 1_000 * self.boots + id.0,
             scripts: Some(node::ScriptsFactory::new(|_| Box::new(programs::SlowScripts::default()))),

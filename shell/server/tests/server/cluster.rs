@@ -53,7 +53,7 @@ pub fn configs(directory: &Path) -> Vec<ServerConfig> {
             config.node = node;
             config.members = members.clone();
             config.compress = Some(true);
-            config.redis = Some(RedisDoor::new("127.0.0.1:0".to_owned()));
+            config.redis = Some(RedisDoor::with_defaults("127.0.0.1:0".to_owned()));
             config.tls =
                 Some(TlsFiles { authority: files.authority, certificate: files.certificate, key: files.key });
             config

@@ -20,7 +20,7 @@ pub(crate) struct Door {
 
 impl Door {
     pub(crate) async fn open(password: Option<&str>) -> Door {
-        Door::open_with(RedisDoor::new("127.0.0.1:0".to_owned()), password).await
+        Door::open_with(RedisDoor::with_defaults("127.0.0.1:0".to_owned()), password).await
     }
 
     async fn open_with(mut redis: RedisDoor, password: Option<&str>) -> Door {
@@ -136,9 +136,11 @@ async fn concurrent_writers_of_one_hash_share_entries_and_keep_their_protocols()
 #[tokio::test]
 async fn an_expiry_is_a_lease_only_on_request() {
     for expiry_leases in [false, true] {
-        let door =
-            Door::open_with(RedisDoor { expiry_leases, ..RedisDoor::new("127.0.0.1:0".to_owned()) }, None)
-                .await;
+        let door = Door::open_with(
+            RedisDoor { expiry_leases, ..RedisDoor::with_defaults("127.0.0.1:0".to_owned()) },
+            None,
+        )
+        .await;
         let commands = "RPUSH q 1\r\nEXPIRE q 900\r\nLPUSH q 0\r\nSET a 1 EX 900\r\nINCR a\r\nGETEX q EX 5\r\n\
                         MULTI\r\nSADD b 1\r\nEXPIRE b 900\r\nEXEC\r\nLLEN q\r\nQUIT\r\n";
         let wrong = "-WRONGTYPE Operation against a key holding the wrong kind of value";

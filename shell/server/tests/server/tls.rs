@@ -88,7 +88,7 @@ async fn redis_clients_come_over_tls_too() {
     let directory = tempfile::tempdir().unwrap();
     let (authority, clients) = (Authority::new(), Authority::new());
     let mut config = config(&directory.path().join("data"));
-    let mut redis = RedisDoor::new("127.0.0.1:0".to_owned());
+    let mut redis = RedisDoor::with_defaults("127.0.0.1:0".to_owned());
     redis.tls = Some(door(directory.path(), &authority, Some((&clients, ClientCertificates::Required))));
     config.redis = Some(redis);
     let node = start(config).await.unwrap();

@@ -100,7 +100,7 @@ pub async fn start(
         config.node = node as u64;
         config.http = http[node].to_string();
         config.etcd = has_etcd.then(|| second[node].to_string());
-        config.redis = wanted.redis.then(|| RedisDoor::new(second[node].to_string()));
+        config.redis = wanted.redis.then(|| RedisDoor::with_defaults(second[node].to_string()));
         config.peer_listen = Some(peers[node].to_string());
         config.limits.segment_bytes = Some(SEGMENT_BYTES);
         config.limits.log_cache_bytes_max = Some(LOG_CACHE_BYTES);

@@ -55,7 +55,7 @@ impl World {
             repair_after_s: self
                 .plan
                 .placement
-                .map_or(node::api::REPAIR_AFTER_S, |placement| placement.repair_after_s),
+                .map_or(types::timing::REPAIR_AFTER_S, |placement| placement.repair_after_s),
             zones: self
                 .plan
                 .founders()
