@@ -26,7 +26,7 @@ use crate::{
     args::{Alter, Apply, Create, DeleteKeyspace, KeyspaceCommand, NamedKeyspace},
     client::Call,
     failure::{Exit, Failure, note},
-    output::{say, say_result, with_fields},
+    output::{say, say_result, tell, with_fields},
     placer,
 };
 
@@ -168,9 +168,6 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
         );
     }
     let client = args.connection.client()?;
-    if given["ack"] == "all" && !args.force {
-        check_all_can_acknowledge(&client, &args.name).await?;
-    }
     let found = change(client.keyspace(&args.name).alter(&given), args.if_version).await?;
     if json {
         say!("{}", found.json());
@@ -187,29 +184,27 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
             changes.join(", ")
         );
     }
+    if given["ack"] == "all" {
+        warn_of_silent_replicas(&client, &args.name).await;
+    }
     Ok(())
 }
 
-/// Refuses a change to `ack = all` after which every write would wait for a silent replica.
-async fn check_all_can_acknowledge(client: &quorate::Client, name: &str) -> Result<(), Failure> {
-    // A user may have the right to alter but not to see the replicas. The change itself reports any outage.
-    let Ok(listed) = client.nodes_in_detail(true).read(Read::Eventual).await else { return Ok(()) };
+/// Warns if every write with `ack = all` now waits for a silent replica. Operators may choose that, so it is not refused.
+async fn warn_of_silent_replicas(client: &quorate::Client, name: &str) {
+    // A user may have the right to alter but not to see the replicas.
+    let Ok(listed) = client.nodes_in_detail(true).read(Read::Eventual).await else { return };
     let shards = Vec::from_iter(listed.shards.iter().filter(|shard| shard.keyspace == name));
     let silent = listed.cluster.nodes.iter().filter(|node| !node.reachable).map(|node| node.node);
     let silent =
         Vec::from_iter(silent.filter(|node| shards.iter().any(|shard| shard.current.contains(node))));
-    let has_all = async || {
-        let found = client.keyspace(name).describe().read(Read::Eventual).await;
-        found.is_ok_and(|found| found.keyspace.contract.ack.as_deref() == Some("all"))
-    };
-    if silent.is_empty() || has_all().await {
-        return Ok(());
+    if !silent.is_empty() {
+        tell!(
+            "warning: with ack = all, the writes of keyspace {name} wait for the silent {}",
+            words::nodes(&silent)
+        );
+        tell!("  next: repair the nodes, which `quorate status` shows, or use --ack quorum");
     }
-    let nodes = words::nodes(&silent);
-    let message = format!(
-        "nothing was changed: with ack = all, the writes of keyspace {name} would wait for the silent {nodes}"
-    );
-    Err(Failure::error(message).next("repair the nodes first, which `quorate status` shows, or pass --force"))
 }
 
 async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {

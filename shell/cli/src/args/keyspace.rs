@@ -85,9 +85,6 @@ pub struct Alter {
     /// Unset a field, such as quota-bytes, even if another option sets it; may be repeated
     #[arg(long, value_name = "FIELD")]
     pub unset: Vec<String>,
-    /// Set --ack all although a replica is down, so that no write is acknowledged until it returns
-    #[arg(long)]
-    pub force: bool,
     /// The changed fields.
     #[command(flatten)]
     pub fields: Fields,
