@@ -73,8 +73,13 @@ async fn with_running_nodes(args: &RecoverRun, json: bool) -> Result<(), Failure
                     return Err(Failure::usage(format!("{failure} yet, but the survivors are closed"))
                         .next(format!("{step}; --cancel opens them without a recovery")));
                 }
-                if !json && accepted.is_none() {
-                    print_risks(&plan);
+                match (json, &accepted) {
+                    (false, None) => print_risks(&plan),
+                    // Standard output keeps its one document, which follows the promotion.
+                    (true, None) if plan.is_promotion => {
+                        tell!("{}", json!({"event": "promoting", "kept_time_ms": plan.kept_time_ms}))
+                    }
+                    _ => {}
                 }
                 (next, accepted) = (RecoveryOrder::Accept { id, even_if_connected }, Some(plan));
             }

@@ -38,7 +38,9 @@ function budget({ state, says, failures_tolerated: spare, keyspaces }) {
 const STANDBY_LAG_MS_MAX = 10_000;
 
 /** @param {any} standby @returns {Answer} */
-function copy({ time_ms: timeMs, lag_ms: lagMs, slowest, partial, from_standby: isJudged, uncopied, switching }) {
+function copy(standby) {
+  const { time_ms: timeMs, lag_ms: lagMs, slowest, partial, from_standby: isJudged, uncopied, switching } = standby;
+  const { nodes, nodes_needed: needed, joining = [] } = standby;
   const lags = lagMs > STANDBY_LAG_MS_MAX;
   const names = (/** @type {string[]} */ all) => (all.length > 3 ? plural(all.length, 'keyspace') : list(all));
   const whole = isJudged
@@ -49,6 +51,8 @@ function copy({ time_ms: timeMs, lag_ms: lagMs, slowest, partial, from_standby: 
     timeMs == null
       ? 'A promotion could lose any write.'
       : `It has every write from before ${time(timeMs)}, ${transactions}.`,
+    timeMs != null && needed > 1 && `That time needs ${needed} of the ${nodes.length} standby nodes.`,
+    joining.length > 0 && `It waits for the first copy of ${plural(joining.length, 'node')}.`,
     lags && slowest && `The slowest keyspace is ${slowest}.`,
     uncopied.length > 0 && `It has no copy of ${names(uncopied)} (Paxos or leaderless).`,
     switching && 'A switch is under way.',
