@@ -130,12 +130,15 @@ class Client:
         self.deliveries = [self.site.poll(f"worker-{number}") for number in range(PARTITIONS)]
         assert [len(delivery["records"]) for delivery in self.deliveries] == [2] * PARTITIONS, self.deliveries
 
-    def check(self, cluster: Cluster, node: int, jumps: bool) -> None:
+    def check(self, cluster: Cluster, node: int, jumps: bool, new_shards: int = 0) -> None:
         site = Site(cluster, node, self.site.keyspace)
         site.wait_served()
         self.kept.check(site, True, jumps)
         self.lost.check(site, False, jumps)
         assert not (shared := self.lost_leases & site.grant_leases()), f"two clients have the leases {shared}"
+        if new_shards:
+            cluster.cli("keyspace", "reshard", site.keyspace, f"--shards={new_shards}", "--force", at=[node])
+            site.wait_served()
         self.check_deliveries(site)
 
     def check_deliveries(self, site: Site) -> None:
@@ -150,7 +153,9 @@ class Client:
         assert site.count("billed") == 2 * PARTITIONS, f"{site.count('billed')} orders are billed"
 
 
-def lose_nodes(cluster: RegionCluster, clients: list[Client], lost: Sequence[int], survivors: Sequence[int]) -> str:
+def lose_nodes(
+    cluster: RegionCluster, clients: list[Client], lost: Sequence[int], survivors: Sequence[int], new_shards: int = 0
+) -> str:
     cluster.links.split(survivors)
     for client in clients:
         client.site.wait_served()
@@ -161,7 +166,7 @@ def lose_nodes(cluster: RegionCluster, clients: list[Client], lost: Sequence[int
     assert ran.returncode == 0, ran
     cluster.wait_ready(survivors, CHANGE_S)
     for client in clients:
-        client.check(cluster, survivors[-1], True)
+        client.check(cluster, survivors[-1], True, new_shards)
     return "kept holdings are right, and lost holdings are refused"
 
 
@@ -174,12 +179,13 @@ def promotion(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def recovery(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """A reshard lies between the recovery and the commits of the deliveries."""
     with RegionCluster(options.binary, folder, lambda _one, _other: 0) as cluster:
         clients = [Client(cluster, keyspace) for keyspace in KEYSPACES]
         for keyspace in KEYSPACES:
             # The survivor has applied each entry that its strong list reflects.
             Site(cluster, EAST[2], keyspace).must("GET", "keys")
-        return lose_nodes(cluster, clients, EAST[:2], EAST[2:])
+        return lose_nodes(cluster, clients, EAST[:2], EAST[2:], new_shards=2)
 
 
 def restore(options: argparse.Namespace, folder: str, _dice: Random) -> str:

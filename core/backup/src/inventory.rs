@@ -152,12 +152,11 @@ fn of_stream(row: StreamRow) -> Treatment {
     use StreamRow::*;
     match row {
         Head | Stream | Partition | Segment | Block | Delayed | Defaults => BackedUp,
-        Producer | Sequence | Aborted | Group | Progress => BackedUp,
+        Producer | Sequence | Aborted | Group | Progress | Skipped => BackedUp,
         Epoch | Name | Timer | Transactional | Shard | Spread | Uncopied | Start => Rebuilt,
         Consumed | End => Rebuilt,
         Guest | Hosts => OfOldCluster("open transactions are aborted"),
         Restore | Hidden | HiddenPartition | HiddenDelayed => OfOldCluster("its restore was not finished"),
-        Skipped => OfOldCluster("restored streams have new IDs, which fence earlier deliveries"),
         Membership => OfOldCluster("consumers join their groups again"),
         Journal => OfOldCluster("only copies of the old list of streams need its changes"),
         Deleted | LastShards => OfOldCluster("the backup lacks the deleted streams"),

@@ -73,6 +73,24 @@ pub struct PartitionRecord {
     /// The open transactions, by first offset.
     #[prost(message, repeated, tag = "7")]
     pub open: Vec<OpenTransaction>,
+    /// The offsets that recoveries have skipped, in order. A reader may ignore them, since a restore fences all
+    /// deliveries. A reshard needs them.
+    #[prost(message, repeated, tag = "8")]
+    pub gaps: Vec<GapRecord>,
+}
+
+/// The offsets that one recovery has skipped.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct GapRecord {
+    /// The first skipped offset.
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    /// The last skipped offset.
+    #[prost(uint64, tag = "2")]
+    pub end: u64,
+    /// Offset of the recovery's marker.
+    #[prost(uint64, tag = "3")]
+    pub marker: u64,
 }
 
 /// The part of an open transaction in one partition.

@@ -121,6 +121,11 @@ impl Command {
     /// The first cluster version whose releases can all carry out the command.
     pub fn cluster_version(&self) -> u32 {
         match &self.change {
+            Change::Restore { step: crate::RestoreStep::Partitions(records), .. }
+                if records.iter().any(|record| !record.gaps.is_empty()) =>
+            {
+                Feature::RecoveryGaps.since()
+            }
             Change::Produce { .. } | Change::Rewrite { .. } if encoded_bytes(self) > COMMAND_BYTES_MAX => {
                 Feature::FourthStreamRules.since()
             }

@@ -246,6 +246,11 @@ impl<'a> Target<'a> {
         self.node.cluster_version().has(Feature::Reshard)
     }
 
+    /// Whether all nodes know the gaps of recoveries.
+    pub(crate) fn has_gaps(&self) -> bool {
+        self.node.cluster_version().has(Feature::RecoveryGaps)
+    }
+
     /// The time limit of the next request.
     pub fn time_left(&self) -> Duration {
         self.deadline.saturating_sub(self.node.now()).max(Duration::from_millis(1))

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use backup::{
     Kind, RECORDS_MAX, Section, SectionBuilder,
     stream_records::{
-        self as records, AbortedRecord, DIGEST_BYTES, DelayedRecord, DeliveryCount, GroupRecord,
+        self as records, AbortedRecord, DIGEST_BYTES, DelayedRecord, DeliveryCount, GapRecord, GroupRecord,
         OffsetRecord, OpenTransaction, PartitionRecord, ProducerEpoch, ProducerRecord, RecentBatch,
         SegmentBlock, SequenceRecord, StreamCounters, UsedStream,
     },
@@ -184,6 +184,11 @@ impl Source<'_> {
             };
             open.push(OpenTransaction { producer, epoch: epoch.into(), first });
         }
+        let mut gaps = Vec::new();
+        self.rows.scan(key::gap(log.place, 0).onwards(2), |_, gap| {
+            gaps.push(GapRecord { start: gap.start, end: gap.end, marker: gap.marker });
+            true
+        })?;
         let Log { place: (_, partition), start, end, records_end, .. } = *log;
         out.push(&PartitionRecord {
             stream: name.to_owned(),
@@ -193,6 +198,7 @@ impl Source<'_> {
             records_end,
             segments,
             open,
+            gaps,
         })
     }
 

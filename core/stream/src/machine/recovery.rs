@@ -175,7 +175,10 @@ impl<'a> Machine<'a> {
                 }
                 let mut log = self.rows.log((stream.id, partition))?;
                 if let Some(&start) = gaps.starts.get(&log.place).filter(|_| gaps.is_recorded) {
-                    self.rows.put(key::gap(log.place, log.end), &Gap { start, end: start + gaps.by - 1 });
+                    self.rows.put(
+                        key::gap(log.place, log.end),
+                        &Gap { start, end: start + gaps.by - 1, marker: log.end },
+                    );
                 }
                 self.close_segment(&mut log);
                 self.review_in(&mut log, 0);

@@ -343,11 +343,12 @@ impl Value for BlockRow {
     }
 }
 
-/// The offsets that one recovery has skipped. Moved records follow them, and then the marker whose offset is in the key.
+/// The offsets that one recovery has skipped. Moved records follow them, and then the marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     pub start: u64,
     pub end: u64,
+    pub marker: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

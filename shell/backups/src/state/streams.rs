@@ -67,6 +67,10 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
                     restore_stream(target, &stream, false).await?;
                 }
             }
+            RestoreStep::Partitions(mut records) if !target.has_gaps() => {
+                records.iter_mut().for_each(|record| record.gaps.clear());
+                apply(target, RestoreStep::Partitions(records)).await??;
+            }
             RestoreStep::Producers(mut records) => {
                 transactions::interrupt(target, &mut records).await?;
                 apply(target, RestoreStep::Producers(records)).await??;

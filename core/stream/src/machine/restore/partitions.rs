@@ -1,7 +1,7 @@
 //! The restore of partitions with their segments, aborted transactions and delayed records.
 
 use backup::stream_records::{
-    self as records, AbortedRecord, DelayedRecord, OpenTransaction, PartitionRecord,
+    self as records, AbortedRecord, DelayedRecord, GapRecord, OpenTransaction, PartitionRecord,
 };
 use storage::segments::{Block, SegmentChange};
 
@@ -17,8 +17,8 @@ use crate::{
         require,
         rows::Rows,
         schema::{
-            AbortedTxn, BlockRow, DelayedBatch, HiddenPartition, HiddenStream, LAST_BLOCK, Log, RestorePhase,
-            RestoreRow, Segment, Span, key,
+            AbortedTxn, BlockRow, DelayedBatch, Gap, HiddenPartition, HiddenStream, LAST_BLOCK, Log,
+            RestorePhase, RestoreRow, Segment, Span, key,
         },
         within,
     },
@@ -55,7 +55,7 @@ impl Rows<'_> {
 
 impl Machine<'_> {
     pub(super) fn restore_partition(&mut self, record: PartitionRecord) -> Step {
-        let PartitionRecord { stream, partition, start, end, records_end, segments, open } = record;
+        let PartitionRecord { stream, partition, start, end, records_end, segments, open, gaps } = record;
         let (mut hidden, Log { place, .. }) = self.rows.hidden_log(&stream, partition)?;
         if self.rows.get(&key::hidden_partition(place))?.is_some() {
             return Ok(());
@@ -76,6 +76,11 @@ impl Machine<'_> {
             Ok((Producer { id, epoch: i16::try_from(epoch).map_err(Refusal::inconsistent)? }, first))
         };
         let open = open.into_iter().map(transaction).collect::<Step<_>>()?;
+        let is_within = |gap: &GapRecord| gap.start <= gap.end && gap.end <= gap.marker && gap.marker < end;
+        check(gaps.iter().all(is_within), "a recovery's gap is outside its partition")?;
+        for GapRecord { start, end, marker } in gaps {
+            self.rows.put(key::gap(place, marker), &Gap { start, end, marker });
+        }
         let partition = HiddenPartition { place, segments_left: segments, active_block_ms: None, open };
         self.rows.put(key::hidden_partition(place), &partition);
         if end > 0 {

@@ -126,9 +126,7 @@ impl Holdings {
                 client.require(held::check_put(&outcome, row.as_ref()));
             }
         }
-        // A reshard forgets the gaps of earlier recoveries.
-        let may_forget = client.plan.has(Feature::Reshard) && client.shop.recovery.get().is_some();
-        for delivery in self.deliveries.iter().filter(|_| !may_forget) {
+        for delivery in &self.deliveries {
             drop(client.insist(&commit(delivery)).await);
         }
     }
