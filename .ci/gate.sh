@@ -179,7 +179,7 @@ step_seeds() {
     target/ci/sim --scenarios verify/sim/scenarios/threads --seeds 0..15
     target/ci/sim --scenarios verify/sim/scenarios/topology --seeds 0..26
     target/ci/sim --scenarios verify/sim/scenarios/placement --seeds 0..30
-    target/ci/sim --scenarios verify/sim/scenarios/standby --seeds 0..9
+    target/ci/sim --scenarios verify/sim/scenarios/standby --seeds 0..10
     target/ci/sim --scenario verify/sim/scenarios/swarm/swarm.toml --seeds 0..12
 }
 
