@@ -15,8 +15,8 @@
 //! last key. It does not end before a first key was bound to it.
 //!
 //! Nothing here knows the time: the leader measures it, and appends an entry when a lease has expired (see
-//! `core/node/src/raft/leases.rs`). The entry names the term in which the leader measured and the grant that it ends.
-//! In any other term, or if the lease was granted again under the same id, the entry does nothing.
+//! `core/node/src/raft/parts/leases`). The entry names the term in which the leader measured and the grant that it
+//! ends. In any other term, or if the lease was granted again under the same id, the entry does nothing.
 //!
 //! The records are rows with reserved keys, like those of `remembered`; see `records`.
 

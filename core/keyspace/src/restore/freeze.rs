@@ -1,7 +1,7 @@
 //! The row that closes a shard to clients while its data moves to other shards.
 //!
 //! A *reshard* is named by the revision of the meta group that began it. The row only moves forward, so a delayed step
-//! of an earlier reshard has no effect. The node enforces the row (`node::raft::freeze`).
+//! of an earlier reshard has no effect. The node enforces the row (`node::raft::parts::freeze`).
 
 use prost::Message;
 use storage::{GroupState, ReadRows, StoreError, WriteRows};

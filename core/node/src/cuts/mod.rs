@@ -3,7 +3,7 @@
 //! Guarantee G-CUT: a read-only transaction and a snapshot read all their keys at one instant between their call and
 //! their answer. A strong page and a backup with a cut have each transaction wholly, or not at all.
 //!
-//! Any node takes a cut, as a task. Its steps are strong queries with a [`CutOption`], which `raft::cuts` answers.
+//! Any node takes a cut, as a task. Its steps are strong queries with a [`CutOption`], which the Raft driver answers.
 //! `docs/internals/cuts.md` has the method.
 
 pub(crate) mod backup;

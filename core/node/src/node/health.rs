@@ -8,7 +8,7 @@ use types::{
 };
 
 use super::Node;
-use crate::{api::space_level::SpaceLevel, raft::group::Group, status::GroupStatus};
+use crate::{api::space_level::SpaceLevel, status::GroupStatus};
 
 impl Node {
     /// Those of these nodes that have no room for puts.
@@ -22,7 +22,7 @@ impl Node {
     pub(super) fn overdue_elections(&self, now: Now) -> BTreeSet<GroupId> {
         let limit_ms = self.config.timing.no_quorum_after_ms;
         let mut overdue = self.router.routes.without_leader(now, limit_ms);
-        let here = self.engines.raft.groups_without_leader(now, limit_ms).map(Group::id);
+        let here = self.engines.raft.groups_without_leader(now, limit_ms).map(|group| group.id());
         overdue.extend(here.filter(|group| self.has_replica(*group)));
         overdue
     }

@@ -22,7 +22,7 @@ use crate::{
     backup, catalog,
     members::suspicion::PeerStatus,
     problems,
-    raft::{compare::ComparisonResult, group::Group, lost_writes, slow_log::LogStatus},
+    raft::{compare::ComparisonResult, lost_writes, slow_log::LogStatus},
     status::{NodeStatus, RemoteShard},
 };
 
@@ -245,7 +245,7 @@ impl Node {
 
     /// Whether this node's replica of a Raft group relies on leader lists instead of the group's heartbeats.
     pub fn is_asleep(&self, group: GroupId) -> bool {
-        self.engines.raft.get(group).is_some_and(Group::is_asleep)
+        self.engines.raft.get(group).is_some_and(|group| group.is_asleep())
     }
 
     /// Groups of leaderless keyspaces with a replica on this node.
@@ -270,7 +270,7 @@ impl Node {
 
     /// A group's consensus state, for status and checks.
     pub fn raft(&self, group: GroupId) -> Option<&RaftGroup> {
-        self.engines.raft.get(group).map(Group::raft)
+        self.engines.raft.get(group).map(|group| group.raft())
     }
 
     /// A group's applied state.

@@ -1,20 +1,147 @@
-//! The Raft groups of a node, by their number.
+//! The Raft groups of a node, by their number, and the state that they share.
 //!
 //! A poll gives a turn only to the *active* groups, and only the *awake* groups get ticks, so that idle shards cost
 //! little. Mutable access makes a group active and awake, so no caller can forget to. Only [`Groups::put_to_rest`] makes
 //! a group inactive, and only [`Groups::tick_awake`] ends its ticks.
 
-use std::ops::Index;
+use std::{collections::BTreeMap, ops::Index};
 
 use fixedbitset::FixedBitSet;
-use types::GroupId;
+use raft_group::GroupOutput;
+use types::{GroupId, NodeId, Now};
+use wire::message::RaftMessage;
 
-use super::{group::Group, sleep::Needs};
+use super::{
+    group::Group,
+    parts::{
+        cuts::Forks, lost_writes::LostSummary, programs::runtime::ProgramRuntime, streams::pace::KeyUse,
+        strong_reads::follower_reads::ReadIndexAnswer,
+    },
+    replica::{
+        byte_budget::ByteBudget,
+        sleep::{Leaderships, Needs},
+        slow_log::LeadershipTransfers,
+        snapshots::{catch_up::CatchUps, transfer::OutgoingSnapshots},
+        staleness::Staleness,
+    },
+    requests::Requests,
+};
+
+/// The numbers of transfers begin at the wall time of the start, shifted by this many bits. No node starts 65,536
+/// transfers per millisecond, so the numbers rise across restarts.
+const TRANSFERS_PER_MS_BITS: u32 = 16;
+
+/// All Raft groups of a node, the meta group included.
+#[derive(Debug)]
+pub(crate) struct RaftGroups {
+    pub(super) groups: Groups,
+    pub(super) led: Leaderships,
+    /// Proofs of the ends of the logs that this node has asked about, and of which it has no replica.
+    pub(super) remote_ends: BTreeMap<GroupId, Staleness>,
+    pub(super) requests: Requests,
+    pub(super) lost: LostSummary,
+    pub(super) sending: OutgoingSnapshots,
+    pub(super) catch_ups: CatchUps,
+    /// Answers of leaders to ReadIndex requests, until their groups' turns.
+    pub(super) read_index_answers: Vec<ReadIndexAnswer>,
+    /// Replicas that were found to differ before the last stop, with the index, until their groups start.
+    pub(super) differing: BTreeMap<GroupId, u64>,
+    /// Entry bytes applied since the last checkpoint began.
+    pub(super) applied_bytes: u64,
+    /// The output of a finished turn. It is empty, and the next turn reuses its buffers.
+    pub(super) spare_output: Option<Box<GroupOutput>>,
+    /// `Some` on a lane, which sends no snapshots: the snapshots that its groups' followers need.
+    pub(super) postponed_snapshots: Option<Vec<(GroupId, NodeId, RaftMessage)>>,
+    pub(super) slow_log: LeadershipTransfers,
+    pub(super) key_use: KeyUse,
+    pub(super) runtime: ProgramRuntime,
+    /// Limits the blocks that this node copies or verifies while it joins or leaves.
+    pub(super) move_budget: ByteBudget,
+    /// Limits the rows that this node's learners get. If they shared `move_budget`, rows or blocks could starve.
+    pub(super) rows_budget: ByteBudget,
+    /// While the disk is full: when this node next tries to transfer the leadership of its groups.
+    pub(super) transfer_not_before_ms: u64,
+    /// Whether this node has been a data node since its start.
+    pub was_data_node: bool,
+    pub forks: Forks,
+}
+
+impl RaftGroups {
+    pub fn new(now: Now, differing: BTreeMap<GroupId, u64>) -> RaftGroups {
+        RaftGroups {
+            groups: Groups::default(),
+            led: Leaderships::default(),
+            remote_ends: BTreeMap::new(),
+            requests: Requests::default(),
+            lost: LostSummary::unread(),
+            sending: OutgoingSnapshots::new(now.wall_ms << TRANSFERS_PER_MS_BITS),
+            catch_ups: CatchUps::default(),
+            read_index_answers: Vec::new(),
+            differing,
+            applied_bytes: 0,
+            spare_output: None,
+            postponed_snapshots: None,
+            was_data_node: false,
+            forks: Forks::default(),
+            slow_log: LeadershipTransfers::default(),
+            key_use: KeyUse::default(),
+            runtime: ProgramRuntime::default(),
+            move_budget: ByteBudget::default(),
+            rows_budget: ByteBudget::default(),
+            transfer_not_before_ms: 0,
+        }
+    }
+
+    /// All groups that run here, the meta group first.
+    pub fn ids(&self) -> Vec<GroupId> {
+        self.groups.ids()
+    }
+
+    /// The groups that need a turn, the meta group first.
+    pub fn active(&self) -> impl Iterator<Item = &Group> {
+        self.groups.active()
+    }
+
+    /// The groups that get the next tick.
+    pub fn awake(&self) -> impl Iterator<Item = &Group> {
+        self.groups.awake()
+    }
+
+    /// The first group above `after` that needs a turn.
+    pub fn next_active(&self, after: Option<GroupId>) -> Option<GroupId> {
+        self.groups.next_active(after)
+    }
+
+    /// Gives a group a turn in the next poll.
+    pub fn activate(&mut self, id: GroupId) {
+        self.groups.activate(id);
+    }
+
+    pub fn get(&self, id: GroupId) -> Option<&Group> {
+        self.groups.get(id)
+    }
+
+    pub fn meta(&self) -> &Group {
+        self.get(GroupId::META).expect("the meta group always runs")
+    }
+
+    /// Takes a group out for work that needs the group and the node's shared state at once.
+    pub(super) fn with_group<T>(
+        &mut self,
+        id: GroupId,
+        work: impl FnOnce(&mut RaftGroups, &mut Group) -> T,
+    ) -> T {
+        let mut group = self.groups.take(id).expect("the caller found it");
+        let done = work(self, &mut group);
+        self.groups.insert(group);
+        done
+    }
+}
 
 /// Groups in the order of their numbers. A turn takes its group out and puts it back, so a group that is taken out
 /// keeps its slot. All other methods ignore such a group.
 #[derive(Debug, Default)]
-pub(super) struct Groups {
+pub(in crate::raft) struct Groups {
     slots: Vec<(GroupId, Option<Box<Group>>)>,
     /// One bit for each slot.
     active: FixedBitSet,

@@ -3,29 +3,26 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use keyspace::{
-    Command, IdempotencyKey, LeaseCommand, LeaseQuery, LeaseRecord, PutLease, Query, Txn, TxnOp,
+    Command, IdempotencyKey, PutLease, Query, Txn, TxnOp,
     entry::{decode_entry, encode_entry},
     remembered::Retention,
 };
 use storage::{ReadRows, WriteRows};
-use types::{Acks, Contract, Entry, GroupId, LeaseId, Now, Planted, Role, limits::RESERVED_KEY_PREFIX};
+use types::{Acks, Contract, Entry, GroupId, Now, Planted, limits::RESERVED_KEY_PREFIX};
 use values::Operation;
 
-use super::{
-    RaftGroups, RoutedRequest,
-    group::Group,
-    leases::Leases,
-    renewals::LeaseWait,
-    requests::{ActiveRequest, Stage},
-};
+use super::replica::LocalReplica;
 use crate::{
-    api::{Fatal, NodeConfig, Op, ReplyBody, Request},
-    engine::{Effect, EngineContext},
-    request::Origin,
+    api::{Fatal, NodeConfig},
+    engine::EngineContext,
 };
 
 /// The applied index and the age that a node with a bug believes its replica to have.
-pub(super) fn read(config: &NodeConfig, applied: u64, staleness_ms: Option<u64>) -> (u64, Option<u64>) {
+pub(in crate::raft) fn read(
+    config: &NodeConfig,
+    applied: u64,
+    staleness_ms: Option<u64>,
+) -> (u64, Option<u64>) {
     match config.planted {
         Some(Planted::SessionIgnored) => (u64::MAX, staleness_ms),
         Some(Planted::FreshByHearsay) => (applied, Some(0)),
@@ -34,7 +31,7 @@ pub(super) fn read(config: &NodeConfig, applied: u64, staleness_ms: Option<u64>)
 }
 
 /// The contract that a leader with a bug uses.
-pub(super) fn contract(context: &EngineContext<'_>, contract: Contract, term: u64) -> Contract {
+pub(in crate::raft) fn contract(context: &EngineContext<'_>, contract: Contract, term: u64) -> Contract {
     match context.config.planted {
         Some(Planted::QuotaForgotten) if term.is_multiple_of(2) => Contract { quota_bytes: None, ..contract },
         _ => contract,
@@ -42,7 +39,7 @@ pub(super) fn contract(context: &EngineContext<'_>, contract: Contract, term: u6
 }
 
 /// The replicas that a node with a bug believes to hold a write.
-pub(super) fn acks(context: &EngineContext<'_>, got: u32, required: u32) -> u32 {
+pub(in crate::raft) fn acks(context: &EngineContext<'_>, got: u32, required: u32) -> u32 {
     match context.config.planted {
         Some(Planted::AllMeansQuorum) => got.max(required),
         _ => got,
@@ -50,7 +47,7 @@ pub(super) fn acks(context: &EngineContext<'_>, got: u32, required: u32) -> u32 
 }
 
 /// The index up to which a leader with a bug believes its log to be durable.
-pub(super) fn durable(context: &EngineContext<'_>, persisted: u64) -> u64 {
+pub(in crate::raft) fn durable(context: &EngineContext<'_>, persisted: u64) -> u64 {
     match context.config.planted {
         Some(Planted::EarlyBeforeFsync) => u64::MAX,
         _ => persisted,
@@ -58,7 +55,7 @@ pub(super) fn durable(context: &EngineContext<'_>, persisted: u64) -> u64 {
 }
 
 /// The acknowledgements that a leader with a bug reports in the receipt of an early-acknowledged write.
-pub(super) fn early_acks(context: &EngineContext<'_>, acks: Acks) -> Acks {
+pub(in crate::raft) fn early_acks(context: &EngineContext<'_>, acks: Acks) -> Acks {
     match context.config.planted {
         Some(Planted::EarlyClaimsQuorum) => Acks { got: acks.of / 2 + 1, durable: acks.of / 2 + 1, ..acks },
         _ => acks,
@@ -66,12 +63,12 @@ pub(super) fn early_acks(context: &EngineContext<'_>, acks: Acks) -> Acks {
 }
 
 /// How long a peer's log takes to sync, as a leader with a bug sees it.
-pub(super) fn speed(config: &NodeConfig, sync_us: u64) -> u64 {
+pub(in crate::raft) fn speed(config: &NodeConfig, sync_us: u64) -> u64 {
     if config.planted == Some(Planted::SpeedsNotCompared) { 0 } else { sync_us }
 }
 
 /// The query that a node with a bug runs for a read of a past revision.
-pub(super) fn query(config: &NodeConfig, query: &Query) -> Query {
+pub(in crate::raft) fn query(config: &NodeConfig, query: &Query) -> Query {
     match (config.planted, query) {
         (Some(Planted::PastIsNewest), Query::At { query, .. }) => (**query).clone(),
         _ => query.clone(),
@@ -79,73 +76,16 @@ pub(super) fn query(config: &NodeConfig, query: &Query) -> Query {
 }
 
 /// For how long a leader with a bug keeps history.
-pub(super) fn history_ms(context: &EngineContext<'_>, history_ms: u64) -> u64 {
+pub(in crate::raft) fn history_ms(context: &EngineContext<'_>, history_ms: u64) -> u64 {
     match context.config.planted {
         Some(Planted::CompactsYoung) => history_ms / 2,
         _ => history_ms,
     }
 }
 
-/// The time from which a new leader with a bug counts, and the leases whose timers it restarts.
-pub(super) fn leases(
-    context: &EngineContext<'_>,
-    now: Now,
-    known: &Leases,
-    mut found: Vec<(LeaseId, LeaseRecord)>,
-) -> (Now, Vec<(LeaseId, LeaseRecord)>) {
-    match context.config.planted {
-        Some(Planted::LeasesNotExtended) => {
-            let longest = found.iter().map(|(_, record)| record.ttl_ms).max().unwrap_or(0);
-            (Now { mono_ms: now.mono_ms.saturating_sub(longest), ..now }, found)
-        }
-        Some(Planted::LeasesRestarted) => {
-            found.iter_mut().for_each(|(_, record)| record.ends_ms = record.ends_ms.map(|_| u64::MAX));
-            (now, found)
-        }
-        Some(Planted::LeasesOfOldTerm) => {
-            found.retain(|(id, _)| !known.knows(*id));
-            (now, found)
-        }
-        _ => (now, found),
-    }
-}
-
-/// Whether a leader with a bug has answered a keep-alive at once.
-pub(super) fn keep_alive(
-    engine: &mut RaftGroups,
-    context: &mut EngineContext<'_>,
-    id: GroupId,
-    request: u64,
-    asked: &RoutedRequest,
-) -> Result<bool, Fatal> {
-    let Op::Query(query @ Query::Lease(LeaseQuery::KeepAlive { .. })) = &asked.request.op else {
-        return Ok(false);
-    };
-    let leads = engine.groups[id].raft.role() == Role::Leader;
-    if !context.has_bug(Planted::KeepAliveUnconfirmed) || !leads {
-        return Ok(false);
-    }
-    let mut group = engine.groups.take(id).expect("it was just there");
-    let mut answer = keyspace::answer(context.store, id, query)?;
-    if !matches!(
-        group.tell_time(context, context.now.mono_ms, query, &mut answer),
-        Some(LeaseWait::Expiry(_))
-    ) {
-        engine.requests.insert(
-            context.config.lane_of(id),
-            request,
-            ActiveRequest::new(asked, Stage::Reading),
-        );
-        let acks = super::members::confirmed_by(group.raft.members());
-        engine.answer_confirmed(context, request, &group, ReplyBody::Answer(answer), acks);
-    }
-    engine.groups.insert(group);
-    Ok(true)
-}
-
 /// The seed of election timeouts at a node with a bug: it mixes in a process-wide counter, although only the given seed
 /// may matter.
-pub(super) fn seed(config: &NodeConfig, seed: u64) -> u64 {
+pub(in crate::raft) fn seed(config: &NodeConfig, seed: u64) -> u64 {
     static STARTED: AtomicU64 = AtomicU64::new(0);
     match config.planted {
         Some(Planted::SeedOfTheProcess) => seed ^ STARTED.fetch_add(1, Ordering::Relaxed),
@@ -154,7 +94,7 @@ pub(super) fn seed(config: &NodeConfig, seed: u64) -> u64 {
 }
 
 /// The clock by which a leader with a bug counts the time of leases.
-pub(super) fn clock(context: &EngineContext<'_>, now: Now) -> Now {
+pub(in crate::raft) fn clock(context: &EngineContext<'_>, now: Now) -> Now {
     match context.config.planted {
         Some(Planted::LeasesByWallClock) => Now { mono_ms: now.wall_ms, ..now },
         _ => now,
@@ -162,35 +102,14 @@ pub(super) fn clock(context: &EngineContext<'_>, now: Now) -> Now {
 }
 
 /// Converts the time of a keep-alive's round to the clock of a leader with a bug.
-pub(super) fn asked_ms(context: &EngineContext<'_>, asked_ms: u64) -> u64 {
+pub(in crate::raft) fn asked_ms(context: &EngineContext<'_>, asked_ms: u64) -> u64 {
     clock(context, context.now).mono_ms.saturating_sub(context.now.mono_ms - asked_ms)
-}
-
-/// Whether a deposed leader with a bug has kept its lease times, and used them to end leases that the next leader may
-/// have extended.
-pub(super) fn revoke(context: &mut EngineContext<'_>, group: &mut Group) -> bool {
-    if !context.has_bug(Planted::RevokedByOldLeader) {
-        return false;
-    }
-    let now = clock(context, context.now);
-    for (id, _) in group.leases.due(now.mono_ms) {
-        group.leases.expiring(id);
-        let revoke = Op::Command(Command::Lease(LeaseCommand::Revoke { id }));
-        let (request, deadline_ms) = (Request::new(group.name(), revoke), now.mono_ms + 1_000);
-        context.effects.push(Effect::Ask {
-            origin: Origin::Nobody,
-            request,
-            group: Some(group.id()),
-            deadline_ms,
-        });
-    }
-    true
 }
 
 /// A node with a bug loses idempotency records without a trace in its state. In a crash it loses a group's newest
 /// record, as if that were written after its effect. In a snapshot it loses all records, as if the snapshot had only
 /// the clients' rows.
-pub(super) fn lose_records(
+pub(in crate::raft) fn lose_records(
     context: &mut EngineContext<'_>,
     group: GroupId,
     at: Planted,
@@ -212,7 +131,7 @@ pub(super) fn lose_records(
 }
 
 /// The age that a node with a bug writes in a receipt.
-pub(super) fn staleness(config: &NodeConfig, staleness_ms: Option<u64>) -> Option<u64> {
+pub(in crate::raft) fn staleness(config: &NodeConfig, staleness_ms: Option<u64>) -> Option<u64> {
     match config.planted {
         Some(Planted::StalenessHidden) => Some(0),
         _ => staleness_ms,
@@ -220,7 +139,7 @@ pub(super) fn staleness(config: &NodeConfig, staleness_ms: Option<u64>) -> Optio
 }
 
 /// The limits of a leader with a bug, which lets newer idempotency keys evict keys whose time has not passed.
-pub(super) fn retention(context: &EngineContext<'_>, mut retention: Retention) -> Retention {
+pub(in crate::raft) fn retention(context: &EngineContext<'_>, mut retention: Retention) -> Retention {
     if context.has_bug(Planted::KeysEvictedByCount) {
         retention.keys_max = context.config.limits.idempotency_keys_max;
     }
@@ -228,24 +147,24 @@ pub(super) fn retention(context: &EngineContext<'_>, mut retention: Retention) -
 }
 
 /// The idempotency key as a leader with a bug remembers it: no leader knows the keys of those before it.
-pub(super) fn remembered_key(
+pub(in crate::raft) fn remembered_key(
     context: &EngineContext<'_>,
-    group: &Group,
+    replica: &LocalReplica,
     key: &IdempotencyKey,
 ) -> IdempotencyKey {
     if !context.has_bug(Planted::KeysForgottenByNextLeader) {
         return key.clone();
     }
-    let of_term = [key.as_bytes(), &group.raft.term().to_le_bytes()].concat();
+    let of_term = [key.as_bytes(), &replica.raft.term().to_le_bytes()].concat();
     IdempotencyKey::new(of_term).unwrap_or_else(|_| key.clone())
 }
 
 /// The entry as a node with the bug applies it.
-pub(super) fn damage(planted: Option<Planted>, group: &Group, entry: &Entry) -> Entry {
+pub(in crate::raft) fn damage(planted: Option<Planted>, replica: &LocalReplica, entry: &Entry) -> Entry {
     if planted.is_none() {
         return entry.clone();
     }
-    if planted == Some(Planted::EntryLostInCrash) && group.recovered_next == Some(entry.index) {
+    if planted == Some(Planted::EntryLostInCrash) && replica.recovered_next == Some(entry.index) {
         return Entry { data: Vec::new().into(), ..entry.clone() };
     }
     if let (Some(Planted::StaleFenceAccepted), Ok(mut log)) = (planted, decode_entry(&entry.data)) {

@@ -2,15 +2,44 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{RoutedRequest, programs::HeldAnswer};
+use types::{Acks, Guarantee, LogPosition, NodeId, Phase, Problem, ReadLease, Role};
+
 use crate::{
-    api::{Op, Request},
+    api::{Op, ReplyBody, Request, redis::RedisAnswer},
+    engine::{Effect, EngineContext, ReceiptFacts},
     request::ForwardId,
 };
 
+/// A client's request, and the ways in which it may be handled.
+pub(crate) struct RoutedRequest {
+    pub request: Arc<Request>,
+    pub deadline_ms: u64,
+    /// The peer that forwarded it, in a term in which this node led when it arrived. It is not forwarded again.
+    pub from_peer: Option<ForwardId>,
+    /// Whether a read may be answered by this replica though it does not lead.
+    pub may_read_here: bool,
+    /// Whether it comes from a client of this node, and was not tried before.
+    pub is_first: bool,
+}
+
+/// The next step with a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NextStep {
+    /// The engine works on it, in this phase.
+    Kept(Phase),
+    /// A task of this node carries the request out.
+    AtHome,
+    /// The request was answered or refused, or has to wait.
+    Done,
+    /// The given node leads the group: forward the request to it.
+    Forward(NodeId),
+    /// No leader is known that can be reached.
+    NoLeader,
+}
+
 /// Stage of a request. This alone determines which effects the request may have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// A command waits to enter this leader's log, or a blocked client for its turn.
     Queued,
     /// Waits at this leader for a key that a transaction across shards holds.
@@ -31,7 +60,7 @@ pub(super) enum Stage {
 
 /// A request that the engine works on.
 #[derive(Debug)]
-pub(super) struct ActiveRequest {
+pub(crate) struct ActiveRequest {
     pub request: Arc<Request>,
     pub deadline_ms: u64,
     pub stage: Stage,
@@ -58,7 +87,7 @@ impl ActiveRequest {
 
 /// All requests that are with the engine: by the lane of their group, and by number.
 #[derive(Debug, Default)]
-pub(super) struct Requests(Vec<BTreeMap<u64, ActiveRequest>>);
+pub(crate) struct Requests(Vec<BTreeMap<u64, ActiveRequest>>);
 
 impl Requests {
     pub fn insert(&mut self, lane: usize, id: u64, taken: ActiveRequest) {
@@ -100,4 +129,82 @@ impl Requests {
         }
         &mut self.0[lane]
     }
+
+    /// Refuses a request that is with the engine, if it still waits.
+    pub fn refuse(&mut self, context: &mut EngineContext<'_>, id: u64, problem: Problem) {
+        if self.remove(id).is_some() {
+            context.refuse(id, problem);
+        }
+    }
+
+    /// Returns a request that had no effect to the router.
+    pub fn retry(&mut self, context: &mut EngineContext<'_>, id: u64) {
+        if self.remove(id).is_some() {
+            context.effects.push(Effect::Retry { id });
+        }
+    }
+
+    /// Returns a request that may have taken effect to the router, if it is safe to repeat. Returns false if it is not.
+    pub fn retry_repeatable(&mut self, context: &mut EngineContext<'_>, id: u64) -> bool {
+        let Some(taken) = self.get(id) else { return true };
+        if !taken.is_repeatable() {
+            return false;
+        }
+        self.remove(id);
+        context.effects.push(Effect::Repeat { id });
+        true
+    }
+
+    /// Takes the answer of a program that has run at the end of the log.
+    pub fn release_answer(&mut self, id: u64) -> Option<ReplyBody> {
+        self.get_mut(id)?.held.as_mut()?.answer.take().map(ReplyBody::Redis)
+    }
+}
+
+/// The answer of a program that has run at the end of the log.
+#[derive(Debug)]
+pub(crate) struct HeldAnswer {
+    /// `None` once it is released.
+    pub answer: Option<RedisAnswer>,
+    /// For a program without an entry, the last entry that it saw.
+    pub position: LogPosition,
+    /// The revision after that entry, or after the program's own entry once that is applied.
+    pub revision: u64,
+}
+
+/// Reads whose leader is confirmed.
+#[derive(Debug)]
+pub(crate) struct ConfirmedReads {
+    /// Index that the state must have applied.
+    pub index: u64,
+    /// The term that was confirmed.
+    pub term: u64,
+    /// Start of the round.
+    pub asked_ms: u64,
+    /// The waiting requests.
+    pub ids: Vec<u64>,
+    /// Confirmation of the leader.
+    pub backing: ReadEvidence,
+}
+
+/// Evidence that the state that serves a read includes every acknowledged write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReadEvidence {
+    /// A majority confirmed this leader.
+    Majority(Acks),
+    /// This leader had a lease.
+    Lease(ReadLease),
+    /// A majority confirmed the leader that this follower had asked.
+    ReadIndex {
+        /// Time of the answer.
+        answered_ms: u64,
+        /// The confirmations that the leader reported.
+        acks: Acks,
+    },
+}
+
+/// Facts for the receipt of a write that is not committed: no revision, no place in the order, and nothing that a
+/// session could count on.
+pub(crate) fn receipt_facts(acks: Acks, role: Role, term: u64) -> ReceiptFacts {
+    ReceiptFacts { role, term, ..ReceiptFacts::new(Guarantee::Eventual, Guarantee::Eventual, acks) }
 }

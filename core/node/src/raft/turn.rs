@@ -1,11 +1,10 @@
-//! One group's turn in a poll, in this order: commands enter the log ([`propose`](super::propose)), the consensus
-//! engine says what to send, write and apply ([`apply`](super::apply)), and requests are answered.
+//! One group's turn in a poll: commands enter the log, the consensus engine says what to send, write and apply, and
+//! requests are answered.
 
 use raft_group::GroupOutput;
-use types::{GroupId, Phase};
-use wire::{PeerBody, message::RaftKind};
+use types::{Entry, GroupId, Phase};
 
-use super::{RaftGroups, group::Group, members};
+use super::{group::Group, groups::RaftGroups, parts::holds::Woken, replica::members, requests::Requests};
 use crate::{
     api::Fatal,
     engine::{EngineContext, SPARE_ITEMS_MAX},
@@ -20,70 +19,86 @@ impl RaftGroups {
         Ok(())
     }
 
-    pub(super) fn with_group<T>(
-        &mut self,
-        id: GroupId,
-        work: impl FnOnce(&mut RaftGroups, &mut Group) -> T,
-    ) -> T {
-        let mut group = self.groups.take(id).expect("the caller found it");
-        let done = work(self, &mut group);
-        self.groups.insert(group);
-        done
-    }
-
     fn turn(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> Result<(), Fatal> {
-        group.follow_freeze(context);
-        if group.is_partial_copy() {
-            group.open_lost_copy(context)?;
-        }
-        self.take_read_index_answers(context, group);
+        // The freeze comes first, since it decides what may enter the log.
+        group.freeze.begin_turn(context, &mut group.replica);
+        group.freeze.open_lost_copy(context, &mut group.replica)?;
+        group.reads.take_read_index_answers(
+            context,
+            &group.replica,
+            &mut self.requests,
+            &mut self.read_index_answers,
+        );
+        // A long program has held the writes, so its entry precedes them.
         self.finish_long_program(context, group)?;
         let commands_wait = self.propose(context, group)?;
         self.serve_programs(context, group)?;
         let queued = group.programs.queued();
-        self.keep_time(context, group)?;
-        self.keep_history(context, group)?;
-        group.expire_idempotency_keys(context)?;
-        self.ask_reads(context, group);
+        group.propose_chores(context)?;
+        // The round follows the programs, since those without changes need it too.
+        group.reads.confirm(context, &mut group.replica, &mut self.requests);
         self.run_engine(context, group, commands_wait)?;
-        self.answer_early(context, group);
-        self.count_leases(context, group)?;
-        self.answer_pending(context, group);
-        group.appended.note(group.raft.role(), group.raft.last_index(), context.now.mono_ms);
-        if group.comparing.differs().is_some() {
-            self.leave_to_others(context, group);
+        self.follow_engine(context, group)?;
+        self.run_released(context, group, queued)?;
+        // These requests wait for changes of the state, so they follow the last entry of the turn.
+        let touched = context.store.take_touched();
+        group.streams.answer_fetches(context, &group.replica, &mut self.requests, touched)?;
+        self.answer_blocked(context, group)?;
+        // A planted bug has to reach the checker that it proves.
+        if cfg!(debug_assertions) && !types::has_bug!(context.config.planted.is_some()) {
+            group.check_invariants(context.store);
         }
-        self.answer_reads(context, group)?;
+        Ok(())
+    }
+
+    /// Answers the requests that the engine's progress has completed.
+    fn follow_engine(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> Result<(), Fatal> {
+        group.early.answer(context, &group.replica, &mut self.requests);
+        // A new leader starts its timers before it answers keep-alives.
+        group.count_leases(context, &mut self.requests)?;
+        self.answer_pending(context, group);
+        group.replica.note_log_end(context.now);
+        if group.differs().is_some() {
+            group.leave_to_others(context, &mut self.requests);
+        }
+        self.answer_reads(context, group)
+    }
+
+    /// Runs the work that the turn's answers have released, which should not wait for the next poll. `queued` programs
+    /// were left before those answers.
+    fn run_released(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        queued: usize,
+    ) -> Result<(), Fatal> {
+        // A read has ended a pause.
         if group.dependent_pause.take_release(context.now.mono_ms) {
             let commands_wait = self.propose(context, group)?;
             self.run_engine(context, group, commands_wait)?;
         }
         // Each request that runs may end the wait of a Prepare behind it.
-        while group.hold_waiters() > 0 && group.differs().is_none() && self.wake_at_holds(context, group) {
+        while group.hold_waiters() > 0
+            && group.differs().is_none()
+            && group.wake_at_holds(context, &mut self.requests)
+        {
             self.answer_reads(context, group)?;
             self.serve_programs(context, group)?;
             let commands_wait = self.propose(context, group)?;
-            self.ask_reads(context, group);
+            group.reads.confirm(context, &mut group.replica, &mut self.requests);
             self.run_engine(context, group, commands_wait)?;
             self.answer_reads(context, group)?;
         }
-        // Reads have just met due keys, and should not wait for the next poll.
+        // Reads have met due keys.
         if group.programs.queued() > queued {
             self.serve_programs(context, group)?;
-            self.ask_reads(context, group);
+            group.reads.confirm(context, &mut group.replica, &mut self.requests);
             self.run_engine(context, group, false)?;
             self.answer_reads(context, group)?;
         }
-        // Keep-alives have just requested their renewals, which should not wait for the next poll.
+        // Keep-alives have requested their renewals.
         if group.record_clock(context)? {
             self.run_engine(context, group, false)?;
-        }
-        let touched = context.store.take_touched();
-        self.answer_fetches(context, group, touched)?;
-        self.answer_blocked(context, group)?;
-        // A planted bug has to reach the checker that it proves.
-        if cfg!(debug_assertions) && !types::has_bug!(context.config.planted.is_some()) {
-            group.check_invariants(context.store);
         }
         Ok(())
     }
@@ -96,10 +111,10 @@ impl RaftGroups {
         mut commands_wait: bool,
     ) -> Result<(), Fatal> {
         let mut output = self.spare_output.take().unwrap_or_default();
-        group.raft.poll(&mut output);
+        group.replica.raft.poll(&mut output);
         while self.carry_out(context, group, &mut output)? {
             commands_wait = commands_wait && self.propose(context, group)?;
-            group.raft.poll(&mut output);
+            group.replica.raft.poll(&mut output);
         }
         output.committed.shrink_to(SPARE_ITEMS_MAX);
         self.spare_output = Some(output);
@@ -113,66 +128,84 @@ impl RaftGroups {
         group: &mut Group,
         output: &mut GroupOutput,
     ) -> Result<bool, Fatal> {
-        let mut progressed = false;
-        for (to, mut message) in output.messages.drain(..) {
-            message.is_idle = group.signals_sleep(context, message.kind());
-            message.is_manual =
-                message.kind() == RaftKind::TimeoutNow && group.preference.is_chosen(to, message.term + 1);
-            if !context.keeps_back((group.id(), &group.raft), to, &message) {
-                context.send(group.id(), to, PeerBody::Raft(message));
-            }
-        }
+        output.messages.drain(..).for_each(|(to, message)| group.send(context, to, message));
         // The rounds were confirmed before the entries below can change the members.
         let confirmed = (!output.reads.is_empty()).then(|| members::confirmed_by(group.raft.members()));
-        let first_committed = output.committed.first().map(|entry| entry.index);
-        group.backlog.exchange(&mut output.committed);
         // Entries come before a snapshot in the same round, never after it.
-        if !output.committed.is_empty() {
-            progressed = true;
-            self.apply(context, group, &output.committed)?;
-            output.committed.clear();
+        let mut progressed = self.apply_committed(context, group, &mut output.committed)?;
+        let install = output.install.take();
+        if let Some((_, position)) = install {
+            self.begin_install(context, group, position)?;
         }
-        if let Some(first) = first_committed.filter(|_| !group.backlog.is_empty()) {
+        for write in output.writes.drain(..) {
+            match install {
+                Some((ready, _)) if write.ready < ready => context.log.push(write),
+                Some(_) => group.replica.snapshot.hold(write),
+                None if group.snapshot.is_installing() => {
+                    types::mark!("write_held_for_snapshot");
+                    group.replica.snapshot.hold(write);
+                }
+                None => context.log.push(write),
+            }
+        }
+        if let Some(acks) = confirmed {
+            let rounds = output.reads.drain(..);
+            progressed |=
+                group.reads.confirm_rounds(context, &mut group.replica, &mut self.requests, rounds, acks);
+        }
+        for (to, announce) in output.send_snapshot.drain(..) {
+            match &mut self.postponed_snapshots {
+                _ if group.differs().is_some() => group.replica.raft.report_snapshot(to, false),
+                Some(postponed) => postponed.push((group.id(), to, announce)),
+                None => self.sending.begin(context, &mut group.replica, to, announce, &mut self.catch_ups)?,
+            }
+        }
+        if std::mem::take(&mut output.wants_checkpoint) {
+            group.replica.request_checkpoint();
+        }
+        Ok(progressed)
+    }
+
+    /// Applies the committed entries that wait for no job. Returns whether there were any.
+    fn apply_committed(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        committed: &mut Vec<Entry>,
+    ) -> Result<bool, Fatal> {
+        let first_index = committed.first().map(|entry| entry.index);
+        group.backlog.exchange(committed);
+        let has_entries = !committed.is_empty();
+        if has_entries {
+            self.apply(context, group, committed)?;
+            committed.clear();
+        }
+        if let Some(first) = first_index.filter(|_| !group.backlog.is_empty()) {
             group
                 .proposals
                 .between(first - 1, group.raft.commit_index())
                 .for_each(|id| context.enter(id, Phase::Apply));
         }
-        if let Some((ready, position)) = output.install.take() {
-            group.backlog.clear();
-            self.begin_install(context, group, position)?;
-            for write in output.writes.drain(..) {
-                if write.ready < ready {
-                    context.log.push(write);
-                } else {
-                    group.snapshot.hold(write);
-                }
-            }
-        }
-        for write in output.writes.drain(..) {
-            if group.snapshot.is_installing() {
-                types::mark!("write_held_for_snapshot");
-                group.snapshot.hold(write);
-            } else {
-                context.log.push(write);
-            }
-        }
-        if let Some(acks) = confirmed {
-            progressed |= self.confirm_rounds(context, group, output.reads.drain(..), acks);
-        }
-        for (to, announce) in output.send_snapshot.drain(..) {
-            if group.comparing.differs().is_some() {
-                group.raft.report_snapshot(to, false);
-                continue;
-            }
-            match &mut self.postponed_snapshots {
-                Some(postponed) => postponed.push((group.id(), to, announce)),
-                None => self.start_sending(context, group, to, announce)?,
-            }
-        }
-        if std::mem::take(&mut output.wants_checkpoint) {
-            group.request_checkpoint();
-        }
-        Ok(progressed)
+        Ok(has_entries)
+    }
+}
+
+impl Group {
+    /// Proposes the leader's own entries that are due. They follow the clients' commands, which wait for an answer.
+    fn propose_chores(&mut self, context: &EngineContext<'_>) -> Result<(), Fatal> {
+        self.streams.propose_tick(context, &mut self.replica, self.freeze.is_closed())?;
+        self.retention.propose_step(context, &mut self.replica)?;
+        Ok(self.idempotency.propose_expiry(context, &mut self.replica)?)
+    }
+
+    /// Returns the requests whose wait for held keys has ended to the front of their queues. Returns whether there were
+    /// any.
+    fn wake_at_holds(&mut self, context: &mut EngineContext<'_>, requests: &mut Requests) -> bool {
+        let Woken { reads, writes, programs } = self.holds.wake(context, &self.replica, requests);
+        let has_woken = reads.len() + writes.len() + programs.len() > 0;
+        reads.into_iter().for_each(|reads| self.reads.resume(reads));
+        writes.into_iter().rev().for_each(|id| self.proposals.resume(id));
+        programs.into_iter().rev().for_each(|id| self.programs.resume(id));
+        has_woken
     }
 }

@@ -7,10 +7,7 @@ use crate::{
     degrade::may_degrade,
     directory::Directory,
     engine::ReceiptFacts,
-    raft::{
-        RaftGroups,
-        early_acks::{ack_of, receipt_facts},
-    },
+    raft::{RaftGroups, early_acks::ack_of, receipt_facts},
     request::{Origin, Submission, value_kinds},
 };
 

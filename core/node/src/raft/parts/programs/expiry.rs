@@ -1,0 +1,204 @@
+//! The leader's deletion of due keys, and of the pages of dropped collections.
+//!
+//! Guarantee G-DEADLINE: only an entry deletes a key, and only once its deadline has come on the shard's clock. A leader
+//! looks for due keys at each tick. Guarantee G-PAGES: the leader removes the pages that belong to no key, in steps.
+
+use bytes::Bytes;
+use keyspace::{
+    Command, Terms,
+    codec::encode_command,
+    entry::encode_entry,
+    program::{self, Change, DueKey, ProgramEntry, RECLAIM_PAGES_MAX, ShardNumber, Totals},
+};
+use storage::StoreError;
+use types::{ClusterVersion, Feature, GroupId};
+
+use super::Programs;
+use crate::{
+    api::{Fatal, space_level::SpaceLevel},
+    engine::EngineContext,
+    raft::replica::LocalReplica,
+};
+
+/// Most keys that one entry expires.
+const EXPIRED_KEYS_MAX: usize = 1_000;
+/// Most entries that remove dropped pages together, and the size of a shard's pages that adds such an entry. One entry
+/// removes fewer bytes than the replacement of a large string drops.
+const RECLAIMS_MAX: u64 = 8;
+const BYTES_PER_RECLAIM: u64 = 32 * 1024 * 1024;
+
+/// Progress of a leader's deletions in its term.
+#[derive(Debug, Default)]
+pub(crate) struct Cleanup {
+    is_check_due: bool,
+    /// Whether the log is known to have a [`Change::ShowRecords`].
+    shows_records: bool,
+    /// Index of the last proposed deletion. The next deletion waits until it is applied.
+    proposed_index: u64,
+    /// The expiry index has no key up to this position.
+    scanned_to: Option<DueKey>,
+    /// The position of a pass that has left held keys behind. The next pass finds them again.
+    passed_to: Option<DueKey>,
+    /// The shard's totals, and the applied index at which they were read.
+    totals: Totals,
+    totals_index: u64,
+}
+
+impl Cleanup {
+    pub fn request_check(&mut self) {
+        self.is_check_due = true;
+    }
+
+    /// Looks at all due keys again, since an expiry may have met a hold.
+    pub fn rescan(&mut self) {
+        self.scanned_to = None;
+    }
+}
+
+impl Programs {
+    /// Proposes the next deletions, if a check is due. After a rejected proposal, the next tick tries again. A key
+    /// that `is_held` stays until a later pass.
+    pub fn clean_up(
+        &mut self,
+        context: &EngineContext<'_>,
+        replica: &mut LocalReplica,
+        clock_ms: u64,
+        is_held: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), Fatal> {
+        self.show_records(context, replica)?;
+        let group_id = replica.id();
+        let (cleanup, applied) = (&mut self.cleanup, replica.raft.applied_index());
+        if group_id == GroupId::META
+            || applied < cleanup.proposed_index
+            || !std::mem::take(&mut cleanup.is_check_due)
+        {
+            return Ok(());
+        }
+        if cleanup.totals_index != applied {
+            (cleanup.totals, cleanup.totals_index) = (program::totals(context.store, group_id)?, applied);
+        }
+        let totals = cleanup.totals;
+        if context.room() < SpaceLevel::Freeing || context.is_memory_full() {
+            return Ok(());
+        }
+        if totals.deadlines > 0 {
+            self.expire_keys(context, replica, clock_ms, is_held)?;
+        }
+        let steps = totals.dropped.min(1 + totals.page_bytes / BYTES_PER_RECLAIM).min(RECLAIMS_MAX);
+        let reclaim = || {
+            vec![
+                Bytes::from(encode_command(&Command::ReclaimPages { pages_max: RECLAIM_PAGES_MAX }));
+                steps as usize
+            ]
+        };
+        if totals.dropped > 0
+            && let Ok(proposed) = replica.raft.propose(reclaim())
+        {
+            types::mark!("dropped_pages_removed");
+            self.cleanup.proposed_index = proposed.first_index + steps - 1;
+        }
+        Ok(())
+    }
+
+    /// Proposes [`Change::ShowRecords`] before the next program, or for existing deadlines.
+    fn show_records(
+        &mut self,
+        context: &EngineContext<'_>,
+        replica: &mut LocalReplica,
+    ) -> Result<(), StoreError> {
+        let is_needed = self.queued() > 0 || self.has_deadlines();
+        if self.cleanup.shows_records
+            || !is_needed
+            || !context.cluster_version.has(Feature::ShownRecords)
+            || context.room() < SpaceLevel::Freeing
+        {
+            return Ok(());
+        }
+        let Some(keyspace) = context.directory.get(replica.name()) else { return Ok(()) };
+        let shard = replica.id().0.saturating_sub(keyspace.group.0) as u32;
+        let changes = vec![Change::ShowRecords(ShardNumber { shard, shards: keyspace.contract.shards })];
+        let entry = ProgramEntry { index: replica.raft.last_index() + 1, changes, origin: None };
+        self.cleanup.shows_records = program::totals(context.store, replica.id())?.shown.is_some()
+            || replica.raft.propose(vec![encode_command(&Command::Program(entry)).into()]).is_ok();
+        Ok(())
+    }
+
+    fn expire_keys(
+        &mut self,
+        context: &EngineContext<'_>,
+        replica: &mut LocalReplica,
+        clock_ms: u64,
+        is_held: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), Fatal> {
+        let group_id = replica.id();
+        if !self.reach_log_end(context, replica)? {
+            return Ok(());
+        }
+        let passed_to = self.cleanup.passed_to.take();
+        let rows = self.pending.over(context.store);
+        let after = passed_to.as_ref().or(self.cleanup.scanned_to.as_ref());
+        let mut due = program::due_keys(&rows, group_id, after, clock_ms, EXPIRED_KEYS_MAX)?;
+        let (count, last) = (due.len(), due.get(EXPIRED_KEYS_MAX - 1).cloned());
+        due.retain(|due| !is_held(&due.key));
+        if !due.is_empty() && !self.propose_expiry(context, replica, &due) {
+            return Ok(());
+        }
+        if due.len() < count || passed_to.is_some() {
+            self.cleanup.is_check_due |= last.is_some();
+            self.cleanup.passed_to = last;
+            return Ok(());
+        }
+        // Later entries add no deadline before the present time.
+        let mut scanned_to = DueKey { clock_ms: clock_ms.saturating_sub(1), key: Bytes::new() };
+        if let Some(last) = last {
+            scanned_to = scanned_to.min(last);
+            self.cleanup.request_check();
+        }
+        self.cleanup.scanned_to = Some(scanned_to);
+        Ok(())
+    }
+
+    /// Proposes the deletion of keys that are due at the end of the log. Returns whether it entered the log.
+    fn propose_expiry(
+        &mut self,
+        context: &EngineContext<'_>,
+        replica: &mut LocalReplica,
+        due: &[DueKey],
+    ) -> bool {
+        let mut changes: Vec<Change> =
+            due.iter().map(|due| Change::Delete { key: due.key.clone() }).collect();
+        self.waiters.note_changes(&changes);
+        changes.extend(context.directory.redis_events.note_of_expiry(due.iter().map(|due| &due.key)));
+        let index = replica.raft.last_index() + 1;
+        let terms = Terms {
+            clock_ms: replica.stamp_ms(context),
+            mark_ms: replica.due_mark_ms(context),
+            ..Terms::default()
+        };
+        let entry = encode_entry(&terms, &Command::Program(ProgramEntry { index, changes, origin: None }));
+        let Ok(proposed) = replica.raft.propose(vec![entry.into()]) else { return false };
+        types::mark!("keys_expired");
+        if terms.mark_ms.is_some() {
+            replica.last_mark.proposed(proposed.term, context.now);
+        }
+        self.cleanup.proposed_index = index;
+        self.counts.expired_keys += due.len() as u64;
+        true
+    }
+
+    /// Whether the shard had a deadline at the last check.
+    pub fn has_deadlines(&self) -> bool {
+        self.cleanup.totals.deadlines > 0
+    }
+
+    /// Whether a key is due at this time on the shard's clock.
+    pub fn has_key_due_at(
+        &self,
+        context: &EngineContext<'_>,
+        group: GroupId,
+        clock_ms: u64,
+    ) -> Result<bool, StoreError> {
+        let after = self.cleanup.scanned_to.as_ref();
+        Ok(self.has_deadlines() && !program::due_keys(context.store, group, after, clock_ms, 1)?.is_empty())
+    }
+}
