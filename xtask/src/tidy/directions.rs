@@ -137,12 +137,12 @@ fn imports(files: &[SourceFile], folder: &str) -> BTreeMap<String, BTreeSet<Stri
 }
 
 /// A file's text without its comments and its module of tests.
-fn code(file: &SourceFile) -> String {
+pub(super) fn code(file: &SourceFile) -> String {
     let text = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     text.lines().filter_map(|line| line.split("//").next()).collect::<Vec<_>>().join("\n")
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
 }
 

@@ -8,6 +8,7 @@ mod defaults;
 mod directions;
 pub mod docs;
 mod exclusions;
+mod floors;
 mod guarantees;
 mod layout;
 pub mod limits;
@@ -51,6 +52,7 @@ pub fn run(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(rules::check_dependencies(&metadata));
     findings.extend(directions::check_crates(&metadata));
     findings.extend(directions::check_modules(&files));
+    findings.extend(floors::check(&files));
     findings.extend(docs::check(&files));
     findings.extend(budgets::check(&files));
     findings.extend(exclusions::check(&files));
