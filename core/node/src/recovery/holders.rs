@@ -46,10 +46,21 @@ pub(super) fn plan(
             shard.judge(&[], &intact).spare_nodes.is_some()
         });
     let is_promotion = promotion::is_promotion(topology, survivors);
+    let has_held = |group, disk: &Replica| topology.has_held(group, *fixed_replicas, *disk);
+    // A switch makes a node a holder before that node has the data.
+    let is_arriving = |group, disk: &Replica| {
+        topology.stages.last().is_some_and(|stage| stage.replicas.contains(disk))
+            && !topology.returns_by_switch(group, *disk)
+            && !topology.first_holders(group, *fixed_replicas).contains(disk)
+    };
+    let has_data = |disk| keyspace.groups().any(|group| has_held(group, disk) && !is_arriving(group, disk));
+    let is_half_moved =
+        topology.is_switching() && topology.is_moving && !survivors.iter().any(|it| has_data(&it.replica));
     // A leaderless replica on a standby node follows the holders, so it is as good as any lagging copy. Only a promotion
     // erases it: the keyspace is then empty whatever the past of the standby nodes was.
     let is_outdated = |disk: &Replica| {
         is_promotion
+            || is_half_moved
             || contract.replication == Replication::Paxos
                 && (topology.is_standby(disk.node) || topology.returns_by_switch(keyspace.group, *disk))
     };
@@ -57,7 +68,6 @@ pub(super) fn plan(
         .iter()
         .map(|found| found.replica)
         .partition(|disk| rules == PlanRules::Current && !has_quorum && is_outdated(disk));
-    let has_held = |group, disk: &Replica| topology.has_held(group, *fixed_replicas, *disk);
     let former = erased.iter().filter(|disk| keyspace.groups().any(|group| has_held(group, disk)));
     HolderPlan {
         has_quorum,

@@ -82,8 +82,8 @@ pub(super) fn of_holders(contract: &Contract, planned: &HolderPlan) -> Vec<Strin
     let mut risks = Vec::new();
     if !former_holders.is_empty() {
         risks.push(format!(
-            "the data that a switch has left on {} may be outdated, and is erased; `quorate backup --data-dir` saves \
-             it from a copy of the directory",
+            "the data that a switch has left on {} may be outdated or incomplete, and is erased; `quorate backup \
+             --data-dir` saves it from a copy of the directory",
             name_nodes(former_holders)
         ));
     }
