@@ -132,7 +132,12 @@ fn cause(stray: &View<'_>, other: &View<'_>) -> Option<Cause> {
     if both_serve && (is_apart || is_twin || (own.term == theirs.term && own.leader != theirs.leader)) {
         // After a recovery on each side, the terms are similar too.
         let has_recovered = own.term.min(theirs.term) >= TERMS_APART_MIN && !other.lists(stray.status.node);
-        return Some(if has_recovered { Cause::Removed } else { Cause::FoundedTwice });
+        if !has_recovered {
+            return Some(Cause::FoundedTwice);
+        }
+        // If each side has removed the other, both must name the same side to stop.
+        let rank = |view: &View<'_>| (view.heard.first().copied(), view.status.node);
+        return (stray.lists(other.status.node) || rank(stray) < rank(other)).then_some(Cause::Removed);
     }
     // A node that lags does not list the newest members.
     let is_removed = is_apart && theirs.applied_index > own.applied_index && !other.lists(stray.status.node);
@@ -183,6 +188,7 @@ mod tests {
         assert_eq!(found(&old, &with_old_numbers), split("removed", &[1, 2], &[1, 3]));
         let recovered_too = side(&[0], &[0], &[0], RECOVERED);
         assert_eq!(found(&recovered_too, &promoted), split("removed", &[0], &[3]));
+        assert_eq!(found(&promoted, &recovered_too), split("removed", &[0], &[3]));
     }
 
     #[test]

@@ -173,6 +173,13 @@ pub(crate) fn promotion(
             recover_command(down, "")
         ));
     }
+    let silent = Vec::from_iter(standby.nodes.iter().filter(|node| down.contains(node)));
+    if !silent.is_empty() {
+        says.push(format!(
+            "The command also gives up the standby {}, which may have later writes. Wait for a node that is starting.",
+            words::nodes(&silent)
+        ));
+    }
     says
 }
 

@@ -113,6 +113,7 @@ fn a_promotion_is_offered_once_the_voters_have_no_majority() {
     assert!(says(&[0, 3, 4]).is_empty());
     assert!(says(&[0, 1, 2])[2].contains("--lost 0,1,2 --accept-data-loss --accept-empty`"));
     assert!(says(&[0, 1])[3].starts_with("Stop node 2 first"));
+    assert!(says(&[0, 1, 2, 4])[3].starts_with("The command also gives up the standby node 4"));
     assert_eq!(says(&[0, 1, 2, 3, 4]).len(), 1);
 }
 
