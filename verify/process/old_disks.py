@@ -13,9 +13,11 @@ import os
 import shlex
 import shutil
 import subprocess
+import threading
 import time
 from collections import Counter
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -116,6 +118,7 @@ def write_kept(cluster: Regions) -> None:
     for kind, (kept, _, _) in TYPED.items():
         cluster.do(f"keyspace create {kind} --values {kind}", f"value {kept} --keyspace {kind}")
     cluster.do("stream create clicks --keyspace counter", "stream create orders")
+    cluster.do("stream create prices --cleanup compact")
     cluster.do("stream put orders kept", "stream reset billing orders --to earliest", "user add leaver")
     cluster.do(f"stream put orders kept-reminder --delay-ms {HOUR_MS}", "stream reset idle orders --to latest")
     cluster.do(*(f"put {key} kept" for key in ("plain", "deleted", "overwritten", "removed", "untouched")))
@@ -130,7 +133,7 @@ def write_lost(cluster: Regions) -> str:
     cluster.do("put plain second", "delete deleted", "put overwritten lost", "put removed lost", "put new lost")
     cluster.do("stream put orders second --key ann --header trace=7", "stream put clicks one --keyspace counter")
     cluster.do(f"stream put orders reminder --delay-ms {HOUR_MS}", "stream reset billing orders --to latest")
-    cluster.do("stream alter orders --retention-s 999", "stream create fresh")
+    cluster.do("stream alter orders --retention-s 999", "stream create fresh", "stream put prices old --key tea")
     cluster.do("stream put fresh one", "keyspace create late", "put k v --keyspace late")
     cluster.do("user add joiner", "user remove leaver")
     for kind, (_, lost, _) in TYPED.items():
@@ -219,7 +222,7 @@ def check_reapplied(cluster: Regions, lists: dict[int, Path]) -> None:
     plan, made = cluster.reapply(0, lists[KILLED]), cluster.reapply(4, lists[KILLED], "--yes")
     assert sorted(map(json.dumps, plan[:-1])) == sorted(map(json.dumps, made[:-1])), (plan, made)
     skipped = {(line.get("key") or line["stream"], line["outcome"]) for line in made[:-1] if line["reason"]}
-    by_hand = {(name, "manual") for name in ("session", "queue", "events", "fresh", "k", "ann")}
+    by_hand = {(name, "manual") for name in ("session", "queue", "events", "fresh", "prices", "k", "ann")}
     assert skipped == {("overwritten", "changed"), ("removed", "changed"), *by_hand}, [
         it for it in made if it.get("reason")
     ][::-1]
@@ -238,10 +241,13 @@ def check_reapplied(cluster: Regions, lists: dict[int, Path]) -> None:
     # A repetition brings back no key that a client has deleted since, and writes only what was impossible before.
     cluster.do("delete new", "delete ann --keyspace votes", "stream create fresh", "keyspace create late")
     again = cluster.reapply(4, *lists.values(), "--yes")
-    assert {(line["keyspace"], line.get("key") or line["stream"]) for line in select(again, outcome="write")} == {
-        ("default", "fresh"),
-        ("late", "k"),
-    }, again
+    assert [(line["keyspace"], line["key"]) for line in select(again, outcome="write")] == [("late", "k")], again
+    # A compacted stream, and a new stream with an old name, get records only on request.
+    assert "compacted" in last(again, stream="prices")["reason"] and not cluster.values("default", "prices")
+    assert "another stream" in last(again, stream="fresh")["reason"] and not cluster.values("default", "fresh")
+    cluster.reapply(0, lists[KILLED], "--stream=prices", "--stream=fresh", "--yes")
+    assert cluster.values("default", "prices") == ["old"] and cluster.values("default", "fresh") == ["one"]
+    assert last(cluster.reapply(0, lists[KILLED]), stream="prices")["outcome"] == "done"
     assert [line["outcome"] for line in select(again, kind="delayed")] == ["done"], again
     assert not cluster.has("new") and not cluster.has("ann", "votes")
     assert cluster.values("default", "orders") == ["kept", "first", "second"]
@@ -327,6 +333,46 @@ def deposed_leader(options: argparse.Namespace, folder: str, _dice: Random) -> s
     return "a deposed leader's disk lists the write that only it had"
 
 
+def finished_later(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The cut can lie between a transaction's decision and its end. The new leader then writes its keys."""
+    counters = {writer: [f"{writer}{number}" for number in range(6)] for writer in "abcdefgh"}
+    with Regions(options.binary, folder) as cluster:
+        cluster.add_standby(WEST, EAST)
+        cluster.wait_copied(KILLED)
+        counts, is_over = Counter[str](), threading.Event()
+
+        def count(writer: str) -> None:
+            body = json.dumps({"then": [{"increment": {"key": key, "by": 1}} for key in counters[writer]]})
+            while not is_over.is_set():
+                counts[writer] += cluster.ask(KILLED, "POST", "/v1/keyspaces/default/txn", body, timeout=60)[0] == 200
+
+        def wait_for_more() -> None:
+            before = counts.copy()
+            wait_until("transactions", lambda: all(counts[it] > before[it] + 3 for it in counters), CHANGE_S)
+
+        with ThreadPoolExecutor(len(counters)) as pool:
+            writers = [pool.submit(count, writer) for writer in counters]
+            try:
+                wait_for_more()
+                cluster.wait_copied(KILLED)
+                for node in WEST:
+                    cluster.kill(node)
+                wait_for_more()
+            finally:
+                is_over.set()
+        for writer in writers:
+            writer.result()
+        before = {key: cluster.do(f"get {key}") for keys in counters.values() for key in keys}
+        for node in EAST:
+            cluster.kill(node)
+        cluster.promote()
+        lists = [cluster.save_list(cluster.data_dir(node)) for node in EAST]
+        cluster.reapply(0, *lists, "--yes", "--include-doubtful")
+        assert {key: cluster.do(f"get {key}") for key in before} == before
+        finished = {line["key"] for line in read(lists[0]) if line.get("finished_hash")}
+    return f"all counters have their last values, also the {len(finished)} that a kept transaction has changed"
+
+
 def many(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A command is killed, and two commands with other lists finish its work at the same time."""
     count, partitions = options.writes // 2, 4
@@ -371,7 +417,7 @@ def many(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    PARTS = (every_kind, survivors_copy, deposed_leader, many)
+    PARTS = (every_kind, survivors_copy, deposed_leader, finished_later, many)
     harness.main_of_parts(
         "old_disks",
         __doc__,

@@ -17,7 +17,7 @@ use types::Limits;
 pub use copy::{StoppedCopy, open_old_disk};
 pub use node::recovery::{
     ApplyOutcome, Doubt, Inspection, KeyspacePlan, Loss, LossPlace, LostKey, OldDisk, Plan, PlanRequest,
-    Progress, RecoveryError, RedisPages, Subject, name_nodes, plan,
+    Progress, RecoveryError, RedisPages, Subject, content_hash, name_nodes, plan,
 };
 pub use plan_file::{newest_plan_file, plan_file};
 

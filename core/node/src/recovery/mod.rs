@@ -41,7 +41,7 @@ pub use self::{
     disks::DiskRecords,
     error::RecoveryError,
     inspect::{GroupInspection, Inspection, KeyspaceSummary, inspect},
-    losses::{Doubt, Loss, LossPlace, LossVisitor, LostKey, OldDisk, RedisPages, Subject},
+    losses::{Doubt, Loss, LossPlace, LossVisitor, LostKey, OldDisk, RedisPages, Subject, content_hash},
     marks::{LogMark, OpenRecords},
     plan::{GroupPlan, KeyspacePlan, Plan, PlanRequest, plan},
     state::{StoppedShard, StoppedState},

@@ -111,6 +111,7 @@ impl Line {
             "lease": lease.map(|lease| lease.to_string()),
             "existed": existed,
             "recovered_revision": recovered_revision,
+            "finished_hash": lost.finished_hash.map(|hash| format!("{hash:x}")),
         });
         Line { kind: Kind::Key, text, fields: with_content(fields, Some(key), value.as_deref()) }
     }

@@ -13,7 +13,7 @@ use redis::{Context, Program, ProgramLimits, Reply, ReplyReader};
 use storage::{ReadRows, StoreError};
 use types::limits::RESERVED_KEY_PREFIX;
 
-use super::{Loss, LostKey, LostShard, PAGE, RedisPages};
+use super::{Loss, LostKey, LostShard, PAGE, RedisPages, content_hash};
 use crate::{degrade::stored_writes, recovery::marks::key_hash};
 
 impl LostShard<'_> {
@@ -31,7 +31,7 @@ impl LostShard<'_> {
             .iter()
             .filter_map(|(attempt, keys)| keys[usize::from(!*self.decisions.attempts.get(attempt)?)]);
         let mut finishing: BTreeSet<u64> = decided.filter(|_| floor <= kept).collect();
-        let (mut existed, mut has_replaced_pages) = (BTreeMap::new(), false);
+        let (mut existed, mut finished, mut has_replaced_pages) = (BTreeMap::new(), BTreeMap::new(), false);
         let (range, mut from) = (KeyRange::default(), floor.max(kept) + 1);
         let wanted = PageRequest { range: &range, prev: true, events_max: PAGE.0, bytes_max: PAGE.1 };
         while from <= store.state(group).revision
@@ -39,6 +39,9 @@ impl LostShard<'_> {
         {
             for history::Revision { revision, events, .. } in revisions {
                 if events.iter().filter(|event| finishing.remove(&key_hash(&event.key))).count() > 0 {
+                    finished.extend(events.iter().map(|event| {
+                        (key_hash(&event.key), content_hash(event.put.as_ref().map(|it| &it.value[..])))
+                    }));
                     continue;
                 }
                 for event in events {
@@ -51,6 +54,7 @@ impl LostShard<'_> {
                         value: event.put.as_ref().map(|version| version.value.to_vec()),
                         lease: version.and_then(|version| version.lease),
                         existed: *existed.entry(key_hash(&event.key)).or_insert(is_old),
+                        finished_hash: finished.get(&key_hash(&event.key)).copied(),
                         ..LostKey::default()
                     })?;
                     has_replaced_pages |=

@@ -92,8 +92,16 @@ pub struct LostKey {
     pub existed: bool,
     /// Only a change after the recovery gives the key a higher revision than this.
     pub recovered_revision: u64,
+    /// The [`content_hash`] of the key after a kept transaction that the recovered cluster finishes. That change has a
+    /// higher revision, although no client has written.
+    pub finished_hash: Option<u64>,
     /// The doubt about the loss.
     pub doubt: Option<Doubt>,
+}
+
+/// A hash that also tells a missing key from every value.
+pub fn content_hash(content: Option<&[u8]>) -> u64 {
+    content.map_or(0, xxhash_rust::xxh3::xxh3_64)
 }
 
 /// The content of a Redis key whose value is only a head.

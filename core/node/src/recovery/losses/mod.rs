@@ -19,7 +19,7 @@ use keyspace::restore::REVISIONS_SKIPPED;
 use storage::{ReadRows, Store, StoreError};
 use types::{GroupId, NodeId, contract::Replication, shard::split_successor};
 
-pub use self::loss::{Doubt, Loss, LossPlace, LossVisitor, LostKey, RedisPages, Subject};
+pub use self::loss::{Doubt, Loss, LossPlace, LossVisitor, LostKey, RedisPages, Subject, content_hash};
 use self::{boundary::Boundary, kinds::Source};
 use super::{Plan, RecoveryError, StoppedNode, StoppedState, plan::recoveries};
 use crate::catalog::KeyspaceInfo;

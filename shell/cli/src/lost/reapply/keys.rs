@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
+use offline::content_hash;
 use quorate::{
     Condition, Read,
     txn::{self, Done},
@@ -41,11 +42,6 @@ struct Change<'a> {
     ttl: Option<Duration>,
 }
 
-/// A hash that also tells a missing key from every value.
-fn content_hash(content: Option<&Bytes>) -> u64 {
-    content.map_or(0, |content| xxh3_64(content))
-}
-
 impl<'a> Change<'a> {
     fn of(write: &'a KeyWrite) -> Change<'a> {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
@@ -59,16 +55,20 @@ impl<'a> Change<'a> {
     /// The receipt has the change's order, and the hash of the content that it has left.
     fn receipt(&self) -> (String, Vec<u64>) {
         let [term, revision] = self.write.order();
-        (format!("{:x}", xxh3_64(&self.write.key)), vec![term, revision, content_hash(self.content.as_ref())])
+        (
+            format!("{:x}", xxh3_64(&self.write.key)),
+            vec![term, revision, content_hash(self.content.as_deref())],
+        )
     }
 
     /// The outcome, and whether the change needs a receipt.
     fn judge(&self, target: &Target<'_>, live: &LiveKey, receipts: &Receipts) -> (Outcome, bool) {
-        let write = self.write;
+        let (write, live_hash) = (self.write, content_hash(live.content.as_deref()));
         let is_unchanged = match receipts.get(&self.receipt().0).map(Vec::as_slice) {
             Some(&[term, revision, _]) if [term, revision] >= write.order() => return (Outcome::Done, false),
             // The list of another disk had an earlier change.
-            Some(&[_, _, hash]) => hash == content_hash(live.content.as_ref()),
+            Some(&[_, _, hash]) => hash == live_hash,
+            _ if write.finished_hash.is_some() => write.finished_hash == Some(format!("{live_hash:x}")),
             _ if live.content.is_none() => !write.existed,
             _ => live.revision <= write.recovered_revision,
         };

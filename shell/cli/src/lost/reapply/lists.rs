@@ -66,6 +66,8 @@ pub(super) struct KeyWrite {
     pub lease: Option<String>,
     pub existed: bool,
     pub recovered_revision: u64,
+    /// In hexadecimal digits, which no filter of JSON rounds.
+    pub finished_hash: Option<String>,
 }
 
 /// A lost record, which may be delayed.

@@ -58,29 +58,42 @@ impl RecordWrite {
 }
 
 pub(super) async fn reapply(target: &Target<'_>, partitions: &Partitions) -> Result<(), Failure> {
-    let mut counts = BTreeMap::new();
+    let mut live = BTreeMap::new();
     for name in BTreeSet::from_iter(partitions.keys().map(|(name, ..)| name)) {
-        let count =
-            match target.keyspace.stream(name).describe().partial().send().await.map_err(Failure::from) {
-                Err(failure) if failure.exit == Exit::NotFound => 0,
-                found => found?.into_result().stream.contract.get("partitions").as_u64().unwrap_or(1),
-            };
-        counts.insert(name, count);
+        match target.keyspace.stream(name).describe().partial().send().await.map_err(Failure::from) {
+            Err(failure) if failure.exit == Exit::NotFound => None,
+            found => live.insert(name, found?.into_result().stream),
+        };
     }
     let of_partition =
         async |((stream, id, partition), records): (&(String, u64, u32), &BTreeMap<_, RecordWrite>)| {
-            if u64::from(*partition) < counts[stream] {
-                return append_all(target, &format!("records/{stream}/{id}/{partition}/"), records).await;
-            }
-            let outcome = Outcome::manual(
-                "the stream or the partition does not exist; create it, and run the command again",
-            );
-            records
-                .values()
-                .for_each(|write| target.report.add(target.keyspace.name(), &write.name(), &outcome));
-            Ok(())
+            let sheets = format!("records/{stream}/{id}/{partition}/");
+            let is_named = target.args.stream.contains(stream);
+            append_all(target, &sheets, records, obstacle(live.get(stream), *id, *partition, is_named)).await
         };
     stream::iter(partitions.iter().map(Ok)).try_for_each_concurrent(AT_ONCE, &of_partition).await
+}
+
+/// The reason why the live stream takes no records of a listed partition. An operator who names it takes the risks.
+fn obstacle(
+    live: Option<&api::StreamSummary>,
+    id: u64,
+    partition: u32,
+    is_named: bool,
+) -> Option<&'static str> {
+    let count = |live: &api::StreamSummary| live.contract.get("partitions").as_u64().unwrap_or(1);
+    match live.filter(|live| u64::from(partition) < count(live)) {
+        None => Some("the stream or the partition does not exist; create it, and name it with --stream"),
+        Some(_) if is_named => None,
+        Some(live) if live.id != id => {
+            Some("another stream has this name now; to append to that stream, name it with --stream")
+        }
+        Some(live) if live.contract.get("cleanup").to_string().contains("compact") => Some(
+            "the stream is compacted, so the record would replace a newer one with its key; to append all the same, \
+             name the stream with --stream",
+        ),
+        Some(_) => None,
+    }
 }
 
 /// `sheets` is the beginning of the names of the partition's sheets.
@@ -88,12 +101,21 @@ async fn append_all(
     target: &Target<'_>,
     sheets: &str,
     records: &BTreeMap<RecordId, RecordWrite>,
+    obstacle: Option<&str>,
 ) -> Result<(), Failure> {
     let report =
         |(_, write): &Listed<'_>, outcome| target.report.add(target.keyspace.name(), &write.name(), &outcome);
-    let twins = twins(records, &target.receipts_below(sheets).await?);
+    let receipts = target.receipts_below(sheets).await?;
+    let twins = twins(records, &receipts);
     let (covered, listed): (Vec<Listed<'_>>, Vec<_>) = records.iter().partition(|(id, _)| twins.contains(id));
     covered.iter().for_each(|record| report(record, Outcome::Done));
+    if let Some(reason) = obstacle {
+        for record @ (id, _) in &listed {
+            let is_done = receipts.contains_key(&id.receipt_name());
+            report(record, if is_done { Outcome::Done } else { Outcome::manual(reason) });
+        }
+        return Ok(());
+    }
     for run in listed.chunk_by(|one, next| one.0.sheet() == next.0.sheet()) {
         let sheet = format!("{sheets}{}", run[0].0.sheet());
         if target.is_transactional {

@@ -23,7 +23,7 @@ pub(super) enum Outcome {
     Write,
     /// The cluster has the write already.
     Done,
-    /// The key has changed since the recovery.
+    /// The key has changed or expired since the recovery.
     Changed,
     Doubtful(Doubt),
     /// The command cannot make the write, for this reason.
@@ -114,7 +114,7 @@ impl Report {
             Outcome::Write => (&mut counts.write, "write", None),
             Outcome::Done => (&mut counts.done, "done", None),
             Outcome::Changed => {
-                (&mut counts.changed, "changed", Some("the key has changed since the recovery"))
+                (&mut counts.changed, "changed", Some("the key has changed or expired since the recovery"))
             }
             Outcome::Doubtful(doubt) => (&mut counts.doubtful, "doubtful", Some(doubt_text(*doubt))),
             Outcome::Manual(reason) => (&mut counts.manual, "manual", Some(reason.as_str())),
