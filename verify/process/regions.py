@@ -20,9 +20,10 @@ from typing import Any
 
 import harness
 from api_clients import key_path
-from cluster import wait_until
+from cluster import Cluster, wait_until
 from region_cluster import CHANGE_S, EAST, WEST, RegionCluster, is_far, wall_ms
 from region_load import LOCK, PARTITIONS, PLAIN, STREAM, Shop, Write, decoded
+from shapes import Shape
 
 ROUND_TRIP_MS = 80
 ACCEPT = "--accept-data-loss"
@@ -239,6 +240,38 @@ def consent(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "a surviving voter is pointed out, and a partial keyspace needs --accept-partial"
 
 
+def half_switched(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The only voter dies during a switch, perhaps before the new voter has the keyspaces without a log."""
+    contracts = {"carts": ("--replication=leaderless", "--read=causal"), "votes": ("--replication=paxos",)}
+    with Cluster(options.binary, folder, shape=Shape("one voter", voters=1), spares=1) as cluster:
+        # A single founder opens its port for peers only with this line.
+        cluster.stop()
+        cluster.config_path(0).write_text("join = []\n" + cluster.config_path(0).read_text())
+        cluster.start(0).wait_ready([0], CHANGE_S)
+        for name, flags in contracts.items():
+            cluster.cli("keyspace", "create", name, *flags, "--timeout-ms=60000")
+            cluster.cli("put", "key", "kept", f"--keyspace={name}", "--timeout-ms=60000")
+        cluster.invite(1, "--standby", "--timeout-ms=60000", at=[0])
+        cluster.start(1).wait_ready([1], CHANGE_S)
+        wait_until("the copy", lambda: (cluster.status(0) or {}).get("standby", {}).get("time_ms"), CHANGE_S)
+        cluster.cli("standby", "switch", "--to=1", at=[0])
+        cluster.kill(0)
+
+        def recover(*flags: str) -> Any:
+            ran = cluster.run("recover", "run", "--data-dir", cluster.data_dir(1), "--lost=0", ACCEPT, *flags)
+            return "which --lost names" not in ran.stderr and ran
+
+        ran = wait_until("the lost node is disconnected", recover, CHANGE_S)
+        emptied = {name for name in contracts if ran.returncode == 2 and f"a shard of {name}" in ran.stderr}
+        if emptied:
+            says(recover("--accept-empty"), 0)
+        cluster.wait_ready([1], CHANGE_S)
+        for name in contracts:
+            got = cluster.run("get", "key", f"--keyspace={name}", "--timeout-ms=60000", at=[1])
+            assert got.returncode == (3 if name in emptied else 0), (name, got, ran)
+    return f"a recovery during a switch empties exactly the {len(emptied)} keyspaces that it has named"
+
+
 if __name__ == "__main__":
-    PARTS = (there_and_back, consent)
+    PARTS = (there_and_back, consent, half_switched)
     harness.main_of_parts("regions", __doc__, {part.__name__: part for part in PARTS})
