@@ -281,11 +281,12 @@ def survivors_copy(options: argparse.Namespace, folder: str, _dice: Random) -> s
     keys = {f"order-{number}" for number in range(10)}
     with Regions(options.binary, folder) as cluster:
         cluster.do("stream create orders", *(f"stream reset {group} orders --to latest" for group in ("idle", "gone")))
+        cluster.do("stream create ended")
         cluster.add_standby(WEST, EAST)
         cluster.wait_copied(KILLED)
         for node in WEST[1:]:
             cluster.kill(node)
-        cluster.do("stream delete-group gone --yes")
+        cluster.do("stream delete-group gone --yes", "stream put ended lost", "stream delete ended --yes")
         cluster.do(*(f"put {key} paid" for key in keys))
         wait_until(
             "the writes", lambda: cluster.run("list", "--read=eventual", at=WEST[:1]).stdout.count("order") == 10
@@ -298,7 +299,9 @@ def survivors_copy(options: argparse.Namespace, folder: str, _dice: Random) -> s
         assert dropped and {line["key"] for line in select(read(path), kind="key")} == dropped, (dropped, read(path))
         # A standby node's checkpoint is not beyond the cut, so the list has exactly the changed settings.
         settings = select(read(path), kind="setting")
-        assert [(it["operation"], it.get("group"), it.get("doubt")) for it in settings] == [("remove", "gone", None)]
+        changes = {(it["operation"], it.get("group") or it["stream"], it.get("doubt")) for it in settings}
+        assert changes == {("remove", "gone", None), ("remove", "ended", None)}, settings
+        assert any('"ended" was deleted' in line["note"] for line in select(read(path), kind="note")), read(path)
         cluster.reapply(0, path, "--yes")
         assert all(map(cluster.has, keys))
     return f"a survivor's earlier copy lists the {len(dropped)} writes that the cut has dropped"

@@ -89,6 +89,13 @@ impl LostShard<'_> {
         }
         for subject in BTreeSet::from_iter(own.keys().chain(kept.keys())) {
             let value = own.get(subject);
+            if let (Subject::Stream { stream }, Some(old)) = (subject, kept.get(subject))
+                && value.is_none_or(|new| new["id"] != old["id"])
+            {
+                self.note(format!(
+                    "the kept stream {stream:?} was deleted, so its lost records are not listed"
+                ));
+            }
             if value != kept.get(subject)
                 && !(self.visit)(Loss::Setting { subject: subject.clone(), value: value.cloned(), doubt })
             {
