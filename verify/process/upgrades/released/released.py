@@ -1,6 +1,19 @@
 #!/usr/bin/env python3
 """Runs the programs of a release against today's server, with that release's clients and with today's clients.
 
+These parts use the released clients:
+
+python_tests         the release's tests of the Python client, with the release's harness
+manual               the sessions of the release's README and manual
+operations           an operator's session (operations.txt): status, leases, backups, restores and users
+recipes              the Rust example `first_call`, and from 0.4.0 on the recipes in each of the release's languages
+
+These parts use today's clients:
+
+recipes_today        the programs of `recipes`
+python_readme_today  the programs in the README of the release's Python client
+python_older_server  the release's tests of keys, locks and contracts, against the released server
+
 The test needs the repository's history, Cargo, Go, Node.js, pytest, httpx, curl, jq, openssl, etcdctl, redis-cli
 and kcat.
 """
