@@ -36,6 +36,7 @@ fn rows() -> impl Strategy<Value = Vec<Item>> {
                 lease: None,
                 value: vec![value],
             },
+            redis_only: None,
             value_bytes: 1,
         };
         rows.into_iter().map(item).collect()

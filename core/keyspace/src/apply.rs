@@ -139,6 +139,7 @@ pub(crate) fn apply_entry(
             outcome_bytes_max: None,
             quota_bytes: terms.quota_bytes,
             limits: terms.limits,
+            sees_behind_heads: terms.sees_behind_heads,
             fence: terms.fence.as_ref(),
             sharding: terms.sharding.unwrap_or(Sharding::ONE),
             values: terms.values.unwrap_or(Values::Register),
@@ -237,6 +238,8 @@ pub(crate) struct Bounds<'a> {
     pub quota_bytes: Option<u64>,
     /// See [`crate::Terms::limits`].
     pub limits: EntryLimits,
+    /// See [`crate::Terms::sees_behind_heads`].
+    pub sees_behind_heads: bool,
     /// See [`crate::Terms::fence`].
     pub fence: Option<&'a Fence>,
     /// See [`crate::Terms::sharding`].

@@ -11,7 +11,7 @@
 use prost::Message;
 use types::{LeaseId, limits::RANGE_ITEMS_MAX};
 
-use crate::command::{Command, Expect, Item, KeyRange, Outcome, Query, QueryAnswer};
+use crate::command::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer};
 use crate::history::{
     AtBody, CompactBody, CompactedBody, NotReadable, NotReadableBody, ReclaimBody, ReclaimedBody,
 };
@@ -414,8 +414,7 @@ fn decode_page(mut body: &[u8]) -> Result<QueryAnswer, DecodeError> {
         }
         let item =
             ItemBody::decode_length_delimited(&mut body).map_err(|error| malformed(error.to_string()))?;
-        let row = item.row.ok_or_else(|| malformed("an item without a row".to_owned()))?;
-        items.push(Item { key: item.key, row: row.into(), value_bytes: item.value_bytes });
+        items.push(item.into_item().ok_or_else(|| malformed("an item without a row".to_owned()))?);
     }
     Ok(QueryAnswer::Range { revision: head.revision, items, next: head.next })
 }

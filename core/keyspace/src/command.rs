@@ -1,7 +1,7 @@
 //! The commands and queries of a keyspace, and their responses.
 
 use serde::{Deserialize, Serialize};
-use storage::Row;
+use storage::{Row, RowMeta};
 use types::LeaseId;
 use values::{Answer, Operation, Part, Refusal};
 
@@ -11,6 +11,7 @@ use crate::lease::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery};
 use crate::operate::ValueRow;
 use crate::program::ProgramEntry;
 use crate::provisional::{ProvisionalCommand, ProvisionalOutcome};
+use crate::redis_only::RedisOnly;
 use crate::restore::Restore;
 use crate::rewind::{Rewind, RewindAnswer, RewindQuery};
 use crate::txn::{PutLease, Txn, TxnOp, TxnOutcome};
@@ -390,6 +391,19 @@ pub struct Item {
     pub row: Row,
     /// Length of the value in bytes, even if it was omitted.
     pub value_bytes: u64,
+    /// The head that an omitted value is. Nodes of release 0.6.0 report none, and expect its length in `value_bytes`.
+    pub redis_only: Option<RedisOnly>,
+}
+
+impl Item {
+    /// A key with its value.
+    pub fn of(key: Vec<u8>, row: Row) -> Item {
+        Item { key, value_bytes: row.value.len() as u64, row, redis_only: None }
+    }
+
+    pub(crate) fn without_value(key: Vec<u8>, meta: RowMeta, redis_only: Option<RedisOnly>) -> Item {
+        Item { key, row: meta.with_value(Vec::new()), value_bytes: meta.value_bytes, redis_only }
+    }
 }
 
 /// Response to a query.

@@ -119,6 +119,9 @@ pub struct Terms {
     pub mark_ms: Option<u64>,
     /// The limits of deletions and leases. Written from cluster version 10 on.
     pub limits: EntryLimits,
+    /// Whether a transaction compares the bytes of a [Redis-only](crate::RedisOnly) string instead of its head, and
+    /// names Redis-only keys in ranges without values. Written from cluster version 12 on.
+    pub sees_behind_heads: bool,
 }
 
 impl From<IdempotencyTerms> for Terms {
@@ -156,6 +159,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
         stream_rules,
         mark_ms,
         limits,
+        sees_behind_heads,
     } = terms;
     let now = now.map(|Now { mono_ms, wall_ms }| NowBody { mono_ms, wall_ms });
     let once = once.as_ref().map(|once| OnceBody {
@@ -200,6 +204,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
             },
             mark_ms: *mark_ms,
             deleted_keys_max: limits.deleted_keys(),
+            sees_behind_heads: *sees_behind_heads,
         },
     )
 }
@@ -272,6 +277,7 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
         limits: body
             .deleted_keys_max
             .map_or(EntryLimits::First, |deleted_keys| EntryLimits::Raised { deleted_keys }),
+        sees_behind_heads: body.sees_behind_heads,
     };
     // The terms may be empty: releases of cluster versions 1 and 2 wrote such an entry for a session that had seen
     // only leaderless groups.

@@ -6,6 +6,7 @@ use types::LeaseId;
 
 use crate::command::{Expect, Item};
 use crate::lease::FenceBody;
+use crate::redis_only::RedisOnly;
 
 /// Numbers of the conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -77,6 +78,8 @@ pub struct EntryBody {
     pub mark_ms: Option<u64>,
     #[prost(uint64, optional, tag = "27")]
     pub deleted_keys_max: Option<u64>,
+    #[prost(bool, tag = "28")]
+    pub sees_behind_heads: bool,
 }
 
 /// The leader's clocks.
@@ -249,6 +252,17 @@ pub struct ItemBody {
     pub row: Option<RowBody>,
     #[prost(uint64, tag = "3")]
     pub value_bytes: u64,
+    /// See [`Item::redis_only`].
+    #[prost(bytes = "vec", tag = "4")]
+    pub head: Vec<u8>,
+}
+
+impl ItemBody {
+    /// The item; `None` without a row.
+    pub fn into_item(self) -> Option<Item> {
+        let ItemBody { key, row, value_bytes, head } = self;
+        Some(Item { key, row: row?.into(), value_bytes, redis_only: RedisOnly::of(&head) })
+    }
 }
 
 /// The number of a lease; 0 for none.
@@ -308,6 +322,11 @@ impl From<RowBody> for Row {
 
 impl From<&Item> for ItemBody {
     fn from(item: &Item) -> ItemBody {
-        ItemBody { key: item.key.clone(), row: Some(RowBody::from(&item.row)), value_bytes: item.value_bytes }
+        ItemBody {
+            key: item.key.clone(),
+            row: Some(RowBody::from(&item.row)),
+            value_bytes: item.value_bytes,
+            head: item.redis_only.map(RedisOnly::head).unwrap_or_default(),
+        }
     }
 }

@@ -56,7 +56,7 @@ mod tests {
 
     fn item(key: Vec<u8>) -> Item {
         let row = Row { create_revision: 1, mod_revision: 1, version: 1, lease: None, value: Vec::new() };
-        Item { key, row, value_bytes: 0 }
+        Item::of(key, row)
     }
 
     proptest! {

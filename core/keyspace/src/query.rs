@@ -29,12 +29,13 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
             Ok(QueryAnswer::Get { revision, row: ShownRows(rows).get(group, key)? })
         }
         Query::Range { range, limit, keys_only, descending: false } => {
-            let mut page = Page::new(*limit);
+            let (mut page, mut proceed) = (Page::new(*limit), Ok(true));
             let end = visible_end(range);
             if range.start.as_slice() < end {
                 match keys_only {
                     true => ShownRows(rows).scan_meta(group, &range.start, Some(end), &mut |key, meta| {
-                        page.visit(key, meta.with_value(Vec::new()), meta.value_bytes)
+                        proceed = page.visit_without_value(rows, group, key, meta, (key, meta.mod_revision));
+                        proceed == Ok(true)
                     })?,
                     false => ShownRows(rows).scan(group, &range.start, Some(end), &mut |key, row| {
                         let value_bytes = row.value.len() as u64;
@@ -42,7 +43,7 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
                     })?,
                 }
             }
-            let (items, next) = page.into_parts();
+            let (items, next) = proceed.map(|_| page.into_parts())?;
             Ok(QueryAnswer::Range { revision, items, next })
         }
         Query::Range { range, limit, keys_only, descending: true } => {
@@ -50,11 +51,10 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
             let mut visit = |key: &[u8], meta: RowMeta| {
                 let record = (key, meta.mod_revision);
                 let meta = shown::meta(rows, group, meta, record)?;
-                let row = match keys_only {
-                    true => meta.with_value(Vec::new()),
-                    false => history::load(rows, group, meta, record)?,
-                };
-                Ok(page.visit(key, row, meta.value_bytes))
+                match keys_only {
+                    true => page.visit_without_value(rows, group, key, meta, record),
+                    false => Ok(page.visit(key, history::load(rows, group, meta, record)?, meta.value_bytes)),
+                }
             };
             rows.scan_back(group, &range.start, visible_end(range), &mut |key, meta| {
                 proceed = visit(key, meta);
@@ -73,7 +73,7 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
             Ok(QueryAnswer::Count { revision, count, next })
         }
         Query::Value { key, part } => operate::read(rows, group, revision, key, part),
-        Query::Txn(txn) => Ok(QueryAnswer::Txn(txn::read(rows, group, txn)?)),
+        Query::Txn(txn) => Ok(QueryAnswer::Txn(txn::read(rows, group, txn, true)?)),
         Query::Stream(query) => {
             Ok(QueryAnswer::Stream { revision, result: stream::answer(rows, group, query)? })
         }
@@ -138,8 +138,24 @@ impl Page {
             return false;
         }
         self.bytes = bytes;
-        self.items.push(Item { key: key.to_vec(), row, value_bytes });
+        self.items.push(Item { key: key.to_vec(), row, value_bytes, redis_only: None });
         true
+    }
+
+    /// Like [`Page::visit`], for a page without values.
+    pub(crate) fn visit_without_value(
+        &mut self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+        key: &[u8],
+        meta: RowMeta,
+        record: history::Record<'_>,
+    ) -> Result<bool, StoreError> {
+        let is_added = self.visit(key, meta.with_value(Vec::new()), meta.value_bytes);
+        if let Some(item) = self.items.last_mut().filter(|_| is_added) {
+            item.redis_only = shown::redis_only(rows, group, meta, record)?;
+        }
+        Ok(is_added)
     }
 
     /// Most items of the page.

@@ -28,6 +28,16 @@ impl RedisOnly {
         (head.words().is_some() && (rest.is_empty() || Journal::in_head(value).is_some())).then_some(head)
     }
 
+    /// The bytes of the head.
+    pub(crate) fn head(self) -> Vec<u8> {
+        [&MARK[..], &[b'p', self.letter], &self.count.to_le_bytes()].concat()
+    }
+
+    /// The length that lists report: that of a string, or of a collection's notice.
+    pub fn value_bytes(self) -> u64 {
+        if self.is_string() { self.count } else { self.notice().len() as u64 }
+    }
+
     /// Whether the key is a string.
     pub fn is_string(self) -> bool {
         self.letter == STRING_LETTER

@@ -7,6 +7,7 @@ use types::{GroupId, LeaseId, limits::RESERVED_KEY_PREFIX};
 
 use crate::history::{self, Record, RecordTrace};
 use crate::program::{self, Journal};
+use crate::redis_only::RedisOnly;
 
 /// The journal that a stored value stands for.
 fn journal_in(
@@ -75,6 +76,19 @@ pub(crate) fn with_length(
     }
     Ok(journal(rows, group, record)?
         .map_or(meta, |Journal { value_bytes, .. }| RowMeta { value_bytes, ..meta }))
+}
+
+/// The head that a read of a row would return. Only a value with the length of a head is read.
+pub(crate) fn redis_only(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    meta: RowMeta,
+    record: Record<'_>,
+) -> Result<Option<RedisOnly>, StoreError> {
+    if !Journal::is_length_of_head(meta.value_bytes) {
+        return Ok(None);
+    }
+    Ok(RedisOnly::of(&history::load(rows, group, meta, record)?.value))
 }
 
 /// The lease that a row is bound to, or else the lease of its deadline.

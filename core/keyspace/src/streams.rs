@@ -80,13 +80,14 @@ pub(crate) fn transact(
     (Txn { compares, then, otherwise }, streams): (Txn, TxnPart),
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
-    let keys_hold = match txn::read(rows, group, &Txn { compares, ..Txn::default() })? {
-        TxnOutcome::Done { succeeded, .. } => succeeded,
-        txn => {
-            let outdated = refuse_routes(rows, group, state, &streams, bounds)?;
-            return Ok(outdated.unwrap_or(Outcome::StreamTxn { txn, appended: Vec::new() }));
-        }
-    };
+    let keys_hold =
+        match txn::read(rows, group, &Txn { compares, ..Txn::default() }, bounds.sees_behind_heads)? {
+            TxnOutcome::Done { succeeded, .. } => succeeded,
+            txn => {
+                let outdated = refuse_routes(rows, group, state, &streams, bounds)?;
+                return Ok(outdated.unwrap_or(Outcome::StreamTxn { txn, appended: Vec::new() }));
+            }
+        };
     let machine = begin(rows, group, bounds)?;
     let transacted = if bounds.is_decided {
         let steps = if keys_hold { streams.then } else { streams.otherwise };

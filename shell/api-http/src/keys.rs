@@ -10,7 +10,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header, request::Parts},
     response::Response,
 };
-use gateway::{HeadRead, NodeHandle, Scope, unexpected};
+use gateway::{BehindHead, HeadRead, NodeHandle, Scope, unexpected};
 use keyspace::{Command, IdempotencyKey, Outcome, Query, QueryAnswer, RedisOnly, lease::refusal};
 use node::{Op, Options, Reply, ReplyBody, Request, degrade, is_unconditional};
 use quorate_api::keys::{AcceptedAnswer, DeleteAnswer, ProvisionalAck, PutAnswer};
@@ -110,27 +110,34 @@ async fn get(state: RequestState, request: extract::Request) -> Result<Response,
     let revision = query.revision("revision")?;
     query.end("read, copies, revision; a '?' that belongs to the key is %3F")?;
     let scope = Scope::new(keyspace, time_limit).with(options);
-    let (answer, receipt) = state.node()?.query(scope, past::at(revision, Query::Get { key })).await?;
+    let (answer, mut receipt) = state.node()?.query(scope, past::at(revision, Query::Get { key })).await?;
     past::check(&answer, &receipt)?;
-    let QueryAnswer::Get { row, .. } = answer else { return Err(unexpected().into()) };
+    let QueryAnswer::Get { mut row, .. } = answer else { return Err(unexpected().into()) };
+    if let Some(found) = row.as_mut()
+        && RedisOnly::of(&found.value).is_some()
+        && method != Method::HEAD
+        && !known.has(found.mod_revision)
+    {
+        let (key, is_past) = (path::key(&uri)?.1.into(), revision.is_some());
+        let head = HeadRead { key, mod_revision: found.mod_revision, is_past, receipt: &receipt };
+        match state.node()?.long_string(head, time_limit).await? {
+            BehindHead::Nothing => {}
+            BehindHead::String(string) => found.value = string.into(),
+            BehindHead::Newer(newer, its_receipt) => (row, receipt) = (newer, *its_receipt),
+        }
+    }
     let Some(row) = row else { return Err(missing(&path::encode(&path::key(&uri)?.1), receipt)) };
     let mut response = if known.has(row.mod_revision) {
         receipt::response(StatusCode::NOT_MODIFIED, Body::empty(), &receipt)
     } else {
         let mut response = match RedisOnly::of(&row.value) {
-            None => receipt::response(StatusCode::OK, row.value.into(), &receipt),
             Some(head) if method == Method::HEAD => {
                 let mut response = receipt::response(StatusCode::OK, Body::empty(), &receipt);
                 let length = if head.is_string() { head.count } else { 0 };
                 response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
                 response
             }
-            Some(_) => {
-                let (key, is_past) = (path::key(&uri)?.1.into(), revision.is_some());
-                let head = HeadRead { key, mod_revision: row.mod_revision, is_past, receipt: &receipt };
-                let string = state.node()?.long_string(head, time_limit).await?;
-                receipt::response(StatusCode::OK, string.unwrap_or(row.value.into()).into(), &receipt)
-            }
+            _ => receipt::response(StatusCode::OK, row.value.into(), &receipt),
         };
         let kind = HeaderValue::from_static("application/octet-stream");
         response.headers_mut().insert(header::CONTENT_TYPE, kind);

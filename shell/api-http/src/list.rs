@@ -233,9 +233,8 @@ impl RangeReader {
 }
 
 pub(super) fn listed(mut item: Item, values: bool) -> api::Item {
-    if let Some(head) = RedisOnly::of(&item.row.value) {
-        item.row.value = head.notice().into();
-        item.value_bytes = item.row.value.len() as u64;
+    if let Some(head) = item.redis_only.or_else(|| RedisOnly::of(&item.row.value)) {
+        (item.row.value, item.value_bytes) = (head.notice().into(), head.value_bytes());
     }
     as_stored(item, values)
 }

@@ -107,9 +107,12 @@ async fn differences(state: RequestState, uri: Uri, headers: HeaderMap) -> Resul
         ask(&state, &uri, &headers, RewindQuery::Differences { shard, to, from, range, restores_deadlines })
             .await?;
     let RewindAnswer::Differences(page) = answer else { return Err(unexpected().into()) };
-    let summary = |rewind::ValueSummary { value_bytes, value }| ValueSummary {
-        value_bytes,
-        value: value.filter(|value| keyspace::RedisOnly::of(value).is_none()).map(Text),
+    let summary = |rewind::ValueSummary { value_bytes, value }| match value
+        .as_deref()
+        .and_then(keyspace::RedisOnly::of)
+    {
+        Some(head) => ValueSummary { value_bytes: head.value_bytes(), value: None },
+        None => ValueSummary { value_bytes, value: value.map(Text) },
     };
     let items = page.items.into_iter().map(|item| KeyDifference {
         key: Text(item.key),

@@ -1,18 +1,12 @@
-//! Pages of Redis collections, and long strings, for callers that do not speak Redis' protocol. The reads are ordinary
-//! programs, so they need the permission `read` on the key.
-
-use std::time::Duration;
+//! Pages of Redis collections, for callers that do not speak Redis' protocol. The reads are ordinary programs, so they
+//! need the permission `read` on the key.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use node::{Op, Options, RedisAnswer, RedisOp, ReplyBody, Request};
 use redis::{Program, Reply, ReplyReader};
 use tokio::time::Instant;
-use types::{
-    ErrorCode, Problem, Receipt,
-    contract::{Read, Replication},
-    limits::{RANGE_BYTES_MAX, REDIS_VALUE_BYTES_MAX},
-};
+use types::{ErrorCode, Problem, Receipt, limits::RANGE_BYTES_MAX};
 
 use crate::{handle::NodeHandle, mismatch::unexpected};
 
@@ -46,74 +40,7 @@ pub struct CollectionPage {
     pub receipt: Receipt,
 }
 
-/// A version of a key whose row has [only a head](keyspace::RedisOnly).
-#[derive(Debug)]
-pub struct HeadRead<'a> {
-    /// The key.
-    pub key: Bytes,
-    /// The version's revision.
-    pub mod_revision: u64,
-    /// Whether the read has named a revision.
-    pub is_past: bool,
-    /// The receipt of the read.
-    pub receipt: &'a Receipt,
-}
-
 impl NodeHandle {
-    /// The string behind a head. `None` in a keyspace without pages, where a client has written the row's bytes.
-    ///
-    /// # Errors
-    /// If the key is no string, is too long for one reply, or has changed since that version.
-    pub fn long_string<'a>(
-        &'a self,
-        HeadRead { key, mod_revision, is_past, receipt }: HeadRead<'a>,
-        time_limit: Duration,
-    ) -> BoxFuture<'a, Result<Option<Bytes>, Problem>> {
-        Box::pin(async move {
-            let keyspace = receipt.keyspace.to_string();
-            if self.contract(&keyspace).is_some_and(|contract| contract.replication != Replication::Raft) {
-                return Ok(None);
-            }
-            let last = (REDIS_VALUE_BYTES_MAX - 1).to_string().into();
-            let commands = vec![
-                vec!["STRLEN".into(), key.clone()],
-                vec!["GETRANGE".into(), key.clone(), "0".into(), last],
-            ];
-            let watched = [(key, mod_revision)].into_iter().collect();
-            let program = Program { commands, is_atomic: true, watched, ..Program::default() };
-            let mut request = Request::new(keyspace, Op::Redis(RedisOp::Run { program, ticket: None }));
-            (request.options.read, request.options.session) = (Some(Read::Causal), receipt.session.clone());
-            let response = self.request_with_room(request, REDIS_VALUE_BYTES_MAX, time_limit).await?;
-            let ReplyBody::Redis(RedisAnswer::Ran(result)) = response.body else { return Err(unexpected()) };
-            let refused =
-                |message: &str, step| Err(Problem::not_applied(ErrorCode::InvalidArgument, message, step));
-            match Vec::from_iter(result.replies.iter().map(|reply| decoded(reply))).as_slice() {
-                _ if result.watch_failed && is_past => refused(
-                    "the key is Redis-only at this revision, so its value is not kept",
-                    "read the newest revision",
-                ),
-                _ if result.watch_failed => Err(Problem::not_applied(
-                    ErrorCode::Unavailable,
-                    "the Redis-only key has changed during the read",
-                    "send the request again, or use the Redis API",
-                )),
-                [Some(Reply::Int(length)), Some(Reply::Bulk(string))] if *length == string.len() as i64 => {
-                    Ok(Some(string.clone()))
-                }
-                [Some(Reply::Int(length)), _] => refused(
-                    &format!(
-                        "the Redis string has {length} bytes, and one read has at most {REDIS_VALUE_BYTES_MAX}"
-                    ),
-                    "read it in parts with GETRANGE of the Redis API",
-                ),
-                _ => refused(
-                    "the key is a Redis-only collection, which has no single value",
-                    "read it with the Redis API, or in pages at /v1/keyspaces/{keyspace}/collections/{key}",
-                ),
-            }
-        })
-    }
-
     /// Reads a page of a list, a stream, a hash, a set or a sorted set.
     ///
     /// # Errors
@@ -185,7 +112,7 @@ impl CollectionRead {
     }
 }
 
-fn decoded(reply: &[u8]) -> Option<Reply> {
+pub(crate) fn decoded(reply: &[u8]) -> Option<Reply> {
     let mut reader = ReplyReader::default();
     reader.buffer().extend_from_slice(reply);
     reader.take().ok()?

@@ -27,6 +27,7 @@ pub mod kafka_users;
 mod key_records;
 pub mod ledger;
 mod logins;
+mod long_strings;
 pub mod member;
 mod mismatch;
 mod monitoring;
@@ -60,12 +61,13 @@ mod users;
 pub use backups::stopped_etcd_users;
 pub use caller::Caller;
 pub use checkpoint::KeyRecords;
-pub use collections::{CollectionPage, CollectionRead, HeadRead};
+pub use collections::{CollectionPage, CollectionRead};
 pub use gate::{
     ConnectionPermit, KeyspaceRemovals, PermittedWatch, WatchHandle, WatchSet,
     reshard_wait::{abandonable, abandoned},
 };
 pub use handle::NodeHandle;
+pub use long_strings::{BehindHead, HeadRead};
 // The types of the host that the APIs need. None of them can send a request.
 pub use host::{
     admission::{Priority, RETRY_AFTER_MS},

@@ -235,8 +235,9 @@ impl ResponseBuilder {
         let field_bytes = |bytes: usize| 1 + length_delimiter_len(bytes) + bytes;
         let mut total = 0;
         for item in items {
-            let has_value = item.value_bytes > 0 && !self.range.request.keys_only;
-            let value_bytes = if has_value { field_bytes(item.value_bytes as usize) } else { 0 };
+            let length = item.redis_only.map_or(item.value_bytes as usize, |head| head.notice().len());
+            let value_bytes =
+                if length > 0 && !self.range.request.keys_only { field_bytes(length) } else { 0 };
             self.take([item]);
             total += self.piece().iter().map(|kv| field_bytes(kv.encoded_len() + value_bytes)).sum::<usize>();
         }
@@ -297,7 +298,7 @@ mod tests {
                 rows.iter().zip(0..).map(move |(&(mod_revision, bytes), at)| {
                     let value = vec![7; if has_values { bytes } else { 0 }];
                     let row = Row { create_revision: 1, mod_revision, version: 1, lease: None, value };
-                    Item { key: vec![b'a', at], row, value_bytes: bytes as u64 }
+                    Item { key: vec![b'a', at], row, value_bytes: bytes as u64, redis_only: None }
                 })
             };
             let mut filled = ResponseBuilder::new(Range::of(&request).unwrap());

@@ -135,11 +135,7 @@ impl ResponseOps {
     fn step(&mut self, request: &Request, result: TxnResult) -> Option<Response> {
         match (request, result) {
             (Request::RequestRange(request), TxnResult::Get { row }) => {
-                let kv = row.map(|row| (request.key.to_vec(), row));
-                let items = kv.map(|(key, row)| {
-                    let value_bytes = row.value.len() as u64;
-                    keyspace::Item { key, row, value_bytes }
-                });
+                let items = row.map(|row| keyspace::Item::of(request.key.to_vec(), row));
                 let count = u64::from(items.is_some());
                 self.range(request, items, count)
             }

@@ -99,7 +99,7 @@ impl Shard<'_> {
         {
             return Ok(Outcome::Fenced { revision: state.revision, current });
         }
-        let compares = txn::compare_each(rows, group, part.compares())?;
+        let compares = txn::compare_each(rows, group, part.compares(), bounds.sees_behind_heads)?;
         let voted = votes.iter().map(|(shard, vote)| (*shard, vote.compares.as_slice()));
         let command = match layout.keys_hold(voted.chain([(decide.home(), compares.as_slice())])) {
             Ok(keys_hold) => part.branch(keys_hold),

@@ -73,7 +73,8 @@ impl<'a> Shard<'a> {
                 return Ok(StepOutcome::Refused(StepRefusal::Outdated));
             };
             // The holds have kept the results, so the record needs no copy of them.
-            let (mut vote, _) = vote::cast(rows, group, state, &open.part, self.without_limits())?;
+            let bounds = Bounds { sees_behind_heads: open.sees_behind_heads, ..self.without_limits() };
+            let (mut vote, _) = vote::cast(rows, group, state, &open.part, bounds)?;
             vote.index = record.index;
             for succeeded in [true, false] {
                 if let outcome @ Some(_) = open.refusals.get(succeeded).clone() {
@@ -90,7 +91,8 @@ impl<'a> Shard<'a> {
         let [then, otherwise] =
             [true, false].map(|succeeded| vote.branches.get(succeeded).refusal().cloned());
         let holds = Footprint::of_part(rows, group, &part)?;
-        let open = OpenPart { age, part, holds, reserved, refusals: Branches { then, otherwise } };
+        let (refusals, sees_behind_heads) = (Branches { then, otherwise }, bounds.sees_behind_heads);
+        let open = OpenPart { age, part, holds, reserved, refusals, sees_behind_heads };
         let record = PartRecord { attempt, index: vote.index, stage: Stage::Open(Box::new(open)) };
         Ok(match self.commits.add_part(&mut self.records, record)? {
             true => StepOutcome::Voted(vote),
@@ -109,7 +111,10 @@ impl<'a> Shard<'a> {
         let command = match record.map(|record| &record.stage) {
             None => return Ok(None),
             Some(Stage::Finished(assigned)) => return Ok(Some(assigned.clone())),
-            Some(Stage::Open(open)) => open.part.writes(succeeded),
+            Some(Stage::Open(open)) => {
+                self.bounds.sees_behind_heads = open.sees_behind_heads;
+                open.part.writes(succeeded)
+            }
         };
         self.commits.take_part(&mut self.records, attempt)?;
         let Some(command) = command else { return Ok(None) };

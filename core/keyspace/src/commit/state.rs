@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
 use storage::{GroupState, ReadRows, StoreError};
 use types::{
     GroupId, LeaseId,
@@ -65,10 +65,44 @@ pub(super) struct PartRecord {
     pub stage: Stage,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
+#[serde(from = "StoredStage<Box<OpenPart>, Assigned>")]
 pub(super) enum Stage {
     Open(Box<OpenPart>),
     Finished(Assigned),
+}
+
+/// The encoding of a [`Stage`]. A struct of the first release cannot get a further field.
+#[derive(Serialize, Deserialize)]
+enum StoredStage<O, F> {
+    Open(O),
+    Finished(F),
+    /// Written from cluster version 12 on.
+    OpenSeeingBehindHeads(O),
+}
+
+impl Serialize for Stage {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let stored = match self {
+            Stage::Open(open) if open.sees_behind_heads => StoredStage::OpenSeeingBehindHeads(open),
+            Stage::Open(open) => StoredStage::Open(open),
+            Stage::Finished(assigned) => StoredStage::Finished(assigned),
+        };
+        stored.serialize(serializer)
+    }
+}
+
+impl From<StoredStage<Box<OpenPart>, Assigned>> for Stage {
+    fn from(stored: StoredStage<Box<OpenPart>, Assigned>) -> Stage {
+        match stored {
+            StoredStage::Open(open) => Stage::Open(open),
+            StoredStage::Finished(assigned) => Stage::Finished(assigned),
+            StoredStage::OpenSeeingBehindHeads(mut open) => {
+                open.sees_behind_heads = true;
+                Stage::Open(open)
+            }
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -80,6 +114,10 @@ pub(super) struct OpenPart {
     pub reserved: Reservations,
     /// The refusals in the first vote. Nothing is reserved for these branches, so a later vote repeats them.
     pub refusals: Branches<Option<Outcome>>,
+    /// The [term](crate::Terms::sees_behind_heads) of the Prepare. The Finish evaluates nested compares again, and must
+    /// get the results of the vote.
+    #[serde(skip)]
+    pub sees_behind_heads: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -116,9 +116,9 @@ impl Vote {
 /// # Errors
 /// If the store cannot be read.
 pub fn read_vote(rows: &dyn ReadRows, group: GroupId, txn: &Txn) -> Result<Vote, StoreError> {
-    let mut vote = Vote { compares: txn::compare_each(rows, group, &txn.compares)?, ..Vote::default() };
+    let mut vote = Vote { compares: txn::compare_each(rows, group, &txn.compares, true)?, ..Vote::default() };
     for succeeded in vote.possible() {
-        let outcome = txn::read(rows, group, &branch_of(txn, succeeded))?;
+        let outcome = txn::read(rows, group, &branch_of(txn, succeeded), true)?;
         vote.branches.get_mut(succeeded).outcome = Some(Outcome::Txn(outcome));
     }
     Ok(vote.limited(rows.state(group).revision))
@@ -136,7 +136,7 @@ pub(super) fn cast(
     let mut vote = Vote {
         index: bounds.position.index,
         fenced: fenced.transpose()?.flatten().map(Box::new),
-        compares: txn::compare_each(rows, group, part.compares())?,
+        compares: txn::compare_each(rows, group, part.compares(), bounds.sees_behind_heads)?,
         branches: Branches::default(),
         needs_clocks: part.needs_clocks(),
     };

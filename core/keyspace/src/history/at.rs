@@ -90,9 +90,10 @@ pub fn at(
                 if has_records || record.0 != key {
                     meta.lease = shown::lease(rows, group, meta.lease, record)?;
                 }
-                let row =
-                    if *keys_only { meta.with_value(Vec::new()) } else { load(rows, group, meta, record)? };
-                Ok(page.visit(key, row, meta.value_bytes))
+                match keys_only {
+                    true => page.visit_without_value(rows, group, key, meta, record),
+                    false => Ok(page.visit(key, load(rows, group, meta, record)?, meta.value_bytes)),
+                }
             })?;
             let (items, _) = page.into_parts();
             Ok(QueryAnswer::Range { revision, items, next })

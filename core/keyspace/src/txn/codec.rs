@@ -214,8 +214,7 @@ impl Parts<'_> {
         let mut items = Vec::new();
         for _ in 0..count {
             let item: ItemBody = self.next()?;
-            let row = item.row.ok_or_else(|| self.malformed("an item without a row"))?;
-            items.push(Item { key: item.key, row: row.into(), value_bytes: item.value_bytes });
+            items.push(item.into_item().ok_or_else(|| self.malformed("an item without a row"))?);
         }
         Ok(items)
     }

@@ -219,6 +219,16 @@ impl Txn {
         }
     }
 
+    /// Whether the outcome can depend on [`crate::Terms::sees_behind_heads`].
+    pub fn may_meet_heads(&self) -> bool {
+        self.compares.iter().any(|compare| matches!(compare.target, Target::Value(_)))
+            || self.then.iter().chain(&self.otherwise).any(|op| match op {
+                TxnOp::Range { keys_only, .. } => *keys_only,
+                TxnOp::Txn(nested) => nested.may_meet_heads(),
+                _ => false,
+            })
+    }
+
     /// Whether no branch, at any depth, changes anything.
     pub fn is_read_only(&self) -> bool {
         self.then.iter().chain(&self.otherwise).all(|op| match op {

@@ -28,7 +28,7 @@ pub(crate) fn apply(
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
     let revision = state.revision + 1;
-    let mut staged = StagedRows::new(rows, group).with_limits(bounds.limits);
+    let mut staged = StagedRows::new(rows, group, bounds.sees_behind_heads).with_limits(bounds.limits);
     let (succeeded, results) = match run(&mut staged, revision, txn) {
         Ok(done) => done,
         Err(TxnAbort::Refused(refusal)) => {
@@ -115,10 +115,15 @@ fn bytes_after(bytes: u64, changes: &BTreeMap<Vec<u8>, Change>) -> u64 {
     (bytes + added.sum::<u64>()).saturating_sub(removed.sum())
 }
 
-/// Answers a transaction that only reads.
-pub(crate) fn read(rows: &dyn ReadRows, group: GroupId, txn: &Txn) -> Result<TxnOutcome, StoreError> {
+/// Answers a transaction that only reads. A query always [sees behind heads](crate::Terms::sees_behind_heads).
+pub(crate) fn read(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    txn: &Txn,
+    sees_behind_heads: bool,
+) -> Result<TxnOutcome, StoreError> {
     let revision = rows.state(group).revision;
-    match run(&mut StagedRows::new(rows, group), revision + 1, txn) {
+    match run(&mut StagedRows::new(rows, group, sees_behind_heads), revision + 1, txn) {
         Ok((succeeded, results)) => Ok(TxnOutcome::Done { revision, succeeded, results }),
         Err(TxnAbort::Refused(refusal)) => Ok(TxnOutcome::Refused { revision, refusal }),
         Err(TxnAbort::NoLease(id)) => unreachable!("a transaction that only reads names lease {id}"),
@@ -131,8 +136,9 @@ pub(crate) fn compare_each(
     rows: &dyn ReadRows,
     group: GroupId,
     compares: &[Compare],
+    sees_behind_heads: bool,
 ) -> Result<Vec<CompareResult>, StoreError> {
-    let (mut staged, mut results) = (StagedRows::new(rows, group), Vec::new());
+    let (mut staged, mut results) = (StagedRows::new(rows, group, sees_behind_heads), Vec::new());
     for compare in compares {
         let result = match (&compare.target, &compare.keys) {
             (&Target::Digest(given), Keys::Range(range)) => {
@@ -260,8 +266,8 @@ fn one_holds(
 ) -> Result<bool, TxnAbort> {
     match (&compare.target, meta) {
         (Target::Value(value), Some(_)) => {
-            let row = staged.get(key)?;
-            Ok(row.is_some_and(|row| relates(compare.relation, &row.value, value)))
+            let found = staged.compared_value(key, value.len())?;
+            Ok(found.is_some_and(|found| relates(compare.relation, &found, value)))
         }
         (Target::Number(given), Some(_)) => Ok(relates(compare.relation, &number_at(staged, key)?, given)),
         (_, meta) => Ok(meta_holds(compare, meta)),
@@ -398,13 +404,12 @@ impl Run<'_, '_> {
         self.staged
             .scan(range, &mut |key, meta| page.see(key, found.len(), || found.push((key.to_vec(), meta))))?;
         for (key, meta) in found {
-            let row = if keys_only {
-                self.staged.count_bytes(&key, 0)?;
-                meta.with_value(Vec::new())
+            page.items.push(if keys_only {
+                self.staged.item_without_value(key, meta, None)?
             } else {
-                self.staged.get(&key)?.expect("the scan found it, and nothing ran since")
-            };
-            page.items.push(Item { key, row, value_bytes: meta.value_bytes });
+                let row = self.staged.get(&key)?.expect("the scan found it, and nothing ran since");
+                Item { key, row, value_bytes: meta.value_bytes, redis_only: None }
+            });
         }
         Ok(page)
     }
@@ -422,13 +427,12 @@ impl Run<'_, '_> {
         })?;
         for (key, meta, record, written) in found {
             let meta = self.staged.show(meta, (&record, written))?;
-            let row = if keys_only {
-                self.staged.count_bytes(&key, 0)?;
-                meta.with_value(Vec::new())
+            page.items.push(if keys_only {
+                self.staged.item_without_value(key, meta, Some((&record, written)))?
             } else {
-                self.staged.load(&key, meta, (&record, written))?
-            };
-            page.items.push(Item { key, row, value_bytes: meta.value_bytes });
+                let row = self.staged.load(&key, meta, (&record, written))?;
+                Item { key, row, value_bytes: meta.value_bytes, redis_only: None }
+            });
         }
         Ok(page)
     }
@@ -442,7 +446,7 @@ impl Run<'_, '_> {
         for (key, meta) in found {
             if prev {
                 let row = self.staged.get(&key)?.expect("it was just found");
-                removed.push(Item { key: key.clone(), row, value_bytes: meta.value_bytes });
+                removed.push(Item { key: key.clone(), row, value_bytes: meta.value_bytes, redis_only: None });
             }
             self.staged.remove(key, meta)?;
         }

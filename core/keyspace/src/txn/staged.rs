@@ -11,12 +11,13 @@ use types::{
 };
 
 use super::TxnRefusal;
-use crate::command::KeyRange;
+use crate::command::{Item, KeyRange};
 use crate::entry_limits::EntryLimits;
 use crate::history;
 use crate::lease;
 use crate::program::{self, DeadlinePuts, Journal, KeptParts, KeyRecord};
 use crate::query::visible_end;
+use crate::redis_only::RedisOnly;
 use crate::shown::{self, ShownRows};
 
 /// Overhead that is counted for each read row besides its key and value, for the numbers in the response.
@@ -60,12 +61,14 @@ pub(super) struct StagedRows<'a> {
     keys_left: u64,
     bytes_left: u64,
     limits: EntryLimits,
+    /// See [`crate::Terms::sees_behind_heads`].
+    sees_behind_heads: bool,
     /// Number and bytes of the keys in deleted ranges.
     deleted: (u64, u64),
 }
 
 impl<'a> StagedRows<'a> {
-    pub fn new(rows: &'a dyn ReadRows, group: GroupId) -> StagedRows<'a> {
+    pub fn new(rows: &'a dyn ReadRows, group: GroupId, sees_behind_heads: bool) -> StagedRows<'a> {
         let (keys_left, bytes_left) = (TXN_KEYS_MAX, TXN_READ_BYTES_MAX);
         StagedRows {
             rows,
@@ -75,6 +78,7 @@ impl<'a> StagedRows<'a> {
             keys_left,
             bytes_left,
             limits: EntryLimits::First,
+            sees_behind_heads,
             deleted: (0, 0),
         }
     }
@@ -125,6 +129,39 @@ impl<'a> StagedRows<'a> {
             Some(change) => Ok(change.new.clone()),
             None => Ok(ShownRows(self.rows).get(self.group, key)?),
         }
+    }
+
+    /// The value of an unchanged key, for a compare with `given_bytes`. Only the start of a Redis-only string is read,
+    /// since one further byte decides the order.
+    pub fn compared_value(&mut self, key: &[u8], given_bytes: usize) -> Result<Option<Vec<u8>>, TxnAbort> {
+        let Some(row) = self.get(key)? else { return Ok(None) };
+        if self.sees_behind_heads
+            && let Some(head) = RedisOnly::of(&row.value).filter(|head| head.is_string())
+            && let Some(collection) = program::record(self.rows, self.group, key)?.collection
+        {
+            let length = head.count.min(given_bytes as u64 + 1);
+            self.count_bytes(key, length)?;
+            return Ok(Some(program::read_string(self.rows, self.group, collection, 0..length as usize)?));
+        }
+        Ok(Some(row.value))
+    }
+
+    /// An item without its value. `record` is `None` for the newest row. Its key counts against the read limit.
+    pub fn item_without_value(
+        &mut self,
+        key: Vec<u8>,
+        meta: RowMeta,
+        record: Option<history::Record<'_>>,
+    ) -> Result<Item, TxnAbort> {
+        self.count_bytes(&key, 0)?;
+        let redis_only = match self.changes.get(&key).filter(|_| record.is_none()) {
+            _ if !self.sees_behind_heads => None,
+            Some(change) => change.new.as_ref().and_then(|row| RedisOnly::of(&row.value)),
+            None => {
+                shown::redis_only(self.rows, self.group, meta, record.unwrap_or((&key, meta.mod_revision)))?
+            }
+        };
+        Ok(Item::without_value(key, meta, redis_only))
     }
 
     /// Visits the rows of a range in key order, without their values, until `visit` returns false. The keys count

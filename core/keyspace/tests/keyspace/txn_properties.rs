@@ -92,6 +92,7 @@ fn results() -> impl Strategy<Value = TxnResult> {
             key,
             row,
             value_bytes,
+            redis_only: None,
         })
     };
     let leaf = prop_oneof![
@@ -146,7 +147,7 @@ fn within<'a>(rows: &'a State, keys: &'a Keys) -> impl Iterator<Item = (&'a Vec<
 }
 
 fn item((key, row): (&Vec<u8>, &Row)) -> Item {
-    Item { key: key.clone(), row: row.clone(), value_bytes: row.value.len() as u64 }
+    Item::of(key.clone(), row.clone())
 }
 
 /// A keyspace as one map, which is changed directly and restored when a transaction is rejected.
@@ -247,9 +248,9 @@ impl Model {
                 };
                 let keys = Keys::Range(range.clone());
                 let shown = |found| {
-                    let Item { key, row, value_bytes } = item(found);
+                    let Item { key, row, value_bytes, redis_only } = item(found);
                     let value = if *keys_only { vec![] } else { row.value.clone() };
-                    Item { key, row: Row { value, ..row }, value_bytes }
+                    Item { key, row: Row { value, ..row }, value_bytes, redis_only }
                 };
                 let most = if *limit == 0 { usize::MAX } else { *limit as usize };
                 let items = within(rows, &keys).take(most).map(shown).collect();

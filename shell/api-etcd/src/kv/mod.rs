@@ -19,7 +19,7 @@ use etcd::{
 };
 use etcd_rpc::COPIES_REQUEST;
 use futures_util::future::BoxFuture;
-use gateway::HeadRead;
+use gateway::{BehindHead, HeadRead};
 use keyspace::{Item, Keys, Outcome, QueryAnswer, RedisOnly, TxnOutcome, is_notice};
 use node::{Op, Reply, ReplyBody};
 use prost::Message;
@@ -94,22 +94,18 @@ impl Kv {
         let call = if range.serializable() { call.serializable() } else { call };
         let (node, scope) = self.api.target(&call)?;
         let (row, receipt) = node.get(scope, key).await.map_err(|problem| call.status(&problem))?;
+        let head_range = row.as_ref().and_then(|row| RedisOnly::of(&row.value)).map(|_| range.clone());
         let (count, mut filling, mut room) =
             (row.is_some().into(), ResponseBuilder::new(range), self.rooms.open(call.time_limit));
-        let is_head = row.as_ref().is_some_and(|row| RedisOnly::of(&row.value).is_some());
-        filling.take(row.map(|row| Item {
-            value_bytes: row.value.len() as u64,
-            key: request.key.to_vec(),
-            row,
-        }));
+        filling.take(row.map(|row| Item::of(request.key.to_vec(), row)));
         if room.fit(filling.keys(), filling.bytes()).is_err() {
             return Box::pin(self.read_pages(call, filling.into_range())).await;
         }
         let response = filling.finish(Some(self.api.header(&receipt)), count);
-        if is_head {
+        if let Some(range) = head_range {
             return Box::pin(self.replace_notice(
                 &call,
-                false,
+                range,
                 (response, ResponseExtras::new(receipt)),
                 room,
             ))
@@ -123,7 +119,7 @@ impl Kv {
         loop {
             match self.try_read_pages(call.clone(), range.clone(), &mut room).await {
                 Ok(read) if matches!(range.keys(), Keys::One(_)) => {
-                    return self.replace_notice(&call, range.revision().is_some(), read, room).await;
+                    return self.replace_notice(&call, range, read, room).await;
                 }
                 Ok((response, extras)) => return Ok((response, extras.with_room(room))),
                 Err(error) => room.prepare_retry(error).await?,
@@ -135,8 +131,8 @@ impl Kv {
     async fn replace_notice(
         &self,
         call: &Call,
-        is_past: bool,
-        (mut response, extras): (pb::RangeResponse, ResponseExtras),
+        range: Range,
+        (mut response, mut extras): (pb::RangeResponse, ResponseExtras),
         mut room: MemoryReservation,
     ) -> CallResult<pb::RangeResponse> {
         if let Some(found) = response.kvs.first_mut().filter(|found| is_notice(&found.value)) {
@@ -144,9 +140,19 @@ impl Kv {
                 room.prepare_retry(error).await?;
             }
             let mod_revision = etcd::revision::asked(found.mod_revision).unwrap_or(0);
-            let head = HeadRead { key: found.key.clone(), mod_revision, is_past, receipt: extras.receipt() };
-            let string = self.api.handle(call)?.long_string(head, call.time_limit).await;
-            found.value = string.map_err(|problem| call.status(&problem))?.unwrap_or(found.value.clone());
+            let (key, is_past) = (found.key.clone(), range.revision().is_some());
+            let head = HeadRead { key: key.clone(), mod_revision, is_past, receipt: extras.receipt() };
+            let behind = self.api.handle(call)?.long_string(head, call.time_limit).await;
+            match behind.map_err(|problem| call.status(&problem))? {
+                BehindHead::Nothing => {}
+                BehindHead::String(string) => found.value = string,
+                BehindHead::Newer(row, receipt) => {
+                    let (count, mut filling) = (row.is_some().into(), ResponseBuilder::new(range));
+                    filling.take(row.map(|row| Item::of(key.into(), row)));
+                    response = filling.finish(Some(self.api.header(&receipt)), count);
+                    extras = ResponseExtras::new(*receipt);
+                }
+            }
         }
         Ok((response, extras.with_room(room)))
     }

@@ -111,12 +111,7 @@ impl RangeReader {
             QueryAnswer::Get { revision, row } => {
                 self.revision = revision;
                 let key = self.range.key_range().start;
-                self.turn(
-                    row.map(|row| Item { value_bytes: row.value.len() as u64, key, row })
-                        .into_iter()
-                        .collect(),
-                    None,
-                );
+                self.turn(row.map(|row| Item::of(key, row)).into_iter().collect(), None);
                 Ok(())
             }
             QueryAnswer::Range { revision, items, next } => {

@@ -119,8 +119,7 @@ async fn read(
         let (row, receipt) = node.get(scope.with(options.clone()), key.clone()).await?;
         let exists = row.is_some();
         let row = row.unwrap_or_else(absent);
-        let value_bytes = row.value.len() as u64;
-        Ok::<_, HttpProblem>(KeyRead { item: Item { key: key.clone(), row, value_bytes }, exists, receipt })
+        Ok::<_, HttpProblem>(KeyRead { item: Item::of(key.clone(), row), exists, receipt })
     };
     let mut reads = stream::iter(keys).map(one).buffered(READS_AT_ONCE);
     let (mut found, mut bytes) = (Vec::new(), 0);

@@ -75,7 +75,9 @@ pub(super) fn difference(difference: &Difference, kind: Values) -> api::Differen
 /// A version of a key.
 pub(super) fn version(found: &PriorVersion, kind: Values) -> api::Found {
     let value = found.value.clone().map(|value| stored(&keyspace::value_or_notice(value.into()), kind));
-    api::Found { revision: found.revision, value_bytes: found.value_bytes, value }
+    let head = found.value.as_deref().and_then(keyspace::RedisOnly::of);
+    let value_bytes = head.map_or(found.value_bytes, keyspace::RedisOnly::value_bytes);
+    api::Found { revision: found.revision, value_bytes, value }
 }
 
 pub(super) fn write(write: &Write) -> api::Write {

@@ -101,6 +101,7 @@ impl Shards {
             }),
             quota_bytes: self.quota_bytes,
             sharding: Some(self.sharding).filter(|sharding| command.concerns_guests(*sharding)),
+            sees_behind_heads: command.inner().txn().is_some_and(keyspace::Txn::may_meet_heads),
             ..Terms::default()
         };
         let (shard, data) = (command.shard(self.sharding).unwrap(), encode_entry(&terms, command));

@@ -125,6 +125,7 @@ fn answers() -> impl Strategy<Value = QueryAnswer> {
         key,
         row,
         value_bytes,
+        redis_only: None,
     });
     prop_oneof![
         (any::<u64>(), proptest::option::of(rows(blobs())))

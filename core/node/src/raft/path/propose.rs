@@ -3,7 +3,9 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use keyspace::{Command, LeaseCommand, Terms, codec::encode_command, entry::encode_entry, restore::Restore};
+use keyspace::{
+    Command, LeaseCommand, Terms, Txn, codec::encode_command, entry::encode_entry, restore::Restore,
+};
 use raft_group::{ProposalPosition, ProposeError};
 use storage::StoreError;
 use stream::RuleSet;
@@ -248,6 +250,8 @@ impl Group {
             seen: self.positions_to_log(context, &request.options.session, &batch.seen),
             quota_bytes: self.quota_bytes(context),
             limits: context.entry_limits(self.id(), command),
+            sees_behind_heads: context.cluster_version.has(Feature::LongStrings)
+                && command.inner().txn().is_some_and(Txn::may_meet_heads),
             early: early_acks::early(context, request).filter(|_| {
                 self.holds.is_free(context, self)
                     || types::has_bug!(context.has_bug(types::Planted::EarlyAckMeetsHold))
