@@ -216,7 +216,8 @@ step_migrations() {
     each process_in_venv migrations/{from_etcd,from_redis,read_only}
 }
 
-step redis_events works 15 "keyspace notifications, clients' caches and the counts of INFO" release redis-server traefik
+step redis_events works 15 "keyspace notifications, clients' caches and the counts of INFO" \
+    release redis-server redis-server-8.8 traefik
 step_redis_events() {
     each process redis_clients/{notifications,tracking}
 }
@@ -248,10 +249,10 @@ step_queues() {
 }
 
 step large_values alone 10 "fifty Redis clients with values of 7 MiB, without an election; all paths of a value" \
-    release kcat
+    release kcat etcdctl
 step_large_values() {
     process redis_clients/large_values
-    each process redis_clients/{value_paths,lost_messages}
+    each process redis_clients/{value_paths,long_strings,lost_messages}
 }
 
 step long_work works 30 "BullMQ, RQ and Redis commands at large sizes, without an election" \

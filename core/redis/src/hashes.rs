@@ -152,7 +152,7 @@ pub(super) fn hrandfield(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     })
 }
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count]`
+/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`
 pub(super) fn hscan(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     scan(view, arguments, CollectionKind::Hash)
 }

@@ -57,6 +57,8 @@ pub const PAGE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// Largest string, list element, hash value or message that a command of the Redis API carries, in bytes. It takes
 /// several pages, and one log entry. The limits of all paths of such a value, and of Kafka's records, derive from it.
 pub const REDIS_VALUE_BYTES_MAX: usize = 7 * 1024 * 1024;
+/// Largest member of a Redis set or sorted set, or name of a field, in bytes. A sorted set stores each member twice.
+pub const REDIS_MEMBER_BYTES_MAX: usize = REDIS_VALUE_BYTES_MAX / 2;
 /// Largest string of the Redis API that commands build from parts, in bytes: Redis' own limit, which has 2^32 bits.
 pub const REDIS_STRING_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Most bytes of previous values that one revision sends to its watchers. Further ones are omitted, and can be read

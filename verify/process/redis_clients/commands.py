@@ -311,6 +311,9 @@ EDGES = [
     *(line.split() for line in ("MULTI", "LLEN a", "DBSIZE", "PUBLISH a b", "EXEC", "SELECT 0")),
     *(line.split() for line in ("READONLY", "READWRITE", "ASKING", "CLUSTER INFO", "ROLE", "LATER", "LATER a b")),
     *(line.split() for line in ("CLIENT later", "CLIENT SETNAME", "COMMAND later", "CONFIG GET cluster-enabled")),
+    # Redis 7.0 reads no further argument for a missing key. Redis 8 rejects those of BITCOUNT and BITPOS.
+    *(line.split() for line in ("BITCOUNT a 0", "BITCOUNT a x y", "BITCOUNT a 0 1 x", "BITPOS a 0 x", "BITPOS a 2")),
+    *(line.split() for line in ("BITPOS a 1 0 1 BIT x", "HSCAN a 0 x", "SSCAN a 0 COUNT 0", "ZSCAN a x")),
     ["ZADD", "z", "1e400", "a"],
     ["ZADD", "z", "-1e400", "a"],
     ["ZADD", "z", "1e-400", "a"],

@@ -36,12 +36,13 @@ from harness.ports import REDIS
 from harness.resp import Connection, Error
 from redis_server import RedisServer
 
+REDIS_8 = "target/redis-server-8.8/bin/redis-server"
 # Scripts differ from Redis 7.0 here: their errors name a wrong subcommand, and their blocking pops run without waiting.
 NOT_SCRIPTED = {"xgroup", "xinfo", *commands_queues.BLOCKING}
 
 
 def arguments(parser):
-    parser.add_argument("--redis-8", default="target/redis-server-8.8/bin/redis-server", help="path of Redis 8")
+    parser.add_argument("--redis-8", default=REDIS_8, help="path of Redis 8")
     parser.add_argument("--seeds", type=int, default=5)
     parser.add_argument(
         "--operations", type=int, default=2000, help="on small collections in each seed; the other parts scale with it"

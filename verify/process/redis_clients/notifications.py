@@ -16,11 +16,12 @@ from queues import TIMING, equal  # Extends the search path for the other module
 
 # isort: split
 import commands
+import commands_fields
 import commands_queues
 import commands_scripts
 import commands_sketches
 import harness
-from differential import Comparison, compare_random
+from differential import REDIS_8, Comparison, compare_random
 from harness import programs
 from harness.api_clients import exchange, key_path
 from harness.cluster import APIS, Cluster, wait_until
@@ -34,8 +35,8 @@ END = b"end of the events"
 
 
 @contextmanager
-def beside_redis(options: Namespace, folder: str) -> Iterator[list[int]]:
-    with RedisServer(folder) as port, Cluster(options.binary, folder, 1) as cluster:
+def beside_redis(options: Namespace, folder: str, program: str = "redis-server") -> Iterator[list[int]]:
+    with RedisServer(folder, program=program) as port, Cluster(options.binary, folder, 1) as cluster:
         yield [port, cluster.port(0, REDIS)]
 
 
@@ -97,6 +98,16 @@ def names(options: Namespace, folder: str, dice: Random) -> str:
             connection.all([*SETTING, "Ex"], ["SELECT", 7], ["SET", "other", 1], ["PSETEX", "session", 20, 1])
             equal(subscriber.read()[2:], [b"__keyevent@7__:expired", b"session"])
     return f"{both.events} messages are those of Redis, as is an expiry in a new database"
+
+
+def fields(options: Namespace, folder: str, dice: Random) -> str:
+    with beside_redis(options, folder, REDIS_8) as ports:
+        both = EventComparison(ports)
+        for command in commands_fields.EDGES:
+            both.check([command])
+        for _ in range(1500):
+            both.check([commands.draw(dice, [(10, commands_fields.EXPIRING), (5, commands_fields.HASHES)])])
+    return f"{both.events} messages about expiring fields are those of Redis 8"
 
 
 def failover(options: Namespace, folder: str, _dice: Random) -> str:
@@ -340,7 +351,7 @@ def counts(options: Namespace, folder: str, _dice: Random) -> str:
 
 if __name__ == "__main__":
     gaps = (late_shard, late_node, unseen_database)
-    checks = (names, failover, *gaps, cluster_port, traefik, permissions, sharded_channels, counts)
+    checks = (names, fields, failover, *gaps, cluster_port, traefik, permissions, sharded_channels, counts)
     parts = {check.__name__.replace("_", "-"): check for check in checks}
-    small_only = ("names", "late-shard", "late-node", "unseen-database", "permissions", "counts")
+    small_only = ("names", "fields", "late-shard", "late-node", "unseen-database", "permissions", "counts")
     harness.main_of_parts("notifications", __doc__, parts, small_only=small_only)

@@ -241,6 +241,30 @@ def beyond_limits(nodes: Cluster) -> str:
     return "large commands of release 0.2.0 run outside the leader, and a client that may be gone pops nothing"
 
 
+def due_fields(options: Namespace, folder: str, _dice: Random) -> str:
+    """A tick is so long that several deletions fit into it on any machine."""
+    tick_s, names = 0.25, range(10_000)
+    settings = "[timing]\ntick_ms = 250\nno_quorum_after_ms = 30000"
+    with Cluster(options.binary, folder, 1, settings=settings) as node:
+        client = node.redis(None)
+
+        def revision() -> int:
+            return int(node.http(None, "GET", "/v1/keyspaces/default/keys").json()["receipt"]["revision"])
+
+        for start in names[::1000]:
+            client.one("HSET", "hash", *(word for name in names[start : start + 1000] for word in (name, 1)))
+        client.one("HSET", "hash", "kept", 1)
+        expiries = (["HPEXPIRE", "hash", 1, "FIELDS", 1000, *names[start : start + 1000]] for start in names[::1000])
+        client.all(["MULTI"], *expiries, ["EXEC"])
+        began_s, first = time.monotonic(), revision()
+        wait_until("the fields are due", lambda: client.one("HLEN", "hash") == 1)
+        equal(client.all(["HGETALL", "hash"], ["HRANDFIELD", "hash"]), [[b"kept", b"1"], b"kept"])
+        wait_until("the deletions", lambda: len(node.http(None, "GET", key_path("hash")).body) < 30, 120)
+        entries, ticks = revision() - first, (time.monotonic() - began_s) / tick_s
+    assert entries > 1.5 * ticks + 5, f"{entries} entries in {ticks:.0f} ticks"
+    return f"{len(names)} due fields are deleted with {entries} entries in {ticks:.0f} ticks"
+
+
 def unread_bytes(connection: Connection) -> int:
     """The bytes in the kernel's queues at both ends of a connection."""
     port = f":{connection.socket.getsockname()[1]:04X}"
@@ -260,4 +284,5 @@ def on_nodes(check: Callable[[Cluster], str]) -> harness.Part:
 
 if __name__ == "__main__":
     checks = [order, endings, failover, runaways, script_cache, shards, heads, beyond_limits]
-    harness.main_of_parts("queues", __doc__, {check.__name__.replace("_", "-"): on_nodes(check) for check in checks})
+    parts = {check.__name__.replace("_", "-"): on_nodes(check) for check in checks}
+    harness.main_of_parts("queues", __doc__, {**parts, "due-fields": due_fields}, small_only=["due-fields"])

@@ -73,6 +73,19 @@ def arguments(path: Row) -> None:
             equal(reader.one("XRANGE", "stream", "-", "+"), [[b"1-1", [b"f", value[:-9]]]])
 
 
+def members(path: Row) -> None:
+    client, one, other = path.client, path.value(), path.value()
+    for write in ["SADD", "set", None], ["ZADD", "sorted", 1, None], ["HSET", "hash", None, 1]:
+        too_long, *fitting = ([name if word is None else word for word in write] for name in (one + b"x", one, other))
+        assert str(path.limit) in client.one(*too_long) and not client.one("EXISTS", write[1]), write
+        equal(client.all(*fitting), [1, 1])
+    for node in range(path.cluster.nodes):
+        with closing(Connection(path.cluster.port(node, REDIS), 120)) as reader:
+            reads = reader.all(["SMEMBERS", "set"], ["ZRANGE", "sorted", 0, -1], ["HKEYS", "hash"])
+            equal(reads, [sorted([one, other])] * 3)
+    equal(client.all(["ZINCRBY", "sorted", 1, one], ["ZPOPMAX", "sorted"]), [b"2", [one, b"2"]])
+
+
 def messages(path: Row) -> None:
     client, value = path.client, path.value()
     subscribers = [Connection(path.cluster.port(node, REDIS), 120) for node in range(path.cluster.nodes)]
@@ -101,6 +114,13 @@ def parts(path: Row) -> None:
     equal(client.all(["SETBIT", "bits", 0, 1], ["BITCOUNT", "bits"]), [0, int.from_bytes(piece).bit_count() + 1])
     for command in ["SETBIT", "bits", 8 * path.limit, 1], ["APPEND", "bits", "x"], ["GET", "bits"]:
         assert isinstance(client.one(*command), Error), command
+    client.one("SETRANGE", "longer", len(piece), "x")
+    reads = ["GET", "longer"], ["GETEX", "longer", "EX", 900], ["GETDEL", "longer"], ["GETRANGE", "bits", 0, len(piece)]
+    for node in range(path.cluster.nodes):
+        with closing(Connection(path.cluster.port(node, REDIS), 120)) as reader:
+            for refusal in reader.all(*reads):
+                assert isinstance(refusal, Error) and "in parts with GETRANGE" in refusal, repr(refusal)[:300]
+    equal(client.one("TTL", "longer"), -1)
 
 
 def reads_of_one_key(path: Row) -> None:
@@ -197,6 +217,7 @@ def copies(path: Row) -> None:
 # The first words of each row.
 CHECKS: dict[str, Callable[[Row], None]] = {
     "a string, element": arguments,
+    "a member": members,
     "a published message": messages,
     "a string that": parts,
     "a read of one key": reads_of_one_key,

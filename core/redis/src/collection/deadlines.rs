@@ -3,15 +3,15 @@
 //! A hash with such a field has pages, and two further trees of these fields: by name, and by deadline. The deadlines are
 //! on the hash's own clock, which the key's [`FieldCheck`] ties to the shard's clock.
 //!
-//! Opening a hash deletes some due fields. Any number of fields can be due at once, so the others count as missing until
-//! the leader has deleted them too.
+//! Opening a hash deletes some due fields. Any number of fields can be due at once, so the others count as
+//! [missing](super::live) until the leader has deleted them too.
 
 use bytes::Bytes;
 use keyspace::program::{Deadline, FieldCheck};
 use types::{Feature, limits::VALUE_BYTES_MAX};
 
 use super::{
-    Collection, Member,
+    Collection,
     members::{Form, Members, build, name_hash},
 };
 use crate::{
@@ -21,9 +21,9 @@ use crate::{
 };
 
 /// The tree of expiring fields by the hash of their names. A value is the deadline, and then the requested wall-clock time.
-const BY_FIELD: u64 = 1;
+pub(super) const BY_FIELD: u64 = 1;
 /// The tree of expiring fields by deadline and name.
-const BY_DEADLINE: u64 = 2;
+pub(super) const BY_DEADLINE: u64 = 2;
 /// Work in microseconds after which the opening of a hash deletes no further field. A trial has several times as much.
 const EXPIRY_WORK: u64 = 5_000;
 
@@ -94,24 +94,6 @@ impl Members<'_> {
         let now_ms = view.clock_ms();
         Ok(self.due > 0
             && matches!(self.expiry(view, name)?, Expiry::At(deadline) if deadline.clock_ms <= now_ms))
-    }
-
-    /// The members that are not due.
-    pub(super) fn without_due(
-        &self,
-        view: &mut View<'_>,
-        members: Vec<Member>,
-    ) -> Result<Vec<Member>, Failure> {
-        if self.due == 0 {
-            return Ok(members);
-        }
-        let mut kept = Vec::new();
-        for member in members {
-            if !self.is_due(view, &member.0)? {
-                kept.push(member);
-            }
-        }
-        Ok(kept)
     }
 
     /// Removes the deadline of a field, and returns whether the field was due.

@@ -164,13 +164,16 @@ impl<'k> Members<'k> {
         (self.form, self.due) = (Form::Whole(Whole::empty(self.kind).into()), 0);
     }
 
-    /// All members, in the order in which they are stored.
+    /// All members, in any order.
     pub(super) fn unordered(&self, view: &mut View<'_>) -> Result<Vec<Member>, Failure> {
         match &self.form {
             Form::Whole(whole) => Step::TakeMember
                 .charge(view, whole.len() + whole.edit_count() as u64)
                 .map(|()| whole.members()),
             Form::Paged(collection) => {
+                if let Some(live) = self.search_live(view, 0..self.len() as usize)? {
+                    return Ok(live);
+                }
                 let items = collection.tree(BY_NAME).range(view, 0..u64::MAX, false)?;
                 self.without_due(view, items.into_iter().map(|item| (item.name, item.value)).collect())
             }

@@ -2,6 +2,7 @@
 
 mod combine;
 mod deadlines;
+mod live;
 mod members;
 mod sample;
 mod scores;
@@ -183,5 +184,9 @@ impl Pages for View<'_> {
 
     fn charge_members(&mut self, count: u64) -> Result<(), Failure> {
         Step::CopyMember.charge(self, count)
+    }
+
+    fn allows_long_names(&self) -> bool {
+        self.has_long_strings()
     }
 }

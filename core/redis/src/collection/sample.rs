@@ -46,6 +46,9 @@ pub(crate) fn random_members(
         let items = ranks.into_iter().map(|rank| collection.tree(BY_NAME).get(view, rank as u64));
         return items.map(|item| item.map(|item| (item.name, item.value))).collect();
     }
+    if let Some(live) = members.search_live(view, ranks.iter().copied())? {
+        return Ok(live);
+    }
     let all = members.unordered(view)?;
     ranks.into_iter().map(|rank| all.get(rank).cloned().ok_or(DAMAGED)).collect()
 }
@@ -70,21 +73,31 @@ fn random_ranks(view: &mut View<'_>, length: u64, count: i64) -> Result<Vec<usiz
     Ok(ranks.collect())
 }
 
-/// `HSCAN`, `SSCAN` or `ZSCAN`: `key cursor [MATCH pattern] [COUNT count]`.
+/// `HSCAN`, `SSCAN` or `ZSCAN`: `key cursor [MATCH pattern] [COUNT count]`, and `[NOVALUES]` for a hash.
 pub(crate) fn scan(view: &mut View<'_>, arguments: &[Bytes], kind: CollectionKind) -> Answer {
-    let members = Members::open(view, &arguments[1], kind)?;
     let cursor = std::str::from_utf8(&arguments[2]).ok().and_then(|text| text.parse::<u64>().ok());
     let cursor = cursor.ok_or(Failure::known("ERR invalid cursor"))?;
-    let (mut pattern, mut count) = (None, SCANNED_DEFAULT);
-    for option in arguments[3..].chunks(2) {
-        match option {
-            [name, text] if is(name, "match") => pattern = Some(text),
-            [name, text] if is(name, "count") => {
+    let members = Members::open(view, &arguments[1], kind)?;
+    let (mut pattern, mut count, mut has_values) = (None, SCANNED_DEFAULT, true);
+    // Redis reads no option for a missing key.
+    let mut options = if members.len() == 0 { &[] } else { &arguments[3..] };
+    while !options.is_empty() {
+        options = match options {
+            [name, rest @ ..] if kind == CollectionKind::Hash && is(name, "novalues") => {
+                has_values = false;
+                rest
+            }
+            [name, text, rest @ ..] if is(name, "match") => {
+                pattern = Some(text);
+                rest
+            }
+            [name, text, rest @ ..] if is(name, "count") => {
                 count =
                     usize::try_from(whole(text)?).ok().filter(|count| *count > 0).ok_or(Failure::SYNTAX)?;
+                rest
             }
             _ => return Err(Failure::SYNTAX),
-        }
+        };
     }
     let (visited, next) = scan_step(view, &members, cursor, count.min(SCANNED_MAX))?;
     let mut found = Vec::new();
@@ -96,7 +109,7 @@ pub(crate) fn scan(view: &mut View<'_>, arguments: &[Bytes], kind: CollectionKin
         }
         found.push(Reply::Bulk(name));
         match kind {
-            CollectionKind::Hash => found.push(Reply::Bulk(value)),
+            CollectionKind::Hash if has_values => found.push(Reply::Bulk(value)),
             CollectionKind::SortedSet => found.push(Reply::text(shortest(score_of(&value)?))),
             _ => {}
         }

@@ -42,10 +42,12 @@ pub(crate) fn visit(
     let moved = names_of_move(command, arguments);
     for one @ WrittenKey { key, existed, exists, side_event } in written {
         let replaces = matches!(command.name, "copy" | "rename" | "renamenx" | "restore");
-        if *exists && (!existed || replaces) {
+        // With a time that has passed, `HSETEX` creates its key and then deletes it.
+        let was_set = *exists || command.name == "hsetex";
+        if was_set && (!existed || replaces) {
             emit(b'n', "new", key);
         }
-        if moved.is_some() || !existed && !exists {
+        if moved.is_some() || !existed && !was_set {
             continue;
         }
         // An emptied collection has its command's event first. Any other removal is only a deletion.

@@ -28,6 +28,13 @@ pub struct DueStep {
 }
 
 impl DueStep {
+    /// Whether the step leaves a hash with further fields that are due at this time on the shard's clock.
+    pub fn leaves_due_fields(&self, clock_ms: u64) -> bool {
+        self.changes.iter().any(|change| {
+            matches!(change, Change::Put { record, .. } if record.fields.is_some_and(|check| check.clock_ms <= clock_ms))
+        })
+    }
+
     /// The step for keys that are due as a whole. It reads no row.
     pub fn of_keys(events: EventClasses, due: &[DueKey]) -> DueStep {
         let mut changes = Vec::from_iter(due.iter().map(|due| Change::Delete { key: due.key.clone() }));

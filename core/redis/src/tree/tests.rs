@@ -205,7 +205,7 @@ fn limits_are_enforced() {
     let item = |bytes| Item { number: 1, name: name.clone(), ..element(1, bytes) };
     assert!(TREE.put(pages, &item(REDIS_VALUE_BYTES_MAX + 1)).is_err());
     TREE.put(pages, &item(REDIS_VALUE_BYTES_MAX)).unwrap();
-    assert!(TREE.put(pages, &Item { name: vec![0; NAME_BYTES_MAX + 1].into(), ..item(0) }).is_err());
+    assert!(TREE.put(pages, &Item { name: vec![0; REDIS_MEMBER_BYTES_MAX + 1].into(), ..item(0) }).is_err());
     pages.pages.insert(TREE.page_id(0), Bytes::from_static(b"\x03\x14\xff\xff\xff\xff\x08"));
     assert_eq!(TREE.insert(pages, 0, &[Item::default()]), Err(TOO_MANY));
 }

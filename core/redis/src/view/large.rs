@@ -11,7 +11,7 @@ use keyspace::program::{
     string_pieces,
 };
 use types::{
-    ClusterVersion, Feature,
+    ClusterVersion, ErrorCode, Feature, Problem,
     limits::{PAGE_BYTES_MAX, REDIS_STRING_BYTES_MAX, REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX},
 };
 
@@ -41,6 +41,10 @@ impl View<'_> {
         self.context.is_some_and(|context| context.limits.cluster_version.has(Feature::LargeValues))
     }
 
+    pub(crate) fn has_long_strings(&self) -> bool {
+        self.context.is_some_and(|context| context.limits.cluster_version.has(Feature::LongStrings))
+    }
+
     /// The limit of a value, for an error.
     pub(super) fn value_limit(&self) -> String {
         match self.context {
@@ -52,8 +56,7 @@ impl View<'_> {
 
     /// Refuses to write a part of this size, or to extend a string to this length.
     pub(crate) fn check_length(&self, part_bytes: usize, length: usize) -> Result<(), Failure> {
-        let is_long =
-            self.context.is_some_and(|context| context.limits.cluster_version.has(Feature::LongStrings));
+        let is_long = self.has_long_strings();
         let limit = match self.has_large_values() {
             true if part_bytes > REDIS_VALUE_BYTES_MAX => self.value_limit(),
             _ if is_long && length > REDIS_STRING_BYTES_MAX => format!("{REDIS_STRING_BYTES_MAX} bytes"),
@@ -104,8 +107,19 @@ impl View<'_> {
         Ok(None)
     }
 
-    /// Bytes within the length of a string with pages.
+    /// Bytes within the length of a string with pages. Every node can return as many bytes as a command can write, so
+    /// that is the limit at the leader too.
     pub(crate) fn read_string(&mut self, head: Head, bytes: Range<usize>) -> Result<Bytes, Failure> {
+        if bytes.len() > REDIS_VALUE_BYTES_MAX {
+            return Err(self.refuse(Problem::not_applied(
+                ErrorCode::InvalidArgument,
+                format!(
+                    "the command reads {} bytes of a string, and the limit is {REDIS_VALUE_BYTES_MAX}",
+                    bytes.len()
+                ),
+                "read the string in parts with GETRANGE",
+            )));
+        }
         let mut string = self.buffer_for(bytes.len())?;
         for (index, piece) in string_pieces(bytes) {
             let (part, end) = (self.page(string_part(head.collection, index))?, string.len() + piece.len());

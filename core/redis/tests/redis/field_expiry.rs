@@ -1,6 +1,6 @@
 //! The deadlines of a hash's fields.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use keyspace::{
@@ -89,6 +89,28 @@ fn many_due_fields_are_missing_at_once_and_are_deleted_in_steps() {
     assert!((2..200).contains(&ticks), "{ticks}");
     assert_eq!(shard.read(|it| program::totals(it.rows, it.group)).unwrap().expiring_hashes, 0);
     assert_eq!(shard.send("hgetall h; hgetall untouched"), "*2 kept 1 *2 kept 1");
+}
+
+#[test]
+fn reads_do_not_visit_many_due_fields() {
+    // Few live fields are searched, and many are found in one pass.
+    for (live, work_us) in [(3, 25_000), (1_000, 60_000)] {
+        let mut shard = Shard::showing_records();
+        for start in (0..30_000).step_by(1_000) {
+            shard.send(repeated("hsetex h px 10 fields 1000", 1_000, |n| format!("{} 1", start + n)));
+        }
+        shard.send(repeated("hset h", live, |n| format!("kept{n} 2")));
+        shard.send(repeated(&format!("hsetex h ex 9 fields {live}"), live, |n| format!("later{n} 2")));
+        pass(&mut shard, 20);
+        shard.limits.work_us = work_us;
+        let names = BTreeSet::from_iter((0..live).flat_map(|n| [format!("kept{n}"), format!("later{n}")]));
+        let mut words =
+            |command: &str| BTreeSet::from_iter(shard.send(command).split(' ').skip(1).map(str::to_owned));
+        assert_eq!(words("hkeys h"), names);
+        assert_eq!(words("hrandfield h 5000"), names);
+        assert_eq!(words("hvals h"), ["2".to_owned()].into());
+        assert_eq!(words("hrandfield h 4").intersection(&names).count(), 4);
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use keyspace::program::{Change, totals};
 use redis::{Program, Protocol, Reply};
-use types::limits::{REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
+use types::limits::{REDIS_MEMBER_BYTES_MAX, REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
 
 use crate::shard::{Shard, pipeline, repeated, script, transaction};
 
@@ -41,6 +41,25 @@ fn values_have_7_mib_from_version_11_on() {
         assert_eq!([shard.send("copy k c"), shard.send("rename c k")], [":1", "+OK"]);
         assert!(returns(&mut shard, get, &largest), "{put}");
     }
+}
+
+#[test]
+fn members_have_half_a_value_from_version_12_on() {
+    let (mut shard, largest) = (Shard::showing_records(), value(REDIS_MEMBER_BYTES_MAX));
+    shard.send(repeated("zadd k", 500, |n| format!("{n} {n}")));
+    shard.limits.cluster_version = 11;
+    assert!(write(&mut shard, "zadd k 1", &value(VALUE_BYTES_MAX)).contains("upgrade finalize"));
+    shard.limits.cluster_version = 12;
+    assert!(write(&mut shard, "zadd k 1", &value(REDIS_MEMBER_BYTES_MAX + 1)).contains("3670016"));
+    let members = [0, 2, 1].map(|shorter| largest.slice(..largest.len() - shorter));
+    for member in &members {
+        assert_eq!(write(&mut shard, "zadd k 1", member), ":1");
+    }
+    assert_eq!(members.each_ref().map(|member| write(&mut shard, "zrank k", member)), [":3", ":1", ":2"]);
+    assert_eq!(write(&mut shard, "zincrby k 1000", &largest), "1001");
+    assert_eq!(write(&mut shard, "zrank k", &largest), ":502");
+    assert_eq!(members.each_ref().map(|member| write(&mut shard, "zrem k", member)), [":1"; 3]);
+    assert!(page_bytes(&mut shard) < 50_000);
 }
 
 #[test]

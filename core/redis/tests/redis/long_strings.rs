@@ -1,7 +1,8 @@
 //! Strings that change in place. For the other APIs, they equal the strings of a cluster that rewrites them.
 
 use keyspace::{
-    Command, Compare, KeyRange, Keys, PutLease, PutValue, Query, RedisOnly, Relation, Target, Txn, TxnOp,
+    Command, Compare, KeyRange, Keys, PutLease, PutValue, Query, RedisOnly, Relation, Target, Terms, Txn,
+    TxnOp, TxnOutcome,
     history::{self, PageRequest},
     rewind::Rewind,
 };
@@ -150,4 +151,44 @@ fn a_bitmap_has_the_size_of_redis_and_a_command_moves_only_a_value() {
     let notice = RedisOnly::of(&shard.shown("bits").unwrap().value).unwrap().notice();
     assert_eq!(notice, format!("(quorate: value omitted: Redis string, bytes: {REDIS_STRING_BYTES_MAX})"));
     assert!(rewriting().send(format!("setbit bits {last} 1")).starts_with('-'));
+}
+
+#[test]
+fn no_command_reads_more_than_a_value_of_a_string() {
+    let mut shard = Shard::showing_records();
+    shard.send(format!("setrange bits {REDIS_VALUE_BYTES_MAX} x"));
+    for command in ["get bits", "mget bits", "getdel bits", "getex bits ex 1", "set bits 1 get", "dump bits"]
+    {
+        assert!(shard.send(command).contains("in parts with GETRANGE"), "{command}");
+        assert!(shard.replies(&script(format!("incr n; {command}"))).contains("not carried out"));
+        assert!(shard.changes.is_empty(), "{command}");
+    }
+}
+
+#[test]
+fn only_an_entry_with_the_term_compares_the_bytes_behind_a_head() {
+    let mut shard = Shard::showing_records();
+    shard.send(format!("setrange k {VALUE_BYTES_MAX} x"));
+    shard.send("setrange k 0 m");
+    let head = shard.shown("k").unwrap().value;
+    let mut holds = |sees_behind_heads, relation, given: &[u8]| {
+        let compare = Compare { keys: Keys::One("k".into()), target: Target::Value(given.into()), relation };
+        let txn = Txn { compares: vec![compare], then: vec![TxnOp::put("done", "1")], otherwise: Vec::new() };
+        let outcome = shard.apply_with(&Terms { sees_behind_heads, ..Terms::default() }, &Command::Txn(txn));
+        matches!(outcome.txn(), Some(TxnOutcome::Done { succeeded: true, .. }))
+    };
+    let cases: [(Relation, &[u8], bool, bool); 5] = [
+        (Relation::Less, b"n", false, true),
+        (Relation::Greater, b"m\0\x01", true, false),
+        (Relation::Greater, b"m\0", true, true),
+        (Relation::Equal, b"m", false, false),
+        (Relation::Equal, &head, true, false),
+    ];
+    for (relation, given, before, now) in cases {
+        assert_eq!(
+            [false, true].map(|term| holds(term, relation, given)),
+            [before, now],
+            "{relation:?} {given:?}"
+        );
+    }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use keyspace::{
-    Command, Effect, Outcome, Pending, Query, QueryAnswer, TxnOutcome,
-    codec::encode_command,
+    Command, Effect, Outcome, Pending, Query, QueryAnswer, Terms, TxnOutcome,
+    entry::encode_entry,
     program::{Change, ProgramEntry, ShardNumber},
 };
 use redis::{
@@ -174,7 +174,12 @@ impl Shard {
     }
 
     pub fn apply(&mut self, command: &Command) -> Outcome {
-        let (position, entry) = (LogPosition { index: self.next_index(), term: 1 }, encode_command(command));
+        self.apply_with(&Terms::default(), command)
+    }
+
+    pub fn apply_with(&mut self, terms: &Terms, command: &Command) -> Outcome {
+        let (position, entry) =
+            (LogPosition { index: self.next_index(), term: 1 }, encode_entry(terms, command));
         self.entry_bytes = entry.len();
         match keyspace::apply(&mut self.rows.over(&EmptyStore(Ok(()))), GROUP, position, &entry) {
             Ok(Some(Effect::Done { outcome, .. })) => outcome,

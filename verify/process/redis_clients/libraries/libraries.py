@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Tests that job queues, locks and rate limiters for Redis work unchanged on a cluster.
 
-Each queue has its producer on one node, and a worker on each of two other nodes. The Python libraries come from
-PyPI, BullMQ, Bee-Queue and Socket.IO from npm, and Sidekiq from Debian (`ruby-sidekiq`).
+Each queue has its producer on one node, and a worker on each of two other nodes. The queues with values of 3 MB use
+only followers, which must forward these values. The Python libraries come from PyPI, BullMQ, Bee-Queue and Socket.IO
+from npm, and Sidekiq from Debian (`ruby-sidekiq`).
 """
 
 import argparse
@@ -87,14 +88,16 @@ def limits_reset(_scratch: Path) -> Commands:
 
 
 @contextlib.contextmanager
-def servers(options: argparse.Namespace, folder: str) -> Iterator[list[str]]:
-    """Starts the server, and yields the URLs of its last three nodes, which include any data nodes."""
+def servers(options: argparse.Namespace, folder: str, only_followers: bool = False) -> Iterator[list[str]]:
+    """Starts the server, and yields three URLs of its last nodes, which include any data nodes."""
     if options.on_redis:
         with RedisServer(folder) as port:
             yield [f"redis://127.0.0.1:{port}/0"] * 3
     else:
         with Cluster(options.binary, os.path.join(folder, "quorate")) as cluster:
-            yield [url_of(cluster, node) for node in range(cluster.nodes)[-3:]]
+            leader = cluster.wait_leader() if only_followers else None
+            nodes = [node for node in range(cluster.nodes) if node != leader]
+            yield [url_of(cluster, node) for node in (2 * nodes)[-3:]]
 
 
 @contextlib.contextmanager
@@ -121,7 +124,7 @@ def logged_errors(logs: list[Path]) -> list[str]:
 def run(library: Callable[[Path], Commands], options: argparse.Namespace, folder: str, dice: random.Random) -> str:
     test, worker = library(Path(folder).parent)
     logs = [Path(folder, f"{name}.log") for name in ("test", "worker-1", "worker-2")]
-    with servers(options, folder) as nodes, contextlib.ExitStack() as clients:
+    with servers(options, folder, library in (celery, beequeue)) as nodes, contextlib.ExitStack() as clients:
         urls = dice.sample(nodes, len(nodes))
         if worker:
             for node in (1, 2):

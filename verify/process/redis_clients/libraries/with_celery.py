@@ -2,6 +2,7 @@
 
 import os
 import time
+import zlib
 
 import celery
 import redis
@@ -25,6 +26,11 @@ def square(number: int) -> int:
 @app.task
 def reverse(text: str) -> str:
     return text[::-1]
+
+
+@app.task
+def checksum(texts: list[str]) -> int:
+    return zlib.crc32("".join(texts).encode())
 
 
 @app.task
@@ -56,6 +62,10 @@ def main() -> None:
 
     large = os.urandom(LARGE_BYTES // 2).hex()
     assert reverse.delay(large).get(WAIT_SECONDS) == large[::-1]
+    # A chord collects its results as the members of a sorted set. One message then has them all, in base64.
+    texts = large, "short", large[:1_800_000]
+    chord = celery.chord([reverse.s(text) for text in texts], checksum.s())
+    assert chord.delay().get(WAIT_SECONDS) == checksum([text[::-1] for text in texts])
 
     sent = time.time()
     assert where_and_when.apply_async(countdown=1).get(WAIT_SECONDS)[1] >= sent + 1
@@ -65,7 +75,7 @@ def main() -> None:
     workflow = celery.chord([square.s(number) for number in range(5)], total.s()) | square.s()
     assert workflow.delay().get(WAIT_SECONDS) == 900
     until("all messages are acknowledged", lambda: not store.exists("celery", "unacked", "unacked_index"))
-    print(f"Celery {celery.__version__}: results of 3 MB, routing, countdown, retries, chords, remote control")
+    print(f"Celery {celery.__version__}: results and chords of 3 MB, routing, countdown, retries, remote control")
 
 
 if __name__ == "__main__":

@@ -152,6 +152,7 @@ impl Programs {
         } else {
             DueStep::of_keys(context.directory.redis_events, &due)
         };
+        let leaves_due_fields = step.leaves_due_fields(clock_ms);
         let DueStep { changes, examined, has_failed } = step;
         let (has_left_any, (examined, later)) = (due.len() < count || has_failed, due.split_at(examined));
         if !later.is_empty() {
@@ -159,6 +160,9 @@ impl Programs {
         }
         if !changes.is_empty() && !self.propose_expiry(context, replica, changes) {
             return Ok(());
+        }
+        if leaves_due_fields {
+            self.cleanup.request_check();
         }
         self.counts.expired_keys += examined.iter().filter(|due| due.hash().is_none()).count() as u64;
         if has_left_any || passed_to.is_some() {
