@@ -119,7 +119,7 @@ fn of_raft(row: RaftRow, rest: &[u8]) -> Option<Treatment> {
         Expiry | RedisTotals => Rebuilt,
         Commit => OfOldCluster("a backup with a cut has all effects of the decided transactions"),
         Dropped => OfOldCluster("the backup lacks the pages of dropped collections"),
-        Freeze | Incoming | Restore | Frontier | Term | EarlyAck => OWN_LOG,
+        Freeze | Passes | Incoming | Restore | Frontier | Term | EarlyAck => OWN_LOG,
         Members => OWN_NODES,
         Event | Version | HistoryFloor | RetiredJournal => LeftOut(HISTORY),
         DeadlineLease => OWN_CLOCK,

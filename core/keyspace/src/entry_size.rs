@@ -15,6 +15,7 @@ use crate::{
     lease::{self, GuestCommand},
     program,
     query::visible_end,
+    reshard::passes::PassStep,
 };
 
 /// The commands that can change many rows, besides programs.
@@ -69,6 +70,10 @@ pub fn changes_more_than(
             // These records arrive in the order of their age, so each is looked up in another page.
             Command::Restore { restore: Restore::Once(records) | Restore::MergedOnce(records), .. } => {
                 count = records.len() * UNCACHED_WEIGHT
+            }
+            // The opening visits each partition and producer.
+            Command::Restore { restore: Restore::Pass(PassStep::Open { .. }), .. } => {
+                return stream::passes::has_streams(rows, group);
             }
             _ => {}
         }

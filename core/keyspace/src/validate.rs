@@ -111,6 +111,12 @@ impl Command {
             }
             Command::Program(_) => Feature::RedisPrograms,
             Command::Step { .. } | Command::Lease(LeaseCommand::Guest(_)) => Feature::AcrossShards,
+            Command::Restore {
+                restore:
+                    crate::Restore::Pass(_)
+                    | crate::Restore::Freeze { step: crate::restore::FreezeStep::Resume, .. },
+                ..
+            } => Feature::LiveReshard,
             Command::Restore { restore: crate::Restore::Keys(keys), .. }
                 if keys.iter().any(|key| key.fields.is_some()) =>
             {

@@ -137,16 +137,13 @@ pub(crate) fn check_copy(
     Err(keyspace::no_copy_here(shard, &others))
 }
 
-/// A shard as of the last checkpoint. Requests a new checkpoint if the last lacks `index` or the session's state.
-pub(crate) fn view(
+/// The contract and the group of a shard. Fails unless this node's replica has the shard's data.
+pub(crate) fn readable_replica(
     config: &NodeConfig,
     directory: &Directory,
-    store: &Store,
-    engines: &mut Engines,
+    engines: &Engines,
     (name, shard): (&str, u32),
-    (session, index): (&SessionToken, Option<u64>),
-    now: Now,
-) -> Result<ViewOutcome, Problem> {
+) -> Result<(Contract, GroupId), Problem> {
     let keyspace = directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
     let contract = keyspace.contract;
     let group = keyspace.group.shard(keyspace::checked_shard(Some(shard), contract.shards)?);
@@ -160,6 +157,20 @@ pub(crate) fn view(
     if engines.raft.get(group).is_some_and(|group| group.is_partial_copy()) {
         return Err(problems::keyspace_paused(name));
     }
+    Ok((contract, group))
+}
+
+/// A shard as of the last checkpoint. Requests a new checkpoint if the last lacks `index` or the session's state.
+pub(crate) fn view(
+    config: &NodeConfig,
+    directory: &Directory,
+    store: &Store,
+    engines: &mut Engines,
+    (name, shard): (&str, u32),
+    (session, index): (&SessionToken, Option<u64>),
+    now: Now,
+) -> Result<ViewOutcome, Problem> {
+    let (contract, group) = readable_replica(config, directory, engines, (name, shard))?;
     // A checkpoint has both logs as of one moment, so the sum of their indexes identifies that moment.
     let logs = [group, group.provisional_log()];
     let applied: u64 = logs.iter().map(|log| store.state(*log).applied_index).sum();

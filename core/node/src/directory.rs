@@ -87,6 +87,12 @@ pub(crate) struct Lineage {
     /// One bit for each balanced shard that begins with a pin of its leader.
     #[prost(uint64, tag = "7")]
     pub pinned_leaders: u64,
+    /// Whether the nodes copy the data in passes. Written from cluster version 12 on.
+    #[prost(bool, tag = "8")]
+    pub is_live: bool,
+    /// Whether such a reshard has not prepared its pause yet, so that no client notices it.
+    #[prost(bool, tag = "9")]
+    pub is_copying: bool,
 }
 
 impl Keyspace {
@@ -288,9 +294,20 @@ impl Directory {
         self.iter().filter(|(name, _)| split_successor(name).is_some()).take(self.successors)
     }
 
-    /// Whether the reshard that began at this revision of the meta group has ended, and no other has taken its place.
+    /// Whether the reshard that began at this revision of the meta group has ended, and no other needs its pause.
     pub fn has_cancelled(&self, name: &str, reshard: u64) -> bool {
-        reshard <= self.revision && self.successor_of(name).is_none()
+        let is_later = |successor: &Keyspace| successor.group.create_revision() > reshard;
+        reshard <= self.revision && self.successor_of(name).is_none_or(is_later) && !self.is_pausing(name)
+    }
+
+    /// Whether a reshard has paused a keyspace, or is about to.
+    pub fn is_pausing(&self, name: &str) -> bool {
+        self.successor_of(name).is_some_and(|own| !own.lineage.is_some_and(|lineage| lineage.is_copying))
+    }
+
+    /// Whether this node has followed the beginning of the reshard with this number, if there was one.
+    pub fn is_newer_than(&self, number: u64) -> bool {
+        number < self.revision
     }
 
     /// Whether a session may have used shards that have replaced those which this node knows under a name.

@@ -66,11 +66,20 @@ impl CutTaker {
 
     /// Starts the cuts that are due.
     pub fn begin_cuts(&mut self, now: Now, directory: &Directory, tasks: &mut Tasks) {
-        if now.mono_ms < self.next_ms {
+        let is_due = now.mono_ms >= self.next_ms;
+        // The pause of a live reshard lasts until its new shards have their first cut.
+        let is_awaited = |name: &str, own: &Keyspace| {
+            own.lineage.is_some_and(|lineage| lineage.is_live && !lineage.is_copying)
+                && split_successor(name).is_some()
+                && !self.cuts.keyspaces.contains_key(&own.group)
+        };
+        if is_due {
+            self.next_ms = now.mono_ms + CUT_EVERY_MS;
+        } else if !directory.successors().any(|(name, own)| is_awaited(name, own)) {
             return;
         }
-        self.next_ms = now.mono_ms + CUT_EVERY_MS;
-        for (name, keyspace) in raft_keyspaces(directory).filter(|(_, own)| self.running.insert(own.group)) {
+        let wanted = raft_keyspaces(directory).filter(|(name, own)| is_due || is_awaited(name, own));
+        for (name, keyspace) in wanted.filter(|(_, own)| self.running.insert(own.group)) {
             let (group, ended) = (keyspace.group, self.ended.clone());
             let last = self.cuts.keyspaces.get(&group).map(|cut| cut.shards.clone()).unwrap_or_default();
             let id = tasks.spawn(TaskKind::Range, 0, |task| {

@@ -44,6 +44,9 @@ pub struct NodeStatus {
     /// The Raft shards for which no replica serves on this node, sorted by keyspace and shard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remote_shards: Vec<RemoteShard>,
+    /// The reshards and restores that have new shards.
+    #[serde(skip)]
+    pub reshards: Vec<crate::catalog::RunningReshard>,
     /// Replicas of keyspaces with `replication = leaderless`.
     pub leaderless: Vec<LeaderlessStatus>,
     /// Replicas of keyspaces with `replication = paxos`.

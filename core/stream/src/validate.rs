@@ -215,7 +215,7 @@ pub(crate) fn delayed_name(name: &str) -> Validation {
     check(name != "." && name != "..", "a name cannot be '.' or '..'")
 }
 
-fn delayed_id(id: &str) -> Validation {
+pub(crate) fn delayed_id(id: &str) -> Validation {
     if assigned_partition(id).is_some() { Ok(()) } else { delayed_name(id) }
 }
 

@@ -233,6 +233,7 @@ impl Query {
                 Feature::SharedGroups.since()
             }
             Query::Delayed { .. } | Query::DelayedStreams { .. } => Feature::Schedules.since(),
+            Query::Clock => Feature::LiveReshard.since(),
             Query::EndsInGap { .. } => Feature::RecoveryGaps.since(),
             _ => Feature::Streams.since(),
         }

@@ -44,6 +44,8 @@ letters! {
         RetiredJournal = b'K',
         /// A key with a deadline, by the stored ID of its lease.
         DeadlineLease = b'L',
+        /// The progress of the passes into a new shard: of all old shards, or of one.
+        Passes = b'P',
         /// An automatic idempotency key, by its entry.
         AutomaticKeyOrder = b'a',
         /// The shard's clock, and the [`ClockRow`]s.

@@ -178,6 +178,7 @@ features! {
     12 LargeMessages: "Redis API: messages of 7 MiB in scripts and transactions", else "they have 1.5 MiB";
     12 LongStrings: "Redis strings of 512 MiB, and small writes to long strings",
         else "they have 7 MiB, and those of up to 1.5 MiB are rewritten";
+    12 LiveReshard: "reshards that copy while the keyspace serves", else "the keyspace pauses for the whole copy";
     12 FieldExpiry: "Redis API: expiring fields of hashes", else "rejected";
 }
 

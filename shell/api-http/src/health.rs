@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::health::{ClusterHealth, HealthState, KeyspaceHealth, ShardProblem};
+use quorate_api::{
+    health::{ClusterHealth, HealthState, KeyspaceHealth, ShardProblem},
+    reshard::ReshardStatus,
+};
 use survey::words;
 use types::{
     shard::split_successor,
@@ -13,12 +16,16 @@ use types::{
 pub(crate) const PAUSE_CAUSE: &str = "reshard";
 
 /// The health of these shards, of which `meta` is the first; `None` without shards.
-pub(crate) fn in_body(shards: &[ShardReplicas], conditions: &Conditions) -> Option<ClusterHealth> {
+pub(crate) fn in_body(
+    shards: &[ShardReplicas],
+    conditions: &Conditions,
+    reshards: &[ReshardStatus],
+) -> Option<ClusterHealth> {
     let by_keyspace = shards.chunk_by(|one, other| one.keyspace == other.keyspace);
     // The new shards of a reshard serve no client yet.
     let visible = by_keyspace.filter(|shards| split_successor(&shards[0].keyspace).is_none());
     let mut keyspaces = Vec::from_iter(visible.map(|shards| of_keyspace(shards, conditions)));
-    let paused = BTreeSet::from_iter(shards.iter().filter_map(|it| Some(split_successor(&it.keyspace)?.0)));
+    let paused = BTreeSet::from_iter(reshards.iter().filter(|it| it.paused).map(|it| it.keyspace.as_str()));
     let state = keyspaces.iter().map(|keyspace| keyspace.state).max()?;
     let failures_tolerated = keyspaces.iter().map(|keyspace| keyspace.failures_tolerated).min()?;
     let problems = keyspaces[1..].iter().flat_map(|keyspace| &keyspace.problems);

@@ -1,6 +1,7 @@
 //! Keyspaces and their contracts: create, alter, delete, show and list. A contract's entity tag is its version.
 
 mod check;
+pub(crate) mod passes;
 mod reshard;
 
 use axum::{

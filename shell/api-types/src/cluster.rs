@@ -68,6 +68,9 @@ pub struct ClusterInDetail {
     /// The alarm that removed nodes still accept writes; absent unless a node has found such nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split: Option<Split>,
+    /// The running reshards; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reshards: Vec<crate::reshard::ReshardStatus>,
 }
 
 /// The streams and the present fault tolerance of a keyspace.

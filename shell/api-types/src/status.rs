@@ -115,6 +115,9 @@ pub struct StatusInDetail {
     /// The alarm that removed nodes still accept writes; absent unless this node has found such nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split: Option<Split>,
+    /// The running reshards; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reshards: Vec<crate::reshard::ReshardStatus>,
 }
 
 /// Two sides with one cluster ID. Neither side ever gets the other side's writes.

@@ -5,10 +5,12 @@
 mod calls;
 mod check;
 mod cluster;
+mod passes;
 mod running;
 pub mod stopped;
 
 pub use calls::ServerCalls;
 pub use check::check_restore;
 pub use cluster::{export_cluster, restore_cluster};
+pub use passes::work_on_pass;
 pub use running::{CLIENT_PAUSE_MAX, SectionStream, ShardRequest, export_pending, export_shard};

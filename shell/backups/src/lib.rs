@@ -1,4 +1,5 @@
-//! A node's part in backups: it exports a shard as the sections of a backup file, and restores such sections.
+//! A node's part in backups: it exports a shard as the sections of a backup file, and restores such sections. It
+//! also sends the passes of a live reshard.
 //!
 //! The crate reaches the node and the time only through [`NodeCalls`], so the server and the simulator run the same code.
 //! The entry points return boxed futures, so their code is compiled here and not in the callers.
@@ -12,6 +13,7 @@ mod hidden_fields;
 mod majority;
 mod notes;
 pub mod offsets;
+mod passes;
 pub mod plan;
 mod rebuilt;
 mod restore;
@@ -21,5 +23,6 @@ pub mod withheld;
 pub use calls::{Call, NodeCalls, WriteCount};
 pub use export::{Authority, Emit, ExportError, ShardExport};
 pub use majority::Majority;
+pub use passes::{PassBudget, continue_pass};
 pub use restore::{Target, all, damaged, inconsistent, invalid, look_up_all, restore_shard};
 pub use state::{provisional::pending_write, redis::check_first_format, streams::stream_names};

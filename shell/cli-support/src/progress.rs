@@ -99,6 +99,16 @@ impl Progress {
         self.line();
     }
 
+    /// Shows the position within a total that changes, and a text about it. Without a terminal, only the text is shown.
+    pub fn show(&self, done: u64, total: u64, text: &str) {
+        self.bar.set_length(total);
+        self.bar.set_position(done);
+        self.bar.set_message(text.to_owned());
+        if self.is_line_due() {
+            tell!("{}: {text}", self.doing);
+        }
+    }
+
     /// Prints a text above the progress bar.
     pub fn say(&self, text: &str) {
         self.bar.suspend(|| tell!("{text}"));
@@ -129,13 +139,15 @@ impl Progress {
         self.bar.finish_and_clear();
     }
 
-    fn line(&self) {
-        if !self.lines {
-            return;
+    fn is_line_due(&self) -> bool {
+        self.lines && {
+            let mut last = self.last_line.lock().expect("not poisoned");
+            (last.elapsed() >= LINE_EVERY).then(|| *last = Instant::now()).is_some()
         }
-        let mut last = self.last_line.lock().expect("not poisoned");
-        if last.elapsed() >= LINE_EVERY {
-            *last = Instant::now();
+    }
+
+    fn line(&self) {
+        if self.is_line_due() {
             let (paths, bytes) = (self.paths.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed));
             let done = match self.bytes_total {
                 Some(total) => format!("{} of {}", HumanBytes(bytes), HumanBytes(total)),

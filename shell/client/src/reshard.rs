@@ -1,4 +1,4 @@
-//! The phases of a change of a keyspace's shards. `quorate keyspace reshard` makes these calls, and copies the data.
+//! The phases of a change of a keyspace's shards. `quorate keyspace reshard` makes these calls.
 
 use http::Method;
 
@@ -6,7 +6,9 @@ use crate::{
     Keyspace, ReadCall, WriteCall, answers,
     api::{
         keyspaces::{self, Contract},
-        reshard::{FrozenShards, Reshard, ReshardCancelled, ReshardState},
+        reshard::{
+            FrozenShards, PassReport, PassRequest, Reshard, ReshardCancelled, ReshardProgress, ReshardState,
+        },
     },
     outgoing::{Class, Outgoing},
 };
@@ -28,6 +30,31 @@ impl Keyspace {
     pub fn renew_reshard(&self, reshard: u64) -> WriteCall<keyspaces::Keyspace> {
         let outgoing = self.unkeyed(Class::Write, Method::PUT, "reshard");
         self.client.administer(outgoing).parameter("reshard", reshard.to_string()).repeatable()
+    }
+
+    /// Creates hidden shards, which the nodes fill in passes while the keyspace serves.
+    pub fn begin_live_reshard(&self, contract: &Contract) -> WriteCall<Reshard> {
+        self.begin_reshard(contract, false).parameter("live", "true")
+    }
+
+    /// Like [`Keyspace::renew_reshard`], with the progress of a live reshard for the status.
+    pub fn report_reshard(&self, reshard: u64, progress: &ReshardProgress) -> WriteCall<keyspaces::Keyspace> {
+        let outgoing = self.unkeyed(Class::Write, Method::PUT, "reshard").json(progress);
+        self.client.administer(outgoing).parameter("reshard", reshard.to_string()).repeatable()
+    }
+
+    /// Lets a node work on one old shard of a live reshard. All requests for a shard must reach the same node.
+    pub fn continue_pass(&self, reshard: u64, request: &PassRequest) -> WriteCall<PassReport> {
+        let outgoing = self.unkeyed(Class::Write, Method::POST, "reshard/passes").json(request);
+        self.client.administer(outgoing).parameter("reshard", reshard.to_string()).repeatable()
+    }
+
+    /// Announces the pause of a live reshard, and waits for Kafka's open transactions. Unless `without_standby` is set,
+    /// the call fails with [`Code::Unavailable`](crate::Code::Unavailable) while standby nodes lack the passes so far.
+    pub fn prepare_pause(&self, reshard: u64, without_standby: bool) -> WriteCall<keyspaces::Keyspace> {
+        let outgoing = self.unkeyed(Class::Write, Method::POST, "reshard/prepare");
+        let call = self.client.administer(outgoing).parameter("reshard", reshard.to_string());
+        call.parameter("without_standby", without_standby.to_string()).repeatable()
     }
 
     /// Pauses the keyspace until the reshard with this number ends.

@@ -2,11 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use access::Need;
+use access::{Action, Need};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use futures_util::future::BoxFuture;
 use keyspace::program;
-use node::backup::{ShardView, ViewOutcome, no_checkpoint};
+use node::{
+    backup::{ShardView, ViewOutcome, no_checkpoint},
+    senders::{PassOrder, SenderLoan},
+};
 use storage::{ReadRows, StoreError};
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, Feature, NodeId, Problem, SessionToken};
@@ -63,6 +66,18 @@ impl NodeHandle {
             self.pass().check_own("copy", Need::Copy(keyspace.into())).await?;
             self.pass().check_not_system("copy", keyspace)?;
             self.running().link.forked_shard(keyspace.to_owned(), shard, fork).await.map(Box::new)
+        })
+    }
+
+    /// The sender of an old shard: see [`node::Node::lend_sender`].
+    ///
+    /// # Errors
+    /// If the caller may not reshard the keyspace, or this node cannot send the shard now.
+    pub fn lend_sender(&self, order: PassOrder) -> BoxFuture<'_, Result<SenderLoan, Problem>> {
+        Box::pin(async move {
+            self.check(&[Need::Cluster(Action::Operate), Need::Admin(order.keyspace.as_str().into())])
+                .await?;
+            self.running().link.lend_sender(order).await
         })
     }
 

@@ -452,7 +452,8 @@ impl NodeHandle {
         // lock.
         let turns @ 1.. = turns(&request.op) else { return Ok(key.apart()) };
         self.node.check_memory()?;
-        let wait = self.wait_for_turns(&request.keyspace, turns, time_limit)?;
+        let wait =
+            self.wait_for_turns(&request.keyspace, turns, time_limit)?.max(self.pass.write_delay(request));
         if !wait.is_zero() {
             sleep(wait).await;
             observation.waited();

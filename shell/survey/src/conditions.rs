@@ -51,9 +51,3 @@ pub(crate) fn voters(statuses: &[&Status]) -> BTreeMap<GroupId, Vec<NodeId>> {
         .map(|group| (GroupId(group.group), group.voters.iter().copied().map(NodeId).collect()))
         .collect()
 }
-
-/// The keyspaces that a reshard has paused.
-pub(crate) fn paused(statuses: &[&Status]) -> BTreeSet<String> {
-    let groups = statuses.iter().flat_map(|status| &status.groups);
-    groups.filter_map(|group| Some(types::shard::split_successor(&group.keyspace)?.0.to_owned())).collect()
-}

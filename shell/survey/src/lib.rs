@@ -6,6 +6,7 @@ pub mod disks;
 pub mod keyspaces;
 pub mod plan;
 pub mod provisional;
+pub mod reshards;
 pub mod split;
 pub mod standby;
 #[cfg(test)]

@@ -126,7 +126,7 @@ impl Cluster {
             logged_voters: conditions::voters(statuses),
             full: conditions::full(statuses),
             lagging: conditions::lagging(statuses),
-            paused: conditions::paused(statuses),
+            paused: crate::reshards::paused_keyspaces(statuses.iter().copied()),
             ..Cluster::default()
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_api::status::{StandbyStatus, Status};
 use types::{NodeId, limits::SWITCH_LAG_MS_MAX, members::is_majority};
 
-use crate::{conditions, hears, newest_meta, words};
+use crate::{hears, newest_meta, words};
 
 /// Most keyspaces that a sentence names.
 const NAMES_MAX: usize = 8;
@@ -102,7 +102,10 @@ pub(crate) fn warnings(standby: &StandbyStatus, statuses: &[&Status]) -> Vec<Str
     }
     let groups = || statuses.iter().flat_map(|status| &status.groups);
     let has_votes = groups().any(|group| group.voters.iter().any(|node| standby.nodes.contains(node)));
-    let effect = match standby.switching || has_votes || !conditions::paused(statuses).is_empty() {
+    let effect = match standby.switching
+        || has_votes
+        || !crate::reshards::paused_keyspaces(statuses.iter().copied()).is_empty()
+    {
         true => "the running switch or reshard may wait for the standby side",
         false => "writes are not affected",
     };

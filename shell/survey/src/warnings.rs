@@ -9,10 +9,10 @@ use quorate_api::{
 use serde_json::Value;
 use types::phrases::{CHANGE_WAITS, LAST_BACKUP, PLACER, SUSPECTS};
 
-use crate::{disks, provisional, split, standby, words};
+use crate::{disks, provisional, reshards, split, standby, words};
 
 /// The beginnings of the warnings that concern the whole cluster, and not the reporting node.
-const OF_CLUSTER: [&str; 3] = [PLACER, disks::PREFIX, split::PREFIX];
+const OF_CLUSTER: [&str; 4] = [PLACER, disks::PREFIX, split::PREFIX, reshards::COPYING];
 
 type StatusWarnings<'a> = &'a dyn Fn(&Status) -> Vec<String>;
 
@@ -44,11 +44,14 @@ pub fn of(statuses: &[&Status], standby: Option<&StandbyStatus>) -> Vec<Warning>
     messages.extend(disks::merged(statuses));
     messages.extend(statuses.iter().max_by_key(rank).map(of_placer).unwrap_or_default());
     warnings.extend(messages.into_iter().map(|message| Warning { node: None, keyspace: None, message }));
-    for name in crate::conditions::paused(statuses) {
-        let message = format!(
-            "keyspace {name} is paused for a reshard; if its command has stopped, wait a minute, or run `quorate keyspace reshard {name} --cancel`"
-        );
-        warnings.push(Warning { node: None, keyspace: Some(name), message });
+    let paused = reshards::paused_keyspaces(statuses.iter().copied());
+    for message in statuses.iter().max_by_key(rank).into_iter().flat_map(|status| &status.warnings) {
+        if let Some(name) = reshards::copied_in(message).filter(|name| !paused.contains(*name)) {
+            warnings.push(Warning { node: None, keyspace: Some(name.to_owned()), message: message.clone() });
+        }
+    }
+    for name in paused {
+        warnings.push(Warning { node: None, message: reshards::paused(&name), keyspace: Some(name) });
     }
     for (name, state) in provisional::of(statuses.iter().copied()) {
         warnings.extend(state.lines(&name).into_iter().map(|line| Warning {

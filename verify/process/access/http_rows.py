@@ -400,6 +400,8 @@ ROWS = [
     row("GET ~/reshard", ADMIN),
     row("POST ~/reshard", OPERATE, ADMIN, body="{shards: 65}", error="INVALID_ARGUMENT"),
     row("PUT ~/reshard?reshard=1", OPERATE, ADMIN, error="CONFLICT"),
+    row("POST ~/reshard/passes?reshard=1", OPERATE, ADMIN, body="{}", error="CONFLICT"),
+    row("POST ~/reshard/prepare?reshard=1", OPERATE, ADMIN, error="CONFLICT"),
     row("POST ~/reshard/freeze?reshard=1", OPERATE, ADMIN, error="CONFLICT"),
     row("POST ~/reshard/switch?reshard=1", OPERATE, ADMIN, error="CONFLICT"),
     row("DELETE ~/reshard", OPERATE),

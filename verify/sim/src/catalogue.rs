@@ -217,6 +217,13 @@ pub fn search(bug: Planted) -> Search {
         | Planted::FrozenShardReads
         | Planted::TokenFalls
         | Planted::CancelAfterSwitch => Outcomes("swarm_reshards"),
+        Planted::PassMissesDeletion
+        | Planted::NotesBeginAfterView
+        | Planted::LatePassOverwrites
+        | Planted::RestartKeepsOldRows
+        | Planted::ChangedPageNotNoted
+        | Planted::RowWithoutLeaseDropped
+        | Planted::SwitchSkipsComparison => Outcomes("swarm_reshard_passes"),
         Planted::HalfSectionNotApplied
         | Planted::RecoveryIgnoresLostReshard
         | Planted::ReshardHidesLostWrites

@@ -165,10 +165,14 @@ pub(crate) fn is_of_expiry(rows: &dyn ReadRows, group: GroupId, id: LeaseId) -> 
 /// If the store cannot be read, or the record is invalid.
 pub fn listed_guests(rows: &dyn ReadRows, group: GroupId, id: LeaseId) -> Result<u64, StoreError> {
     let Some(row) = rows.get(group, &guests_key(id))? else { return Ok(0) };
-    number(&row.value).ok_or_else(|| bad(group, "the list of a lease's guests"))
+    // A reshard's passes leave a count after the shards.
+    row.value
+        .get(..size_of::<u64>())
+        .and_then(number)
+        .ok_or_else(|| bad(group, "the list of a lease's guests"))
 }
 
-fn guests_key(id: LeaseId) -> Vec<u8> {
+pub(super) fn guests_key(id: LeaseId) -> Vec<u8> {
     RaftRow::Guests.key(&[&id.0.to_be_bytes()])
 }
 

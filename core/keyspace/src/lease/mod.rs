@@ -21,6 +21,7 @@
 //! The records are rows with reserved keys, like those of `remembered`; see `records`.
 
 mod codec;
+mod copies;
 mod fence;
 mod guests;
 mod messages;
@@ -45,7 +46,9 @@ pub(crate) use fence::refuse as refuse_fenced;
 pub(crate) use guests::{is_foreign, is_of_expiry};
 pub(crate) use messages::FenceBody;
 pub(crate) use names::with_client_name;
-pub(crate) use queue::{first as first_in_queue, names as lock_of_key, place_again};
+pub(crate) use queue::{
+    first as first_in_queue, key_of_place, names as lock_of_key, owns_place, place_again,
+};
 pub(crate) use records::{Records, bind, bound_key, changed, end_unused, keys, refuse as refuse_leased};
 pub(crate) use refusal::{KEY_TTL_MS_MAX, lock_shard, validate_leased, validate_lock_name};
 pub(crate) use run::{answer, bound_keys, next_revision, run};

@@ -57,6 +57,26 @@ pub fn has_place(
     Ok(rows.meta(group, &place_key(name, create_revision))?.is_some())
 }
 
+/// Like [`has_place`], but false for a key that only shares its lock and its revision with the key of a place.
+pub(crate) fn owns_place(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &[u8],
+    create_revision: u64,
+) -> Result<bool, StoreError> {
+    let Some((name, named)) = names(key) else { return Ok(false) };
+    Ok(rows
+        .get(group, &place_key(name, create_revision))?
+        .is_some_and(|row| row.value == named.0.to_be_bytes()))
+}
+
+/// The key that has the place in a row; `None` for a row of another kind.
+pub(crate) fn key_of_place(row_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    let (length, rest) = RaftRow::Queue.suffix(row_key)?.strip_prefix(PLACE)?.split_first_chunk()?;
+    let lease = LeaseId(u64::from_be_bytes(value.try_into().ok()?));
+    Some(lock_key(rest.get(..u16::from_be_bytes(*length).into())?, lease))
+}
+
 /// Restores the place of a restored key, whatever lease the key is bound to.
 pub(crate) fn place_again(
     records: &mut Records<'_>,
@@ -156,6 +176,6 @@ pub(super) fn look(
     Ok((Some(holder), places - 1))
 }
 
-fn place_key(name: &[u8], token: u64) -> Vec<u8> {
+pub(super) fn place_key(name: &[u8], token: u64) -> Vec<u8> {
     RaftRow::Queue.key(&[PLACE, &(name.len() as u16).to_be_bytes(), name, &token.to_be_bytes()])
 }

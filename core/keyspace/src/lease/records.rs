@@ -56,7 +56,7 @@ impl LeaseRecord {
         self.granted == 0
     }
 
-    fn encode(self) -> Vec<u8> {
+    pub(super) fn encode(self) -> Vec<u8> {
         let numbers = [self.ttl_ms, self.keys, self.granted].into_iter().chain(self.until_ms);
         numbers.chain(self.ends_ms).flat_map(u64::to_le_bytes).chain(self.ends_ms.map(|_| HAS_END)).collect()
     }
@@ -128,7 +128,7 @@ impl Records<'_> {
     }
 
     /// Removes the record of an existing lease.
-    fn forget(&mut self, id: LeaseId) -> Result<(), StoreError> {
+    pub(super) fn forget(&mut self, id: LeaseId) -> Result<(), StoreError> {
         let is_guest = record(self.rows, self.group, id)?.is_some_and(|record| record.is_guest());
         self.delete(&lease_key(id))?;
         if is_guest {
@@ -322,7 +322,7 @@ fn count_key() -> Vec<u8> {
     RaftRow::Lease.key(&[])
 }
 
-fn lease_key(id: LeaseId) -> Vec<u8> {
+pub(super) fn lease_key(id: LeaseId) -> Vec<u8> {
     RaftRow::Lease.key(&[&id.0.to_be_bytes()])
 }
 

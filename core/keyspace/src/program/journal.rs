@@ -242,11 +242,11 @@ fn read(
     Ok(bytes)
 }
 
-fn generation_key(collection: u64) -> Vec<u8> {
+pub(super) fn generation_key(collection: u64) -> Vec<u8> {
     RaftRow::Journal.key(&[&collection.to_be_bytes()])
 }
 
-fn chunk_key(collection: u64, generation: u64, number: u64) -> Vec<u8> {
+pub(super) fn chunk_key(collection: u64, generation: u64, number: u64) -> Vec<u8> {
     RaftRow::Journal.key(&[[collection, generation, number].map(u64::to_be_bytes).as_flattened()])
 }
 

@@ -7,6 +7,7 @@
 pub(crate) mod codec;
 mod deadline_leases;
 mod journal;
+pub(crate) mod pieces;
 pub(crate) mod restore;
 mod rows;
 mod run;
@@ -21,6 +22,7 @@ pub(crate) use deadline_leases::{
 };
 pub(crate) use journal::reclaim_journals;
 pub use journal::{Journal, JournalAppend, has_journal};
+pub use pieces::Piece;
 pub use rows::{
     DueKey, Totals, dropped, due_keys, first_deadline, has_page, next_collection, page, record,
     record_beyond_value, totals, visit_page_sizes, visit_pages, visit_records,

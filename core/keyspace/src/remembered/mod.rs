@@ -34,7 +34,7 @@ pub use expiry::{AutomaticRetention, ExpiryEntry, Retention};
 use outcomes::{Fingerprint, fingerprint};
 pub(crate) use outcomes::{client_fingerprint, repetition};
 pub(crate) use recoveries::Shift;
-pub(crate) use restores::read;
+pub(crate) use restores::{moved_record, read};
 use summary::KeyKind;
 pub use summary::Summary;
 

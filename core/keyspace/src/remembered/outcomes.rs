@@ -21,7 +21,7 @@ const FIRST_BYTES_MAX: usize = RECORD_BYTES_MAX - FINGERPRINT_BYTES;
 pub(super) type Fingerprint = [u8; FINGERPRINT_BYTES];
 
 /// The fingerprint of a record whose outcome no longer holds, after a restore or the recovery of an earlier release.
-const WITHHELD: Fingerprint = [0; FINGERPRINT_BYTES];
+pub(super) const WITHHELD: Fingerprint = [0; FINGERPRINT_BYTES];
 
 /// The fingerprint that a client's request has with any number of shards. Entries below cluster version 10 name no
 /// shards for a lock, and so keep their fingerprints.
@@ -179,9 +179,13 @@ impl IdempotencyTable<'_> {
 
     /// Replaces the outcome of a key, unless the key is forgotten. The record keeps its revision and its place in the queue.
     pub(crate) fn replace_outcome(&mut self, key: &[u8], outcome: &Outcome) -> Result<(), StoreError> {
+        self.replace_encoded(key, &encode_outcome(outcome))
+    }
+
+    pub(super) fn replace_encoded(&mut self, key: &[u8], outcome: &[u8]) -> Result<(), StoreError> {
         let Some(record) = find(self.rows, self.group, key)? else { return Ok(()) };
-        let [old, new] = [record.outcome, encode_outcome(outcome)]
-            .map(|outcome| [&record.fingerprint[..], &outcome].concat());
+        let [old, new] =
+            [&record.outcome[..], outcome].map(|outcome| [&record.fingerprint[..], outcome].concat());
         let (mut old, mut new) = (old.chunks(RECORD_BYTES_MAX), new.chunks(RECORD_BYTES_MAX));
         let chunks = (0..u16::MAX).map(|number| chunk_key(key, number));
         for row_key in [RaftRow::IdempotencyKey.key(&[key])].into_iter().chain(chunks) {

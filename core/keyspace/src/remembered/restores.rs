@@ -67,6 +67,21 @@ impl IdempotencyTable<'_> {
         }
         if summary == before { Ok(()) } else { self.save(&summary) }
     }
+
+    /// Gives the restored record of a request another outcome, if the request has one.
+    pub(crate) fn replace_restored(&mut self, record: &RestoredOnce) -> Result<(), StoreError> {
+        let fingerprint = record.fingerprint.to_le_bytes();
+        for key in [record.key.clone(), outcomes::rival_key(&record.key, fingerprint)] {
+            match outcomes::find(self.rows, self.group, &key)? {
+                Some(known) if known.fingerprint == fingerprint => {
+                    return self.replace_encoded(&key, &record.outcome);
+                }
+                Some(_) => {}
+                None => break,
+            }
+        }
+        Ok(())
+    }
 }
 
 impl KeyRecord {
@@ -195,6 +210,20 @@ fn is_write(result: &TxnResult) -> bool {
         TxnResult::Get { .. } | TxnResult::Range { .. } => false,
         TxnResult::Txn { results, .. } => results.iter().any(is_write),
     }
+}
+
+/// The fingerprint and the outcome with which a key's record moves to other shards; `None` if it has no valid record.
+pub(crate) fn moved_record(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &[u8],
+) -> Result<Option<([u8; 16], Vec<u8>)>, StoreError> {
+    let Some(record) = outcomes::find(rows, group, key)? else { return Ok(None) };
+    if record.is_undone(rows, group, None)? {
+        return Ok(None);
+    }
+    let is_withheld = record.is_contradicted(rows, group, None)?;
+    Ok(Some((if is_withheld { outcomes::WITHHELD } else { record.fingerprint }, record.outcome)))
 }
 
 /// Visits a group's remembered keys from a position on, until `visit` returns false. Returns the position to continue

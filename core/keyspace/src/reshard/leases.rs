@@ -29,17 +29,13 @@ pub(super) struct LeaseMoves {
 }
 
 impl LeaseMoves {
-    /// Adds the head of one of `shards` old shards. An ID counts the entries of its shard, from the shard's first
-    /// revision or from its floor. The margin covers the grants after the backup.
+    /// Adds the head of one of `shards` old shards.
     pub fn add_head(&mut self, head: &Shard, shards: u32) {
-        let ids_of = |entries: u64| entries.saturating_mul(shards.into());
-        let first = CHOSEN_LEASES_END.saturating_add(ids_of(head.revision)).max(head.lease_floor);
-        self.floor =
-            self.floor.max(first.saturating_add(ids_of(head.index.saturating_add(REVISIONS_SKIPPED))));
+        self.floor = self.floor.max(highest_id(head.revision, head.index, head.lease_floor, shards));
     }
 
     pub fn add(&mut self, Lease { id, ttl_ms, until_ms, .. }: Lease) {
-        if until_ms.is_some() || id >> EXPIRY_BITS == OLD_EXPIRY_PREFIX {
+        if stands_for_expiry(LeaseId(id), until_ms) {
             self.expiries.insert(id, ttl_ms);
         } else {
             self.granted.insert(id, (ttl_ms, ttl_ms));
@@ -67,6 +63,19 @@ impl LeaseMoves {
             out.push(LeaseId(id).shard(shards), Kind::Times, &LeaseTime { id, remaining_ms });
         }
     }
+}
+
+/// An upper bound of the lease IDs of one of `shards` old shards. An ID counts the entries of its shard, from the shard's
+/// first revision or from its floor. The margin covers the grants after a backup.
+pub(super) fn highest_id(revision: u64, index: u64, floor: u64, shards: u32) -> u64 {
+    let ids_of = |entries: u64| entries.saturating_mul(shards.into());
+    let first = CHOSEN_LEASES_END.saturating_add(ids_of(revision)).max(floor);
+    first.saturating_add(ids_of(index.saturating_add(REVISIONS_SKIPPED)))
+}
+
+/// Whether the keys of a lease get a deadline instead.
+pub(super) fn stands_for_expiry(id: LeaseId, until_ms: Option<u64>) -> bool {
+    until_ms.is_some() || id.0 >> EXPIRY_BITS == OLD_EXPIRY_PREFIX
 }
 
 /// The copy of a queued key, if its lock gets another stored name. The copy has the same revisions, and so the same

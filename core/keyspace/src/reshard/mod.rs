@@ -3,10 +3,13 @@
 //! A [`Census`] reads the backup once, and a [`Router`] reads it again. Every record reaches the shard that will serve
 //! it, and every shard continues above all revisions and lease IDs of the backup. Memory grows with the numbers of
 //! leases, partitions and producers, but not with that of the keys. The same backup always gives the same sections.
+//!
+//! A keyspace that serves is copied in [`passes`] instead.
 
 mod census;
 mod index;
 mod leases;
+pub mod passes;
 mod router;
 mod streams;
 
@@ -23,7 +26,7 @@ pub use router::{Pass, Router};
 pub type RoutedSection = (u32, Section);
 
 /// The kinds of data that the operator gives up.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DroppedData {
     /// The idempotency records.
     pub idempotency_keys: bool,

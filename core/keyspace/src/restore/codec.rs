@@ -29,6 +29,8 @@ const LEASE_FLOOR: u32 = 11;
 const FREEZE: u32 = 12;
 const THAW: u32 = 13;
 const OPEN: u32 = 14;
+const RESUME: u32 = 15;
+const PASS: u32 = 16;
 
 #[derive(Clone, PartialEq, Message)]
 struct Head {
@@ -154,10 +156,13 @@ pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
         Restore::Freeze { step: FreezeStep::Freeze, reshard } => (FREEZE, *reshard),
         Restore::Freeze { step: FreezeStep::Thaw, reshard } => (THAW, *reshard),
         Restore::Freeze { step: FreezeStep::Open, reshard } => (OPEN, *reshard),
+        Restore::Freeze { step: FreezeStep::Resume, reshard } => (RESUME, *reshard),
+        Restore::Pass(_) => (PASS, 0),
     };
     append(data, &Head { shard, step, revision, records: restore.records() as u32 });
     match restore {
         Restore::Begin { .. } | Restore::End | Restore::LeaseFloor(_) | Restore::Freeze { .. } => {}
+        Restore::Pass(step) => *data = stream::encode(step, std::mem::take(data)),
         Restore::Superseded(writes) => writes.iter().for_each(|write| append(data, write)),
         Restore::Leases(leases) => {
             leases.iter().for_each(|lease| {
@@ -196,7 +201,7 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
         return Err(malformed("it claims too many records"));
     }
     let has_records = matches!(step, LEASES | ROWS | ONCE | TIMES | SUPERSEDED | PAGES | KEYS | MERGED_ONCE);
-    if ((has_records || step == END) && revision != 0) || (!has_records && records != 0) {
+    if ((has_records || step == END || step == PASS) && revision != 0) || (!has_records && records != 0) {
         return Err(DecodeError::NotCanonical { what });
     }
     let body = &mut body;
@@ -207,6 +212,8 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
         FREEZE => Restore::Freeze { step: FreezeStep::Freeze, reshard: revision },
         THAW => Restore::Freeze { step: FreezeStep::Thaw, reshard: revision },
         OPEN => Restore::Freeze { step: FreezeStep::Open, reshard: revision },
+        RESUME => Restore::Freeze { step: FreezeStep::Resume, reshard: revision },
+        PASS => Restore::Pass(stream::decode(std::mem::take(body)).map_err(|reason| malformed(&reason))?),
         SUPERSEDED => Restore::Superseded(all(what, body, records, |write: Vec<u8>| write)?),
         LEASES => Restore::Leases(all(what, body, records, |LeaseBody { id, ms: ttl_ms, until_ms }| {
             RestoredLease { id: LeaseId(id), ttl_ms, until_ms }

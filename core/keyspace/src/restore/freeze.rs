@@ -8,7 +8,7 @@ use storage::{GroupState, ReadRows, StoreError, WriteRows};
 use types::{GroupId, rows::RaftRow};
 
 use super::{Restore, codec, is_running};
-use crate::{Command, Outcome, commit::CommitState, records};
+use crate::{Command, LeaseRecord, Outcome, commit::CommitState, lease::Records, streams};
 
 /// A change of the row. Each has the outcome `Restored` once it is complete, and otherwise a `Conflict`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +20,9 @@ pub enum FreezeStep {
     Thaw,
     /// Marks the end of the copy in a new shard, unless a restore is running.
     Open,
+    /// Like `Thaw`, and keeps the pause off the streams' clock. In a new shard, it records the end of the pause. Written
+    /// from cluster version 12 on.
+    Resume,
 }
 
 /// The last step that a shard has applied.
@@ -31,9 +34,12 @@ pub struct FreezeRow {
     /// Whether the shard is closed.
     #[prost(bool, tag = "2")]
     pub is_frozen: bool,
-    /// The time of a thaw on the shard's clock. All leases get their whole time to live from then on.
+    /// The end of the pause on the shard's clock.
     #[prost(uint64, optional, tag = "3")]
     pub thawed_ms: Option<u64>,
+    /// After passes: the beginning of the old shards' pause on this shard's clock.
+    #[prost(uint64, optional, tag = "4")]
+    pub frozen_ms: Option<u64>,
 }
 
 impl FreezeRow {
@@ -44,6 +50,26 @@ impl FreezeRow {
             file: format!("the state of group {group}"),
             reason: format!("the record of a reshard cannot be decoded: {error}"),
         })
+    }
+
+    pub(crate) fn save(self, records: &mut Records<'_>) -> Result<(), StoreError> {
+        records.put(&RaftRow::Freeze.key(&[]), self.encode_to_vec())
+    }
+
+    /// Whether a new shard has yet to record the end of the pause.
+    pub fn awaits_resume(&self) -> bool {
+        self.frozen_ms.is_some() && self.thawed_ms.is_none()
+    }
+
+    /// The time before which a lease does not end, since nobody could renew it in the pause; 0 without a pause. After the
+    /// pause, a lease has the time that it had at the freeze, or else its whole time to live.
+    pub fn least_end_ms(&self, lease: &LeaseRecord, clock_ms: u64) -> u64 {
+        let thawed_ms =
+            self.thawed_ms.or(self.frozen_ms.map(|_| clock_ms)).filter(|_| lease.until_ms.is_none());
+        let left_ms =
+            lease.ends_ms.zip(self.frozen_ms).map(|(ends_ms, frozen_ms)| ends_ms.saturating_sub(frozen_ms));
+        thawed_ms
+            .map_or(0, |thawed_ms| thawed_ms.saturating_add(left_ms.unwrap_or(u64::MAX).min(lease.ttl_ms)))
     }
 }
 
@@ -73,8 +99,17 @@ pub(super) fn run(
         return Ok(Outcome::Conflict { revision, current: 0 });
     }
     if order.is_gt() {
-        let row = FreezeRow { reshard, is_frozen, thawed_ms: clock_ms };
-        records::put(rows, group, state, &RaftRow::Freeze.key(&[]), row.encode_to_vec())?;
+        FreezeRow { reshard, is_frozen, thawed_ms: clock_ms, frozen_ms: None }.save(&mut Records {
+            rows,
+            group,
+            state,
+        })?;
+        if step == FreezeStep::Resume {
+            let writes = stream::passes::skip_pause(rows, group)?;
+            streams::write(rows, group, state, writes)?;
+        }
+    } else if step == FreezeStep::Resume && old.awaits_resume() {
+        FreezeRow { thawed_ms: clock_ms, ..old }.save(&mut Records { rows, group, state })?;
     }
     if is_frozen && CommitState::load(rows, group)?.decisions().next().is_some() {
         return Ok(Outcome::Conflict { revision, current: reshard });

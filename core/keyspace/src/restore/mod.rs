@@ -40,6 +40,7 @@ use crate::{
     program::{self, PageId},
     provisional, records,
     remembered::{self, IdempotencyTable},
+    reshard::passes::{self, PassStep},
     validate::{invalid, validate_key},
 };
 
@@ -92,6 +93,8 @@ pub enum Restore {
         /// The revision of the meta group that began the reshard.
         reshard: u64,
     },
+    /// A step of the passes of a reshard. The entry needs both clocks.
+    Pass(PassStep),
 }
 
 /// A page of a Redis collection.
@@ -174,7 +177,8 @@ pub struct LeaseTime {
 impl Restore {
     fn records(&self) -> usize {
         match self {
-            Restore::Begin { .. } | Restore::End | Restore::LeaseFloor(_) | Restore::Freeze { .. } => 0,
+            Restore::Begin { .. } | Restore::End | Restore::LeaseFloor(_) => 0,
+            Restore::Freeze { .. } | Restore::Pass(_) => 0,
             Restore::Leases(leases) => leases.len(),
             Restore::Rows(rows) => rows.len(),
             Restore::Once(records) | Restore::MergedOnce(records) => records.len(),
@@ -193,6 +197,7 @@ impl Restore {
                 check("a restored shard's revision", *revision, 1..=u64::MAX / 2)
             }
             Restore::Times(_) | Restore::End | Restore::Freeze { .. } => Ok(()),
+            Restore::Pass(step) => step.validate(),
             Restore::LeaseFloor(floor) => check("the floor of lease IDs", *floor, 0..=LEASE_ID_MAX),
             Restore::Superseded(writes) => {
                 let bytes: usize = writes.iter().map(Vec::len).sum();
@@ -312,7 +317,7 @@ pub(crate) fn run(
             pages.iter().all(|restored| restored.page.collection < u64::from_le_bytes(*begun))
         }),
         Restore::Keys(_) => begun.is_some() && bounds.clock_ms.is_some(),
-        Restore::Freeze { .. } => true,
+        Restore::Freeze { .. } | Restore::Pass(_) => true,
         _ => begun.is_some(),
     };
     if !proceed {
@@ -370,6 +375,7 @@ pub(crate) fn run(
             IdempotencyTable::of(rows, group, index, state).restore(records, true)?
         }
         Restore::LeaseFloor(floor) => raise_lease_floor(rows, group, state, floor)?,
+        Restore::Pass(step) => return passes::run(rows, group, state, step, bounds),
         Restore::Freeze { step, reshard } => {
             return freeze::run(rows, group, state, (step, reshard), bounds.clock_ms);
         }
@@ -407,7 +413,7 @@ pub fn lease_floor(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreErro
     Ok(row.and_then(|row| row.value.try_into().ok()).map_or(0, u64::from_le_bytes))
 }
 
-fn begun_key() -> Vec<u8> {
+pub(crate) fn begun_key() -> Vec<u8> {
     RaftRow::Restore.key(&[])
 }
 

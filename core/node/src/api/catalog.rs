@@ -54,6 +54,15 @@ pub enum ReshardOp {
     Renew {
         /// The number in the successor's name.
         number: u64,
+        /// The command's report, for the status.
+        progress: Option<ReshardProgress>,
+    },
+    /// Announce the pause of a live reshard, and wait for Kafka's open transactions. The answer is as for `Renew`.
+    Prepare {
+        /// The number in the successor's name.
+        number: u64,
+        /// Whether the standby nodes must first have the passes so far.
+        awaits_standby: bool,
     },
     /// Close the old shards to clients.
     Freeze {
@@ -74,6 +83,45 @@ pub enum ReshardOp {
     },
 }
 
+/// A command's report on the passes of its reshard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ReshardProgress {
+    /// The number of the pass, from 1.
+    pub pass: u64,
+    /// Whether the nodes compare the copy after that pass.
+    pub is_comparing: bool,
+    /// An estimate of all rows of the pass or the comparison.
+    pub rows: u64,
+    /// An estimate of its remaining rows.
+    pub rows_left: u64,
+    /// The pause if it began now, in milliseconds; `None` until the second pass has ended.
+    pub expected_pause_ms: Option<u64>,
+    /// The part of each [`ReshardProgress::WRITE_PERIOD_MS`] in which the keyspace's writes wait, in milliseconds.
+    pub write_delay_ms: u64,
+}
+
+impl ReshardProgress {
+    /// The period in which slowed writers wait once, in milliseconds.
+    pub const WRITE_PERIOD_MS: u64 = 100;
+    /// The longest such wait.
+    pub const WRITE_DELAY_MS_MAX: u64 = 80;
+}
+
+/// A reshard or a restore that has new shards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningReshard {
+    /// The keyspace.
+    pub keyspace: String,
+    /// The number in the successor's name.
+    pub number: u64,
+    /// The number of the new shards.
+    pub shards: u32,
+    /// Whether the keyspace is paused, or is about to be.
+    pub is_paused: bool,
+    /// The last report of its command.
+    pub progress: Option<ReshardProgress>,
+}
+
 /// A keyspace's running reshard, and the data that a reshard must copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReshardFacts {
@@ -85,6 +133,8 @@ pub struct ReshardFacts {
     pub idempotency_keys_max: Option<u64>,
     /// The reason why the standby side cannot store the new shards, as far as this node knows.
     pub standby_obstacle: Option<String>,
+    /// Whether the cluster's version allows [`SuccessorContract::Live`].
+    pub has_passes: bool,
 }
 
 /// The data of a replica.
@@ -96,6 +146,8 @@ pub struct ShardSize {
     pub keys: u64,
     /// Size of its keys, values and records of streams.
     pub bytes: u64,
+    /// The part of that size for the records of streams.
+    pub stream_bytes: u64,
     /// Number of its idempotency keys.
     pub idempotency_keys: u64,
 }
@@ -105,6 +157,8 @@ pub struct ShardSize {
 pub enum SuccessorContract {
     /// They get the old shards' data and contract.
     Moved(Sharding),
+    /// Like `Moved`, but the nodes copy the data while the keyspace serves.
+    Live(Sharding),
     /// They get a backup, so Kafka's topics get new IDs.
     Restored(Contract),
 }

@@ -158,6 +158,8 @@ pub(crate) enum StepKind {
     PauseDependents { ms: u64 },
     /// Reports the position in the log, and ends this pause.
     Locate { ends: Option<PauseId> },
+    /// Reports the position, also of a new shard that is still being filled. Sent from cluster version 12 on.
+    LocateCopy,
 }
 
 /// A shard's answer to a step. The receipt has its revision.

@@ -18,9 +18,10 @@ pub(crate) mod placements;
 mod placing;
 pub mod records;
 mod refusals;
-mod renewals;
+pub(crate) mod renewals;
 pub(crate) mod requests;
 pub mod reshard;
+pub(crate) mod reshard_steps;
 pub(crate) mod scripts;
 pub mod standby;
 mod standby_copy;
@@ -38,8 +39,8 @@ use crate::{
 };
 
 pub use crate::api::catalog::{
-    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, ReshardFacts, ReshardOp, ShardSize,
-    SuccessorContract, TopologyAnswer, TopologyOp,
+    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, ReshardFacts, ReshardOp, ReshardProgress,
+    RunningReshard, ShardSize, SuccessorContract, TopologyAnswer, TopologyOp,
 };
 
 /// The cluster's list of keyspaces, as this node follows it.

@@ -9,7 +9,7 @@ use keyspace::{Keys, TxnOp};
 use storage::{ReadRows, Store, StoreError};
 use types::{GroupId, Now, Role, shard::client_name};
 
-use super::{Catalog, facts, placements, records};
+use super::{Catalog, ReshardProgress, facts, placements, records};
 use crate::{directory::Directory, raft::RaftGroups};
 
 /// Time without a renewal after which a reshard is cancelled, in milliseconds.
@@ -19,8 +19,19 @@ const ABANDONED_AFTER_MS: u64 = 60_000;
 /// the time without a leader does not count.
 pub(super) type RenewalDeadlines = BTreeMap<(GroupId, u64), u64>;
 
+/// The report in the last renewal of a successor.
+pub(crate) fn progress(rows: &dyn ReadRows, successor: &str) -> Result<Option<ReshardProgress>, StoreError> {
+    Ok(rows.get(GroupId::META, &key(successor))?.and_then(|row| serde_json::from_slice(&row.value).ok()))
+}
+
+/// Renews a successor. The row is empty, or has a report as JSON.
+pub(super) fn renewal(successor: &str, progress: Option<ReshardProgress>) -> TxnOp {
+    let value = progress.map(|progress| serde_json::to_vec(&progress).expect("a report is plain data"));
+    TxnOp::put(key(successor), value.unwrap_or_default())
+}
+
 /// The row that a renewal writes.
-pub(super) fn key(successor: &str) -> Vec<u8> {
+fn key(successor: &str) -> Vec<u8> {
     facts::key(&format!("restore/{}/renewal", client_name(successor)))
 }
 

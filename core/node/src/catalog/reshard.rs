@@ -3,18 +3,18 @@
 //! Guarantee G-RESHARD: a write is either refused, or is in the shards that serve the keyspace afterwards.
 //!
 //! The new shards are a hidden keyspace, the *successor*, whose record in the meta group decides the reshard.
-//! The switch and the cancellation both remove that record by a compare-and-set, so only one of them succeeds. A client
-//! copies the data between the freeze and the switch.
+//! The switch and the cancellation both remove that record by a compare-and-set, so only one of them succeeds. In a live
+//! reshard, [senders](crate::senders) copy most data before the freeze. Otherwise a client copies it after the freeze.
 
 use keyspace::{
-    Outcome, Query, QueryAnswer, Txn, TxnOp,
+    Query, Txn,
     remembered::Summary,
     restore::{FreezeStep, REVISIONS_SKIPPED},
 };
 use storage::{GroupState, ReadRows, Row};
 use types::{
-    Applied, Contract, ErrorCode, Feature, GroupId, Problem, Replica, SessionToken,
-    contract::{Ack, OnPartition, Read, Replication, check_name},
+    Applied, ClusterVersion, Contract, ErrorCode, Feature, GroupId, Problem, Replica, SessionToken,
+    contract::{OnPartition, Replication, check_name},
     shard::successor_name,
     versions,
 };
@@ -25,24 +25,18 @@ use super::{
     placing::{Draft, PlacingFacts},
     records::{self, Creation},
     renewals,
-    standby::StandbyCuts,
+    reshard_steps::{Reshard, await_standby, call_shards, revision_of},
     standby_copy,
-    view::MetaView,
 };
 use crate::{
     api::{
-        Op, Options, Reply, ReplyBody, Request,
+        Op, Reply,
         catalog::{CatalogAnswer, KeyspaceInfo, ReshardFacts, ReshardOp, ShardSize, SuccessorContract},
     },
     directory::{Lineage, TERMS_SKIPPED},
     placer,
     tasks::{LocalState, Task},
 };
-
-/// Time for Kafka's open transactions to end before the freeze, in milliseconds. The copy aborts the others.
-const TRANSACTIONS_WAIT_MS: u64 = 10_000;
-/// Interval at which a phase repeats its question, in milliseconds.
-const ASK_EVERY_MS: u64 = 50;
 
 /// Carries out one phase.
 pub(super) async fn run(
@@ -58,24 +52,48 @@ pub(super) async fn run(
         let answer = match op {
             ReshardOp::Show => {
                 let obstacle = standby_copy::obstacle(&draft.view, name, &facts.placer);
-                let (name, successor) = (name.to_owned(), draft.view.successor_of(name));
+                let (name, successor, version) =
+                    (name.to_owned(), draft.view.successor_of(name), facts.version);
                 CatalogAnswer::Reshard(Box::new(
-                    meta.task.read(move |local| facts_of(local, &name, successor, obstacle)).await,
+                    meta.task.read(move |local| facts_of(local, &name, successor, obstacle, version)).await,
                 ))
             }
             ReshardOp::Begin(wanted) => {
                 let keyspace = begin(&mut meta.task, &mut draft, name, wanted, &facts).await?;
                 CatalogAnswer::Created { keyspace, created: true }
             }
-            ReshardOp::Renew { number } => {
+            ReshardOp::Renew { number, progress } => {
                 let Reshard { old, successor, record, .. } = Reshard::find(&draft.view, name, number)?;
                 draft.unchanged.push((records::keyspace_key(&successor.name), record.mod_revision));
-                draft.writes.push(TxnOp::put(renewals::key(&successor.name), Vec::new()));
+                draft.writes.push(renewals::renewal(&successor.name, progress));
                 CatalogAnswer::Shown(old)
+            }
+            ReshardOp::Prepare { number, .. } | ReshardOp::Freeze { number }
+                if let reshard = Reshard::find(&draft.view, name, number)?
+                    && reshard.lineage.is_copying =>
+            {
+                if matches!(op, ReshardOp::Prepare { awaits_standby: true, .. })
+                    && has_standby_copy(&draft, &reshard)
+                {
+                    reshard.await_passes_on_standby(&mut meta.task).await?;
+                    // The wait may have outlasted a renewal.
+                    draft = Draft::read(meta).await?;
+                }
+                announce_pause(&mut draft, name, number)?;
+                draft.commit(meta, facts.version).await?;
+                continue;
+            }
+            ReshardOp::Prepare { number, .. } => {
+                let reshard = Reshard::find(&draft.view, name, number)?;
+                reshard.await_transactions(&mut meta.task).await?;
+                return Ok(CatalogAnswer::Shown(reshard.old));
             }
             ReshardOp::Freeze { number } => {
                 let reshard = Reshard::find(&draft.view, name, number)?;
-                reshard.await_transactions(&mut meta.task).await?;
+                // Passes continue during this wait, so their command requests it separately.
+                if !reshard.lineage.is_live {
+                    reshard.await_transactions(&mut meta.task).await?;
+                }
                 let replies = reshard.freeze(&mut meta.task).await.map_err(|problem| match problem.code {
                     // The reshard is over, so its shards open again.
                     ErrorCode::Conflict => problem,
@@ -129,6 +147,25 @@ pub(super) async fn run(
     }
 }
 
+/// Drafts the end of the phase in which no client notices a live reshard.
+fn announce_pause(draft: &mut Draft, name: &str, number: u64) -> Result<(), Problem> {
+    let Reshard { successor, record, lineage, .. } = Reshard::find(&draft.view, name, number)?;
+    let lineage = Some(Lineage { is_copying: false, ..lineage });
+    let (creation, members) = (records::creation(&record.value), records::first_members(&record.value));
+    let value =
+        records::encode_record(&successor.contract, false, Creation { lineage, ..creation }, &members);
+    draft.put(records::keyspace_key(&successor.name), record.mod_revision, value);
+    Ok(())
+}
+
+/// Whether standby nodes get the new shards.
+fn has_standby_copy(draft: &Draft, reshard: &Reshard) -> bool {
+    let topology = &draft.view.topology;
+    let gets_copy =
+        |disk: Replica| reshard.successor.contract.is_placed() || topology.keeps_unplaced(disk.node);
+    topology.standby_side().any(gets_copy)
+}
+
 /// Whether a successor's record is that of a restore.
 fn gets_backup(record: &Row) -> bool {
     records::creation(&record.value).lineage.is_some_and(|it| it.origin.is_none())
@@ -139,6 +176,7 @@ fn facts_of(
     name: &str,
     successor: Option<(KeyspaceInfo, Row)>,
     standby_obstacle: Option<String>,
+    version: u32,
 ) -> ReshardFacts {
     let (store, limits) = (local.store, &local.config.limits);
     let groups = local.directory.get(name).into_iter().flat_map(|keyspace| (0..).zip(keyspace.groups()));
@@ -146,21 +184,15 @@ fn facts_of(
     let shards = groups.filter(|(_, group)| local.raft.get(*group).is_some()).map(|(shard, group)| {
         let GroupState { revision, keys, bytes, .. } = store.state(group);
         let idempotency_keys = Summary::of(store, group).map_or(0, |summary| summary.keys());
-        (
-            shard,
-            ShardSize {
-                revision,
-                keys,
-                bytes: bytes + store.segment_bytes(group).unwrap_or(0),
-                idempotency_keys,
-            },
-        )
+        let stream_bytes = store.segment_bytes(group).unwrap_or(0);
+        (shard, ShardSize { revision, keys, bytes: bytes + stream_bytes, stream_bytes, idempotency_keys })
     });
     ReshardFacts {
         successor: successor.map(|(info, record)| (info, gets_backup(&record))),
         shards: shards.collect(),
         idempotency_keys_max: limits.caps_idempotency_keys.then_some(limits.idempotency_keys_max),
         standby_obstacle,
+        has_passes: version.has(Feature::LiveReshard),
     }
 }
 
@@ -170,8 +202,8 @@ fn remove(draft: &mut Draft, successor: &KeyspaceInfo, record: &Row, ended: Grou
     draft.writes.extend(renewals::removal(&successor.name, ended));
 }
 
-/// Drafts an empty successor. It replaces an earlier successor in one step, so frozen shards stay frozen, and the
-/// requests of the earlier copy find no shards.
+/// Drafts an empty successor. It replaces an earlier successor in one step, so the requests of the earlier copy
+/// find no shards. Frozen shards stay frozen, unless the new reshard is live.
 async fn begin(
     task: &mut Task,
     draft: &mut Draft,
@@ -181,6 +213,10 @@ async fn begin(
 ) -> Result<KeyspaceInfo, Problem> {
     let (old, record) = draft.view.keyspace(name)?;
     let is_restore = matches!(wanted, SuccessorContract::Restored(_));
+    let is_live = matches!(wanted, SuccessorContract::Live(_));
+    if is_live {
+        versions::require("a reshard without a long pause", Feature::LiveReshard.since(), facts.version)?;
+    }
     if draft.view.successor_of(name).is_some_and(|(_, earlier)| gets_backup(&earlier) != is_restore) {
         return Err(already_running(name));
     }
@@ -198,7 +234,7 @@ async fn begin(
     let highest = |of: fn(&Reply) -> u64| probes.iter().map(of).max().unwrap_or(0);
     let (before, group) = (records::creation(&record.value), old.group);
     let (origin, revisions_from) = match wanted {
-        SuccessorContract::Moved(_) => {
+        SuccessorContract::Moved(_) | SuccessorContract::Live(_) => {
             let first =
                 task.read(move |local| local.directory.of_group(group).map(|own| own.revisions_from)).await;
             (before.lineage.and_then(|it| it.origin).or(Some(old.group.0)), first.unwrap_or(0))
@@ -211,6 +247,8 @@ async fn begin(
         replaced_revision: record.mod_revision,
         first_term: highest(|reply| reply.receipt.term) + TERMS_SKIPPED,
         origin,
+        is_live,
+        is_copying: is_live,
         ..Lineage::default()
     };
     let pins = pins::inherit(&draft.view, &old, &mut members, &mut lineage);
@@ -230,7 +268,7 @@ async fn begin(
 
 fn contract_after(old: &KeyspaceInfo, wanted: SuccessorContract) -> Result<Contract, Problem> {
     match wanted {
-        SuccessorContract::Moved(to) => {
+        SuccessorContract::Moved(to) | SuccessorContract::Live(to) => {
             check_movable(&old.name, &old.contract)?;
             Ok(Contract { shards: to.shards, hash: to.hash, ..old.contract })
         }
@@ -279,21 +317,15 @@ async fn switch(
         return Ok(CatalogAnswer::Altered { keyspace, changes: Vec::new() });
     }
     let reshard = Reshard::find(&draft.view, name, number)?;
-    // The new shards inherit the old shards' dependencies on other keyspaces.
-    let mut session = SessionToken::default();
-    reshard
-        .call(task, FreezeStep::Freeze, &session)
-        .await?
-        .iter()
-        .for_each(|it| session.join(&it.receipt.session));
-    session.retain(|group| group.create_revision() != keyspace.group.create_revision());
-    let opened = reshard.call(task, FreezeStep::Open, &session).await?;
-    let Reshard { successor, record: hidden, lineage, .. } = reshard;
-    let first = records::creation(&hidden.value).revisions_from;
-    if !opened
-        .iter()
-        .all(|reply| is_complete(reply) && (lineage.origin.is_none() || revision_of(reply) > first))
-    {
+    let is_complete = !reshard.lineage.is_copying && {
+        let mut session = SessionToken::default();
+        let frozen = reshard.call(task, FreezeStep::Freeze, &session).await?;
+        // The new shards inherit the old shards' dependencies on other keyspaces.
+        frozen.iter().for_each(|it| session.join(&it.receipt.session));
+        session.retain(|group| group.create_revision() != keyspace.group.create_revision());
+        reshard.open(task, &frozen, &session).await?
+    };
+    if !is_complete {
         let message = format!("the new shards of keyspace {name} lack a complete copy");
         return Err(Problem::not_applied(
             ErrorCode::Conflict,
@@ -301,151 +333,16 @@ async fn switch(
             "finish the copy, or cancel the reshard",
         ));
     }
-    let topology = &draft.view.topology;
-    let gets_copy = |disk: Replica| successor.contract.is_placed() || topology.keeps_unplaced(disk.node);
-    if awaits_standby && topology.standby_side().any(gets_copy) {
-        await_standby(task, name, successor.group).await?;
+    if awaits_standby && has_standby_copy(draft, &reshard) {
+        await_standby(task, name, reshard.successor.group).await?;
     }
+    let Reshard { successor, record: hidden, .. } = reshard;
     draft.put(records::keyspace_key(name), record.mod_revision, records::switched(&successor, &hidden));
     remove(draft, &successor, &hidden, keyspace.group);
     pins::move_leaders(draft, &keyspace, &successor);
     let changes = keyspace.contract.differences(&successor.contract);
     let keyspace = KeyspaceInfo { name: keyspace.name, version: keyspace.version + 1, ..successor };
     Ok(CatalogAnswer::Altered { keyspace, changes })
-}
-
-/// Waits for a cut of the new shards, since the switch erases the old shards on the standby side too. Only shards with a
-/// complete copy get a cut.
-async fn await_standby(task: &mut Task, name: &str, successor: GroupId) -> Result<(), Problem> {
-    let has_cut = move |local: &LocalState<'_>| {
-        let mut cuts = StandbyCuts::default();
-        cuts.follow(local.store).is_ok() && cuts.keyspaces.contains_key(&successor)
-    };
-    // The rest of the time is for the switch itself.
-    let until_ms = task.now_ms() + task.left_ms() / 4 * 3;
-    while !task.read(has_cut).await {
-        if task.read(move |local| local.directory.of_group(successor).is_none()).await {
-            return Err(is_over(name));
-        }
-        if task.now_ms() >= until_ms {
-            return Err(Problem::not_applied(
-                ErrorCode::Unavailable,
-                format!("the standby side has not stored the new shards of keyspace {name} yet"),
-                "wait for its nodes, which `quorate status` shows, or run the command with --without-standby",
-            ));
-        }
-        task.pause(ASK_EVERY_MS).await;
-    }
-    Ok(())
-}
-
-/// A reshard that has begun, and can still succeed.
-struct Reshard {
-    old: KeyspaceInfo,
-    successor: KeyspaceInfo,
-    /// The successor's record.
-    record: Row,
-    lineage: Lineage,
-}
-
-impl Reshard {
-    fn find(view: &MetaView, name: &str, number: u64) -> Result<Reshard, Problem> {
-        let (old, replaced) = view.keyspace(name)?;
-        let (successor, record) = view.keyspace(&successor_name(name, number)).map_err(|_| is_over(name))?;
-        let lineage = records::creation(&record.value).lineage;
-        let lineage =
-            lineage.filter(|it| it.replaced_revision == replaced.mod_revision).ok_or_else(|| {
-                let message = format!("the contract of keyspace {name} has changed since the reshard began");
-                Problem::not_applied(ErrorCode::Conflict, message, "run the command again")
-            })?;
-        Ok(Reshard { old, successor, record, lineage })
-    }
-
-    /// Waits for the end of Kafka's open transactions. The leader of shard 0 refuses new transactions meanwhile.
-    async fn await_transactions(&self, task: &mut Task) -> Result<(), Problem> {
-        let (until_ms, mut after) = (task.now_ms() + TRANSACTIONS_WAIT_MS.min(task.left_ms() / 2), None);
-        while self.lineage.origin.is_some() && task.now_ms() < until_ms {
-            let query = Op::Query(Query::Stream(stream::Query::Transactions { after: after.clone() }));
-            // A shard that is frozen already refuses the query.
-            let Ok(Reply { body: ReplyBody::Answer(QueryAnswer::Stream { result, .. }), .. }) =
-                task.call(request(&self.old, query, &SessionToken::default())).await
-            else {
-                break;
-            };
-            let stream::Answer::Transactions { transactions, more } = result? else { break };
-            if transactions.iter().any(|it| matches!(it.state, stream::TransactionState::Open { .. })) {
-                task.pause(ASK_EVERY_MS).await;
-            } else if more {
-                after = transactions.last().map(|last| last.id.clone());
-            } else {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Freezes all old shards. Returns an answer of each from after the last change of its data.
-    async fn freeze(&self, task: &mut Task) -> Result<Vec<Reply>, Problem> {
-        // A frozen shard decides nothing. It forgets a decision only when all shards have applied their parts.
-        let session = SessionToken::default();
-        while !self.call(task, FreezeStep::Freeze, &session).await?.iter().all(is_complete) {
-            task.pause(ASK_EVERY_MS).await;
-        }
-        // A shard may have answered before it applied its part of another shard's decision.
-        self.call(task, FreezeStep::Freeze, &session).await
-    }
-
-    async fn call(
-        &self,
-        task: &mut Task,
-        step: FreezeStep,
-        session: &SessionToken,
-    ) -> Result<Vec<Reply>, Problem> {
-        let keyspace = if step == FreezeStep::Open { &self.successor } else { &self.old };
-        let op = |shard| Op::Command(step.at(shard, self.successor.group.create_revision()));
-        let replies = call_shards(task, keyspace, session, op).await?;
-        let is_late =
-            |reply: &Reply| matches!(reply.body, ReplyBody::Outcome(Outcome::Conflict { current: 0, .. }));
-        if step == FreezeStep::Freeze && replies.iter().any(is_late) {
-            return Err(is_over(&self.old.name));
-        }
-        Ok(replies)
-    }
-}
-
-/// Sends an operation to every shard of a keyspace.
-async fn call_shards(
-    task: &mut Task,
-    keyspace: &KeyspaceInfo,
-    session: &SessionToken,
-    op: impl Fn(u32) -> Op,
-) -> Result<Vec<Reply>, Problem> {
-    let (name, first) = (keyspace.name.clone(), keyspace.group);
-    if !task.read(move |local| local.directory.get(&name).is_some_and(|own| own.group == first)).await {
-        let message = format!("this node does not follow the last change of keyspace {} yet", keyspace.name);
-        return Err(Problem::not_applied(ErrorCode::Unavailable, message, "retry, or use another node"));
-    }
-    let requests = (0..keyspace.contract.shards)
-        .map(|shard| (first.shard(shard), request(keyspace, op(shard), session)));
-    let requests = requests.collect();
-    task.call_all(requests).await
-}
-
-fn request(keyspace: &KeyspaceInfo, op: Op, session: &SessionToken) -> Request {
-    let (read, ack) = (Some(Read::Strong), Some(Ack::Quorum));
-    Request {
-        keyspace: keyspace.name.clone(),
-        op,
-        options: Options { read, ack, session: session.clone(), ..Options::default() },
-    }
-}
-
-fn revision_of(reply: &Reply) -> u64 {
-    reply.receipt.revision.unwrap_or(0)
-}
-
-fn is_complete(reply: &Reply) -> bool {
-    matches!(reply.body, ReplyBody::Outcome(Outcome::Restored { .. }))
 }
 
 /// The refusal of a command that would end another command's reshard or restore.
@@ -457,10 +354,4 @@ pub fn already_running(name: &str) -> Problem {
             "wait for its end; if its command has stopped, wait a minute or run `quorate keyspace reshard {name} --cancel`"
         ),
     )
-}
-
-fn is_over(name: &str) -> Problem {
-    let message =
-        format!("this reshard of keyspace {name} was cancelled, or another command has taken it over");
-    Problem::not_applied(ErrorCode::Conflict, message, "`quorate status` shows whether a reshard is running")
 }

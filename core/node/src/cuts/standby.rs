@@ -7,7 +7,7 @@
 //! A dependent entry in the cut was proposed before round 1 ended. Its causes were committed by then, so round 2 covers
 //! them. The cut may have open decisions, which settlers finish as after a crash.
 
-use types::{GroupId, limits::STANDBY_PAUSE_MS_MAX};
+use types::{GroupId, Problem, limits::STANDBY_PAUSE_MS_MAX};
 
 use super::{ShardRead, as_step, empty_query};
 use crate::{
@@ -64,6 +64,17 @@ impl StandbyCut {
             self.task.sleep((waited_ms / 4).clamp(ASK_EVERY_MS.0, ASK_EVERY_MS.1)).await;
             shards = self.locate(awaited.iter().map(|(group, _)| *group).collect()).await?;
         }
+    }
+
+    /// The progress of shards that may lack a part of their copy; `None` if one has no leader.
+    pub async fn lags(
+        task: &mut Task,
+        name: &str,
+        groups: &[GroupId],
+    ) -> Result<Option<Vec<ShardProgress>>, Problem> {
+        let steps = groups.iter().map(|group| (*group, as_step(empty_query(name), StepKind::LocateCopy)));
+        let reads = ShardRead::of_all(task.call_all(steps.collect()).await?)?;
+        Ok(reads.into_iter().map(|read| progress_in(read.finding)).collect())
     }
 
     async fn locate(&mut self, groups: Vec<GroupId>) -> Option<Vec<ShardProgress>> {

@@ -60,6 +60,7 @@ impl Node {
             shards,
             conditions,
             remote_shards: self.remote_shards(),
+            reshards: self.reshards(),
             leaderless: engines.leaderless_status(now, directory, store),
             paxos: engines.paxos_status(directory, store, peers),
             idempotency: self.idempotency_status(now),

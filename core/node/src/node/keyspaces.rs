@@ -47,8 +47,11 @@ impl Node {
                     (own.version, own.contract) = (info.version, info.contract);
                     own.fixed_replicas = info.fixed_replicas;
                     // A node of release 0.3.0 drops this field when it alters the contract.
-                    own.creator_version =
-                        catalog::records::creation_of(self.disk.store(), &info.name)?.version;
+                    let creation = catalog::records::creation_of(self.disk.store(), &info.name)?;
+                    own.creator_version = creation.version;
+                    if let Some((own, recorded)) = own.lineage.as_mut().zip(creation.lineage) {
+                        own.is_copying = recorded.is_copying;
+                    }
                 }
                 None => self.start_keyspace(now, info)?,
             }
@@ -59,6 +62,7 @@ impl Node {
             self.with_engines(now, |engines, context| engines.follow_topology(context))?;
         }
         self.directory.set_revision(self.disk.store().state(GroupId::META).revision);
+        self.senders.follow(&self.directory, self.disk.lend().0);
         self.start_placed(now)?;
         self.engines.raft.follow_directory(self.disk.store(), &self.directory)?;
         let shards = self.directory.values().flat_map(|keyspace| {

@@ -14,6 +14,7 @@
 //! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
 //! | `keyspaces` | start and stop of groups |
 //! | `replicas` | start, report and erasure of the replicas of placed shards |
+//! | `reshards` | the senders of live reshards |
 //! | `topology` | nodes that join and leave |
 //! | `placer` | the facts for the placer, and the writes of its steps |
 //! | `standby` | the cuts of the standby side, and the checkpoints that wait for them |
@@ -37,6 +38,7 @@ mod read;
 mod remote;
 mod replicas;
 mod requests;
+mod reshards;
 mod routes;
 mod scrub;
 mod sessions;
@@ -69,6 +71,7 @@ use crate::{
     request::Submission,
     request_path::RequestPath,
     router::{Router, positions::PositionChecks, unknown_keyspaces::UnknownKeyspaces},
+    senders::Senders,
     spread::{StreamRouting, copier::Copiers},
     tasks::{Shared, Tasks},
     watch::{ChangeReads, Watches},
@@ -95,6 +98,7 @@ pub struct Node {
     streams: StreamRouting,
     copiers: Copiers,
     dispatchers: Dispatchers,
+    senders: Senders,
     engines: Engines,
     disk: Disk,
     /// `None` until the driver starts the scrub.
@@ -138,6 +142,7 @@ impl Node {
             request_copies: RequestCopies::default(),
             streams: StreamRouting::default(),
             copiers: Copiers::default(),
+            senders: Senders::default(),
             dispatchers: Dispatchers::default(),
             engines: Engines::new(now, config.node, boot, &store)?,
             disk: Disk::new(store, log.groups, &config.limits),

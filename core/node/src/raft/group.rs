@@ -160,6 +160,10 @@ impl Group {
         self.freeze.is_partial_copy()
     }
 
+    pub(crate) fn is_installing(&self) -> bool {
+        self.snapshot.is_installing()
+    }
+
     /// Whether this node leads the group, and slows its writes down for a learner.
     pub(crate) fn is_pacing_for_learner(&self) -> bool {
         self.pace.is_limited() && self.raft.role() == Role::Leader

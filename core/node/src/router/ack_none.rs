@@ -29,7 +29,7 @@ pub(crate) fn early_facts(
     }
     let group = keyspace.group.shard(command.shard(keyspace.contract.sharding()).ok()?);
     // A reshard may refuse the write, which its client must learn.
-    if may_degrade(request) && is_degraded(group) || directory.successor_of(&request.keyspace).is_some() {
+    if may_degrade(request) && is_degraded(group) || directory.is_pausing(&request.keyspace) {
         return None;
     }
     Some(match raft.get(group) {

@@ -16,7 +16,7 @@ use crate::{
     request::{Origin, Submission},
 };
 
-/// State that a task shares with the node. Both run on one thread, so nobody waits for the lock.
+/// State that a task or a loan shares with the node. Each access is short, so nobody waits for the lock.
 #[derive(Debug, Default)]
 pub(crate) struct Shared<T>(Arc<Mutex<T>>);
 
@@ -27,6 +27,10 @@ impl<T> Clone for Shared<T> {
 }
 
 impl<T> Shared<T> {
+    pub fn new(value: T) -> Shared<T> {
+        Shared(Arc::new(Mutex::new(value)))
+    }
+
     pub fn with<R>(&self, access: impl FnOnce(&mut T) -> R) -> R {
         access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }

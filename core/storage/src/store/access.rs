@@ -60,6 +60,9 @@ impl Store {
     fn edit<'a>(&'a mut self, group: GroupId, key: &'a [u8]) -> (&'a mut Memtable, impl FnOnce() -> Below) {
         self.begin_change(group);
         StoreWork::RowWritten.count();
+        if let Some(notes) = self.notes.get_mut(&group) {
+            notes.add(key);
+        }
         let (bytes_max, frozen, view) = (self.unplaced_bytes_max(), &self.frozen, &self.view);
         let known = move || {
             let view = view.as_ref().filter(|_| !is_history_key(key))?;

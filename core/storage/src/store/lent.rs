@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use types::GroupId;
 
-use super::{Store, memtable::Memtable};
+use super::{Store, memtable::Memtable, notes::ChangeNotes};
 
 /// The memtables of some groups, with shared access to the two layers below them.
 #[derive(Debug)]
@@ -43,7 +43,10 @@ impl Store {
         let lend = |groups: &Vec<GroupId>| {
             let mut active = Memtable::default();
             groups.iter().for_each(|group| active.add_groups(self.active.remove_group(*group)));
+            let noted = groups.iter().filter(|group| self.notes.contains_key(group));
             LentRows(Store {
+                // A loan is short, and the store's own limit applies at its end.
+                notes: noted.map(|group| (*group, ChangeNotes::new(u64::MAX))).collect(),
                 slot: self.slot.clone(),
                 segments: self.segments.clone(),
                 touched: BTreeSet::new(),
@@ -73,6 +76,7 @@ impl Store {
         assert_eq!(lent.applying, None, "rows are returned between entries");
         let jobs = |store: &Store| (store.jobs_begun, store.job_finished);
         assert_eq!(jobs(&lent), jobs(self), "the layers below a lent memtable do not change");
+        self.add_notes_of(&mut lent);
         self.active.add_groups(lent.active);
         self.touched.append(&mut lent.touched);
     }

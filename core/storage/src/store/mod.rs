@@ -26,6 +26,7 @@ mod key;
 mod lent;
 mod lookups;
 mod memtable;
+mod notes;
 pub(crate) mod old;
 mod places;
 pub(crate) mod range;
@@ -69,6 +70,7 @@ use crate::{Files, GroupState, SnapshotReader, StoreError, rows::RECORD_BYTES_MA
 use engine::{Engine, ROW_REWRITE_BYTES};
 use lent::ExternalUsage;
 use memtable::Memtable;
+use notes::ChangeNotes;
 use shrink::Slot;
 use view::View;
 
@@ -89,6 +91,8 @@ pub struct Store {
     segments: Arc<SegmentFiles>,
     /// See [`Store::take_touched`].
     touched: BTreeSet<(u64, u32)>,
+    /// See [`Store::take_notes`].
+    notes: BTreeMap<GroupId, ChangeNotes>,
     /// Rows of the last checkpoint. `None` only within [`Store::compact`], and after it failed.
     view: Option<Arc<View>>,
     active: Memtable,
@@ -153,6 +157,7 @@ impl Store {
             allowed: view.format(),
             segments,
             touched: BTreeSet::new(),
+            notes: BTreeMap::new(),
             slot: Arc::new(Slot::new(engine, options)),
             view: Some(view),
             active: Memtable::default(),
@@ -407,6 +412,7 @@ impl Store {
         assert_eq!(self.applying, None, "a snapshot is installed between entries");
         assert!(!self.installing.contains_key(&group), "group {group} is installing a snapshot");
         let state = staged.check_complete(expected)?;
+        self.end_notes(group);
         self.active.remove_group(group);
         if let Some(frozen) = &mut self.frozen {
             frozen.void.insert(group);
@@ -435,6 +441,7 @@ impl Store {
     pub fn forget(&mut self, group: GroupId) {
         assert_eq!(self.applying, None, "a group is forgotten between entries");
         self.segments.release(group);
+        self.end_notes(group);
         self.active.remove_group(group);
         if let Some(frozen) = &mut self.frozen {
             frozen.void.insert(group);

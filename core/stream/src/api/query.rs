@@ -153,6 +153,8 @@ pub enum Query {
     DelayedStreams {
         limit: u32,
     },
+    /// The streams' clock at the shard's last entry. A frozen shard answers too.
+    Clock,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -223,6 +225,7 @@ pub enum Answer {
     Delayed(DelayedAnswer),
     /// `None` as in [`DelayedAnswer::Counts`].
     DelayedStreams(Option<ShardDelays>),
+    Clock(u64),
     /// An answer whose bounds and lags are unknown in some partitions. Only a request that allows it gets one. Nodes
     /// send its two parts separately, so no bytes can nest it.
     #[serde(skip_deserializing)]

@@ -167,10 +167,15 @@ impl Machine<'_> {
         let deleted_at = self.next_id();
         self.rows.put(key::deleted(&stream.name), &deleted_at);
         self.touched.extend((0..stream.contract.partitions).map(|partition| (stream.id, partition)));
-        self.purge(key::aborted((stream.id, 0), 0).onwards(1))?;
-        self.purge(key::epoch((stream.id, 0), 0).onwards(1))?;
-        self.purge(key::gap((stream.id, 0), 0).onwards(1))?;
-        self.dismantle(stream.id)
+        self.remove_partitions(stream.id)
+    }
+
+    /// Begins to remove the partitions of a stream that no longer exists.
+    pub(super) fn remove_partitions(&mut self, id: u64) -> Step {
+        self.purge(key::aborted((id, 0), 0).onwards(1))?;
+        self.purge(key::epoch((id, 0), 0).onwards(1))?;
+        self.purge(key::gap((id, 0), 0).onwards(1))?;
+        self.dismantle(id)
     }
 
     pub(super) fn dismantle(&mut self, id: u64) -> Step {

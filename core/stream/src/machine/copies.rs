@@ -110,7 +110,7 @@ pub fn new_starts(
 }
 
 impl Rows<'_> {
-    fn copy_of(&self, stream: Stream, head: &Head) -> Result<StreamCopy, StoreError> {
+    pub(super) fn copy_of(&self, stream: Stream, head: &Head) -> Result<StreamCopy, StoreError> {
         let deleted = self.get(&key::deleted(&stream.name))?;
         let continues_below = deleted.map_or(0, |number| (head.producer_base + number.min(stream.id)) as i64);
         let is_confirmed = self.get(&key::uncopied(&stream.name))?.is_none();

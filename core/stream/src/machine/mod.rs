@@ -24,6 +24,7 @@ mod journal;
 mod locate;
 mod log;
 mod losses;
+pub mod passes;
 mod producers;
 mod queries;
 mod recovery;

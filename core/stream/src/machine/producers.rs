@@ -71,10 +71,15 @@ impl Machine<'_> {
             self.evict_producer(row.producer.id)?;
         }
         within(self.head.producers + 1, limit, "producers of a keyspace")?;
+        self.add_producer(row);
+        Ok(())
+    }
+
+    /// Adds a producer, whatever the limit.
+    pub(super) fn add_producer(&mut self, row: &mut ProducerRow) {
         self.head.producers += 1;
         self.arm(PRODUCER_IDLE_MS, Timer::Producer(row.producer.id));
         self.save_producer(row);
-        Ok(())
     }
 
     pub(super) fn save_producer(&mut self, row: &mut ProducerRow) {

@@ -93,7 +93,7 @@ impl Rows<'_> {
             Query::SegmentAge { at, offset } => {
                 let (segment, now_ms) = (self.segment_at(&self.partition(at)?.1, *offset)?, self.clock_ms()?);
                 let dirty = segment.filter(|segment| segment.compacted_ms.is_none());
-                Answer::SegmentAge(dirty.map(|segment| now_ms - segment.opened_ms))
+                Answer::SegmentAge(dirty.map(|segment| now_ms.saturating_sub(segment.opened_ms)))
             }
             Query::Transactions { after } => self.transactions(after.as_deref())?,
             Query::Transaction { id } => Answer::Transaction(self.transaction(id)?),
@@ -109,6 +109,7 @@ impl Rows<'_> {
                 Answer::Admitted(self.is_admitted(*producer, partitions)?)
             }
             Query::Changes { since } => self.changes_since(*since)?,
+            Query::Clock => Answer::Clock(self.clock_ms()?),
             Query::Overview => {
                 let (head, defaults) = (
                     self.get(&key::head())?.unwrap_or_default(),
@@ -239,10 +240,10 @@ impl Rows<'_> {
             (Page::new(), self.clock_ms()?, stream.contract.min_compaction_lag_ms());
         self.scan(segments_from(&log, after.max(log.start)), |_, segment| {
             let Segment { file, end, bytes, purged, .. } = segment;
-            let compacted_for_ms = segment.compacted_ms.map(|at_ms| now_ms - at_ms);
+            let compacted_for_ms = segment.compacted_ms.map(|at_ms| now_ms.saturating_sub(at_ms));
             let start = segment.start.max(log.start);
             end <= log.stable()
-                && now_ms - segment.appended_ms >= lag_ms
+                && now_ms.saturating_sub(segment.appended_ms) >= lag_ms
                 && page.add(SegmentInfo { file, start, end, bytes, compacted_for_ms, purged })
         })?;
         Ok(Answer::Segments { segments: page.items, more: page.more })

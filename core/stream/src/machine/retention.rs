@@ -54,7 +54,8 @@ impl Machine<'_> {
     /// The time until the active segment is closed. Retention and compaction work on closed segments, so their
     /// deadlines close it too.
     pub(super) fn closes_in_ms(&self, contract: &Contract, active: &Segment) -> u64 {
-        let left_ms = |age_ms: u64, since_ms: u64| age_ms.saturating_sub(self.head.clock_ms - since_ms);
+        let left_ms =
+            |age_ms: u64, since_ms: u64| age_ms.saturating_sub(self.head.clock_ms.saturating_sub(since_ms));
         let by_age = left_ms(contract.segment_ms(), active.opened_ms);
         if self.rules == RuleSet::First {
             return by_age;
@@ -79,8 +80,8 @@ impl Machine<'_> {
         let deletes = contract.cleanup.contains(&Cleanup::Delete);
         let retention_ms = contract.retention_ms();
         for (number, (_, segment)) in (1..).zip(self.rows.take(segments_from(&log, 0), REMOVED_PER_REVIEW)?) {
-            let left_ms =
-                retention_ms.map(|retention_ms| retention_ms.saturating_sub(now_ms - segment.appended_ms));
+            let left_ms = retention_ms
+                .map(|retention_ms| retention_ms.saturating_sub(now_ms.saturating_sub(segment.appended_ms)));
             types::planted!(let left_ms = match has_bug!(AgeByProducer) {
                 true => retention_ms.map(|ms| ms.saturating_add_signed(segment.max_timestamp - self.wall_ms as i64)),
                 false => left_ms,

@@ -70,7 +70,7 @@ impl<T: Serialize + DeserializeOwned> Value for T {
     }
 }
 
-fn decode<T: Value>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
+pub(super) fn decode<T: Value>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
     T::decode(key, value).ok_or_else(|| StoreError::Corrupt {
         file: STATE_FILE.to_owned(),
         reason: format!("the row {} of a stream cannot be decoded", key.escape_ascii()),
@@ -98,6 +98,18 @@ impl<'a> Rows<'a> {
             Some(value) => value.as_ref().map(|value| decode(key, value)).transpose(),
             None => self.stored.get(self.group, key)?.map(|row| decode(key, &row.value)).transpose(),
         }
+    }
+
+    /// The bytes of a row of any kind.
+    pub fn get_bytes(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        match self.staged.get(key) {
+            Some(value) => Ok(value.clone()),
+            None => Ok(self.stored.get(self.group, key)?.map(|row| row.value)),
+        }
+    }
+
+    pub fn set_bytes(&mut self, key: &[u8], value: Option<Vec<u8>>) {
+        self.staged.insert(key.to_vec(), value);
     }
 
     pub fn put<T: Value>(&mut self, key: Key<T>, value: &T) {

@@ -300,6 +300,7 @@ impl Log {
     }
 }
 
+/// After a reshard, its times may be a little ahead of the clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
     pub file: u64,

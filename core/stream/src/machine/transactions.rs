@@ -92,7 +92,7 @@ impl Machine<'_> {
     }
 
     /// Gives the producer its next epoch, or a new ID when the epochs are used up.
-    fn bump(&mut self, row: &mut ProducerRow) {
+    pub(super) fn bump(&mut self, row: &mut ProducerRow) {
         (row.previous, row.timed_out) = (Some(row.producer), false);
         row.producer.epoch += 1;
         if row.producer.epoch == i16::MAX {

@@ -528,6 +528,20 @@ catalogue! {
     TokenFalls,
     /// A cancellation thaws the old shards without its compare-and-set, also after the switch has begun.
     CancelAfterSwitch,
+    /// A later pass of a reshard does not send the deletion of a key.
+    PassMissesDeletion,
+    /// The notes of a reshard begin only after its first pass.
+    NotesBeginAfterView,
+    /// A new shard applies a late or repeated step of a pass again.
+    LatePassOverwrites,
+    /// A new shard accepts a sender that begins again, and keeps the rows of its earlier passes.
+    RestartKeepsOldRows,
+    /// The notes of a reshard lack the pages of collections.
+    ChangedPageNotNoted,
+    /// A new shard drops a key that arrives before its lease.
+    RowWithoutLeaseDropped,
+    /// A new shard opens although an old shard has not compared and closed its passes.
+    SwitchSkipsComparison,
     /// A producer continues its Kafka transaction after a restore has removed the first records.
     RestoreKeepsTransaction,
     /// A section of a restore ends `not_applied` after some of its steps took effect.

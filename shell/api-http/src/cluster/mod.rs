@@ -57,6 +57,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
     let status = node.status().await?;
     params::Query::of(&uri)?.end("none")?;
     let upgrade = upgrade::in_body(status.upgrade.clone());
+    let reshards = Vec::from_iter(status.reshards.iter().map(keyspaces::passes::status));
     let (shards, own_view) = (status.shards.clone(), status.conditions.clone());
     let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
     let Nodes { nodes, changing, progress, .. } = nodes::known(&state, TOPOLOGY_WAIT).await?;
@@ -78,8 +79,8 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
         split.iter().map(|split| Warning { node: None, keyspace: None, message: split.message.clone() });
     let mut warnings = Vec::from_iter(alarm.chain((!snapshot.is_gathered).then(|| not_gathered(observer))));
     let conditions = survey::conditions::gathered(own_view, &statuses);
-    let health =
-        health::in_body(&shards, &conditions).map(|health| survey::split::overrule(health, split.as_ref()));
+    let health = health::in_body(&shards, &conditions, &reshards)
+        .map(|health| survey::split::overrule(health, split.as_ref()));
     for keyspace in health.iter().flat_map(|health| &health.keyspaces) {
         // A pause has a warning of its own.
         let failing = keyspace
@@ -126,7 +127,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
         warnings_omitted,
     };
     let data_nodes = nodes::data_nodes(&node.topology().borrow());
-    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes, health, standby, split }))
+    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes, health, standby, split, reshards }))
 }
 
 /// The size of a keyspace's streams, if it is known for all shards. This node's replicas come first.

@@ -1,4 +1,4 @@
-//! The phases of a reshard. `quorate keyspace reshard` requests them, and copies the data between two of them.
+//! The phases of a reshard, which `quorate keyspace reshard` requests.
 
 use access::Need;
 use axum::{
@@ -13,12 +13,15 @@ use node::{
 };
 use quorate_api::{
     keyspaces as api,
-    reshard::{FrozenShard, FrozenShards, ReplicaSize, Reshard, ReshardCancelled, ReshardState},
+    reshard::{
+        FrozenShard, FrozenShards, PassReport, PassRequest, ReplicaSize, Reshard, ReshardCancelled,
+        ReshardProgress, ReshardState,
+    },
 };
 use tokio::time::Instant;
 use types::{Contract, shard::split_successor};
 
-use super::{CONTRACT_BYTES_MAX, described, parse};
+use super::{CONTRACT_BYTES_MAX, described, parse, passes};
 use crate::{
     HttpProblem, RequestState, body, idempotency, params, path,
     route::{
@@ -33,6 +36,11 @@ const RESTORE: Parameter = Parameter::query(
     "restore",
     flag,
     "Whether the new shards get a backup. The body is then their whole contract, and otherwise only `shards` and `hash`.",
+);
+const LIVE: Parameter = Parameter::query(
+    "live",
+    flag,
+    "Whether the nodes copy the data in passes, while the keyspace serves. It needs cluster version 12.",
 );
 const WITHOUT_STANDBY: Parameter = Parameter::query(
     "without_standby",
@@ -58,7 +66,7 @@ pub(super) fn routes() -> Vec<Route> {
             .errors(READ_ERRORS)
             .not_in_batches(),
         changing(Route::new(Method::POST, path, begin, "beginReshard", beginning))
-            .parameters(&[KEYSPACE, RESTORE, DEADLINE])
+            .parameters(&[KEYSPACE, RESTORE, LIVE, DEADLINE])
             .body(Content::json::<api::Contract>("The settings of the new shards."))
             .response(200, Content::json::<Reshard>("The new shards exist.")),
         changing(Route::new(
@@ -69,6 +77,26 @@ pub(super) fn routes() -> Vec<Route> {
             "Keep a reshard running. The nodes cancel it after a minute without this request",
         ))
         .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
+        .optional_body(Content::json::<ReshardProgress>("The progress of a live reshard, for the status."))
+        .response(200, Content::json::<api::Keyspace>("The keyspace with its old shards.")),
+        changing(Route::new(
+            Method::POST,
+            "/v1/keyspaces/{keyspace}/reshard/passes",
+            passes::work,
+            "continuePass",
+            "Let this node work on one old shard of a live reshard, for up to half a second",
+        ))
+        .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
+        .body(Content::json::<PassRequest>("The shard and its next work."))
+        .response(200, Content::json::<PassReport>("The state of the work.")),
+        changing(Route::new(
+            Method::POST,
+            "/v1/keyspaces/{keyspace}/reshard/prepare",
+            prepare,
+            "preparePause",
+            "Announce the pause of a live reshard, and wait up to 10 s for Kafka's open transactions",
+        ))
+        .parameters(&[KEYSPACE, REQUIRED_NUMBER, WITHOUT_STANDBY, DEADLINE])
         .response(200, Content::json::<api::Keyspace>("The keyspace with its old shards.")),
         changing(Route::new(
             Method::POST,
@@ -117,7 +145,7 @@ fn number(uri: &Uri) -> Result<Option<u64>, HttpProblem> {
     query.end("reshard").map(|()| number)
 }
 
-fn required_number(uri: &Uri) -> Result<u64, HttpProblem> {
+pub(super) fn required_number(uri: &Uri) -> Result<u64, HttpProblem> {
     number(uri)?.ok_or_else(missing_number)
 }
 
@@ -137,11 +165,12 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
     };
     let name = path::keyspace(&uri)?;
     let disk = state.node()?.under(vec![Need::Admin(name.clone().into())]).status().await?.disk;
-    let size = |(shard, ShardSize { revision, keys, bytes, idempotency_keys })| ReplicaSize {
+    let size = |(shard, ShardSize { revision, keys, bytes, stream_bytes, idempotency_keys })| ReplicaSize {
         shard,
         revision,
         keys,
         bytes,
+        stream_bytes,
         idempotency_keys,
     };
     Ok(Json(ReshardState {
@@ -153,6 +182,7 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
         etcd_connections: state.bound_clients().count(&name, BoundKind::Etcd),
         watches_without_position: state.bound_clients().count(&name, BoundKind::Watch),
         standby_obstacle: facts.standby_obstacle,
+        live_reshards: facts.has_passes,
     }))
 }
 
@@ -163,14 +193,21 @@ async fn begin(
     body: Body,
 ) -> Result<Json<Reshard>, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
-    let is_restore = query.flag("restore")?;
-    query.end("restore")?;
+    let (is_restore, is_live) = (query.flag("restore")?, query.flag("live")?);
+    query.end("restore, live")?;
+    if is_restore && is_live {
+        return Err(HttpProblem::invalid("a restore has no passes", "omit `live`"));
+    }
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let contract = parse(&body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes)?;
     let wanted = if is_restore {
         SuccessorContract::Restored(contract)
     } else if contract == (Contract { shards: contract.shards, hash: contract.hash, ..Contract::default() }) {
-        SuccessorContract::Moved(contract.sharding())
+        if is_live {
+            SuccessorContract::Live(contract.sharding())
+        } else {
+            SuccessorContract::Moved(contract.sharding())
+        }
     } else {
         return Err(HttpProblem::invalid(
             "a reshard changes only `shards` and `hash`",
@@ -187,12 +224,35 @@ async fn renew(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,
+    body: Body,
 ) -> Result<Json<api::Keyspace>, HttpProblem> {
-    let op = ReshardOp::Renew { number: required_number(&uri)? };
-    match ask(&state, &uri, &headers, op).await? {
+    let number = required_number(&uri)?;
+    let progress = passes::progress(&state, &headers, body).await?;
+    old_keyspace(ask(&state, &uri, &headers, ReshardOp::Renew { number, progress }).await?)
+}
+
+fn old_keyspace(answer: CatalogAnswer) -> Result<Json<api::Keyspace>, HttpProblem> {
+    match answer {
         CatalogAnswer::Shown(keyspace) => Ok(Json(described(keyspace))),
         _ => Err(unexpected().into()),
     }
+}
+
+/// The number of the reshard, and whether the request waits for the standby side.
+fn number_and_standby(uri: &Uri) -> Result<(u64, bool), HttpProblem> {
+    let mut query = params::Query::of(uri)?;
+    let (number, awaits_standby) = (query.id("reshard")?, !query.flag("without_standby")?);
+    query.end("reshard, without_standby")?;
+    Ok((number.ok_or_else(missing_number)?, awaits_standby))
+}
+
+async fn prepare(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Json<api::Keyspace>, HttpProblem> {
+    let (number, awaits_standby) = number_and_standby(&uri)?;
+    old_keyspace(ask(&state, &uri, &headers, ReshardOp::Prepare { number, awaits_standby }).await?)
 }
 
 async fn freeze(
@@ -214,11 +274,8 @@ async fn switch(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Json<api::Keyspace>, HttpProblem> {
-    let mut query = params::Query::of(&uri)?;
-    let (number, awaits_standby) = (query.id("reshard")?, !query.flag("without_standby")?);
-    query.end("reshard, without_standby")?;
-    let op = ReshardOp::Switch { number: number.ok_or_else(missing_number)?, awaits_standby };
-    match ask(&state, &uri, &headers, op).await? {
+    let (number, awaits_standby) = number_and_standby(&uri)?;
+    match ask(&state, &uri, &headers, ReshardOp::Switch { number, awaits_standby }).await? {
         CatalogAnswer::Altered { keyspace, .. } => Ok(Json(described(keyspace))),
         _ => Err(unexpected().into()),
     }

@@ -1,10 +1,13 @@
 //! Flags of `quorate keyspace reshard`.
 
 use clap::{ArgGroup, Args, value_parser};
-use cli_support::args::Connection;
+use cli_support::args::{Connection, units};
 use types::{contract::KeyHash, limits::SHARDS_MAX};
 
 use super::backup::{TIMEOUT_HELP, Unmovable, key_hash};
+
+/// Highest value of `--pause-max`: a day.
+const PAUSE_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
 /// `quorate keyspace reshard`.
 #[derive(Clone, Debug, Args)]
@@ -14,12 +17,14 @@ use super::backup::{TIMEOUT_HELP, Unmovable, key_hash};
     mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP).hide_default_value(true)),
     after_help = "\
 Examples:
-  quorate keyspace reshard orders --shards 12 --dry-run    the disk space, and the effects on clients
+  quorate keyspace reshard orders --shards 12 --dry-run    the time, the disk space, and the effects on clients
   quorate keyspace reshard orders --shards 12
+  quorate keyspace reshard orders --shards 12 --pause-max 2s
   quorate keyspace reshard orders --cancel
 
-The keyspace pauses while the command copies it through a file in TMPDIR. Clients get UNAVAILABLE, and retry. A failure
-or Ctrl-C cancels the reshard. If the command is killed, the nodes cancel the reshard after a minute.
+The nodes copy the keyspace in passes while it serves. It then pauses for the last pass, usually for less than a second.
+Below cluster version 12, it pauses while the command copies it through a file in TMPDIR. A failure or Ctrl-C cancels
+the reshard. If the command is killed, the nodes cancel the reshard after a minute.
 In a cluster with standby nodes, the pause lasts until these nodes have the new shards too. The command refuses
 while too few of them run, and cancels the reshard if too few have run for 10 s."
 )]
@@ -41,11 +46,14 @@ pub struct Reshard {
     /// End the pause before the standby nodes have the new shards; a promotion until then loses the keyspace's data
     #[arg(long)]
     pub without_standby: bool,
-    /// Show the disk space and the effects on clients, but change nothing
+    /// Cancel the reshard if its pause would last longer, such as 2s [default: no limit]
+    #[arg(long = "pause-max", value_name = "TIME", value_parser = units::milliseconds(1..=PAUSE_MS_MAX))]
+    pub pause_max_ms: Option<u64>,
+    /// Show the time, the disk space and the effects on clients, but change nothing
     #[arg(long)]
     pub dry_run: bool,
     /// End an unfinished reshard, and let the old shards serve again
-    #[arg(long, conflicts_with_all = ["hash", "drop", "force", "without_standby", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["hash", "drop", "force", "without_standby", "pause_max_ms", "dry_run"])]
     pub cancel: bool,
     /// Connection to the cluster.
     #[command(flatten)]

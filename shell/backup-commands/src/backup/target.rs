@@ -15,7 +15,11 @@ use cli_support::{
 };
 use quorate::{
     Client, Condition, Read, Response, WriteCall,
-    api::{backup::SectionRestored, keyspaces::Contract, reshard::FrozenShard},
+    api::{
+        backup::SectionRestored,
+        keyspaces::Contract,
+        reshard::{FrozenShard, ReshardProgress},
+    },
 };
 use tokio::time::{sleep, timeout};
 use types::contract::Replication;
@@ -28,8 +32,8 @@ use super::{
 
 /// Attempts to wait for the leaders of a new keyspace, or for the end of a restore. Each is one request.
 const WAITS_MAX: u32 = 5;
-/// Pause between the renewals of a reshard, which the nodes expect once a minute.
-const RENEW_EVERY: Duration = Duration::from_secs(5);
+/// Pause between the renewals of a reshard. The nodes expect one in a minute, and the status shows their reports.
+const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// Duration of a switch after which the command says that it waits for the standby nodes.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
 /// Pause before a switch is requested again.
@@ -49,6 +53,8 @@ pub struct Target {
     skips_standby: bool,
     /// The number of the reshard of each keyspace whose sections go to hidden shards.
     successors: Arc<Mutex<BTreeMap<String, u64>>>,
+    /// The progress of a live reshard, for its next renewal.
+    report: Arc<Mutex<Option<ReshardProgress>>>,
     standby_wait: StandbyWait,
 }
 
@@ -64,6 +70,7 @@ impl Target {
             replace,
             skips_standby: false,
             successors: Arc::default(),
+            report: Arc::default(),
             standby_wait: StandbyWait::new(),
         }
     }
@@ -158,9 +165,71 @@ impl Target {
     ) -> Result<u64, CallError> {
         let number =
             send_for_refusal(|| self.writer.keyspace(name).begin_reshard(contract, is_restore)).await?.number;
+        Ok(self.follow(name, number))
+    }
+
+    /// Creates hidden shards, which the nodes fill in passes. Returns the reshard's number.
+    pub async fn begin_live(&self, name: &str, contract: &Contract) -> Result<u64, CallError> {
+        let number =
+            send_for_refusal(|| self.writer.keyspace(name).begin_live_reshard(contract)).await?.number;
+        Ok(self.follow(name, number))
+    }
+
+    fn follow(&self, name: &str, number: u64) -> u64 {
         self.successors().insert(name.to_owned(), number);
+        self.report(None);
         tokio::spawn(self.clone().keep_renewing(name.to_owned(), number));
-        Ok(number)
+        number
+    }
+
+    /// Sets the progress that the next renewal reports.
+    pub fn report(&self, progress: Option<ReshardProgress>) {
+        *self.report.lock().unwrap_or_else(PoisonError::into_inner) = progress;
+    }
+
+    /// Shows the nodes that this command is alive. After a cancellation, the copy fails by itself.
+    pub async fn renew(&self, name: &str, number: u64) {
+        let (keyspace, report) =
+            (self.client.keyspace(name), *self.report.lock().unwrap_or_else(PoisonError::into_inner));
+        drop(
+            report
+                .map_or_else(
+                    || keyspace.renew_reshard(number),
+                    |report| keyspace.report_reshard(number, &report),
+                )
+                .await,
+        );
+    }
+
+    /// Cancels a reshard so that another can begin. Returns false if it has ended in another way.
+    pub async fn give_up(&self, name: &str, number: u64) -> Result<bool, CallError> {
+        let is_cancelled = self.writer.keyspace(name).cancel_reshard(Some(number)).send().await?.cancelled;
+        self.successors().retain(|own, _| !is_cancelled || own != name);
+        Ok(is_cancelled)
+    }
+
+    /// Announces the pause of a live reshard, once the standby side has caught up with its passes.
+    pub async fn prepare_pause(&self, name: &str, number: u64, changes: &Changes) -> Result<(), Failure> {
+        let (begun, limit) = (Instant::now(), self.standby_wait.limit());
+        loop {
+            if !self.skips_standby {
+                standby_wait::check(&self.client, name).await?;
+            }
+            let Err(error) =
+                self.writer.keyspace(name).prepare_pause(number, self.skips_standby).send().await
+            else {
+                return Ok(());
+            };
+            if !(error.is_temporary() && self.has_standby().await.unwrap_or(false)) {
+                return Err(error.into());
+            }
+            if begun.elapsed() >= limit {
+                return Err(standby_wait::overdue(name, limit, error.into()));
+            }
+            changes.announce(&format!(
+                "keyspace {name} serves, and waits for the standby nodes (last attempt: {error})"
+            ));
+        }
     }
 
     /// Pauses a keyspace that has hidden shards, unless the pause would wait for the standby side in vain.
@@ -209,20 +278,23 @@ impl Target {
 
     /// Cancels a reshard once its wait for the standby side is hopeless. The copy or the switch then fails.
     async fn watch_standby(self, name: String, number: u64) {
-        let is_running = || self.has_successor(&name);
+        let is_running = || self.is_running(&name, number);
         self.standby_wait.watch(&self.client, &name, number, is_running).await;
     }
 
-    /// Shows the nodes that this command is alive, until it has switched to the hidden shards or abandoned them.
+    /// Renews a reshard until this command has switched to its hidden shards, or has abandoned them.
     async fn keep_renewing(self, name: String, number: u64) {
         loop {
             sleep(RENEW_EVERY).await;
-            if !self.has_successor(&name) {
+            if !self.is_running(&name, number) {
                 return;
             }
-            // After a cancellation, the copy fails by itself.
-            drop(self.client.keyspace(&name).renew_reshard(number).await);
+            self.renew(&name, number).await;
         }
+    }
+
+    fn is_running(&self, name: &str, number: u64) -> bool {
+        self.successors().get(name) == Some(&number)
     }
 
     fn successors(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {

@@ -37,9 +37,8 @@ impl<'a> HealthVerdict<'a> {
     /// Takes the view with the fewest failing shards, since other nodes may be cut off. Among equal views, the most
     /// cautious one counts, since only a leader knows its followers' lags.
     pub fn of(keyspace: &'a str, answers: &[StatusResult]) -> HealthVerdict<'a> {
-        let groups = answers.iter().flatten().flat_map(|it| &it.status.groups);
-        let mut successors = groups.filter_map(|group| types::shard::split_successor(&group.keyspace));
-        let is_paused = successors.any(|(name, _)| keyspace == KEYSPACE_DEFAULT || name == keyspace);
+        let paused = survey::reshards::paused_keyspaces(answers.iter().flatten().map(|it| &it.status));
+        let is_paused = paused.iter().any(|name| keyspace == KEYSPACE_DEFAULT || name == keyspace);
         let split = split(answers);
         let verdict = |health| HealthVerdict { keyspace, health, is_paused, split: split.clone() };
         let views = health_views(answers)

@@ -106,6 +106,7 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
         Op::Catalog(CatalogOp::Reshard(op)) => match op {
             ReshardOp::Show | ReshardOp::Renew { .. } => return None,
             ReshardOp::Begin(_) => "begin reshard",
+            ReshardOp::Prepare { .. } => "prepare pause",
             ReshardOp::Freeze { .. } => "pause keyspace",
             // Each of these removes one set of shards.
             ReshardOp::Switch { .. } => return Some(("switch shards", true)),

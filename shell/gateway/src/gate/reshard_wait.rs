@@ -1,6 +1,7 @@
 //! A client's request waits here while its keyspace is paused for a reshard, and is then sent again.
 //!
-//! Only a request that was refused as not applied waits, so it can be dropped or refused at any moment.
+//! Only a request that was refused as not applied waits, so it can be dropped or refused at any moment. Before the pause,
+//! a reshard whose passes do not get shorter also slows the writers here.
 
 use std::{
     future::poll_fn,
@@ -16,7 +17,7 @@ use std::{
 use access::Api;
 use host::{admission::QueueKey, run::NodeView};
 use keyspace::{Command, LeaseQuery, Query};
-use node::{Op, RedisOp, Reply, Request};
+use node::{Op, RedisOp, Reply, Request, catalog::ReshardProgress};
 use tokio::time::{Instant, timeout_at};
 use types::{GroupId, Problem, Reason};
 
@@ -89,6 +90,22 @@ pub(crate) struct KeptRequest {
 }
 
 impl Pass {
+    /// The time for which a reshard holds a write back. All nodes hold writes in the same part of each period, so a
+    /// pipeline waits only once.
+    pub(crate) fn write_delay(&self, request: &Request) -> Duration {
+        let is_write = match &request.op {
+            Op::Command(_) | Op::Once(..) | Op::Each(_) => true,
+            Op::Redis(op) => op.may_write(),
+            _ => false,
+        };
+        let delay_ms = is_write.then(|| self.gate.link.view().write_delay_ms(&request.keyspace)).flatten();
+        delay_ms.map_or(Duration::ZERO, |delay_ms| {
+            Duration::from_millis(
+                delay_ms.saturating_sub(self.gate.link.view().wall_ms() % ReshardProgress::WRITE_PERIOD_MS),
+            )
+        })
+    }
+
     /// Copies a request if a pause is near, or can begin while the request waits in the node.
     pub(crate) fn keep(&self, request: &Request) -> Option<Box<KeptRequest>> {
         let view = self.gate.link.view();

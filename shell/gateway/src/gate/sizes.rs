@@ -41,6 +41,7 @@ fn of_command(command: &Command) -> usize {
         Command::Restore { restore: Restore::Pages(pages), .. } => {
             pages.iter().map(|page| page.bytes.len()).sum()
         }
+        Command::Restore { restore: Restore::Pass(step), .. } => stream::encoded_bytes(step),
         Command::Stream(command) => stream::encoded_bytes(command),
         Command::StreamTxn { txn, streams } => of_txn(txn) + stream::encoded_bytes(streams),
         _ => 0,

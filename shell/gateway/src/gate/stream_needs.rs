@@ -194,6 +194,7 @@ impl<'a> Walk<'a, '_> {
             | Query::EndsInGap { .. }
             | Query::Changes { .. }
             | Query::Overview
+            | Query::Clock
             | Query::DelayedStreams { .. }
             | Query::Copies { .. } => self.whole(Need::Admin),
             // The query has the IDs of streams, not their names.

@@ -13,6 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use node::senders::{PassOrder, SenderLoan};
 use node::{
     ComparisonResult, Input, NodeStatus, Reply, Request, WatchRequest,
     api::Journey,
@@ -73,6 +74,8 @@ pub(crate) enum NodeMessage {
         fork: (u64, u64),
         reply: oneshot::Sender<Result<ShardView, Problem>>,
     },
+    /// Requests the sender of an old shard in a reshard.
+    Sender { order: PassOrder, reply: oneshot::Sender<Result<SenderLoan, Problem>> },
     /// Requests one step of a scan for the largest keys.
     ScanSizes { keyspace: String, scan: Box<SizeScan>, reply: ScanReply },
     /// Requests the transfer of this node's leadership of a keyspace to a member.

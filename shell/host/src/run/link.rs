@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use node::senders::{PassOrder, SenderLoan};
 use node::{
     Input, NodeStatus, Op, ReadProof, Reply, Request,
     backup::{ShardView, ViewOutcome},
@@ -330,6 +331,13 @@ impl NodeLink {
     ) -> Result<ShardView, Problem> {
         let (reply, answer) = oneshot::channel();
         self.push(NodeMessage::Fork { keyspace, shard, fork, reply })?;
+        own_answer(answer, STATUS_TIMEOUT).await?
+    }
+
+    /// The sender of an old shard: see [`node::Node::lend_sender`].
+    pub async fn lend_sender(&self, order: PassOrder) -> Result<SenderLoan, Problem> {
+        let (reply, answer) = oneshot::channel();
+        self.push(NodeMessage::Sender { order, reply })?;
         own_answer(answer, STATUS_TIMEOUT).await?
     }
 

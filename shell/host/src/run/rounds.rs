@@ -62,6 +62,8 @@ pub(crate) struct Catalog {
     pub(crate) first_groups: BTreeMap<String, GroupId>,
     /// The keyspaces that have a successor, and those that have lost it recently, with the time of that.
     pub(crate) reshards: BTreeMap<String, Option<Instant>>,
+    /// The keyspaces whose writers a reshard slows, each with its [delay](node::catalog::ReshardProgress::write_delay_ms).
+    pub(crate) write_delays_ms: BTreeMap<String, u64>,
 }
 
 /// Shards, by keyspace, that have had no leader for so long that clients should stop waiting for events.
@@ -327,6 +329,10 @@ impl Rounds {
                 let _ = reply.send(self.parts.node.forked_shard(&keyspace, shard, cut, index));
                 Ok(())
             }
+            NodeMessage::Sender { order, reply } => {
+                let _ = reply.send(self.parts.node.lend_sender(now, &order));
+                Ok(())
+            }
             NodeMessage::ScanSizes { keyspace, mut scan, reply } => {
                 let begun = Instant::now();
                 let result = self.parts.node.scan_sizes(&keyspace, &mut scan);
@@ -438,8 +444,11 @@ pub(crate) fn contracts_of(node: &Node, before: &Catalog) -> Result<Contracts, F
     let (known, mut reshards) = (node.known_keyspaces()?, before.reshards.clone());
     reshards.retain(|_, ended| ended.get_or_insert_with(Instant::now).elapsed() < RESHARD_OPENS_WITHIN);
     reshards.extend(known.iter().filter_map(|it| Some((split_successor(&it.name)?.0.to_owned(), None))));
+    let delays =
+        node.reshards().into_iter().filter_map(|it| Some((it.keyspace, it.progress?.write_delay_ms)));
     Ok(Arc::new(Catalog {
         reshards,
+        write_delays_ms: delays.filter(|(_, delay_ms)| *delay_ms > 0).collect(),
         first_groups: known.iter().map(|keyspace| (keyspace.name.clone(), keyspace.group)).collect(),
         contracts: known.into_iter().map(|keyspace| (keyspace.name, keyspace.contract)).collect(),
         cluster_version: node.cluster_version(),

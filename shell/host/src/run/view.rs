@@ -65,6 +65,11 @@ impl NodeView {
         reshard.is_some_and(|ended| ended.is_none_or(|at| at.elapsed() < super::rounds::RESHARD_OPENS_WITHIN))
     }
 
+    /// The part of each period in which a reshard lets a keyspace's writes wait, in milliseconds.
+    pub fn write_delay_ms(&self, keyspace: &str) -> Option<u64> {
+        self.contracts.borrow().write_delays_ms.get(keyspace).copied()
+    }
+
     /// Waits until the contracts may have changed. Returns false once the node has stopped.
     pub async fn contracts_changed(&mut self) -> bool {
         self.contracts.changed().await.is_ok()

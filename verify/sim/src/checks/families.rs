@@ -57,6 +57,8 @@ families! {
         /// token or term repeats. A frozen shard serves nothing, and a switch and its cancellation never both succeed
         /// (`clients/shared`).
         reshards_lose_nothing | frozen_shards_are_closed,
+        /// No comparison of a live reshard finds a difference, and no switch precedes the last passes.
+        reshard_copies_match,
         /// A restored keyspace has exactly the backup's keys. Its clients lose only the writes since the backup began, and
         /// their tokens keep rising (`clients/shared/restore.rs`).
         restores_return_to_the_backup,

@@ -64,3 +64,16 @@ fn bugs_of_a_change_of_the_shards_are_caught() {
         (Planted::CancelAfterSwitch, "frozen_shards_are_closed"),
     ]);
 }
+
+#[test]
+fn bugs_of_the_passes_of_a_reshard_are_caught() {
+    are_caught(&[
+        (Planted::PassMissesDeletion, "reshard_copies_match"),
+        (Planted::NotesBeginAfterView, "reshard_copies_match"),
+        (Planted::LatePassOverwrites, "reshard_copies_match"),
+        (Planted::RestartKeepsOldRows, "reshard_copies_match"),
+        (Planted::ChangedPageNotNoted, "reshard_copies_match"),
+        (Planted::RowWithoutLeaseDropped, "reshard_copies_match"),
+        (Planted::SwitchSkipsComparison, "reshard_copies_match"),
+    ]);
+}

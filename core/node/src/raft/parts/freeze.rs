@@ -9,15 +9,16 @@
 //! lose the entry `Open` of a switched shard. The leader then opens the shard with the keys that it has.
 
 use keyspace::{
-    Command, LeaseCommand, LeaseRecord, Outcome, Query, Restore, Terms, Txn,
+    Command, LeaseCommand, Outcome, Query, Restore, Terms, Txn,
     entry::encode_entry,
     lease::GuestCommand,
+    reshard::passes::{self, PassStep},
     restore::{self, FreezeRow, FreezeStep},
 };
 use storage::{ReadRows, StoreError};
 use stream::{Change, RestoreStep, RuleSet};
 use types::{
-    Entry, Role,
+    ClusterVersion, Entry, Feature, Role,
     lease::{CHOSEN_LEASES_END, LEASE_ID_MAX},
     limits::SHARDS_MAX,
     shard::split_successor,
@@ -42,6 +43,8 @@ pub(crate) struct Freeze {
     led_term: u64,
     /// The index of the last unapplied step in that leader's log.
     unapplied: Option<u64>,
+    /// The last term in which this node has proposed to record the end of the pause in a new shard.
+    resumed_term: u64,
 }
 
 /// Whether a command closes its shard.
@@ -73,6 +76,7 @@ impl Freeze {
             Op::Command(Command::Restore { restore: Restore::Freeze { .. }, .. }) => true,
             // Nodes ask for a leader's position with the empty transaction.
             Op::Query(Query::Txn(txn)) if *txn == Txn::default() => true,
+            Op::Query(Query::Stream(stream::Query::Clock)) => true,
             Op::Query(_) => {
                 self.is_hidden
                     || types::has_bug!(self.row.is_frozen && types::Planted::FrozenShardReads.is_planted())
@@ -103,10 +107,9 @@ impl Freeze {
         self.is_hidden = false;
     }
 
-    /// The time that a lease has at least after a thaw, since nobody could renew it before.
-    pub fn least_left_ms(&self, lease: &LeaseRecord, clock_ms: u64) -> u64 {
-        let thawed_ms = self.row.thawed_ms.filter(|_| lease.until_ms.is_none());
-        thawed_ms.map_or(0, |thawed_ms| lease.ttl_ms.saturating_sub(clock_ms.saturating_sub(thawed_ms)))
+    /// The last step that this replica has applied.
+    pub fn row(&self) -> FreezeRow {
+        self.row
     }
 
     /// Whether this replica of a new shard may still lack part of the copy.
@@ -146,16 +149,25 @@ impl Freeze {
             self.unapplied = (applied + 1..=raft.last_index()).rfind(is_step);
         }
         self.unapplied.take_if(|index| *index <= applied);
-        let FreezeRow { reshard, is_frozen: true, .. } = self.row else { return };
-        // This node would have stopped the shard after a switch.
+        let FreezeRow { reshard, is_frozen, .. } = self.row;
+        if !is_frozen && (!self.row.awaits_resume() || self.is_hidden || self.resumed_term == led_term) {
+            return;
+        }
+        // This node would have stopped a frozen shard after a switch.
         if self.unapplied.is_none()
-            && context.directory.has_cancelled(replica.name(), reshard)
+            && (!is_frozen || context.directory.has_cancelled(replica.name(), reshard))
             && context.room() >= SpaceLevel::Freeing
             && let clock_ms @ Some(_) = replica.stamp_ms(context)
         {
-            let thaw = FreezeStep::Thaw.at(replica.id().shard_number().unwrap_or(0), reshard);
-            let entry = encode_entry(&Terms { clock_ms, ..Terms::default() }, &thaw);
-            self.unapplied = replica.raft.propose(vec![entry.into()]).ok().map(|at| at.first_index);
+            let can_resume = !is_frozen || context.cluster_version.has(Feature::LiveReshard);
+            let step = if can_resume { FreezeStep::Resume } else { FreezeStep::Thaw };
+            let command = step.at(replica.id().shard_number().unwrap_or(0), reshard);
+            let entry = encode_entry(&Terms { clock_ms, ..Terms::default() }, &command);
+            match replica.raft.propose(vec![entry.into()]) {
+                Ok(proposed) if is_frozen => self.unapplied = Some(proposed.first_index),
+                Ok(_) => self.resumed_term = led_term,
+                Err(_) => {}
+            }
         }
     }
 
@@ -201,7 +213,7 @@ impl Freeze {
             _ if self.is_closed() => Ok(replica.raft.role() == Role::Leader && !self.passes(op)),
             // Kafka's open transactions may end before the freeze, which would abort them.
             Op::Command(Command::Stream(command))
-                if directory.successor_of(replica.name()).is_some()
+                if directory.is_pausing(replica.name())
                     && replica.id().shard_number() == Some(0)
                     && replica.raft.role() == Role::Leader =>
             {
@@ -223,6 +235,12 @@ fn empty_restore(
     // The jump of a recovery by release 0.5.0 does not cover the numbers that reshards have skipped.
     let skipped = revisions_skipped(context.directory.first_term(replica.name()));
     let revision = context.store.state(group).revision.saturating_add(skipped);
+    let sharding = Some(keyspace.contract.sharding()).filter(|sharding| sharding.shards > 1);
+    // Later turns repeat this step until it is complete, and then continue with the other steps.
+    if passes::is_receiving(context.store, group)? {
+        let abandon = Command::Restore { shard, restore: Restore::Pass(PassStep::Abandon { revision }) };
+        return Ok(vec![encode_entry(&Terms { sharding, ..Terms::default() }, &abandon)]);
+    }
     let of_keys = |restore| encode_entry(&Terms::default(), &Command::Restore { shard, restore });
     let mut entries = vec![of_keys(Restore::Begin { revision, replaces: false })];
     // The copy's own floor is exact.
@@ -236,7 +254,7 @@ fn empty_restore(
         clock_ms,
         // A reshard skips as many IDs of streams as revisions.
         ids_from: Some(revision),
-        sharding: Some(keyspace.contract.sharding()).filter(|sharding| sharding.shards > 1),
+        sharding,
         stream_rules: RuleSet::of_cluster(context.cluster_version),
         ..Terms::default()
     };

@@ -75,6 +75,7 @@ impl Candidate<'_> {
         // The match has no wildcard, so a new command does not compile until it states its needs.
         let (clocks, is_of_streams) = match command {
             Command::Stream(_) | Command::StreamTxn { .. } => (Clocks::ShardAndWall, true),
+            Command::Restore { restore: Restore::Pass(_), .. } => (Clocks::ShardAndWall, true),
             Command::Step { step, .. } if step.needs_clocks() => (Clocks::ShardAndWall, true),
             Command::Txn(txn) if txn.sets_deadlines() => (Clocks::ShardAndWall, false),
             Command::Rewind(rewind) if rewind.restores_deadlines => (Clocks::ShardAndWall, false),

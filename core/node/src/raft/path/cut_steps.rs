@@ -52,6 +52,9 @@ impl Group {
             StepKind::PauseDependents { ms } => {
                 Finding::Paused(self.dependent_pause.begin(&self.replica, now_ms, ms))
             }
+            StepKind::LocateCopy => {
+                Finding::Located(self.dependent_pause.locate(context, &self.replica, None))
+            }
             StepKind::Locate { ends } => {
                 let progress = self.dependent_pause.locate(context, &self.replica, ends);
                 // A recovery that has lost the rest of a reshard's copy would open the shard as it is.

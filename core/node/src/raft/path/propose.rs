@@ -53,7 +53,13 @@ impl Batch {
         let Candidate { command, is_bulk, .. } = *candidate;
         // Restored keys must not age by the time before their restore.
         self.counts_time |= terms.once.is_some()
-            || matches!(command, Command::Restore { restore: Restore::Once(_) | Restore::MergedOnce(_), .. });
+            || matches!(
+                command,
+                Command::Restore {
+                    restore: Restore::Once(_) | Restore::MergedOnce(_) | Restore::Pass(_),
+                    ..
+                }
+            );
         self.freezes = freeze::freezes(command);
         let (entry, bytes) = (encode_entry(terms, command), self.size.key_bytes + self.size.bulk_bytes);
         if !is_bulk && bytes > 0 && bytes + entry.len() > PROPOSE_BYTES_MAX {

@@ -1,6 +1,5 @@
 //! The expiry of [leases](crate::raft::parts::leases), which waits for long work and for held keys.
 
-use keyspace::LeaseRecord;
 use storage::StoreError;
 
 use crate::{
@@ -16,9 +15,8 @@ impl Group {
         requests: &mut Requests,
     ) -> Result<(), StoreError> {
         let Group { replica, leases, freeze, holds, programs, backlog, .. } = self;
-        let least_left_ms = |lease: &LeaseRecord, clock_ms| freeze.least_left_ms(lease, clock_ms);
         let runs_timers =
-            leases.follow_leadership(context, replica, requests, freeze.is_closed(), least_left_ms)?;
+            leases.follow_leadership(context, replica, requests, freeze.is_closed(), freeze.row())?;
         // An expiry would change the keys under a long program, or overtake keep-alives behind a large entry.
         if !runs_timers || programs.holds_writes() || !backlog.is_empty() {
             return Ok(());

@@ -48,7 +48,7 @@ fn of_raft(row: RaftRow) -> Option<Source> {
         // An idempotency key is lost with its write, so a retry makes that write again.
         IdempotencyKey | IdempotencyOrder | AutomaticKeyOrder | IdempotencyClock | OutcomeChunk => None,
         // A lost restore has a note, and a lost reshard lists the whole keyspace.
-        Restore | Incoming | Freeze => None,
+        Restore | Incoming | Freeze | Passes => None,
         // No client writes these rows.
         Guests | LeaseFloor | RedisTotals | Dropped | Clock | Members | Frontier | Term | EarlyAck => None,
     }

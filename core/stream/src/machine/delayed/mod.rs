@@ -16,7 +16,7 @@ use schema::{DelayedRow, Label, Slot, Totals, key};
 use storage::{STATE_FILE, StoreError};
 
 use super::{Machine, Step, rows::Rows};
-use crate::{DelayedKind, Stream};
+use crate::{DelayedKind, Route, Stream};
 
 impl Rows<'_> {
     pub(super) fn delayed_totals(&self) -> Result<Totals, StoreError> {
@@ -31,7 +31,12 @@ impl Rows<'_> {
         })
     }
 
-    fn find_delayed(&self, kind: DelayedKind, stream: u64, id: &str) -> Step<Option<(Slot, DelayedRow)>> {
+    pub(super) fn find_delayed(
+        &self,
+        kind: DelayedKind,
+        stream: u64,
+        id: &str,
+    ) -> Step<Option<(Slot, DelayedRow)>> {
         let Some(slot) = self.get(&key::by_id(kind, stream, id))? else { return Ok(None) };
         Ok(Some((slot, self.delayed_at(slot)?)))
     }
@@ -57,6 +62,10 @@ impl Machine<'_> {
 
     /// Adds a row of this stream. No other row may have its ID.
     fn insert_delayed(&mut self, stream: &Stream, number: u64, row: &DelayedRow) -> Step {
+        self.insert_routed(stream.route(self.rows.shard_row()?.shards), number, row)
+    }
+
+    pub(super) fn insert_routed(&mut self, stream: Route, number: u64, row: &DelayedRow) -> Step {
         let Some(label) = &row.label else {
             self.insert_unindexed(number, row);
             return Ok(());
@@ -88,7 +97,7 @@ impl Machine<'_> {
         Ok(())
     }
 
-    fn remove_delayed(&mut self, slot: Slot, row: &DelayedRow) -> Step {
+    pub(super) fn remove_delayed(&mut self, slot: Slot, row: &DelayedRow) -> Step {
         self.rows.delete(slot.key());
         self.head.delayed -= u64::from(slot.shard.is_none());
         let Some(label) = &row.label else { return Ok(()) };

@@ -20,9 +20,9 @@ use super::{
 use crate::{ChangeResult, Refusal, RestoreStep, RuleSet, Stream, limits::NAME_BYTES_MAX, validate_name};
 
 /// Distance by which IDs and fencing tokens jump, since clients may have some from after the backup.
-const IDS_SKIPPED: u64 = 1_000_000_000;
+pub(super) const IDS_SKIPPED: u64 = 1_000_000_000;
 /// Highest ID, version, offset or clock reading in a backup. Sums of such numbers fit into an `i64`.
-const NUMBER_MAX: u64 = 1 << 60;
+pub(super) const NUMBER_MAX: u64 = 1 << 60;
 /// Number of changed rows after which a `Finish` stops.
 const FINISH_ROWS: usize = 2_048;
 /// Most bytes of delayed records that one `Finish` moves.

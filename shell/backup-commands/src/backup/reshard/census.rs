@@ -149,15 +149,19 @@ impl<'a> Planner<'a> {
             );
             return Err(Failure::error(message).next("use more shards"));
         }
-        changes.extend(beyond_quota(name, contract, &content.shards));
+        changes.extend(beyond_quota(name, contract, content.shards.iter().map(|shard| shard.bytes)));
         Ok(Some(Resharding { content, changes, moves: Some(census) }))
     }
 }
 
 /// A sentence about the shards that exceed their equal part of the quota. The restore itself ignores quotas.
-fn beyond_quota(name: &str, contract: Contract, shards: &[ShardContent]) -> Option<String> {
+pub fn beyond_quota(
+    name: &str,
+    contract: Contract,
+    shard_bytes: impl Iterator<Item = u64>,
+) -> Option<String> {
     let part = contract.quota_bytes? / u64::from(contract.shards);
-    let full = shards.iter().filter(|shard| shard.bytes > part).count() as u64;
+    let full = shard_bytes.filter(|bytes| *bytes > part).count() as u64;
     (full > 0).then(|| {
         format!(
             "keyspace {name} has {} above the quota of {part} bytes for each shard; raise it with `quorate keyspace \

@@ -1,36 +1,27 @@
-//! `quorate keyspace reshard`: pauses a keyspace, restores its own data into hidden shards, and switches to them.
+//! `quorate keyspace reshard`: checks the cluster, lets its [passes](super::live) fill hidden shards, and switches to them.
 //!
 //! The nodes decide every phase (`node::catalog::reshard`), so the command may stop anywhere. The next run copies into
-//! fresh shards, while the old shards stay paused. Without a next run, the nodes end the pause.
+//! fresh shards. Without a next run, the nodes cancel the reshard.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use backups::plan::check_movable;
 use cli_support::{
     client::{Call, for_long_requests, over},
     failure::{Failure, note},
     output::say,
-    progress::Progress,
     provisional::words::{self, counted},
 };
-use indicatif::HumanBytes;
+use indicatif::{HumanBytes, HumanDuration};
 use serde_json::json;
 use types::Contract;
 
-use super::{NodeSurvey, Planner, WantedShards, frozen};
+use super::{NodeSurvey, WantedShards, live, paused};
 use crate::{
     args::{Reshard, Unmovable},
     backup::{
-        PATIENCE,
-        changes::Changes,
-        check,
-        interruption::Interruption,
-        keyspaces,
-        plan::refused,
-        prepare::KeyspaceRestore,
-        restore::{Transfer, UserRules},
-        selected, standby_wait,
-        target::Target,
+        PATIENCE, changes::Changes, interruption::Interruption, keyspaces, plan::refused, selected,
+        standby_wait, target::Target,
     },
 };
 
@@ -98,8 +89,9 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
     }
     let target = Target::new(client, &fastrand::u128(..).to_le_bytes(), false);
     let (target, mut changes) = (target.without_standby(args.without_standby), Changes::new(json));
-    let job = ReshardJob { target: &target, wanted, survey: &survey, is_checked, json };
-    match Interruption::listen()?.guard(Box::pin(job.run(new, &mut changes))).await {
+    let pause_max = args.pause_max_ms.map(Duration::from_millis);
+    let job = ReshardJob { target: &target, wanted, survey: &survey, old, new, pause_max, is_checked, json };
+    match Interruption::listen()?.guard(Box::pin(job.run(&mut changes))).await {
         Ok(()) => Ok(()),
         Err(failure) => Err(target.abandon(target.cause_of(failure).await).await),
     }
@@ -151,20 +143,24 @@ fn preview(args: &Reshard, survey: &NodeSurvey, (old, new): (Contract, Contract)
         let obstacles = Vec::from_iter(obstacles.iter().cloned().chain(standby));
         let (disk_bytes, spare_bytes, effects) =
             (survey.disk_bytes(most, new), survey.spare_bytes(new), effects(new));
+        let time = survey.copy_time(most, new);
         let event = json!({
             "event": "planned", "keyspace": name, "shards": new.shards, "hash": new.hash.name(), "keys": most.keys,
             "bytes": most.bytes, "idempotency_keys": most.records, "disk_bytes": disk_bytes, "spare_bytes": spare_bytes,
             "effects": effects, "obstacles": obstacles, "silent_nodes": survey.silent,
+            "live": survey.has_passes, "estimated_seconds": time.as_secs(),
         });
         let (keys, records) = (counted(most.keys, "key"), counted(most.records, "idempotency key"));
         let spare =
             spare_bytes.map(|bytes| format!(", of {} to spare", HumanBytes(bytes))).unwrap_or_default();
+        let (copier, pause) = match survey.has_passes {
+            true => ("the nodes copy", "while the keyspace serves; it then pauses for the last pass"),
+            false => ("the pause copies", "since the cluster's version is below 12"),
+        };
         let mut lines = vec![
             format!("keyspace {name}: {}", old.differences(&new).join(", ")),
-            format!(
-                "the pause copies {keys} and {}, and up to {records} into each shard",
-                HumanBytes(most.bytes)
-            ),
+            format!("{copier} {keys} and {}, and up to {records} into each shard", HumanBytes(most.bytes)),
+            format!("that takes roughly {}, {pause}", HumanDuration(time)),
             format!("each node needs up to {} more until the switch{spare}", HumanBytes(disk_bytes)),
             format!("\nafterwards:\n  {}", effects.join("\n  ")),
         ];
@@ -204,69 +200,70 @@ fn effects(new: Contract) -> Vec<&'static str> {
 }
 
 /// A reshard that has passed its first checks.
-struct ReshardJob<'a> {
-    target: &'a Target,
-    wanted: WantedShards<'a>,
-    survey: &'a NodeSurvey,
+#[derive(Clone, Copy)]
+pub(super) struct ReshardJob<'a> {
+    pub target: &'a Target,
+    pub wanted: WantedShards<'a>,
+    pub survey: &'a NodeSurvey,
+    pub old: Contract,
+    pub new: Contract,
+    pub pause_max: Option<Duration>,
     /// Whether a lack of space ends it.
-    is_checked: bool,
-    json: bool,
+    pub is_checked: bool,
+    pub json: bool,
+}
+
+/// The data of the new shards, and the length of the pause.
+pub(super) struct Resharded {
+    pub keys: u64,
+    pub streams: u64,
+    pub idempotency_keys: u64,
+    pub pause: Duration,
 }
 
 impl ReshardJob<'_> {
-    async fn run(&self, new: Contract, changes: &mut Changes) -> Result<(), Failure> {
-        let ReshardJob { target, wanted, survey, is_checked, json } = *self;
-        let (name, settings) = (wanted.name, json!({"shards": new.shards, "hash": new.hash.name()}));
-        let settings = serde_json::from_value(settings).expect("a contract has these fields");
-        let number = target.begin_successor(name, &settings, false).await?;
-        changes.announce(&format!("pausing keyspace {name}"));
-        let paused = Instant::now();
-        let shards = target.freeze(name, number).await?;
+    /// The settings of the new shards, as the beginning names them.
+    pub fn settings(&self) -> quorate::api::keyspaces::Contract {
+        let settings = json!({"shards": self.new.shards, "hash": self.new.hash.name()});
+        serde_json::from_value(settings).expect("a contract has these fields")
+    }
 
-        let progress = Progress::counting("read", "keys", Some(survey.size().0.keys), json);
-        let input =
-            frozen::save(&target.client().keyspace(name), survey.endpoints.clone(), &shards, &progress).await;
-        progress.finish();
-        let (input, mut planner) = (input?, Planner::new(WantedShards { hash: Some(new.hash), ..wanted }));
-        let mut verified =
-            check::verify(&input, json, |found, contents| planner.add(found, contents)).await?;
-        let plan = planner.finish(&mut verified, true)?;
-        let Some((plan, moves)) = plan.as_ref().and_then(|plan| Some((plan, plan.moves.as_ref()?))) else {
-            return Err(Failure::error(format!("another command has changed the shards of keyspace {name}")));
+    /// Runs the work of the pause, within `--pause-max`.
+    pub async fn pausing<T, E: From<Failure>>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let Some(most) = self.pause_max else { return work.await };
+        let too_long = |_| Err(self.beyond_pause_max("has lasted").into());
+        tokio::time::timeout(most, work).await.unwrap_or_else(too_long)
+    }
+
+    /// The failure for a pause that `does` take too long.
+    pub fn beyond_pause_max(&self, does: &str) -> Failure {
+        let (name, most_ms) = (self.wanted.name, self.pause_max.unwrap_or_default().as_millis());
+        Failure::error(format!("the pause of keyspace {name} {does} longer than --pause-max, {most_ms} ms"))
+            .next("raise --pause-max, or repeat the command at a time with fewer writes")
+    }
+
+    async fn run(&self, changes: &mut Changes) -> Result<(), Failure> {
+        let (begun, name, new) = (Instant::now(), self.wanted.name, self.new);
+        let live = if self.survey.has_passes { live::run(*self, changes).await? } else { None };
+        let Resharded { keys, streams, idempotency_keys, pause } = match live {
+            Some(resharded) => resharded,
+            None => self.pausing(paused::run(*self, changes)).await?,
         };
-        // The copies are complete, so no offset has to move back.
-        verified.contents.keyspaces[0].shards.iter_mut().for_each(|shard| shard.local = None);
-        let (saved, details) = (&verified.contents.keyspaces[0], &verified.details[name]);
-        if is_checked {
-            survey.check_space(&plan.content, saved)?;
-        }
-        // The first sentence only repeats the command.
-        changes.add(plan.changes.iter().skip(1).cloned());
-
-        let chosen = [KeyspaceRestore { content: &plan.content, saved, details, name }];
-        let progress = Progress::of_bytes("write", details.bytes * moves.passes().len() as u64, json);
-        let sent = Transfer::new(target, &chosen, UserRules::default(), changes)
-            .send_moved(&input, moves, &progress)
-            .await;
-        progress.finish();
-        sent?;
-
-        let (keys, streams, seconds) =
-            (verified.contents.keys(), details.streams.len() as u64, paused.elapsed().as_secs_f64());
+        let seconds = pause.as_secs_f64();
         let event = json!({
             "event": "resharded", "keyspace": name, "shards": new.shards, "hash": new.hash.name(), "keys": keys,
-            "streams": streams, "idempotency_keys": plan.content.shards[0].once, "pause_seconds": seconds,
-            "changes": changes.lines(),
+            "streams": streams, "idempotency_keys": idempotency_keys, "pause_seconds": seconds,
+            "seconds": begun.elapsed().as_secs_f64(), "changes": changes.lines(),
         });
         let [shards, keys, streams] = [(new.shards.into(), "shard"), (keys, "key"), (streams, "stream")]
             .map(|(count, noun)| counted(count, noun));
-        report(
-            json,
-            &event,
-            &format!(
-                "keyspace {name} has {shards} with {keys} and {streams}, after a pause of {seconds:.1} s"
-            ),
+        let text = format!(
+            "keyspace {name} has {shards} with {keys} and {streams}, after a pause of {seconds:.1} s"
         );
+        report(self.json, &event, &text);
         Ok(())
     }
 }

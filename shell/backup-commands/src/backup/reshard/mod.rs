@@ -1,5 +1,4 @@
-//! A restore with other shards, and `quorate keyspace reshard`, which restores a paused keyspace's own data. The rules
-//! for the records are in [`keyspace::reshard`].
+//! A restore with other shards, and `quorate keyspace reshard`. The rules for the records are in [`keyspace::reshard`].
 //!
 //! Guarantee: every record reaches its new shard, or the operator has dropped its kind by name.
 
@@ -7,6 +6,9 @@ mod census;
 mod command;
 mod frozen;
 mod index;
+mod live;
+mod paused;
+mod rounds;
 mod survey;
 mod unmovable;
 

@@ -1,6 +1,6 @@
 //! The nodes' facts for a move to other shards: their space, the keyspace's size, and the clients that would break.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use backup::KeyspaceContent;
 use cli_support::{
@@ -21,10 +21,13 @@ use quorate::{
 use tokio::task::JoinSet;
 use types::Contract;
 
+use super::rounds::ShardSender;
 use crate::backup::{PROBE_TIMEOUT, parts::address_of};
 
 /// Approximate disk space of a key, besides its name and its value.
 const ROW_DISK_BYTES: u64 = 128;
+/// Rows, and bytes, that a reshard copies in a second on three nodes that share two processors.
+const COPIED_PER_S: (u64, u64) = (60_000, 50 * 1024 * 1024);
 
 /// The responses of all nodes that could be reached.
 pub struct NodeSurvey {
@@ -37,6 +40,11 @@ pub struct NodeSurvey {
     pub outages: Vec<String>,
     /// The reason why the standby side cannot store new shards.
     pub standby_obstacle: Option<String>,
+    /// Whether the cluster's version allows a live reshard.
+    pub has_passes: bool,
+    /// The endpoint at which each node has responded, and the leader of each shard as far as it is known.
+    addresses: BTreeMap<u64, Endpoint>,
+    leaders: BTreeMap<u32, u64>,
     /// Whether the keyspace has ever allowed provisional writes.
     has_degraded: bool,
     states: BTreeMap<u64, ReshardState>,
@@ -69,19 +77,28 @@ impl NodeSurvey {
             let call = client.keyspace(name).reshard_state();
             calls.spawn(async move { (call.response_of(&endpoint, PROBE_TIMEOUT).await, endpoint) });
         }
-        let standby_obstacle = first.standby_obstacle.clone();
+        let (standby_obstacle, has_passes) = (first.standby_obstacle.clone(), first.live_reshards);
+        let mut addresses = BTreeMap::new();
         let (running, mut states) = (first.running.clone(), BTreeMap::from([(first.node, first)]));
         for (response, endpoint) in calls.join_all().await {
             match response {
-                Ok(state) => drop(states.insert(state.node, state.into_result())),
+                Ok(state) => {
+                    // A node's own address is better than a given endpoint, which may be that of a load balancer.
+                    if !addresses.contains_key(&state.node) || !client.endpoints().contains(&endpoint) {
+                        addresses.insert(state.node, endpoint);
+                    }
+                    states.insert(state.node, state.into_result());
+                }
                 Err(_) => endpoints.sort_by_key(|other| *other == endpoint),
             }
         }
         let silent = nodes.iter().map(|node| node.node).filter(|node| !states.contains_key(node)).collect();
         // The caller may lack the permission for the status.
         let status = client.status().send().await.ok();
-        let mut groups = status.iter().flat_map(|status| &status.groups);
-        let has_degraded = groups.any(|group| group.keyspace == name && group.provisional.is_some());
+        let groups =
+            || status.iter().flat_map(|status| &status.groups).filter(|group| group.keyspace == name);
+        let has_degraded = groups().any(|group| group.provisional.is_some());
+        let leaders = groups().filter_map(|group| Some((group.shard, group.leader?))).collect();
         let health =
             status.and_then(|it| serde_json::from_value::<ClusterHealth>(it.json()["health"].take()).ok());
         let own = health.into_iter().flat_map(|health| health.keyspaces).filter(|it| it.name == name);
@@ -89,7 +106,43 @@ impl NodeSurvey {
             .flat_map(|it| it.problems)
             .filter(|it| it.state == HealthState::Outage && !it.nodes.is_empty());
         let outages = problems.map(|problem| problem.message).collect();
-        Ok(Some(NodeSurvey { running, endpoints, silent, outages, standby_obstacle, has_degraded, states }))
+        Ok(Some(NodeSurvey {
+            running,
+            endpoints,
+            silent,
+            outages,
+            standby_obstacle,
+            has_passes,
+            addresses,
+            leaders,
+            has_degraded,
+            states,
+        }))
+    }
+
+    /// The node that sends each of this many shards: its leader, or else its newest replica. `None` unless a replica of
+    /// each shard has responded.
+    pub fn senders(&self, shards: u32) -> Option<Vec<ShardSender>> {
+        let sender = |shard: u32| {
+            let replicas = self.addresses.iter().filter_map(|(node, endpoint)| {
+                let replica = self.states[node].replicas.iter().find(|replica| replica.shard == shard)?;
+                Some(((self.leaders.get(&shard) == Some(node), replica.revision), *node, endpoint))
+            });
+            let (_, node, endpoint) = replicas.max_by_key(|(rank, ..)| *rank)?;
+            Some(ShardSender { node, endpoint: endpoint.clone() })
+        };
+        (0..shards).map(sender).collect()
+    }
+
+    /// The size of each shard's keys and values.
+    pub fn key_bytes(&self) -> impl Iterator<Item = u64> {
+        self.shards().into_iter().map(|shard| shard.bytes.saturating_sub(shard.stream_bytes))
+    }
+
+    /// A rough estimate of the time of a copy into the shards of a contract.
+    pub fn copy_time(&self, size: CopySize, contract: Contract) -> Duration {
+        let rows = size.keys + size.records * u64::from(contract.shards);
+        Duration::from_secs((rows / COPIED_PER_S.0).max(size.bytes / COPIED_PER_S.1) + 1)
     }
 
     /// A sentence about the silent nodes, if they may have writes that only the old shards can reconcile.

@@ -10,6 +10,7 @@ use cli_support::{
     streams::{NAMES_MAX, name_list},
 };
 use keyspace::reshard::Census;
+use quorate::api::reshard::PassReport;
 
 use crate::{args::Unmovable, backup::check::KeyspaceDetails};
 
@@ -24,18 +25,50 @@ pub fn check(
     allowed: &[Unmovable],
     moves_all: bool,
 ) -> Result<Vec<String>, Failure> {
+    // Without a spread stream, all streams and groups are in shard 0, and can stay there.
+    let is_moved = |kind| moves_all || kind == Unmovable::Streams && spread_streams(details).is_empty();
+    judge(&saved.name, allowed, is_moved, |kind| described(kind, saved, details, census))
+}
+
+/// Like [`check`], for the reports on the old shards of a live reshard, in their order.
+pub fn check_reports(
+    name: &str,
+    reports: &[PassReport],
+    allowed: &[Unmovable],
+) -> Result<Vec<String>, Failure> {
+    let total = |noun: &str, count: fn(&PassReport) -> u64| listed(noun, reports.iter().map(count).sum(), []);
+    let describe = |kind| match kind {
+        Unmovable::IdempotencyKeys => total("idempotency key", |shard| shard.idempotency_keys),
+        Unmovable::Leases => total("lease", |shard| shard.leases),
+        Unmovable::Streams => {
+            let parts =
+                [listed("stream", reports[0].streams, []), total("consumer group", |shard| shard.groups)];
+            parts.into_iter().flatten().reduce(|list, next| format!("{list} and {next}"))
+        }
+        Unmovable::ProvisionalWrites => total("provisional write", |shard| shard.provisional_writes),
+        Unmovable::Reservations => total("reservation", |shard| shard.reservations),
+        Unmovable::SupersededWrites => None,
+    };
+    judge(name, allowed, |_| true, describe)
+}
+
+/// `is_moved` says whether this move keeps a kind of data that can move at all.
+fn judge(
+    keyspace: &str,
+    allowed: &[Unmovable],
+    is_moved: impl Fn(Unmovable) -> bool,
+    describe: impl Fn(Unmovable) -> Option<String>,
+) -> Result<Vec<String>, Failure> {
     let (mut names, mut dropped, mut refused) = (Vec::new(), Vec::new(), Vec::new());
     for kind in Unmovable::value_variants() {
         let can_move = match kind {
-            Unmovable::IdempotencyKeys | Unmovable::Leases => moves_all,
-            // Without a spread stream, all streams and groups are in shard 0, and can stay there.
-            Unmovable::Streams => moves_all || spread_streams(details).is_empty(),
+            Unmovable::IdempotencyKeys | Unmovable::Leases | Unmovable::Streams => is_moved(*kind),
             Unmovable::ProvisionalWrites | Unmovable::Reservations | Unmovable::SupersededWrites => false,
         };
         if can_move && !allowed.contains(kind) {
             continue;
         }
-        let Some(data) = described(*kind, saved, details, census) else { continue };
+        let Some(data) = describe(*kind) else { continue };
         let value = kind.to_possible_value().expect("every kind has a name");
         let consequence = value.get_help().expect("every kind has a help text");
         names.push(value.get_name().to_owned());
@@ -49,8 +82,7 @@ pub fn check(
         return Ok(dropped);
     }
     let message = format!(
-        "nothing was changed: keyspace {} has data that cannot move to other shards, and would be dropped:{}",
-        saved.name,
+        "nothing was changed: keyspace {keyspace} has data that cannot move to other shards, and would be dropped:{}",
         refused.concat()
     );
     Err(Failure::error(message).next(format!("to accept that, pass --drop {}", names.join(","))))

@@ -12,6 +12,7 @@ mod large;
 mod leases;
 mod liveness;
 mod operator;
+mod passes;
 mod redis;
 mod reshard;
 mod restore;

@@ -1,16 +1,19 @@
-//! The command that reshards. It may be killed after the freeze, and may be cancelled at any time.
+//! The command that reshards. It may be killed in each phase, and may be cancelled at any time.
 
 use keyspace::Query;
 use node::{
     CatalogAnswer, CatalogOp, Op, Reply, ReplyBody, Request,
     catalog::{ReshardOp, SuccessorContract},
+    senders::PassGoal,
 };
 use scenario::swarm::Feature;
-use types::{Problem, Sharding, contract::KeyHash, shard::split_successor};
+use types::{ClusterVersion, Problem, Sharding, contract::KeyHash, shard::split_successor};
 
 use super::{
     Customer, KEYSPACE,
     backup::{self, Backup, Source},
+    operator,
+    passes::Passes,
     request,
     transfer::Transfer,
 };
@@ -63,13 +66,35 @@ async fn save(client: &Customer, shards: &[(u64, u64)]) -> Option<Backup> {
     Some(saved).filter(|_| !client.is_cut())
 }
 
+/// Copies the keyspace while it serves, up to the freeze. Clients write between the passes.
+async fn copy_live(client: &Customer, number: u64) -> Option<Passes<'_>> {
+    let mut passes = Passes::new(client, number, operator::show(client).await?.contract.shards);
+    let catch_ups = |most: u64| vec![PassGoal::CatchUp; client.below(most + 1) as usize];
+    for goal in [vec![PassGoal::CatchUp], catch_ups(2), vec![PassGoal::Comparison], catch_ups(2)].concat() {
+        passes.round(|_| goal).await.filter(|()| !client.chance(15))?;
+        client.pause(client.below(300 * MS)).await;
+    }
+    if client.chance(800) {
+        client.choose_node();
+        let prepare = phase(ReshardOp::Prepare { number, awaits_standby: client.chance(500) });
+        answer(client.response(client.send(prepare, PHASE_MS)).await)?;
+    }
+    Some(passes)
+}
+
 /// Runs the command once. It stops at a failure, and leaves the rest to the next run.
 pub(super) async fn run_once(client: &Customer) -> Option<()> {
     let to =
         Sharding { shards: client.pick(&[1, 2, 3, 4]), hash: client.pick(&[KeyHash::Xxh3, KeyHash::Slots]) };
     client.shop.is_resharding.set(true);
-    let (successor, number) = begin(client, SuccessorContract::Moved(to)).await?;
+    let version = client.inspect(|node, _| node.cluster_version()).await;
+    // The command line of release 0.6.0 pauses the keyspace for the whole copy.
+    let is_live =
+        version.is_some_and(|version| version.has(types::Feature::LiveReshard)) && client.chance(750);
+    let contract = if is_live { SuccessorContract::Live(to) } else { SuccessorContract::Moved(to) };
+    let (successor, number) = begin(client, contract).await?;
     client.shop.reshard.replace(Some(client.enter(Feature::Reshard)));
+    let passes = if is_live { Some(copy_live(client, number).await?) } else { None };
     let CatalogAnswer::Frozen(shards) = answer(client.insist(&phase(ReshardOp::Freeze { number })).await)?
     else {
         return None;
@@ -91,6 +116,19 @@ pub(super) async fn run_once(client: &Customer) -> Option<()> {
     match client.below(10) {
         0 => return None,
         1 => return answer(client.insist(&cancel).await).map(|_| drop(client.shop.reshard.take())),
+        _ if let Some(mut passes) = passes => {
+            if client.chance(100) {
+                let early = client.response(client.send(switch.clone(), PHASE_MS)).await;
+                let violation = Violation::safety(
+                    "reshard_copies_match",
+                    "a switch has preceded the last pass".to_owned(),
+                );
+                client.require(if early.is_ok() { Err(violation) } else { Ok(()) });
+            }
+            passes.round(|shard| PassGoal::Last(shards[shard].0)).await?;
+            passes.round(|_| PassGoal::Close).await?;
+            types::mark!("live_reshard_closed");
+        }
         _ => {
             Transfer::new(client, &successor, false).send_all(&save(client, &shards).await?.moved(to)).await?
         }

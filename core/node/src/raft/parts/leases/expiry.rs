@@ -1,9 +1,9 @@
 //! A leader's work on its timers of leases in each turn: it starts them, and proposes the expiries.
 
 use keyspace::{
-    Command, LeaseCommand, LeaseRecord,
+    Command, LeaseCommand,
     lease::{leases, record},
-    restore::LeaseTime,
+    restore::{FreezeRow, LeaseTime},
 };
 use storage::{ReadRows, Store, StoreError};
 use types::{GroupId, LeaseId, Role, limits::SMALL_LEASE_KEYS_MAX};
@@ -17,16 +17,16 @@ use crate::{
 
 impl Leases {
     /// Starts the timers if this node has become the leader, and drops them if it has ceased to be, or `is_closed` by a
-    /// reshard. Returns whether the timers run. `least_left_ms` is the least time of a lease at a time on the shard's
-    /// clock.
+    /// reshard. Returns whether the timers run. `pause` has the times of the shard's last pause.
     pub fn follow_leadership(
         &mut self,
         context: &mut EngineContext<'_>,
         replica: &LocalReplica,
         requests: &mut Requests,
         is_closed: bool,
-        least_left_ms: impl Fn(&LeaseRecord, u64) -> u64,
+        pause: FreezeRow,
     ) -> Result<bool, StoreError> {
+        self.pause = pause;
         let term = replica.raft.term();
         if replica.raft.role() != Role::Leader || is_closed {
             types::planted!(if super::planted::revoke(self, context, replica) {
@@ -45,7 +45,7 @@ impl Leases {
         if self.term == Some(term)
             && let Some(Read { to }) = self.reading
         {
-            self.read_batch(context, replica, to, least_left_ms)?;
+            self.read_batch(context, replica, to)?;
         }
         self.keep(|id| requests.get(id).is_some());
         if self.counts_in(term) {
@@ -87,7 +87,6 @@ impl Leases {
         context: &EngineContext<'_>,
         replica: &LocalReplica,
         after: Option<LeaseId>,
-        least_left_ms: impl Fn(&LeaseRecord, u64) -> u64,
     ) -> Result<(), StoreError> {
         let (mut found, most) = (Vec::new(), context.config.limits.leases_per_poll);
         leases(context.store, replica.id(), after, &mut |id, record| {
@@ -100,8 +99,10 @@ impl Leases {
         types::planted!(let (now, found) = super::planted::leases(context, now, self, found));
         let clock_ms = replica.clock.at(context.now.mono_ms);
         let outages = replica.clock.outages(context.store, replica.id())?;
+        let pause = self.pause;
         self.inherit(now.mono_ms, found, to, |record| {
-            inherited_ms(record, clock_ms, &outages).max(least_left_ms(record, clock_ms))
+            inherited_ms(record, clock_ms, &outages)
+                .max(pause.least_end_ms(record, clock_ms).saturating_sub(clock_ms))
         });
         Ok(())
     }

@@ -35,7 +35,7 @@ use std::{
     ops::Bound,
 };
 
-use keyspace::{LeaseOutcome, LeaseRecord, clock::LeaseEnd};
+use keyspace::{LeaseOutcome, LeaseRecord, clock::LeaseEnd, restore::FreezeRow};
 use types::{Entry, LeaseId};
 
 use self::{ends::GuestWork, renewals::RENEWAL_SLACK_MS};
@@ -112,6 +112,8 @@ pub(crate) struct Leases {
     to_sweep: usize,
     swept_to: Option<LeaseId>,
     guests: GuestWork,
+    /// The shard's last pause, which extends the recorded ends.
+    pause: FreezeRow,
 }
 
 impl Leases {

@@ -85,8 +85,9 @@ impl Leases {
             LeaseQuery::Show { id } => {
                 let now = context.now;
                 types::planted!(let now = crate::raft::planted::clock(context, now));
-                let recorded_ms =
-                    lease.ends_ms.unwrap_or(u64::MAX).saturating_sub(replica.clock.at(context.now.mono_ms));
+                let clock_ms = replica.clock.at(context.now.mono_ms);
+                let ends_ms = lease.ends_ms.unwrap_or(u64::MAX).max(self.pause.least_end_ms(lease, clock_ms));
+                let recorded_ms = ends_ms.saturating_sub(clock_ms);
                 *remaining_ms = self.remaining_ms(id, now.mono_ms).map(|left_ms| left_ms.min(recorded_ms));
                 (lease.ends_ms.is_some() && !replica.clock.is_stamped_in(replica.raft.term()))
                     .then_some(LeaseWait::Log)

@@ -50,6 +50,7 @@ pub(crate) fn is_bulk(command: &Command) -> bool {
                         | Change::Restore { .. }
                 )
         }
+        Command::Restore { restore: keyspace::Restore::Pass(step), .. } => step.has_batches(),
         command => matches!(command, Command::StreamTxn { .. }),
     }
 }

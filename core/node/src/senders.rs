@@ -1,0 +1,250 @@
+//! The [senders](Sender) of live reshards on this node, between the requests that work with them.
+//!
+//! A request borrows a sender, works on another thread, and returns it. The node takes each view together with the store's
+//! notes, and gives both to the sender at once, so a lost request loses neither. A sender ends with its successor.
+
+use std::collections::BTreeMap;
+
+use keyspace::{
+    lease, provisional,
+    remembered::Summary,
+    reshard::passes::{PassError, PassKind, Sender, SenderSetup, SourceView},
+    restore::FreezeRow,
+};
+use storage::{ReadRows, Store, StoreError};
+use stream::passes::StreamTotals;
+use types::{ErrorCode, GroupId, Now, Problem, shard::successor_name};
+
+use crate::{
+    catalog::reshard_steps::is_over, degrade::stored_writes, directory::Directory, raft::RaftGroups,
+    tasks::Shared,
+};
+
+/// Most memory for the notes of one shard, in bytes: about three million changed rows.
+const NOTES_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// The work that a sender begins, unless it has unfinished work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PassGoal {
+    /// The first pass, or a further pass.
+    CatchUp,
+    /// The scan of a whole view, unless one has matched.
+    Comparison,
+    /// The last pass, once the replica has applied this index after the freeze.
+    Last(u64),
+    /// The close, after the last passes of all shards.
+    Close,
+}
+
+/// A request for the sender of an old shard.
+#[derive(Clone, Debug)]
+pub struct PassOrder {
+    /// The keyspace.
+    pub keyspace: String,
+    /// The number of the reshard.
+    pub number: u64,
+    /// The old shard.
+    pub shard: u32,
+    /// The next work.
+    pub goal: PassGoal,
+    /// It counts only for a new sender.
+    pub setup: SenderSetup,
+}
+
+/// The numbers of a replica's data, for the kinds that an operator can drop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShardContents {
+    /// The keys.
+    pub keys: u64,
+    /// The idempotency records.
+    pub idempotency_keys: u64,
+    /// The leases whose home is this shard.
+    pub leases: u64,
+    /// The streams, and their clients.
+    pub streams: StreamTotals,
+    /// The outcomes of provisional writes, and this node's writes without an outcome.
+    pub provisional_writes: u64,
+    /// The reservations.
+    pub reservations: u64,
+}
+
+impl ShardContents {
+    fn of(store: &Store, group: GroupId) -> Result<ShardContents, StoreError> {
+        let records = provisional::Records::of(store, group);
+        let (totals, mut pending) = (records.totals()?, 0);
+        for write in stored_writes(store, group)? {
+            pending += u64::from(records.reconciled(write.id.dot.actor)? < write.id.dot.counter);
+        }
+        Ok(ShardContents {
+            keys: store.state(group).keys,
+            idempotency_keys: Summary::of(store, group)?.keys(),
+            leases: lease::count(store, group)?,
+            streams: stream::passes::totals(store, group)?,
+            provisional_writes: totals.decisions.min(provisional::OUTCOMES_MAX).max(totals.differences)
+                + pending,
+            reservations: totals.reservations,
+        })
+    }
+}
+
+#[derive(Debug)]
+enum Slot {
+    Idle(Box<Sender>),
+    Lent,
+    Failed(PassError),
+}
+
+/// A borrowed sender. It returns to its node when the loan is dropped.
+#[derive(Debug)]
+pub struct SenderLoan {
+    slot: Shared<Slot>,
+    /// `None` after a failure.
+    sender: Option<Box<Sender>>,
+    /// The name of the new shards.
+    pub successor: String,
+    /// The old shard's clock when the loan began.
+    pub clock_ms: u64,
+    /// The replica's data at that time.
+    pub contents: ShardContents,
+}
+
+impl SenderLoan {
+    /// The sender.
+    ///
+    /// # Panics
+    /// After [`SenderLoan::fail`].
+    pub fn sender(&mut self) -> &mut Sender {
+        self.sender.as_mut().expect("a failed sender is not used")
+    }
+
+    /// Ends the sender. Later requests get the same error.
+    pub fn fail(&mut self, error: PassError) -> Problem {
+        self.sender = None;
+        let problem = failure(&error);
+        self.slot.with(|slot| *slot = Slot::Failed(error));
+        problem
+    }
+}
+
+impl Drop for SenderLoan {
+    fn drop(&mut self) {
+        if let Some(sender) = self.sender.take() {
+            self.slot.with(|slot| *slot = Slot::Idle(sender));
+        }
+    }
+}
+
+fn failure(error: &PassError) -> Problem {
+    match error {
+        PassError::Differs(difference) => Problem::not_applied(
+            ErrorCode::Corrupt,
+            format!("the new shards differ from the old shards, which is a bug: {difference}"),
+            "cancel the reshard, which leaves the old shards whole, and report the bug",
+        ),
+        error => {
+            let message = format!("this node cannot continue the copy of the shard: {error}");
+            Problem::not_applied(ErrorCode::Conflict, message, "begin the reshard again")
+        }
+    }
+}
+
+fn not_yet(message: &str) -> Problem {
+    Problem::not_applied(ErrorCode::Unavailable, message.to_owned(), "repeat the request at this node")
+}
+
+fn too_early(message: &str) -> Problem {
+    Problem::not_applied(ErrorCode::InvalidArgument, message.to_owned(), "use `quorate keyspace reshard`")
+}
+
+/// The senders of a node, by their old shards. Each has the first group of its successor.
+#[derive(Debug, Default)]
+pub(crate) struct Senders(BTreeMap<GroupId, (GroupId, Shared<Slot>)>);
+
+impl Senders {
+    /// Ends the senders of the reshards that are over.
+    pub fn follow(&mut self, directory: &Directory, store: &mut Store) {
+        self.0.retain(|group, (successor, _)| {
+            let is_running = directory.successors().any(|(_, own)| own.group == *successor);
+            if !is_running {
+                store.end_notes(*group);
+            }
+            is_running
+        });
+    }
+
+    /// Lends the sender of a replica that can be read, with the work of an order.
+    pub fn lend(
+        &mut self,
+        now: Now,
+        (directory, raft, store): (&Directory, &RaftGroups, &mut Store),
+        group: GroupId,
+        order: &PassOrder,
+    ) -> Result<SenderLoan, Problem> {
+        let (name, unreadable) =
+            (successor_name(&order.keyspace, order.number), |error| failure(&PassError::Store(error)));
+        let successor = directory.get(&name).filter(|own| own.lineage.is_some_and(|lineage| lineage.is_live));
+        let (Some(old), Some(successor), Some(replica)) =
+            (directory.get(&order.keyspace), successor, raft.get(group))
+        else {
+            return Err(match directory.is_newer_than(order.number) {
+                true => is_over(&order.keyspace),
+                false => not_yet("this node has not learned of the reshard yet"),
+            });
+        };
+        let clock_ms = replica.replica_clock_ms(now.mono_ms);
+        let contents = ShardContents::of(store, group).map_err(unreadable)?;
+        let slot = match self.0.get(&group) {
+            Some((_, slot)) => slot.clone(),
+            None if order.goal == PassGoal::CatchUp => {
+                let view = SourceView::take(store, group, now, clock_ms).map_err(unreadable)?;
+                store.take_notes(group, NOTES_BYTES_MAX);
+                let sender =
+                    Sender::new(order.setup, view, old.contract.sharding(), successor.contract.sharding());
+                let slot = Shared::new(Slot::Idle(Box::new(sender)));
+                self.0.entry(group).or_insert((successor.group, slot)).1.clone()
+            }
+            None => return Err(failure(&PassError::Outdated("it has restarted, or has sent no pass"))),
+        };
+        let sender = slot.with(|slot| match std::mem::replace(slot, Slot::Lent) {
+            Slot::Idle(sender) => Ok(sender),
+            Slot::Lent => Err(not_yet("another request works on the shard's pass")),
+            Slot::Failed(error) => {
+                let problem = failure(&error);
+                *slot = Slot::Failed(error);
+                Err(problem)
+            }
+        })?;
+        let mut loan = SenderLoan { slot, sender: Some(sender), successor: name, clock_ms, contents };
+        let progress = loan.sender().progress();
+        let is_last = matches!(progress.kind, PassKind::Last | PassKind::Close);
+        match order.goal {
+            _ if !progress.is_done => {}
+            PassGoal::Comparison if !progress.is_compared => loan.sender().begin_comparison(),
+            PassGoal::Close if progress.kind == PassKind::Last => loan.sender().begin_close(),
+            PassGoal::Close if !is_last => return Err(too_early("the shard has had no last pass")),
+            PassGoal::Last(_) if !progress.is_compared => {
+                return Err(too_early("the shard has had no comparison"));
+            }
+            PassGoal::CatchUp | PassGoal::Last(_) if !is_last => {
+                if let PassGoal::Last(index) = order.goal {
+                    let freeze = FreezeRow::of(store, group).map_err(unreadable)?;
+                    let is_frozen = freeze.is_frozen && freeze.reshard == successor.group.create_revision();
+                    if !is_frozen || store.state(group).applied_index < index {
+                        return Err(not_yet("this node's replica has not applied the freeze yet"));
+                    }
+                }
+                let lost = PassError::Outdated(
+                    "its replica was replaced, or too many rows have changed in one pass",
+                );
+                let next = store
+                    .take_notes(group, NOTES_BYTES_MAX)
+                    .ok_or(lost)
+                    .and_then(|notes| Ok((SourceView::take(store, group, now, clock_ms)?, notes)));
+                let (view, notes) = next.map_err(|error| loan.fail(error))?;
+                loan.sender().begin_pass(view, notes, order.goal != PassGoal::CatchUp);
+            }
+            _ => {}
+        }
+        Ok(loan)
+    }
+}

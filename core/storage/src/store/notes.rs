@@ -1,0 +1,66 @@
+//! The keys of a group's changed rows, for a reader that follows the group from fork to fork.
+//!
+//! Invariant: a row outside the history that differs between two calls of [`Store::take_notes`] is among the second call's
+//! keys. The notes are only in memory.
+
+use std::collections::BTreeSet;
+
+use types::{GroupId, limits::is_history_key};
+
+use super::Store;
+
+/// Memory of a noted key besides its bytes.
+const NOTE_BYTES: u64 = 64;
+
+/// The notes of one group.
+#[derive(Debug)]
+pub(super) struct ChangeNotes {
+    /// `None` once the keys have exceeded their memory.
+    keys: Option<BTreeSet<Vec<u8>>>,
+    spare_bytes: u64,
+}
+
+impl ChangeNotes {
+    pub fn new(bytes_max: u64) -> ChangeNotes {
+        ChangeNotes { keys: Some(BTreeSet::new()), spare_bytes: bytes_max }
+    }
+
+    pub fn add(&mut self, key: &[u8]) {
+        let Some(keys) = self.keys.as_mut().filter(|_| !is_history_key(key)) else { return };
+        if keys.insert(key.to_vec()) {
+            match self.spare_bytes.checked_sub(NOTE_BYTES + key.len() as u64) {
+                Some(bytes) => self.spare_bytes = bytes,
+                None => self.keys = None,
+            }
+        }
+    }
+}
+
+impl Store {
+    /// Returns the keys that have changed since the last call, and begins new notes with this much memory. `None` at the
+    /// first call, after a snapshot, and if the notes have exceeded their memory.
+    pub fn take_notes(&mut self, group: GroupId, bytes_max: u64) -> Option<BTreeSet<Vec<u8>>> {
+        self.notes.insert(group, ChangeNotes::new(bytes_max))?.keys
+    }
+
+    /// Ends the notes of a group, if it has any.
+    pub fn end_notes(&mut self, group: GroupId) {
+        self.notes.remove(&group);
+    }
+
+    /// Takes over the notes that a lent store has for its groups.
+    pub(super) fn add_notes_of(&mut self, lent: &mut Store) {
+        for (group, theirs) in std::mem::take(&mut lent.notes) {
+            if let Some(own) = self.notes.get_mut(&group) {
+                theirs.keys.into_iter().flatten().for_each(|key| own.add(&key));
+            }
+        }
+    }
+
+    /// Notes all changes in a fork's memtable. The fork may be older than the notes, and so have none of its own.
+    pub(super) fn note_memtable_of(&mut self, group: GroupId, fork: &Store) {
+        if let (Some(notes), Some(changed)) = (self.notes.get_mut(&group), fork.active.groups.get(&group)) {
+            changed.changes.entries().for_each(|(key, _)| notes.add(key));
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! One piece of work on all old shards of a live reshard, each at the node that sends it.
+
+use std::{
+    cell::RefCell,
+    time::{Duration, Instant},
+};
+
+use cli_support::{
+    client::{CallError, is_temporary},
+    failure::Failure,
+    progress::Progress,
+};
+use futures_util::future::try_join_all;
+use quorate::{
+    api::reshard::{FrozenShard, PassReport, PassRequest, PassWork, ReshardProgress},
+    wire::{AttemptError, Endpoint},
+};
+use tokio::{sync::Semaphore, time::sleep};
+
+use super::{command::ReshardJob, unmovable};
+use crate::{args::Unmovable, backup::PATIENCE};
+
+/// Time limit of one request. It spans an election in a new shard.
+const REQUEST_WAIT: Duration = Duration::from_secs(10);
+/// Time without a connection to a sender after which the copy begins again. A restart would lose the sender anyway.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Shortest and longest pause before a request is repeated.
+const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
+
+/// The reason why passes have ended.
+pub enum PassFailure {
+    /// A sender cannot continue. A new reshard may succeed.
+    Lost(Failure),
+    /// A new reshard would fail too.
+    Final(Failure),
+}
+
+impl From<Failure> for PassFailure {
+    fn from(failure: Failure) -> PassFailure {
+        PassFailure::Final(failure)
+    }
+}
+
+/// The share of the cluster that the passes take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// One batch is in flight, so that clients keep their latency.
+    Gentle,
+    /// All shards send to all shards at once, and the keyspace's writes wait for this part of each 100 ms.
+    Urgent { write_delay_ms: u64 },
+}
+
+impl Pace {
+    /// The step by which the delay of writes rises. The nodes allow two steps.
+    const DELAY_STEP_MS: u64 = 40;
+
+    /// The next pace; `None` after the highest.
+    pub fn faster(self) -> Option<Pace> {
+        let write_delay_ms =
+            if self == Pace::Gentle { 0 } else { self.write_delay_ms() + Pace::DELAY_STEP_MS };
+        (write_delay_ms <= 2 * Pace::DELAY_STEP_MS).then_some(Pace::Urgent { write_delay_ms })
+    }
+
+    pub fn write_delay_ms(self) -> u64 {
+        if let Pace::Urgent { write_delay_ms } = self { write_delay_ms } else { 0 }
+    }
+}
+
+/// The node that sends an old shard.
+pub struct ShardSender {
+    pub node: u64,
+    pub endpoint: Endpoint,
+}
+
+/// The rounds of one reshard.
+pub struct Rounds<'a> {
+    job: ReshardJob<'a>,
+    number: u64,
+    senders: Vec<ShardSender>,
+    /// The index of each old shard after the freeze; empty before it.
+    frozen: Vec<u64>,
+    pace: Pace,
+    progress: &'a Progress,
+    state: RefCell<ReshardProgress>,
+    /// The visited and the planned rows of each old shard in the current round.
+    rows: RefCell<Vec<(u64, u64)>>,
+}
+
+impl<'a> Rounds<'a> {
+    pub fn new(
+        job: ReshardJob<'a>,
+        number: u64,
+        senders: Vec<ShardSender>,
+        progress: &'a Progress,
+    ) -> Rounds<'a> {
+        let (state, rows) = Default::default();
+        Rounds { job, number, senders, frozen: Vec::new(), pace: Pace::Gentle, progress, state, rows }
+    }
+
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub fn pace(&self) -> Pace {
+        self.pace
+    }
+
+    pub fn progress(&self) -> &Progress {
+        self.progress
+    }
+
+    /// Changes the pace. The nodes learn of a delay at once.
+    pub async fn set_pace(&mut self, pace: Pace) {
+        (self.pace, self.state.get_mut().write_delay_ms) = (pace, pace.write_delay_ms());
+        self.show();
+        self.job.target.renew(self.job.wanted.name, self.number).await;
+    }
+
+    pub fn expect_pause(&mut self, pause: Duration) {
+        self.state.get_mut().expected_pause_ms = Some(pause.as_millis() as u64);
+    }
+
+    pub fn expected_pause(&self) -> Duration {
+        Duration::from_millis(self.state.borrow().expected_pause_ms.unwrap_or(0))
+    }
+
+    /// No client is served from now on, so the rounds take all resources.
+    pub fn follow_freeze(&mut self, shards: &[FrozenShard]) {
+        self.frozen = shards.iter().map(|shard| shard.index).collect();
+        self.pace = Pace::Urgent { write_delay_ms: 0 };
+    }
+
+    /// Does a piece of work on all old shards, and returns their last reports.
+    pub async fn run(&mut self, work: PassWork) -> Result<Vec<PassReport>, PassFailure> {
+        let state = self.state.get_mut();
+        state.pass += u64::from(matches!(work, PassWork::Pass | PassWork::LastPass));
+        state.comparing = work == PassWork::Comparison;
+        *self.rows.get_mut() = vec![(0, 0); self.senders.len()];
+        // The shards take turns, so all first passes end at about the same time.
+        let turns = Semaphore::new(if self.pace == Pace::Gentle { 1 } else { self.senders.len() });
+        try_join_all((0..self.senders.len()).map(|shard| self.complete(shard, work, &turns))).await
+    }
+
+    async fn complete(
+        &self,
+        shard: usize,
+        work: PassWork,
+        turns: &Semaphore,
+    ) -> Result<PassReport, PassFailure> {
+        let (ShardSender { node, endpoint }, wanted) = (&self.senders[shard], self.job.wanted);
+        let mut request = PassRequest::default();
+        (request.shard, request.node, request.work) = (shard as u32, Some(*node), work);
+        (request.frozen_index, request.urgent) =
+            (self.frozen.get(shard).copied().unwrap_or(0), self.pace != Pace::Gentle);
+        [request.drop_idempotency_keys, request.drop_leases, request.drop_streams] =
+            [Unmovable::IdempotencyKeys, Unmovable::Leases, Unmovable::Streams]
+                .map(|kind| wanted.drop.contains(&kind));
+        let (keyspace, mut failing_since) = (self.job.target.client().keyspace(wanted.name), None);
+        loop {
+            let turn = turns.acquire().await;
+            let result =
+                keyspace.continue_pass(self.number, &request).response_of(endpoint, REQUEST_WAIT).await;
+            drop(turn);
+            match result {
+                Ok(response) => {
+                    let report = response.into_result();
+                    unmovable::check_reports(wanted.name, std::slice::from_ref(&report), wanted.drop)?;
+                    self.rows.borrow_mut()[shard] = (report.rows, report.rows_planned);
+                    self.show();
+                    if report.done && report.work == work {
+                        return Ok(report);
+                    }
+                    failing_since = None;
+                }
+                Err(error) => {
+                    let failed = failing_since.get_or_insert_with(Instant::now).elapsed();
+                    judge(endpoint, error, failed)?;
+                    sleep((failed / 4).clamp(RETRY_AFTER.0, RETRY_AFTER.1)).await;
+                }
+            }
+        }
+    }
+
+    fn show(&self) {
+        let (mut state, rows) = (self.state.borrow_mut(), self.rows.borrow());
+        let done: u64 = rows.iter().map(|(done, _)| done).sum();
+        state.rows = rows.iter().map(|(_, planned)| planned).sum();
+        state.rows_left = state.rows.saturating_sub(done);
+        self.progress.show(done, state.rows, &survey::reshards::describe(&state));
+        self.job.target.report(Some(*state));
+    }
+}
+
+/// Fails unless a request can be repeated, after requests have failed for this time.
+fn judge(endpoint: &Endpoint, error: AttemptError, failed: Duration) -> Result<(), PassFailure> {
+    let is_silent = !matches!(error, AttemptError::Problem(_));
+    if is_temporary(&error) && failed < if is_silent { SILENCE_MAX } else { PATIENCE } {
+        return Ok(());
+    }
+    let error = CallError::of_read_at(endpoint, error);
+    let is_lost = error.is_temporary() || matches!(error.code(), Some("CONFLICT" | "KEYSPACE_NOT_FOUND"));
+    Err(if is_lost { PassFailure::Lost(error.into()) } else { PassFailure::Final(error.into()) })
+}

@@ -1,0 +1,40 @@
+//! Runs a request's share of a reshard's pass on a thread for blocking work.
+
+use std::time::Duration;
+
+use backups::{NodeCalls, PassBudget, continue_pass};
+use futures_util::future::BoxFuture;
+use gateway::NodeHandle;
+use keyspace::reshard::passes::SenderProgress;
+use node::senders::{PassOrder, ShardContents};
+use tokio::runtime::Handle;
+use types::Problem;
+
+use crate::calls::ServerCalls;
+
+/// Time after which a request reports its progress.
+const WORK_MAX: Duration = Duration::from_millis(500);
+
+/// Works on the sender of an order, with at most this many `batches` in flight.
+///
+/// # Errors
+/// As for [`continue_pass`], and if the node does not lend the sender.
+pub fn work_on_pass(
+    node: &NodeHandle,
+    order: PassOrder,
+    batches: usize,
+    time_limit: Duration,
+) -> BoxFuture<'_, Result<(SenderProgress, ShardContents), Problem>> {
+    Box::pin(async move {
+        let (calls, runtime) = (ServerCalls::new(node.clone()), Handle::current());
+        let mut loan = node.lend_sender(order).await?;
+        let lent_at = calls.now();
+        let budget =
+            PassBudget { lent_at, until: WORK_MAX.min(time_limit / 2), deadline: time_limit, batches };
+        let work = tokio::task::spawn_blocking(move || {
+            runtime.block_on(continue_pass(&calls, &mut loan, budget))?;
+            Ok((loan.sender().progress(), loan.contents))
+        });
+        work.await.unwrap_or_else(|_| Err(gateway::unexpected()))
+    })
+}

@@ -1,0 +1,129 @@
+//! One request's work on a pass of a live reshard: it lets an old shard's sender read, and sends its batches.
+
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use keyspace::{
+    Command, QueryAnswer, Restore,
+    reshard::passes::{PassError, PassStep, StepVerdict},
+};
+use node::{Op, Options, ReplyBody, Request, senders::SenderLoan};
+use types::{
+    Applied, ErrorCode, Problem,
+    contract::{Ack, Read},
+    limits::LEASES_MAX,
+    shard::client_name,
+};
+
+use crate::calls::{NodeCalls, unexpected};
+
+/// Rows that a sender visits between two looks at the time.
+const ROWS_PER_ROUND: u64 = 4_096;
+
+/// The bounds of one request's work, by [`NodeCalls::now`].
+#[derive(Clone, Copy, Debug)]
+pub struct PassBudget {
+    /// A time at or after the beginning of the loan. An earlier time would let deadlines come early.
+    pub lent_at: Duration,
+    /// The time from which the request begins no further round.
+    pub until: Duration,
+    /// The deadline of its batches.
+    pub deadline: Duration,
+    /// Most batches in flight. Each goes to another new shard.
+    pub batches: usize,
+}
+
+/// Continues a sender's work until it is done, or the time is up. The future blocks on the disk.
+///
+/// # Errors
+/// After `CONFLICT` and `CORRUPT`, the sender has ended. After any other error, a later request continues its work.
+pub fn continue_pass<'a>(
+    node: &'a dyn NodeCalls,
+    loan: &'a mut SenderLoan,
+    budget: PassBudget,
+) -> BoxFuture<'a, Result<(), Problem>> {
+    Box::pin(async move {
+        let mut pass = PassWork { node, loan, budget };
+        while !pass.loan.sender().progress().is_done {
+            pass.round().await?;
+            if node.now() >= budget.until {
+                break;
+            }
+        }
+        Ok(())
+    })
+}
+
+struct PassWork<'a> {
+    node: &'a dyn NodeCalls,
+    loan: &'a mut SenderLoan,
+    budget: PassBudget,
+}
+
+impl PassWork<'_> {
+    async fn call(&self, keyspace: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
+        let time_limit = self.budget.deadline.saturating_sub(self.node.now()).max(Duration::from_millis(1));
+        let request = Request { keyspace: keyspace.to_owned(), op, options };
+        Ok(self.node.request(request, time_limit, Some(client_name(keyspace))).await?.body)
+    }
+
+    async fn round(&mut self) -> Result<(), Problem> {
+        if self.loan.sender().needs_stream_clock().map_err(|error| self.loan.fail(error.into()))? {
+            let clock_ms = self.first_shard_clock_ms().await?;
+            self.loan.sender().follow_stream_clock(clock_ms).map_err(|error| self.loan.fail(error.into()))?;
+        }
+        self.loan
+            .sender()
+            .work(ROWS_PER_ROUND, self.budget.batches)
+            .map_err(|error| self.loan.fail(error))?;
+        let clock_ms =
+            self.loan.clock_ms + self.node.now().saturating_sub(self.budget.lent_at).as_millis() as u64;
+        let batches = Vec::from_iter(self.loan.sender().batches(clock_ms).take(self.budget.batches));
+        let this = &*self;
+        let send = |(shard, batch)| async move {
+            let command = Command::Restore { shard, restore: Restore::Pass(PassStep::Batch(batch)) };
+            let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
+            (shard, this.call(&this.loan.successor, Op::Command(command), options).await)
+        };
+        let mut result = Ok(());
+        for (shard, reply) in join_all(batches.into_iter().map(send)).await {
+            match reply {
+                Ok(ReplyBody::Outcome(outcome)) => self.follow(shard, StepVerdict::of(&outcome))?,
+                Ok(_) => result = Err(unexpected()),
+                Err(problem) => result = Err(Problem { applied: Applied::Unknown, ..problem }),
+            }
+        }
+        result
+    }
+
+    fn follow(&mut self, shard: u32, verdict: StepVerdict) -> Result<(), Problem> {
+        let error = match verdict {
+            StepVerdict::Applied => {
+                self.loan.sender().confirm(shard);
+                return Ok(());
+            }
+            StepVerdict::Refused => {
+                PassError::Outdated("a new shard has lost batches, or has those of another sender")
+            }
+            StepVerdict::Differs => {
+                PassError::Differs(format!("new shard {shard} has other rows than it was sent"))
+            }
+            StepVerdict::TooManyLeases => {
+                let message = format!("new shard {shard} would have more than {LEASES_MAX} leases");
+                return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, "use more shards"));
+            }
+        };
+        Err(self.loan.fail(error))
+    }
+
+    async fn first_shard_clock_ms(&self) -> Result<u64, Problem> {
+        let options = Options { shard: Some(0), read: Some(Read::Strong), ..Options::default() };
+        let query = Op::Query(keyspace::Query::Stream(stream::Query::Clock));
+        match self.call(client_name(&self.loan.successor), query, options).await? {
+            ReplyBody::Answer(QueryAnswer::Stream {
+                result: Ok(stream::Answer::Clock(clock_ms)), ..
+            }) => Ok(clock_ms),
+            _ => Err(unexpected()),
+        }
+    }
+}
