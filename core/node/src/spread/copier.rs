@@ -15,6 +15,7 @@ use stream::{Answer, Change, ListState, Markers, Query};
 use types::{
     ClusterVersion, Feature, GroupId, Now, Problem, Reason, Role, SessionToken,
     contract::{Ack, Read},
+    shard::split_successor,
 };
 
 use super::{
@@ -109,7 +110,13 @@ impl Copiers {
         let mut submissions = Vec::new();
         self.is_due = false;
         let mut before = std::mem::take(&mut self.led);
-        for (name, keyspace) in directory.iter().filter(|(_, keyspace)| keyspace.contract.shards > 1) {
+        // The passes of a reshard give each new shard its copies.
+        let gets_passes = |name: &str, keyspace: &Keyspace| {
+            keyspace.lineage.is_some_and(|lineage| lineage.is_live) && split_successor(name).is_some()
+        };
+        for (name, keyspace) in
+            directory.iter().filter(|(name, own)| own.contract.shards > 1 && !gets_passes(name, own))
+        {
             let first = keyspace.group;
             let leader = raft
                 .get(first)

@@ -11,6 +11,7 @@ use keyspace::{
     codec::encode_command,
     commit::{CommitState, Step},
     entry::decode_entry,
+    reshard::passes,
 };
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::{Entry, GroupId, LogPosition, limits::is_reserved_key};
@@ -131,7 +132,7 @@ impl RevisionHistory {
             true
         })?;
         line.commits = CommitState::load(&line.rows, group)?;
-        let keys = Vec::from_iter(line.rows.rows.keys().filter(|key| !is_reserved_key(key)).cloned());
+        let keys = Vec::from_iter(line.client_keys().filter(|_| !line.is_receiving(group)));
         let changes = keys.into_iter().map(|key| line.change_of(group, key)).collect();
         line.changes.insert(state.revision, changes);
         self.groups.insert(group, line);
@@ -165,17 +166,31 @@ impl Line {
 
     fn apply(&mut self, group: GroupId, position: LogPosition, data: &[u8]) -> Option<Effect> {
         self.rows.changed.clear();
-        let before = self.rows.state.revision;
+        let (before, was_receiving) = (self.rows.state.revision, self.is_receiving(group));
         // Nodes stop at an entry that cannot be applied, and other checks report that.
         let effect = keyspace::apply_with(&mut self.rows, &mut self.commits, group, position, data).ok()?;
         let revision = self.rows.state.revision;
         self.revisions.push(revision);
-        let changed = std::mem::take(&mut self.rows.changed);
+        let mut changed = std::mem::take(&mut self.rows.changed);
+        // The rows of a reshard's passes are no state until the shard opens.
+        if self.is_receiving(group) {
+            return effect;
+        } else if was_receiving {
+            changed = self.client_keys().collect();
+        }
         if revision > before {
             let changes = changed.into_iter().map(|key| self.change_of(group, key)).collect();
             self.changes.insert(revision, changes);
         }
         effect
+    }
+
+    fn is_receiving(&self, group: GroupId) -> bool {
+        passes::is_receiving(&self.rows, group).expect("rows in memory can be read")
+    }
+
+    fn client_keys(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.rows.rows.keys().filter(|key| !is_reserved_key(key)).cloned()
     }
 
     fn follow_compaction(&mut self, command: &Command) -> Option<Compaction> {

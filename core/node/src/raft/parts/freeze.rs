@@ -39,6 +39,8 @@ pub(crate) struct Freeze {
     /// Whether the shard is from a reshard, and whether it still belongs to the successor.
     is_copy: bool,
     is_hidden: bool,
+    /// Whether the shard gets its data in passes. Until it opens, its rows are no state that another command could use.
+    is_live: bool,
     /// The term in which this node leads and has searched its log; 0 at other nodes.
     led_term: u64,
     /// The index of the last unapplied step in that leader's log.
@@ -72,17 +74,19 @@ impl Freeze {
     }
 
     fn passes(&self, op: &Op) -> bool {
+        let is_restored = self.is_hidden && !self.is_live;
         match op {
             Op::Command(Command::Restore { restore: Restore::Freeze { .. }, .. }) => true,
+            Op::Command(Command::Restore { restore: Restore::Pass(_), .. }) => self.is_hidden && self.is_live,
             // Nodes ask for a leader's position with the empty transaction.
             Op::Query(Query::Txn(txn)) if *txn == Txn::default() => true,
             Op::Query(Query::Stream(stream::Query::Clock)) => true,
             Op::Query(_) => {
-                self.is_hidden
+                is_restored
                     || types::has_bug!(self.row.is_frozen && types::Planted::FrozenShardReads.is_planted())
             }
             Op::Command(Command::Stream(command)) => {
-                self.is_hidden
+                is_restored
                     && matches!(
                         command.change,
                         Change::Restore { .. } | Change::Copy { .. } | Change::Copied { .. }
@@ -92,7 +96,7 @@ impl Freeze {
                 Command::Restore { .. }
                 | Command::Provisional(_)
                 | Command::Lease(LeaseCommand::Guest(GuestCommand::Restore { .. })),
-            ) => self.is_hidden,
+            ) => is_restored,
             op => op.ends_holds(),
         }
     }
@@ -120,7 +124,8 @@ impl Freeze {
     /// Reads the replica's row, after a start, a snapshot, or a step.
     pub fn load(&mut self, context: &EngineContext<'_>, replica: &LocalReplica) -> Result<(), StoreError> {
         self.row = FreezeRow::of(context.store, replica.id())?;
-        self.is_copy = context.directory.get(replica.name()).is_some_and(|own| own.lineage.is_some());
+        let lineage = context.directory.get(replica.name()).and_then(|own| own.lineage);
+        (self.is_copy, self.is_live) = (lineage.is_some(), lineage.is_some_and(|lineage| lineage.is_live));
         self.is_hidden = split_successor(replica.name()).is_some();
         Ok(())
     }

@@ -75,9 +75,13 @@ function merged(listed) {
   });
 }
 
-/** All warnings. A node that was silent from the start is never suspected. @param {any} cluster */
+/**
+ * All warnings. A node that was silent from the start is never suspected, and a reshard's copy needs nobody.
+ * @param {any} cluster
+ */
 function findings({ nodes, observer, warnings: listed }) {
-  const texts = merged(listed);
+  const isCopy = (/** @type {string} */ message) => message.startsWith('a reshard copies keyspace ');
+  const texts = merged(listed.filter((/** @type {any} */ { message }) => !isCopy(message)));
   const isNamed = (/** @type {number} */ node) =>
     texts.some((text) => text.match(`(heard from|Standby) node ${node} `));
   const unnamed = silentNodes(nodes).filter((node) => !isNamed(node));
@@ -153,9 +157,11 @@ const move = (text, progress) =>
   h('div', h('p.row', h('span.grow', text), `${Math.floor(progress * 100)} %`), meter(progress, text));
 
 /**
- * @param {{nodes: any[], upgrade: any, changing: boolean, progress: number, problems: any[], standby?: any}} cluster
+ * @param {{
+ *   nodes: any[], upgrade: any, changing: boolean, progress: number, problems: any[], standby?: any, reshards?: any[]
+ * }} cluster
  */
-export function changes({ nodes, upgrade, changing, progress: overall, problems, standby }) {
+export function changes({ nodes, upgrade, changing, progress: overall, problems, standby, reshards = [] }) {
   // All voters count as changing while any group gets its replicas, as the new shards of a reshard do.
   const moves = nodes
     .filter((node) => node.changing && node.membership !== 'voter' && !standby?.switching)
@@ -163,6 +169,8 @@ export function changes({ nodes, upgrade, changing, progress: overall, problems,
       move(`Node ${node} ${['leaving', 'lost'].includes(membership) ? 'leaves' : 'joins'} the cluster`, progress),
     );
   if (standby?.switching) moves.push(move('The primary and the standby side swap their roles', overall));
+  for (const { message, progress } of reshards.filter(({ paused }) => !paused))
+    moves.push(move(capital(message), progress?.rows ? 1 - progress.rows_left / progress.rows : 0));
   const pauses = problems.filter(({ cause }) => cause === 'reshard');
   if (changing && !moves.length && !pauses.length) moves.push(move('The shards get their replicas', overall));
   const releases = [...new Set(nodes.flatMap((node) => node.release ?? []))];
