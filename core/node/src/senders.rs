@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use keyspace::{
     lease, provisional,
     remembered::Summary,
-    reshard::passes::{PassError, PassKind, Sender, SenderSetup, SourceView},
+    reshard::passes::{PassError, PassKind, Sender, SenderSetup, SourceView, is_noted},
     restore::FreezeRow,
 };
 use storage::{ReadRows, Store, StoreError};
@@ -51,7 +51,7 @@ pub struct PassOrder {
     pub setup: SenderSetup,
 }
 
-/// The numbers of a replica's data, for the kinds that an operator can drop.
+/// The numbers of a replica's data, for the kinds that an operator can drop, and the size of its notes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardContents {
     /// The keys.
@@ -66,6 +66,8 @@ pub struct ShardContents {
     pub provisional_writes: u64,
     /// The reservations.
     pub reservations: u64,
+    /// The memory of the notes for the next pass, in percent of its limit.
+    pub notes_percent: u64,
 }
 
 impl ShardContents {
@@ -83,6 +85,7 @@ impl ShardContents {
             provisional_writes: totals.decisions.min(provisional::OUTCOMES_MAX).max(totals.differences)
                 + pending,
             reservations: totals.reservations,
+            notes_percent: store.notes_percent(group),
         })
     }
 }
@@ -197,7 +200,7 @@ impl Senders {
             Some((_, slot)) => slot.clone(),
             None if order.goal == PassGoal::CatchUp => {
                 let view = SourceView::take(store, group, now, clock_ms).map_err(unreadable)?;
-                store.take_notes(group, NOTES_BYTES_MAX);
+                store.take_notes(group, NOTES_BYTES_MAX, is_noted);
                 let sender =
                     Sender::new(order.setup, view, old.contract.sharding(), successor.contract.sharding());
                 let slot = Shared::new(Slot::Idle(Box::new(sender)));
@@ -237,10 +240,11 @@ impl Senders {
                     "its replica was replaced, or too many rows have changed in one pass",
                 );
                 let next = store
-                    .take_notes(group, NOTES_BYTES_MAX)
+                    .take_notes(group, NOTES_BYTES_MAX, is_noted)
                     .ok_or(lost)
                     .and_then(|notes| Ok((SourceView::take(store, group, now, clock_ms)?, notes)));
                 let (view, notes) = next.map_err(|error| loan.fail(error))?;
+                loan.contents.notes_percent = 0;
                 loan.sender().begin_pass(view, notes, order.goal != PassGoal::CatchUp);
             }
             _ => {}

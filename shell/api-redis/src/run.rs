@@ -38,7 +38,7 @@ impl RedisApi {
         match key_of_turn(commands)
             .filter(|_| self.tracker.is_none() && self.leaderless_contract(session.keyspace).is_none())
             // In a pause, each command waits by itself, so that it ends with its own connection.
-            .filter(|_| !self.gateway().view().is_ok_and(|view| view.may_be_paused(session.keyspace)))
+            .filter(|_| !self.gateway().view().is_ok_and(|view| view.is_probably_paused(session.keyspace)))
         {
             Some(key) => self.run_in_turn(session, protocol, key, commands).await,
             None => self.run_now(session, protocol, commands, Turns::Wanted).await,

@@ -175,6 +175,10 @@ pub struct PassReport {
     pub rows: u64,
     /// An estimate of all its rows.
     pub rows_planned: u64,
+    /// The size of its changes so far.
+    pub bytes: u64,
+    /// The memory of the notes for the next pass, in percent of its limit. Beyond it, the reshard has to begin again.
+    pub notes_percent: u64,
     /// The shard's keys.
     pub keys: u64,
     /// Its idempotency keys.

@@ -1,7 +1,8 @@
 //! `quorate status`: the status of all endpoints side by side.
 
 use cli_support::status::{
-    Copies, HealthVerdict, Overview, StatusResult, ask_all, denial, notes, shard_leaders, standby, statuses,
+    Copies, HealthVerdict, Overview, StatusResult, ask_all, denial, notes, reshards, shard_leaders, standby,
+    statuses,
 };
 use serde_json::{Value, json};
 use survey::words;
@@ -24,6 +25,7 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let mut cluster = vec![("health", json!(verdict.health))];
     cluster.extend(standby(&answers).map(|side| ("standby", json!(side))));
     cluster.extend(verdict.split.iter().map(|split| ("split", json!(split))));
+    cluster.extend(reshards(&answers).map(|reshards| ("reshards", reshards.clone())));
     let document = |shown: Value| cluster.iter().cloned().fold(shown, |all, field| with_fields(all, [field]));
     let shown = match Copies::of(&connection.keyspace, &endpoints, &answers) {
         Some(copies) => show_copies(&copies, &verdict, json.then(|| document(copies.json()))),

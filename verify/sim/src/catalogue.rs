@@ -223,7 +223,8 @@ pub fn search(bug: Planted) -> Search {
         | Planted::RestartKeepsOldRows
         | Planted::ChangedPageNotNoted
         | Planted::RowWithoutLeaseDropped
-        | Planted::SwitchSkipsComparison => Outcomes("swarm_reshard_passes"),
+        | Planted::SwitchSkipsComparison
+        | Planted::PauseCostsLeases => Outcomes("swarm_reshard_passes"),
         Planted::HalfSectionNotApplied
         | Planted::RecoveryIgnoresLostReshard
         | Planted::ReshardHidesLostWrites

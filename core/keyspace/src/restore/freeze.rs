@@ -64,6 +64,9 @@ impl FreezeRow {
     /// The time before which a lease does not end, since nobody could renew it in the pause; 0 without a pause. After the
     /// pause, a lease has the time that it had at the freeze, or else its whole time to live.
     pub fn least_end_ms(&self, lease: &LeaseRecord, clock_ms: u64) -> u64 {
+        if has_bug!(PauseCostsLeases) && self.frozen_ms.is_some() {
+            return 0;
+        }
         let thawed_ms =
             self.thawed_ms.or(self.frozen_ms.map(|_| clock_ms)).filter(|_| lease.until_ms.is_none());
         let left_ms =

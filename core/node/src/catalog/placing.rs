@@ -14,7 +14,7 @@ use types::{
     versions,
 };
 
-use super::{meta_link::MetaLink, placements, records, topology, view::MetaView};
+use super::{meta_link::MetaLink, placements, records, refusals::being_resharded, topology, view::MetaView};
 use crate::{
     api::{
         catalog::{CatalogAnswer, KeyspaceInfo},
@@ -108,7 +108,12 @@ impl Draft {
         self.unchanged.push((records::keyspace_key(name), record.mod_revision));
         match shard {
             // The new shards have inherited their pins already.
-            _ if self.view.successor_of(name).is_some() => Err(keyspace_paused(name)),
+            _ if let Some((_, successor)) = self.view.successor_of(name) => {
+                Err(match records::creation(&successor.value).lineage.is_some_and(|it| it.is_copying) {
+                    true => Problem { code: ErrorCode::Unavailable, ..being_resharded(name) },
+                    false => keyspace_paused(name),
+                })
+            }
             _ if contract.replication != Replication::Raft => Err(invalid(
                 format!("keyspace {name:?} has replication = {}", contract.replication),
                 "name a Raft keyspace",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use types::GroupId;
 
-use super::{Store, memtable::Memtable, notes::ChangeNotes};
+use super::{Store, memtable::Memtable};
 
 /// The memtables of some groups, with shared access to the two layers below them.
 #[derive(Debug)]
@@ -43,10 +43,9 @@ impl Store {
         let lend = |groups: &Vec<GroupId>| {
             let mut active = Memtable::default();
             groups.iter().for_each(|group| active.add_groups(self.active.remove_group(*group)));
-            let noted = groups.iter().filter(|group| self.notes.contains_key(group));
+            let notes = groups.iter().filter_map(|group| Some((*group, self.notes.get(group)?.for_loan())));
             LentRows(Store {
-                // A loan is short, and the store's own limit applies at its end.
-                notes: noted.map(|group| (*group, ChangeNotes::new(u64::MAX))).collect(),
+                notes: notes.collect(),
                 slot: self.slot.clone(),
                 segments: self.segments.clone(),
                 touched: BTreeSet::new(),

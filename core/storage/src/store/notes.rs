@@ -1,11 +1,11 @@
 //! The keys of a group's changed rows, for a reader that follows the group from fork to fork.
 //!
-//! Invariant: a row outside the history that differs between two calls of [`Store::take_notes`] is among the second call's
-//! keys. The notes are only in memory.
+//! Invariant: a wanted row that differs between two calls of [`Store::take_notes`] is among the second call's keys. The notes
+//! are only in memory.
 
 use std::collections::BTreeSet;
 
-use types::{GroupId, limits::is_history_key};
+use types::GroupId;
 
 use super::Store;
 
@@ -17,21 +17,22 @@ const NOTE_BYTES: u64 = 64;
 pub(super) struct ChangeNotes {
     /// `None` once the keys have exceeded their memory.
     keys: Option<BTreeSet<Vec<u8>>>,
-    spare_bytes: u64,
+    bytes: u64,
+    bytes_max: u64,
+    is_wanted: fn(&[u8]) -> bool,
 }
 
 impl ChangeNotes {
-    pub fn new(bytes_max: u64) -> ChangeNotes {
-        ChangeNotes { keys: Some(BTreeSet::new()), spare_bytes: bytes_max }
+    /// The notes for a lent store. A loan is short, and the store's own limit applies at its end.
+    pub fn for_loan(&self) -> ChangeNotes {
+        ChangeNotes { keys: Some(BTreeSet::new()), bytes: 0, bytes_max: u64::MAX, is_wanted: self.is_wanted }
     }
 
     pub fn add(&mut self, key: &[u8]) {
-        let Some(keys) = self.keys.as_mut().filter(|_| !is_history_key(key)) else { return };
+        let Some(keys) = self.keys.as_mut().filter(|_| (self.is_wanted)(key)) else { return };
         if keys.insert(key.to_vec()) {
-            match self.spare_bytes.checked_sub(NOTE_BYTES + key.len() as u64) {
-                Some(bytes) => self.spare_bytes = bytes,
-                None => self.keys = None,
-            }
+            self.bytes += NOTE_BYTES + key.len() as u64;
+            self.keys.take_if(|_| self.bytes > self.bytes_max);
         }
     }
 }
@@ -39,8 +40,20 @@ impl ChangeNotes {
 impl Store {
     /// Returns the keys that have changed since the last call, and begins new notes with this much memory. `None` at the
     /// first call, after a snapshot, and if the notes have exceeded their memory.
-    pub fn take_notes(&mut self, group: GroupId, bytes_max: u64) -> Option<BTreeSet<Vec<u8>>> {
-        self.notes.insert(group, ChangeNotes::new(bytes_max))?.keys
+    pub fn take_notes(
+        &mut self,
+        group: GroupId,
+        bytes_max: u64,
+        is_wanted: fn(&[u8]) -> bool,
+    ) -> Option<BTreeSet<Vec<u8>>> {
+        self.notes
+            .insert(group, ChangeNotes { keys: Some(BTreeSet::new()), bytes: 0, bytes_max, is_wanted })?
+            .keys
+    }
+
+    /// The memory of a group's notes, in percent of its limit.
+    pub fn notes_percent(&self, group: GroupId) -> u64 {
+        self.notes.get(&group).map_or(0, |notes| 100 * notes.bytes / notes.bytes_max)
     }
 
     /// Ends the notes of a group, if it has any.

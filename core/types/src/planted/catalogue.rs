@@ -542,6 +542,8 @@ catalogue! {
     RowWithoutLeaseDropped,
     /// A new shard opens although an old shard has not compared and closed its passes.
     SwitchSkipsComparison,
+    /// The time of a reshard's pause counts for the leases in the new shards.
+    PauseCostsLeases,
     /// A producer continues its Kafka transaction after a restore has removed the first records.
     RestoreKeepsTransaction,
     /// A section of a restore ends `not_applied` after some of its steps took effect.

@@ -122,6 +122,8 @@ pub(super) async fn work(
         done: progress.is_done,
         rows: progress.rows,
         rows_planned: progress.rows_planned,
+        bytes: progress.bytes,
+        notes_percent: contents.notes_percent,
         keys: contents.keys,
         idempotency_keys: contents.idempotency_keys,
         leases: contents.leases,

@@ -82,6 +82,17 @@ pub async fn check(client: &Client, name: &str) -> Result<(), Failure> {
     obstacle(client, name).await?.map_or(Ok(()), |obstacle| Err(hopeless(name, &obstacle)))
 }
 
+/// Like [`check`], but waits [`GIVE_UP_AFTER`] for the end of an obstacle.
+pub async fn check_patiently(client: &Client, name: &str) -> Result<(), Failure> {
+    let begun = Instant::now();
+    loop {
+        match check(client, name).await {
+            Err(_) if begun.elapsed() < GIVE_UP_AFTER => sleep(ASK_EVERY).await,
+            result => return result,
+        }
+    }
+}
+
 /// The failure for a known obstacle.
 pub fn hopeless(name: &str, obstacle: &str) -> Failure {
     let message = format!("the standby side cannot store the new shards of keyspace {name}: {obstacle}");

@@ -36,7 +36,7 @@ const WAITS_MAX: u32 = 5;
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// Duration of a switch after which the command says that it waits for the standby nodes.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
-/// Pause before a switch is requested again.
+/// Pause before a switch, or the preparation of a pause, is requested again.
 const SWITCH_EVERY: Duration = Duration::from_secs(1);
 
 /// The cluster that a backup is restored into. Clones share connections.
@@ -213,7 +213,7 @@ impl Target {
         let (begun, limit) = (Instant::now(), self.standby_wait.limit());
         loop {
             if !self.skips_standby {
-                standby_wait::check(&self.client, name).await?;
+                standby_wait::check_patiently(&self.client, name).await?;
             }
             let Err(error) =
                 self.writer.keyspace(name).prepare_pause(number, self.skips_standby).send().await
@@ -229,6 +229,7 @@ impl Target {
             changes.announce(&format!(
                 "keyspace {name} serves, and waits for the standby nodes (last attempt: {error})"
             ));
+            sleep(SWITCH_EVERY).await;
         }
     }
 

@@ -75,6 +75,11 @@ pub fn split(answers: &[StatusResult]) -> Option<Split> {
     survey::split::find(&Vec::from_iter(statuses(answers))).or_else(reported)
 }
 
+/// The running reshards as JSON, according to the first endpoint that knows of any.
+pub fn reshards(answers: &[StatusResult]) -> Option<&Value> {
+    answers.iter().flatten().find_map(|report| report.json.get("reshards"))
+}
+
 /// The data nodes according to the first endpoint that responded.
 pub fn data_nodes(answers: &[StatusResult]) -> Vec<u64> {
     answers.iter().flatten().next().map(StatusReport::data_nodes).unwrap_or_default()

@@ -31,9 +31,9 @@ const OVERHEAD_BYTES: usize = 8 * 1024;
 /// after the pause, and one with less time could end with an unknown outcome.
 const MARGIN_MIN: Duration = Duration::from_millis(140);
 const MARGIN_MAX: Duration = Duration::from_secs(1);
-/// Interval between attempts during the copy. Its end also causes an attempt.
-const RETRY_WHILE_COPYING: Duration = Duration::from_secs(5);
-/// Interval between attempts after the copy.
+/// Interval between attempts during the pause. Its end also causes an attempt.
+const RETRY_WHILE_PAUSED: Duration = Duration::from_secs(5);
+/// Interval between attempts after the pause.
 const RETRY_WHILE_OPENING: Duration = Duration::from_millis(20);
 
 tokio::task_local! {
@@ -153,23 +153,23 @@ impl KeptRequest {
         while is_pause(&result) && self.wait(&mut view, deadline - margin).await {
             match self.repetition(&view) {
                 Some(request) => result = gate.link.answer(request, key, bytes, deadline).await,
-                None if self.is_copying(&view) => {}
+                None if self.is_paused(&view) => {}
                 None => break,
             }
         }
         result
     }
 
-    fn is_copying(&self, view: &NodeView) -> bool {
-        view.has_successor(&self.request.keyspace)
+    fn is_paused(&self, view: &NodeView) -> bool {
+        view.is_pausing(&self.request.keyspace)
             && view.first_group(&self.request.keyspace) == self.first_group
     }
 
     /// Waits for the next attempt. Returns false if the time is up, or the node has stopped.
     async fn wait(&self, view: &mut NodeView, until: Instant) -> bool {
-        let (_counted, was_copying) = (CountedWait::begin(), self.is_copying(view));
-        let next = Instant::now() + if was_copying { RETRY_WHILE_COPYING } else { RETRY_WHILE_OPENING };
-        while self.is_copying(view) == was_copying {
+        let (_counted, was_paused) = (CountedWait::begin(), self.is_paused(view));
+        let next = Instant::now() + if was_paused { RETRY_WHILE_PAUSED } else { RETRY_WHILE_OPENING };
+        while self.is_paused(view) == was_paused {
             match timeout_at(next.min(until), view.contracts_changed()).await {
                 Ok(true) => {}
                 Ok(false) => return false,
@@ -183,8 +183,8 @@ impl KeptRequest {
     fn repetition(&self, view: &NodeView) -> Option<Box<Request>> {
         let mut request = Box::new(self.request.clone());
         let Request { keyspace, op, options } = &mut *request;
-        // During the copy, the shards could change before the request arrives.
-        let has_same_shards = !view.has_successor(keyspace) && view.first_group(keyspace) == self.first_group;
+        // During the pause, the shards could change before the request arrives.
+        let has_same_shards = !view.is_pausing(keyspace) && view.first_group(keyspace) == self.first_group;
         let suits_any_shards = match op {
             // Kafka's clients retry, and keep the order of their requests.
             Op::Command(Command::Stream(command)) if command.term.is_some() => return None,
@@ -203,7 +203,7 @@ impl KeptRequest {
             Op::Query(Query::Range { range, .. } | Query::Count { range, .. })
                 if options.shard.is_some()
                     && self.pass.caller.api() == Some(Api::Http)
-                    && !self.is_copying(view) =>
+                    && !self.is_paused(view) =>
             {
                 options.shard = Some(range.tagged_shard(view.contract(keyspace)?.sharding())?);
                 true

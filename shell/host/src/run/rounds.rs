@@ -10,6 +10,7 @@ use std::{
 use node::{
     Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request,
     api::{BlockResponse, Journey},
+    catalog::{ReshardProgress, RunningReshard},
 };
 use storage::ShrinkResult;
 use tokio::{
@@ -60,10 +61,21 @@ pub(crate) struct Catalog {
     pub(crate) origins: BTreeMap<types::GroupId, types::GroupId>,
     /// The group of each keyspace's first shard.
     pub(crate) first_groups: BTreeMap<String, GroupId>,
-    /// The keyspaces that have a successor, and those that have lost it recently, with the time of that.
-    pub(crate) reshards: BTreeMap<String, Option<Instant>>,
-    /// The keyspaces whose writers a reshard slows, each with its [delay](node::catalog::ReshardProgress::write_delay_ms).
-    pub(crate) write_delays_ms: BTreeMap<String, u64>,
+    /// The keyspaces that have a successor, and those that have lost it recently.
+    pub(crate) reshards: BTreeMap<String, ReshardPhase>,
+    /// The last report of each reshard that slows its keyspace's writers, and the time of its arrival.
+    pub(crate) slowing: BTreeMap<String, (ReshardProgress, Instant)>,
+}
+
+/// A reshard as the client APIs see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReshardPhase {
+    /// The keyspace serves during the passes.
+    Copying,
+    /// The keyspace is paused, or is about to be.
+    Pausing,
+    /// The successor has gone at this time.
+    Ended(Instant),
 }
 
 /// Shards, by keyspace, that have had no leader for so long that clients should stop waiting for events.
@@ -441,14 +453,25 @@ impl Rounds {
 
 /// Contracts in a node's replica of the catalog.
 pub(crate) fn contracts_of(node: &Node, before: &Catalog) -> Result<Contracts, Fatal> {
-    let (known, mut reshards) = (node.known_keyspaces()?, before.reshards.clone());
-    reshards.retain(|_, ended| ended.get_or_insert_with(Instant::now).elapsed() < RESHARD_OPENS_WITHIN);
-    reshards.extend(known.iter().filter_map(|it| Some((split_successor(&it.name)?.0.to_owned(), None))));
-    let delays =
-        node.reshards().into_iter().filter_map(|it| Some((it.keyspace, it.progress?.write_delay_ms)));
+    let (known, now) = (node.known_keyspaces()?, Instant::now());
+    let ended = |(name, phase): (&String, &ReshardPhase)| {
+        let at = if let ReshardPhase::Ended(at) = *phase { at } else { now };
+        (now - at < RESHARD_OPENS_WITHIN).then(|| (name.clone(), ReshardPhase::Ended(at)))
+    };
+    let (mut reshards, mut slowing) =
+        (BTreeMap::from_iter(before.reshards.iter().filter_map(ended)), BTreeMap::new());
+    let successors = known.iter().filter_map(|it| split_successor(&it.name));
+    reshards.extend(successors.map(|(name, _)| (name.to_owned(), ReshardPhase::Pausing)));
+    for RunningReshard { keyspace, is_paused, progress, .. } in node.reshards() {
+        if let Some(progress) = progress.filter(|progress| progress.write_delay_ms > 0) {
+            let same = before.slowing.get(&keyspace).filter(|(earlier, _)| *earlier == progress);
+            slowing.insert(keyspace.clone(), same.copied().unwrap_or((progress, now)));
+        }
+        reshards.extend((!is_paused).then_some((keyspace, ReshardPhase::Copying)));
+    }
     Ok(Arc::new(Catalog {
         reshards,
-        write_delays_ms: delays.filter(|(_, delay_ms)| *delay_ms > 0).collect(),
+        slowing,
         first_groups: known.iter().map(|keyspace| (keyspace.name.clone(), keyspace.group)).collect(),
         contracts: known.into_iter().map(|keyspace| (keyspace.name, keyspace.contract)).collect(),
         cluster_version: node.cluster_version(),

@@ -1,6 +1,10 @@
 //! The state that a node publishes after its rounds. Reading it needs no request, and it has no data of clients.
 
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use node::NodeStatus;
 use tokio::sync::watch;
@@ -10,9 +14,12 @@ use super::{
     clock::AgreedClock,
     degradation::Degradation,
     leadership::Leadership,
-    rounds::{Contracts, Facts, Leaderless},
+    rounds::{Contracts, Facts, Leaderless, RESHARD_OPENS_WITHIN, ReshardPhase},
 };
 use crate::{liveness::Liveness, replica::ReplicaView, timeline::Timeline};
+
+/// Time after a reshard's last new report for which its delay of writes lasts: two reports may be late or lost.
+const WRITE_DELAY_LASTS: Duration = Duration::from_secs(6);
 
 /// The contracts, leaders and records that a running node knows. Clones share them.
 #[derive(Clone, Debug)]
@@ -54,20 +61,31 @@ impl NodeView {
         self.contracts.borrow().first_groups.get(keyspace).copied()
     }
 
-    /// Whether new shards are being filled for a keyspace.
-    pub fn has_successor(&self, keyspace: &str) -> bool {
-        self.contracts.borrow().reshards.get(keyspace).is_some_and(Option::is_none)
+    fn reshard_phase(&self, keyspace: &str) -> Option<ReshardPhase> {
+        let phase = self.contracts.borrow().reshards.get(keyspace).copied();
+        phase
+            .filter(|phase| !matches!(phase, ReshardPhase::Ended(at) if at.elapsed() >= RESHARD_OPENS_WITHIN))
     }
 
-    /// Whether a keyspace has a successor, or had one a moment ago.
+    /// Whether a keyspace has a successor that needs its pause.
+    pub fn is_pausing(&self, keyspace: &str) -> bool {
+        self.reshard_phase(keyspace) == Some(ReshardPhase::Pausing)
+    }
+
+    /// Whether a keyspace is pausing, or had a successor a moment ago.
+    pub fn is_probably_paused(&self, keyspace: &str) -> bool {
+        self.reshard_phase(keyspace).is_some_and(|phase| phase != ReshardPhase::Copying)
+    }
+
+    /// Whether a keyspace has a successor, or had one a moment ago. This node may learn late that the pause has begun.
     pub fn may_be_paused(&self, keyspace: &str) -> bool {
-        let reshard = self.contracts.borrow().reshards.get(keyspace).copied();
-        reshard.is_some_and(|ended| ended.is_none_or(|at| at.elapsed() < super::rounds::RESHARD_OPENS_WITHIN))
+        self.reshard_phase(keyspace).is_some()
     }
 
     /// The part of each period in which a reshard lets a keyspace's writes wait, in milliseconds.
     pub fn write_delay_ms(&self, keyspace: &str) -> Option<u64> {
-        self.contracts.borrow().write_delays_ms.get(keyspace).copied()
+        let (report, arrived) = *self.contracts.borrow().slowing.get(keyspace)?;
+        (arrived.elapsed() < WRITE_DELAY_LASTS).then_some(report.write_delay_ms)
     }
 
     /// Waits until the contracts may have changed. Returns false once the node has stopped.

@@ -59,6 +59,8 @@ families! {
         reshards_lose_nothing | frozen_shards_are_closed,
         /// No comparison of a live reshard finds a difference, and no switch precedes the last passes.
         reshard_copies_match,
+        /// A lease that nobody renews outlasts a reshard's pause of more than its time to live.
+        pause_costs_leases_nothing,
         /// A restored keyspace has exactly the backup's keys. Its clients lose only the writes since the backup began, and
         /// their tokens keep rising (`clients/shared/restore.rs`).
         restores_return_to_the_backup,

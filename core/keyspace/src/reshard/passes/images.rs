@@ -119,6 +119,11 @@ impl RowRole {
     }
 }
 
+/// Whether a later pass needs to know that a row has changed.
+pub fn is_noted(key: &[u8]) -> bool {
+    RowRole::of(key).0 != RowRole::Stays
+}
+
 /// The lease in the key of its record.
 pub(super) fn lease_in(suffix: &[u8]) -> Option<LeaseId> {
     Some(LeaseId(u64::from_be_bytes(suffix.try_into().ok()?)))

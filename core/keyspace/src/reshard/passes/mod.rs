@@ -19,7 +19,7 @@ mod sender;
 mod step;
 mod walk;
 
-pub use images::SourceView;
+pub use images::{SourceView, is_noted};
 pub(crate) use receiver::run;
 pub use receiver::{StepVerdict, is_receiving};
 pub use sender::{PassError, PassKind, Sender, SenderProgress, SenderSetup};

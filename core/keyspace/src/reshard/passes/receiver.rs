@@ -198,7 +198,7 @@ impl Receiver<'_> {
         if row.stage == SourceStage::Differs {
             return Ok(StepVerdict::Differs);
         } else if row.sender == sender && number < row.batches && !has_bug!(LatePassOverwrites) {
-            return Ok(StepVerdict::Applied);
+            return self.verdict_on_leases();
         } else if row.sender != sender
             || !(is_next || number < row.batches)
             || ![0, sources].contains(&self.passes.sources)
@@ -216,13 +216,13 @@ impl Receiver<'_> {
         self.apply_changes(&mut row, changes, clock_ms)?;
         self.save(Some(source), &row)?;
         self.save(None, &{ self.passes })?;
-        Ok(if row.stage == SourceStage::Differs {
-            StepVerdict::Differs
-        } else if lease::count(self.records.rows, self.records.group)? > LEASES_MAX {
-            StepVerdict::TooManyLeases
-        } else {
-            StepVerdict::Applied
-        })
+        if row.stage == SourceStage::Differs { Ok(StepVerdict::Differs) } else { self.verdict_on_leases() }
+    }
+
+    /// The verdict on an applied batch.
+    fn verdict_on_leases(&self) -> Result<StepVerdict, StoreError> {
+        let is_full = lease::count(self.records.rows, self.records.group)? > LEASES_MAX;
+        Ok(if is_full { StepVerdict::TooManyLeases } else { StepVerdict::Applied })
     }
 
     /// Whether every old shard has a row that passes a test.

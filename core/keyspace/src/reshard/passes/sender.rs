@@ -79,6 +79,8 @@ pub struct SenderProgress {
     pub rows: u64,
     /// An estimate of all its rows.
     pub rows_planned: u64,
+    /// The size of its changes so far.
+    pub bytes: u64,
     /// Whether the new shards have confirmed all of it.
     pub is_done: bool,
     /// Whether the scan of a whole view has matched.
@@ -93,6 +95,8 @@ struct Outbox {
     confirmed: u64,
     filling: Vec<PassChange>,
     filling_bytes: usize,
+    /// The size of all changes of the sender's current work.
+    work_bytes: u64,
     batch_changes: usize,
     /// The digest that the shard has after all these changes.
     digest: u128,
@@ -109,6 +113,7 @@ impl Outbox {
             self.flush();
         }
         self.filling_bytes += bytes;
+        self.work_bytes += bytes as u64;
         self.filling.push(change);
     }
 
@@ -158,6 +163,7 @@ impl Sender {
                 passes: 1,
                 rows: 0,
                 rows_planned: 0,
+                bytes: 0,
                 is_done: false,
                 is_compared: false,
             },
@@ -167,11 +173,13 @@ impl Sender {
     /// The state of the current work.
     pub fn progress(&self) -> SenderProgress {
         let is_sent = self.outboxes.iter().all(|outbox| outbox.complete.is_empty());
-        SenderProgress { is_done: self.progress.is_done && is_sent, ..self.progress }
+        let bytes = self.outboxes.iter().map(|outbox| outbox.work_bytes).sum();
+        SenderProgress { bytes, is_done: self.progress.is_done && is_sent, ..self.progress }
     }
 
     fn begin(&mut self, kind: PassKind) {
         assert!(self.progress().is_done, "a sender has one piece of work at a time");
+        self.outboxes.iter_mut().for_each(|outbox| outbox.work_bytes = 0);
         self.progress = SenderProgress { kind, rows: 0, rows_planned: 0, is_done: false, ..self.progress };
     }
 

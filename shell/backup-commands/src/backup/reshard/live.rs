@@ -13,7 +13,7 @@ use super::{
     NodeSurvey,
     census::beyond_quota,
     command::{ReshardJob, Resharded},
-    rounds::{Pace, PassFailure, Rounds},
+    rounds::{PassFailure, Rounds},
     unmovable,
 };
 use crate::{args::Unmovable, backup::changes::Changes};
@@ -22,8 +22,8 @@ use crate::{args::Unmovable, backup::changes::Changes};
 const ATTEMPTS_MAX: u32 = 3;
 /// Duration of a pass from which the next pass is short enough for the pause.
 const SHORT_PASS: Duration = Duration::from_millis(300);
-/// Number of rows below which a pass takes only its round trips, so that no further pass is shorter.
-const FEW_ROWS: u64 = 1_000;
+/// Rows and bytes below which a pass takes only its round trips, so that no further pass is shorter.
+const SMALL_PASS: (u64, u64) = (1_000, 256 * 1024);
 /// Share of a pass's duration, in percent, below which the next pass counts as shorter.
 const SHORTER_PERCENT: u32 = 75;
 /// Time of the pause beside the last pass: the freeze, the close and the switch, on a local network.
@@ -34,9 +34,13 @@ const WAITING_PASS_EVERY: Duration = Duration::from_millis(500);
 /// Runs the reshard. `None` if the passes keep failing, and the keyspace serves its old shards.
 pub async fn run(job: ReshardJob<'_>, changes: &mut Changes) -> Result<Option<Resharded>, Failure> {
     let (name, client, mut resurveyed) = (job.wanted.name, job.target.client(), None);
+    let mut cause = format!("the passes have failed {ATTEMPTS_MAX} times");
     for attempt in 1..=ATTEMPTS_MAX {
         let progress = Progress::counting("reshard", "rows", Some(0), job.json);
-        let Some(senders) = resurveyed.as_ref().unwrap_or(job.survey).senders(job.old.shards) else { break };
+        let Some(senders) = resurveyed.as_ref().unwrap_or(job.survey).senders(job.old.shards) else {
+            cause = "this command reaches no replica of some shard".to_owned();
+            break;
+        };
         let number = job.target.begin_live(name, &job.settings()).await?;
         let result =
             LiveReshard { job, rounds: Rounds::new(job, number, senders, &progress), changes }.run().await;
@@ -49,19 +53,16 @@ pub async fn run(job: ReshardJob<'_>, changes: &mut Changes) -> Result<Option<Re
             }
             Err(PassFailure::Lost(failure)) => {
                 let next = if attempt < ATTEMPTS_MAX { "; the copy begins again" } else { "" };
-                changes.announce(&format!("{}{next}", failure.message));
+                changes.add([format!("{}{next}", failure.message)]);
             }
         }
         resurveyed = NodeSurvey::of(client, name).await?;
     }
     if job.pause_max.is_some_and(|most| most < job.survey.copy_time(job.survey.size().1, job.new)) {
-        return Err(job.beyond_pause_max(
-            "has to cover the whole copy, since no node can send a shard, and would last",
-        ));
+        let does = format!("has to cover the whole copy, since {cause}, and would last");
+        return Err(job.beyond_pause_max(&does));
     }
-    changes.add([format!(
-        "keyspace {name} pauses for the whole copy, since this command cannot keep in touch with a replica of each shard"
-    )]);
+    changes.add([format!("keyspace {name} pauses for the whole copy, since {cause}")]);
     Ok(None)
 }
 
@@ -109,6 +110,7 @@ impl LiveReshard<'_> {
             self.changes
                 .add([format!("keyspace {name} changes too fast for a short pause; expect {seconds:.1} s")]);
         }
+        self.rounds.announce_pause();
         let (paused, rounds, changes) = (Instant::now(), &mut self.rounds, &*self.changes);
         let reports = job
             .pausing(async {
@@ -129,33 +131,23 @@ impl LiveReshard<'_> {
         let short = job.pause_max.map_or(SHORT_PASS, |most| SHORT_PASS.min(most / 2));
         loop {
             let begun = Instant::now();
-            let rows: u64 = self.rounds.run(PassWork::Pass).await?.iter().map(|report| report.rows).sum();
+            let reports = self.rounds.run(PassWork::Pass).await?;
+            let (rows, bytes) = reports.iter().fold((0, 0), |sum, it| (sum.0 + it.rows, sum.1 + it.bytes));
             let took = begun.elapsed();
             self.rounds.expect_pause(took + PHASES);
-            if took <= short || rows < FEW_ROWS {
+            if took <= short || rows < SMALL_PASS.0 && bytes < SMALL_PASS.1 {
                 return Ok(true);
             }
             if took < last / 100 * SHORTER_PERCENT {
                 last = took;
                 continue;
             }
-            let Some(pace) = self.rounds.pace().faster() else {
+            if !self.rounds.hurry().await {
                 let is_allowed = job.pause_max.is_none_or(|most| took + PHASES <= most);
                 return if is_allowed { Ok(false) } else { Err(job.beyond_pause_max("would last").into()) };
-            };
-            self.announce(pace);
-            self.rounds.set_pace(pace).await;
+            }
             last = Duration::MAX;
         }
-    }
-
-    fn announce(&self, pace: Pace) {
-        let remedy = match pace.write_delay_ms() {
-            0 => "the nodes now copy at full speed".to_owned(),
-            delay_ms => format!("its writes now wait up to {delay_ms} ms"),
-        };
-        let text = format!("the passes of keyspace {} do not get shorter, so {remedy}", self.job.wanted.name);
-        self.rounds.progress().suspend(|| self.changes.announce(&text));
     }
 
     /// Waits for the standby side and for Kafka's open transactions, while the passes continue.

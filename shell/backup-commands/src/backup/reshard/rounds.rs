@@ -1,13 +1,13 @@
 //! One piece of work on all old shards of a live reshard, each at the node that sends it.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     time::{Duration, Instant},
 };
 
 use cli_support::{
     client::{CallError, is_temporary},
-    failure::Failure,
+    failure::{Failure, note},
     progress::Progress,
 };
 use futures_util::future::try_join_all;
@@ -15,7 +15,7 @@ use quorate::{
     api::reshard::{FrozenShard, PassReport, PassRequest, PassWork, ReshardProgress},
     wire::{AttemptError, Endpoint},
 };
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::{sync::Mutex, time::sleep};
 
 use super::{command::ReshardJob, unmovable};
 use crate::{args::Unmovable, backup::PATIENCE};
@@ -43,7 +43,7 @@ impl From<Failure> for PassFailure {
 
 /// The share of the cluster that the passes take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pace {
+enum Pace {
     /// One batch is in flight, so that clients keep their latency.
     Gentle,
     /// All shards send to all shards at once, and the keyspace's writes wait for this part of each 100 ms.
@@ -55,13 +55,22 @@ impl Pace {
     const DELAY_STEP_MS: u64 = 40;
 
     /// The next pace; `None` after the highest.
-    pub fn faster(self) -> Option<Pace> {
+    fn faster(self) -> Option<Pace> {
         let write_delay_ms =
             if self == Pace::Gentle { 0 } else { self.write_delay_ms() + Pace::DELAY_STEP_MS };
         (write_delay_ms <= 2 * Pace::DELAY_STEP_MS).then_some(Pace::Urgent { write_delay_ms })
     }
 
-    pub fn write_delay_ms(self) -> u64 {
+    /// The memory of a sender's notes, in percent of its limit, from which this pace is too slow for the current pass.
+    fn notes_percent_max(self) -> u64 {
+        match self {
+            Pace::Gentle => 25,
+            Pace::Urgent { write_delay_ms: 0 } => 50,
+            Pace::Urgent { .. } => 70,
+        }
+    }
+
+    fn write_delay_ms(self) -> u64 {
         if let Pace::Urgent { write_delay_ms } = self { write_delay_ms } else { 0 }
     }
 }
@@ -79,7 +88,7 @@ pub struct Rounds<'a> {
     senders: Vec<ShardSender>,
     /// The index of each old shard after the freeze; empty before it.
     frozen: Vec<u64>,
-    pace: Pace,
+    pace: Cell<Pace>,
     progress: &'a Progress,
     state: RefCell<ReshardProgress>,
     /// The visited and the planned rows of each old shard in the current round.
@@ -94,26 +103,46 @@ impl<'a> Rounds<'a> {
         progress: &'a Progress,
     ) -> Rounds<'a> {
         let (state, rows) = Default::default();
-        Rounds { job, number, senders, frozen: Vec::new(), pace: Pace::Gentle, progress, state, rows }
+        Rounds {
+            job,
+            number,
+            senders,
+            frozen: Vec::new(),
+            pace: Cell::new(Pace::Gentle),
+            progress,
+            state,
+            rows,
+        }
     }
 
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    pub fn pace(&self) -> Pace {
-        self.pace
-    }
-
-    pub fn progress(&self) -> &Progress {
-        self.progress
-    }
-
-    /// Changes the pace. The nodes learn of a delay at once.
-    pub async fn set_pace(&mut self, pace: Pace) {
-        (self.pace, self.state.get_mut().write_delay_ms) = (pace, pace.write_delay_ms());
+    /// Raises the pace, and explains that. The nodes learn of a delay at once. Returns false at the highest pace.
+    pub async fn hurry(&self) -> bool {
+        let (Some(pace), name) = (self.pace.get().faster(), self.job.wanted.name) else { return false };
+        self.pace.set(pace);
+        self.state.borrow_mut().write_delay_ms = pace.write_delay_ms();
+        let remedy = match pace.write_delay_ms() {
+            0 => "the nodes now copy at full speed".to_owned(),
+            delay_ms => format!("its writes now wait up to {delay_ms} ms"),
+        };
+        self.announce(&format!("keyspace {name} changes too fast for the passes, so {remedy}"));
         self.show();
-        self.job.target.renew(self.job.wanted.name, self.number).await;
+        self.job.target.renew(name, self.number).await;
+        true
+    }
+
+    fn announce(&self, text: &str) {
+        if !self.job.json {
+            self.progress.suspend(|| note(text, None));
+        }
+    }
+
+    pub fn announce_pause(&self) {
+        let (name, state) = (self.job.wanted.name, survey::reshards::describe(&self.state.borrow()));
+        self.announce(&format!("pausing keyspace {name} after {state}"));
     }
 
     pub fn expect_pause(&mut self, pause: Duration) {
@@ -127,7 +156,7 @@ impl<'a> Rounds<'a> {
     /// No client is served from now on, so the rounds take all resources.
     pub fn follow_freeze(&mut self, shards: &[FrozenShard]) {
         self.frozen = shards.iter().map(|shard| shard.index).collect();
-        self.pace = Pace::Urgent { write_delay_ms: 0 };
+        self.pace.set(Pace::Urgent { write_delay_ms: 0 });
     }
 
     /// Does a piece of work on all old shards, and returns their last reports.
@@ -137,7 +166,7 @@ impl<'a> Rounds<'a> {
         state.comparing = work == PassWork::Comparison;
         *self.rows.get_mut() = vec![(0, 0); self.senders.len()];
         // The shards take turns, so all first passes end at about the same time.
-        let turns = Semaphore::new(if self.pace == Pace::Gentle { 1 } else { self.senders.len() });
+        let turns = Mutex::new(());
         try_join_all((0..self.senders.len()).map(|shard| self.complete(shard, work, &turns))).await
     }
 
@@ -145,19 +174,19 @@ impl<'a> Rounds<'a> {
         &self,
         shard: usize,
         work: PassWork,
-        turns: &Semaphore,
+        turns: &Mutex<()>,
     ) -> Result<PassReport, PassFailure> {
         let (ShardSender { node, endpoint }, wanted) = (&self.senders[shard], self.job.wanted);
         let mut request = PassRequest::default();
         (request.shard, request.node, request.work) = (shard as u32, Some(*node), work);
-        (request.frozen_index, request.urgent) =
-            (self.frozen.get(shard).copied().unwrap_or(0), self.pace != Pace::Gentle);
+        request.frozen_index = self.frozen.get(shard).copied().unwrap_or(0);
         [request.drop_idempotency_keys, request.drop_leases, request.drop_streams] =
             [Unmovable::IdempotencyKeys, Unmovable::Leases, Unmovable::Streams]
                 .map(|kind| wanted.drop.contains(&kind));
         let (keyspace, mut failing_since) = (self.job.target.client().keyspace(wanted.name), None);
         loop {
-            let turn = turns.acquire().await;
+            request.urgent = self.pace.get() != Pace::Gentle;
+            let turn = if request.urgent { None } else { Some(turns.lock().await) };
             let result =
                 keyspace.continue_pass(self.number, &request).response_of(endpoint, REQUEST_WAIT).await;
             drop(turn);
@@ -169,6 +198,9 @@ impl<'a> Rounds<'a> {
                     self.show();
                     if report.done && report.work == work {
                         return Ok(report);
+                    }
+                    if report.notes_percent > self.pace.get().notes_percent_max() {
+                        self.hurry().await;
                     }
                     failing_since = None;
                 }

@@ -52,7 +52,7 @@ pub(super) async fn run(mut client: Customer) -> Option<()> {
                 None => reshard::cancel_any(&client).await,
             }
         } else if is_due(Feature::Reshard, reshard_us) {
-            reshard::run_once(&client).await;
+            reshard::run(&client).await;
             reshard::cancel_any(&client).await;
             reshard_us = client.now_us() + client.below(5 * SECOND);
         }

@@ -1,13 +1,13 @@
 //! The command that reshards. It may be killed in each phase, and may be cancelled at any time.
 
-use keyspace::Query;
+use keyspace::{LeaseAnswer, LeaseQuery, Query, QueryAnswer};
 use node::{
     CatalogAnswer, CatalogOp, Op, Reply, ReplyBody, Request,
     catalog::{ReshardOp, SuccessorContract},
     senders::PassGoal,
 };
 use scenario::swarm::Feature;
-use types::{ClusterVersion, Problem, Sharding, contract::KeyHash, shard::split_successor};
+use types::{ClusterVersion, LeaseId, Problem, Sharding, contract::KeyHash, shard::split_successor};
 
 use super::{
     Customer, KEYSPACE,
@@ -82,6 +82,40 @@ async fn copy_live(client: &Customer, number: u64) -> Option<Passes<'_>> {
     Some(passes)
 }
 
+/// A lease that nobody renews.
+struct IdleLease {
+    id: LeaseId,
+    /// The time from its request to the end of the freeze.
+    used_us: u64,
+}
+
+impl IdleLease {
+    const TTL_MS: u64 = 1_500;
+
+    /// Checks the lease after a switch or a cancellation that began at `resumed_us`.
+    async fn check(self, client: &Customer, resumed_us: u64) -> Option<()> {
+        let show = request(Op::Query(Query::Lease(LeaseQuery::Show { id: self.id })));
+        let body = client.insist(&show).await.ok()?.body;
+        // A tenth covers the drift of the clocks.
+        let has_time = self.used_us + (client.now_us() - resumed_us) < IdleLease::TTL_MS * MS / 10 * 9;
+        let exists =
+            matches!(body, ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease: Some(_), .. })));
+        let message = format!("lease {} had time left at the freeze, and now gets {body:?}", self.id);
+        client.require(match exists || !has_time || client.is_cut() {
+            true => Ok(()),
+            false => Err(Violation::safety("pause_costs_leases_nothing", message)),
+        });
+        Some(())
+    }
+}
+
+/// Runs the command, and often again after a failure. The new run replaces the hidden shards of the earlier run.
+pub(super) async fn run(client: &Customer) {
+    while run_once(client).await.is_none() && client.in_chaos() && !client.is_cut() && client.chance(800) {
+        client.back_off().await;
+    }
+}
+
 /// Runs the command once. It stops at a failure, and leaves the rest to the next run.
 pub(super) async fn run_once(client: &Customer) -> Option<()> {
     let to =
@@ -95,10 +129,16 @@ pub(super) async fn run_once(client: &Customer) -> Option<()> {
     let (successor, number) = begin(client, contract).await?;
     client.shop.reshard.replace(Some(client.enter(Feature::Reshard)));
     let passes = if is_live { Some(copy_live(client, number).await?) } else { None };
+    let asked_us = client.now_us();
+    let lease = if is_live && client.chance(250) { client.grant(IdleLease::TTL_MS).await } else { None };
     let CatalogAnswer::Frozen(shards) = answer(client.insist(&phase(ReshardOp::Freeze { number })).await)?
     else {
         return None;
     };
+    let lease = lease.map(|(id, _)| IdleLease { id, used_us: client.now_us() - asked_us });
+    if lease.is_some() {
+        client.pause(IdleLease::TTL_MS * MS).await;
+    }
     let closed = |holds: bool, message: String| {
         client.require(if holds || client.is_cut() {
             Ok(())
@@ -134,6 +174,13 @@ pub(super) async fn run_once(client: &Customer) -> Option<()> {
         }
     }
     let _ending = client.shop.reshard.take();
+    if let Some(lease) = lease {
+        let resumed_us = client.now_us();
+        let is_switch = client.chance(800);
+        answer(client.insist(if is_switch { &switch } else { &cancel }).await)?;
+        client.shop.switches.update(|count| count + u64::from(is_switch));
+        return lease.check(client, resumed_us).await;
+    }
     if client.chance(600) {
         return answer(client.insist(&switch).await).map(|_| client.shop.switches.update(|count| count + 1));
     }
