@@ -2,7 +2,6 @@
 
 import argparse
 import contextlib
-import signal
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
@@ -36,12 +35,11 @@ def waiting(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         ThreadPoolExecutor(WAITING_MIB_MAX) as pool,
     ):
         cluster = site.cluster
-        with paused(site, 3) as command:
-            command.send_signal(signal.SIGSTOP)
+        with paused(site, 3) as reshard:
             patient = pool.submit(put, site, "patient", WAIT_S)
             expect_late_refusal(site)
-            command.send_signal(signal.SIGCONT)
-            equal((patient.result(), command.wait(WAIT_S)), ((), 0))
+            reshard.finish()
+            equal(patient.result(), ())
 
         kill_in_pause(site, 2)
         counted = [pool.submit(send, site, "INCR count") for _ in range(3)]

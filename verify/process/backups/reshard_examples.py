@@ -19,7 +19,7 @@ from consumers import shop_of
 from harness.cluster import wait_until
 from parts import WAIT_S, equal
 from pipeline import Worker
-from resharding import RESHARD_VERSION, kill_in_pause, shards_of
+from resharding import RESHARD_VERSION, held, kill_in_pause, shards_of
 
 sys.path += [str(ROOT), str(ROOT / "examples/payments")]
 # Each example has a module `load`.
@@ -117,10 +117,9 @@ def examples(options: argparse.Namespace, folder: str, dice: Random) -> str:
                 cli.run("keyspace reshard default --shards 12")
                 cluster.wait_ready()
                 wait_progress(running)
-                with cli.started("keyspace reshard default --shards 4") as command:
-                    assert command.stderr and any("pausing" in line for line in command.stderr)
+                with held(site, "freeze", "--shards 4") as reshard:
                     cluster.kill(victim := dice.randrange(cluster.nodes))
-                    assert command.wait(4 * WAIT_S) == 0, command.stderr.read()
+                    reshard.finish()
                 cluster.start(victim).wait_ready()
                 wait_progress(running)
             finally:

@@ -5,6 +5,7 @@ import contextlib
 import subprocess
 import time
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -14,10 +15,12 @@ from backup_cluster import RECIPIENT, BackupSite, relay_to
 from harness.api_clients import key_path
 from harness.cluster import wait_until
 from harness.ports import REDIS
+from harness.request_gate import RequestGate
 from parts import WAIT_S, equal
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 
-RESHARD_VERSION = 10
+# The first cluster version whose reshards copy while the keyspace serves.
+RESHARD_VERSION = 12
 DROP = "--drop idempotency-keys"
 # So many keys reach each of a few shards.
 NAMES = [f"key-{number}" for number in range(32)]
@@ -41,15 +44,43 @@ def is_paused(site: BackupSite) -> bool:
     return b"is paused" in response.body
 
 
+@dataclass
+class HeldReshard:
+    """A command whose request for a phase waits at a gate. Its passes and its renewals continue."""
+
+    command: subprocess.Popen[str]
+    gate: RequestGate
+
+    def advance(self, phase: str) -> None:
+        self.gate.hold(f"/reshard/{phase}")
+        self.gate.wait_held()
+
+    def finish(self, code: int = 0) -> tuple[str, str]:
+        """Lets the command run to its end, and returns standard output and standard error."""
+        self.gate.open()
+        output, errors = self.command.communicate(timeout=4 * WAIT_S)
+        assert self.command.returncode == code, f"exit {self.command.returncode}, not {code}\n{output}\n{errors}"
+        return output, errors
+
+
 @contextlib.contextmanager
-def paused(site: BackupSite, shards: int) -> Iterator[subprocess.Popen[str]]:
-    """Runs a slow reshard of `default` until its pause. The end of the block kills the command."""
-    link = relay_to(site.cluster.http_address(site.node))
-    link.delay_s = 0.3
-    cli = site.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
-    with cli.started(f"keyspace reshard default --shards {shards}") as command:
+def held(site: BackupSite, phase: str, flags: str, node: int | None = None) -> Iterator[HeldReshard]:
+    """Runs a reshard of `default` until it requests `prepare`, `freeze` or `switch`. The end of the block kills it."""
+    gate = RequestGate(site.cluster.http_address(site.node if node is None else node), f"/reshard/{phase}")
+    with site.cli.using(QUORATE_ENDPOINTS=gate.endpoint).started(f"keyspace reshard default {flags}") as command:
+        try:
+            gate.wait_held()
+        except AssertionError as error:
+            command.kill()
+            raise AssertionError(f"{error}: {command.communicate()}") from None
+        yield HeldReshard(command, gate)
+
+
+@contextlib.contextmanager
+def paused(site: BackupSite, shards: int) -> Iterator[HeldReshard]:
+    with held(site, "switch", f"--shards {shards}") as reshard:
         wait_until("the keyspace is paused", lambda: is_paused(site), WAIT_S)
-        yield command
+        yield reshard
 
 
 def kill_in_pause(site: BackupSite, shards: int) -> None:

@@ -33,7 +33,7 @@ from parts import WAIT_S, equal
 from paused_requests import waiting
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 from reshard_examples import examples
-from resharding import NAMES, RESHARD_VERSION, is_paused, kill_in_pause, paused, revisions, shards_of
+from resharding import NAMES, RESHARD_VERSION, held, is_paused, kill_in_pause, paused, revisions, shards_of
 from running_clients import lagging_consumer, missing_topic, recreated_keyspace
 
 PATH = "/v1/keyspaces/default"
@@ -155,10 +155,9 @@ def kafka(options: argparse.Namespace, folder: str, _dice: Random) -> str:
                 equal(consumer.poll(0.1), None)
                 return bool(joins)
 
+            wait_until("the consumer joins", has_joined, WAIT_S)
             for shards in 1, 5, 2:
-                joins.clear()
                 site.cli.run(f"{RESHARD} --shards {shards}")
-                wait_until("the consumer joins", has_joined, WAIT_S)
                 till.begin_transaction()
                 for partition in range(PARTITIONS):
                     for producer in plain, till:
@@ -192,13 +191,17 @@ def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert "is unfinished" in said(f"{RESHARD} --shards {before}", 1)
         equal([cli.json(f"{RESHARD} --cancel")["cancelled"] for _ in range(2)], [True, False])
         equal(site.keys(), {"kept": b"x"})
-        with paused(site, 3) as command:
-            command.send_signal(signal.SIGINT)
-            assert command.wait(WAIT_S) != 0
+        with paused(site, 3) as reshard:
+            reshard.command.send_signal(signal.SIGINT)
+            assert reshard.command.wait(WAIT_S) != 0
         equal((site.keys(), shards_of(site)), ({"kept": b"x"}, before))
-        cli.using(TMPDIR=f"{folder}/absent").fails(f"{RESHARD} --shards 3", "TMPDIR")
+        with held(site, "switch", "--shards 3 --pause-max 5s") as reshard:
+            assert is_paused(site)
+            equal(reshard.command.wait(WAIT_S), 1)
+            said_last = reshard.finish(1)[1]
+            assert "has lasted longer than --pause-max" in said_last and "serves its old shards" in said_last, said_last
         equal((site.keys(), shards_of(site)), ({"kept": b"x"}, before))
-    return "a pause survives a restart, and ends by --cancel, by Ctrl-C and by a failure"
+    return "a pause survives a restart, and ends by --cancel, by Ctrl-C and by --pause-max"
 
 
 def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
