@@ -567,6 +567,12 @@ step_reshards() {
     process_in_venv backups/reshards
 }
 
+step live_reshards works 15 "a keyspace grows from 1 to 24 shards while it serves, and its books stay exact" \
+    release python-client kafka-libraries
+step_live_reshards() {
+    process_in_venv backups/live_reshards
+}
+
 source .ci/grown.sh
 
 step churn alone 10 "disk space, memory and latency stay flat while data comes and goes" release kafka-libraries

@@ -4,7 +4,7 @@ import argparse
 import itertools
 import shutil
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from random import Random
 
 from confluent_kafka import KafkaException
@@ -12,7 +12,7 @@ from load import Customer, drained, findings
 
 import harness
 from backup_cluster import BackupSite, repeating
-from harness.cluster import wait_until
+from harness.cluster import Cluster, wait_until
 from harness.ports import KAFKA
 from parts import WAIT_S, equal
 from pipeline import PARTITIONS, Shop, Worker
@@ -28,11 +28,15 @@ GIVE_UP_S = 120
 
 
 def kafka_of(site: BackupSite) -> Kafka:
+    return kafka_at(site.cluster, range(site.cluster.nodes))
+
+
+def kafka_at(cluster: Cluster, nodes: Iterable[int]) -> Kafka:
     settings = {}
-    if root := site.cluster.root:
+    if root := cluster.root:
         settings = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
         settings |= {"sasl.username": root.user, "sasl.password": root.token}
-    return Kafka(",".join(site.cluster.address(node, KAFKA) for node in range(site.cluster.nodes)), settings)
+    return Kafka(",".join(cluster.address(node, KAFKA) for node in nodes), settings)
 
 
 def shop_of(site: BackupSite) -> Shop:
