@@ -183,18 +183,10 @@ def running_other(cluster: Cluster, node: int, hidden: str) -> bool:
     return running is not None and f"default~{running['number']}" != hidden
 
 
-def has_progress(status: Any) -> bool:
-    return any(shown.get("progress", {}).get("expected_pause_ms") for shown in status.get("reshards", []))
-
-
-def shown_reshards(site: BackupSite) -> list[bool]:
-    """Returns for each reshard in each node's status whether it has paused."""
-    return [shown["paused"] for node in site.cli.json("status")["nodes"] for shown in node.get("reshards", [])]
-
-
 def progress(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
-        cli = site.cli = site.cli.using(TMPDIR=f"{folder}/absent")
+        site.cli = site.cli.using(TMPDIR=f"{folder}/absent")
+        cli, cluster = site.cli, site.cluster
         put_keys(site, KEYS)
         keys, plan = site.keys(), cli.json(f"{RESHARD} --shards 3 --dry-run")
         equal(set(PLANNED.split()) - plan.keys(), set())
@@ -207,21 +199,20 @@ def progress(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             assert "into 3 shards" in said and "paused" not in said and "default~" not in said, said
             status = cli.json("status")
             equal((status["health"]["state"], is_paused(site)), ("ok", False))
-            # The command's JSON has each node's status, and a node may lag.
-            wait_until(
-                "all nodes have the progress", lambda: all(map(has_progress, cli.json("status")["nodes"])), WAIT_S
-            )
-            for document in *cli.json("status")["nodes"], site.cluster.admin("GET", "/v1/cluster"):
+            # The command may have shown another node's report.
+            wait_until("node 0 has the progress", lambda: PROGRESS.search(str(cluster.status(0))), WAIT_S)
+            for document in cli.json("status"), cluster.status(0), cluster.admin("GET", "/v1/cluster"):
                 (shown,) = document["reshards"]
                 equal((shown["keyspace"], shown["shards"], shown["paused"]), ("default", 3, False))
                 report = shown["progress"]
                 assert report["pass"] > 1 and report["rows_left"] <= report["rows"], shown
                 assert report["expected_pause_ms"] > 0, shown
             reshard.advance("switch")
-            wait_until("the pause", lambda: shown_reshards(site) == [True] * site.cluster.nodes, WAIT_S)
+            wait_until("the pause", lambda: cli.json("status")["reshards"][0]["paused"], WAIT_S)
+            assert any("pausing keyspace default after pass" in line for line in reshard.command.stderr)
             output = reshard.finish()[0]
         assert re.fullmatch(rf"keyspace default has 3 shards with {KEYS} keys .* pause of [\d.]+ s\n", output), output
-        wait_until("the status has no reshard", lambda: not shown_reshards(site), WAIT_S)
+        wait_until("the status has no reshard", lambda: not cli.json("status").get("reshards"), WAIT_S)
 
         # Standard output has nothing but the result.
         result = json.loads(cli.run(f"{RESHARD} --shards 2 --json")[0])

@@ -88,7 +88,7 @@ def lagging_consumer(options: argparse.Namespace, folder: str, _dice: Random) ->
         broker = kafka_of(site)
         topic, producer = broker.create("orders"), broker.producer()
         with broker.consumer("readers", {"enable.auto.commit": True, "auto.commit.interval.ms": 200}) as consumer:
-            # A member of the group would join again after the reshard, and forget its last commit.
+            # A member of the group may join again after the reshard, and forget its last commit.
             held = [TopicPartition(topic, 0)]
             consumer.assign(held)
             rdkafka.send(producer, topic, [b"read"])
