@@ -158,6 +158,11 @@ pub fn outages(rows: &dyn ReadRows, group: GroupId) -> Result<Vec<Outage>, Store
     OUTAGES.read(rows, group, |[from_ms, to_ms]| Outage { from_ms, to_ms })
 }
 
+impl Outage {
+    /// The last part of a lease's life, which an outage does not shorten: its holder cannot renew it meanwhile.
+    pub const GRACE_MS: u64 = 10_000;
+}
+
 /// The newest recorded ages of a group's revisions, oldest first.
 ///
 /// # Errors

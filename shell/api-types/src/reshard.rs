@@ -28,6 +28,9 @@ pub struct ReshardState {
     /// Whether the cluster's version allows a live reshard, which copies while the keyspace serves.
     #[serde(default)]
     pub live_reshards: bool,
+    /// Whether `idempotency_keys_max` makes a new shard on this node forget keys that programs have chosen.
+    #[serde(default)]
+    pub cuts_idempotency_keys: bool,
 }
 
 /// A reshard that has begun.

@@ -12,7 +12,7 @@
 
 use storage::{ReadRows, StoreError};
 use stream::{Change, JobChange, TxnStep};
-use types::{GroupId, rows::RaftRow};
+use types::{GroupId, limits::AUTOMATIC_KEY_PREFIX, rows::RaftRow};
 
 use super::{
     IdempotencyTable, damaged,
@@ -43,9 +43,31 @@ impl IdempotencyTable<'_> {
     /// group's clock does not reach back so far. A known key stays as it is, unless its data was replaced.
     /// With `merges`, the record of another command under a known key is kept beside it.
     pub(crate) fn restore(&mut self, records: Vec<RestoredOnce>, merges: bool) -> Result<(), StoreError> {
+        self.restore_as(records, merges, |_| KeyKind::Chosen)
+    }
+
+    /// Adds the records of a reshard's pass. They arrive in any order, so automatic keys keep their own queue.
+    pub(crate) fn receive(&mut self, records: Vec<RestoredOnce>) -> Result<(), StoreError> {
+        let kind_of = |key: &[u8]| {
+            if key.starts_with(AUTOMATIC_KEY_PREFIX.as_bytes()) {
+                KeyKind::Automatic
+            } else {
+                KeyKind::Chosen
+            }
+        };
+        self.restore_as(records, true, kind_of)
+    }
+
+    fn restore_as(
+        &mut self,
+        records: Vec<RestoredOnce>,
+        merges: bool,
+        kind_of: fn(&[u8]) -> KeyKind,
+    ) -> Result<(), StoreError> {
         let (before, replaced_at) = (self.summary()?, replaced_at(self.rows, self.group)?);
         let mut summary = before;
         for RestoredOnce { mut key, fingerprint, outcome, age_ms } in records {
+            let kind = kind_of(&key);
             let (fingerprint, mut known) =
                 (fingerprint.to_le_bytes(), outcomes::find(self.rows, self.group, &key)?);
             if merges
@@ -63,7 +85,7 @@ impl IdempotencyTable<'_> {
                 self.remove_outcome(&key, known.revision)?;
             }
             self.insert_outcome(&key, fingerprint, &outcome);
-            self.enqueue(&mut summary, KeyKind::Chosen, &key, before.now_ms.saturating_sub(age_ms));
+            self.enqueue(&mut summary, kind, &key, before.now_ms.saturating_sub(age_ms));
         }
         if summary == before { Ok(()) } else { self.save(&summary) }
     }

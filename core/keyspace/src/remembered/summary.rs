@@ -11,7 +11,7 @@ use super::{Retention, damaged};
 pub(super) enum KeyKind {
     /// Keys that a client library made.
     Automatic,
-    /// Keys that a program chose, restored keys, and all keys from below cluster version 9.
+    /// Keys that a program chose, keys from a backup, and all keys from below cluster version 9.
     Chosen,
 }
 
@@ -85,6 +85,11 @@ impl Summary {
     /// Number of remembered keys.
     pub fn keys(&self) -> u64 {
         self.chosen.keys + self.queue(KeyKind::Automatic).keys
+    }
+
+    /// Whether a limit of `keys_max` has forgotten chosen keys before their time, or is about to.
+    pub fn cuts_chosen_keys(&self, keys_max: u64) -> bool {
+        self.chosen.is_cut || self.chosen.keys > keys_max
     }
 
     /// Whether a key can be forgotten, and is `slack_ms` older than that needs.

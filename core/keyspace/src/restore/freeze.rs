@@ -8,7 +8,7 @@ use storage::{GroupState, ReadRows, StoreError, WriteRows};
 use types::{GroupId, rows::RaftRow};
 
 use super::{Restore, codec, is_running};
-use crate::{Command, LeaseRecord, Outcome, commit::CommitState, lease::Records, streams};
+use crate::{Command, LeaseRecord, Outcome, clock::Outage, commit::CommitState, lease::Records, streams};
 
 /// A change of the row. Each has the outcome `Restored` once it is complete, and otherwise a `Conflict`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,8 @@ impl FreezeRow {
     }
 
     /// The time before which a lease does not end, since nobody could renew it in the pause; 0 without a pause. After the
-    /// pause, a lease has the time that it had at the freeze, or else its whole time to live.
+    /// pause, a lease has the time that it had at the freeze, or else its whole time to live. It also has the grace that an
+    /// outage of its old shard may have given it.
     pub fn least_end_ms(&self, lease: &LeaseRecord, clock_ms: u64) -> u64 {
         if has_bug!(PauseCostsLeases) && self.frozen_ms.is_some() {
             return 0;
@@ -71,8 +72,9 @@ impl FreezeRow {
             self.thawed_ms.or(self.frozen_ms.map(|_| clock_ms)).filter(|_| lease.until_ms.is_none());
         let left_ms =
             lease.ends_ms.zip(self.frozen_ms).map(|(ends_ms, frozen_ms)| ends_ms.saturating_sub(frozen_ms));
-        thawed_ms
-            .map_or(0, |thawed_ms| thawed_ms.saturating_add(left_ms.unwrap_or(u64::MAX).min(lease.ttl_ms)))
+        thawed_ms.map_or(0, |thawed_ms| {
+            thawed_ms.saturating_add(left_ms.unwrap_or(u64::MAX).max(Outage::GRACE_MS).min(lease.ttl_ms))
+        })
     }
 }
 

@@ -125,6 +125,8 @@ pub struct RunningReshard {
 /// A keyspace's running reshard, and the data that a reshard must copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReshardFacts {
+    /// Whether a new shard on this node has more chosen idempotency keys than the configuration lets it keep.
+    pub cuts_idempotency_keys: bool,
     /// The successor, and whether it gets a backup.
     pub successor: Option<(KeyspaceInfo, bool)>,
     /// This node's replicas, by their shards.

@@ -187,10 +187,18 @@ fn facts_of(
         let stream_bytes = store.segment_bytes(group).unwrap_or(0);
         (shard, ShardSize { revision, keys, bytes: bytes + stream_bytes, stream_bytes, idempotency_keys })
     });
+    let idempotency_keys_max = limits.caps_idempotency_keys.then_some(limits.idempotency_keys_max);
+    let mut new_groups = local.directory.successor_of(name).into_iter().flat_map(|own| own.groups());
+    let cuts_keys = |group| {
+        idempotency_keys_max
+            .zip(Summary::of(store, group).ok())
+            .is_some_and(|(most, it)| it.cuts_chosen_keys(most))
+    };
     ReshardFacts {
+        cuts_idempotency_keys: new_groups.any(cuts_keys),
         successor: successor.map(|(info, record)| (info, gets_backup(&record))),
         shards: shards.collect(),
-        idempotency_keys_max: limits.caps_idempotency_keys.then_some(limits.idempotency_keys_max),
+        idempotency_keys_max,
         standby_obstacle,
         has_passes: version.has(Feature::LiveReshard),
     }

@@ -37,7 +37,7 @@ impl Store {
         let fits =
             fork.state_below_active(group).applied_index == self.state_below_active(group).applied_index;
         if fits {
-            self.note_memtable_of(group, fork);
+            self.add_notes_of_fork(group, fork);
             self.active.remove_group(group);
             self.active.add_groups(std::mem::take(&mut fork.active));
         }

@@ -70,9 +70,12 @@ impl Store {
         }
     }
 
-    /// Notes all changes in a fork's memtable. The fork may be older than the notes, and so have none of its own.
-    pub(super) fn note_memtable_of(&mut self, group: GroupId, fork: &Store) {
-        if let (Some(notes), Some(changed)) = (self.notes.get_mut(&group), fork.active.groups.get(&group)) {
+    /// Takes over the notes of a fork. A fork that is older than the notes has none, so its whole memtable is noted.
+    pub(super) fn add_notes_of_fork(&mut self, group: GroupId, fork: &mut Store) {
+        if fork.notes.contains_key(&group) {
+            self.add_notes_of(fork);
+        } else if let Some((notes, changed)) = self.notes.get_mut(&group).zip(fork.active.groups.get(&group))
+        {
             changed.changes.entries().for_each(|(key, _)| notes.add(key));
         }
     }

@@ -99,6 +99,12 @@ pub(super) async fn work(
     let goal = match request.work {
         PassWork::Pass => PassGoal::CatchUp,
         PassWork::Comparison => PassGoal::Comparison,
+        PassWork::LastPass if request.frozen_index == 0 => {
+            return Err(HttpProblem::invalid(
+                "the last pass lacks frozen_index",
+                "take it from the response to the freeze",
+            ));
+        }
         PassWork::LastPass => PassGoal::Last(request.frozen_index),
         PassWork::Close => PassGoal::Close,
     };

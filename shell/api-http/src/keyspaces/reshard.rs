@@ -183,6 +183,7 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
         watches_without_position: state.bound_clients().count(&name, BoundKind::Watch),
         standby_obstacle: facts.standby_obstacle,
         live_reshards: facts.has_passes,
+        cuts_idempotency_keys: facts.cuts_idempotency_keys,
     }))
 }
 

@@ -55,6 +55,8 @@ pub struct Target {
     successors: Arc<Mutex<BTreeMap<String, u64>>>,
     /// The progress of a live reshard, for its next renewal.
     report: Arc<Mutex<Option<ReshardProgress>>>,
+    /// The refusal of a renewal of the current reshard, which can therefore no longer succeed.
+    refused_renewal: Arc<Mutex<Option<Failure>>>,
     standby_wait: StandbyWait,
 }
 
@@ -71,6 +73,7 @@ impl Target {
             skips_standby: false,
             successors: Arc::default(),
             report: Arc::default(),
+            refused_renewal: Arc::default(),
             standby_wait: StandbyWait::new(),
         }
     }
@@ -178,6 +181,7 @@ impl Target {
     fn follow(&self, name: &str, number: u64) -> u64 {
         self.successors().insert(name.to_owned(), number);
         self.report(None);
+        drop(self.check_renewals());
         tokio::spawn(self.clone().keep_renewing(name.to_owned(), number));
         number
     }
@@ -187,18 +191,25 @@ impl Target {
         *self.report.lock().unwrap_or_else(PoisonError::into_inner) = progress;
     }
 
-    /// Shows the nodes that this command is alive. After a cancellation, the copy fails by itself.
+    /// Shows the nodes that this command is alive.
     pub async fn renew(&self, name: &str, number: u64) {
         let (keyspace, report) =
             (self.client.keyspace(name), *self.report.lock().unwrap_or_else(PoisonError::into_inner));
-        drop(
-            report
-                .map_or_else(
-                    || keyspace.renew_reshard(number),
-                    |report| keyspace.report_reshard(number, &report),
-                )
-                .await,
+        let renewal = report.map_or_else(
+            || keyspace.renew_reshard(number),
+            |report| keyspace.report_reshard(number, &report),
         );
+        if let Err(error) = renewal.send().await
+            && error.code() == Some("CONFLICT")
+            && self.is_running(name, number)
+        {
+            *self.refused_renewal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.into());
+        }
+    }
+
+    /// Fails if the nodes have refused a renewal, as they do after a change of the contract.
+    pub fn check_renewals(&self) -> Result<(), Failure> {
+        self.refused_renewal.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
     }
 
     /// Cancels a reshard so that another can begin. Returns false if it has ended in another way.

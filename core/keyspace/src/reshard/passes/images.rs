@@ -136,8 +136,8 @@ pub(super) struct Images {
     pub to: Sharding,
     pub dropped: DroppedData,
     pub streams: StreamSource,
-    /// Whether a view has shown the shard open. Otherwise the time of the freeze is unknown.
-    pub has_seen_open: bool,
+    /// The shard's earlier pause, if the first view has shown the shard open. Otherwise the time of the freeze is unknown.
+    pub earlier_pause: Option<FreezeRow>,
 }
 
 impl Images {
@@ -246,8 +246,8 @@ impl Images {
         let lease =
             view.lease(id)?.filter(|lease| !lease.is_guest() && !stands_for_expiry(id, lease.until_ms));
         Ok(lease.map(|lease| {
-            let least_ms = view.freeze.least_end_ms(&lease, view.clock_ms);
-            let ends_ms = lease.ends_ms.map(|ends_ms| ends_ms.max(least_ms)).filter(|_| self.has_seen_open);
+            let least_ms = self.earlier_pause.map(|pause| pause.least_end_ms(&lease, view.clock_ms));
+            let ends_ms = lease.ends_ms.zip(least_ms).map(|(ends_ms, least_ms)| ends_ms.max(least_ms));
             let image = Some(LeaseImage { ttl_ms: lease.ttl_ms, ends_ms });
             (id.shard(self.to.shards), PassChange::Lease { id, image })
         }))

@@ -321,7 +321,7 @@ impl Receiver<'_> {
         once.iter()
             .filter(|(_, replaces)| *replaces)
             .try_for_each(|(record, _)| table.replace_restored(record))?;
-        table.restore(once.into_iter().map(|(record, _)| record).collect(), true)
+        table.receive(once.into_iter().map(|(record, _)| record).collect())
     }
 
     /// Returns the amount by which the digest rises; `None` if a change is invalid.

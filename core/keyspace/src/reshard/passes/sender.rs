@@ -147,11 +147,11 @@ impl Sender {
     pub fn new(setup: SenderSetup, view: SourceView, from: Sharding, to: Sharding) -> Sender {
         let SenderSetup { id, dropped, batch_changes } = setup;
         let streams = StreamSource::new(view.group, from.shards, to.shards);
-        let has_seen_open = !view.freeze.is_frozen;
+        let earlier_pause = Some(view.freeze).filter(|row| !row.is_frozen);
         Sender {
             id,
-            images: Images { from, to, dropped, streams, has_seen_open },
-            open_ms: if has_seen_open { view.clock_ms } else { 0 },
+            images: Images { from, to, dropped, streams, earlier_pause },
+            open_ms: earlier_pause.map_or(0, |_| view.clock_ms),
             view,
             old: None,
             walk: Walk::default(),
@@ -379,7 +379,7 @@ impl Sender {
             self.images.from.shards,
         );
         let streams = self.images.streams.close(rows, self.open_ms)?.filter(|_| !self.images.dropped.streams);
-        let open_ms = if self.images.has_seen_open { self.open_ms } else { self.view.clock_ms };
+        let open_ms = if self.images.earlier_pause.is_some() { self.open_ms } else { self.view.clock_ms };
         for outbox in &mut self.outboxes {
             streams.iter().for_each(|change| outbox.push(PassChange::Stream(change.clone())));
             outbox.push(PassChange::Close { lease_floor, open_ms });

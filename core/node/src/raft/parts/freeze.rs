@@ -216,13 +216,14 @@ impl Freeze {
                 Ok(self.is_closed() || directory.may_have_switched(replica.name(), &request.options.session))
             }
             _ if self.is_closed() => Ok(replica.raft.role() == Role::Leader && !self.passes(op)),
-            // Kafka's open transactions may end before the freeze, which would abort them.
             Op::Command(Command::Stream(command))
-                if directory.is_pausing(replica.name())
-                    && replica.id().shard_number() == Some(0)
-                    && replica.raft.role() == Role::Leader =>
+                if directory.is_pausing(replica.name()) && replica.raft.role() == Role::Leader =>
             {
-                stream::begins_transaction(context.store, replica.id(), &command.change)
+                // The last pass would have to send a rewritten segment whole. And Kafka's open transactions may end before
+                // the freeze, which would abort them.
+                Ok(matches!(command.change, Change::EndRewrite { .. })
+                    || replica.id().shard_number() == Some(0)
+                        && stream::begins_transaction(context.store, replica.id(), &command.change)?)
             }
             _ => Ok(false),
         }

@@ -29,7 +29,7 @@ const SHORTER_PERCENT: u32 = 75;
 /// Time of the pause beside the last pass: the freeze, the close and the switch, on a local network.
 const PHASES: Duration = Duration::from_millis(100);
 /// Interval between the passes while the pause is prepared. Each pass costs its nodes a view.
-const WAITING_PASS_EVERY: Duration = Duration::from_millis(500);
+const PREPARING_PASS_EVERY: Duration = Duration::from_millis(500);
 
 /// Runs the reshard. `None` if the passes keep failing, and the keyspace serves its old shards.
 pub async fn run(job: ReshardJob<'_>, changes: &mut Changes) -> Result<Option<Resharded>, Failure> {
@@ -101,6 +101,11 @@ impl LiveReshard<'_> {
     async fn run(mut self) -> Result<(Vec<PassReport>, Duration), PassFailure> {
         let (job, name, number) = (self.job, self.job.wanted.name, self.rounds.number());
         self.rounds.run(PassWork::Pass).await?;
+        if job.is_checked
+            && let Some(later) = NodeSurvey::of(job.target.client(), name).await?
+        {
+            job.survey.check_idempotency_keys(&later)?;
+        }
         self.catch_up().await?;
         self.rounds.run(PassWork::Comparison).await?;
         self.catch_up().await?;
@@ -156,7 +161,7 @@ impl LiveReshard<'_> {
         let mut prepared = Box::pin(self.job.target.prepare_pause(name, number, self.changes));
         loop {
             if let Either::Left((result, _)) =
-                select(&mut prepared, Box::pin(sleep(WAITING_PASS_EVERY))).await
+                select(&mut prepared, Box::pin(sleep(PREPARING_PASS_EVERY))).await
             {
                 return Ok(result?);
             }

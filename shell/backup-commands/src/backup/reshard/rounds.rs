@@ -15,15 +15,21 @@ use quorate::{
     api::reshard::{FrozenShard, PassReport, PassRequest, PassWork, ReshardProgress},
     wire::{AttemptError, Endpoint},
 };
-use tokio::{sync::Mutex, time::sleep};
+use tokio::{
+    sync::{Mutex, watch},
+    time::{sleep, timeout},
+};
 
 use super::{command::ReshardJob, unmovable};
 use crate::{args::Unmovable, backup::PATIENCE};
 
 /// Time limit of one request. It spans an election in a new shard.
 const REQUEST_WAIT: Duration = Duration::from_secs(10);
-/// Time without a connection to a sender after which the copy begins again. A restart would lose the sender anyway.
+/// Time without a connection to a sender after which the copy begins again. A restart would lose the sender anyway. In the
+/// pause, any failure has this limit, since clients wait.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Interval between the passes of a shard that waits for the other shards. They keep its notes small.
+const WAITING_PASS_EVERY: Duration = Duration::from_secs(2);
 /// Shortest and longest pause before a request is repeated.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
 
@@ -92,7 +98,7 @@ pub struct Rounds<'a> {
     progress: &'a Progress,
     state: RefCell<ReshardProgress>,
     /// The visited and the planned rows of each old shard in the current round.
-    rows: RefCell<Vec<(u64, u64)>>,
+    rows: RefCell<Vec<Option<(u64, u64)>>>,
 }
 
 impl<'a> Rounds<'a> {
@@ -164,10 +170,21 @@ impl<'a> Rounds<'a> {
         let state = self.state.get_mut();
         state.pass += u64::from(matches!(work, PassWork::Pass | PassWork::LastPass));
         state.comparing = work == PassWork::Comparison;
-        *self.rows.get_mut() = vec![(0, 0); self.senders.len()];
-        // The shards take turns, so all first passes end at about the same time.
-        let turns = Mutex::new(());
-        try_join_all((0..self.senders.len()).map(|shard| self.complete(shard, work, &turns))).await
+        *self.rows.get_mut() = vec![None; self.senders.len()];
+        // The shards take turns, so shards of equal size end at about the same time.
+        let (turns, working) = (Mutex::new(()), watch::Sender::new(self.senders.len()));
+        try_join_all((0..self.senders.len()).map(async |shard| {
+            let report = self.complete(shard, work, &turns).await?;
+            working.send_modify(|working| *working -= 1);
+            let mut others = working.subscribe();
+            while self.frozen.is_empty()
+                && timeout(WAITING_PASS_EVERY, others.wait_for(|working| *working == 0)).await.is_err()
+            {
+                self.complete(shard, PassWork::Pass, &turns).await?;
+            }
+            Ok(report)
+        }))
+        .await
     }
 
     async fn complete(
@@ -184,7 +201,9 @@ impl<'a> Rounds<'a> {
             [Unmovable::IdempotencyKeys, Unmovable::Leases, Unmovable::Streams]
                 .map(|kind| wanted.drop.contains(&kind));
         let (keyspace, mut failing_since) = (self.job.target.client().keyspace(wanted.name), None);
+        let is_shown = self.rows.borrow()[shard].is_none();
         loop {
+            self.job.target.check_renewals()?;
             request.urgent = self.pace.get() != Pace::Gentle;
             let turn = if request.urgent { None } else { Some(turns.lock().await) };
             let result =
@@ -194,8 +213,10 @@ impl<'a> Rounds<'a> {
                 Ok(response) => {
                     let report = response.into_result();
                     unmovable::check_reports(wanted.name, std::slice::from_ref(&report), wanted.drop)?;
-                    self.rows.borrow_mut()[shard] = (report.rows, report.rows_planned);
-                    self.show();
+                    if is_shown {
+                        self.rows.borrow_mut()[shard] = Some((report.rows, report.rows_planned));
+                        self.show();
+                    }
                     if report.done && report.work == work {
                         return Ok(report);
                     }
@@ -206,7 +227,7 @@ impl<'a> Rounds<'a> {
                 }
                 Err(error) => {
                     let failed = failing_since.get_or_insert_with(Instant::now).elapsed();
-                    judge(endpoint, error, failed)?;
+                    judge(endpoint, error, failed, !self.frozen.is_empty())?;
                     sleep((failed / 4).clamp(RETRY_AFTER.0, RETRY_AFTER.1)).await;
                 }
             }
@@ -215,8 +236,8 @@ impl<'a> Rounds<'a> {
 
     fn show(&self) {
         let (mut state, rows) = (self.state.borrow_mut(), self.rows.borrow());
-        let done: u64 = rows.iter().map(|(done, _)| done).sum();
-        state.rows = rows.iter().map(|(_, planned)| planned).sum();
+        let done: u64 = rows.iter().flatten().map(|(done, _)| done).sum();
+        state.rows = rows.iter().flatten().map(|(_, planned)| planned).sum();
         state.rows_left = state.rows.saturating_sub(done);
         self.progress.show(done, state.rows, &survey::reshards::describe(&state));
         self.job.target.report(Some(*state));
@@ -224,9 +245,17 @@ impl<'a> Rounds<'a> {
 }
 
 /// Fails unless a request can be repeated, after requests have failed for this time.
-fn judge(endpoint: &Endpoint, error: AttemptError, failed: Duration) -> Result<(), PassFailure> {
-    let is_silent = !matches!(error, AttemptError::Problem(_));
-    if is_temporary(&error) && failed < if is_silent { SILENCE_MAX } else { PATIENCE } {
+fn judge(
+    endpoint: &Endpoint,
+    error: AttemptError,
+    failed: Duration,
+    is_paused: bool,
+) -> Result<(), PassFailure> {
+    let is_gone = match &error {
+        AttemptError::Problem(problem) => keyspace::holders_in(&problem.detail).is_some(),
+        _ => true,
+    };
+    if is_temporary(&error) && failed < if is_gone || is_paused { SILENCE_MAX } else { PATIENCE } {
         return Ok(());
     }
     let error = CallError::of_read_at(endpoint, error);

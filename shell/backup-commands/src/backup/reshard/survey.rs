@@ -214,8 +214,19 @@ impl NodeSurvey {
             CopySize { keys: total(|it| it.keys), bytes: total(|it| it.bytes + it.streams.bytes), records };
         match self.shortages(size, planned.contract).as_slice() {
             [] => Ok(()),
-            lines => Err(Failure::error(format!("nothing was changed: {}", lines.join("; ")))
-                .next("free disk space or raise the limit, or pass --drop idempotency-keys")),
+            lines => Err(shortage(&lines.join("; "))),
+        }
+    }
+
+    /// Fails if the idempotency keys of the old shards in this survey do not fit into one shard together. Only the first
+    /// pass shows how many they share, so the check needs a `later` survey.
+    pub fn check_idempotency_keys(&self, later: &NodeSurvey) -> Result<(), Failure> {
+        let cutting = later.states.values().filter(|state| state.cuts_idempotency_keys);
+        match cutting.filter_map(|state| state.idempotency_keys_max).min() {
+            Some(most) if most < self.size().1.records => Err(shortage(&format!(
+                "each new shard gets more idempotency keys than limits.idempotency_keys_max, which is {most}"
+            ))),
+            _ => Ok(()),
         }
     }
 
@@ -253,4 +264,9 @@ impl NodeSurvey {
             )
         })
     }
+}
+
+fn shortage(text: &str) -> Failure {
+    Failure::error(format!("nothing was changed: {text}"))
+        .next("free disk space or raise the limit, or pass --drop idempotency-keys")
 }

@@ -17,8 +17,6 @@ pub(crate) const RENEWAL_SLACK_MS: u64 = 5_000;
 /// Part of the slack that no keep-alive may use. The next leader's clock may gain on this leader's clock between the
 /// last stamp and the keep-alive, which is at most the slack.
 const DRIFT_MARGIN_MS: u64 = RENEWAL_SLACK_MS / 8;
-/// The last part of a lease's life, which an outage does not shorten: its holder cannot renew it meanwhile.
-const GRACE_MS: u64 = 10_000;
 
 /// The event that a confirmed query of a lease waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +35,7 @@ pub(crate) fn inherited_ms(lease: &LeaseRecord, now_ms: u64, outages: &[Outage])
     if lease.until_ms.is_none() {
         for outage in outages {
             if ends_ms > outage.from_ms {
-                ends_ms = ends_ms.max(outage.to_ms + (ends_ms - outage.from_ms).min(GRACE_MS));
+                ends_ms = ends_ms.max(outage.to_ms + (ends_ms - outage.from_ms).min(Outage::GRACE_MS));
             }
         }
     }
