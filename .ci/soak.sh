@@ -81,6 +81,7 @@ step_large_move() {
 step large_backup works 20 "a large backup, its restore and a large rewind in bounded memory" release python-client
 step_large_backup() {
     process_in_venv backups/large
+    process_in_venv backups/reshard_pause
 }
 
 step large_node works 60 "a join, a backup, its restore, a defragmentation and the console on a node with many keys" \

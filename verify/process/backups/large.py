@@ -23,7 +23,6 @@ from harness import programs
 from harness.cluster import wait_until
 from parts import equal
 from redis_keys import send
-from resharding import RESHARD_VERSION
 from rewinds import ALL, key, put_keys
 from storage.bulk import memory_mib
 
@@ -151,21 +150,11 @@ def reshard(options: argparse.Namespace, folder: str, dice: Random) -> str:
     return f"{options.keys} keys with {options.gib} GiB move from 1 to 64 to 3 shards"
 
 
-def pause(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    """The pause of `quorate keyspace reshard`, on three nodes."""
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
-        put_keys(site, options.keys)
-        reports = [site.cli.json(f"keyspace reshard default --shards {shards}") for shards in (12, 4)]
-        equal(len(site.keys()), options.keys)
-    pauses = (f"{report['pause_seconds']:.1f} s for {report['shards']} shards" for report in reports)
-    return f"{options.keys} keys pause {', and then '.join(pauses)}"
-
-
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--gib", type=float, default=GIB_MIN, help=f"size of the stream [{GIB_MIN}]")
     parser.add_argument("--keys", type=int, default=50_000, help="number of keys [50000]")
 
 
 if __name__ == "__main__":
-    PARTS = {part.__name__: part for part in (backup, rewind, reshard, pause)}
+    PARTS = {part.__name__: part for part in (backup, rewind, reshard)}
     harness.main_of_parts("large", __doc__, PARTS, add_arguments)
