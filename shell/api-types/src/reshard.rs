@@ -120,7 +120,7 @@ pub struct ReshardProgress {
     pub rows: u64,
     /// An estimate of its remaining rows.
     pub rows_left: u64,
-    /// The pause if it began now, in milliseconds; null until the second pass has ended.
+    /// The pause if it began now, in milliseconds; null until a pass has run at full speed.
     pub expected_pause_ms: Option<u64>,
     /// The part of each 100 ms in which the keyspace's writes wait, in milliseconds.
     #[schemars(range(max = 80))]

@@ -29,7 +29,7 @@ pub struct PassBudget {
     pub until: Duration,
     /// The deadline of its batches.
     pub deadline: Duration,
-    /// Most batches in flight. Each goes to another new shard.
+    /// Most data in flight, in full batches. Each batch goes to another new shard.
     pub batches: usize,
 }
 
@@ -78,7 +78,7 @@ impl PassWork<'_> {
             .map_err(|error| self.loan.fail(error))?;
         let clock_ms =
             self.loan.clock_ms + self.node.now().saturating_sub(self.budget.lent_at).as_millis() as u64;
-        let batches = Vec::from_iter(self.loan.sender().batches(clock_ms).take(self.budget.batches));
+        let batches = self.loan.sender().batches(clock_ms, self.budget.batches);
         let this = &*self;
         let send = |(shard, batch)| async move {
             let command = Command::Restore { shard, restore: Restore::Pass(PassStep::Batch(batch)) };

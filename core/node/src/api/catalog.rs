@@ -94,7 +94,7 @@ pub struct ReshardProgress {
     pub rows: u64,
     /// An estimate of its remaining rows.
     pub rows_left: u64,
-    /// The pause if it began now, in milliseconds; `None` until the second pass has ended.
+    /// The pause if it began now, in milliseconds; `None` until a pass has run at full speed.
     pub expected_pause_ms: Option<u64>,
     /// The part of each [`ReshardProgress::WRITE_PERIOD_MS`] in which the keyspace's writes wait, in milliseconds.
     pub write_delay_ms: u64,

@@ -90,8 +90,9 @@ pub struct SenderProgress {
 /// The changes for one new shard.
 #[derive(Debug, Default)]
 struct Outbox {
-    /// The complete batches that the shard has not confirmed, and the number of the earlier batches.
-    complete: VecDeque<Vec<PassChange>>,
+    /// The complete batches that the shard has not confirmed, each with its size in percent of a full batch.
+    complete: VecDeque<(Vec<PassChange>, usize)>,
+    /// The number of the earlier batches.
     confirmed: u64,
     filling: Vec<PassChange>,
     filling_bytes: usize,
@@ -118,8 +119,9 @@ impl Outbox {
     }
 
     fn flush(&mut self) {
-        self.filling_bytes = 0;
-        self.complete.extend(Some(std::mem::take(&mut self.filling)).filter(|batch| !batch.is_empty()));
+        let (changes, bytes) = (std::mem::take(&mut self.filling), std::mem::take(&mut self.filling_bytes));
+        let percent = (100 * changes.len() / self.batch_changes).max(100 * bytes / BATCH_BYTES);
+        self.complete.extend((!changes.is_empty()).then_some((changes, percent)));
     }
 }
 
@@ -387,14 +389,23 @@ impl Sender {
         Ok(())
     }
 
-    /// The first unconfirmed batch of each new shard that has one. `clock_ms` is the old shard's clock now.
-    pub fn batches(&self, clock_ms: u64) -> impl Iterator<Item = (u32, Batch)> {
+    /// The first unconfirmed batches of different new shards, up to about the size of `full` full batches. `clock_ms` is the
+    /// old shard's clock now.
+    pub fn batches(&self, clock_ms: u64, full: usize) -> Vec<(u32, Batch)> {
         let (group, sources) = (self.view.group, self.images.from.shards);
         let (source, revision) = (group.shard_number().unwrap_or(0), self.view.rows().state(group).revision);
-        (0..).zip(&self.outboxes).filter_map(move |(shard, outbox)| {
-            let (changes, number) = (outbox.complete.front()?.clone(), outbox.confirmed);
-            Some((shard, Batch { source, sources, sender: self.id, number, revision, clock_ms, changes }))
-        })
+        let (mut batches, mut total_percent) = (Vec::new(), 0);
+        for (shard, outbox) in (0..).zip(&self.outboxes) {
+            if let Some((changes, percent)) = outbox.complete.front().filter(|_| total_percent < 100 * full) {
+                let (changes, number) = (changes.clone(), outbox.confirmed);
+                batches.push((
+                    shard,
+                    Batch { source, sources, sender: self.id, number, revision, clock_ms, changes },
+                ));
+                total_percent += percent;
+            }
+        }
+        batches
     }
 
     /// Notes that a new shard has applied its first unconfirmed batch.

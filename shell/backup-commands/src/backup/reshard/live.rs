@@ -135,13 +135,18 @@ impl LiveReshard<'_> {
         let (job, mut last) = (self.job, Duration::MAX);
         let short = job.pause_max.map_or(SHORT_PASS, |most| SHORT_PASS.min(most / 2));
         loop {
-            let begun = Instant::now();
+            let (begun, is_urgent) = (Instant::now(), self.rounds.is_urgent(PassWork::Pass));
             let reports = self.rounds.run(PassWork::Pass).await?;
             let (rows, bytes) = reports.iter().fold((0, 0), |sum, it| (sum.0 + it.rows, sum.1 + it.bytes));
             let took = begun.elapsed();
-            self.rounds.expect_pause(took + PHASES);
-            if took <= short || rows < SMALL_PASS.0 && bytes < SMALL_PASS.1 {
-                return Ok(true);
+            // Only a pass at full speed shows the length of the last pass.
+            if is_urgent {
+                self.rounds.expect_pause(took + PHASES);
+                if took <= short || rows < SMALL_PASS.0 && bytes < SMALL_PASS.1 {
+                    return Ok(true);
+                }
+            } else if self.rounds.is_urgent(PassWork::Pass) {
+                continue;
             }
             if took < last / 100 * SHORTER_PERCENT {
                 last = took;

@@ -30,6 +30,8 @@ const REQUEST_WAIT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Interval between the passes of a shard that waits for the other shards. They keep its notes small.
 const WAITING_PASS_EVERY: Duration = Duration::from_secs(2);
+/// Rows of a pass below which the next pass runs at full speed. It is then too short to disturb clients.
+const FEW_ROWS: u64 = 5_000;
 /// Shortest and longest pause before a request is repeated.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
 
@@ -50,7 +52,7 @@ impl From<Failure> for PassFailure {
 /// The share of the cluster that the passes take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
-    /// One batch is in flight, so that clients keep their latency.
+    /// About one full batch is in flight, so that clients keep their latency.
     Gentle,
     /// All shards send to all shards at once, and the keyspace's writes wait for this part of each 100 ms.
     Urgent { write_delay_ms: u64 },
@@ -95,6 +97,8 @@ pub struct Rounds<'a> {
     /// The index of each old shard after the freeze; empty before it.
     frozen: Vec<u64>,
     pace: Cell<Pace>,
+    /// Whether the last round was a pass of few rows.
+    follows_few_rows: bool,
     progress: &'a Progress,
     state: RefCell<ReshardProgress>,
     /// The visited and the planned rows of each old shard in the current round.
@@ -115,6 +119,7 @@ impl<'a> Rounds<'a> {
             senders,
             frozen: Vec::new(),
             pace: Cell::new(Pace::Gentle),
+            follows_few_rows: false,
             progress,
             state,
             rows,
@@ -165,6 +170,11 @@ impl<'a> Rounds<'a> {
         self.pace.set(Pace::Urgent { write_delay_ms: 0 });
     }
 
+    /// Whether a round of this work runs as fast as the last pass.
+    pub fn is_urgent(&self, work: PassWork) -> bool {
+        self.pace.get() != Pace::Gentle || self.follows_few_rows && work == PassWork::Pass
+    }
+
     /// Does a piece of work on all old shards, and returns their last reports.
     pub async fn run(&mut self, work: PassWork) -> Result<Vec<PassReport>, PassFailure> {
         let state = self.state.get_mut();
@@ -173,7 +183,7 @@ impl<'a> Rounds<'a> {
         *self.rows.get_mut() = vec![None; self.senders.len()];
         // The shards take turns, so shards of equal size end at about the same time.
         let (turns, working) = (Mutex::new(()), watch::Sender::new(self.senders.len()));
-        try_join_all((0..self.senders.len()).map(async |shard| {
+        let reports = try_join_all((0..self.senders.len()).map(async |shard| {
             let report = self.complete(shard, work, &turns).await?;
             working.send_modify(|working| *working -= 1);
             let mut others = working.subscribe();
@@ -182,9 +192,12 @@ impl<'a> Rounds<'a> {
             {
                 self.complete(shard, PassWork::Pass, &turns).await?;
             }
-            Ok(report)
+            Ok::<_, PassFailure>(report)
         }))
-        .await
+        .await?;
+        self.follows_few_rows =
+            work == PassWork::Pass && reports.iter().map(|it| it.rows).sum::<u64>() < FEW_ROWS;
+        Ok(reports)
     }
 
     async fn complete(
@@ -204,7 +217,7 @@ impl<'a> Rounds<'a> {
         let is_shown = self.rows.borrow()[shard].is_none();
         loop {
             self.job.target.check_renewals()?;
-            request.urgent = self.pace.get() != Pace::Gentle;
+            request.urgent = self.is_urgent(work);
             let turn = if request.urgent { None } else { Some(turns.lock().await) };
             let result =
                 keyspace.continue_pass(self.number, &request).response_of(endpoint, REQUEST_WAIT).await;
@@ -237,7 +250,9 @@ impl<'a> Rounds<'a> {
     fn show(&self) {
         let (mut state, rows) = (self.state.borrow_mut(), self.rows.borrow());
         let done: u64 = rows.iter().flatten().map(|(done, _)| done).sum();
-        state.rows = rows.iter().flatten().map(|(_, planned)| planned).sum();
+        let planned: u64 = rows.iter().flatten().map(|(_, planned)| planned).sum();
+        // A shard without a report counts as an average shard.
+        state.rows = planned * rows.len() as u64 / rows.iter().flatten().count().max(1) as u64;
         state.rows_left = state.rows.saturating_sub(done);
         self.progress.show(done, state.rows, &survey::reshards::describe(&state));
         self.job.target.report(Some(*state));
