@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use keyspace::{lease::listed_guests, restore::FreezeRow};
+use keyspace::{lease::listed_guests, reshard::passes::is_receiving, restore::FreezeRow};
 use raft_group::RaftGroup;
 use storage::ReadRows;
 use types::{GroupId, LeaseId, Role};
@@ -100,8 +100,10 @@ impl ServedTime {
         self.checked_us = self.served_us;
         let stamp = keyspace::clock::stamp(rows, group).expect("rows in memory can be read");
         let known = std::mem::take(&mut self.due_us);
-        // A reshard's pause ends no lease, and each lease then begins its time again.
-        if FreezeRow::of(rows, group).expect("rows in memory can be read").is_frozen {
+        // No lease ends in a reshard's pause, or in a new shard that does not serve yet.
+        let freeze = FreezeRow::of(rows, group).expect("rows in memory can be read");
+        let is_receiving = is_receiving(rows, group).expect("rows in memory can be read");
+        if freeze.is_frozen || freeze.awaits_resume() || is_receiving {
             return Ok(());
         }
         keyspace::lease::leases(rows, group, None, &mut |id, lease| {

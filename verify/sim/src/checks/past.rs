@@ -66,6 +66,8 @@ pub struct Line {
     floor: u64,
     /// The highest revision before which an entry compacted the history.
     compacted_before: u64,
+    /// The index of the entry that has ended a reshard's passes; 0 without one.
+    opened_index: u64,
 }
 
 /// A compaction that a leader started on its own initiative.
@@ -176,7 +178,7 @@ impl Line {
         if self.is_receiving(group) {
             return effect;
         } else if was_receiving {
-            changed = self.client_keys().collect();
+            (changed, self.opened_index) = (self.client_keys().collect(), position.index);
         }
         if revision > before {
             let changes = changed.into_iter().map(|key| self.change_of(group, key)).collect();
@@ -249,6 +251,11 @@ impl Line {
     /// Returns the revision after the entry with this index.
     pub fn revision_after(&self, index: u64) -> Option<u64> {
         self.revisions.get(index.checked_sub(self.first_index + 1)? as usize).copied()
+    }
+
+    /// Whether the keys after the entry with this index are known. Those in the middle of a reshard's passes are not.
+    pub fn has_keys_after(&self, index: u64) -> bool {
+        index >= self.opened_index
     }
 
     /// Returns the revision up to which history was compacted.

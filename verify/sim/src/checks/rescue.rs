@@ -257,7 +257,8 @@ impl World {
         let store = self.open_disk(node)?.store;
         for (&group, planned) in plan.raft_groups.iter().filter(|(_, it)| it.source.node == node) {
             let Some(line) = self.oracle.past.of(group).filter(|_| group != GroupId::META) else { continue };
-            let Some(revision) = line.revision_after(kept[&group]) else { continue };
+            let revision = line.revision_after(kept[&group]).filter(|_| line.has_keys_after(kept[&group]));
+            let Some(revision) = revision else { continue };
             let is_renumbered = !planned.has_quorum && planned.unconfirmed_entries > 0;
             for key in line.keys() {
                 let whole = |row| keyspace::with_whole_value(&store, group, key, row);
