@@ -28,6 +28,8 @@ PATH = "/v1/keyspaces/default"
 RESHARD = "keyspace reshard default"
 KEYS = 2000
 ROUND_TRIP_MS = 20
+# The command's attempts with passes.
+ATTEMPTS_MAX = 3
 # The lease and the running job must outlast the passes on a loaded machine.
 TTL_MS = 15_000
 # The nodes' clocks of a shard advance in steps, and a retry's time is rounded.
@@ -139,19 +141,18 @@ def kills(options: argparse.Namespace, folder: str, dice: Random) -> str:
         survivor = dice.choice(sorted(set(cluster.founders) - {sender}))
         books = Books(cluster, [survivor, *(set(cluster.founders) - {survivor})], dice)
         with books.running():
-            with held(site, "prepare", "--shards 2", survivor):
+            with held(site, "prepare", "--shards 2"):
                 abandoned = successor(cluster, survivor)
             books.wait_progress()
             equal(successor(cluster, survivor), abandoned)
             equal(site.cli.json("status")["health"]["state"], "ok")
 
-            with held(site, "prepare", "--shards 6", survivor) as reshard:
+            with held(site, "prepare", "--shards 6") as reshard:
                 first = successor(cluster, survivor)
                 equal(cluster.wait_leader(), sender)
                 cluster.kill(sender)
                 books.wait_progress()
-                # The command waits for the pause only between two passes, so it notices the loss at once.
-                wait_until("the copy begins again", lambda: running_other(cluster, survivor, first), WAIT_S)
+                wait_until("the copy begins again", lambda: is_in_new_passes(cluster, survivor, first), WAIT_S)
                 cluster.start(sender).wait_ready()
                 errors = reshard.finish()[1]
                 assert "the copy begins again" in errors and "whole copy" not in errors, errors
@@ -160,7 +161,7 @@ def kills(options: argparse.Namespace, folder: str, dice: Random) -> str:
             books.wait_progress()
 
             sender = cluster.wait_leader()
-            with held(site, "prepare", "--shards 6", survivor) as reshard:
+            with held(site, "prepare", "--shards 6") as reshard:
                 hidden = successor(cluster, survivor)
 
                 def receivers() -> set[int]:
@@ -178,9 +179,45 @@ def kills(options: argparse.Namespace, folder: str, dice: Random) -> str:
     return f"no call fails when the command, a sender or a receiver is killed: {books.summary()}"
 
 
-def running_other(cluster: Cluster, node: int, hidden: str) -> bool:
+def is_in_new_passes(cluster: Cluster, node: int, earlier: str) -> bool:
+    """Returns whether another reshard than `earlier` has ended its second pass."""
     running = (cluster.ask_json(node, f"{PATH}/reshard") or {}).get("running")
-    return running is not None and f"default~{running['number']}" != hidden
+    is_new = running is not None and f"default~{running['number']}" != earlier
+    return is_new and bool(PROGRESS.search(str(cluster.status(node))))
+
+
+def lose_all_senders(site: BackupSite, code: int) -> str:
+    """Restarts all nodes in each attempt with passes, and returns the command's standard error."""
+    cluster, hidden = site.cluster, ""
+    with held(site, "prepare", "--shards 3") as reshard:
+
+        def has_ended() -> bool:
+            return reshard.command.poll() is not None
+
+        for _ in range(ATTEMPTS_MAX):
+            wait_until("passes", lambda: has_ended() or is_in_new_passes(cluster, site.node, hidden), 2 * WAIT_S)
+            if has_ended():
+                break
+            hidden = successor(cluster, site.node)
+            for node in cluster.founders:
+                cluster.crash(node)
+            cluster.wait_ready()
+        return reshard.finish(code)[1]
+
+
+def whole_copy(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        put_keys(site, KEYS)
+        keys, cli = site.keys(), site.cli
+        site.cli = cli.using(TMPDIR=f"{folder}/absent")
+        errors = lose_all_senders(site, 1)
+        assert "TMPDIR" in errors and "serves its old shards" in errors, errors
+        equal((shards_of(site), site.keys()), (1, keys))
+        site.cli = cli
+        errors = lose_all_senders(site, 0)
+        assert "pauses for the whole copy" in errors, errors
+        equal((shards_of(site), site.keys()), (3, keys))
+    return "a command that keeps losing its senders pauses for the whole copy, which needs a temporary file"
 
 
 def progress(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -238,5 +275,5 @@ def pause_max(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    PARTS = {part.__name__: part for part in (growth, long_pause, kills, progress, pause_max)}
-    harness.main_of_parts("live_reshards", __doc__, PARTS, small_only=["growth", "kills"])
+    PARTS = {part.__name__: part for part in (growth, long_pause, kills, whole_copy, progress, pause_max)}
+    harness.main_of_parts("live_reshards", __doc__, PARTS, small_only=["growth", "kills", "whole_copy"])

@@ -64,10 +64,11 @@ class HeldReshard:
 
 
 @contextlib.contextmanager
-def held(site: BackupSite, phase: str, flags: str, node: int | None = None) -> Iterator[HeldReshard]:
+def held(site: BackupSite, phase: str, flags: str) -> Iterator[HeldReshard]:
     """Runs a reshard of `default` until it requests `prepare`, `freeze` or `switch`. The end of the block kills it."""
-    gate = RequestGate(site.cluster.http_address(site.node if node is None else node), f"/reshard/{phase}")
-    with site.cli.using(QUORATE_ENDPOINTS=gate.endpoint).started(f"keyspace reshard default {flags}") as command:
+    gate = RequestGate(map(site.cluster.http_address, range(site.cluster.nodes)), f"/reshard/{phase}")
+    line = f"keyspace reshard default {flags} --timeout-ms {4 * WAIT_S}s"
+    with site.cli.using(QUORATE_ENDPOINTS=",".join(gate.endpoints)).started(line) as command:
         try:
             gate.wait_held()
         except AssertionError as error:

@@ -39,8 +39,8 @@ def obstacles(cluster: RegionCluster, *flags: str) -> list[str]:
 def losing_standby_side(cluster: RegionCluster, phase: str, *command: str | Path) -> Iterator[subprocess.Popen[str]]:
     """Kills most of the standby side when a command requests a phase. The end of the block kills the command."""
     cluster.wait_copied(EAST[0])
-    gate = RequestGate(cluster.http_address(EAST[0]), f"/reshard/{phase}")
-    environment = os.environ | cluster.client_environment(EAST) | {"QUORATE_ENDPOINTS": gate.endpoint}
+    gate = RequestGate(map(cluster.http_address, EAST + WEST), f"/reshard/{phase}")
+    environment = os.environ | cluster.client_environment(EAST) | {"QUORATE_ENDPOINTS": gate.endpoints[EAST[0]]}
     with subprocess.Popen([cluster.binary, *command], env=environment, stderr=subprocess.PIPE, text=True) as running:
         try:
             gate.wait_held()

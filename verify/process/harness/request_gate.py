@@ -1,7 +1,11 @@
-"""A link to a node's HTTP API that holds chosen requests, so that a test can stop a command at an exact step."""
+"""Links to the nodes' HTTP APIs that hold chosen requests, so that a test can stop a command at an exact step.
+
+A command learns further addresses from the nodes. The links put their own addresses into the list of nodes.
+"""
 
 import asyncio
 import threading
+from collections.abc import Iterable
 from typing import Any
 
 from harness.relays import Relay, Relays
@@ -15,34 +19,46 @@ class _GatedReader:
         self.reader, self.gate = reader, gate
 
     async def read(self, limit: int) -> bytes:
-        data = await self.reader.read(limit)
-        await self.gate.admit(data.partition(b"\r\n")[0])
-        return data
+        return await self.gate.admit(await self.reader.read(limit))
 
 
-class RequestGate(Relay):
+class _GatedLink(Relay):
+    async def _pump(self, reader: Any, writer: Any) -> None:
+        await super()._pump(_GatedReader(reader, self.relays), writer)
+
+
+class RequestGate(Relays):
     """Holds each request whose first line contains a text. The other connections continue."""
 
-    def __init__(self, target: tuple[str, int], text: str) -> None:
-        super().__init__(Relays(), target)
-        asyncio.run_coroutine_threadsafe(self.listen(), self.relays.loop).result(10)
-        self.endpoint = f"http://127.0.0.1:{self.port}"
+    def __init__(self, targets: Iterable[tuple[str, int]], text: str) -> None:
+        super().__init__()
+        self.endpoints: list[str] = []
+        self._addresses: dict[bytes, bytes] = {}
         self.hold(text)
+        for host, port in targets:
+            link = _GatedLink(self, (host, port))
+            asyncio.run_coroutine_threadsafe(link.listen(), self.loop).result(10)
+            assert len(str(link.port)) == len(str(port)), "another address would change a response's length"
+            self.endpoints.append(f"http://127.0.0.1:{link.port}")
+            self._addresses[f'"{host}:{port}"'.encode()] = f'"127.0.0.1:{link.port}"'.encode()
 
     def hold(self, text: str | None) -> None:
         """Forwards the held requests, and holds those with another text from now on."""
-        self._arrived, self._text = threading.Event(), text
+        self._held = text, threading.Event()
 
     def open(self) -> None:
         self.hold(None)
 
     def wait_held(self) -> None:
-        assert self._arrived.wait(WAIT_S), f"no request with {self._text} has arrived within {WAIT_S} s"
+        text, arrived = self._held
+        assert arrived.wait(WAIT_S), f"no request with {text} has arrived within {WAIT_S} s"
 
-    async def admit(self, line: bytes) -> None:
-        while (text := self._text) and text.encode() in line:
-            self._arrived.set()
+    async def admit(self, data: bytes) -> bytes:
+        """Returns the bytes that a link forwards, once it may."""
+        while (text := (held := self._held)[0]) and text.encode() in data.partition(b"\r\n")[0]:
+            held[1].set()
             await asyncio.sleep(0.005)
-
-    async def _pump(self, reader: Any, writer: Any) -> None:
-        await super()._pump(_GatedReader(reader, self), writer)
+        if b'"membership"' in data:
+            for real, own in self._addresses.items():
+                data = data.replace(real, own)
+        return data
