@@ -185,7 +185,13 @@ def reshard(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         console_of(options, cluster, node=0) as tab,
     ):
         path, main = "/v1/keyspaces/default/reshard", tab.page.locator("main")
-        number = cluster.admin("POST", path, {"shards": 4, "hash": "slots"})["number"]
+        number = cluster.admin("POST", f"{path}?live=true", {"shards": 4, "hash": "slots"})["number"]
+        report = {"pass": 3, "rows": 4000, "rows_left": 1000, "expected_pause_ms": 200}
+        cluster.admin("PUT", f"{path}?reshard={number}", report)
+        tab.go("overview")
+        expect(main).to_contain_text("while it serves: pass 3, 1000 rows left, expected pause 0.2 s75 %")
+        expect(main).not_to_contain_text(re.compile(r"[Pp]aused|1 warning|get their replicas"))
+        tab.screenshot("overview-passes")
         cluster.admin("POST", f"{path}/freeze?reshard={number}")
         for page, text in (
             ("shards", "default (new shards)"),
@@ -199,7 +205,7 @@ def reshard(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
             expect(main).not_to_contain_text(re.compile(r"default~|joins the cluster|Every shard is served"))
         cluster.admin("DELETE", f"{path}?reshard={number}")
         expect_healthy(tab, cluster.nodes)
-    return "a reshard appears as the pause of its keyspace"
+    return "a reshard appears with its progress, and then as the pause of its keyspace"
 
 
 def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
