@@ -6,12 +6,13 @@ It needs the Python client and confluent-kafka.
 
 import argparse
 import json
+import os
 import re
 import time
 from random import Random
 from typing import Any
 
-from backup_cluster import STEADY_LEADER, BackupSite, last_object
+from backup_cluster import STEADY_LEADER, BackupSite, Cli, last_object
 
 # isort: split
 import harness
@@ -274,6 +275,41 @@ def pause_max(options: argparse.Namespace, folder: str, dice: Random) -> str:
     return "a limit that is too small cancels the reshard, and no call fails"
 
 
+def mixed_releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """Both command lines reshard before, during and after a rolling upgrade."""
+    if not options.old:
+        raise harness.NotRun("--old names no binary")
+    with BackupSite(options.old, folder, "cluster", 3, RESHARD_VERSION - 1) as site:
+        cluster, old = site.cluster, site.cli
+        new = Cli(options.binary, old.folder, old.environment)
+        put_keys(site, KEYS)
+        keys = site.keys()
+
+        def reshard_by_both(is_live: bool) -> None:
+            equal(new.json(f"{RESHARD} --shards 3 --dry-run")["live"], is_live)
+            for cli, shards in (new, 3), (old, 2):
+                report = cli.json(f"{RESHARD} --shards {shards}")
+                equal((set(RESHARDED.split()) - report.keys(), shards_of(site), site.keys()), (set(), shards, keys))
+
+        reshard_by_both(is_live=False)
+        cluster.binary = options.binary
+        for node in cluster.founders:
+            cluster.kill(node)
+            cluster.start(node).wait_ready()
+            cluster.wait_placed()
+            if node == cluster.founders[0]:
+                reshard_by_both(is_live=False)
+        new.run("upgrade finalize")
+        cluster.wait_version(RESHARD_VERSION)
+        reshard_by_both(is_live=True)
+    return "the command lines of both releases reshard nodes of either release, and a mixed cluster"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--old", type=os.path.abspath, help="the binary of release 0.6.0")
+
+
 if __name__ == "__main__":
-    PARTS = {part.__name__: part for part in (growth, long_pause, kills, whole_copy, progress, pause_max)}
-    harness.main_of_parts("live_reshards", __doc__, PARTS, small_only=["growth", "kills", "whole_copy"])
+    SMALL_ONLY = growth, kills, whole_copy, mixed_releases
+    PARTS = {part.__name__: part for part in (*SMALL_ONLY, long_pause, progress, pause_max)}
+    harness.main_of_parts("live_reshards", __doc__, PARTS, add_arguments, [part.__name__ for part in SMALL_ONLY])
