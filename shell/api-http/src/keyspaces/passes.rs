@@ -21,7 +21,7 @@ use types::{ErrorCode, Problem, limits::SHARDS_MAX};
 use super::{CONTRACT_BYTES_MAX, reshard::required_number};
 use crate::{HttpProblem, RequestState, body, idempotency, params, path};
 
-/// Most changes of a batch. A replica applies them in about half a millisecond.
+/// Most changes of a batch. Clients' writes wait while a replica applies one, so it is small.
 const BATCH_CHANGES: usize = 256;
 
 /// The request's body; `None` if it is empty.

@@ -26,7 +26,7 @@ use super::{
     keyspaces,
     output::Output,
     partial::{self, ELECTION_TIME, ShardSets, shard_list},
-    parts::{ShardCopier, ShardRequest, address_of, read_all},
+    parts::{ShardCopier, ShardRequest, address_of, read_all, resharded},
     selected,
 };
 
@@ -43,6 +43,8 @@ pub struct ClusterSource {
     pub streams_omitted: BTreeMap<String, Vec<String>>,
     /// The stopped shards that the backup leaves out; `None` if it needs all shards.
     pub stopped: Option<ShardSets>,
+    /// Whether a copy has failed because of a reshard, so that only a new source can succeed.
+    pub is_outdated: bool,
     is_eventual: bool,
     client: Client,
     copier: ShardCopier,
@@ -102,6 +104,7 @@ impl ClusterSource {
             streams_omitted: BTreeMap::new(),
             copier: ShardCopier::new(client.clone(), survey.endpoints.clone(), format, is_eventual),
             stopped: is_partial.then(ShardSets::new),
+            is_outdated: false,
             is_eventual,
             client,
             keyspaces,
@@ -162,12 +165,24 @@ impl ClusterSource {
     /// If no node sends a shard, or the output fails.
     pub async fn copy(&mut self, output: &mut Output<'_>) -> Result<(), Failure> {
         for keyspace in &self.keyspaces.clone() {
-            Box::pin(self.copy_keyspace(keyspace, output)).await?;
+            if let Err(failure) = Box::pin(self.copy_keyspace(keyspace, output)).await {
+                self.is_outdated = self.has_other_shards(keyspace).await;
+                return Err(if self.is_outdated { resharded(&keyspace.name) } else { failure });
+            }
         }
         for section in &self.cluster_state {
             output.add(section.clone()).await?;
         }
         Ok(())
+    }
+
+    /// Whether a reshard has ended since the list of keyspaces was read. Without a quick response, it has not.
+    async fn has_other_shards(&self, known: &ExistingKeyspace) -> bool {
+        let Ok(Ok((present, _))) = timeout(ELECTION_TIME, keyspaces(&self.client, self.is_eventual)).await
+        else {
+            return false;
+        };
+        present.iter().any(|it| it.name == known.name && it.contract.sharding() != known.contract.sharding())
     }
 
     /// Writes a keyspace, from a cut if it has had a transaction across shards.

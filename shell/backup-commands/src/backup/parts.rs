@@ -463,9 +463,7 @@ impl ShardCopier {
                         return Ok(None);
                     }
                     if head.sharding().is_some_and(|sharding| sharding != request.sharding) {
-                        let message =
-                            format!("keyspace {} got other shards during the backup", request.keyspace);
-                        return Err(ShardError::Here(Failure::error(message).next("take the backup again")));
+                        return Err(ShardError::Here(resharded(request.keyspace)));
                     }
                     node = Some(head.node);
                     None
@@ -510,4 +508,10 @@ impl PaxosKeys<'_> {
         sections.extend(filling.finish());
         Ok(sections)
     }
+}
+
+/// The failure of a backup whose keyspace no longer has the expected shards.
+pub fn resharded(keyspace: &str) -> Failure {
+    Failure::error(format!("keyspace {keyspace} got other shards during the backup"))
+        .next("take the backup again")
 }

@@ -52,11 +52,18 @@ struct BackupJob<'a> {
 /// If the data cannot be read, or the backup cannot be written.
 pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     let started = Instant::now();
-    let mut job = BackupJob::open(&args).await?;
-    let progress = Progress::counting("backup", "keys", None, json);
-    let written = job.write(&progress).await;
-    progress.finish();
-    let (contents, written) = written?;
+    let mut attempts = 0;
+    let (job, (contents, written)) = loop {
+        let mut job = BackupJob::open(&args).await?;
+        let progress = Progress::counting("backup", "keys", None, json);
+        let written = job.write(&progress).await;
+        progress.finish();
+        attempts += 1;
+        let is_outdated = matches!(&job.source, Source::Cluster(source) if source.is_outdated);
+        if !is_outdated || job.destination.is_stream() || attempts == ATTEMPTS_MAX {
+            break (job, written?);
+        }
+    };
     let (caveats, missing) = (Caveats::of(&contents, None), job.missing_shards());
     let (report, streams_omitted) = match &job.source {
         Source::Cluster(source) if caveats.is_complete() => {

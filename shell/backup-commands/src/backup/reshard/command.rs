@@ -89,6 +89,12 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
     }
     let target = Target::new(client, &fastrand::u128(..).to_le_bytes(), false);
     let (target, mut changes) = (target.without_standby(args.without_standby), Changes::new(json));
+    if let Some(running) = &survey.running {
+        let shards = counted(running.shards.into(), "shard");
+        changes.announce(&format!(
+            "this command replaces the unfinished reshard of keyspace {name} to {shards}"
+        ));
+    }
     let pause_max = args.pause_max_ms.map(Duration::from_millis);
     let job = ReshardJob { target: &target, wanted, survey: &survey, old, new, pause_max, is_checked, json };
     match Interruption::listen()?.guard(Box::pin(job.run(&mut changes))).await {
@@ -175,6 +181,7 @@ fn effects(new: Contract) -> Vec<&'static str> {
     let has_several = new.shards > 1;
     let all = [
         (true, "the history is gone: resumed watches get COMPACTED, and list again"),
+        (true, "the switch disconnects the subscribers of Redis' keyspace notifications, if these are on"),
         (true, "a client may give up its lock if the pause outlasts its lease"),
         (has_several, "revisions of different keys are not comparable"),
         (

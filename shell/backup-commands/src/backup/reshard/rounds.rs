@@ -274,6 +274,11 @@ fn judge(
         return Ok(());
     }
     let error = CallError::of_read_at(endpoint, error);
-    let is_lost = error.is_temporary() || matches!(error.code(), Some("CONFLICT" | "KEYSPACE_NOT_FOUND"));
+    if error.code() == Some("KEYSPACE_NOT_FOUND") {
+        let message = "the reshard was cancelled, or another command has taken it over".to_owned();
+        let failure = Failure { message, ..error.into() };
+        return Err(PassFailure::Lost(failure.next("`quorate status` shows whether a reshard is running")));
+    }
+    let is_lost = error.is_temporary() || error.code() == Some("CONFLICT");
     Err(if is_lost { PassFailure::Lost(error.into()) } else { PassFailure::Final(error.into()) })
 }
