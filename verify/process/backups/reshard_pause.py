@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures a reshard under load on three nodes: its time, its pause, and the latency of writes before and during the copy.
+"""Measures a reshard under load on three nodes: its time, its pause, and the latency of writes.
 
 Beside `--keys` keys, the keyspace has a tenth as many idempotency keys, records and members of Redis' collections, a
 hundredth as many jobs, and a thousandth as many leases. No write may fail. The test asserts no time.
