@@ -191,7 +191,7 @@ pub const MARKS: &[(&str, &str)] = &[
     ("cut_confirmed", "A round of a cut found the keys of all shards unchanged"),
     ("cut_paused", "A cut paused writes, since its keys had changed"),
     ("backup_cut_confirmed", "The forks of a backup had no decision between them"),
-    ("live_reshard_closed", "All old shards of a live reshard had closed their passes"),
+    ("passes_opened", "A new shard opened with the data of a reshard's passes"),
     ("standby_cut_stored", "The standby side had stored a cut"),
     ("checkpoint_waits_for_cut", "A standby node held its checkpoint, since no cut covered it"),
     ("checkpoint_passed_cut", "A standby node could hold its checkpoint no longer"),

@@ -453,6 +453,7 @@ impl Receiver<'_> {
             return Ok(StepVerdict::Refused);
         }
         let Ok(writes) = self.machine()?.open_copy()? else { return Ok(StepVerdict::Differs) };
+        types::mark!("passes_opened");
         self.continue_at(self.records.state.revision.saturating_add(REVISIONS_SKIPPED))?;
         self.write_streams(writes)?;
         self.end_passes()?;

@@ -167,7 +167,6 @@ pub(super) async fn run_once(client: &Customer) -> Option<()> {
             }
             passes.round(|shard| PassGoal::Last(shards[shard].0)).await?;
             passes.round(|_| PassGoal::Close).await?;
-            types::mark!("live_reshard_closed");
         }
         _ => {
             Transfer::new(client, &successor, false).send_all(&save(client, &shards).await?.moved(to)).await?
