@@ -193,7 +193,7 @@ fn title(code: ErrorCode) -> &'static str {
         ErrorCode::NoSpace => "The disk is too full to accept writes",
         ErrorCode::UnsupportedVersion => "The version is not supported",
         ErrorCode::Corrupt => "Data on disk failed its checksum",
-        ErrorCode::Unavailable => "The node is starting or stopping",
+        ErrorCode::Unavailable => "The node cannot serve the request now",
         ErrorCode::StreamNotFound => "The stream does not exist",
         ErrorCode::GroupNotFound => "The consumer group does not exist",
     }

@@ -31,6 +31,9 @@ pub struct ReshardState {
     /// Whether `idempotency_keys_max` makes a new shard on this node forget keys that programs have chosen.
     #[serde(default)]
     pub cuts_idempotency_keys: bool,
+    /// The part of `spare_bytes` that can be used before the node refuses appends to streams; null if it is unknown.
+    #[serde(default)]
+    pub append_spare_bytes: Option<u64>,
 }
 
 /// A reshard that has begun.

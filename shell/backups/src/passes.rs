@@ -103,7 +103,7 @@ impl PassWork<'_> {
                 return Ok(());
             }
             StepVerdict::Refused => {
-                PassError::Outdated("a new shard has lost batches, or has those of another sender")
+                PassError::Outdated("a new shard expects another sender or batch, as after a restart")
             }
             StepVerdict::Differs => {
                 PassError::Differs(format!("new shard {shard} has other rows than it was sent"))

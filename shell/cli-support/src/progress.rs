@@ -78,6 +78,14 @@ impl Progress {
         Progress { bytes_total: Some(bytes), ..progress }
     }
 
+    /// Shows work whose phases differ in their speed, so the bar has no estimate. [`Progress::show`] names the phase.
+    pub fn in_phases(doing: &'static str, quiet: bool) -> Progress {
+        let progress = Progress::counting(doing, "", Some(1), quiet);
+        let style = ProgressStyle::with_template("{prefix} [{bar:12}] {elapsed:>3} {wide_msg}");
+        progress.bar.set_style(style.expect("a valid template").progress_chars("=> "));
+        progress
+    }
+
     /// Counts bytes of a path.
     pub fn add_bytes(&self, bytes: u64) {
         let bytes = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -101,7 +109,7 @@ impl Progress {
 
     /// Shows the position within a total that changes, and a text about it. Without a terminal, only the text is shown.
     pub fn show(&self, done: u64, total: u64, text: &str) {
-        self.bar.set_length(total);
+        self.bar.set_length(total.max(1));
         self.bar.set_position(done);
         self.bar.set_message(text.to_owned());
         if self.is_line_due() {

@@ -31,7 +31,10 @@ pub fn describe(progress: &ReshardProgress) -> String {
 /// The sentence about a reshard that no client notices yet.
 pub fn copying(keyspace: &str, shards: u32, progress: Option<&ReshardProgress>) -> String {
     let progress = progress.map(|progress| format!(": {}", describe(progress))).unwrap_or_default();
-    format!("{COPYING}{keyspace} into {} while it serves{progress}", counted(shards.into(), "shard"))
+    let shards = counted(shards.into(), "shard");
+    format!(
+        "{COPYING}{keyspace} into {shards} while it serves{progress}; if its command has stopped, the nodes cancel it after a minute"
+    )
 }
 
 /// The sentence about a pause.

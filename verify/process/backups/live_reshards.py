@@ -156,6 +156,7 @@ def kills(options: argparse.Namespace, folder: str, dice: Random) -> str:
                 wait_until("the copy begins again", lambda: is_in_new_passes(cluster, survivor, first), WAIT_S)
                 cluster.start(sender).wait_ready()
                 errors = reshard.finish()[1]
+                assert "attempt 1 of 3" in errors and f"at node {sender}" in errors, errors
                 assert "the copy begins again" in errors and "whole copy" not in errors, errors
             equal(shards_of(site), 6)
             site.cli.run(f"{RESHARD} --shards 1")
@@ -266,7 +267,8 @@ def pause_max(options: argparse.Namespace, folder: str, dice: Random) -> str:
         cluster, before = site.cluster, shards_of(site)
         books = Books(cluster, cluster.founders, dice)
         with books.running():
-            site.cli.fails(f"{RESHARD} --shards 3 --pause-max 1ms", "longer than --pause-max", "serves its old shards")
+            site.cli.fails(f"{RESHARD} --shards 3 --pause-max 1ms", "would last longer", "allow more than 100 ms")
+            site.cli.fails(f"{RESHARD} --shards 3 --pause-max 100ms", "would last longer", "serves its old shards")
             equal((shards_of(site), cluster.admin("GET", f"{PATH}/reshard")["running"]), (before, None))
             books.wait_progress()
             site.cli.run(f"{RESHARD} --shards 3 --pause-max {WAIT_S}s")

@@ -97,7 +97,7 @@ class NotLeaderError(QuorateError):
 
 
 class UnavailableError(QuorateError):
-    """The node is starting or stopping, or the connection failed."""
+    """The node is starting or stopping, a reshard has paused the keyspace, or the connection failed."""
 
 
 class DeadlineExceededError(QuorateError):

@@ -113,14 +113,17 @@ pub(crate) fn replace_record(
     Ok(new)
 }
 
-/// Writes or removes a piece of a key's collection. Returns the collection, and the piece's rows before and after.
+/// A piece's row before and after a change.
+type PieceRows = [Option<RowMeta>; 2];
+
+/// Writes or removes a piece of a key's collection. Returns the collection, and the piece's rows.
 pub(crate) fn replace_piece(
     rows: &mut dyn WriteRows,
     group: GroupId,
     state: &mut GroupState,
     (key, piece): (&[u8], Piece),
     value: Option<Vec<u8>>,
-) -> Result<Option<(u64, [Option<RowMeta>; 2])>, StoreError> {
+) -> Result<Option<(u64, PieceRows)>, StoreError> {
     let Some(collection) = record(rows, group, key)?.collection else { return Ok(None) };
     let key = piece.key(collection);
     let old = rows.meta(group, &key)?;

@@ -16,7 +16,7 @@ use types::{GroupId, limits::AUTOMATIC_KEY_PREFIX, rows::RaftRow};
 
 use super::{
     IdempotencyTable, damaged,
-    outcomes::{self, KeyRecord},
+    outcomes::{self, Fingerprint, KeyRecord},
     summary::{KeyKind, QueuedKey, Summary},
 };
 use crate::{
@@ -239,7 +239,7 @@ pub(crate) fn moved_record(
     rows: &dyn ReadRows,
     group: GroupId,
     key: &[u8],
-) -> Result<Option<([u8; 16], Vec<u8>)>, StoreError> {
+) -> Result<Option<(Fingerprint, Vec<u8>)>, StoreError> {
     let Some(record) = outcomes::find(rows, group, key)? else { return Ok(None) };
     if record.is_undone(rows, group, None)? {
         return Ok(None);

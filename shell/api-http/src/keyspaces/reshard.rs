@@ -184,6 +184,7 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
         standby_obstacle: facts.standby_obstacle,
         live_reshards: facts.has_passes,
         cuts_idempotency_keys: facts.cuts_idempotency_keys,
+        append_spare_bytes: disk.free_bytes.map(|free| free.saturating_sub(disk.append_required_bytes)),
     }))
 }
 

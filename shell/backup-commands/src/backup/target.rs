@@ -277,7 +277,7 @@ impl Target {
                     format!("keyspace {name} serves its old shards again")
                 }
                 Ok(_) => format!(
-                    "this reshard has ended, and `quorate status` shows the shards of keyspace {name}"
+                    "this reshard has ended, and `quorate keyspace show {name}` has the number of shards"
                 ),
                 Err(_) => format!(
                     "keyspace {name} may stay paused for a minute, unless you run `quorate keyspace reshard {name} --cancel`"

@@ -16,7 +16,11 @@ use indicatif::{HumanBytes, HumanDuration};
 use serde_json::json;
 use types::Contract;
 
-use super::{NodeSurvey, WantedShards, live, paused};
+use super::{
+    NodeSurvey, WantedShards,
+    live::{self, ATTEMPTS_MAX},
+    paused,
+};
 use crate::{
     args::{Reshard, Unmovable},
     backup::{
@@ -63,7 +67,9 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     check_movable(name, &old).map_err(refused)?;
-    let obstacles = preview(&args, &survey, (old, new), json);
+    let streams = client.keyspace(name).streams(None).send().await;
+    let has_streams = streams.is_ok_and(|listing| !listing.items.is_empty());
+    let obstacles = preview(&args, &survey, (old, new), has_streams, json);
     if args.dry_run {
         return Ok(());
     }
@@ -76,7 +82,7 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
     if (is_checked || is_blocked) && !obstacles.is_empty() {
         let message = format!("nothing was changed: {}", obstacles.join("; "));
         let next = if is_blocked {
-            "repair the nodes first; see `quorate status`"
+            "repair the nodes or free disk space; see `quorate status`"
         } else {
             "remove these obstacles, or pass --force"
         };
@@ -89,11 +95,8 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
     }
     let target = Target::new(client, &fastrand::u128(..).to_le_bytes(), false);
     let (target, mut changes) = (target.without_standby(args.without_standby), Changes::new(json));
-    if let Some(running) = &survey.running {
-        let shards = counted(running.shards.into(), "shard");
-        changes.announce(&format!(
-            "this command replaces the unfinished reshard of keyspace {name} to {shards}"
-        ));
+    if let Some(line) = replacement(name, &survey) {
+        changes.announce(&line);
     }
     let pause_max = args.pause_max_ms.map(Duration::from_millis);
     let job = ReshardJob { target: &target, wanted, survey: &survey, old, new, pause_max, is_checked, json };
@@ -123,23 +126,39 @@ fn report(json: bool, event: &serde_json::Value, text: &str) {
     }
 }
 
+/// A sentence about the reshard that has begun earlier.
+fn replacement(name: &str, survey: &NodeSurvey) -> Option<String> {
+    let shards = counted(survey.running.as_ref()?.shards.into(), "shard");
+    Some(format!("this reshard replaces the unfinished reshard of keyspace {name} to {shards}"))
+}
+
 /// The obstacle that only `--without-standby` overrides.
 fn standby_obstacle<'a>(args: &Reshard, survey: &'a NodeSurvey) -> Option<&'a str> {
     survey.standby_obstacle.as_deref().filter(|_| !args.without_standby)
 }
 
 /// Returns a sentence for each obstacle of the primary side. A dry run prints all obstacles, the space and the effects.
-fn preview(args: &Reshard, survey: &NodeSurvey, (old, new): (Contract, Contract), json: bool) -> Vec<String> {
+fn preview(
+    args: &Reshard,
+    survey: &NodeSurvey,
+    (old, new): (Contract, Contract),
+    has_streams: bool,
+    json: bool,
+) -> Vec<String> {
     let (name, (mut least, mut most)) = (&args.name, survey.size());
     if args.drop.contains(&Unmovable::IdempotencyKeys) {
         (least.records, most.records) = (0, 0);
     }
     let mut obstacles =
         [survey.outages.clone(), survey.broken_clients(new.shards), survey.shortages(least, new)].concat();
+    obstacles.extend(survey.refused_appends(least, new).filter(|_| has_streams));
     obstacles.extend(survey.unreconciled());
     if !json && !survey.silent.is_empty() {
         note(
-            &format!("the clients and the disk space of {} are unknown", words::nodes(&survey.silent)),
+            &format!(
+                "without a response, the clients and the disk space of {} are unknown",
+                words::nodes(&survey.silent)
+            ),
             None,
         );
     }
@@ -157,8 +176,11 @@ fn preview(args: &Reshard, survey: &NodeSurvey, (old, new): (Contract, Contract)
             "live": survey.has_passes, "estimated_seconds": time.as_secs(),
         });
         let (keys, records) = (counted(most.keys, "key"), counted(most.records, "idempotency key"));
-        let spare =
-            spare_bytes.map(|bytes| format!(", of {} to spare", HumanBytes(bytes))).unwrap_or_default();
+        let spare = spare_bytes.map(|bytes| format!("; puts are refused after {}", HumanBytes(bytes)));
+        let needed = match survey.disk_bytes(least, new) {
+            least if least == disk_bytes => format!("about {}", HumanBytes(disk_bytes)),
+            least => format!("{} to {}", HumanBytes(least), HumanBytes(disk_bytes)),
+        };
         let (copier, pause) = match survey.has_passes {
             true => ("the nodes copy", "while the keyspace serves; it then pauses for the last pass"),
             false => ("the pause copies", "since the cluster's version is below 12"),
@@ -167,9 +189,16 @@ fn preview(args: &Reshard, survey: &NodeSurvey, (old, new): (Contract, Contract)
             format!("keyspace {name}: {}", old.differences(&new).join(", ")),
             format!("{copier} {keys} and {}, and up to {records} into each shard", HumanBytes(most.bytes)),
             format!("that takes roughly {}, {pause}", HumanDuration(time)),
-            format!("each node needs up to {} more until the switch{spare}", HumanBytes(disk_bytes)),
-            format!("\nafterwards:\n  {}", effects.join("\n  ")),
+            format!(
+                "the new shards take {needed} on each node, beside the old shards{}",
+                spare.unwrap_or_default()
+            ),
         ];
+        lines.extend((survey.has_passes && args.pause_max_ms.is_none()).then(|| {
+            format!("if the passes fail {ATTEMPTS_MAX} times, it pauses for the whole copy; --pause-max forbids that")
+        }));
+        lines.extend(replacement(name, survey));
+        lines.push(format!("\nafterwards:\n  {}", effects.join("\n  ")));
         lines.extend((!obstacles.is_empty()).then(|| format!("\nobstacles:\n  {}", obstacles.join("\n  "))));
         report(json, &event, &lines.join("\n"));
     }
@@ -268,7 +297,7 @@ impl ReshardJob<'_> {
         let [shards, keys, streams] = [(new.shards.into(), "shard"), (keys, "key"), (streams, "stream")]
             .map(|(count, noun)| counted(count, noun));
         let text = format!(
-            "keyspace {name} has {shards} with {keys} and {streams}, after a pause of {seconds:.1} s"
+            "keyspace {name} has {shards} with {keys} and {streams}, after a pause of {seconds:.2} s"
         );
         report(self.json, &event, &text);
         Ok(())

@@ -19,11 +19,13 @@ use super::{
 use crate::{args::Unmovable, backup::changes::Changes};
 
 /// Attempts with passes, before the command pauses the keyspace for the whole copy.
-const ATTEMPTS_MAX: u32 = 3;
+pub const ATTEMPTS_MAX: u32 = 3;
 /// Duration of a pass from which the next pass is short enough for the pause.
 const SHORT_PASS: Duration = Duration::from_millis(300);
 /// Rows and bytes below which a pass takes only its round trips, so that no further pass is shorter.
 const SMALL_PASS: (u64, u64) = (1_000, 256 * 1024);
+/// Small passes in a row that may exceed `--pause-max`, since one slow sync says little about the next.
+const SLOW_SMALL_PASSES_MAX: u32 = 5;
 /// Share of a pass's duration, in percent, below which the next pass counts as shorter.
 const SHORTER_PERCENT: u32 = 75;
 /// Time of the pause beside the last pass: the freeze, the close and the switch, on a local network.
@@ -34,9 +36,14 @@ const PREPARING_PASS_EVERY: Duration = Duration::from_millis(500);
 /// Runs the reshard. `None` if the passes keep failing, and the keyspace serves its old shards.
 pub async fn run(job: ReshardJob<'_>, changes: &mut Changes) -> Result<Option<Resharded>, Failure> {
     let (name, client, mut resurveyed) = (job.wanted.name, job.target.client(), None);
+    if job.pause_max.is_some_and(|most| most < PHASES) {
+        let next =
+            format!("allow more than {} ms, which the phases of any pause may take", PHASES.as_millis());
+        return Err(job.beyond_pause_max("would last").next(next));
+    }
     let mut cause = format!("the passes have failed {ATTEMPTS_MAX} times");
     for attempt in 1..=ATTEMPTS_MAX {
-        let progress = Progress::counting("reshard", "rows", Some(0), job.json);
+        let progress = Progress::in_phases("reshard", job.json);
         let Some(senders) = resurveyed.as_ref().unwrap_or(job.survey).senders(job.old.shards) else {
             cause = "this command reaches no replica of some shard".to_owned();
             break;
@@ -52,8 +59,17 @@ pub async fn run(job: ReshardJob<'_>, changes: &mut Changes) -> Result<Option<Re
                 return Err(failure);
             }
             Err(PassFailure::Lost(failure)) => {
-                let next = if attempt < ATTEMPTS_MAX { "; the copy begins again" } else { "" };
-                changes.add([format!("{}{next}", failure.message)]);
+                let next = match ATTEMPTS_MAX - attempt {
+                    0 => "",
+                    1 if job.pause_max.is_none() => {
+                        "; the copy begins again, and after another failure the keyspace pauses until all is copied"
+                    }
+                    _ => "; the copy begins again",
+                };
+                let cause = failure.message;
+                changes.add([format!(
+                    "attempt {attempt} of {ATTEMPTS_MAX} has failed, and lost no data: {cause}{next}"
+                )]);
             }
         }
         resurveyed = NodeSurvey::of(client, name).await?;
@@ -132,18 +148,26 @@ impl LiveReshard<'_> {
     /// Repeats passes until one is short, and returns true. If they do not get shorter, it raises the pace, and at the
     /// highest pace returns false.
     async fn catch_up(&mut self) -> Result<bool, PassFailure> {
-        let (job, mut last) = (self.job, Duration::MAX);
+        let (job, mut last, mut slow_small_passes) = (self.job, Duration::MAX, 0);
         let short = job.pause_max.map_or(SHORT_PASS, |most| SHORT_PASS.min(most / 2));
         loop {
             let (begun, is_urgent) = (Instant::now(), self.rounds.is_urgent(PassWork::Pass));
             let reports = self.rounds.run(PassWork::Pass).await?;
             let (rows, bytes) = reports.iter().fold((0, 0), |sum, it| (sum.0 + it.rows, sum.1 + it.bytes));
             let took = begun.elapsed();
+            let is_allowed = job.pause_max.is_none_or(|most| took + PHASES <= most);
             // Only a pass at full speed shows the length of the last pass.
             if is_urgent {
                 self.rounds.expect_pause(took + PHASES);
-                if took <= short || rows < SMALL_PASS.0 && bytes < SMALL_PASS.1 {
+                let is_small = rows < SMALL_PASS.0 && bytes < SMALL_PASS.1;
+                if is_allowed && (took <= short || is_small) {
                     return Ok(true);
+                }
+                slow_small_passes = if is_small { slow_small_passes + 1 } else { 0 };
+                if slow_small_passes == SLOW_SMALL_PASSES_MAX {
+                    return Err(job.beyond_pause_max("would last").into());
+                } else if is_small {
+                    continue;
                 }
             } else if self.rounds.is_urgent(PassWork::Pass) {
                 continue;
@@ -153,7 +177,6 @@ impl LiveReshard<'_> {
                 continue;
             }
             if !self.rounds.hurry().await {
-                let is_allowed = job.pause_max.is_none_or(|most| took + PHASES <= most);
                 return if is_allowed { Ok(false) } else { Err(job.beyond_pause_max("would last").into()) };
             }
             last = Duration::MAX;

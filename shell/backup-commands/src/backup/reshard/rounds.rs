@@ -240,7 +240,7 @@ impl<'a> Rounds<'a> {
                 }
                 Err(error) => {
                     let failed = failing_since.get_or_insert_with(Instant::now).elapsed();
-                    judge(endpoint, error, failed, !self.frozen.is_empty())?;
+                    judge(&self.senders[shard], error, failed, !self.frozen.is_empty())?;
                     sleep((failed / 4).clamp(RETRY_AFTER.0, RETRY_AFTER.1)).await;
                 }
             }
@@ -261,7 +261,7 @@ impl<'a> Rounds<'a> {
 
 /// Fails unless a request can be repeated, after requests have failed for this time.
 fn judge(
-    endpoint: &Endpoint,
+    ShardSender { node, endpoint }: &ShardSender,
     error: AttemptError,
     failed: Duration,
     is_paused: bool,
@@ -280,5 +280,7 @@ fn judge(
         return Err(PassFailure::Lost(failure.next("`quorate status` shows whether a reshard is running")));
     }
     let is_lost = error.is_temporary() || error.code() == Some("CONFLICT");
-    Err(if is_lost { PassFailure::Lost(error.into()) } else { PassFailure::Final(error.into()) })
+    let mut failure = Failure::from(error);
+    failure.message = format!("at node {node}: {}", failure.message);
+    Err(if is_lost { PassFailure::Lost(failure) } else { PassFailure::Final(failure) })
 }

@@ -178,11 +178,26 @@ impl NodeSurvey {
         whole.div_ceil(shards) * (shards * replicas).div_ceil(nodes)
     }
 
+    /// The nodes that may get new shards.
+    fn hosts(&self, contract: Contract) -> impl Iterator<Item = &ReshardState> {
+        let is_anywhere = contract.is_placed() || self.shards().is_empty();
+        self.states.values().filter(move |state| is_anywhere || !state.replicas.is_empty())
+    }
+
     /// The least spare disk space of a node that may get new shards.
     pub fn spare_bytes(&self, contract: Contract) -> Option<u64> {
-        let is_anywhere = contract.is_placed() || self.shards().is_empty();
-        let hosts = self.states.values().filter(|state| is_anywhere || !state.replicas.is_empty());
-        hosts.filter_map(|state| state.spare_bytes).min()
+        self.hosts(contract).filter_map(|state| state.spare_bytes).min()
+    }
+
+    /// A sentence about the node that accepts appends now, and would refuse them first beside the new shards.
+    pub fn refused_appends(&self, size: CopySize, contract: Contract) -> Option<String> {
+        let needed = self.disk_bytes(size, contract);
+        let spares = self.hosts(contract).filter_map(|state| Some((state.append_spare_bytes?, state.node)));
+        let (spare, node) = spares.filter(|(spare, _)| (1..needed).contains(spare)).min()?;
+        let (needed, spare) = (HumanBytes(needed), HumanBytes(spare));
+        Some(format!(
+            "the new shards need at least {needed} on each node, and node {node} refuses appends and jobs after {spare}"
+        ))
     }
 
     /// A sentence for each limit that the new shards would exceed.
