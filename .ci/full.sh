@@ -568,7 +568,7 @@ step_reshards() {
 }
 
 step live_reshards works 15 "a keyspace grows from 1 to 24 shards while it serves, and its books stay exact" \
-    release releases python-client kafka-libraries
+    release releases python-client kafka-libraries mount
 step_live_reshards() {
     process_in_venv backups/live_reshards --old target/releases/quorate-619eb0af
 }

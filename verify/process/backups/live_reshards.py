@@ -24,6 +24,7 @@ from http_api.jobs import Queue, text
 from parts import WAIT_S, equal
 from resharding import RESHARD_VERSION, held, is_paused, shards_of
 from rewinds import put_keys
+from storage.disk_space import DISK_MIB, Disks
 
 PATH = "/v1/keyspaces/default"
 RESHARD = "keyspace reshard default"
@@ -35,6 +36,7 @@ ATTEMPTS_MAX = 3
 TTL_MS = 15_000
 # The nodes' clocks of a shard advance in steps, and a retry's time is rounded.
 CLOCK_SLACK_MS = 100
+APPEND_SPARE_MIB = 30
 PROGRESS = re.compile(r"pass \d+, \d+ rows? left, expected pause \d+\.\d s")
 # The fields of release 0.6.0.
 PLANNED = "event keyspace shards hash keys bytes idempotency_keys disk_bytes spare_bytes effects obstacles silent_nodes"
@@ -277,6 +279,30 @@ def pause_max(options: argparse.Namespace, folder: str, dice: Random) -> str:
     return "a limit that is too small cancels the reshard, and no call fails"
 
 
+def short_space(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """Each new shard gets all idempotency keys, so that 64 shards need about 60 MiB. That suffices only for puts."""
+    disks, line = Disks([f"{folder}/cluster/data/node-0"]), f"{RESHARD} --shards 64"
+    try:
+        with BackupSite(options.binary, folder, "cluster", 1, RESHARD_VERSION) as site:
+            for number in range(KEYS):
+                headers = {"Idempotency-Key": f"request-{number}"}
+                equal(site.cluster.ask(site.node, "PUT", f"{PATH}/keys/a", b"x", headers=headers)[0] // 100, 2)
+            disks.resize(2 * DISK_MIB)
+
+            def spare_mib() -> int:
+                return int(site.cluster.admin("GET", f"{PATH}/reshard")["append_spare_bytes"] >> 20)
+
+            disks.resize(2 * DISK_MIB - wait_until("the node sees its space", spare_mib) + APPEND_SPARE_MIB)
+            wait_until("the node sees less space", lambda: spare_mib() <= APPEND_SPARE_MIB)
+            equal(site.cli.json(f"{line} --dry-run")["obstacles"], [])
+            site.cli.run("stream create jobs")
+            site.cli.fails(line, "nothing was changed", "node 0 refuses appends and jobs after", "--force")
+            site.cli.run(f"{RESHARD} --shards 2")
+    finally:
+        disks.unmount()
+    return "a reshard that would leave no space for appends needs --force if the keyspace has streams"
+
+
 def mixed_releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """Both command lines reshard before, during and after a rolling upgrade."""
     if not options.old:
@@ -312,6 +338,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    SMALL_ONLY = growth, kills, whole_copy, mixed_releases
+    SMALL_ONLY = growth, kills, whole_copy, short_space, mixed_releases
     PARTS = {part.__name__: part for part in (*SMALL_ONLY, long_pause, progress, pause_max)}
     harness.main_of_parts("live_reshards", __doc__, PARTS, add_arguments, [part.__name__ for part in SMALL_ONLY])
