@@ -264,7 +264,7 @@ impl RedisApi {
 
     /// Number of keys, and of those with a time to live. It reads the shards' counters and leases, and one key of each.
     pub(super) async fn tally(&self, session: KeyspaceSession<'_>) -> Result<(usize, usize), Failure> {
-        // After a read, the replicas have the client's writes.
+        // After a read, even a new leader has applied all acknowledged writes.
         self.page(session, None, &KeyRange::default(), 1, true, None).await?;
         self.sum_counters(session).await.map_err(|problem| Failure::from(&problem))
     }
@@ -273,7 +273,7 @@ impl RedisApi {
         let KeyspaceSession { keyspace, token } = session;
         let node = self.node()?.under(vec![Need::all(Action::Read, keyspace, Kind::Keys).into_owned()]);
         let (status, mut keys, mut expires) = (node.status().await?, 0, 0);
-        for (shard, replica) in (0..).zip(node.replicas(&status, keyspace).await) {
+        for (shard, replica) in (0..).zip(node.leading_replicas(&status, keyspace).await) {
             let replica = replica?;
             (keys, expires) = (keys + replica.keys, expires + replica.deadlines);
             // A degraded node cannot list leases, and none of them ends there.

@@ -24,11 +24,31 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// One replica of each shard, in order. A shard has an error if no node with a replica has responded.
 type ShardReplicas = Vec<Result<ReplicaView, Problem>>;
 
+/// The replicas that a caller needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    /// Any replica of each shard.
+    Any,
+    /// Any replica of shard 0.
+    FirstShard,
+    /// Each shard's leader, or else any replica.
+    Leaders,
+}
+
 impl NodeHandle {
     /// Completes this node's status, whose permission the caller has, with other nodes' replicas of a keyspace. The
     /// list is empty if there is no such keyspace.
     pub fn replicas<'a>(&'a self, status: &'a NodeStatus, keyspace: &'a str) -> BoxFuture<'a, ShardReplicas> {
-        Box::pin(find(self.running(), status, keyspace, u32::MAX))
+        Box::pin(find(self.running(), status, keyspace, Wanted::Any))
+    }
+
+    /// Like [`NodeHandle::replicas`], with all acknowledged writes of each shard whose leader responds.
+    pub fn leading_replicas<'a>(
+        &'a self,
+        status: &'a NodeStatus,
+        keyspace: &'a str,
+    ) -> BoxFuture<'a, ShardReplicas> {
+        Box::pin(find(self.running(), status, keyspace, Wanted::Leaders))
     }
 }
 
@@ -37,7 +57,7 @@ impl Gateway {
     pub fn replicas<'a>(&'a self, status: &'a NodeStatus, keyspace: &'a str) -> BoxFuture<'a, ShardReplicas> {
         Box::pin(async move {
             let Ok(node) = self.running() else { return Vec::new() };
-            find(node, status, keyspace, u32::MAX).await
+            find(node, status, keyspace, Wanted::Any).await
         })
     }
 
@@ -49,22 +69,24 @@ impl Gateway {
     ) -> BoxFuture<'a, Option<Result<ReplicaView, Problem>>> {
         Box::pin(async move {
             let node = self.running().ok()?;
-            find(node, status, keyspace, 1).await.pop()
+            find(node, status, keyspace, Wanted::FirstShard).await.pop()
         })
     }
 }
 
-async fn find(node: &RunningNode, status: &NodeStatus, keyspace: &str, shards_max: u32) -> ShardReplicas {
+async fn find(node: &RunningNode, status: &NodeStatus, keyspace: &str, wanted: Wanted) -> ShardReplicas {
     let (view, leadership) = (node.link.view(), node.link.view().leadership());
     let Some(Contract { shards, replication, .. }) = view.contract(keyspace) else { return Vec::new() };
-    let shards = shards.min(shards_max);
+    let shards = if wanted == Wanted::FirstShard { 1 } else { shards };
     let mut found = view.own_replicas(status, keyspace);
     // The leader has the newest state. Without a leader, the first replica that responds stands for its shard.
     let sources = |shard: u32| match leadership.leader(keyspace, shard) {
         Some(leader) => vec![leader],
         None => leadership.replicas(keyspace, shard),
     };
-    let missing = (0..shards).filter(|shard| !found.contains_key(shard));
+    let follows = |shard: u32| leadership.leader(keyspace, shard).is_some_and(|leader| leader != status.node);
+    let missing = (0..shards)
+        .filter(|shard| !found.contains_key(shard) || wanted == Wanted::Leaders && follows(*shard));
     let mut missing: BTreeMap<u32, Vec<NodeId>> = missing.map(|shard| (shard, sources(shard))).collect();
     let mut peers: BTreeSet<NodeId> = missing.values().flatten().copied().collect();
     peers.retain(|peer| *peer != status.node && view.cluster_version().has(Feature::Placement));
