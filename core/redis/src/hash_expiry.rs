@@ -56,11 +56,19 @@ fn only_fields(arguments: &[Bytes]) -> Result<&[Bytes], Failure> {
 /// The arguments after an option's name.
 type Rest<'a, 'b> = &'b mut std::slice::Iter<'a, Bytes>;
 
-/// Parses `FIELDS count ...` with `width` arguments for each field, and the options before and after it. `option` returns
-/// whether it knows a name.
+/// The form of a command's `FIELDS count ...`, with its errors.
+struct FieldsForm {
+    /// The number of arguments for each field.
+    width: usize,
+    invalid_count: &'static str,
+    /// The error if `FIELDS` is one of the last two arguments; `None` if the count is examined first.
+    truncated: Option<&'static str>,
+}
+
+/// Parses `FIELDS count ...` with the options before and after it. `option` returns whether it knows a name.
 fn fields_among_options<'a>(
     arguments: &'a [Bytes],
-    (width, invalid_count): (usize, &'static str),
+    FieldsForm { width, invalid_count, truncated }: FieldsForm,
     mut option: impl FnMut(&Bytes, Rest<'a, '_>) -> Result<bool, Failure>,
 ) -> Result<&'a [Bytes], Failure> {
     const WRONG_COUNT: Failure = Failure::known("ERR wrong number of arguments");
@@ -69,6 +77,9 @@ fn fields_among_options<'a>(
         if is(word, "fields") {
             if fields.is_some() {
                 return Err(Failure::known("ERR FIELDS keyword specified multiple times"));
+            }
+            if let Some(truncated) = truncated.filter(|_| rest.len() < 2) {
+                return Err(Failure::known(truncated));
             }
             let count = positive(rest.next().ok_or(WRONG_COUNT)?).ok_or(Failure::known(invalid_count))?;
             let (named, after) =
@@ -136,7 +147,11 @@ fn save(view: &mut View<'_>, hash: &Members<'_>, expiry: Expiry) -> Result<(), F
 pub(super) fn hexpire(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (mut hash, time) = (open(view, &arguments[1])?, time_of(&arguments[0]));
     let (left_ms, mut condition) = (left_ms(view, time, &arguments[2], &arguments[0])?, None);
-    let form = (1, "ERR Parameter `numFields` should be greater than 0");
+    let form = FieldsForm {
+        width: 1,
+        invalid_count: "ERR Parameter `numFields` should be greater than 0",
+        truncated: Some("ERR FIELDS requires at least numfields and one field argument"),
+    };
     let names = fields_among_options(&arguments[3..], form, |word, _| {
         let Some(name) = ["nx", "xx", "gt", "lt"].into_iter().find(|name| is(word, name)) else {
             return Ok(false);
@@ -213,15 +228,16 @@ pub(super) fn hgetdel(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     Ok(Reply::Array(values))
 }
 
-/// The error of `HGETEX` and `HSETEX` for their number of fields.
-const INVALID_COUNT: &str = "ERR invalid number of fields";
+/// The form of `HGETEX`.
+const NAMES: FieldsForm =
+    FieldsForm { width: 1, invalid_count: "ERR invalid number of fields", truncated: None };
+/// The form of `HSETEX`.
+const NAMES_WITH_VALUES: FieldsForm = FieldsForm { width: 2, ..NAMES };
 
 /// `HGETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST] FIELDS count field ...`
 pub(super) fn hgetex(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (mut hash, mut option) = (open(view, &arguments[1])?, ExpiryOption::new(&arguments[0], "PERSIST"));
-    let names = fields_among_options(&arguments[2..], (1, INVALID_COUNT), |word, rest| {
-        option.parse(view, word, rest)
-    })?;
+    let names = fields_among_options(&arguments[2..], NAMES, |word, rest| option.parse(view, word, rest))?;
     let (expiry, mut values) = (option.timed.unwrap_or(Expiry::Never), Vec::new());
     for name in names {
         let value = hash.get(view, name)?;
@@ -240,7 +256,7 @@ pub(super) fn hgetex(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
 /// none.
 pub(super) fn hsetex(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (mut option, mut must_exist) = (ExpiryOption::new(&arguments[0], "KEEPTTL"), None);
-    let given = fields_among_options(&arguments[2..], (2, INVALID_COUNT), |word, rest| {
+    let given = fields_among_options(&arguments[2..], NAMES_WITH_VALUES, |word, rest| {
         if !is(word, "fnx") && !is(word, "fxx") {
             return option.parse(view, word, rest);
         }
