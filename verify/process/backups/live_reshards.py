@@ -177,8 +177,8 @@ def kills(options: argparse.Namespace, folder: str, dice: Random) -> str:
                 books.wait_progress()
                 errors = reshard.finish()[1]
                 assert "begins again" not in errors, errors
-            equal(shards_of(site), 6)
             cluster.start(receiver).wait_ready()
+            equal(shards_of(site), 6)
         books.check(cluster.founders)
     return f"no call fails when the command, a sender or a receiver is killed: {books.summary()}"
 
