@@ -52,7 +52,7 @@ impl From<Failure> for PassFailure {
 /// The share of the cluster that the passes take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
-    /// About one full batch is in flight, so that clients keep their latency.
+    /// About one full batch is in flight, which spares clients.
     Gentle,
     /// All shards send to all shards at once, and the keyspace's writes wait for this part of each 100 ms.
     Urgent { write_delay_ms: u64 },
