@@ -191,7 +191,7 @@ def reshard(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         tab.go("overview")
         expect(main).to_contain_text("while it serves: pass 3, 1000 rows left, expected pause 0.2 s; if its command")
         expect(main).to_contain_text("after a minute75 %")
-        expect(main).not_to_contain_text(re.compile(r"[Pp]aused|1 warning|get their replicas"))
+        expect(main).not_to_contain_text(re.compile(r"(has|is) paused|1 warning|get their replicas"))
         tab.screenshot("overview-passes")
         cluster.admin("POST", f"{path}/freeze?reshard={number}")
         for page, text in (

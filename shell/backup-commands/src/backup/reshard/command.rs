@@ -195,7 +195,7 @@ fn preview(
             ),
         ];
         lines.extend((survey.has_passes && args.pause_max_ms.is_none()).then(|| {
-            format!("if the passes fail {ATTEMPTS_MAX} times, it pauses for the whole copy; --pause-max forbids that")
+            format!("if the passes fail {ATTEMPTS_MAX} times, the keyspace pauses for the whole copy, unless --pause-max forbids it")
         }));
         lines.extend(replacement(name, survey));
         lines.push(format!("\nafterwards:\n  {}", effects.join("\n  ")));
