@@ -33,6 +33,7 @@ pub struct ReshardState {
     pub cuts_idempotency_keys: bool,
     /// The part of `spare_bytes` that can be used before the node refuses appends to streams; null if it is unknown.
     #[serde(default)]
+    #[schemars(extend("nullable" = true))]
     pub append_spare_bytes: Option<u64>,
 }
 
@@ -124,6 +125,7 @@ pub struct ReshardProgress {
     /// An estimate of its remaining rows.
     pub rows_left: u64,
     /// The pause if it began now, in milliseconds; null until a pass has run at full speed.
+    #[schemars(extend("nullable" = true))]
     pub expected_pause_ms: Option<u64>,
     /// The part of each 100 ms in which the keyspace's writes wait, in milliseconds.
     #[schemars(range(max = 80))]
@@ -138,6 +140,7 @@ pub struct PassRequest {
     /// The old shard.
     pub shard: u32,
     /// The node that sends the shard. Any other node refuses the request.
+    #[schemars(extend("nullable" = true))]
     pub node: Option<u64>,
     /// The next work.
     pub work: PassWork,

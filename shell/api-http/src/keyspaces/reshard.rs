@@ -87,7 +87,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Let this node work on one old shard of a live reshard, for up to half a second",
         ))
         .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
-        .body(Content::json::<PassRequest>("The shard and its next work."))
+        .optional_body(Content::json::<PassRequest>("The shard and its next work."))
         .response(200, Content::json::<PassReport>("The state of the work.")),
         changing(Route::new(
             Method::POST,

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use axum::{body::Body, http::Method, response::Response};
-use quorate_api::streams::{self as api, LEASE_MS_DEFAULT, TakenJob, WAIT_MS_MAX, WorkAnswer, WorkRequest};
+use quorate_api::{
+    limits::EXACT_MAX,
+    streams::{self as api, LEASE_MS_DEFAULT, TakenJob, WAIT_MS_MAX, WorkAnswer, WorkRequest},
+};
 use stream::{
     JobAction, JobHolder, JobOutcome, JobToken, Partition,
     consume::jobs::{self, Job, Work, WorkFailure, WorkResult},
@@ -95,6 +98,7 @@ fn parse(group: String, request: WorkRequest) -> Result<Work, HttpProblem> {
         ("max", "it", max, 0..=JOBS_MAX),
         ("wait_ms", "it", wait_ms, 0..=WAIT_MS_MAX),
         ("lease_ms", "it", lease_ms, 1..=LEASE_MS_MAX),
+        ("take_id", "it", take_id.unwrap_or(0), 0..=EXACT_MAX),
         ("results", "their number", results.len() as u64, 0..=JOBS_MAX),
     ] {
         if !limits.contains(&value) {
