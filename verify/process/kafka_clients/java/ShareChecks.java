@@ -65,12 +65,16 @@ public record ShareChecks(Settings settings, Admin admin) {
     /** Creates a topic with these records, and a group of the same name that begins at its start. */
     private ShareConsumer<String, String> consumer(String name, List<String> values, String... further)
             throws Exception {
-        admin.createTopics(List.of(new NewTopic(name, Optional.of(1), Optional.empty()))).all().get();
+        admin.createTopics(List.of(new NewTopic(name, Optional.of(1), Optional.empty())))
+                .all()
+                .get();
         var batching = settings.with("linger.ms=1000", "compression.type=gzip");
         try (var producer = new KafkaProducer<>(batching, new StringSerializer(), new StringSerializer())) {
             values.forEach(value -> producer.send(new ProducerRecord<>(name, value)));
         }
-        admin.alterShareGroupOffsets(name, Map.of(new TopicPartition(name, 0), 0L)).all().get();
+        admin.alterShareGroupOffsets(name, Map.of(new TopicPartition(name, 0), 0L))
+                .all()
+                .get();
         var own = settings.with(further);
         own.put("group.id", name);
         var consumer = new KafkaShareConsumer<>(own, new StringDeserializer(), new StringDeserializer());
@@ -80,7 +84,9 @@ public record ShareChecks(Settings settings, Admin admin) {
 
     private static List<ConsumerRecord<String, String>> poll(ShareConsumer<String, String> consumer) {
         var records = new ArrayList<ConsumerRecord<String, String>>();
-        for (var deadline = Instant.now().plus(WAIT); records.isEmpty(); consumer.poll(POLL).forEach(records::add)) {
+        for (var deadline = Instant.now().plus(WAIT);
+                records.isEmpty();
+                consumer.poll(POLL).forEach(records::add)) {
             equal(Instant.now().isBefore(deadline), true);
         }
         return records;

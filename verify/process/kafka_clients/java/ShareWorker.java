@@ -40,7 +40,8 @@ public class ShareWorker {
             } else if (number % RELEASED == 0 && record.deliveryCount().orElseThrow() == 1) {
                 consumer.acknowledge(record, AcknowledgeType.RELEASE);
             } else {
-                accepted.computeIfAbsent(record.partition(), partition -> new ArrayList<>()).add(record.value());
+                accepted.computeIfAbsent(record.partition(), partition -> new ArrayList<>())
+                        .add(record.value());
                 consumer.acknowledge(record, AcknowledgeType.ACCEPT);
             }
         }
