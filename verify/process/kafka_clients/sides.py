@@ -46,7 +46,11 @@ class Producer:
         async def refresh() -> bool:
             return bool(await self._producer.client.force_metadata_update())
 
-        wait_until("the producer's refresh", lambda: self._run(refresh()), WRITE_S)
+        # The producer runs only during its calls. The first refresh can thus end one that an earlier call began.
+        for which in ("pending", "next"):
+            wait_until(f"the producer's {which} refresh", lambda: self._run(refresh()), WRITE_S)
+        known = {broker.nodeId for broker in self._producer.client.cluster.brokers()}
+        assert known == ALL, known
 
     def write(self, when: str) -> None:
         async def send() -> bool:
@@ -75,7 +79,8 @@ def switch(cluster: RegionCluster, producer: Producer, old: Sequence[int], new: 
     cluster.cli("placer", "hold")
     cluster.cli("standby", "switch", f"--to={new[0]}", "--timeout-ms=60000")
     wait_until("the switch has begun", lambda: cluster.standby(new[0]).get("switching"), CHANGE_S)
-    assert brokers(cluster, new[0], []) == ALL
+    for node in ALL:
+        assert brokers(cluster, node, []) == ALL, node
     members = cluster.etcd(None, "cluster/member/list", {}, new[0]).json()["members"]
     assert {member["name"] for member in members if member.get("isLearner")} == {f"node-{node}" for node in old}
     producer.refresh()
