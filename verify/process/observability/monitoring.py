@@ -94,7 +94,7 @@ class Prometheus:
 
 
 def prepare(cluster: Cluster, issuer: ScriptedIssuer) -> None:
-    """Creates a keyspace of each kind, an issuer, a reservation, and two groups that stay behind."""
+    """Creates a keyspace of each kind, an issuer, a reservation, a delayed record, and two groups that stay behind."""
     for node in range(NODES):
         for name, contract in CONTRACTS.items():
             cluster.admin("PUT", f"{SPACES}/{name}", contract, node)
@@ -106,6 +106,7 @@ def prepare(cluster: Cluster, issuer: ScriptedIssuer) -> None:
         "value reserve pen --node 0 --amount 1000000 --keyspace stock",
         "stream create orders",
         "stream put orders first",
+        "stream put orders later --delay-ms 1h",
         "stream read orders --group billing",
     ):
         programs.prepare([cluster.binary, *line.split(), *connection, "--timeout-ms", "20s"])
