@@ -8,6 +8,7 @@ import argparse
 import json
 import os
 import re
+import subprocess
 import time
 from random import Random
 from typing import Any
@@ -20,9 +21,10 @@ from books import Books
 from disaster_recovery.region_cluster import CHANGE_S, EAST, WEST, RegionCluster, is_far
 from disaster_recovery.returning_clients import Site
 from harness.cluster import Cluster, wait_until
+from harness.request_gate import RequestGate
 from http_api.jobs import Queue, text
 from parts import WAIT_S, equal
-from resharding import RESHARD_VERSION, held, is_paused, shards_of
+from resharding import RESHARD_VERSION, contract, held, is_paused, shards_of
 from rewinds import put_keys
 from storage.disk_space import DISK_MIB, Disks
 
@@ -279,6 +281,33 @@ def pause_max(options: argparse.Namespace, folder: str, dice: Random) -> str:
     return "a limit that is too small cancels the reshard, and no call fails"
 
 
+def backups(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """Each switch comes before the backup requests the last old shard, which the smaller keyspaces lack."""
+    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+        put_keys(site, KEYS)
+        keys = site.keys()
+
+        def back_up_across(target: str, shards: int) -> tuple[int, str]:
+            addresses = map(site.cluster.http_address, range(site.cluster.nodes))
+            gate = RequestGate(addresses, f"{PATH}/backup?shard={shards_of(site) - 1}&")
+            cli = site.cli.using(QUORATE_ENDPOINTS=",".join(gate.endpoints))
+            with cli.started(f"backup {target} --timeout-ms {WAIT_S}s", subprocess.DEVNULL) as command:
+                gate.wait_held()
+                site.cli.run(f"{RESHARD} --shards {shards}")
+                gate.open()
+                errors = command.communicate(timeout=2 * WAIT_S)[1]
+            return command.returncode, errors
+
+        for target, source, shards in ("4.qbk", "4.qbk", 4), ("--to vault", "--from vault", 2):
+            code, errors = back_up_across(target, shards)
+            assert code == 0, errors
+            site.cli.run(f"restore {source} --keyspace default --as copy-{shards}")
+            equal((contract(site, f"copy-{shards}")["shards"], site.keys(f"copy-{shards}")), (shards, keys))
+        code, errors = back_up_across("-", 1)
+        assert code == 1 and "got other shards during the backup" in errors, (code, errors)
+    return "a backup to a file or a repository begins again after a switch, and a backup to a pipe says why it fails"
+
+
 def short_space(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """Each new shard gets all idempotency keys, so that 64 shards need about 60 MiB. That suffices only for puts."""
     disks, line = Disks([f"{folder}/cluster/data/node-0"]), f"{RESHARD} --shards 64"
@@ -339,5 +368,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 if __name__ == "__main__":
     SMALL_ONLY = growth, kills, whole_copy, short_space, mixed_releases
-    PARTS = {part.__name__: part for part in (*SMALL_ONLY, long_pause, progress, pause_max)}
+    PARTS = {part.__name__: part for part in (*SMALL_ONLY, long_pause, progress, pause_max, backups)}
     harness.main_of_parts("live_reshards", __doc__, PARTS, add_arguments, [part.__name__ for part in SMALL_ONLY])
