@@ -92,7 +92,11 @@ pub fn flip_bits(format: Format, stride: usize) {
                 Err(error) => vec![error],
             };
             let names_file = |error: &StoreError| matches!(error, StoreError::Corrupt { file, .. } | StoreError::UnsupportedFormat { file, .. } if *file == name);
-            assert!(errors.iter().all(names_file), "{errors:?}");
+            // After a read beyond the file's end, redb rejects all further calls.
+            let follows_damage = |error: &StoreError| {
+                error.to_string().contains("Previous I/O error") && errors.iter().any(names_file)
+            };
+            assert!(errors.iter().all(|error| names_file(error) || follows_damage(error)), "{errors:?}");
             assert!(name == STATE_FILE || !errors.is_empty(), "no read has noticed it");
             found += usize::from(!errors.is_empty());
         }
