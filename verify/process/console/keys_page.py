@@ -1,7 +1,6 @@
 """The page Keys."""
 
 import argparse
-import json
 import random
 import urllib.parse
 from collections.abc import Iterator
@@ -336,10 +335,12 @@ def random_keys(dice: random.Random) -> Iterator[str]:
 
 def text_of_client(key: str) -> str | None:
     try:
-        parts = [json.dumps(part) for part in tuple_parts(key)]
+        parts = tuple_parts(key)
     except InvalidArgumentError:
         return None
-    return f"({', '.join(parts)})".replace("\\u00", "\\x")
+    escapes = {code: f"\\x{code:02x}" for code in (*range(0x20), 0x7F)} | {ord(sign): f"\\{sign}" for sign in '"\\'}
+    shown = (f'"{part.translate(escapes)}"' if isinstance(part, str) else str(part) for part in parts)
+    return f"({', '.join(shown)})"
 
 
 PARTS: dict[str, harness.Part] = {
