@@ -79,7 +79,7 @@ step_features() {
 
 step doc computes 60 "documentation build" markdown
 step_doc() {
-    RUSTDOCFLAGS="-D warnings" ci_cargo doc --workspace --no-deps --quiet
+    RUSTDOCFLAGS="-D warnings" ci_cargo doc --workspace --no-deps --keep-going --quiet
 }
 
 step site works 10 "the manual's site: its links, and its search in Chromium" xtask workspace markdown mdbook chromium playwright

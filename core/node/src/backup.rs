@@ -45,7 +45,7 @@ pub struct ShardView {
     running_clock_ms: Option<u64>,
 }
 
-/// The rows of a view. It has [only some groups](backed_up_groups). In a fork, the other groups are as of the
+/// The rows of a view. It has only the groups of `backed_up_groups`. In a fork, the other groups are as of the
 /// checkpoint below the fork.
 #[derive(Clone, Debug)]
 pub struct ViewRows {
