@@ -210,7 +210,7 @@ func (r *request) nextPause(e *Error, attempts int, left time.Duration) (time.Du
 func (r *request) finalError(e *Error, attempts int) *Error {
 	e.Applied, e.Attempts, e.IdempotencyKey = r.outcome, attempts, r.key
 	switch {
-	case r.outcome != Unknown || e.Code == ErrProvisional:
+	case r.outcome != Unknown || e.Code == ErrProvisional || e.Code == ErrIdempotencyKeyReused:
 	case strings.HasPrefix(string(r.key), automaticKeyPrefix):
 		e.NextStep = fmt.Sprintf("repeat the call within ten minutes with IdempotencyKey(%q)", r.key)
 	case r.key != "":

@@ -82,7 +82,9 @@ func (k *Keyspace) runFunction(ctx context.Context, key IdempotencyKey, body fun
 	}
 	e := *cmp.Or(asError(err), &Error{Code: ErrUnavailable, Detail: "after a commit without a response: " + err.Error()})
 	e.Applied, e.IdempotencyKey = Unknown, key
-	e.NextStep = "call again with the same idempotency key: the function is applied only once"
+	if e.Code != ErrIdempotencyKeyReused {
+		e.NextStep = "call again with the same idempotency key: the function is applied only once"
+	}
 	return &e
 }
 
@@ -196,7 +198,7 @@ func (f *functionCall) commit(txn Txn) (succeeded bool, err error) {
 	_, err = r.send(f.ctx, &wire)
 	f.isInDoubt = f.isInDoubt || f.key != "" && r.outcome == Unknown
 	first := asError(err)
-	if first == nil || first.Applied != Unknown {
+	if first == nil || first.Applied != Unknown || first.Code == ErrIdempotencyKeyReused {
 		return wire.Succeeded, err
 	}
 	ctx, stop := f.limited(f.until)

@@ -216,7 +216,7 @@ export class Call<T> {
   #final(error: QuorateError): QuorateError {
     const key = this.#key;
     let { nextStep } = error.problem;
-    if (this.#applied === 'unknown' && error.code !== 'PROVISIONAL') {
+    if (this.#applied === 'unknown' && error.code !== 'PROVISIONAL' && error.code !== 'IDEMPOTENCY_KEY_REUSED') {
       const when = key?.startsWith(AUTOMATIC_KEY_PREFIX) ? ' within ten minutes' : '';
       if (key)
         nextStep = `repeat the call${when} with the idempotencyKey ${JSON.stringify(key)}: it is applied only once`;

@@ -69,7 +69,8 @@ export class FunctionCall<T> {
       const lost = notApplied('UNAVAILABLE', 'a commit got no response, and the next run failed', '', cause);
       const { idempotencyKey } = this.#writing;
       const error = cause instanceof QuorateError ? cause : lost;
-      throw amended(error, { applied: 'unknown', idempotencyKey, nextStep: REPEAT_WITH_KEY });
+      const nextStep = error.code === 'IDEMPOTENCY_KEY_REUSED' ? error.problem.nextStep : REPEAT_WITH_KEY;
+      throw amended(error, { applied: 'unknown', idempotencyKey, nextStep });
     } finally {
       this.#endTurn();
     }
@@ -157,7 +158,7 @@ export class FunctionCall<T> {
       );
     const first = await send(this.#writing);
     if (typeof first === 'boolean') return first;
-    if (first.applied !== 'unknown') throw advised(first);
+    if (first.applied !== 'unknown' || first.code === 'IDEMPOTENCY_KEY_REUSED') throw advised(first);
     this.#isInDoubt = hasOwnKey;
     const { idempotencyKey } = first.problem;
     const scope = this.#remainingTime();

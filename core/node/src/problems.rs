@@ -324,6 +324,11 @@ pub(crate) fn key_partly_undone() -> Problem {
     )
 }
 
+/// Whether the outcome is unknown for good, as with [`key_partly_undone`]. A repetition would get the same error.
+pub(crate) fn stays_unknown(problem: &Problem) -> bool {
+    (problem.code, problem.applied) == (ErrorCode::IdempotencyKeyReused, Applied::Unknown)
+}
+
 pub(crate) fn idempotency_key_reused() -> Problem {
     Problem::not_applied(
         ErrorCode::IdempotencyKeyReused,

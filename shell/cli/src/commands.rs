@@ -13,7 +13,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use clap::CommandFactory;
 use http::HeaderValue;
-use quorate::{Applied, Condition, Keyspace, ReadCall, Response, WriteCall, wire::encode};
+use quorate::{Applied, Code, Condition, Keyspace, ReadCall, Response, WriteCall, wire::encode};
 use serde_json::json;
 use types::{SessionToken, limits::VALUE_BYTES_MAX};
 
@@ -91,6 +91,7 @@ pub async fn write<T>(
         call = call.header(SESSION, token);
     }
     call.send().await.map_err(|error| match Failure::from(error) {
+        failure if failure.code.as_deref() == Some(Code::IdempotencyKeyReused.name()) => failure,
         failure if failure.applied == Some(Applied::Unknown) && idempotency_key.is_some() => {
             failure.next("send it again with the same --idempotency-key: it is carried out at most once")
         }

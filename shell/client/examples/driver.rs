@@ -286,7 +286,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let reply = match client.wait(run(&plain, &keys, &mut handles, &serde_json::from_str(&line?)?)) {
             Ok(result) => json!({"ok": result}),
             Err(error) => {
-                json!({"error": error.code().name(), "applied": error.applied(), "detail": error.detail()})
+                json!({"error": error.code().name(), "applied": error.applied(), "detail": error.detail(), "next": error.next_step()})
             }
         };
         println!("{reply}");

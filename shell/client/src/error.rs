@@ -260,11 +260,13 @@ impl Error {
         error.under_key(idempotency_key)
     }
 
-    /// Adds the idempotency key of the call.
+    /// Adds the idempotency key of the call. A repetition under a refused key would only be refused again.
     pub(crate) fn under_key(mut self, idempotency_key: Option<&str>) -> Error {
         let inner = &mut self.0;
         inner.idempotency_key = idempotency_key.map(str::to_owned);
-        if let (Applied::Unknown, Some(key)) = (inner.applied, idempotency_key) {
+        if let (Applied::Unknown, Some(key)) = (inner.applied, idempotency_key)
+            && inner.code != Code::IdempotencyKeyReused
+        {
             let when = if key.starts_with(crate::outgoing::AUTOMATIC_KEY_PREFIX) {
                 " within ten minutes"
             } else {
@@ -280,6 +282,7 @@ impl Error {
     pub(crate) fn of_function(mut self) -> Error {
         self.0.idempotency_key = None;
         let next_step = match (self.0.applied, self.0.code, self.reason()) {
+            (_, Code::IdempotencyKeyReused, _) => return self,
             (Applied::Unknown, ..) => {
                 "read the keys before you call again: the function took effect at most once"
             }

@@ -1,8 +1,10 @@
 """Parts of backups.py: a restore names its changes, chooses among clusters, and continues in several shards."""
 
 import argparse
+import json
 import secrets
 import signal
+from pathlib import Path
 from random import Random
 
 import harness
@@ -172,6 +174,23 @@ def partly_undone(options: argparse.Namespace, folder: str, _dice: Random) -> st
     return "no retry confirms a request that a restore has partly undone, also after a reshard"
 
 
+def undone_at_followers(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", nodes=3) as site:
+        cli, cluster, file = site.cli, site.cluster, Path(folder, "order.json")
+        order = {"then": [{"put": {"key": "order", "value": "paid"}}, {"append": {"stream": "kept", "value": "v"}}]}
+        file.write_text(json.dumps(order))
+        line = f"txn {file.name} --idempotency-key order"
+        for step in "backup one.qbk --keyspace default", "stream create kept", line, "restore one.qbk --replace":
+            cli.run(step)
+        for node in range(cluster.nodes):
+            path, headers = "/v1/keyspaces/default/txn", {"Idempotency-Key": "order"}
+            refusal = cluster.http(cluster.root, "POST", path, order, headers, node=node).json()
+            equal((refusal["code"], refusal["applied"]), ("IDEMPOTENCY_KEY_REUSED", "unknown"))
+            assert "under a new idempotency key" in refusal["next_step"], refusal
+        cli.fails(line, "may have undone", "under a new idempotency key")
+    return "every node refuses a partly undone request at once, and advises no further repetition"
+
+
 def unspread(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
         cli, cluster = site.cli, site.cluster
@@ -273,6 +292,7 @@ PARTS: dict[str, harness.Part] = {
     "lost-access": lost_access,
     "own-schemes": own_schemes,
     "partly-undone": partly_undone,
+    "undone-at-followers": undone_at_followers,
     "unspread": unspread,
     "expiring": expiring,
     "emptying": emptying,

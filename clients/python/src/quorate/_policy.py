@@ -318,7 +318,7 @@ class Call:
     def final(self, problem: Problem) -> QuorateError:
         """Returns the error that ends the call, with the outcome of all its attempts."""
         told = replace(problem, applied=self.outcome, attempts=self.attempts, idempotency_key=self.idempotency_key)
-        if self.outcome == "unknown" and self.idempotency_key:
+        if self.outcome == "unknown" and self.idempotency_key and problem.code != "IDEMPOTENCY_KEY_REUSED":
             when = " within ten minutes" if self.idempotency_key.startswith(AUTOMATIC_KEY_PREFIX) else ""
             again = f"repeat the call{when} with idempotency_key={self.idempotency_key!r}: it is applied only once"
             told = replace(told, next_step=again, retry_safe=True)

@@ -25,6 +25,7 @@ impl Router {
         let under_key = waiting.is_once();
         let is_applied = waiting.evidence == LogEvidence::Applied;
         let result = result.map_err(|problem| match waiting.maybe_applied {
+            _ if problems::stays_unknown(&problem) => problem,
             _ if is_applied && problem.applied == Applied::Unknown => problems::reply_lost(problem),
             true => problems::after_a_try(problem),
             false if under_key && problem.applied == Applied::Unknown => problems::under_key(problem),

@@ -148,6 +148,7 @@ impl Router {
         waiting.stopwatch.include(self.now_us, at_peer);
         let waiting = self.get(reply.id)?;
         match decoded {
+            Ok(Err(problem)) if problems::stays_unknown(&problem) => Some(Err(problem)),
             Ok(Err(problem)) if problem.applied == Applied::Unknown && self.awaits_log(reply.id) => None,
             // Another replica may have room for the read of a watch.
             Ok(Err(problem)) if problem.code == ErrorCode::Overloaded && waiting.is_change_read() => {

@@ -1,7 +1,7 @@
 """A driver is a small program that carries out commands with one language's client. python_driver.py defines them.
 
 A driver takes its endpoints and login from the environment, and its keyspace as an argument. It reads one JSON object
-on each line, and replies `{"ok": RESULT}` or `{"error": CODE, "applied": OUTCOME}`. It repeats nothing itself.
+on each line, and replies `{"ok": RESULT}` or `{"error": CODE, "applied": OUTCOME, "next": STEP}`. It repeats nothing.
 """
 
 import contextlib

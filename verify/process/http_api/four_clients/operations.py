@@ -3,10 +3,11 @@
 import json
 import time
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 
 from drivers import Driver
-from scenarios import Stage, for_each
+from scenarios import Stage, for_each, transfer
 
 from harness.cluster import wait_until
 
@@ -45,17 +46,39 @@ def hung_node(_stage: Stage, driver: Driver) -> None:
         driver("get", **read)
 
 
+def problem_response(status: int, **problem: str) -> bytes:
+    body = json.dumps({**problem, "status": status, "retry_safe": True})
+    head = f"content-type: application/problem+json\r\nretry-after: 1\r\ncontent-length: {len(body)}"
+    return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\n{head}\r\n\r\n{body}".encode()
+
+
 def paused_keyspace(stage: Stage) -> None:
     """A node of release 0.5.0 refuses each request of a reshard's pause at once, and sends no reason."""
     detail = 'keyspace "default" is paused while it gets other shards'
-    problem = {"code": "UNAVAILABLE", "applied": "not_applied", "detail": detail, "next_step": "retry"}
-    body = json.dumps({**problem, "status": 503, "retry_safe": True})
-    head = f"content-type: application/problem+json\r\nretry-after: 1\r\ncontent-length: {len(body)}"
+    refusal = problem_response(503, code="UNAVAILABLE", applied="not_applied", detail=detail, next_step="retry")
     for driver in stage.drivers:
         driver("get", key=driver.key("none"))
-        driver.proxies.respond(f"HTTP/1.1 503 Service Unavailable\r\n{head}\r\n\r\n{body}".encode(), 3)
+        driver.proxies.respond(refusal, 3)
         assert driver("puts", prefix=driver.key(""), count=80) == 80, driver.name
         assert stage.values(driver.key("")) == ["1"] * 80
+
+
+def undone_request(_stage: Stage, driver: Driver) -> None:
+    """A restore has undone a part of an earlier request with the key, so no client may advise another repetition."""
+    problem = {"code": "IDEMPOTENCY_KEY_REUSED", "applied": "unknown", "next_step": "read the data"}
+    respond = partial(driver.proxies.respond, problem_response(422, detail="it may be undone", **problem))
+
+    def check(op: str, **fields: object) -> None:
+        driver.send(op, **fields)
+        reply = driver.reply()
+        respond(0)
+        assert [reply.get(field) for field in ("error", "applied", "next")] == [*problem.values()], (op, reply)
+
+    driver("get", key=driver.key("a"))
+    respond(60)
+    check("put", key=driver.key("a"), value="1")
+    driver.proxies.before_commit = partial(respond, 60)
+    check("transfer", **transfer(driver), idempotency_key=driver.key("order-17"))
 
 
 def renewed_token(stage: Stage, driver: Driver) -> None:
@@ -123,6 +146,6 @@ def long_session(stage: Stage) -> None:
 
 
 SCENARIOS = {
-    **{each.__name__: for_each(each) for each in (hung_node, renewed_token, balanced)},
+    **{each.__name__: for_each(each) for each in (hung_node, undone_request, renewed_token, balanced)},
     **{each.__name__: each for each in (burst, many_watches, paused_keyspace, long_session)},
 }

@@ -104,16 +104,16 @@ class Proxies:
                     continue
                 if line := REQUEST_LINE.match(data):
                     connection.request = line[0].decode()
+                    is_commit = "/txn" in connection.request and "read=" not in connection.request
+                    if is_commit and (interfere := self.before_commit):
+                        self.before_commit = None
+                        interfere()
                     if is_answered := time.monotonic() < self._responds_until:
                         connection.client.sendall(self._response)
                         continue
                     self.requests.append(connection.request)
                     if self._refuses_watches and "/watch?" in connection.request:
                         break
-                    is_commit = "/txn" in connection.request and "read=" not in connection.request
-                    if is_commit and (interfere := self.before_commit):
-                        self.before_commit = None
-                        interfere()
                     time.sleep(self.delay_s)
                 if not is_answered:
                     connection.node.sendall(data)

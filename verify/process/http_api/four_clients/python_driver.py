@@ -169,5 +169,5 @@ if __name__ == "__main__":
         try:
             reply = {"ok": commands.run(json.loads(line))}
         except QuorateError as error:
-            reply = {"error": error.code, "applied": error.applied, "detail": str(error)}
+            reply = {"error": error.code, "applied": error.applied, "detail": str(error), "next": error.next_step}
         print(json.dumps(reply), flush=True)

@@ -157,7 +157,7 @@ class AsyncFunctionCall:
 
     def _advised(self, problem: Problem) -> QuorateError:
         """An automatic idempotency key is of no use to the caller, since another run may write other values."""
-        if problem.applied != "not_applied":
+        if problem.applied != "not_applied" and problem.code != "IDEMPOTENCY_KEY_REUSED":
             first = (
                 f"call again with idempotency_key={self._key!r}" if self._key else "read the keys before you call again"
             )

@@ -340,7 +340,7 @@ func (c command) answer() (reply map[string]any) {
 		case nil:
 		case *quorate.Error:
 			log.Print(failure)
-			reply = map[string]any{"error": failure.Code, "applied": failure.Applied}
+			reply = map[string]any{"error": failure.Code, "applied": failure.Applied, "next": failure.NextStep}
 		default:
 			panic(failure)
 		}

@@ -181,7 +181,7 @@ for await (const line of createInterface(process.stdin)) {
   } catch (error) {
     if (!(error instanceof QuorateError)) throw error;
     console.error(error.message);
-    console.log(JSON.stringify({ error: error.code, applied: error.applied }));
+    console.log(JSON.stringify({ error: error.code, applied: error.applied, next: error.problem.nextStep }));
   }
 }
 client.close();
