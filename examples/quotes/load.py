@@ -34,7 +34,9 @@ class Market:
         """One move, or one customer."""
         if client == 0:
             time.sleep(self.dice.uniform(0.05, 0.4))
-            self.committed = publish(self.desk, self.pair, f"{self.dice.uniform(1, 1.2):.4f}")
+            # On a slow machine, moves from the start could outdate every quote.
+            if self.accepted:
+                self.committed = publish(self.desk, self.pair, f"{self.dice.uniform(1, 1.2):.4f}")
             return
         newest = self.committed
         offer = quote(self.desk, self.pair)
