@@ -40,6 +40,9 @@ READS_PER_WRITE = 3
 WARM_UP_WAVES = 5
 # Timers should cause little work, and the same work in every second.
 SETTINGS = "timing.tick_ms = 1000\nlimits.scrub_every_s = 0"
+# From 8 KiB on, glibc copies with `rep movsb`. Callgrind counts that once for each byte, ten times as much as a copy
+# that is one byte shorter.
+VECTOR_COPIES = f"glibc.cpu.x86_rep_movsb_threshold={2**30}"
 
 
 def under_callgrind(binary: str, scratch: str) -> str:
@@ -51,7 +54,8 @@ def under_callgrind(binary: str, scratch: str) -> str:
     script = Path(scratch, "quorate")
     scheduling = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0))), "chrt", "--batch", "0"]
     command = [*scheduling, sys.executable, str(BENCHES / "callgrind.py"), f"{scratch}/calls", binary]
-    script.write_text(f'#!/bin/sh\nexport VALGRIND_OPTS=--instr-atstart=no\nexec {shlex.join(command)} "$@"\n')
+    variables = f"VALGRIND_OPTS=--instr-atstart=no GLIBC_TUNABLES={VECTOR_COPIES}"
+    script.write_text(f'#!/bin/sh\nexport {variables}\nexec {shlex.join(command)} "$@"\n')
     script.chmod(0o700)
     return str(script)
 
