@@ -26,7 +26,7 @@ from share_members import ACCEPT, OPENS, REJECT, RELEASE, RENEW, Member, deliver
 from targets import Target
 
 INVALID_CONFIG, INVALID_REQUEST, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND = 40, 42, 68, 69
-INVALID_RECORD_STATE, SESSION_LIMIT = 121, 133
+OFFSET_OUT_OF_RANGE, INVALID_RECORD_STATE, SESSION_LIMIT = 1, 121, 133
 OFFSET_RESET, LOCK_DURATION = "share.auto.offset.reset", "share.record.lock.duration.ms"
 EARLIEST = {OFFSET_RESET: "earliest"}
 
@@ -75,6 +75,16 @@ def running_job_guards_the_group(brokers: Brokers) -> None:
         finish = {key: job[key] for key in ("stream", "partition", "offset", "token")}
         brokers.api("POST", "groups/guarded/work", {"results": [{**finish, "action": "ack"}]})
         equal((group.reset(0), base64.b64decode(take(brokers, "guarded", 1)[0]["value_base64"])), (0, b"a"))
+
+
+def reset_beyond_the_end(brokers: Brokers) -> None:
+    """On the grown shape, each partition is in another shard."""
+    stocked(brokers, "beyond", [b"a"], partitions=6)
+    with Member(Target.of(brokers), "beyond") as operator:
+        group = operator.group
+        equal(group.reset(1), 0)
+        equal({group.reset(offset, partition) for offset in (2, -1) for partition in range(6)}, {OFFSET_OUT_OF_RANGE})
+        equal(group.progress(), (1, 0))
 
 
 def ordered_group(brokers: Brokers) -> None:
@@ -291,7 +301,7 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     with Brokers(options.binary, scratch) as brokers:
         parts.run(brokers, [attempts_and_dead_letters, running_job_guards_the_group, ended_lock, ended_sessions])
         parts.run(brokers, [transactions, compaction, trimmed_records, large_records, first_offsets])
-        parts.run(brokers, [ordered_group, waiting_members, many_topics, limits])
+        parts.run(brokers, [reset_beyond_the_end, ordered_group, waiting_members, many_topics, limits])
         parts.run(brokers, [dropped_connections, session_outlasts_its_group, compacted_lock])
         brokers.cluster.wait_same_hash()
         parts.run(brokers, [stopped_leader])

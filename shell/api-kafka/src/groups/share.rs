@@ -10,7 +10,7 @@ use stream::{
     Answer, Bounds, Change, Delivery, JobAnswer, JobChange, JobQuery, JobSource, JobState, Partition, Query,
     QueueState, Refusal, Stream,
 };
-use types::contract::Read;
+use types::{ErrorCode, contract::Read};
 
 use super::{Call, LedTerm, admin::distinct, offsets, term::TermOfCall};
 use crate::permissions::MANAGE;
@@ -274,7 +274,14 @@ async fn reset(
     }
     let needs = vec![on_group.need(group).into_owned(), call.topics().need(&topic.name).into_owned()];
     let change = Change::Reset { group: group.to_owned(), offsets, backwards: true };
-    call.kafka_api().keyspace().change_under(needs, change).await.map(drop)
+    match call.kafka_api().keyspace().change_under(needs, change).await {
+        // The node itself checks the ends of a spread topic, so no shard's refusal arrives. The group and the
+        // partitions were checked above, which leaves only an offset to be invalid.
+        Err(Failure::Node(problem)) if problem.code == ErrorCode::InvalidArgument => {
+            Err(Code::OFFSET_OUT_OF_RANGE.because(problem.message))
+        }
+        result => result.map(drop),
+    }
 }
 
 pub(super) async fn delete_offsets(
