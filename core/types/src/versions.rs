@@ -39,6 +39,7 @@ pub const RELEASES: &[Release] = &[
     Release { name: "0.4.0", commit: "99f4c56", version: 9 },
     Release { name: "0.5.0", commit: "6f5165ea", version: 10 },
     Release { name: "0.6.0", commit: "619eb0af", version: 11 },
+    Release { name: "0.7.0", commit: "a49ce851", version: 12 },
 ];
 
 macro_rules! features {
