@@ -46,6 +46,11 @@ impl CausalBuffer {
         None
     }
 
+    /// The buffered changes.
+    pub fn dots(&self) -> impl Iterator<Item = Dot> {
+        self.writes.keys().copied()
+    }
+
     /// Drops the changes that are in `seen`.
     pub fn forget(&mut self, seen: &VersionVector) {
         let old: Vec<Dot> = self.writes.keys().copied().filter(|dot| seen.contains(*dot)).collect();

@@ -38,6 +38,8 @@ pub struct Conditions {
     pub bytes_max: usize,
     /// Whether longer records and anti-entropy responses are split. Allowed from cluster version 7 on.
     pub splits: bool,
+    /// Whether reports name the changes that are not applied yet. Allowed from cluster version 13 on.
+    pub reports_pending: bool,
     /// Whether keys may expire by the wall clock.
     pub trusts_clock: bool,
     /// The node knows at least this generation of the holders after a crash.
@@ -51,6 +53,7 @@ impl Default for Conditions {
             short_peers: Vec::new(),
             bytes_max: usize::MAX,
             splits: false,
+            reports_pending: true,
             trusts_clock: true,
             durable_generation: u64::MAX,
         }

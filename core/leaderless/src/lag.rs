@@ -1,9 +1,10 @@
 //! Changes that a replica lacks and no peer sends: when to recover them from another replica's values, and when to give
 //! them up because no replica still has them.
 //!
-//! Two replicas may have fetched different values from a disk that was later lost. Once they have given up the rest of
-//! that disk's changes, they have seen the same changes and still differ. They then compare their values as well, and
-//! data that either replica lacks is given up.
+//! Two replicas may have fetched different values from a disk that was later lost. A replica therefore fetches the
+//! others' values before it gives up the rest of that disk's changes. Otherwise its old value would count as the
+//! removal of a peer's newer value, which has replaced the old one, and both would vanish. Replicas that have seen the
+//! same changes and still differ compare their values as well, and data that either replica lacks is given up.
 
 use std::collections::BTreeMap;
 
@@ -38,14 +39,36 @@ pub(crate) struct Lag {
     compared_ms: Option<u64>,
     /// Changes that no replica has, and the time at which this was first noticed.
     nowhere: Option<(VersionVector, u64)>,
+    /// Time at which the last complete comparison with each peer began.
+    fetched_ms: BTreeMap<NodeId, u64>,
 }
 
 impl Lag {
+    /// Records that this replica has all values that the peer had at `begun_ms`.
+    pub fn fetched(&mut self, peer: NodeId, begun_ms: u64) {
+        self.fetched_ms.insert(peer, begun_ms);
+    }
+
+    /// The peers whose values may have a part of the changes that this replica is about to give up.
+    fn unfetched(&self, now_ms: u64, outbox: &Outbox) -> Vec<NodeId> {
+        // By then, no response of the lost disk is on its way to a peer.
+        let due_ms = self.nowhere.as_ref().map(|(_, since_ms)| since_ms + GIVE_UP_MS / 2);
+        let Some(due_ms) = due_ms.filter(|due_ms| now_ms >= *due_ms) else { return Vec::new() };
+        let is_ahead = |peer: &Peer| peer.have.as_ref().is_some_and(|have| have.hash.is_none());
+        let is_fetched = |node| self.fetched_ms.get(node).is_some_and(|begun_ms| *begun_ms >= due_ms);
+        outbox
+            .peers
+            .iter()
+            .filter(|(node, peer)| is_ahead(peer) && !is_fetched(*node))
+            .map(|(node, _)| *node)
+            .collect()
+    }
+
     /// The peer with which to compare values now; `None` if no comparison is due.
     pub fn repair(&mut self, now_ms: u64, state: &State, outbox: &Outbox) -> Option<NodeId> {
         let seen = &state.seen;
         let mut behind = BTreeMap::new();
-        let mut choices = Vec::new();
+        let mut choices = self.unfetched(now_ms, outbox);
         let there = outbox.peers.iter().filter(|(_, peer)| peer.is_there(now_ms) && !peer.is_away());
         for (node, have) in there.filter_map(|(node, peer)| Some((*node, peer.have.as_ref()?))) {
             let differs = have.hash.is_some() && state.hash().is_some() && have.hash != state.hash();
@@ -105,7 +128,7 @@ impl Lag {
         }
         match &self.nowhere {
             Some((known, since_ms)) if *known == nowhere => {
-                let lost = now_ms - since_ms >= GIVE_UP_MS;
+                let lost = now_ms - since_ms >= GIVE_UP_MS && self.unfetched(now_ms, outbox).is_empty();
                 if lost { self.nowhere.take().map(|(lost, _)| lost) } else { None }
             }
             _ => {

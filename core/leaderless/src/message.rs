@@ -48,6 +48,8 @@ pub(crate) struct ProgressReport {
     pub actor: u64,
     /// Changes that are reflected in the replica's values.
     pub seen: VersionVector,
+    /// Further changes that the replica has received, wholly or in part, and may still apply.
+    pub pending: VersionVector,
     /// Counter of the replica's oldest own change that is still in its outbox.
     pub first: u64,
     /// Hash of all its values; `None` while some values depend on changes that the replica has not seen.
@@ -117,6 +119,10 @@ fn read_generation(from: &mut Reader<'_>) -> Result<u64, CodecError> {
     Some(from.number()?).filter(|generation| *generation > 0).ok_or(malformed("a generation"))
 }
 
+fn read_pending(from: &mut Reader<'_>) -> Result<VersionVector, CodecError> {
+    Some(read_vector(from)?).filter(|pending| !pending.is_empty()).ok_or(malformed("the pending changes"))
+}
+
 fn read_leaf(from: &mut Reader<'_>, kind: Kind) -> Result<Leaf, CodecError> {
     Ok(Leaf {
         values: from.list(|from| Ok((read_key(from)?, read_value(from, kind)?)))?,
@@ -136,6 +142,7 @@ impl Message {
             Message::Have(ProgressReport {
                 actor,
                 seen,
+                pending,
                 first,
                 hash,
                 listed,
@@ -144,9 +151,12 @@ impl Message {
                 is_urgent,
                 generation,
             }) => {
-                to.byte(2);
+                to.byte(if pending.is_empty() { 2 } else { 13 });
                 to.number(*actor);
                 write_vector(&mut to, seen);
+                if !pending.is_empty() {
+                    write_vector(&mut to, pending);
+                }
                 to.number(*first);
                 to.option(*hash, |to, hash| {
                     to.fixed((hash >> 64) as u64);
@@ -232,9 +242,10 @@ impl Message {
         let mut from = Reader(data);
         let message = match from.byte()? {
             1 => Message::Writes(from.list(|from| decode_write(from.bytes()?, kind))?),
-            2 => Message::Have(ProgressReport {
+            number @ (2 | 13) => Message::Have(ProgressReport {
                 actor: from.number()?,
                 seen: read_vector(&mut from)?,
+                pending: if number == 2 { VersionVector::default() } else { read_pending(&mut from)? },
                 first: from.number()?,
                 hash: from.option(|from| Ok(u128::from(from.fixed()?) << 64 | u128::from(from.fixed()?)))?,
                 listed: from.fixed()?,

@@ -396,7 +396,9 @@ impl Replica {
             }
             let is_over =
                 |exchange: &mut Exchange| exchange.claims() && matches!(record, Record::Claimed { .. });
-            self.exchange.take_if(is_over);
+            if let Some(exchange) = self.exchange.take_if(is_over) {
+                self.lag.fetched(exchange.with, exchange.begun_ms);
+            }
         }
         if records > 0 {
             self.state.write_own(rows);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::clock::VersionVector;
+use types::clock::{Dot, VersionVector};
 use values::{Answer, Value};
 
 use crate::{
@@ -115,8 +115,11 @@ impl Request {
         | Request::Count { after, .. }
         | Request::Relist { after, .. }
         | Request::Spread { after, .. }) = self;
-        for dot in std::mem::take(after).dots().filter(|dot| known.contains(*dot)) {
-            after.add(dot).expect("it has no more actors than before");
+        for Dot { actor, counter } in std::mem::take(after).dots() {
+            let counter = counter.min(known.get(actor));
+            if counter > 0 {
+                after.add(Dot { actor, counter }).expect("it has no more actors than before");
+            }
         }
     }
 

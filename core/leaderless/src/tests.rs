@@ -54,6 +54,7 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
         Message::Have(ProgressReport {
             actor: dot.actor,
             seen: seen.clone(),
+            pending: if at.0 % 7 < 3 { seen.clone() } else { VersionVector::default() },
             first: dot.counter,
             hash: Some(u128::from(at.0) << 9),
             listed: at.0,

@@ -181,6 +181,8 @@ features! {
         else "they have 7 MiB, and those of up to 1.5 MiB are rewritten";
     12 LiveReshard: "reshards that copy while the keyspace serves", else "the keyspace pauses for the whole copy";
     12 FieldExpiry: "Redis API: expiring fields of hashes", else "rejected";
+    13 PendingChanges: "leaderless replicas report the changes that they have not applied yet",
+        else "just after the loss of a disk, a session can drop a write that another replica still applies";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

@@ -38,8 +38,10 @@ struct Peer {
     question: u64,
     /// This replica has all changes that the peer had at this time.
     as_of_ms: Option<u64>,
-    /// A later time with the changes that the peer had then, while some of these changes are still missing here.
-    next: Option<(u64, VersionVector)>,
+    /// The changes that the peer had received at that time, and not yet applied.
+    pending: VersionVector,
+    /// A later time with the peer's report, while some of the changes that the peer had then are still missing here.
+    next: Option<(u64, ProgressReport)>,
 }
 
 impl Freshness {
@@ -91,7 +93,7 @@ impl Freshness {
             return;
         };
         if peer.next.is_none() && peer.as_of_ms.is_none_or(|as_of_ms| as_of_ms < *asked_ms) {
-            peer.next = Some((*asked_ms, report.seen.clone()));
+            peer.next = Some((*asked_ms, report.clone()));
         }
     }
 
@@ -99,11 +101,16 @@ impl Freshness {
     pub fn seen(&mut self, seen: &VersionVector) {
         for peer in self.peers.values_mut() {
             let all_here =
-                |(_, theirs): &mut (u64, VersionVector)| theirs.dots().all(|dot| seen.contains(dot));
-            if let Some((as_of_ms, _)) = peer.next.take_if(all_here) {
-                peer.as_of_ms = Some(as_of_ms);
+                |(_, report): &mut (u64, ProgressReport)| report.seen.dots().all(|dot| seen.contains(dot));
+            if let Some((as_of_ms, report)) = peer.next.take_if(all_here) {
+                (peer.as_of_ms, peer.pending) = (Some(as_of_ms), report.pending);
             }
         }
+    }
+
+    /// The changes that each peer had not yet applied at the time up to which this replica has the peer's changes.
+    pub fn pending(&self) -> impl Iterator<Item = &VersionVector> {
+        self.peers.values().map(|peer| &peer.pending)
     }
 
     /// Greatest age of this replica's values, given the peers that make changes; `None` while the age is unknown.

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use types::{NodeId, Now};
+use types::{NodeId, Now, clock::VersionVector};
 
 use super::Replica;
-use crate::message::{Message, ProgressReport};
+use crate::{
+    message::{Message, ProgressReport},
+    record::Record,
+};
 
 impl Replica {
     /// Sends a report. An urgent one requests a report in return.
@@ -15,6 +18,7 @@ impl Replica {
         let have = ProgressReport {
             actor,
             seen,
+            pending: if self.conditions.reports_pending { self.pending() } else { VersionVector::default() },
             first: self.outbox.first(),
             hash,
             listed: self.state.list.digest,
@@ -24,6 +28,21 @@ impl Replica {
             generation: self.outbox.generation(),
         };
         self.send(to, &Message::Have(have));
+    }
+
+    /// The changes that this replica has not applied, and may still apply even if their writer's disk is lost.
+    pub(super) fn pending(&self) -> VersionVector {
+        let fetched = self.unwritten.iter().filter_map(|(record, _)| match record {
+            Record::Merged { seen, after, .. } => Some([seen, after]),
+            _ => None,
+        });
+        let on_the_way =
+            fetched.flatten().chain([&self.logged, &self.state.after]).flat_map(VersionVector::dots);
+        let mut pending = VersionVector::default();
+        for dot in on_the_way.chain(self.waiting.dots()).filter(|dot| !self.state.seen.contains(*dot)) {
+            pending.add(dot).expect("it was met");
+        }
+        pending
     }
 
     /// Exchanges reports at once when a peer leaves or returns. The reports show which changes of a lost peer must be

@@ -1,11 +1,13 @@
 //! Sessions that name changes which no replica has: the token is from another cluster, or the changes were only on a
 //! lost disk.
 //!
-//! A change is on its writer's disk before any session knows of it. So once this replica has all changes that every
-//! peer had after a request arrived, the rest of the request's causes do not exist. The request then continues without
-//! them, and its reply's context lacks them. While a peer is unreachable, nothing is dropped.
+//! A change is on its writer's disk before any session knows of it. If that disk is lost, the change can still be
+//! pending at another replica, for instance until its causes arrive there. So once this replica has all changes that
+//! every peer had after a request arrived, the rest of the request's causes do not exist, unless they are pending
+//! somewhere. The request then continues without them, and its reply's context lacks them. While a peer is
+//! unreachable, nothing is dropped.
 
-use types::Now;
+use types::{Now, clock::Dot};
 
 use super::Replica;
 use crate::rows::{ReplicaFailure, Rows};
@@ -25,6 +27,11 @@ impl Replica {
             return Ok(());
         }
         let (known, age_ms) = (self.state.context(), self.age_ms(now.mono_ms));
+        let own_pending = self.pending();
+        let may_come = |dot: Dot| {
+            let mut everywhere = self.fresh.pending().chain([&own_pending]);
+            !known.contains(dot) && everywhere.any(|pending| pending.get(dot.actor) > known.get(dot.actor))
+        };
         let (mut has_dropped, mut is_urgent) = (false, false);
         for (id, _, request) in &mut self.requests.causes {
             if request.after().dots().all(|dot| known.contains(dot)) {
@@ -32,7 +39,7 @@ impl Replica {
             }
             let since_ms = before.get(id).copied().unwrap_or(now.mono_ms);
             let waited_ms = now.mono_ms - since_ms;
-            if age_ms.is_some_and(|age_ms| age_ms < waited_ms) {
+            if age_ms.is_some_and(|age_ms| age_ms < waited_ms) && !request.after().dots().any(may_come) {
                 request.keep_causes(&known);
                 has_dropped = true;
             } else {

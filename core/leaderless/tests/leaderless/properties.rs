@@ -433,6 +433,18 @@ fn a_read_that_misses_a_lost_write_drops_it_from_the_session() {
     assert!((0..100).any(|seed| !lose_disk(2, seed).missed.is_empty()), "no schedule reaches the case");
 }
 
+/// The lost disk's last change waits at a peer for its causes, while a session asks another replica for it.
+#[test]
+fn a_session_keeps_a_write_that_a_peer_has_yet_to_apply() {
+    lose_disk(4, 7_361_816_156_021_082_372);
+}
+
+/// Two replicas have fetched different values from the disk when it is lost.
+#[test]
+fn giving_up_a_lost_disk_removes_no_value_that_survived() {
+    lose_disk(3, 14_893_612_586_282_693_952);
+}
+
 /// Each bug is detected within a bounded number of schedules, and the same schedule passes without the bug.
 #[cfg(feature = "planted")]
 #[test]

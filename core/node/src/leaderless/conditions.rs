@@ -25,6 +25,7 @@ pub(super) fn conditions(context: &EngineContext<'_>, trusts_clock: bool) -> Con
         short_peers: peers.filter(is_short).collect(),
         bytes_max: LongMessages::bytes_max(&context.config.limits, context.cluster_version),
         splits: context.cluster_version.has(Feature::LeaderlessPieces),
+        reports_pending: context.cluster_version.has(Feature::PendingChanges),
         trusts_clock,
         durable_generation: if is_topology_durable { topology.generation() } else { 0 },
     }
