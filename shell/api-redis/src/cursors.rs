@@ -8,7 +8,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use types::NodeId;
+use types::{GroupId, NodeId};
 
 /// Maximum number of cursors of a user. Each has a key of at most 4 KiB.
 const CURSORS_MAX: usize = 4_096;
@@ -20,6 +20,8 @@ const NODES: u64 = 64;
 /// The rest of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ScanPosition {
+    /// The keyspace's first group when the shards were chosen. A reshard replaces all groups.
+    pub(super) first_group: Option<GroupId>,
     /// The remaining shards, of which the last is being read. `None` stands for all shards at once.
     pub(super) shards: Vec<Option<u32>>,
     /// The shards that have been read.
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     fn at(key: &[u8]) -> ScanPosition {
-        ScanPosition { shards: vec![None], finished: Vec::new(), next_key: key.to_vec() }
+        ScanPosition { first_group: None, shards: vec![None], finished: Vec::new(), next_key: key.to_vec() }
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! Commands on all keys of a keyspace. They read pages, each small enough not to delay other requests for long.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use access::{Action, Kind, Need};
 use bytes::Bytes;
@@ -15,7 +18,7 @@ use redis::{
 };
 use tokio::time::Instant;
 use types::{
-    ErrorCode, Feature, Problem, SessionToken,
+    ErrorCode, Feature, GroupId, Problem, SessionToken,
     contract::{Read, Replication},
     limits::{COUNT_KEYS_MAX, KEY_BYTES_MAX, RANGE_ITEMS_MAX},
 };
@@ -93,8 +96,32 @@ impl RedisApi {
         }
     }
 
+    fn first_group(&self, keyspace: &str) -> Option<GroupId> {
+        self.gateway().view().ok()?.first_group(keyspace)
+    }
+
+    /// Repeats a walk over numbered shards until no reshard has given the numbers another meaning meanwhile.
+    async fn in_same_shards<F: Future>(&self, keyspace: &str, walk: impl Fn() -> F) -> F::Output {
+        loop {
+            let first_group = self.first_group(keyspace);
+            let result = walk().await;
+            if self.first_group(keyspace) == first_group {
+                return result;
+            }
+        }
+    }
+
     /// `KEYS pattern`: all matching keys. With one shard, they are those of one revision.
     pub(super) async fn keys(
+        &self,
+        session: KeyspaceSession<'_>,
+        client: &ClientEntry,
+        pattern: &[u8],
+    ) -> Answer {
+        self.in_same_shards(session.keyspace, || self.matching_keys(session, client, pattern)).await
+    }
+
+    async fn matching_keys(
         &self,
         session: KeyspaceSession<'_>,
         client: &ClientEntry,
@@ -153,10 +180,11 @@ impl RedisApi {
             return Err(Failure::known("ERR quorate: all keys of a leaderless keyspace have the same type"));
         }
         let mut range = range_of(pattern);
-        let ScanPosition { mut shards, mut finished, next_key } = if cursor == 0 {
+        let ScanPosition { first_group, mut shards, mut finished, next_key } = if cursor == 0 {
+            let first_group = self.first_group(session.keyspace);
             let shards =
                 self.listed_shards(session.keyspace, pattern, client, SCAN_FORMER_SHARDS_FOR).await?;
-            ScanPosition { shards, finished: Vec::new(), next_key: Vec::new() }
+            ScanPosition { first_group, shards, finished: Vec::new(), next_key: Vec::new() }
         } else {
             let next = self.cursors().find(self.principal(), session.keyspace, cursor);
             next.ok_or(Failure::known(
@@ -168,7 +196,13 @@ impl RedisApi {
             return Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(Vec::new())]));
         };
         range.start = range.start.max(next_key);
-        let page = self.page(session, shard, &range, count, kind.is_none(), None).await?;
+        let page = self.page(session, shard, &range, count, kind.is_none(), None).await;
+        if shard.is_some() && self.first_group(session.keyspace) != first_group {
+            // After a reshard, the rest of the old shards can be in any new shard. A scan may repeat keys.
+            let all = ScanPosition { first_group, shards: vec![None], finished, next_key: Vec::new() };
+            return Ok(self.scan_reply(session, client, cursor, all, Vec::new()));
+        }
+        let page = page?;
         let mut items = page.items;
         items.retain(|item| glob::matches(pattern, &item.key));
         let keys = match kind {
@@ -186,14 +220,26 @@ impl RedisApi {
             shards = self.listed_shards(session.keyspace, pattern, client, SCAN_FORMER_SHARDS_FOR).await?;
             shards.retain(|shard| !finished.contains(shard));
         }
+        let rest = ScanPosition { first_group, shards, finished, next_key: page.next.unwrap_or_default() };
+        Ok(self.scan_reply(session, client, cursor, rest, found))
+    }
+
+    /// The reply to the step at this cursor.
+    fn scan_reply(
+        &self,
+        session: KeyspaceSession<'_>,
+        client: &ClientEntry,
+        cursor: u64,
+        rest: ScanPosition,
+        found: Vec<Reply>,
+    ) -> Reply {
         self.cursors().mark_used(self.principal(), cursor);
-        let rest = ScanPosition { shards, finished, next_key: page.next.unwrap_or_default() };
         let cursor = if rest.shards.is_empty() {
             0
         } else {
             self.cursors().begin(self.principal(), client.id(), session.keyspace, rest)
         };
-        Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
+        Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)])
     }
 
     /// The sorted keys of the items that have a type. Only `TYPE` can tell a collection's head from a copy of it.
@@ -227,8 +273,11 @@ impl RedisApi {
 
     /// Number of keys.
     pub(super) async fn count(&self, session: KeyspaceSession<'_>) -> Result<u64, Failure> {
-        let shards = self.visited_shards(session.keyspace).await?;
-        Ok(self.count_each(session, &shards).await?.iter().sum())
+        self.in_same_shards(session.keyspace, || async {
+            let shards = self.visited_shards(session.keyspace).await?;
+            Ok(self.count_each(session, &shards).await?.iter().sum())
+        })
+        .await
     }
 
     async fn count_each(
@@ -333,20 +382,19 @@ impl RedisApi {
             self.check_flush(keyspace).await.map_err(|problem| Failure::from(&problem))?;
         }
         let node = self.node().map_err(|problem| Failure::from(&problem))?;
-        let mut has_deleted = false;
+        let has_deleted = AtomicBool::new(false);
         for &keyspace in keyspaces {
-            // Also at the cluster port: a shard can move to a master that the client has already flushed.
-            let shards = self.each_shard(keyspace);
-            let steps = Box::pin(async {
-                for shard in shards {
-                    let deleted = self.delete_all(keyspace, shard, session, &mut has_deleted).await;
-                    deleted.map_err(|problem| match has_deleted {
+            let steps = Box::pin(self.in_same_shards(keyspace, || async {
+                // Also at the cluster port: a shard can move to a master that the client has already flushed.
+                for shard in self.each_shard(keyspace) {
+                    let deleted = self.delete_all(keyspace, shard, session, &has_deleted).await;
+                    deleted.map_err(|problem| match has_deleted.load(Ordering::Relaxed) {
                         true => Problem { applied: types::Applied::Unknown, ..problem },
                         false => problem,
                     })?;
                 }
                 Ok(())
-            });
+            }));
             node.delete_all_keys(keyspace, steps).await.map_err(|problem| Failure::from(&problem))?;
         }
         Ok(Reply::OK)
@@ -372,7 +420,7 @@ impl RedisApi {
         keyspace: &str,
         shard: Option<u32>,
         session: &SessionToken,
-        has_deleted: &mut bool,
+        has_deleted: &AtomicBool,
     ) -> Result<(), Problem> {
         let (node, step) = (self.node()?, || scope(keyspace, session, Instant::now() + TIME_LIMIT));
         let is_raft = self.setup(keyspace).contract.replication == Replication::Raft;
@@ -419,7 +467,7 @@ impl RedisApi {
                     ..Program::default()
                 };
                 self.send_program(KeyspaceSession { keyspace, token: session }, &program, None).await?;
-                *has_deleted = true;
+                has_deleted.store(true, Ordering::Relaxed);
                 continue;
             }
             let range =
@@ -431,7 +479,7 @@ impl RedisApi {
             let txn = Txn { then, ..Txn::default() };
             let (deleted, _) = node.txn(step(), txn).await?;
             deleted.map_err(|outcome| redis::refused(&outcome).unwrap_or_else(unexpected))?;
-            *has_deleted = true;
+            has_deleted.store(true, Ordering::Relaxed);
         }
         Ok(())
     }

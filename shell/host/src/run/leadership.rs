@@ -33,11 +33,33 @@ struct GroupLeads {
     deposed: BTreeMap<GroupId, BTreeMap<NodeId, Instant>>,
 }
 
+impl GroupLeads {
+    /// After a reshard, each new shard can have keys of every old shard, and so takes over their former leaders.
+    fn inherit_former_leaders(&mut self, keyspace: &str, new: &[(GroupId, Vec<NodeId>)]) {
+        let first = |shards: &[(GroupId, _)]| shards.first().map(|(group, _)| *group);
+        let Some(old) = self.shards.get(keyspace).filter(|old| first(old) != first(new)) else { return };
+        let mut former = BTreeMap::new();
+        for (group, _) in old {
+            let leader =
+                self.leads.get(group).and_then(|lead| lead.leader).map(|node| (node, Instant::now()));
+            for (node, at) in self.deposed.remove(group).into_iter().flatten().chain(leader) {
+                former.entry(node).and_modify(|latest: &mut Instant| *latest = at.max(*latest)).or_insert(at);
+            }
+        }
+        for (group, _) in new {
+            self.deposed.entry(*group).or_default().extend(former.clone());
+        }
+    }
+}
+
 impl Leadership {
     /// Follows the node's list of shards.
     pub(super) fn follow(&self, shards: BTreeMap<String, Vec<(GroupId, Vec<NodeId>)>>) {
         let groups: BTreeSet<GroupId> = shards.values().flatten().map(|(group, _)| *group).collect();
         self.0.send_modify(|known| {
+            for (keyspace, new) in &shards {
+                known.inherit_former_leaders(keyspace, new);
+            }
             known.leads.retain(|group, _| groups.contains(group));
             known.deposed.retain(|group, _| groups.contains(group));
             known.shards = shards;

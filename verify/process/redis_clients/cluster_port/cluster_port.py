@@ -311,6 +311,25 @@ def access(options: argparse.Namespace, folder: str, _dice: random.Random) -> st
     return "permissions, limits and the audit log apply"
 
 
+def reshard(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
+    keys = {b"user:%d" % number for number in range(600)}
+    with running(options.binary, folder, 2) as cluster:
+        nodes = [connect(cluster, node) for node in range(cluster.nodes)]
+        cluster.redis(cluster.root, 0).all(*(["SET", key, 1] for key in keys))
+        # One scan has begun at every master. Another has ended at all but one, and will ask that one afterwards.
+        begun = [node.one("SCAN", 0, "COUNT", 20) for node in nodes]
+        last = settled_leaders(cluster)[0]
+        in_turn = {key for number, node in enumerate(nodes) if number != last for key in scan(node)}
+        cluster.cli("keyspace", "reshard", "jobs", "--shards", str(SHARDS))
+        settled_leaders(cluster)
+        at_once = {key for _, found in begun for key in found}
+        for node, (cursor, _) in zip(nodes, begun, strict=True):
+            at_once.update(scan(node, cursor) if cursor != b"0" else [])
+        assert at_once == keys, f"the open cursors miss {len(keys - at_once)} keys"
+        assert in_turn < in_turn | set(scan(nodes[last])) == keys
+    return "scans that began before a reshard return every key"
+
+
 def neighbours(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
     base = reserve(offset + at for offset in OFFSETS for at in (0, 50))
     low, high = (
@@ -337,7 +356,7 @@ if __name__ == "__main__":
     harness.main_of_parts(
         "cluster_port",
         __doc__,
-        {**parts, "pipelines": pipelines},
+        {**parts, "pipelines": pipelines, "reshard": reshard},
         add_arguments,
         small_only=["pipelines", "neighbours"],
     )
