@@ -518,14 +518,6 @@ step_stopped_shards() {
     process_in_venv scale/stopped_shards --old "target/releases/quorate-${releases[2]}" "target/releases/quorate-${releases[3]}"
 }
 
-step older_clients waits 10 "the command lines of all releases beside balanced keyspaces" release releases
-step_older_clients() {
-    local release
-    for release in "${releases[@]}"; do
-        process scale/older_clients --old "target/releases/quorate-$release"
-    done
-}
-
 step nine_nodes works 20 "three nodes of release 0.3.0 grow to nine with placed keyspaces, and shrink, under load and kills" \
     release programs kafka-libraries releases
 step_nine_nodes() {

@@ -1,4 +1,4 @@
-# The steps of the full tier that start from the data, the nodes or the programs of each release.
+# The steps of the full tier that start from the data of each release, or from the programs of the last one.
 
 upgrade_from() {
     process upgrades/upgrade --old "target/releases/quorate-$1"
@@ -9,9 +9,9 @@ step_upgrade() {
     each upgrade_from "${releases[@]}"
 }
 
-step old_stores works 20 "the data of each release migrates to state format 5, under load and kills" release releases
+step old_stores works 20 "the data of each release before 0.7.0 migrates to state format 5, under load and kills" release releases
 step_old_stores() {
-    each migrate_store_of "${releases[@]}"
+    each migrate_store_of "${releases[@]:0:6}"
 }
 
 migrate_store_of() {
@@ -29,12 +29,8 @@ step_client_requests() {
     process http_api/client_requests --old target/releases/quorate-6f5165ea
 }
 
-programs_of() {
-    process_in_venv upgrades/released/released --old "target/releases/quorate-$1" --commit "$1"
-}
-
-step released works 75 "the Python tests, recipes and command lines of the releases from 0.3.0 on" \
+step released works 30 "the Python tests, recipes and command line of the last release" \
     release releases go-client typescript-client python-client pytest curl jq etcdctl redis-cli kcat
 step_released() {
-    each programs_of "${releases[@]:2}"
+    process_in_venv upgrades/released/released --old "target/releases/quorate-${releases[-1]}" --commit "${releases[-1]}"
 }

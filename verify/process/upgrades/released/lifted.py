@@ -9,7 +9,6 @@ Failures = Mapping[str, str | None]
 
 @dataclass(frozen=True)
 class LiftedRefusal:
-    commit: str
     part: str
     # The name of a test, or PAGE:LINE of a command.
     check: str
@@ -18,30 +17,13 @@ class LiftedRefusal:
     reason: str
 
 
-LIFTED = [
-    LiftedRefusal(
-        commit=commit,
-        part="manual",
-        check=f"docs/reference/contracts.md:{line}",
-        fails_with="revisions of its own\n    |   next: run quorate keyspace reshard",
-        reason="a reshard changes the number of shards, so the refusal names it as the next step",
-    )
-    for commit, line in (("2b346ad", 514), ("99f4c56", 531))
-] + [
-    LiftedRefusal(
-        commit="2b346ad",
-        part="python_older_server",
-        check="tests.test_keyspace.test_a_leaderless_keyspace_remembers_no_idempotency_keys",
-        fails_with="tests/test_keyspace.py:170: in",
-        reason="since release 0.4.0, the client omits its automatic key in a leaderless keyspace",
-    )
-]
+LIFTED: list[LiftedRefusal] = []
 
 
-def verdict(commit: str, part: str, failures: Failures) -> str:
+def verdict(part: str, failures: Failures) -> str:
     """Requires that exactly the listed checks of a part have failed."""
     assert failures, "no check has run"
-    listed = {entry.check: entry for entry in LIFTED if (entry.commit, entry.part) == (commit, part)}
+    listed = {entry.check: entry for entry in LIFTED if entry.part == part}
     wrong = [f"{check} fails:\n{text}" for check, text in failures.items() if text is not None and check not in listed]
     for check, entry in listed.items():
         if (text := failures.get(check)) is None:

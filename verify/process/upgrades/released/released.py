@@ -6,7 +6,7 @@ These parts use the released clients:
 python_tests         the release's tests of the Python client, with the release's harness
 manual               the sessions of the release's README and manual
 operations           an operator's session (operations.txt): status, leases, backups, restores and users
-recipes              the Rust example `first_call`, and from 0.4.0 on the recipes in each of the release's languages
+recipes              the Rust example `first_call`, and the recipes in each language
 
 These parts use today's clients:
 
@@ -65,14 +65,13 @@ def run_pytest(options: argparse.Namespace, scratch: Path, clients: Path, tests:
     """Runs released tests with the client in the tree `clients`. A skipped test counts as failed."""
     client, report = clients / "clients/python/src", scratch / "report.xml"
     released_tests = f"{options.release}/verify/process"
-    # A release without the module `ports` gets today's.
-    path = f"{client}:{released_tests}:{HERE}:{HERE.parents[1]}/harness"
+    path = f"{client}:{released_tests}:{HERE}"
     variables = {"QUORATE_BINARY": options.binary, "PYTHONPATH": path, "CLIENT_UNDER_TEST": str(client)}
     command = [sys.executable, "-m", "pytest", "-p", "released_plugin", "--tb=short", tests]
     ran = subprocess.run(
         [*command, f"--junitxml={report}", f"--basetemp={scratch / 'tests'}"],
         cwd=options.release / "clients/python",
-        env={**os.environ, **variables, "RELEASED_TESTS": released_tests, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        env={**os.environ, **variables, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         capture_output=True,
         text=True,
         timeout=PYTEST_SECONDS,
@@ -126,7 +125,6 @@ def sessions(options: argparse.Namespace, scratch: Path, tree: Path, pages: list
 
 def manual(options: argparse.Namespace, scratch: Path) -> Failures:
     programs.need("curl", "jq", "etcdctl", "redis-cli", "kcat")
-    # Earlier releases have the module directly in the working directory.
     listing = ["env", "PYTHONPATH=manual", sys.executable, "-c", "import docs_commands; print(*docs_commands.PAGES)"]
     pages = subprocess.check_output(listing, cwd=options.release / "verify/process", text=True).split()
     return sessions(options, scratch, options.release, pages)
@@ -138,7 +136,7 @@ def operations(options: argparse.Namespace, scratch: Path) -> Failures:
 
 
 def recipes(options: argparse.Namespace, scratch: Path, clients: Path | None = None) -> Failures:
-    """Runs the Rust client's first example, and the recipes, which releases have from 0.4.0 on."""
+    """Runs the Rust client's first example, and the recipes."""
     programs.need("cargo", "curl", "jq")
     release, clients = options.release, clients or options.release
     exports, rust = released_shell(options, scratch, clients), build_rust(release, clients)
@@ -147,7 +145,7 @@ def recipes(options: argparse.Namespace, scratch: Path, clients: Path | None = N
     is_right = pattern(["on <n> disks", 'Some("1.0842") at revision 1']).fullmatch(said)
     failures = {"first_call": None if is_right else said}
     pages = sorted(release.glob("docs/recipes/*.md"))
-    assert bool(pages) == ("recipes" in rust), "the release has only the pages or only the programs of its recipes"
+    assert pages, "the release has no recipes"
     for page in pages:
         folder = scratch / page.stem
         folder.mkdir()
@@ -177,7 +175,7 @@ PARTS: dict[str, Callable[[argparse.Namespace, Path], Failures]] = {
 
 
 def run_part(name: str, options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-    return verdict(options.release.name, name, PARTS[name](options, Path(scratch)))
+    return verdict(name, PARTS[name](options, Path(scratch)))
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -56,8 +56,13 @@ const RELEASED_ENTRIES: &[(u32, u8, &[u32])] = &[
     (10, 47, &[]),
 ];
 /// The formats of the state file, each with the version of the release that added it.
-const RELEASED_STATE: [(u32, Format); 4] =
-    [(1, Format::First), (6, Format::PackedHistory), (9, Format::Levels), (11, Format::Sorted)];
+const RELEASED_STATE: [(u32, Format); 5] = [
+    (1, Format::First),
+    (6, Format::PackedHistory),
+    (9, Format::Levels),
+    (11, Format::Sorted),
+    (12, Format::ValueFiles),
+];
 /// Kind of a command with options. The command is the first field of the body.
 const ENTRY: u8 = 32;
 
