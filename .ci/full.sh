@@ -172,7 +172,7 @@ step_examples() {
 }
 
 step etcd waits 20 "etcdctl 3.5, etcd's client libraries, migration" \
-    release etcd etcdctl etcd-3.5 npm go-current /usr/share/gocode/src/go.etcd.io/etcd
+    release etcd etcdctl etcd-3.5 npm go-client /usr/share/gocode/src/go.etcd.io/etcd
 step_etcd() {
     process etcd_clients/etcdctl --etcd target/etcd-3.5/etcd --etcdctl target/etcd-3.5/etcdctl
     process etcd_clients/clients --need 4 --etcd target/etcd-3.5/etcd
@@ -189,12 +189,12 @@ step_shortages() {
     process storage/shortages
 }
 
-step etcd_limits works 20 "large and numerous calls, on etcd and on Quorate" release etcd-3.5 go-current
+step etcd_limits works 20 "large and numerous calls, on etcd and on Quorate" release etcd-3.5 go-client
 step_etcd_limits() {
     process etcd_clients/large_calls
 }
 
-step etcd_diff waits 15 "random operations on etcd and on Quorate" release programs markdown go-current etcd-3.5
+step etcd_diff waits 15 "random operations on etcd and on Quorate" release programs markdown go-client etcd-3.5
 step_etcd_diff() {
     local common=(--seeds 1 --operations 300)
     process etcd_clients/etcd_diff "${common[@]}" --seed 1 --about keys queues members
@@ -210,7 +210,7 @@ step_redis() {
     each process redis_clients/{differential,command_list,clients,defaults,idioms,migrate,sessions}
 }
 
-migration_sources=(etcd etcdctl etcd-3.5 go-current redis-{cli,py,server,server-6.2,server-8.8} valkey-server-9.1)
+migration_sources=(etcd etcdctl etcd-3.5 go-client redis-{cli,py,server,server-6.2,server-8.8} valkey-server-9.1)
 step migrations works 30 "migrations from seeded, interrupted and rolled-back sources" release "${migration_sources[@]}"
 step_migrations() {
     each process_in_venv migrations/{from_etcd,from_redis,read_only}
@@ -229,7 +229,7 @@ step_redis_cluster() {
 }
 
 step redis_applications alone 25 "Redisson, Spring Session, Lettuce, Jedis, go-redis and rueidis through a failover" \
-    release redis-server javac mvn go-current npm
+    release redis-server javac mvn go-client npm
 step_redis_applications() {
     each process redis_clients/{applications/applications,sentinel}
 }
@@ -263,7 +263,7 @@ step_long_work() {
 
 source .ci/streams.sh
 
-step lint_programs works 20 "the format and the warnings of the tests in Java and Go" javac mvn go-current
+step lint_programs works 20 "the format and the warnings of the tests in Java and Go" javac mvn go-client
 step_lint_programs() {
     python3 verify/process/harness/lint_programs.py
 }

@@ -42,7 +42,7 @@ step_grown_generated() {
 }
 
 step grown_etcd waits 15 "etcdctl and etcd's client libraries, on the grown shape" \
-    release etcd etcdctl npm go-current /usr/share/gocode/src/go.etcd.io/etcd
+    release etcd etcdctl npm go-client /usr/share/gocode/src/go.etcd.io/etcd
 step_grown_etcd() {
     grown process etcd_clients/etcdctl
     grown process etcd_clients/clients --need 4
@@ -58,7 +58,7 @@ step_grown_redis() {
 }
 
 step grown_redis_applications alone 20 "Redis' libraries for Java and Go through a failover, on the grown shape" \
-    release javac mvn go-current
+    release javac mvn go-client
 step_grown_redis_applications() {
     grown step_redis_applications
 }

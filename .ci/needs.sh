@@ -41,15 +41,15 @@ venv=$PWD/target/ci-venv/bin
 declare -A pypi=(
     [gunicorn]="gunicorn==27.0.1"
     [kafka-libraries]="-r verify/process/kafka_clients/requirements.txt"
-    [mypy]="mypy==2.4.1"
-    [openapi-generator]="openapi-generator-cli==7.26.0"
+    [mypy]="mypy==2.5.0"
+    [openapi-generator]="openapi-generator-cli==7.29.0"
     [opentelemetry]="opentelemetry-sdk==1.46.2 opentelemetry-proto==1.46.2"
     [playwright]="playwright==1.66.1"
     [pytest]="pytest==9.2.0"
     [python-client]="-e clients/python"
     [pyyaml]="pyyaml==6.0.5"
     [redis-py]="redis==8.2.1"
-    [ruff]="ruff==0.17.7"
+    [ruff]="ruff==0.17.9"
     [schemathesis]="schemathesis==4.32.5"
 )
 
@@ -119,14 +119,13 @@ provide() {
             ;;
         cargo-deny) is_installed cargo-deny || from_conda cargo-deny || cargo install --locked --debug cargo-deny ;;
         console-packages) from_npm shell/console ;;
-        go-client) at_least 1.23 go=1.23 go version ;;
-        go-current) at_least 1.26 go=1.26 go version ;;
+        go-client) at_least 1.27 go=1.27 go version ;;
         javascript-runtimes) from_npm verify/process/http_api/javascript_runtimes ;;
         redis-server-* | valkey-server-*)
             [ -d "target/$need" ] || micromamba create -y -q -p "$PWD/target/$need" -c conda-forge "${need%-*}=${need##*-}"
             ;;
         typescript-client)
-            at_least 20.0 nodejs=22 node --version
+            at_least 26.0 nodejs=26 node --version
             from_npm clients/typescript
             ;;
         markdown | new-seed) ;;

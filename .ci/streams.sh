@@ -22,7 +22,7 @@ step_kafka() {
 }
 
 # The needs of the tests with Kafka's own programs and its Go clients.
-kafka_programs=(release python-client kafka-libraries javac mvn go-current)
+kafka_programs=(release python-client kafka-libraries javac mvn go-client)
 
 step kafka_java_and_go works 20 "Kafka's Java client, tools and Streams; franz-go and kafka-go" "${kafka_programs[@]}"
 step_kafka_java_and_go() {

@@ -1,5 +1,5 @@
 # Build from the repository's root: docker build --file packaging/Dockerfile --tag quorate:local .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --locked --release --bin quorate

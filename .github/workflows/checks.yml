@@ -24,7 +24,7 @@ jobs:
     timeout-minutes: 90
     # The steps compare Quorate with the etcd and the Redis of Debian 12. In a container they also run as root.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v5
@@ -41,7 +41,7 @@ jobs:
       matrix:
         checks: [full, soak --minutes 270]
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests create network namespaces, mount small file systems, and keep some stores in /dev/shm.
       options: --init --privileged --shm-size 4g
     steps:

@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 180
     container:
       # The binary runs on systems whose C library is at least as new as this image's.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The step `packages` creates a network namespace.
       options: --init --privileged
     steps:

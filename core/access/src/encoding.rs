@@ -57,11 +57,11 @@ impl Record {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let urls = self.discovery_urls();
         let bytes = if self.issuers.is_empty() {
-            postcard::to_extend(self, vec![FORMAT])
+            postcard::to_vec(&(FORMAT, self))
         } else if urls.is_empty() {
-            postcard::to_extend(&(self, &self.issuers), vec![WITH_ISSUERS])
+            postcard::to_vec(&(WITH_ISSUERS, self, &self.issuers))
         } else {
-            postcard::to_extend(&(self, &self.issuers, urls), vec![WITH_DISCOVERY_URLS])
+            postcard::to_vec(&(WITH_DISCOVERY_URLS, self, &self.issuers, urls))
         };
         bytes.expect("all collections of a record know their length")
     }

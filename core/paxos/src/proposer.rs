@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rand_core::RngCore;
+use rand_core::Rng;
 use types::{NodeId, topology::Holders};
 
 use crate::{
@@ -57,7 +57,7 @@ pub struct ProposerContext<'a> {
     /// Number of the node's last round, shared by all its proposers.
     pub rounds: &'a mut u64,
     /// Random numbers for the waits after rejections.
-    pub random: &'a mut dyn RngCore,
+    pub random: &'a mut dyn Rng,
     /// Planted bug: a read returns the newest register that it found, even if no majority has it.
     #[cfg(feature = "planted")]
     pub reads_unfinished: bool,

@@ -6,7 +6,7 @@
 
 use raft::StateRole;
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use types::{GroupId, NodeId};
 
 pub(crate) struct ElectionTimeout {

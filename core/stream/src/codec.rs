@@ -5,13 +5,13 @@ use serde::{Serialize, de::DeserializeOwned};
 /// Appends the encoding of a value to `out`.
 pub fn encode(value: &impl Serialize, mut out: Vec<u8>) -> Vec<u8> {
     out.reserve_exact(encoded_bytes(value));
-    postcard::to_io(value, out).expect("a Vec grows")
+    postcard::to_extend(value, &mut out).expect("a Vec grows");
+    out
 }
 
 /// Length of a value's encoding.
 pub fn encoded_bytes(value: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default())
-        .expect("all lengths are known")
+    postcard::serialized_size(value).expect("all lengths are known")
 }
 
 /// Decodes bytes that are exactly one value.

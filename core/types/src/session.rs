@@ -24,7 +24,7 @@ const TEXT_GROUPS_MAX: usize = 16 * SESSION_GROUPS_MAX;
 
 /// Log indexes in ascending order of their groups. A request copies its token several times, and most tokens name one
 /// group, which then needs no allocation.
-type Indexes = SmallVec<[(GroupId, u64); 1]>;
+type Indexes = SmallVec<(GroupId, u64), 1>;
 
 /// A session token. Its text form has `group:index` pairs in ascending order of groups. Then follow `;group=vector`
 /// for each leaderless group, in ascending order, and the timestamp after an `@`, as in

@@ -38,7 +38,7 @@ async fn list(repository: &Repository, json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(["ID", "TIME", "KEYSPACES", "KEYS", "STREAMS", "SIZE", "NOTES"]);
     let has_several_clusters =
         listing.backups.windows(2).any(|pair| pair[0].summary.cluster != pair[1].summary.cluster);

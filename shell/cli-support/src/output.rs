@@ -146,7 +146,7 @@ fn add_nulls(receipt: &mut Value) {
 
 /// Formats a table without borders.
 pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    Table::new().load_preset(presets::NOTHING).set_header(header).add_rows(rows).trim_fmt()
+    Table::new().load_style(presets::NOTHING).set_header(header).add_rows(rows).trim_fmt()
 }
 
 /// Formats an optional value for a table.

@@ -139,7 +139,7 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(["NAME", "REPLICATION", "ON PARTITION", "REPLICAS", "ACK", "READ", "VERSION", "GROUP"]);
     for keyspace in &found.keyspaces {
         let contract = keyspace.contract.clone();

@@ -45,7 +45,7 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
 /// Builds a table with a row for each client at each node.
 fn table(nodes: &[(Endpoint, Response<Ledger>)]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header([
         "CLIENT",
         "NODE",

@@ -180,7 +180,7 @@ async fn show(args: &ShowPlacer, json: bool) -> Result<(), Failure> {
 
 fn node_table(status: &PlacerStatus) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(["NODE", "ZONE", "KIND", "REPLICAS", "LEADS", "SIZE"]);
     for node in &status.nodes {
         table.add_row([
@@ -206,7 +206,7 @@ fn shard_table(status: &PlacerStatus) -> Table {
         state => format!("{} ({state})", replica.node),
     };
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(["SHARD", "NODES", "LEADER", "PREFERRED", "PINNED", "SIZE"]);
     for shard in &status.shards {
         table.add_row([

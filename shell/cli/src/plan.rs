@@ -362,7 +362,7 @@ fn table(plan: &Plan) -> Table {
         }
     }
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     let named = columns.iter().flat_map(|(nodes, first)| {
         let name = words::nodes(nodes).to_uppercase();
         let later = first.degrades.map(|degrades| {

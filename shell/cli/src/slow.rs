@@ -47,7 +47,7 @@ pub async fn run(args: &SlowArgs, json: bool) -> Result<(), Failure> {
         say!("no request of {threshold_ms} ms or more is listed");
     } else {
         let mut table = Table::new();
-        table.load_preset(presets::NOTHING);
+        table.load_style(presets::NOTHING);
         table.set_header([
             "TIME",
             "MS",

@@ -33,7 +33,7 @@ pub async fn run(command: UpgradeCommand, json: bool) -> Result<(), Failure> {
 
 fn members(upgrade: &UpgradeStatus) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(["NODE", "RELEASE", "KNOWS VERSION", "REPORTED"]);
     for member in &upgrade.members {
         let reported = match member.silent_ms {

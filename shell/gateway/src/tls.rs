@@ -15,7 +15,6 @@ use host::{
 };
 use rustls::{
     ServerConfig,
-    crypto::ring,
     server::{NoServerSessionStorage, WebPkiClientVerifier},
     version::{TLS12, TLS13},
 };
@@ -91,7 +90,7 @@ impl DoorTls {
     fn read(files: &DoorCertificates, protocols: &[&[u8]]) -> Result<ServerConfig, TlsError> {
         let chain = read_server_chain(&files.certificate)?;
         check_validity(&files.certificate, &chain[0])?;
-        let provider = Arc::new(ring::default_provider());
+        let provider = quorate_tls::provider();
         let pair = read_pair(&chain, &files.certificate, &files.key)?;
         // TLS 1.2 is allowed besides 1.3, since some of etcd's clients support nothing newer.
         let builder = ServerConfig::builder_with_provider(provider.clone())

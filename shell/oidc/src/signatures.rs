@@ -2,7 +2,7 @@
 
 use jsonwebtoken::{
     Algorithm, DecodingKeyKind,
-    crypto::{CryptoProvider, JwkUtils, JwtVerifier},
+    crypto::{CryptoProvider, JwtVerifier, KeyUtils},
     errors::ErrorKind,
     signature::{Error, Verifier},
 };
@@ -13,7 +13,7 @@ use ring::signature::{
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
     verifier_factory: |algorithm, key| Ok(Box::new(RingVerifier(*algorithm, key.kind().clone()))),
-    jwk_utils: JwkUtils::new_unimplemented(),
+    key_utils: KeyUtils::new_unimplemented(),
 };
 
 /// Must precede a verification. Only the first call has an effect.

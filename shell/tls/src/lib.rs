@@ -7,4 +7,4 @@ mod trust;
 
 pub use advice::{cause, describe, explain};
 pub use pem::{Unusable, certificates, pair, signing_key};
-pub use trust::Trust;
+pub use trust::{Trust, provider};

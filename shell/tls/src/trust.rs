@@ -20,6 +20,15 @@ use rustls::{
 
 use crate::{Unusable, advice::webpki_error};
 
+/// The cryptography of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "only `aws-lc-rs` has post-quantum algorithms, and it would add minutes to each build"
+)]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
 /// The certificates that a client trusts.
 #[derive(Debug)]
 pub struct Trust {
@@ -39,7 +48,7 @@ impl Trust {
     pub fn of_bundle(certificates: Vec<CertificateDer<'static>>) -> Arc<Trust> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().cloned());
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = provider().signature_verification_algorithms;
         Arc::new(Trust { certificates, roots, algorithms })
     }
 
@@ -50,7 +59,7 @@ impl Trust {
 
     /// The settings of a client, which presents `identity` to servers that request a certificate.
     pub fn client(self: &Arc<Trust>, identity: Option<Arc<SingleCertAndKey>>) -> ClientConfig {
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
             .dangerous()

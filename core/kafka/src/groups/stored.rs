@@ -65,10 +65,10 @@ impl Membership {
     pub(super) fn encode(&self) -> Bytes {
         let encoded = match self {
             Membership::Consumer(group) if !group.classic_states().is_empty() => {
-                postcard::to_stdvec(&(MIXED, group, group.classic_states()))
+                postcard::to_vec(&(MIXED, group, group.classic_states()))
             }
-            Membership::Share(group) => postcard::to_stdvec(&(SHARE, group)),
-            _ => postcard::to_stdvec(self),
+            Membership::Share(group) => postcard::to_vec(&(SHARE, group)),
+            _ => postcard::to_vec(self),
         };
         encoded.expect("all collections know their length").into()
     }

@@ -98,7 +98,7 @@ pub fn renewed_verifiers(user: &User, password: &str, salt: [u8; 32]) -> Secret 
 }
 
 fn encode(verifiers: &[Verifier]) -> Secret {
-    Secret(postcard::to_extend(verifiers, Vec::new()).expect("a vector grows"))
+    Secret(postcard::to_vec(verifiers).expect("a vector grows"))
 }
 
 /// Bytes that cannot be decoded accept no password.

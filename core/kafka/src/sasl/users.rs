@@ -64,7 +64,7 @@ impl Users {
 
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FORMAT]).expect("a vector grows")
+        postcard::to_vec(&(FORMAT, self)).expect("a vector grows")
     }
 
     /// The names of all users, in order.

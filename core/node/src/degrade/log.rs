@@ -16,7 +16,7 @@ use keyspace::{
     provisional::{Holder, Records, Write},
 };
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use storage::{ReadRows, StoreError, wal::RecoveredGroup};
 use types::{
     GroupId, Hlc, Now,

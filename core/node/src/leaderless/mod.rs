@@ -26,7 +26,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use leaderless::{Config, Input, Limits, Output, Replica};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use storage::wal::RecoveredGroup;
 use types::{ClusterVersion, Contract, Feature, GroupId, NodeId};
 use wire::{

@@ -50,7 +50,7 @@ use std::sync::Arc;
 
 use keyspace::{Query, Txn};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use storage::{Store, scrub::Scrubber, wal::RecoveredWal};
 use types::{GroupId, Now, Topology};
 

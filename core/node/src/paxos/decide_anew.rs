@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::{Operation, REPEAT_MS, Reply};
-use rand_core::RngCore;
+use rand_core::Rng;
 use storage::ReadRows;
 use types::{GroupId, NodeId, Sharding};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use keyspace::{Command, Expect};
 use node::Op;
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use storage::Files;
 use stream::Change;
 use types::{Limits, NodeId};

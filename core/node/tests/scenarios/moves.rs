@@ -3,7 +3,7 @@
 use keyspace::{Command, Expect};
 use node::{CatalogOp, Op, api::placer::PlacerOp};
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use storage::{Identity, wal};
 use stream::Change;
 use types::{

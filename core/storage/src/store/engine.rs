@@ -12,8 +12,8 @@ use std::{
 };
 
 use redb::{
-    CursorError, Database, Key, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, Table,
-    TableDefinition, WriteTransaction,
+    BackendError, CursorError, Database, Key, ReadTransaction, ReadableDatabase, ReadableTable,
+    StorageBackend, Table, TableDefinition, WriteTransaction,
 };
 
 use crate::{
@@ -316,29 +316,29 @@ pub(super) fn write_sorted<K: Key + 'static, Tag>(
 struct RedbFile(Arc<dyn File>);
 
 impl StorageBackend for RedbFile {
-    fn len(&self) -> io::Result<u64> {
-        self.0.len().map_err(io::Error::other)
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.len().map_err(io::Error::other)?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read_at(offset, out).map_err(|error| match self.0.len() {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.read_at(offset, out).map_err(|error| match self.0.len() {
             Ok(len) if offset.saturating_add(out.len() as u64) > len => {
                 io::Error::new(io::ErrorKind::InvalidData, "a page is beyond its end")
             }
             _ => io::Error::other(error),
-        })
+        })?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len).map_err(io::Error::other)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.0.set_len(len).map_err(io::Error::other)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.sync().map_err(io::Error::other)
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.sync().map_err(io::Error::other)?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write_at(offset, data).map_err(io::Error::other)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write_at(offset, data).map_err(io::Error::other)?)
     }
 }
 

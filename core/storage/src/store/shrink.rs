@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use redb::{Key, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{CompactionMode, Key, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 
 use crate::{
     DiskError, StoreError,
@@ -62,7 +62,7 @@ impl Slot {
     pub fn compact(&self) -> Result<bool, StoreError> {
         let mut current = self.lock();
         let Some(engine) = Arc::get_mut(&mut current) else { return Ok(false) };
-        let compact = || guarded(|| engine.database.compact().map_err(engine_error));
+        let compact = || guarded(|| engine.database.compact(CompactionMode::Balanced).map_err(engine_error));
         match on_reserve(&*engine.files, 0, compact) {
             Err(error) if error.is_shortage() => Ok(false),
             compacted => compacted.map(|_| true),

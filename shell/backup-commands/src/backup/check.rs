@@ -224,7 +224,7 @@ fn shard_json(shard: &ShardContent) -> Value {
 
 fn table(contents: &Contents) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header([
         "KEYSPACE",
         "REPLICATION",

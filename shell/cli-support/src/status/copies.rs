@@ -172,7 +172,7 @@ impl Copies {
     /// The status as a table. `is_whole` says whether all shards are served.
     pub fn table(&self, is_whole: bool) -> Table {
         let mut table = Table::new();
-        table.load_preset(presets::NOTHING);
+        table.load_style(presets::NOTHING);
         let own = if self.by_majority { vec!["MAJORITY"] } else { vec!["CHANGES", "BEHIND", "TOGETHER"] };
         table.set_header([&["NODE", "HTTP", "PID", "KEYS", "HASH"][..], &own, &["HEALTHY"]].concat());
         for node in &self.nodes {

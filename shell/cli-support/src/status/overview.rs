@@ -299,7 +299,7 @@ impl Overview {
     pub fn table(&self, is_whole: bool) -> Table {
         let mut table = Table::new();
         let colour = io::stdout().is_terminal();
-        table.load_preset(presets::NOTHING);
+        table.load_style(presets::NOTHING);
         table.set_header([
             "NODE", "HTTP", "PID", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "LAG MS", "HEALTHY",
         ]);

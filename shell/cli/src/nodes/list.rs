@@ -28,7 +28,7 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(["NODE", "STATE", "DISK", "RELEASE", "ADDRESS", "MEMBERSHIP"]);
     for node in &answer.cluster.nodes {
         // Eight characters tell disks apart; --json prints the whole ID.

@@ -41,7 +41,7 @@ impl Shared {
         let rounds = self.rounds.try_read().map_err(|_| Busy)?;
         let Some(rounds) = rounds.as_ref() else { return Ok(None) };
         self.readers_left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
             .map_err(|_| Busy)?;
         let reply = or_stop(|| rounds.read(request, proof));
         self.readers_left.fetch_add(1, Ordering::Relaxed);

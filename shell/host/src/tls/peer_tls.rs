@@ -10,7 +10,6 @@ use std::{
 use rustls::{
     ClientConfig, ServerConfig,
     client::{Resumption, WebPkiServerVerifier},
-    crypto::ring,
     server::WebPkiClientVerifier,
     version::TLS13,
 };
@@ -86,7 +85,7 @@ impl PeerTls {
         let expires = check_validity(certificate, &chain[0])?;
         check_identity(certificate, &chain[0], expected)?;
 
-        let provider = Arc::new(ring::default_provider());
+        let provider = quorate_tls::provider();
         let pair = read_pair(&chain, certificate, key)?;
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()

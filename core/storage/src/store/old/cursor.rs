@@ -2,7 +2,7 @@
 
 use std::iter;
 
-use redb::{Range, ReadOnlyTable};
+use redb::{OwnedRange, ReadOnlyTable};
 
 use super::{
     block::{Reader, RunId, key_of_block},
@@ -13,10 +13,10 @@ use crate::{
     store::{backward::Layer, engine::engine_error, format::Head},
 };
 
-type Blocks<'a> = Range<'a, &'static [u8], &'static [u8]>;
+type Blocks = OwnedRange<&'static [u8], &'static [u8]>;
 
 /// Takes the next block of a range.
-pub(super) fn next_block(blocks: &mut Blocks<'_>) -> Result<Option<Reader>, StoreError> {
+fn next_block(blocks: &mut Blocks) -> Result<Option<Reader>, StoreError> {
     let Some((key, block)) = blocks.next().transpose().map_err(engine_error)? else { return Ok(None) };
     Reader::new(key.value(), block.value()).map(Some)
 }
@@ -24,13 +24,13 @@ pub(super) fn next_block(blocks: &mut Blocks<'_>) -> Result<Option<Reader>, Stor
 /// A position at a row of a run.
 pub(super) struct Cursor {
     /// The blocks after the current block.
-    blocks: Blocks<'static>,
+    blocks: Blocks,
     block: Reader,
 }
 
 impl Cursor {
     /// Returns a cursor at the first row from `start` on.
-    pub fn seek(mut blocks: Blocks<'static>, start: &[u8]) -> Result<Option<Cursor>, StoreError> {
+    pub fn seek(mut blocks: Blocks, start: &[u8]) -> Result<Option<Cursor>, StoreError> {
         while let Some(mut block) = next_block(&mut blocks)? {
             if block.seek(start)? {
                 return Ok(Some(Cursor { blocks, block }));
@@ -68,9 +68,9 @@ pub(super) fn backward(
 ) -> Result<Layer<'static>, StoreError> {
     // A block is stored under its last key, so the first block from `end` on may have rows of the range too.
     let (low, high) = (key_of_block(run, start), key_of_block(run, end));
-    let last = table.range::<&[u8]>(high.as_slice()..).map_err(engine_error)?.next();
+    let last = table.range_owned(high.as_slice()..).map_err(engine_error)?.next();
     let last = last.transpose().map_err(engine_error)?.filter(|(key, _)| key.value().starts_with(&run));
-    let earlier = table.range::<&[u8]>(low.as_slice()..high.as_slice()).map_err(engine_error)?;
+    let earlier = table.range_owned(low.as_slice()..high.as_slice()).map_err(engine_error)?;
     let mut blocks = last.map(Ok).into_iter().chain(earlier.rev());
     let (start, end, mut rows) = (start.to_vec(), end.to_vec(), Vec::new());
     let mut next = move || {

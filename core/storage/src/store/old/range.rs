@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use redb::{AccessGuard, Range};
+use redb::{OwnedAccessGuard, OwnedRange};
 
 use super::{
     cursor::Cursor,
@@ -22,8 +22,8 @@ use crate::{
     },
 };
 
-type Guard = AccessGuard<'static, &'static [u8]>;
-type TableRange = Range<'static, &'static [u8], &'static [u8]>;
+type Guard = OwnedAccessGuard<&'static [u8]>;
+type TableRange = OwnedRange<&'static [u8], &'static [u8]>;
 
 /// Consecutive deletions in the levels that a scan skips before it requests their removal.
 pub(super) const SKIPPED_MAX: usize = 1_024;

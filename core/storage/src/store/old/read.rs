@@ -129,7 +129,7 @@ impl OldTables {
             (Bound::Included(first.as_slice()), after.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
         guarded(|| {
             let cursors = self.packed.as_ref().map(|packed| packed.cursors(group, start, end)).transpose()?;
-            let rows = self.rows.range::<&[u8]>(bounds).map_err(engine_error)?;
+            let rows = self.rows.range_owned(bounds).map_err(engine_error)?;
             let levels =
                 self.levels.as_ref().map(|(levels, blocks)| levels.cursors(blocks, &first, after.as_deref()));
             let levels = levels.transpose()?.filter(|cursors| !cursors.is_empty());
@@ -145,7 +145,7 @@ impl OldTables {
         let mut rows = guarded(|| {
             let levels = self.levels.as_ref().map(|(levels, blocks)| levels.layers(blocks, &first, &after));
             let mut layers = levels.transpose()?.unwrap_or_default();
-            let table = self.rows.range::<&[u8]>(first.as_slice()..after.as_slice()).map_err(engine_error)?;
+            let table = self.rows.range_owned(first.as_slice()..after.as_slice()).map_err(engine_error)?;
             layers.push(Box::new(table.rev().map(|entry| {
                 let (key, row) = entry.map_err(engine_error)?;
                 let (head, _) = decode_row(key.value(), row.value())?;

@@ -135,7 +135,7 @@ fn remove_rows(
     // No group ever has the highest number, since group numbers follow from revisions of the meta group.
     let end = row_key(GroupId(group.0.saturating_add(1)), &[]);
     let (mut keys, mut places) = (Vec::new(), Vec::new());
-    let range = tables.rows.range::<&[u8]>(first.as_slice()..end.as_slice()).map_err(engine_error)?;
+    let range = tables.rows.range(first.as_slice()..end.as_slice()).map_err(engine_error)?;
     for row in range.take(rows) {
         let (key, row) = row.map_err(engine_error)?;
         places.extend(decode_row(key.value(), row.value())?.0.place);

@@ -45,7 +45,7 @@ impl ValueTable {
     ) -> Result<Option<Place>, StoreError> {
         let (first, [_, last], mut before) = (from.key(group), keys_of(group), None);
         guarded(|| {
-            for entry in self.0.range::<&TableKey>(&first..=&last).map_err(engine_error)? {
+            for entry in self.0.range(&first..=&last).map_err(engine_error)? {
                 let (key, value) = entry.map_err(engine_error)?;
                 let place = key.value().strip_prefix(&group.0.to_be_bytes()).and_then(Place::decode);
                 let place =
@@ -70,7 +70,7 @@ pub(in crate::store) fn remove_values_before(
 ) -> Result<(), StoreError> {
     let [first, last] = keys_of(group);
     let end = end.map_or(last, |end| end.key(group));
-    table.retain_in::<&TableKey, _>(&first..&end, |_, _| false).map_err(engine_error)
+    table.retain_in(&first..&end, |_, _| false).map_err(engine_error)
 }
 
 /// The new values of one group in a checkpoint.
@@ -126,9 +126,7 @@ fn remove_values(
         if let [_, .., (last, _)] = removed {
             let mut keys = removed.iter().map(|(place, _)| place.key(group)).peekable();
             let is_kept = |stored: &TableKey, _: &[u8]| keys.next_if_eq(stored).is_none();
-            table
-                .retain_in::<&TableKey, _>(&first.key(group)..=&last.key(group), is_kept)
-                .map_err(engine_error)?;
+            table.retain_in(&first.key(group)..=&last.key(group), is_kept).map_err(engine_error)?;
         } else if table.remove(&first.key(group)).map_err(engine_error)?.is_none() {
             return Err(corrupt_row(&row_key(group, key), "its value is missing"));
         }
@@ -139,7 +137,7 @@ fn remove_values(
 /// Counts the first places that exist, and that have at most [`SCAN_GAP_MAX`] other values between them.
 fn dense(table: &KeyedTable<'_>, group: GroupId, freed: &[(Place, &[u8])]) -> Result<usize, StoreError> {
     let (mut count, mut gap) = (0, 0);
-    for stored in table.range::<&TableKey>(&freed[0].0.key(group)..).map_err(engine_error)? {
+    for stored in table.range(&freed[0].0.key(group)..).map_err(engine_error)? {
         let is_freed = *stored.map_err(engine_error)?.0.value() == freed[count].0.key(group);
         (count, gap) = if is_freed { (count + 1, 0) } else { (count, gap + 1) };
         if count == freed.len() || gap > SCAN_GAP_MAX {

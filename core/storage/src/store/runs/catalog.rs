@@ -195,7 +195,7 @@ impl Catalog {
             for (number, file) in before.iter().flat_map(|runs| runs.files()) {
                 let [first, last] = [0, u32::MAX].map(|offset| chunk_key(group, number, offset));
                 if file.info.is_embedded && !new.contains_key(&first) {
-                    chunks.retain_in::<&TableKey, _>(&first..=&last, |_, _| false).map_err(engine_error)?;
+                    chunks.retain_in(&first..=&last, |_, _| false).map_err(engine_error)?;
                 }
                 types::planted!(if [
                     types::Planted::MergeRemovesReadFile,

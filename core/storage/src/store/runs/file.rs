@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use redb::ReadOnlyTable;
+use redb::{ReadOnlyTable, ReadableTable};
 use types::GroupId;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -54,7 +54,7 @@ impl Chunks {
     pub fn copy(&self, groups: &[GroupId]) -> Option<Chunks> {
         let (Chunks::Table(table), mut copies) = (self, BTreeMap::new()) else { return None };
         let copy = |[first, last]: [TableKey; 2]| {
-            for entry in table.range::<&TableKey>(&first..=&last).map_err(engine_error)? {
+            for entry in table.range(&first..=&last).map_err(engine_error)? {
                 let (key, chunk) = entry.map_err(engine_error)?;
                 copies.insert(*key.value(), chunk.value().to_vec());
             }

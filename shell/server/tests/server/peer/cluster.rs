@@ -12,7 +12,7 @@ use std::{
 };
 
 use node::Roster;
-use rustls::{ClientConfig, RootCertStore, crypto::ring, version::TLS13};
+use rustls::{ClientConfig, RootCertStore, version::TLS13};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use server::{
     peer::{self, Disks, PeerEvent, PeerListener, PeerOptions, PeerTimeouts, PeerTransport},
@@ -63,7 +63,7 @@ impl Certificates {
     pub fn client(&self, shown: Option<&NodeFiles>) -> TlsConnector {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.directory.path().join("ca.pem")).unwrap()).unwrap();
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(quorate_tls::provider())
             .with_protocol_versions(&[&TLS13])
             .unwrap()
             .with_root_certificates(roots);

@@ -118,9 +118,6 @@ impl Packed {
     /// Returns a cursor at the run's first row from `start` on.
     fn seek(&self, run: Run, start: &[u8]) -> Result<Option<Cursor>, StoreError> {
         let (first, end) = (run.key(start), run.end());
-        Cursor::seek(
-            self.blocks.range::<&[u8]>(first.as_slice()..end.as_slice()).map_err(engine_error)?,
-            start,
-        )
+        Cursor::seek(self.blocks.range_owned(first.as_slice()..end.as_slice()).map_err(engine_error)?, start)
     }
 }

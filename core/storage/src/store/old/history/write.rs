@@ -11,10 +11,7 @@ use crate::{
     store::{
         engine::engine_error,
         format::{Head, Place},
-        old::{
-            block::{Block, Builder, Reader},
-            cursor::next_block,
-        },
+        old::block::{Block, Builder, Reader},
     },
 };
 
@@ -190,7 +187,9 @@ impl<'txn> Packer<'txn> {
     fn first_block(&self, run: Run, from: Bound<&[u8]>) -> Result<Option<Reader>, StoreError> {
         let (from, end) = (from.map(|key| run.key(key)), run.end());
         let bounds = (from.as_ref().map(Vec::as_slice), Bound::Excluded(end.as_slice()));
-        next_block(&mut self.blocks.range::<&[u8]>(bounds).map_err(engine_error)?)
+        let first =
+            self.blocks.range(bounds).map_err(engine_error)?.next().transpose().map_err(engine_error)?;
+        first.map(|(key, block)| Reader::new(key.value(), block.value())).transpose()
     }
 
     fn put(&mut self, block: Option<Block>) -> Result<(), StoreError> {

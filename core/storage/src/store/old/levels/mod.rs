@@ -132,7 +132,7 @@ impl Levels {
             let Some(first) = level.blocks.get(level.position(start)) else { continue };
             if end.is_none_or(|end| section(first.last()) < end) {
                 let (from, next_run) = (key_of_block(run_of(number), first.last()), run_of(number + 1));
-                let blocks = table.range::<&[u8]>(from.as_slice()..&next_run[..]).map_err(engine_error)?;
+                let blocks = table.range_owned(from.as_slice()..&next_run[..]).map_err(engine_error)?;
                 cursors.push(Cursor::seek(blocks, start)?.ok_or_else(missing_block)?);
             }
         }

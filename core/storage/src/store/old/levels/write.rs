@@ -62,7 +62,7 @@ fn capacities(rows: &Rows<'_>, checkpoint_rows: u64) -> Result<Vec<u64>, StoreEr
 /// Whether the table has many rows between these ascending changes.
 fn is_scattered(rows: &Rows<'_>, stretch: &[RowChange<'_>]) -> Result<bool, StoreError> {
     let [first, .., last] = stretch else { return Ok(false) };
-    let mut between = rows.range::<&[u8]>(&first.row_key[..]..&last.row_key[..]).map_err(engine_error)?;
+    let mut between = rows.range(&first.row_key[..]..&last.row_key[..]).map_err(engine_error)?;
     Ok(between.nth(SCATTERED_ROWS * (stretch.len() - 1)).transpose().map_err(engine_error)?.is_some())
 }
 
