@@ -147,8 +147,8 @@ func hasCode(err error, codes ...Code) bool {
 	return e != nil && slices.Contains(codes, e.Code)
 }
 
-func asError(err error) (e *Error) {
-	errors.As(err, &e)
+func asError(err error) *Error {
+	e, _ := errors.AsType[*Error](err)
 	return e
 }
 

@@ -64,7 +64,7 @@ type Entry struct {
 func (k *Keyspace) Get(ctx context.Context, key string, options ...GetOption) (Entry, error) {
 	got, err := with(k.request(read, "GET", "keys", key), options).send(ctx, nil)
 	if receipt, ok := receiptOfAbsence(err); ok {
-		return Entry{Item: Item{Key: key}, Receipt: receipt}, nil
+		return Entry{Key: key, Receipt: receipt}, nil
 	}
 	if err != nil {
 		return Entry{}, err

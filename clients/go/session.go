@@ -143,7 +143,7 @@ func parseSession(token string) (sessionState, bool) {
 	if ms, counter, _ := strings.Cut(clock, "."); hasClock {
 		state.clock = [2]uint64{number(ms), number(counter)}
 	}
-	for _, section := range strings.Split("0="+groups, ";") {
+	for section := range strings.SplitSeq("0="+groups, ";") {
 		digits, pairs, _ := strings.Cut(section, "=")
 		group := number(digits)
 		if group != 0 {
@@ -152,7 +152,7 @@ func parseSession(token string) (sessionState, bool) {
 		if pairs == "" {
 			continue
 		}
-		for _, pair := range strings.Split(pairs, ",") {
+		for pair := range strings.SplitSeq(pairs, ",") {
 			name, position, _ := strings.Cut(pair, ":")
 			state.positions[sessionPart{group, number(name)}] = number(position)
 		}

@@ -20,7 +20,7 @@ func TestKnownKeysHaveTheirParts(t *testing.T) {
 }
 
 func TestOtherKeysAreNoTuples(t *testing.T) {
-	for _, key := range strings.Split("a,a#b,a b#,$41#,~7b#,$2#,!#,!a17#,!b07#,!Z9#,!s9223372036854775808#,{a#}", ",") {
+	for key := range strings.SplitSeq("a,a#b,a b#,$41#,~7b#,$2#,!#,!a17#,!b07#,!Z9#,!s9223372036854775808#,{a#}", ",") {
 		is(t, errorOf(quorate.TupleParts(key)), quorate.ErrInvalidArgument)
 	}
 }

@@ -95,7 +95,7 @@ export class Dispatcher implements Holder {
     let [id, isRepeated, takenAt, sentAt] = [takeId(), false, 0, 0];
     const interrupt = new Scope();
     stop.onEnd(() => interrupt.limit(sentAt + INTERRUPT_MS - performance.now(), () => {}));
-    for (let failures = 0; !stop.aborted; ) {
+    for (let failures = 0; !stop.aborted;) {
       if (this.#free <= 0) {
         this.#isTakingNow = false;
         this.#sendResults();
@@ -142,7 +142,7 @@ export class Dispatcher implements Holder {
     const send = async () => {
       // A take that the same event causes carries the results instead.
       await sleep(0);
-      for (let failures = 0; this.#hasStrandedResults; ) {
+      for (let failures = 0; this.#hasStrandedResults;) {
         const answer = await this.#request(undefined, this.#outbox.drain(), {});
         if (answer instanceof QuorateError && !isOutage(answer)) this.#abort(answer);
         this.#wake();

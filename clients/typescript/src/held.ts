@@ -106,7 +106,7 @@ export class HeldJob extends Attempt {
     });
     // After a repeated take, the lease's start is uncertain. Its first renewal is then due at once, and needs time.
     lease.limit(Math.max(takenAt + leaseMs * CERTAIN_SHARE - performance.now(), leaseMs / 3), late);
-    for (let since = takenAt; await sleep(since + leaseMs / 3 - performance.now(), lease); ) {
+    for (let since = takenAt; await sleep(since + leaseMs / 3 - performance.now(), lease);) {
       since = performance.now();
       // A refused `reject` takes its result back.
       if (this.hasResult) continue;

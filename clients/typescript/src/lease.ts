@@ -93,7 +93,7 @@ export class Lease {
 
   async #keepAlive(): Promise<void> {
     const dueMs = () => Math.max(this.ttlMs / 20, this.leftMs - (this.ttlMs * 2) / 3);
-    for (let pauseMs = dueMs(); await sleep(pauseMs, this.signal); ) {
+    for (let pauseMs = dueMs(); await sleep(pauseMs, this.signal);) {
       try {
         await this.#renew({ signal: this.signal, timeoutMs: this.leftMs });
         pauseMs = dueMs();

@@ -160,7 +160,7 @@ async function waitInQueue(
   const body = writeJson({ lease: lease.id, keep_place: true, value_base64: valueBase64 });
   const { signal } = new Scope(scope, lease.signal);
   try {
-    for (let tryMs = FIRST_TRY_MS; ; ) {
+    for (let tryMs = FIRST_TRY_MS; ;) {
       const waitMs = Math.min(ATTEMPT_MS, Math.max(tryMs, until - performance.now()));
       try {
         const request = {

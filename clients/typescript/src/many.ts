@@ -23,7 +23,7 @@ export async function getMany(channel: Channel, keys: readonly Bytes[], options:
   const leftMs = countdown(options.timeoutMs ?? channel.transport.timeoutMs);
   const names = keys.map(toBase64);
   const [distinct, found] = [[...new Set(names)], new Map<string, WireEntry>()];
-  for (let done = 0, countMax = STEP_KEYS_MAX; done < distinct.length; ) {
+  for (let done = 0, countMax = STEP_KEYS_MAX; done < distinct.length;) {
     const step = fitting(distinct.slice(done, done + countMax));
     const body = writeJson({ get: step.map((base64) => ({ base64 })) });
     const request = { method: 'POST', path: '/pipeline', kind: 'read', body, lacksReceipt: true } as const;

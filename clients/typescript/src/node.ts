@@ -108,7 +108,7 @@ export function tlsFetch(tls: TlsOptions): Fetch {
       },
       cancel: scope.end,
     });
-    const headers = Object.entries(allHeaders).map(([name, value]) => [name, String(value)]);
+    const headers = Object.entries(allHeaders).map(([name, value]): [string, string] => [name, String(value)]);
     return new Response(body, { status, headers });
   };
   return Object.assign(send, { [CONNECTOR]: connector });

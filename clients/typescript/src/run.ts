@@ -239,7 +239,7 @@ export class Run implements Transaction {
 
   /** A node's refusal of a large read has no reason of its own, so each refused chunk is halved. */
   async #loadKeys(names: string[]): Promise<void> {
-    for (let done = 0, size = GUARDS_MAX; done < names.length; ) {
+    for (let done = 0, size = GUARDS_MAX; done < names.length;) {
       const chunk = names.slice(done, done + size);
       const then = chunk.map((name) => txn.get(fromBinary(name)));
       const reply = await transact(this.channel, { then }, this.options, 'read').catch((error) => {

@@ -157,7 +157,7 @@ export class Stream {
     let page = await this.read(partition, options);
     const { highWatermark, streamId } = page;
     const wait = options.follow ? { waitMs: ATTEMPT_MS, timeoutMs: PATIENCE_MS } : {};
-    for (let from: bigint | undefined; page.streamId === streamId; ) {
+    for (let from: bigint | undefined; page.streamId === streamId;) {
       yield* page.records;
       // Reads make no progress at an open Kafka transaction.
       if (!options.follow && (page.next >= highWatermark || page.next === from)) return;

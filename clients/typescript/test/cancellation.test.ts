@@ -21,10 +21,7 @@ type Call = (keyspace: Keyspace, signal: AbortSignal) => Promise<unknown>;
 async function interrupt(keyspace: Keyspace, ending: Ending, path: string, call: Call): Promise<string> {
   const controller = new AbortController();
   let withheld: string | undefined;
-  let onCleanup = () => {};
-  const cleanup = new Promise<void>((resolve) => {
-    onCleanup = resolve;
-  });
+  const { promise: cleanup, resolve: onCleanup } = Promise.withResolvers<void>();
   const client: Client = new Client(server.endpoint, {
     async fetch(url, init) {
       const request = new Request(url, init);
