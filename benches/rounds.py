@@ -1,13 +1,9 @@
 """Measures several candidates in turn, so that slow changes of the machine affect all of them equally."""
 
 from collections.abc import Callable, Hashable, Iterable
-from typing import TypeVar
-
-Candidate = TypeVar("Candidate", bound=Hashable)
-Result = TypeVar("Result")
 
 
-def alternate(
+def alternate[Candidate: Hashable, Result](
     candidates: Iterable[Candidate], rounds: int, measure: Callable[[Candidate], Result]
 ) -> dict[Candidate, list[Result]]:
     """Returns each candidate's result of every round. Every second round reverses the order."""

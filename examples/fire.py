@@ -4,8 +4,6 @@ Against `quorate dev` as it runs, or, with `--under-fire BINARY`, against a clus
 it started.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -40,7 +40,7 @@ class Record:
             try:
                 fields = json.loads(line)
                 self._results.append(StepResult(**{**fields, "verdict": Verdict(fields["verdict"])}))
-            except (ValueError, TypeError, KeyError):
+            except ValueError, TypeError, KeyError:
                 # The end of a machine can tear a line. Its step then runs again.
                 continue
 

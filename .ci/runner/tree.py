@@ -27,7 +27,7 @@ def current() -> Tree:
     for name in sorted(names):
         try:
             content = Path(name).read_bytes()
-        except (FileNotFoundError, IsADirectoryError):
+        except FileNotFoundError, IsADirectoryError:
             continue
         digest = markdown if name.endswith(".md") else code
         digest.update(os.fsencode(f"{name}\0{os.access(name, os.X_OK)}\0{len(content)}\0") + content)

@@ -137,7 +137,7 @@ class QuorateSide:
     def back(self, node: int) -> None:
         self.cluster.start(node).wait_ready()
 
-    def __enter__(self) -> "QuorateSide":
+    def __enter__(self) -> QuorateSide:
         self.cluster.launch()
         return self
 
@@ -152,7 +152,7 @@ def gateway(endpoint, path):
         connection.request("POST", path, body="{}")
         answer = connection.getresponse()
         return json.loads(answer.read()) if answer.status == 200 else None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     finally:
         connection.close()

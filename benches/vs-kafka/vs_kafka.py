@@ -98,7 +98,7 @@ def warm_up(load: Load, system: System, seconds_min: float, rounds_max: int) -> 
         previous = one_round()
     for _ in range(rounds_max):
         figures = one_round()
-        if previous and all(map(partial(math.isclose, rel_tol=AGREEMENT), figures, previous)):
+        if previous and all(map(partial(math.isclose, rel_tol=AGREEMENT), figures, previous, strict=True)):
             return True
         previous = figures
     return False

@@ -4,8 +4,6 @@ Invariant: posts made on any side of a cut are all there once it heals, once eac
 answer without the post that it answers.
 """
 
-from __future__ import annotations
-
 import pathlib
 import random
 import sys

@@ -3,8 +3,6 @@
 usage: wall.py [--endpoints http://127.0.0.1:7400,...]     (ann posts, bob answers through another node, eve reads both)
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import time

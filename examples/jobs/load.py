@@ -3,8 +3,6 @@
 Invariant: every job that was acknowledged to the producer is done.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import pathlib

@@ -3,8 +3,6 @@
 The application has one address. It leads to the current leader, as a load balancer would.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

@@ -4,8 +4,6 @@ Invariant: no line that was acknowledged is lost, none that was refused is there
 processes that it started.
 """
 
-from __future__ import annotations
-
 import pathlib
 import random
 import signal

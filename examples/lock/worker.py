@@ -6,8 +6,6 @@ Prints one line per step: `thinks TOKEN`, then `wrote TOKEN`, `refused TOKEN` or
 `--lines 0` it continues until its input ends.
 """
 
-from __future__ import annotations
-
 import argparse
 import select
 import sys

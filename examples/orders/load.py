@@ -3,8 +3,6 @@
 Invariant: every order has one payment and one invoice, in its customer's sequence, and the totals match the orders.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import random

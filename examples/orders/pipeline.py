@@ -3,8 +3,6 @@
 usage: pipeline.py [--endpoints http://127.0.0.1:7400,...]
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

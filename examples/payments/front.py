@@ -3,8 +3,6 @@
 usage: front.py [--port 8080] [--endpoints http://127.0.0.1:7400,...]
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys
@@ -60,7 +58,7 @@ class Charges(BaseHTTPRequestHandler):
         try:
             said = json.loads(body)
             account, amount = str(said["account"]), int(said["amount"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return self.answer(400, {"error": 'the body is {"account": "ann", "amount": 5}'})
         if not 0 < amount < 1 << 63:
             return self.answer(400, {"error": "the amount must be positive, and fit 63 bits"})

@@ -5,8 +5,6 @@ They send every order once more after many other writes and several killed leade
 Invariant: one charge per order, no overdraft, and the same answer to every retry, whatever nodes die.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import pathlib

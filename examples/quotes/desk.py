@@ -3,8 +3,6 @@
 usage: desk.py [--endpoints http://127.0.0.1:7400,...]     (sets a price, quotes it, and accepts it twice)
 """
 
-from __future__ import annotations
-
 import argparse
 import uuid
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Invariant: no quote is older than the last price that was committed before it wa
 order its quote was alive and its price was the price. The check uses the store's history.
 """
 
-from __future__ import annotations
-
 import pathlib
 import random
 import sys

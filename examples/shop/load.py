@@ -3,8 +3,6 @@
 Invariant: every order gets a final answer, and the confirmed orders plus the remaining pieces equal the delivery.
 """
 
-from __future__ import annotations
-
 import pathlib
 import random
 import sys

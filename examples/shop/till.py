@@ -1,7 +1,5 @@
 """The till of one site of a shop. It takes orders through a partition, and never confirms more than the shop has."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Literal

@@ -3,8 +3,6 @@
 Invariant: each webhook of each order arrives, and is in the books once. Ends and stops only processes that it started.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import os

@@ -3,8 +3,6 @@
 usage: webhooks.py [--endpoints http://127.0.0.1:7400,...]
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections.abc import Sequence

@@ -23,7 +23,6 @@ NAMES = {
     "tasks": "threads",
 }
 RULES = [
-    (re.compile(r"\bAsyncGenerator\[(\w+), None\]"), r"Generator[\1, None, None]"),
     (re.compile(r"\basync (def|with|for)\b"), r"\1"),
     (re.compile(r"\bAwaitable\[(\w+)\]"), r"\1"),
     (re.compile(r"\bAwaitable, "), ""),

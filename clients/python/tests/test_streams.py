@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -86,7 +86,7 @@ def test_reads_start_at_an_offset_an_end_or_a_time(keyspace: Keyspace) -> None:
     assert stream.trim(before=10).start == 10
     assert [record.json() for record in stream.scan()] == list(range(10, 250))
     assert list(stream.scan(start="latest")) == []
-    assert stream.read(start=datetime.fromtimestamp(41.5, timezone.utc), limit=1).records[0].offset == 42
+    assert stream.read(start=datetime.fromtimestamp(41.5, UTC), limit=1).records[0].offset == 42
     with pytest.raises(CompactedError):
         stream.read(start=9)
 

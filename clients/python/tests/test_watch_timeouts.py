@@ -82,7 +82,7 @@ def test_an_abandoned_watch_frees_its_connection(
                 await received.wait()
                 follower.cancel()
             else:
-                changes = cast(AsyncGenerator[object, None], aiter(watch))
+                changes = cast(AsyncGenerator[object], aiter(watch))
                 await anext(changes)
                 waiting = asyncio.ensure_future(anext(changes))
                 await asyncio.wait([waiting], timeout=0.01)

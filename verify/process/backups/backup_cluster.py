@@ -44,7 +44,7 @@ class Cli:
         self.binary, self.folder = binary, folder
         self.environment = {"PATH": os.environ["PATH"], "NO_COLOR": "1", **variables}
 
-    def using(self, **variables: str) -> "Cli":
+    def using(self, **variables: str) -> Cli:
         return Cli(self.binary, self.folder, self.environment | variables)
 
     @contextlib.contextmanager

@@ -224,6 +224,6 @@ def passes_probes(address: str, container: Any) -> bool:
                 connection.request("GET", probe["path"])
                 if connection.getresponse().status != 200:
                     return False
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
     return True

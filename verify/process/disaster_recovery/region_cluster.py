@@ -35,7 +35,7 @@ def wall_ms() -> int:
 
 
 class _DistantReader:
-    def __init__(self, reader: asyncio.StreamReader, link: "CountingRelay") -> None:
+    def __init__(self, reader: asyncio.StreamReader, link: CountingRelay) -> None:
         self.reader, self.link = reader, link
 
     async def read(self, limit: int) -> bytes:

@@ -105,7 +105,7 @@ def turn(selector, hostile, now):
                 ended.append(one)
         except BlockingIOError:
             pass
-        except (ConnectionError, OSError):
+        except ConnectionError, OSError:
             ended.append(one)
     return ended
 

@@ -2,16 +2,13 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class Timeout(Exception):
     """A condition did not become true in time."""
 
 
-def wait_until(what: str, condition: Callable[[], T | None], seconds: float = 30.0, every: float = 0.02) -> T:
+def wait_until[T](what: str, condition: Callable[[], T | None], seconds: float = 30.0, every: float = 0.02) -> T:
     """Polls until `condition()` is truthy, and returns its value."""
     deadline = time.monotonic() + seconds
     while True:

@@ -52,7 +52,7 @@ class Relay:
             finally:
                 for pump in pumps:
                     pump.cancel()
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             pass
         finally:
             self.connections.discard(task)

@@ -15,7 +15,7 @@ WAIT_S = 120
 
 
 class _GatedReader:
-    def __init__(self, reader: asyncio.StreamReader, gate: "RequestGate") -> None:
+    def __init__(self, reader: asyncio.StreamReader, gate: RequestGate) -> None:
         self.reader, self.gate = reader, gate
 
     async def read(self, limit: int) -> bytes:

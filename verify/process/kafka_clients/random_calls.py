@@ -58,7 +58,7 @@ class Call:
     versions: range = EVERY_VERSION
 
 
-Calls = Generator[Call, Message, None]
+Calls = Generator[Call, Message]
 
 
 @dataclass

@@ -47,7 +47,7 @@ def joined(brokers: Brokers, name: str, settings: dict[str, str] = EARLIEST) -> 
 def take(brokers: Brokers, name: str, count: int) -> list[Any]:
     """Takes jobs as a native worker."""
     request = {"streams": [name], "max": count, "wait_ms": 5000, "lease_ms": 600_000}
-    return wait_until("a job", lambda: brokers.api("POST", f"groups/{name}/work", request)["jobs"], WAIT_S)
+    return list(wait_until("a job", lambda: brokers.api("POST", f"groups/{name}/work", request)["jobs"], WAIT_S))
 
 
 def attempts_and_dead_letters(brokers: Brokers) -> None:

@@ -56,7 +56,7 @@ class Producer:
         async def send() -> bool:
             try:
                 await asyncio.wait_for(self._producer.send_and_wait(TOPIC, b"order"), 5)
-            except (KafkaError, TimeoutError):
+            except KafkaError, TimeoutError:
                 return False
             return True
 

@@ -22,7 +22,7 @@ class Target:
     quorate: Brokers | None = None
 
     @staticmethod
-    def of(brokers: Brokers) -> "Target":
+    def of(brokers: Brokers) -> Target:
         return Target(brokers.bootstrap, Path(brokers.cluster.folder), brokers)
 
     @property

@@ -36,7 +36,7 @@ class Run:
     events: list[dict[str, Any]]
     errors: str
 
-    def expect(self, code: int = 0, error: str = "") -> "Run":
+    def expect(self, code: int = 0, error: str = "") -> Run:
         assert self.code == code and error in self.errors, self
         return self
 

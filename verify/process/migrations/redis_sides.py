@@ -33,7 +33,7 @@ class Server:
         self.command += ["--save", "", "--repl-diskless-sync-delay", "0", *" ".join(settings).split()]
         self.client = client(self.port)
 
-    def __enter__(self) -> "Server":
+    def __enter__(self) -> Server:
         self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL)
         ping = ["redis-cli", "-e", "-p", str(self.port), "ping"]
         wait_until("Redis answers", lambda: subprocess.run(ping, capture_output=True, check=False).returncode == 0)

@@ -62,7 +62,7 @@ class Prometheus:
         }
         (self.folder / "prometheus.yml").write_text(json.dumps(settings))
 
-    def __enter__(self) -> "Prometheus":
+    def __enter__(self) -> Prometheus:
         command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=samples"]
         command.append("--web.listen-address={}:{}".format(*self.address))
         with (self.folder / "prometheus.log").open("w") as log:

@@ -65,7 +65,7 @@ class EventComparison(Comparison):
         super().check(together, *rest)
         if not self.subscribers:
             return
-        one, other = map(self.until_end, self.connections, self.subscribers)
+        one, other = map(self.until_end, self.connections, self.subscribers, strict=True)
         if any("fail" in command for command in together):
             # Redis has no event for a `BITFIELD` that lengthens its string and then overflows.
             one, other = ([event for event in side if b"setbit" not in b"".join(event)] for side in (one, other))

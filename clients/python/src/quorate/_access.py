@@ -1,7 +1,5 @@
 """Users, roles, grants, tokens and audit records, as the nodes describe them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Threads and tasks behind one interface, for the worker and the consumer. Each class has a form for both."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

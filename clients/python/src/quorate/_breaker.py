@@ -1,7 +1,5 @@
 """The circuit breaker of one node. Time is an argument, and no function waits or sends."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from dataclasses import asdict, dataclass

@@ -2,8 +2,6 @@
 and escapes bytes that are not UTF-8 like Python does in file names (PEP 383), so that the text can be sent back.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from typing import Any

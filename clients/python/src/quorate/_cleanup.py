@@ -1,19 +1,16 @@
 """Requests that give back a lease or a job, and so must outlast the cancellation of their caller."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar
 
 import anyio
 
 from ._errors import QuorateError
 
-T = TypeVar("T")
 LEAVE_S = 3.0
 """Longest wait of a cancelled caller for its cleanup, which is one attempt. Its process or event loop may end next."""
 
@@ -40,7 +37,7 @@ class AsyncShield(contextlib.ExitStack):
             self.enter_context(anyio.CancelScope(shield=True))
 
 
-class Cleanup(Generic[T]):
+class Cleanup[T]:
     """Runs a step that is safe to repeat."""
 
     def __init__(self, step: Callable[[], T]) -> None:
@@ -68,7 +65,7 @@ class Cleanup(Generic[T]):
             self._step()
 
 
-class AsyncCleanup(Generic[T]):
+class AsyncCleanup[T]:
     """Like `Cleanup`, but in a task."""
 
     _running: ClassVar[set[asyncio.Task[Any]]] = set()

@@ -1,7 +1,5 @@
 """The token, password and certificates with which a client reaches secured nodes."""
 
-from __future__ import annotations
-
 import base64
 import codecs
 import contextlib

@@ -1,10 +1,8 @@
 """Delayed records and schedules as plain values, with their JSON forms."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from ._bytes import Bytes, to_text
 from ._errors import invalid, wrong_type
@@ -81,9 +79,6 @@ class ScheduleStored:
     receipt: Receipt
 
 
-Listed = TypeVar("Listed", DelayedRecord, Schedule)
-
-
 def checked_name(name: str) -> str:
     """Refuses a missing ID, which is the `delayed_id` of a record without a delay."""
     if not isinstance(name, str):
@@ -140,7 +135,7 @@ def ran(answer: Answer) -> Appended | None:
     return None if at is None else Appended(at["partition"], at["offset"], answer.receipt)
 
 
-def _parse(kind: type[Listed], said: Mapping[str, Any], **converted: Any) -> Listed:
+def _parse[Listed: (DelayedRecord, Schedule)](kind: type[Listed], said: Mapping[str, Any], **converted: Any) -> Listed:
     key = field_bytes(said, "key")
     content = {"key": None if key is None else to_text(key), "value": field_bytes(said, "value")}
     known = {**said, **content, "headers": record_headers(said), **converted}

@@ -1,7 +1,5 @@
 """Arguments that the annotations exclude, but that release 0.3.0 accepted. They work as they did, with a warning."""
 
-from __future__ import annotations
-
 import inspect
 import warnings
 from collections.abc import AsyncIterable, Iterable, Iterator

@@ -10,14 +10,12 @@ Two senders make the requests. The taker sends results together with its takes. 
 the taker waits for jobs, or pauses.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ._background import AsyncBackground, AsyncWakeup, Background, Wakeup
 from ._errors import (
@@ -32,7 +30,6 @@ from ._errors import (
 from ._jobs import DELAY_S_MAX, JOBS_MAX, TakenJob, error_text, job_error, new_take_id, refusal, result_json
 from ._request import milliseconds
 
-J = TypeVar("J", bound=TakenJob)
 WAIT_MS = 10_000
 """Wait of an idle worker's take."""
 QUEUED_S_MAX = 1.0
@@ -68,7 +65,7 @@ class Settings:
 
 
 @dataclass(slots=True, eq=False)
-class Result(Generic[J]):
+class Result[J: TakenJob]:
     """A result on its way to the cluster."""
 
     job: J
@@ -84,7 +81,7 @@ class Result(Generic[J]):
 
 
 @dataclass(slots=True, eq=False)
-class Slot(Generic[J]):
+class Slot[J: TakenJob]:
     """A thread or task that runs one job after another."""
 
     wakeup: Wakeup | AsyncWakeup
@@ -97,7 +94,7 @@ class Slot(Generic[J]):
 
 
 @dataclass(slots=True)
-class Exchange(Generic[J]):
+class Exchange[J: TakenJob]:
     """One request of a sender."""
 
     document: dict[str, Any]
@@ -105,7 +102,7 @@ class Exchange(Generic[J]):
     sent_at: float
 
 
-class Dispatch(Generic[J]):
+class Dispatch[J: TakenJob]:
     """The state of one run. `wakeups` are those of the taker, the reporter and the supervisor. `new_slot` starts a
     thread or task for the slot that it returns.
     """

@@ -1,7 +1,5 @@
 """Errors. Each says whether the operation was applied, and what to do next."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Server-sent events, the format of watches (https://html.spec.whatwg.org/multipage/server-sent-events.html)."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Any

@@ -1,15 +1,10 @@
 """Second forms of a request. A part that the client added itself must never be the reason why a call fails."""
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TypeVar
 
 from ._errors import Problem
 from ._leaderless import is_leaderless
 from ._request import Request
-
-T = TypeVar("T")
 
 
 def is_unknown_parameter(problem: Problem, name: str) -> bool:
@@ -33,7 +28,7 @@ def is_reshard(problem: Problem) -> bool:
     return problem.reason == "reshard"
 
 
-def fallback(request: Request[T], problem: Problem) -> Request[T] | None:
+def fallback[T](request: Request[T], problem: Problem) -> Request[T] | None:
     """Returns the request to send in place of a failed call; None if no other form helps."""
     if is_unknown_parameter(problem, "snapshot"):
         # Such a node has no transactions across shards.

@@ -1,7 +1,5 @@
 """The keys that a run of a transaction's function has used."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from ._bytes import Bytes, to_bytes

@@ -2,8 +2,6 @@
 returns the present position, and the watch is as fresh as that list once it has reached the position.
 """
 
-from __future__ import annotations
-
 LAG_S_MAX = 3.0
 """Time after which a watch that has not reached a probe leaves its node. Without a fault, that takes up to a second."""
 PROBES_MAX = 64

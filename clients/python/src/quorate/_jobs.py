@@ -1,7 +1,5 @@
 """The jobs of shared groups as plain values, with their JSON forms."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets
@@ -9,7 +7,7 @@ import socket
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from ._bytes import to_text
 from ._errors import Applied, Problem, QuorateError, error, invalid, wrong_type
@@ -25,7 +23,6 @@ ERROR_BYTES_MAX = 512
 """Length of the error that a job keeps."""
 Action = Literal["ack", "renew", "release", "snooze", "fail", "reject"]
 JobState = Literal["waiting", "running", "retrying", "dying", "dead"]
-T = TypeVar("T")
 
 
 class TakenJob:
@@ -194,7 +191,7 @@ def error_text(cause: object) -> str:
     return str(cause).encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore")
 
 
-def work_request(
+def work_request[T](
     path: str, headers: Mapping[str, str | None], document: Mapping[str, Any], parse: Callable[[Answer], T]
 ) -> Request[T]:
     """Returns a request with results, a take, or both. Bulkheads and circuit breakers must not cost a job its lease."""

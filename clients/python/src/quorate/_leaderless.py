@@ -3,8 +3,6 @@
 The client learns this from a rejected write. Reading the contract instead would cost every keyspace a round trip.
 """
 
-from __future__ import annotations
-
 import time
 
 from ._errors import InvalidArgumentError, Problem

@@ -4,8 +4,6 @@ A node takes a second poll under one name as a failed attempt of the first deliv
 the delivery polls again, or has ended. Any other caller therefore gets another name.
 """
 
-from __future__ import annotations
-
 import threading
 from dataclasses import dataclass
 

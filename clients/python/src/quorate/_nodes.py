@@ -1,7 +1,5 @@
 """The nodes of a cluster, the results of changing them, and the endpoints that a client learns from them."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import os

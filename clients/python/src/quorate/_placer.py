@@ -1,7 +1,5 @@
 """The shards of balanced keyspaces, and their moves."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

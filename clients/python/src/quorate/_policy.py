@@ -9,8 +9,6 @@ arguments, and no function waits or sends.
   node has asked for needs no budget.
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from dataclasses import dataclass, replace

@@ -1,13 +1,9 @@
 """State that a child of `fork` must not share with its parent."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
-T = TypeVar("T")
 ProcessId = tuple[int, int]
 _forks = 0
 
@@ -28,7 +24,7 @@ def this_process() -> ProcessId:
     return os.getpid(), _forks
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A value that each process creates at its first use. A child keeps its parent's value, so no finalizer runs."""
 
     def __init__(self, create: Callable[[], T]) -> None:

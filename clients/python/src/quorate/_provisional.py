@@ -1,7 +1,5 @@
 """Results in keyspaces with `on_partition = degrade`: provisional writes, outcomes, differences and reservations."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """Receipts: the guarantees of a response."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from typing import Any, Literal

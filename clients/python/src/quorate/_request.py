@@ -2,21 +2,18 @@
 them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time
 import urllib.parse
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, TypeVar, get_args
+from typing import Any, Literal, get_args
 
 from ._bytes import Bytes, to_bytes
 from ._errors import Applied, Problem, error, invalid, wrong_type
 from ._receipt import Receipt
 
-T = TypeVar("T")
 Ack = Literal["none", "leader", "quorum", "all"]
 Resend = Literal["keyed", "never", "always"]
 """How the client repeats a write that a node may have applied: under its idempotency key, not at all, or unchanged."""
@@ -68,7 +65,7 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class Request(Generic[T]):
+class Request[T]:
     """One request. `changes` says that it is a write, and `keyed` that it has an idempotency key."""
 
     method: str
@@ -129,7 +126,7 @@ class Request(Generic[T]):
         return self.path + query(self.params)
 
 
-def understood(request: Request[T], answer: Answer) -> T:
+def understood[T](request: Request[T], answer: Answer) -> T:
     """Interprets a response. Raises an error if it is none, or not from a node of a supported version."""
     try:
         return request.parse(answer)
@@ -191,7 +188,7 @@ def milliseconds(seconds: float) -> int:
     """Converts a time to the unit of the HTTP API."""
     try:
         return round(seconds * 1000)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         raise invalid(f"{seconds!r} is not a time in seconds", "pass a finite int or float") from None
 
 

@@ -1,18 +1,15 @@
 """Results of calls. All are plain values, and `receipt` has the guarantees of each."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal
 
 from ._bytes import to_text
 from ._errors import QuorateError
 from ._receipt import Receipt
 
-T = TypeVar("T")
 _ON_STREAMS = ("append", "commit_offset", "ack", "put_delayed", "move_delayed", "cancel_delayed")
 _OPERATIONS = ("put", "increment", "get", "range", "delete", "txn", *_ON_STREAMS)
 
@@ -107,7 +104,7 @@ def _version(said: Mapping[str, Any]) -> dict[str, Any]:
 
 
 @dataclass(frozen=True, slots=True)
-class Result(Generic[T]):
+class Result[T]:
     """Content of a typed value, or the result of an operation on it."""
 
     value: T

@@ -4,8 +4,6 @@ Each response names its node and the keyspace's leaders by their numbers. So the
 learns no address. A wrong choice costs one forward.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import re

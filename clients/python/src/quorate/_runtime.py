@@ -1,17 +1,12 @@
 """The difference between the synchronous and the asynchronous client: pauses, waits and background work."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from typing import Generic, TypeVar
 
 from ._process import PerProcess, ProcessId, this_process
 
-E = TypeVar("E")
-T = TypeVar("T")
 LOOK_EVERY_S = 0.02
 """Interval at which a waiting call looks at state that background work changes."""
 
@@ -49,17 +44,11 @@ class AsyncSlots:
 
     async def acquire(self, timeout_s: float) -> bool:
         """Takes a slot. Returns False if none became free in time."""
-        if not self._free.locked():
-            return await self._free.acquire()
-        # Before Python 3.12, `wait_for` ignores a cancellation that arrives together with the slot.
-        waiting = asyncio.create_task(self._free.acquire())
         try:
-            await asyncio.wait([waiting], timeout=timeout_s)
-        except BaseException:
-            if not waiting.cancel() and not waiting.cancelled():
-                self.release()
-            raise
-        return not waiting.cancel() and waiting.result()
+            async with asyncio.timeout(timeout_s):
+                return await self._free.acquire()
+        except TimeoutError:
+            return False
 
     def release(self) -> None:
         """Frees a slot."""
@@ -122,13 +111,13 @@ class AsyncRepeater:
             after_s = await self._step()
 
 
-class Reader(Generic[E, T]):
+class Reader[E, T]:
     """An iterator over the results of `accept` for each event. It skips the events for which `accept` returns None.
 
     Each process calls `events` once, so a child never reads from its parent's connection.
     """
 
-    def __init__(self, events: Callable[[], Generator[E, None, None]], accept: Callable[[E], T | None]) -> None:
+    def __init__(self, events: Callable[[], Generator[E]], accept: Callable[[E], T | None]) -> None:
         self._events, self._accept = PerProcess(events), accept
 
     def __iter__(self) -> Reader[E, T]:
@@ -144,14 +133,14 @@ class Reader(Generic[E, T]):
         self._events.get().close()
 
 
-class AsyncReader(Generic[E, T]):
+class AsyncReader[E, T]:
     """Like `Reader`, but usable after a cancelled wait, such as a timeout.
 
     A cancellation would end the generator, so a separate task waits for each event. `accept` runs only in the caller's
     task: an event that nobody receives has no effect.
     """
 
-    def __init__(self, events: Callable[[], AsyncGenerator[E, None]], accept: Callable[[E], T | None]) -> None:
+    def __init__(self, events: Callable[[], AsyncGenerator[E]], accept: Callable[[E], T | None]) -> None:
         self._events, self._accept = PerProcess(events), accept
         self._next: dict[ProcessId, asyncio.Future[E]] = {}
 

@@ -1,7 +1,5 @@
 """Session tokens: they describe the state that a client has seen, so that a causal read at any node includes it."""
 
-from __future__ import annotations
-
 from ._errors import invalid
 from ._process import mutex
 

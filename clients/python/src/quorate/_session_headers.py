@@ -1,7 +1,5 @@
 """Sessions in headers that common proxies accept: a request's token in pieces, and only its changes in the response."""
 
-from __future__ import annotations
-
 import json
 import time
 from dataclasses import replace

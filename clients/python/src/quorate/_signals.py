@@ -1,7 +1,5 @@
 """SIGINT and SIGTERM for the workers that run in the main thread. The program's own handlers still get each signal."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

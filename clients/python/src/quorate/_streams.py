@@ -1,13 +1,11 @@
 """Records, streams and consumer groups as plain values, with their JSON forms."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, fields
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from ._bytes import Bytes, given_base64, to_text
 from ._errors import at_least, whole
@@ -205,11 +203,6 @@ class GroupInfo:
     """Whether the group's workers take single records as jobs."""
 
 
-Parsed = TypeVar(
-    "Parsed", Appended, DelayedCounts, Delivery, GroupInfo, PartitionInfo, Progress, Record, RecordPage, StreamInfo
-)
-
-
 def due_ms(deliver_at_ms: int | None, delay_s: float | None) -> int | None:
     """Returns the later of the given times. A request has only this result, so its retries are identical."""
     if delay_s is None:
@@ -286,7 +279,9 @@ def unavailable_partitions(said: Mapping[str, Any]) -> tuple[UnavailablePartitio
     return tuple(UnavailablePartition(it["stream"], it["partition"], it["shard"]) for it in said.get("unavailable", ()))
 
 
-def _parse(kind: type[Parsed], said: Mapping[str, Any], **converted: Any) -> Parsed:
+def _parse[
+    Parsed: (Appended, DelayedCounts, Delivery, GroupInfo, PartitionInfo, Progress, Record, RecordPage, StreamInfo)
+](kind: type[Parsed], said: Mapping[str, Any], **converted: Any) -> Parsed:
     """Builds a value from the JSON fields with the names of its own fields. Other JSON fields are ignored."""
     known = {**said, **converted}
     return kind(**{one.name: known[one.name] for one in fields(kind)})

@@ -1,7 +1,5 @@
 """Many operations in one round trip: pipelines of reads that depend on each other, and batches."""
 
-from __future__ import annotations
-
 import base64
 import bisect
 import itertools

@@ -1,7 +1,5 @@
 """Connects calls with httpx: one deadline for all phases of an attempt, and the meaning of a failed connection."""
 
-from __future__ import annotations
-
 import math
 import ssl
 import time

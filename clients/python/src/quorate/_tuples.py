@@ -1,7 +1,5 @@
 """Keys from tuples. All of Quorate's clients give the same bytes."""
 
-from __future__ import annotations
-
 import re
 
 from ._bytes import Bytes, to_bytes, to_text

@@ -1,7 +1,5 @@
 """The default report of a worker's errors."""
 
-from __future__ import annotations
-
 import logging
 
 from ._jobs import TakenJob

@@ -1,7 +1,5 @@
 """Operations on typed values, for `apply`. Several operations are applied together or not at all, at one revision."""
 
-from __future__ import annotations
-
 import math
 from typing import Any, NewType
 

@@ -1,7 +1,5 @@
 """A throw-away node for the tests of your program. `quorate.pytest_plugin` offers it as fixtures."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Compares and operations of transactions: `keyspace.transact(when=[...], then=[...], otherwise=[...])`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Literal, NewType
 

@@ -17,7 +17,7 @@ while True:
     try:
         assert master.get("python") == b"before"
         break
-    except (redis.ConnectionError, redis.TimeoutError):
+    except redis.ConnectionError, redis.TimeoutError:
         assert time.monotonic() < deadline, "no new master"
         time.sleep(0.1)
 assert master.set("python", "after")

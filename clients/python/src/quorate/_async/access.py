@@ -1,11 +1,9 @@
 """Users, roles, tokens, protections and the audit log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from .._access import (
     AccessChange,
@@ -23,12 +21,8 @@ from .._access import (
 )
 from .._errors import invalid
 from .._request import Request, as_json, milliseconds, segment
-
-if TYPE_CHECKING:
-    from .client import AsyncClient
-    from .streams import Start
-
-T = TypeVar("T")
+lazy from .client import AsyncClient
+lazy from .streams import Start
 
 
 class AsyncAccess:
@@ -214,10 +208,10 @@ class AsyncAccess:
         )
         return await self.client.call(request)
 
-    async def _get(self, path: str, parse: Callable[[Any], T], **params: str | None) -> T:
+    async def _get[T](self, path: str, parse: Callable[[Any], T], **params: str | None) -> T:
         return await self.client.call(Request("GET", f"/v1/{path}", lambda answer: parse(answer.json), params=params))
 
-    async def _change(
+    async def _change[T](
         self, method: str, path: str, parse: Callable[[Any], T], body: Mapping[str, object] | None = None
     ) -> T:
         encoded = None if body is None else as_json(body)

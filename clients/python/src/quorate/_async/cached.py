@@ -1,19 +1,14 @@
 """A cache for callers that prefer an old value to an error. Every fallback is marked, and has its age."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections import OrderedDict
-from typing import TYPE_CHECKING
 
 from .._bytes import Bytes, to_bytes
 from .._errors import TEMPORARY, Problem, QuorateError, at_least, error
 from .._process import mutex
 from .._results import Aged, Entry
-
-if TYPE_CHECKING:
-    from .keyspace import AsyncKeyspace
+lazy from .keyspace import AsyncKeyspace
 
 
 class AsyncCached:

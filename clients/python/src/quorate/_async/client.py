@@ -1,7 +1,5 @@
 """The client: it sends each call in one or more attempts, and keeps the session of all calls."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import random
@@ -10,7 +8,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 import httpx
@@ -41,7 +39,6 @@ from .placer import AsyncPlacer
 from .sockets import enforce_deadlines
 from .turns import AsyncTurns
 
-T = TypeVar("T")
 FOLLOW_S_MIN = 0.1
 """Shortest interval at which a client reads the nodes."""
 PROBE_EVERY_S = 5.0
@@ -189,7 +186,7 @@ class AsyncClient:
         """Returns the deadline of a call that begins now."""
         return Deadline(self.deadline_s if deadline_s is None else deadline_s)
 
-    async def call(self, request: Request[T], *, deadline_s: float | None = None) -> T:
+    async def call[T](self, request: Request[T], *, deadline_s: float | None = None) -> T:
         """Sends a request until it gets a response, its deadline passes, or repeating it would not be safe."""
         deadline = self.deadline(deadline_s)
         try:
@@ -199,11 +196,11 @@ class AsyncClient:
                 raise
         return await self._admitted(second, deadline)
 
-    async def _give_back(self, request: Request[T], deadline_s: float = LEAVE_S) -> T:
+    async def _give_back[T](self, request: Request[T], deadline_s: float = LEAVE_S) -> T:
         """Sends a request that ends a lease, even if the client is closed. The request must be safe to repeat."""
         try:
             return await self.call(request, deadline_s=deadline_s)
-        except (QuorateError, RuntimeError):
+        except QuorateError, RuntimeError:
             if not self.closed:
                 raise
         reopened = copy.copy(self)
@@ -213,7 +210,7 @@ class AsyncClient:
         finally:
             await reopened._connections.aclose()
 
-    async def _admitted(self, request: Request[T], deadline: Deadline) -> T:
+    async def _admitted[T](self, request: Request[T], deadline: Deadline) -> T:
         if self._bulkheads is None or not request.guarded:
             return await self._attempts(request, deadline)
         bulkheads = self._bulkheads.get()
@@ -223,7 +220,7 @@ class AsyncClient:
         finally:
             bulkheads.leave(request.bulkhead())
 
-    async def _attempts(self, request: Request[T], deadline: Deadline) -> T:
+    async def _attempts[T](self, request: Request[T], deadline: Deadline) -> T:
         key = request.idempotency_key
         if key is None and request.keyed:
             key = request.automatic_key or automatic_key()
@@ -280,7 +277,7 @@ class AsyncClient:
                 request = replace(request, body=request.repeated_body or request.body)
             await async_pause(pause_s)
 
-    async def _send(
+    async def _send[T](
         self, request: Request[T], headers: Mapping[str, str], call: Call, loan: AsyncLoan
     ) -> Answer | Problem | None:
         """Sends one attempt. Returns None if the node has refused only its envelope."""

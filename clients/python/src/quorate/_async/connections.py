@@ -5,8 +5,6 @@ compares all requests with all connections on each change, so hundreds of calls 
 frees a connection whose request was cancelled just before it was sent. So each connection has its own httpx client.
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from types import TracebackType

@@ -4,12 +4,9 @@ Release 0.4.0 gave the key its own lease instead. That form stays for older clus
 key, whose first request that release may have sent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from .._bytes import Bytes, member, to_bytes
 from .._errors import ConflictError, QuorateError, at_least, error, invalid
@@ -17,9 +14,7 @@ from .._fallback import is_unknown_parameter
 from .._request import AUTOMATIC_KEY_PREFIX, Request, as_json, automatic_key, milliseconds, quoted_key, segment
 from .._results import Written
 from .._transport import Deadline
-
-if TYPE_CHECKING:
-    from .keyspace import AsyncKeyspace
+lazy from .keyspace import AsyncKeyspace
 
 
 async def put_expiring(

@@ -1,13 +1,10 @@
 """One call of a transaction's function, with all its runs and commits."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
 
 from .. import txn
 from .._errors import Problem, QuorateError, at_least, error, invalid
@@ -17,11 +14,7 @@ from .._runtime import AsyncSlots, async_pause
 from .._transport import unsent
 from .transaction import AsyncTransaction
 from .turns import AsyncTurn
-
-if TYPE_CHECKING:
-    from .keyspace import AsyncKeyspace
-
-T = TypeVar("T")
+lazy from .keyspace import AsyncKeyspace
 
 
 class AsyncFunctionCall:
@@ -38,7 +31,7 @@ class AsyncFunctionCall:
         self._is_in_doubt = False
         """Whether a lost commit may still succeed. The caller's idempotency key does not remember a failed commit."""
 
-    async def run(self, function: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    async def run[T](self, function: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
         """Runs the function until its reads hold at its commit."""
         try:
             return await self._repeat(function)
@@ -63,7 +56,7 @@ class AsyncFunctionCall:
             await _take(turns.requests, until, held)
             yield
 
-    async def _repeat(self, function: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    async def _repeat[T](self, function: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
         while self._turn is None or await self._turns.wait(self._turn, self._until):
             run, self._runs = AsyncTransaction(self), self._runs + 1
             try:
@@ -151,7 +144,7 @@ class AsyncFunctionCall:
         params = {"remember": self._key and "success"}
         return replace(self._request(guards, writes), params=params, idempotency_key=self._key)
 
-    async def _send(self, request: Request[T]) -> T:
+    async def _send[T](self, request: Request[T]) -> T:
         async with self.admitted(Footprint()):
             return await self.keyspace.client.call(request)
 

@@ -1,11 +1,8 @@
 """Consumer groups: the jobs of shared groups, and the consumers that poll and commit for ordered groups."""
 
-from __future__ import annotations
-
 import time
 import uuid
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from .. import txn
 from .._background import AsyncCaller
@@ -33,9 +30,7 @@ from .._results import Transacted
 from .._streams import Delivery, GroupInfo, Record, group_info, partial_header, polled
 from .jobs import AsyncJob
 from .worker import AsyncWorker
-
-if TYPE_CHECKING:
-    from .keyspace import AsyncKeyspace
+lazy from .keyspace import AsyncKeyspace
 
 
 class AsyncGroup:

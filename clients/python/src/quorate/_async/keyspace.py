@@ -1,11 +1,9 @@
 """One keyspace: keys and transactions, and access to typed values, watches, leases, locks and streams."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, get_args
+from typing import Any, get_args
 
 from .._bytes import Bytes, to_bytes, to_text
 from .._deprecated import is_chunks, prefix_bytes, warn
@@ -31,11 +29,7 @@ from .streams import AsyncStream
 from .transaction import PAGE_KEYS_MAX, AsyncTransaction
 from .values import AsyncCounter, AsyncMap, AsyncSet, AsyncSiblings, AsyncSortedSet
 from .watch import AsyncWatch
-
-if TYPE_CHECKING:
-    from .client import AsyncClient
-
-T = TypeVar("T")
+lazy from .client import AsyncClient
 
 
 class AsyncKeyspace:
@@ -324,7 +318,7 @@ class AsyncKeyspace:
         )
         return await self.client.call(request, deadline_s=deadline_s)
 
-    async def transaction(
+    async def transaction[T](
         self,
         function: Callable[[AsyncTransaction], Awaitable[T]],
         *,
@@ -422,7 +416,7 @@ class AsyncKeyspace:
         """Iterates over the consumer groups, by name."""
         return listed(self.client, f"{self.path}/groups", "groups", group_info)
 
-    async def write(self, request: Request[T], deadline_s: float | None) -> T:
+    async def write[T](self, request: Request[T], deadline_s: float | None) -> T:
         """Sends a write of one key. A leaderless keyspace gets it without an automatic idempotency key."""
         if request.keyed and request.idempotency_key is None and self.name not in self.client.leaderless:
             deadline = self.client.deadline(deadline_s)

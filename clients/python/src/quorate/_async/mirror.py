@@ -1,13 +1,10 @@
 """A local copy of the keys with a prefix, which a list and a watch keep current."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from dataclasses import asdict
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING
 
 from .._bytes import Bytes, to_bytes, to_text
 from .._errors import TEMPORARY, QuorateError, at_least, error, invalid
@@ -19,9 +16,7 @@ from .._results import Change, Item, Page
 from .._runtime import LOOK_EVERY_S, AsyncRepeater, async_pause
 from .._transport import unsent
 from .watch import AsyncWatch
-
-if TYPE_CHECKING:
-    from .keyspace import AsyncKeyspace
+lazy from .keyspace import AsyncKeyspace
 
 
 class AsyncMirror(Mapping[str, Item]):

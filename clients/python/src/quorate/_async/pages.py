@@ -1,20 +1,14 @@
 """Lists whose pages follow each other by `next` and `after`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from .._receipt import Receipt
 from .._request import Answer, Request
-
-if TYPE_CHECKING:
-    from .client import AsyncClient
-
-T = TypeVar("T")
+lazy from .client import AsyncClient
 
 
-async def listed(
+async def listed[T](
     client: AsyncClient,
     path: str,
     field: str,

@@ -1,10 +1,8 @@
 """Outcomes and differences of provisional writes, and reservations."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import Any, Literal
 
 from .._bytes import Bytes
 from .._errors import invalid
@@ -13,11 +11,8 @@ from .._provisional import Difference, DifferencePage, Drawn, LoggedWrite, Outco
 from .._request import Answer, Request, as_json, segment
 from .._results import Result, Written
 from .watch import AsyncOutcomeWatch
+lazy from .keyspace import AsyncKeyspace
 
-if TYPE_CHECKING:
-    from .keyspace import AsyncKeyspace
-
-T = TypeVar("T")
 POLL_S = 2.0
 """Longest time that one request waits for an outcome. It bounds the time until the client notices a silent node."""
 
@@ -171,7 +166,7 @@ class AsyncReservation:
         request = Request("GET", self._path, Reserved.parse, endpoint=self.endpoint)
         return await self.keyspace.client.call(request, deadline_s=deadline_s)
 
-    async def _change(
+    async def _change[T](
         self,
         body: Mapping[str, Any],
         parse: Callable[[Answer], T],

@@ -4,8 +4,6 @@ httpx takes one timeout for a phase, such as the response's body, and grants all
 response that arrives in pieces would therefore outlast the deadline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,10 +1,8 @@
 """Streams: ordered logs of records, in partitions."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import Any, Literal
 
 from .._bytes import Bytes
 from .._delayed import (
@@ -40,11 +38,8 @@ from .._streams import (
     stream_info,
 )
 from .pages import listed
+lazy from .keyspace import AsyncKeyspace
 
-if TYPE_CHECKING:
-    from .keyspace import AsyncKeyspace
-
-T = TypeVar("T")
 FOLLOW_WAIT_S = 5.0
 """Wait of each read that follows a partition. It bounds the time for which a failed node goes unnoticed."""
 Start = int | Literal["earliest", "latest"] | datetime
@@ -277,14 +272,14 @@ class AsyncStream:
         """Removes a schedule."""
         return await self._change("DELETE", named_path("schedules", name), changed, idempotency_key)
 
-    async def _show(self, path: str, field: str, parse: Callable[[Mapping[str, Any], Receipt], T]) -> T | None:
+    async def _show[T](self, path: str, field: str, parse: Callable[[Mapping[str, Any], Receipt], T]) -> T | None:
         def shown(answer: Answer) -> T | None:
             found = answer.json[field]
             return None if found is None else parse(found, answer.receipt)
 
         return await self.keyspace.client.call(Request("GET", f"{self._path}/{path}", shown))
 
-    async def _change(
+    async def _change[T](
         self,
         method: str,
         path: str,

@@ -2,15 +2,12 @@
 only if all reads are still true, so the function takes effect as if it had run at that instant.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from .. import txn
 from .._bytes import Bytes, given_base64, to_bytes, to_text
@@ -24,9 +21,7 @@ from .._streams import Delivery, NewRecord
 from .groups import AsyncConsumer
 from .jobs import AsyncJob
 from .leases import AsyncLease
-
-if TYPE_CHECKING:
-    from .function_call import AsyncFunctionCall
+lazy from .function_call import AsyncFunctionCall
 
 COMPARES_MAX = 1024
 """Most compares or operations that a node accepts in one transaction."""
@@ -266,7 +261,7 @@ class AsyncTransaction:
             return
         # Below cluster version 11, only a compare of each gap finds every new key.
         names = [to_bytes(found.key) for found in items]
-        gaps = map(KeyRange, [keys.start, *(name + b"\0" for name in names)], [*names, keys.end])
+        gaps = map(KeyRange, [keys.start, *(name + b"\0" for name in names)], [*names, keys.end], strict=True)
         self._guards += [_of_range(gap, "version", 0) for gap in gaps if not gap.is_empty]
         for found in items:
             self._note(found)
@@ -296,7 +291,7 @@ class AsyncTransaction:
             raise self._failure
 
     def _operations(self) -> Sequence[txn.Operation]:
-        return [*map(_operation, self._writes, self._writes.values()), *self._on_streams]
+        return [*map(_operation, self._writes, self._writes.values(), strict=True), *self._on_streams]
 
     def _footprint(self) -> Footprint:
         return Footprint(set(self._reads), self._listed, set(self._writes))

@@ -1,10 +1,8 @@
 """Watches: every change of some keys, or every outcome, once and in order, even if nodes fail."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import httpx
 
@@ -20,10 +18,8 @@ from .._results import Change
 from .._runtime import AsyncReader, async_pause
 from .._session_headers import with_whole_session
 from .._transport import CONNECTION_ERRORS, lost, unsent
-
-if TYPE_CHECKING:
-    from .client import AsyncClient
-    from .keyspace import AsyncKeyspace
+lazy from .client import AsyncClient
+lazy from .keyspace import AsyncKeyspace
 
 SILENCE_S_MAX = 15.0
 """Longest silence of a working connection. A node sends something at least every 5 s."""
@@ -122,7 +118,7 @@ async def _events(
     patience_s: float,
     continues_at: Callable[[int], bool] = lambda node: True,
     adapts: Callable[[Problem], bool] = lambda refusal: False,
-) -> AsyncGenerator[ServerEvent, None]:
+) -> AsyncGenerator[ServerEvent]:
     """Yields the events of one node after another. `url` returns the address that continues the stream.
     `continues_at` can end the stream, and `adapts` says whether a refusal has changed that address.
 

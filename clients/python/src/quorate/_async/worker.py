@@ -1,13 +1,10 @@
 """The worker of a shared group. `Dispatch` makes its decisions, and this module does the waiting and the sending."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from .._background import INTERRUPTIONS, AsyncBackground, AsyncWakeup
 from .._cleanup import AsyncShield
@@ -19,9 +16,7 @@ from .._runtime import LOOK_EVERY_S, async_pause
 from .._signals import on_termination
 from .._worker_log import log, log_error
 from .jobs import AsyncJob
-
-if TYPE_CHECKING:
-    from .groups import AsyncGroup
+lazy from .groups import AsyncGroup
 
 LEASE_S_MIN = 0.1
 """Shortest lease that a worker can renew."""

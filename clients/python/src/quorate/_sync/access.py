@@ -1,11 +1,9 @@
 """Users, roles, tokens, protections and the audit log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from .._access import (
     AccessChange,
@@ -23,12 +21,8 @@ from .._access import (
 )
 from .._errors import invalid
 from .._request import Request, as_json, milliseconds, segment
-
-if TYPE_CHECKING:
-    from .client import Client
-    from .streams import Start
-
-T = TypeVar("T")
+lazy from .client import Client
+lazy from .streams import Start
 
 
 class Access:
@@ -212,10 +206,12 @@ class Access:
         )
         return self.client.call(request)
 
-    def _get(self, path: str, parse: Callable[[Any], T], **params: str | None) -> T:
+    def _get[T](self, path: str, parse: Callable[[Any], T], **params: str | None) -> T:
         return self.client.call(Request("GET", f"/v1/{path}", lambda answer: parse(answer.json), params=params))
 
-    def _change(self, method: str, path: str, parse: Callable[[Any], T], body: Mapping[str, object] | None = None) -> T:
+    def _change[T](
+        self, method: str, path: str, parse: Callable[[Any], T], body: Mapping[str, object] | None = None
+    ) -> T:
         encoded = None if body is None else as_json(body)
         request = Request(method, f"/v1/{path}", lambda answer: parse(answer.json), body=encoded, changes=True)
         return self.client.call(request)

@@ -1,11 +1,9 @@
 """Reads and puts of any number of independent keys, in as many requests as a node's limits need."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .._bytes import member
 from .._errors import Applied, InvalidArgumentError, QuorateError, error
@@ -15,9 +13,7 @@ from .._request import Answer, Request, Resend, as_json, automatic_key, quoted_k
 from .._results import Entry, Written
 from .._together import BATCH_BYTES_MAX, BATCH_PUTS_MAX, STEP_BYTES_MAX, STEP_KEYS_MAX, fitting, part
 from .._transport import Deadline
-
-if TYPE_CHECKING:
-    from .keyspace import Keyspace
+lazy from .keyspace import Keyspace
 
 Put = tuple[str, bytes]
 """The path of a key, and its value."""
@@ -84,10 +80,14 @@ def _send(
         }
         for (path, value), once in zip(puts, once_keys, strict=True)
     ]
+
+    def results(answer: Answer) -> tuple[Written | QuorateError, ...]:
+        return tuple(map(partial(_written_or_not, answer.earlier), answer.json["answers"], once_keys, strict=True))
+
     request = Request(
         "POST",
         "/v1/batch",
-        lambda answer: tuple(map(partial(_written_or_not, answer.earlier), answer.json["answers"], once_keys)),
+        results,
         body=as_json({"requests": requests}),
         changes=True,
         repeatable=resend != "never",

@@ -1,7 +1,5 @@
 """Bulkheads: limits on concurrent calls, so that one slow keyspace cannot occupy all threads and connections."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 

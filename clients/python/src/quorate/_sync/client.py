@@ -1,7 +1,5 @@
 """The client: it sends each call in one or more attempts, and keeps the session of all calls."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import random
@@ -10,7 +8,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 import httpx
@@ -41,7 +39,6 @@ from .placer import Placer
 from .sockets import enforce_deadlines
 from .turns import Turns
 
-T = TypeVar("T")
 FOLLOW_S_MIN = 0.1
 """Shortest interval at which a client reads the nodes."""
 PROBE_EVERY_S = 5.0
@@ -189,7 +186,7 @@ class Client:
         """Returns the deadline of a call that begins now."""
         return Deadline(self.deadline_s if deadline_s is None else deadline_s)
 
-    def call(self, request: Request[T], *, deadline_s: float | None = None) -> T:
+    def call[T](self, request: Request[T], *, deadline_s: float | None = None) -> T:
         """Sends a request until it gets a response, its deadline passes, or repeating it would not be safe."""
         deadline = self.deadline(deadline_s)
         try:
@@ -199,11 +196,11 @@ class Client:
                 raise
         return self._admitted(second, deadline)
 
-    def _give_back(self, request: Request[T], deadline_s: float = LEAVE_S) -> T:
+    def _give_back[T](self, request: Request[T], deadline_s: float = LEAVE_S) -> T:
         """Sends a request that ends a lease, even if the client is closed. The request must be safe to repeat."""
         try:
             return self.call(request, deadline_s=deadline_s)
-        except (QuorateError, RuntimeError):
+        except QuorateError, RuntimeError:
             if not self.closed:
                 raise
         reopened = copy.copy(self)
@@ -213,7 +210,7 @@ class Client:
         finally:
             reopened._connections.close()
 
-    def _admitted(self, request: Request[T], deadline: Deadline) -> T:
+    def _admitted[T](self, request: Request[T], deadline: Deadline) -> T:
         if self._bulkheads is None or not request.guarded:
             return self._attempts(request, deadline)
         bulkheads = self._bulkheads.get()
@@ -223,7 +220,7 @@ class Client:
         finally:
             bulkheads.leave(request.bulkhead())
 
-    def _attempts(self, request: Request[T], deadline: Deadline) -> T:
+    def _attempts[T](self, request: Request[T], deadline: Deadline) -> T:
         key = request.idempotency_key
         if key is None and request.keyed:
             key = request.automatic_key or automatic_key()
@@ -280,7 +277,9 @@ class Client:
                 request = replace(request, body=request.repeated_body or request.body)
             pause(pause_s)
 
-    def _send(self, request: Request[T], headers: Mapping[str, str], call: Call, loan: Loan) -> Answer | Problem | None:
+    def _send[T](
+        self, request: Request[T], headers: Mapping[str, str], call: Call, loan: Loan
+    ) -> Answer | Problem | None:
         """Sends one attempt. Returns None if the node has refused only its envelope."""
         if request.left_s_min and not call.attempts and call.deadline - time.monotonic() < request.left_s_min:
             raise httpx.PoolTimeout("the request has waited too long behind the other calls of this client")

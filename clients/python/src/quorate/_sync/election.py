@@ -1,12 +1,9 @@
 """Elections: locks whose holder publishes a value, such as its address."""
 
-from __future__ import annotations
-
 import base64
 import math
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from .._bytes import Bytes, given_base64
 from .._errors import TEMPORARY, LeaseLostError, QuorateError
@@ -14,9 +11,7 @@ from .._request import Answer, Request, as_json, segment
 from .._results import Leader
 from .._runtime import pause
 from .leases import WAIT_S_MAX, Lock
-
-if TYPE_CHECKING:
-    from .keyspace import Keyspace
+lazy from .keyspace import Keyspace
 
 
 class Election:

@@ -1,13 +1,10 @@
 """One call of a transaction's function, with all its runs and commits."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
 
 from .. import txn
 from .._errors import Problem, QuorateError, at_least, error, invalid
@@ -17,11 +14,7 @@ from .._runtime import Slots, pause
 from .._transport import unsent
 from .transaction import Transaction
 from .turns import Turn
-
-if TYPE_CHECKING:
-    from .keyspace import Keyspace
-
-T = TypeVar("T")
+lazy from .keyspace import Keyspace
 
 
 class FunctionCall:
@@ -38,7 +31,7 @@ class FunctionCall:
         self._is_in_doubt = False
         """Whether a lost commit may still succeed. The caller's idempotency key does not remember a failed commit."""
 
-    def run(self, function: Callable[[Transaction], T]) -> T:
+    def run[T](self, function: Callable[[Transaction], T]) -> T:
         """Runs the function until its reads hold at its commit."""
         try:
             return self._repeat(function)
@@ -63,7 +56,7 @@ class FunctionCall:
             _take(turns.requests, until, held)
             yield
 
-    def _repeat(self, function: Callable[[Transaction], T]) -> T:
+    def _repeat[T](self, function: Callable[[Transaction], T]) -> T:
         while self._turn is None or self._turns.wait(self._turn, self._until):
             run, self._runs = Transaction(self), self._runs + 1
             try:
@@ -151,7 +144,7 @@ class FunctionCall:
         params = {"remember": self._key and "success"}
         return replace(self._request(guards, writes), params=params, idempotency_key=self._key)
 
-    def _send(self, request: Request[T]) -> T:
+    def _send[T](self, request: Request[T]) -> T:
         with self.admitted(Footprint()):
             return self.keyspace.client.call(request)
 

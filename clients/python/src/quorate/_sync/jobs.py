@@ -1,19 +1,15 @@
 """A job of a shared group, with the calls that end its attempt."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, overload
+from typing import Any, overload
 
 from .. import txn
 from .._background import Event, Wakeup
 from .._dispatch import Dispatch
 from .._jobs import Action, TakenJob, delay_ms, error_text, refusal, result_json, work_request
 from .._results import Transacted
-
-if TYPE_CHECKING:
-    from .groups import Group
+lazy from .groups import Group
 
 
 class Job(TakenJob):

@@ -1,11 +1,9 @@
 """One keyspace: keys and transactions, and access to typed values, watches, leases, locks and streams."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, get_args
+from typing import Any, get_args
 
 from .._bytes import Bytes, to_bytes, to_text
 from .._deprecated import is_chunks, prefix_bytes, warn
@@ -31,11 +29,7 @@ from .streams import Stream
 from .transaction import PAGE_KEYS_MAX, Transaction
 from .values import Counter, Map, Set, Siblings, SortedSet
 from .watch import Watch
-
-if TYPE_CHECKING:
-    from .client import Client
-
-T = TypeVar("T")
+lazy from .client import Client
 
 
 class Keyspace:
@@ -324,7 +318,7 @@ class Keyspace:
         )
         return self.client.call(request, deadline_s=deadline_s)
 
-    def transaction(
+    def transaction[T](
         self,
         function: Callable[[Transaction], T],
         *,
@@ -422,7 +416,7 @@ class Keyspace:
         """Iterates over the consumer groups, by name."""
         return listed(self.client, f"{self.path}/groups", "groups", group_info)
 
-    def write(self, request: Request[T], deadline_s: float | None) -> T:
+    def write[T](self, request: Request[T], deadline_s: float | None) -> T:
         """Sends a write of one key. A leaderless keyspace gets it without an automatic idempotency key."""
         if request.keyed and request.idempotency_key is None and self.name not in self.client.leaderless:
             deadline = self.client.deadline(deadline_s)

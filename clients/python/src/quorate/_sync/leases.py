@@ -1,13 +1,11 @@
 """Leases and locks, which the client keeps alive during a `with` block and releases after it."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .._cleanup import Cleanup, is_cancellation
 from .._errors import TEMPORARY, LeaseLostError, PermissionDeniedError, Problem, QuorateError, at_least, error
@@ -16,9 +14,7 @@ from .._process import PerProcess, ProcessId, this_process
 from .._receipt import Receipt
 from .._request import Request, as_json, automatic_key, milliseconds, segment
 from .._runtime import LOOK_EVERY_S, Repeater, Slots, pause
-
-if TYPE_CHECKING:
-    from .keyspace import Keyspace
+lazy from .keyspace import Keyspace
 
 WAIT_S_MAX = 5.0
 """Longest wait for a lock at one node. If the node fails, the client asks another and keeps its place in the queue."""

@@ -1,14 +1,8 @@
 """Listing and changing the nodes of a cluster."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from .._nodes import NodeChange, NodeList
 from .._request import Request, as_json
-
-if TYPE_CHECKING:
-    from .client import Client
+lazy from .client import Client
 
 REPLACE_DISK_S = 30.0
 """Time limit for the replacement of a disk, which waits for the other nodes."""

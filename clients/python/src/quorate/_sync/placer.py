@@ -1,14 +1,8 @@
 """Showing and steering the placement of shards."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from .._placer import PlacerStatus
 from .._request import Request, as_json, segment
-
-if TYPE_CHECKING:
-    from .client import Client
+lazy from .client import Client
 
 
 class Placer:

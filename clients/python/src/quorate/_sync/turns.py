@@ -2,8 +2,6 @@
 of a commit keep it correct without a turn.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 

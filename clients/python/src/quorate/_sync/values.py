@@ -1,9 +1,7 @@
 """Typed values: the nodes apply the operations, so the additions of two concurrent clients both count."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import Any, Literal
 
 from .. import ops
 from .._bytes import Bytes, member_text
@@ -12,11 +10,7 @@ from .._provisional import Reconcile, final_json
 from .._request import Answer, Request, as_json, segment
 from .._results import Concurrent, Result
 from .provisional import Reservation
-
-if TYPE_CHECKING:
-    from .keyspace import Keyspace
-
-T = TypeVar("T")
+lazy from .keyspace import Keyspace
 
 
 class Value:
@@ -60,7 +54,7 @@ class Value:
         done = self.apply(operation, idempotency_key=idempotency_key, deadline_s=deadline_s)
         return Result(done.value[0][field], done.revision, done.receipt)
 
-    def _read(
+    def _read[T](
         self,
         read: str | None,
         deadline_s: float | None,
