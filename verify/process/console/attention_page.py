@@ -5,7 +5,7 @@ import json
 import random
 from urllib.parse import quote
 
-from playwright.sync_api import expect
+from playwright.sync_api import Locator, Route, expect
 
 import harness
 from browser import FULL_NODE, HTML, Tab, console_of
@@ -13,6 +13,7 @@ from fixture import with_users
 from harness.api_clients import HttpResponse
 from harness.cluster import Cluster, wait_until
 from harness.relays import Relays
+from keys_page import press, write
 
 KEYSPACES: dict[str, dict[str, object]] = {
     "early": {"ack": "leader"},
@@ -26,6 +27,8 @@ ACTIONS = {
     "Undo": ("refuse", "minority"),
     "Acknowledge": ("refuse", "majority"),
 }
+# Held writes whose keys or outcomes change during the review.
+OVERTAKEN = ["Newer", "Raced", "Late"]
 BOTH = [f"minority {HTML}", f"majority {HTML}"]
 WAIT_S = 60
 
@@ -57,9 +60,10 @@ def partition(cluster: Cluster, relays: Relays, created: list[str]) -> None:
     put(other, lost, "majority")
     if "orders" in created:
         put(alone, key_path("orders", "degraded"), "minority", 202)
-        for action, (rule, _) in ACTIONS.items():
-            put(other, key_path("orders", action), "majority")
-            put(alone, f"{key_path('orders', action)}?reconcile={rule}", "minority", 202)
+        rules = {action: rule for action, (rule, _) in ACTIONS.items()} | dict.fromkeys(OVERTAKEN, "hold")
+        for name, rule in rules.items():
+            put(other, key_path("orders", name), "majority")
+            put(alone, f"{key_path('orders', name)}?reconcile={rule}", "minority", 202)
     relays.heal()
 
     def is_reconciled() -> bool:
@@ -67,7 +71,8 @@ def partition(cluster: Cluster, relays: Relays, created: list[str]) -> None:
         losses = (cluster.ask_json(FULL_NODE, "/v1/lost-writes") or {}).get("items", [])
         conflicts = (cluster.ask_json(FULL_NODE, "/v1/keyspaces/feed/conflicts") or {}).get("items")
         states = [loss.get("state") for loss in losses]
-        is_done = {"early": states == ["lost"], "orders": differences.get("total") == len(ACTIONS), "feed": conflicts}
+        is_listed = differences.get("total") == len(ACTIONS) + len(OVERTAKEN)
+        is_done = {"early": states == ["lost"], "orders": is_listed, "feed": conflicts}
         return all(is_done[name] for name in created)
 
     wait_until("both sides are reconciled", is_reconciled, WAIT_S)
@@ -91,13 +96,13 @@ def superseded_write(tab: Tab) -> None:
 
 
 def resolve_differences(tab: Tab, cluster: Cluster) -> None:
-    first = cluster.admin("GET", "/v1/keyspaces/orders/differences?limit=3")
-    rest = cluster.admin("GET", f"/v1/keyspaces/orders/differences?limit=3&after={first['next']}")
-    assert (len(first["differences"]), len(rest["differences"]), rest["next"]) == (3, 1, None)
+    first = cluster.admin("GET", "/v1/keyspaces/orders/differences?limit=4")
+    rest = cluster.admin("GET", f"/v1/keyspaces/orders/differences?limit=4&after={first['next']}")
+    assert (len(first["differences"]), len(rest["differences"]), rest["next"]) == (4, 3, None)
 
     page, dialog, cards = tab.page, tab.page.get_by_role("dialog"), tab.page.locator(".card")
-    page.get_by_role("button", name="orders 2 held").click()
-    expect(cards.filter(has_text=HTML)).to_have_count(len(ACTIONS))
+    page.get_by_role("button", name="orders 5 held").click()
+    expect(cards.filter(has_text=HTML)).to_have_count(len(ACTIONS) + len(OVERTAKEN))
     tab.review("differences")
     for action, (_, side) in ACTIONS.items():
         item = cards.filter(has=page.get_by_role("heading", name=f"{action} {HTML}"))
@@ -109,8 +114,83 @@ def resolve_differences(tab: Tab, cluster: Cluster) -> None:
         dialog.get_by_role("button", name=action).click()
         expect(dialog).to_have_count(0)
         expect(item.get_by_role("button", name=action)).to_have_count(0)
-        value = cluster.http(cluster.root, "GET", key_path("orders", action)).body.decode()
-        assert value == f"{side} {HTML}", f"after {action}: {value}"
+        stored = cluster.http(cluster.root, "GET", key_path("orders", action)).body.decode()
+        assert stored == f"{side} {HTML}", f"after {action}: {stored}"
+
+
+def overtaken_writes(tab: Tab, cluster: Cluster) -> None:
+    """Apply replaces no value that it has not shown, and Acknowledge all removes no later difference."""
+    page, dialog = tab.page, tab.page.get_by_role("dialog")
+
+    def card(name: str) -> Locator:
+        return page.locator(".card").filter(has=page.get_by_role("heading", name=f"{name} {HTML}"))
+
+    def put(name: str, value: str) -> None:
+        cluster.admin("PUT", key_path("orders", name), value.encode())
+
+    def stored(name: str) -> str:
+        return cluster.http(cluster.root, "GET", key_path("orders", name)).body.decode()
+
+    def begin(name: str, action: str) -> Locator:
+        card(name).get_by_role("button", name=action).click()
+        dialog.get_by_label("to confirm").fill(f"{name} {HTML}")
+        return dialog.get_by_role("button", name=action)
+
+    put("Newer", "newer")
+    expect(card("Newer").locator("pre")).to_have_text([*BOTH, "newer"])
+    tab.review("held-overtaken")
+    submit = begin("Newer", "Apply")
+    expect(dialog.locator("pre")).to_have_text("newer")
+    put("Newer", "newest")
+    submit.click()
+    expect(dialog).to_contain_text("the write is still held")
+    expect(dialog.locator("pre")).to_have_text("newest")
+    assert stored("Newer") == "newest"
+    tab.review("apply-overtaken")
+    tab.lose_response(submit, "POST")
+    submit.click()
+    expect(dialog).to_have_count(0)
+    assert stored("Newer") == BOTH[0]
+
+    def overtake(route: Route) -> None:
+        put("Raced", "raced")
+        route.fallback()
+
+    with page.route("**/decision", overtake):
+        begin("Raced", "Apply").click()
+        expect(dialog).to_contain_text("replaced a value that this dialog has not shown")
+    page.keyboard.press("Escape")
+    expect(card("Raced").locator("pre")).to_have_text([BOTH[0], "raced"])
+    submit = begin("Raced", "Undo")
+    tab.lose_response(submit, "POST")
+    submit.click()
+    expect(dialog).to_have_count(0)
+    assert stored("Raced") == "raced"
+
+    expect(card("Raced")).to_have_count(0)
+    page.get_by_role("button", name="Acknowledge all").click()
+    dialog.get_by_label("to confirm").fill("orders")
+    url = "/v1/keyspaces/orders"
+    (late,) = [
+        one["id"] for one in cluster.admin("GET", f"{url}/differences")["differences"] if one["outcome"] == "held"
+    ]
+    cluster.admin("POST", f"{url}/provisional/{late}/decision", {"decision": "apply"})
+    dialog.get_by_role("button", name="Acknowledge all").click()
+    expect(dialog).to_have_count(0)
+    assert [one["id"] for one in cluster.admin("GET", f"{url}/differences")["differences"]] == [late]
+
+
+def cut_off_edit(tab: Tab) -> None:
+    """A node that reaches no other replica of a leaderless keyspace checks a write against its own copy."""
+    form = tab.page.get_by_role("dialog")
+    tab.go("keys", keyspace="feed", key=f"post {HTML}")
+    press(tab, "New key")
+    form.get_by_role("textbox", name="Key").fill(f"post {HTML}")
+    press(tab, "Write")
+    expect(form).to_contain_text("The key already exists")
+    press(tab, "Cancel")
+    write(tab, "Edit", Value="edited")
+    expect(tab.page.locator(".value")).to_contain_text("edited")
 
 
 def attention(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
@@ -132,6 +212,7 @@ def attention(options: argparse.Namespace, scratch: str, _dice: random.Random) -
                 superseded_write(tab)
             if "orders" in created:
                 resolve_differences(tab, cluster)
+                overtaken_writes(tab, cluster)
 
             # The same cluster serves to show that the page Streams continues without a majority.
             cluster.admin("PUT", "/v1/keyspaces/default/streams/events", {})
@@ -142,6 +223,8 @@ def attention(options: argparse.Namespace, scratch: str, _dice: random.Random) -
             relays.split([FULL_NODE])
             expect(page.get_by_text("The node reaches no majority")).to_be_visible()
             expect(page.get_by_role("table", name="Records")).to_contain_text(HTML)
+            if "feed" in created:
+                cut_off_edit(tab)
     return "each list shows both values, and each action has its effect"
 
 

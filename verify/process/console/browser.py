@@ -115,6 +115,20 @@ class Tab:
         self.page.evaluate("0")
         self._statuses, self._may_be_offline = before
 
+    def lose_response(self, submit: Locator, method: str) -> None:
+        """Submits the open dialog. The node applies its request with this method, but the response is lost."""
+
+        def lose(route: Route) -> None:
+            if route.request.method != method or route.request.url.endswith("/v1/batch"):
+                route.fallback()
+                return
+            assert route.fetch().ok
+            route.abort()
+
+        with self.expecting(offline=True), self.page.route(f"{self.url}/v1/**", lose):
+            submit.click()
+            expect(self.page.get_by_role("dialog")).to_contain_text("The change may have been applied")
+
     def log_in(self, token: str) -> None:
         with self.expecting(401, 403):
             # This address requests no data.

@@ -124,6 +124,7 @@ def check_actions(tab: Tab, cluster: Cluster) -> None:
     rows = open_state(tab, "retrying")
     expect(rows).to_have_count(RETRYING)
     rows.first.get_by_role("button", name="Run now").click()
+    tab.lose_response(dialog.get_by_role("button", name="Run now"), "POST")
     confirm(tab, "Run now")
     is_done(f"Job 0:{DEAD} is ready")
     (job,) = cluster.admin("POST", f"{GROUP}/work", {"streams": ["emails"], "max": 1, "lease_ms": 1_800_000})["jobs"]

@@ -41,8 +41,10 @@ def write(tab: Tab, opener: str, **inputs: str) -> None:
     form = tab.page.get_by_role("dialog")
     for label, text in inputs.items():
         form.get_by_role("textbox", name=label, exact=True).fill(text)
-    press(tab, "Write")
-    expect(form).to_have_count(0)
+    # In a leaderless keyspace, New key first finds that the key does not exist.
+    with tab.expecting(*([404] if opener == "New key" else [])):
+        press(tab, "Write")
+        expect(form).to_have_count(0)
 
 
 def browse(tab: Tab, cluster: Cluster) -> None:

@@ -28,7 +28,7 @@ export function cli(name, options, ...words) {
  * Opens a dialog. With `name`, the action is destructive, and the user must type the name. `run` returns the
  * sentence that reports its result.
  * @param {{title: string, action: string, name?: string, body?: Child, command: () => Child,
- *   run: () => Promise<string>, after?: () => unknown}} spec
+ *   run: (once: import('./once.js').Sender) => Promise<string>, after?: () => unknown}} spec
  */
 export async function act({ title, action, name, body, command: line, run, after }) {
   const shown = h('div', line());

@@ -3,7 +3,7 @@ import { Problem, request } from './api.js';
 
 const REQUESTS_MAX = 128;
 
-/** @typedef {{status: number, json?: any, text?: string, base64?: string}} Part */
+/** @typedef {{status: number, headers?: Record<string, string>, json?: any, text?: string, base64?: string}} Part */
 
 /** The response to each path. A failed read is a part with its status. @param {string[]} paths */
 export async function getAll(paths) {

@@ -2,21 +2,24 @@
 import { logIn } from './api.js';
 import { h, render } from './dom.js';
 import { problemView } from './explain.js';
+import { onceSender } from './once.js';
 import { pageSignal } from './router.js';
 import { button, field } from './ui.js';
 
 /**
  * @template T
  * @typedef {{title: string, body?: import('./dom.js').Child, action?: string, danger?: boolean, wide?: boolean,
- *   ready?: () => boolean, run?: () => T | Promise<T>}} Dialog
+ *   ready?: () => boolean, run?: (once: import('./once.js').Sender) => T | Promise<T>}} Dialog
  */
 
 /**
  * Resolves to the result of `run`, or to undefined if the user cancels. A failure of `run` keeps the dialog open.
+ * A change that `run` sends with `once` is not applied again by the user's next attempt.
  * @template T @param {Dialog<T>} options @returns {Promise<T | undefined>}
  */
 export function dialog({ title, body, action = 'Save', danger, wide, ready = () => true, run }) {
   return new Promise((resolve) => {
+    const once = onceSender();
     const failure = h('div', { role: 'alert' });
     const submit = h('button', { class: danger ? 'danger solid' : 'primary', disabled: !ready() }, action);
     const cancel = button(run ? 'Cancel' : 'Close', () => submit.ariaBusy || el.close());
@@ -25,7 +28,7 @@ export function dialog({ title, body, action = 'Save', danger, wide, ready = () 
       if (submit.ariaBusy || !ready()) return;
       submit.ariaBusy = 'true';
       try {
-        resolve(await run?.());
+        resolve(await run?.(once));
         el.close();
       } catch (error) {
         render(failure, problemView(error));
@@ -45,7 +48,9 @@ export function dialog({ title, body, action = 'Save', danger, wide, ready = () 
     pageSignal().addEventListener('abort', () => el.close());
     document.body.append(el);
     el.showModal();
-    form.querySelector('input')?.focus();
+    // A typed space would toggle a checkbox, and so change what the dialog does.
+    const text = form.querySelector('textarea, input:not([type=checkbox])');
+    if (text instanceof HTMLElement) text.focus();
   });
 }
 

@@ -1,14 +1,15 @@
 // Writes that need a person: held writes, differences, superseded writes and lost writes.
 import { act, cli, scopeNote } from '../lib/action.js';
 import { get, path, request } from '../lib/api.js';
-import { bodyOf, getAll } from '../lib/batch.js';
-import { h } from '../lib/dom.js';
+import { bodyOf, getAll, problemOf } from '../lib/batch.js';
+import { h, render } from '../lib/dom.js';
 import { problemView } from '../lib/explain.js';
 import { ago, bytes, count, nodeList, plural, sentence, time } from '../lib/format.js';
 import { badge, button, card, empty, header, live, notice, pager } from '../lib/ui.js';
-import { fromBase64, printable, valueView } from '../lib/value.js';
+import { fromBase64, printable, toBytes, valueView } from '../lib/value.js';
 
 /** @typedef {import('../lib/dom.js').Child} Child */
+/** @typedef {import('../lib/batch.js').Part} Part */
 /** @typedef {{pages: ReturnType<typeof pager>, inner: ReturnType<typeof pager>, after: () => void}} View */
 
 const [ITEMS, KEYSPACES, IDS_MAX] = [10, 20, 128];
@@ -42,44 +43,106 @@ const side = (label, value) => h('div', h('p.muted.small', label), value);
 const item = (key, title, state, body, ...actions) =>
   h('div', { key }, card(title, h('div.stack', h('div.row', state), body), ...actions));
 
+/** @param {string} keyspace @param {string} key Percent-encoded. */
+const valuePath = (keyspace, key) =>
+  `${path`/v1/keyspaces/${keyspace}`}/${isPlain(keyspace) ? 'keys' : 'values'}/${key}`;
+
+/** @param {string} keyspace @param {Part} part The response to a read of `valuePath`. */
+function currentView(keyspace, { status, json, text, base64 }) {
+  if (status !== 200) return muted(json?.code === 'KEY_NOT_FOUND' ? 'The key does not exist.' : sentence(json?.detail));
+  if (!isPlain(keyspace)) return valueView(JSON.stringify(json.value));
+  return valueView(base64 ? { base64 } : (text ?? ''));
+}
+
 /** The values that keys have now. @param {{keyspace: string, key: string}[]} keys The keys are percent-encoded. */
 async function currentValues(keys) {
-  const parts = await getAll(
-    keys.map(
-      ({ keyspace, key }) => `${path`/v1/keyspaces/${keyspace}`}/${isPlain(keyspace) ? 'keys' : 'values'}/${key}`,
-    ),
+  const parts = await getAll(keys.map(({ keyspace, key }) => valuePath(keyspace, key)));
+  return parts.map((part, at) => currentView(keys[at].keyspace, part));
+}
+
+/** The revision of a key in a read: 0 if the key does not exist, and null if the read failed. @param {Part} part */
+function revisionOf({ status, json, headers }) {
+  if (status !== 200) return json?.code === 'KEY_NOT_FOUND' ? '0' : null;
+  return String(json?.mod_revision ?? headers?.['quorate-mod-revision']);
+}
+
+/** @param {string} keyspace @param {Part} part */
+const nowSide = (keyspace, part) =>
+  side(`The value now${part.status === 200 ? `, revision ${revisionOf(part)}` : ''}`, currentView(keyspace, part));
+
+/** @param {string} keyspace @param {any} write */
+const pathOfWrite = (keyspace, write) => valuePath(keyspace, path`${toBytes(write.key)}`);
+
+/** @param {string} url The held write. @param {'apply' | 'refuse'} decision */
+async function decide(url, decision) {
+  const { data, receipt } = await request('POST', `${url}/decision`, { json: { decision } });
+  if ((data.outcome === 'refused') === (decision === 'refuse')) {
+    return { done: `The write is ${data.outcome}.`, session: receipt.session };
+  }
+  throw new Error(
+    `The write is ${data.outcome} instead. ${EXPLANATIONS[data.reason] ?? 'Another client decided first.'}`,
   );
-  return parts.map(({ status, json, text, base64 }, at) => {
-    if (status !== 200)
-      return muted(json?.code === 'KEY_NOT_FOUND' ? 'The key does not exist.' : sentence(json?.detail));
-    if (!isPlain(keys[at].keyspace)) return valueView(JSON.stringify(json.value));
-    return valueView(base64 ? { base64 } : (text ?? ''));
+}
+
+/**
+ * Applies a held write to the value that the dialog shows. A decision has no condition, so the key is compared just
+ * before the decision, and again with the value that the write replaced.
+ * @param {string} keyspace @param {any} write @param {string} name @param {() => void} after
+ */
+async function apply(keyspace, write, name, after) {
+  const url = path`/v1/keyspaces/${keyspace}/provisional/${write.id}`;
+  const now = h('div');
+  /** The revisions that the dialog has shown. @type {string[]} */
+  const shown = [];
+  async function showKey() {
+    const [part] = await getAll([`${pathOfWrite(keyspace, write)}?read=strong`]);
+    const revision = revisionOf(part);
+    if (revision === null) throw problemOf(part);
+    render(now, nowSide(keyspace, part));
+    shown.push(revision);
+  }
+  await showKey();
+  return act({
+    title: 'Apply the held write',
+    action: 'Apply',
+    name,
+    after,
+    body: [h('p', 'The write is applied to this value of the key.'), now],
+    command: () => cli('provisional apply', { keyspace }, write.id),
+    async run() {
+      // An earlier attempt with an unknown outcome may have changed the key itself.
+      if ((await get(url)).outcome === 'held') {
+        await showKey();
+        if (shown.at(-1) !== shown.at(-2)) {
+          throw new Error('The key has changed, so the write is still held. Review the value above, and apply again.');
+        }
+      }
+      const { done, session } = await decide(url, 'apply');
+      const { difference } = (await request('GET', url, { headers: { 'Quorate-Session': session } })).data;
+      if (!difference || shown.includes(String(difference.found?.revision ?? 0))) return done;
+      after();
+      throw new Error(
+        'The write was applied, but it replaced a value that this dialog has not shown. ' +
+          'The list shows that value, and Undo restores it.',
+      );
+    },
   });
 }
 
-/** @param {string} keyspace @param {any} difference @param {View} view */
-function differenceItem(keyspace, { id, outcome, reason, write, found }, { after }) {
+/** @param {string} keyspace @param {any} difference @param {Part | undefined} now @param {View} view */
+function differenceItem(keyspace, { id, outcome, reason, write, found }, now, { after }) {
   const [base, key] = [path`/v1/keyspaces/${keyspace}`, printable(write.key, 80)];
   const name = key === write.key ? key : id;
-  /** @param {'apply' | 'refuse'} decision @param {string} action @param {string} text */
-  const decide = (decision, action, text) =>
-    button(action, () =>
-      act({
-        title: `${action} the held write`,
-        action,
-        name,
-        after,
-        body: h('p', text),
-        command: () => cli(`provisional ${decision}`, { keyspace }, id),
-        async run() {
-          const { data } = await request('POST', `${base}/provisional/${id}/decision`, { json: { decision } });
-          if ((data.outcome === 'refused') === (decision === 'refuse')) return `The write is ${data.outcome}.`;
-          throw new Error(
-            `The write is ${data.outcome} instead. ${EXPLANATIONS[data.reason] ?? 'Another client decided first.'}`,
-          );
-        },
-      }),
-    );
+  const refuse = () =>
+    act({
+      title: 'Refuse the held write',
+      action: 'Refuse',
+      name,
+      after,
+      body: h('p', 'The key keeps its current value, and the write has no effect.'),
+      command: () => cli('provisional refuse', { keyspace }, id),
+      run: async () => (await decide(`${base}/provisional/${id}`, 'refuse')).done,
+    });
   const undo = () =>
     act({
       title: 'Undo the outcome',
@@ -92,7 +155,9 @@ function differenceItem(keyspace, { id, outcome, reason, write, found }, { after
         ' The undo fails if the key has changed since.',
       ),
       command: () => cli('differences undo', { keyspace }, id),
-      run: async () => `Undone at revision ${(await request('POST', `${base}/differences/${id}/undo`)).data.revision}.`,
+      async run(once) {
+        return `Undone at revision ${(await once('POST', `${base}/differences/${id}/undo`)).data.revision}.`;
+      },
     });
   const acknowledge = () =>
     act({
@@ -122,12 +187,10 @@ function differenceItem(keyspace, { id, outcome, reason, write, found }, { after
       'div.cols',
       side(`Written on node ${write.node}${write.client && ` by ${write.client}`}, ${ago(write.time_ms)}`, written),
       side(`The majority's value${found ? `, revision ${found.revision}` : ''}`, met),
+      now && revisionOf(now) !== String(found?.revision ?? 0) && nowSide(keyspace, now),
     ),
     outcome === 'held'
-      ? [
-          decide('apply', 'Apply', 'The write is applied to the current value of the key.'),
-          decide('refuse', 'Refuse', 'The key keeps its current value, and the write has no effect.'),
-        ]
+      ? [button('Apply', () => apply(keyspace, write, name, after)), button('Refuse', refuse)]
       : [button('Undo', undo), button('Acknowledge', acknowledge)],
   );
 }
@@ -138,21 +201,32 @@ async function differences(keyspace, view) {
   const {
     differences: items,
     next,
+    through,
     total,
     held,
     pending,
     absent,
   } = await get(url, { after: view.pages.cursor, limit: ITEMS });
-  const all = () =>
-    act({
+  /** @type {any[]} */
+  const waiting = items.filter((/** @type {any} */ one) => one.outcome === 'held');
+  const now = await getAll(waiting.map(({ write }) => pathOfWrite(keyspace, write)));
+  const all = async () => {
+    // The end of the list as it is now, so that later differences stay.
+    let last = { next, through };
+    while (last.next) last = await get(url, { after: last.next });
+    const query = { through: last.through };
+    return act({
       title: 'Acknowledge all differences',
       action: 'Acknowledge all',
       name: keyspace,
       after: view.after,
       body: h('p', 'No key changes. All differences leave the list, also those on other pages. Held writes stay.'),
       command: () => cli('differences acknowledge', { all: true, keyspace }),
-      run: async () => `Acknowledged ${plural((await request('DELETE', url)).data.acknowledged, 'difference')}.`,
+      async run() {
+        return `Acknowledged ${plural((await request('DELETE', url, { query })).data.acknowledged, 'difference')}.`;
+      },
     });
+  };
   return [
     h(
       'div.row',
@@ -166,7 +240,7 @@ async function differences(keyspace, view) {
         absent.length > 0 && `Unreachable: ${nodeList(absent.map((/** @type {any} */ { node }) => node))}. `,
         pending > 0 && `Pending on this node: ${plural(pending, 'write')}.`,
       ),
-    items.map((/** @type {any} */ one) => differenceItem(keyspace, one, view)),
+    items.map((/** @type {any} */ one) => differenceItem(keyspace, one, now[waiting.indexOf(one)], view)),
     !items.length && card(null, empty('No differences', 'A provisional write that meets a conflict appears here.')),
     view.pages.view(next),
   ];

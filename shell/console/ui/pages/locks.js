@@ -1,6 +1,6 @@
 // Leases, and their locks. Each holder or waiter of the lock NAME has the key NAME/LEASE, bound to its lease.
 import { act, cli, scopeNote } from '../lib/action.js';
-import { get, path, request } from '../lib/api.js';
+import { get, path } from '../lib/api.js';
 import { bodyOf, getAll, problemOf } from '../lib/batch.js';
 import { h } from '../lib/dom.js';
 import { command, problemView } from '../lib/explain.js';
@@ -102,8 +102,8 @@ export default async function show(page) {
           names.length > 0 && h('p.wrap', `Deleted keys${names.length < KEYS ? '' : ' include'}: ${list(names)}`),
         ],
         command: () => cli('lease revoke', { keyspace }, id),
-        async run() {
-          const { data } = await request('DELETE', `${base}/leases/${id}`);
+        async run(once) {
+          const { data } = await once('DELETE', `${base}/leases/${id}`);
           return `Revoked the lease, and deleted ${plural(data.keys, 'key')}.`;
         },
         after: refresh,

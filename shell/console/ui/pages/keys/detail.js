@@ -8,15 +8,17 @@ import { href } from '../../lib/router.js';
 import { tupleText } from '../../lib/tuple.js';
 import { button, card, empty, facts, live, notice, pager, stat, table } from '../../lib/ui.js';
 import { fromBase64, printable, toBase64, toBytes, valueView } from '../../lib/value.js';
+import { contentOf, remainingMs } from './guard.js';
 import { collectionView } from './redis.js';
 import { deleteKey, writeKey } from './write.js';
 
 /** @typedef {import('./store.js').Store} Store */
 /** @typedef {import('../../lib/dom.js').Child} Child */
 /**
- * The state of a key that the user has seen.
+ * The state of a key that the user has seen. `content` is the result of the read with the query `part`.
  * @typedef {{mod_revision: string, version: string, create_revision: string, bytes?: Uint8Array,
- *   context?: string, isHead?: boolean, lease?: string}} Current
+ *   context?: string, isHead?: boolean, lease?: string, ttlMs?: number, content?: string,
+ *   part?: import('../../lib/api.js').Query}} Current
  */
 
 const PAGE_ROWS = 25;
@@ -47,10 +49,12 @@ export function detailPanel(store, onWritten) {
       const { current, content, receipt } = await (store.isTyped
         ? readTyped(store, key, pages)
         : readPlain(store, key, pages));
+      if (!store.hasConditions) current.ttlMs = await readTtlMs(store, key);
+      const expires = current.ttlMs !== undefined && facts([['Expires', `in ${duration(current.ttlMs)}`]]);
       const edit = async () => onWritten(await writeKey(store, key, current));
       const remove = async () => onWritten(await deleteKey(store, key, current));
       return view(
-        [content, store.hasConditions && revisionsView(store, current), receiptView(receipt)],
+        [content, expires, store.hasConditions && revisionsView(store, current), receiptView(receipt)],
         // A Redis-only key has no value to edit.
         !revision && !current.isHead && button('Edit', edit),
         !revision && button('Delete', remove, { kind: 'danger', icon: 'trash' }),
@@ -97,6 +101,7 @@ async function readPlain(store, key, pages) {
   const lease = headers.get('quorate-lease') ?? undefined;
   /** @type {Current} */
   const current = { mod_revision, create_revision, version, bytes, isHead: collection?.isHead, lease };
+  if (!store.hasConditions) current.content = contentOf({ data: undefined, bytes });
   const expiry = lease && (await expiryView(store, lease));
   return { current, content: [collection?.content ?? valueView(bytes), expiry], receipt };
 }
@@ -128,6 +133,12 @@ async function expiryView(store, lease) {
   return facts([['Expires', `${when}with lease ${lease}`]]);
 }
 
+/** The time to live of a leaderless key, which has no lease. @param {Store} store @param {Uint8Array} key */
+async function readTtlMs(store, key) {
+  const query = { part: 'expiry', read: store.level };
+  return remainingMs(await store.send('GET', store.urlOf('values', key), { query }));
+}
+
 /** Sets are read in pages. @param {Store} store @param {Uint8Array} key @param {ReturnType<typeof pager>} pages */
 async function readTyped(store, key, pages) {
   const next = pages.cursor;
@@ -135,9 +146,8 @@ async function readTyped(store, key, pages) {
     store.kind === 'set'
       ? { part: 'members', limit: PAGE_ROWS, start: next === undefined ? null : toBytes(next) }
       : store.kind === 'sorted_set' && { part: 'scores', limit: PAGE_ROWS, skip: next };
-  const { data, receipt } = await store.send('GET', store.urlOf('values', key), {
-    query: { ...part, read: store.level },
-  });
+  const response = await store.send('GET', store.urlOf('values', key), { query: { ...part, read: store.level } });
+  const { data, receipt } = response;
   /** @param {any[]} rows @param {Record<string, (row: any) => Child>} cells */
   const listed = (rows, cells) => {
     const columns = Object.entries(cells).map(([title, cell]) => ({ title, cell, class: 'mono' }));
@@ -156,7 +166,9 @@ async function readTyped(store, key, pages) {
       listed(data.value, { Sibling: (row) => printable(row.value), Written: (row) => time(row.written_ms) }),
     ],
   };
-  return { current: /** @type {Current} */ (data), content: views[store.kind](), receipt };
+  /** @type {Current} */
+  const current = { ...data, part: { ...part }, content: contentOf(response) };
+  return { current, content: views[store.kind](), receipt };
 }
 
 /** @param {{kind: string, value: any}} field */

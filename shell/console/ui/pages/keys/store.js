@@ -80,17 +80,26 @@ export class Store {
   }
 
   /** @param {string} method @param {string} url @param {Parameters<typeof request>[2]} [options] */
-  async send(method, url, options = {}) {
+  async send(method, url, options = {}, sender = request) {
     const headers = { ...options.headers, ...(this.session && { 'Quorate-Session': this.session }) };
-    const response = await request(method, url, { signal: this.page.signal, ...options, headers });
+    const response = await sender(method, url, { signal: this.page.signal, ...options, headers });
     this.session = response.receipt?.session ?? this.session;
     return response;
   }
 
   /**
+   * Sends a dialog's change. A leaderless keyspace has no idempotency keys.
+   * @param {import('../../lib/once.js').Sender} once @param {string} method @param {string} url
+   * @param {Parameters<typeof request>[2]} options
+   */
+  change(once, method, url, options) {
+    return this.send(method, url, options, this.hasConditions ? once : request);
+  }
+
+  /**
    * The `quorate` command for a key.
    * @param {string[]} verb @param {Uint8Array} key @param {string[]} words
-   * @param {Record<string, string | boolean | null | undefined>} flags
+   * @param {Record<string, string | number | boolean | null | undefined>} flags
    */
   command(verb, key, words, flags) {
     const text = plainText(key);

@@ -4,6 +4,7 @@ import { confirmName, dialog } from '../../lib/dialog.js';
 import { h, render } from '../../lib/dom.js';
 import { field, notice, select } from '../../lib/ui.js';
 import { printable, toBytes, toText } from '../../lib/value.js';
+import { conditionInput, expiryInput } from './guard.js';
 import { fromPercent, plainText, toHex, toPercent } from './store.js';
 
 /** @typedef {import('./store.js').Store} Store */
@@ -12,8 +13,8 @@ import { fromPercent, plainText, toHex, toPercent } from './store.js';
 /** @typedef {{title: string, tone: Child, key: Uint8Array, receipt: any, commandLine: Child}} Written */
 /**
  * The part of a form for the value. `read` throws if the input is invalid.
- * @typedef {{element: Child, read: () => {verb: string[], words: string[], flags: Record<string, string | undefined>,
- *   content: {body: Uint8Array} | {json: object}}}} Editor
+ * @typedef {{element: Child, merges: () => boolean, read: (ttlMs?: number) => {verb: string[], words: string[],
+ *   flags: Record<string, string | undefined>, content: import('../../lib/api.js').Options}}} Editor
  */
 
 /** Longest value that is shown inside a command. */
@@ -40,6 +41,9 @@ const OPERATIONS = {
   ],
   siblings: [['Replace the values shown', 'set', ['Value'], ([value], context) => ({ set: { value, context } })]],
 };
+
+/** The subcommands that keep the changes of other clients. */
+const MERGING = ['incr', 'add', 'remove', 'set'];
 
 /** @param {string} text */
 function toNumber(text, isValid = Number.isFinite) {
@@ -70,7 +74,7 @@ function plainEditor(old) {
   const area = h('textarea.mono', { rows: 7, spellcheck: 'false' });
   area.value = text ?? toHex(old);
   const isHex = h('input', { type: 'checkbox', checked: text === null });
-  const read = () => {
+  const read = (/** @type {number | undefined} */ ttlMs) => {
     const digits = area.value.replace(/\s/g, '');
     if (isHex.checked && (digits.length % 2 || /[^\da-f]/i.test(digits))) {
       throw new Error('A value in hex has two digits for each byte, such as 00 ff.');
@@ -80,9 +84,10 @@ function plainEditor(old) {
     const word = body.length <= COMMAND_VALUE_BYTES_MAX ? plainText(body) : null;
     // The command takes the value `-` for its standard input.
     const words = word === null || word === '-' ? [] : [word];
-    return { verb: ['put'], words, flags: { file: words.length ? undefined : 'FILE' }, content: { body } };
+    const content = { body, query: { ttl_ms: ttlMs } };
+    return { verb: ['put'], words, flags: { file: words.length ? undefined : 'FILE' }, content };
   };
-  return { element: [field('Value', area), h('label.check', isHex, 'Bytes in hex')], read };
+  return { element: [field('Value', area), h('label.check', isHex, 'Bytes in hex')], merges: () => false, read };
 }
 
 /** @param {string} kind @param {string | undefined} context @returns {Editor} */
@@ -95,29 +100,14 @@ function typedEditor(kind, context) {
     inputs.replaceChildren(...chosen[2].map((label) => field(label, h('input.mono', { autocomplete: 'off' }))));
   };
   choose(chosen[0]);
-  const read = () => {
+  const read = (/** @type {number | undefined} */ ttlMs) => {
     const words = [...inputs.querySelectorAll('input')].map((input) => input.value);
-    const json = { operations: [chosen[3](words, context)] };
+    const json = { operations: [chosen[3](words, context), ...(ttlMs ? [{ expire: { ttl_ms: ttlMs } }] : [])] };
     return { verb: ['value', chosen[1]], words, flags: { context }, content: { json } };
   };
   const titles = operations.map(([title]) => title);
-  return { element: [field('Operation', select(titles, chosen[0], choose)), inputs], read };
-}
-
-/** The choice of a condition. The first option is the default. @param {Store} store @param {Current | null} current */
-function conditionInput(store, current) {
-  const revision = current && String(current.mod_revision);
-  const label = revision ? `Only if the key is still at revision ${revision}` : 'Only if the key does not exist';
-  // Operations on typed values merge, so they need no condition.
-  const isOffered = store.hasConditions && !store.isTyped;
-  const box = h('input', { type: 'checkbox', checked: isOffered });
-  const note = store.contract.on_partition === 'degrade' && 'A write with a condition is never provisional.';
-  return {
-    element: isOffered && [h('label.check', box, label), note && h('p.muted.small', note)],
-    /** @returns {Record<string, string>} */
-    headers: () => (!box.checked ? {} : revision ? { 'If-Match': `"${revision}"` } : { 'If-None-Match': '*' }),
-    flags: () => (!box.checked ? {} : revision ? { 'if-revision': revision } : { 'if-absent': true }),
-  };
+  const merges = () => MERGING.includes(chosen[1]);
+  return { element: [field('Operation', select(titles, chosen[0], choose)), inputs], merges, read };
 }
 
 /**
@@ -161,23 +151,28 @@ export function writeKey(store, start, current) {
   const name = keyInput('Key');
   name.write(start);
   const editor = store.isTyped ? typedEditor(store.kind, current?.context) : plainEditor(current?.bytes ?? toBytes(''));
-  const condition = conditionInput(store, current);
-  const keeps = h('input', { type: 'checkbox', checked: true });
-  const expiry = () => ({ lease: keeps.checked ? current?.lease : undefined });
+  const condition = conditionInput(store, current, editor.merges);
+  const expiry = expiryInput(store, current);
   const commandOf = () => {
+    condition.update();
     const { verb, words, flags } = editor.read();
-    return store.command(verb, name.read(), words, { ...flags, ...condition.flags(), ...expiry() });
+    const guards = { ...condition.flags(), lease: expiry.lease, 'ttl-ms': expiry.ttlMs };
+    return store.command(verb, name.read(), words, { ...flags, ...guards });
   };
-  const lease = current?.lease && h('label.check', keeps, 'Keep the expiry');
+  const parts = [!current && [name.element, name.option], editor.element, condition.element, expiry.element];
   return dialog({
     title: current ? `Edit ${printable(start, 60)}` : 'New key',
     action: 'Write',
-    body: withCommand([!current && [name.element, name.option], editor.element, condition.element, lease], commandOf),
-    run: async () => {
+    body: withCommand(parts, commandOf),
+    run: async (once) => {
       const key = name.read();
-      const options = { ...editor.read().content, headers: condition.headers(), query: expiry() };
-      const url = store.urlOf(store.isTyped ? 'values' : 'keys', key);
-      return written('Wrote', key, await store.send(store.isTyped ? 'POST' : 'PUT', url, options), commandOf());
+      const [method, url] = store.isTyped ? ['POST', store.urlOf('values', key)] : ['PUT', store.urlOf('keys', key)];
+      await condition.check(key);
+      await expiry.renew(key);
+      const { content } = editor.read(expiry.ttlMs);
+      const options = { ...content, headers: condition.headers(), query: { ...content.query, lease: expiry.lease } };
+      const line = commandOf();
+      return written('Wrote', key, await store.change(once, method, url, options), line);
     },
   });
 }
@@ -185,14 +180,16 @@ export function writeKey(store, start, current) {
 /** @param {Store} store @param {Uint8Array} key @param {Current} current @returns {Promise<Written | undefined>} */
 export function deleteKey(store, key, current) {
   const condition = conditionInput(store, current);
+  condition.update();
   const commandOf = () => store.command(['delete'], key, [], condition.flags());
   return confirmName({
     title: `Delete ${printable(key, 60)}`,
     name: plainText(key) ?? toPercent(key),
     action: 'Delete',
     body: withCommand([condition.element], commandOf),
-    run: async () => {
-      const response = await store.send('DELETE', store.urlOf('keys', key), { headers: condition.headers() });
+    run: async (once) => {
+      await condition.check(key);
+      const response = await store.change(once, 'DELETE', store.urlOf('keys', key), { headers: condition.headers() });
       return written('Deleted', key, response, commandOf());
     },
   });

@@ -1,6 +1,6 @@
 // A stream's delayed records, page by page, with the dialogs that append one now or cancel it.
 import { act, cli } from '../../lib/action.js';
-import { path, request } from '../../lib/api.js';
+import { get, path, request } from '../../lib/api.js';
 import { h } from '../../lib/dom.js';
 import { duration, plural, time } from '../../lib/format.js';
 import { button, card, empty, facts, live, pager, table } from '../../lib/ui.js';
@@ -38,9 +38,23 @@ export const effectView = (effect, of) => [
   facts([['Value', h('span.mono.wrap', text(of.value_base64))]]),
 ];
 
-/** @param {Selection} selection @param {string} method @param {Delayed} record @param {object} [json] */
-async function change({ keyspace, name }, method, { id }, json) {
-  const { data } = await request(method, path`/v1/keyspaces/${keyspace}/streams/${name}/delayed/${id}`, { json });
+/**
+ * A client can replace a delayed record or a schedule under its name while a dialog shows the earlier record.
+ * @param {Content} shown @param {Content | null} now
+ */
+export function checkUnreplaced(shown, now) {
+  if (!now || (now.key_base64 === shown.key_base64 && now.value_base64 === shown.value_base64)) return;
+  throw new Error('Nothing has changed: a client has replaced the record. Close the dialog to see the new record.');
+}
+
+/**
+ * @param {import('../../lib/once.js').Sender} once @param {Selection} selection @param {string} method
+ * @param {Delayed} record @param {object} [json]
+ */
+async function change(once, { keyspace, name }, method, record, json) {
+  const url = path`/v1/keyspaces/${keyspace}/streams/${name}/delayed/${record.id}`;
+  checkUnreplaced(record, (await get(url, { read: 'strong' })).record);
+  const { data } = await once(method, url, { json });
   if (!data.found) throw new Error('Nothing has changed: the record was already appended or cancelled.');
 }
 
@@ -51,9 +65,9 @@ const moveToNow = (selection, record, after) =>
     action: 'Append now',
     body: effectView(`The record stops waiting, and is appended to partition ${record.partition}.`, record),
     command: () => cli('delayed move', { 'delay-ms': 0, keyspace: selection.keyspace }, selection.name, record.id),
-    async run() {
+    async run(once) {
       // Any past time means now, whatever the browser's clock says.
-      await change(selection, 'PATCH', record, { deliver_at_ms: 0 });
+      await change(once, selection, 'PATCH', record, { deliver_at_ms: 0 });
       return `Record ${printable(record.id)} is due.`;
     },
     after,
@@ -67,8 +81,8 @@ const cancel = (selection, record, after) =>
     name: record.id,
     body: effectView('The record is removed, and never appears in the stream.', record),
     command: () => cli('delayed cancel', { keyspace: selection.keyspace }, selection.name, record.id),
-    async run() {
-      await change(selection, 'DELETE', record);
+    async run(once) {
+      await change(once, selection, 'DELETE', record);
       return `Cancelled record ${printable(record.id)}.`;
     },
     after,

@@ -1,6 +1,6 @@
 // One consumer group: its lag over time, and the reset of its offsets.
 import { act, cli } from '../../lib/action.js';
-import { get, path, request } from '../../lib/api.js';
+import { get, path } from '../../lib/api.js';
 import { bodyOf, getAll } from '../../lib/batch.js';
 import { dialog } from '../../lib/dialog.js';
 import { h } from '../../lib/dom.js';
@@ -125,9 +125,9 @@ async function reset(selection, stream, after) {
       moves.length > largest.length && h('p.muted.small', 'The table has the largest changes.'),
     ],
     command: () => command(backwards, false),
-    async run() {
+    async run(once) {
       const offsets = moves.map((move) => ({ stream, partition: move.partition, next: move.next }));
-      await request('PUT', path`/v1/keyspaces/${keyspace}/groups/${name}/offsets`, { json: { offsets, backwards } });
+      await once('PUT', path`/v1/keyspaces/${keyspace}/groups/${name}/offsets`, { json: { offsets, backwards } });
       return `Reset the offsets of ${plural(moves.length, 'partition')}.`;
     },
     after,

@@ -19,8 +19,8 @@ const NEW_RECORD = 'A returned letter is a new record, so other groups of its st
 export const jobName = (job) => `${job.partition}:${job.offset}`;
 
 /** @param {Selection} selection @param {Verb} verb @param {import('../../lib/api.js').Options} options */
-const send = async ({ keyspace, name }, verb, options) =>
-  (await request('POST', path`/v1/keyspaces/${keyspace}/groups/${name}/jobs/${verb}`, options)).data;
+const send = async ({ keyspace, name }, verb, options, sender = request) =>
+  (await sender('POST', path`/v1/keyspaces/${keyspace}/groups/${name}/jobs/${verb}`, options)).data;
 
 /**
  * The list moves while the user reads it, so each dialog repeats the job's value.
@@ -34,8 +34,10 @@ function change(selection, verb, job, { effect, done, unchanged, ...words }, aft
     ...words,
     body: [h('p', effect), facts([['Value', h('span.mono.wrap', text(job.value_base64))]])],
     command: () => cli(`jobs ${verb}`, { partition, offset, keyspace: selection.keyspace }, selection.name, stream),
-    async run() {
-      const { changed, returned } = await send(selection, verb, { json: { stream, partition, offset } });
+    async run(once) {
+      // A letter returns at most once, so that route accepts no idempotency key.
+      const sender = verb === 'return' ? request : once;
+      const { changed, returned } = await send(selection, verb, { json: { stream, partition, offset } }, sender);
       if (!changed && !returned) throw new Error(`Nothing has changed: ${unchanged}.`);
       return done;
     },

@@ -1,6 +1,6 @@
 // One stream: its contract, records, delayed records, schedules, dead letters and partitions.
 import { act, cli } from '../../lib/action.js';
-import { path, request } from '../../lib/api.js';
+import { path } from '../../lib/api.js';
 import { h, slot } from '../../lib/dom.js';
 import { bytes, count, duration, list, plural } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
@@ -41,14 +41,14 @@ function append({ keyspace, name }, partitions, appended) {
     action: 'Append',
     body: [h('div.form', field('Key', key), field('Partition', partition)), field('Value', value)],
     command: () => cli('stream put', { key: key.value, partition: partition.value, keyspace }, name, value.value),
-    async run() {
+    async run(once) {
       const record = {
         key: key.value || null,
         value: value.value,
         partition: partition.value ? +partition.value : null,
       };
       const url = path`/v1/keyspaces/${keyspace}/streams/${name}/records/batch`;
-      const [at] = (await request('POST', url, { json: { records: [record] } })).data.records;
+      const [at] = (await once('POST', url, { json: { records: [record] } })).data.records;
       appended(at.partition);
       return `Appended at offset ${at.offset} of partition ${at.partition}.`;
     },
