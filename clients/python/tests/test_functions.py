@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from conftest import binary
 from harness.cluster import Cluster
+from scripted import ok, script
 
 from quorate import (
     AsyncClient,
@@ -25,6 +26,7 @@ from quorate import (
     InvalidArgumentError,
     Keyspace,
     LeaseLostError,
+    QuorateError,
     Transaction,
     UnavailableError,
     txn,
@@ -155,16 +157,30 @@ def test_a_provisional_read_is_refused(keyspace: Keyspace, monkeypatch: pytest.M
 
 def test_a_scan_shows_one_instant_until_that_is_compacted(keyspace: Keyspace) -> None:
     done = keyspace.transact(then=[txn.put(f"{number:04}", "old") for number in range(1001)])
-    whole, lenient, strict = keyspace.scan(), keyspace.scan(), keyspace.scan(strict=True)
-    assert [next(scan).key for scan in (whole, lenient, strict)] == ["0000"] * 3
+    whole, plain, strict = keyspace.scan(), keyspace.scan(), keyspace.scan(strict=True)
+    assert [next(scan).key for scan in (whole, plain, strict)] == ["0000"] * 3
     assert keyspace.get("1000").mod_revision == done.answers[-1].mod_revision
     keyspace.put("1000", "new")
     assert [*whole][-1].text == "old"
     position = {"position": keyspace.list(limit=1).position}
     keyspace.client.call(Request("POST", f"{keyspace.path}/compact", lambda answer: None, params=position))
-    assert [*lenient][-1].text == "new"
-    with pytest.raises(CompactedError):
-        list(strict)
+    for scan in plain, strict:
+        with pytest.raises(CompactedError):
+            list(scan)
+
+
+def test_strong_pages_keep_their_position_or_fail(monkeypatch: pytest.MonkeyPatch) -> None:
+    keys = Client("127.0.0.1:1").keyspace()
+    sent = script(monkeypatch, ok(items=[], next="62", position="3,4"), ok(items=[], next=None))
+    keys.list(limit=2000, cursor="61")
+    assert [(each.url.params.get("snapshot"), each.url.params.get("at")) for each in sent] == [
+        ("true", None),
+        (None, "3,4"),
+    ]
+    script(monkeypatch, ok(items=[], next="62"))
+    for read in lambda: keys.list(limit=2000), lambda: list(keys.scan()):
+        with pytest.raises(QuorateError, match="one instant"):
+            read()
 
 
 def test_a_leader_works_with_await(keyspace: Keyspace, endpoints: list[str]) -> None:

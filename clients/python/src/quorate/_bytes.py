@@ -25,6 +25,11 @@ def to_bytes(value: Bytes | Iterator[bytes]) -> bytes:
         raise invalid(f"a text cannot be encoded as UTF-8: {wrong.reason}", "pass bytes") from None
 
 
+def optional_bytes(value: Bytes | None) -> bytes | None:
+    """Converts a key or bound that may be absent."""
+    return None if value is None else to_bytes(value)
+
+
 def to_text(value: bytes) -> str:
     """Converts received bytes to text."""
     return value.decode("utf-8", "surrogateescape")

@@ -49,6 +49,11 @@ class Credentials:
     tls_key: str | os.PathLike[str] | None = None
     """A PEM file with the unencrypted private key of `tls_cert`."""
 
+    @property
+    def has_tls(self) -> bool:
+        """Whether an authority or a certificate is given."""
+        return any(getattr(self, name) is not None for name in TLS_FILES)
+
     @classmethod
     def from_env(cls) -> Credentials:
         """Returns the credentials that `QUORATE_TOKEN_FILE`, `QUORATE_USER`, `QUORATE_PASSWORD_FILE`, `QUORATE_TLS_CA`,

@@ -1,5 +1,6 @@
 """Errors. Each says whether the operation was applied, and what to do next."""
 
+from collections.abc import Buffer, Iterable
 from dataclasses import dataclass
 from typing import Literal
 
@@ -225,6 +226,13 @@ def flag(name: str, value: object) -> bool:
     if not isinstance(value, bool):
         raise wrong_type(value, f"bool as {name}", "pass True or False")
     return value
+
+
+def several[T](name: str, values: Iterable[T]) -> list[T]:
+    """Returns the elements of an argument. Text and bytes are refused, since their characters are never meant."""
+    if isinstance(values, str | Buffer) or not isinstance(values, Iterable):
+        raise wrong_type(values, f"a list of {name}", "put a single element into a list")
+    return list(values)
 
 
 def whole(name: str, value: object) -> int:

@@ -191,17 +191,16 @@ def error_text(cause: object) -> str:
     return str(cause).encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore")
 
 
-def work_request[T](
-    path: str, headers: Mapping[str, str | None], document: Mapping[str, Any], parse: Callable[[Answer], T]
-) -> Request[T]:
-    """Returns a request with results, a take, or both. Bulkheads and circuit breakers must not cost a job its lease."""
+def work_request[T](path: str, document: Mapping[str, Any], parse: Callable[[Answer], T]) -> Request[T]:
+    """Returns a request with results, a take, or both. Bulkheads and circuit breakers must not cost a job its lease.
+    A job's token is its fence, so the request has no other.
+    """
     body = as_json(document)
     is_new_take = "take_id" in document and "repeated" not in document
     return Request(
         "POST",
         f"{path}/work",
         parse,
-        headers=headers,
         body=body,
         repeated_body=body[:-1] + b',"repeated":true}' if is_new_take else None,
         changes=True,

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import ipaddress
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -9,8 +10,7 @@ from typing import Any
 
 import httpx
 
-from ._deprecated import warn
-from ._errors import InvalidArgumentError, invalid, wrong_type
+from ._errors import invalid, wrong_type
 
 LEARNED_MAX = 256
 """Most addresses that a client learns. Beyond it, a new node takes the number of a node that has left."""
@@ -144,23 +144,15 @@ class NodeChange:
         )
 
 
-def named_endpoints(named: str | Sequence[str] | None) -> list[str]:
+def named_endpoints(named: str | Sequence[str] | None, has_tls: bool) -> list[str]:
     """Returns the URLs of the endpoints that the program names, or else the environment."""
     if named is None:
-        named = os.environ.get("QUORATE_ENDPOINTS", "").strip() or "http://127.0.0.1:7400"
-    urls, malformed = [], []
+        named = os.environ.get("QUORATE_ENDPOINTS", "").strip() or "127.0.0.1:7400"
+    urls = []
     for text in named if isinstance(named, Iterable) and not isinstance(named, str | bytes) else [named]:
         if not isinstance(text, str):
             raise wrong_type(text, "str as an endpoint", 'write "HOST:PORT"')
-        for part in filter(str.strip, text.split(",")):
-            try:
-                urls.append(endpoint_url(part))
-            except InvalidArgumentError as wrong:
-                malformed.append(wrong)
-    for each in malformed:
-        if not urls:
-            raise each
-        warn(f"{each.problem.detail}, and naming it beside valid endpoints", each.next_step)
+        urls += [endpoint_url(part, has_tls) for part in filter(str.strip, text.split(","))]
     if not urls:
         raise invalid("a client needs an endpoint", "name at least one node, or better all nodes")
     return urls
@@ -173,14 +165,33 @@ def named_zone(named: str | None) -> str:
     return os.environ.get("QUORATE_ZONE", "") if named is None else named
 
 
-def endpoint_url(endpoint: str) -> str:
-    """Returns the URL of an endpoint, whose scheme is `http` by default."""
-    text = endpoint.strip() if "://" in endpoint else f"http://{endpoint.strip()}"
+def endpoint_url(endpoint: str, has_tls: bool) -> str:
+    """Returns the URL of an endpoint. With TLS settings, nothing is sent in clear text to another machine."""
+    text = endpoint.strip() if "://" in endpoint else f"{'https' if has_tls else 'http'}://{endpoint.strip()}"
+    url = _parsed(text)
+    if url.scheme not in ("http", "https") or not url.host or not 0 <= (url.port or 0) < 2**16:
+        raise invalid(f"{endpoint!r} is not an endpoint", "write HOST:PORT, http://HOST:PORT or https://HOST:PORT")
+    if has_tls and is_exposed(text):
+        detail = f"the client has TLS settings, but its endpoint at {url.host} uses no TLS"
+        raise invalid(detail, "write https://, or remove the settings")
+    return text.rstrip("/")
+
+
+def is_exposed(endpoint: str) -> bool:
+    """Returns whether a request to this URL leaves the machine in clear text."""
+    url = _parsed(endpoint)
+    try:
+        return url.scheme == "http" and not ipaddress.ip_address(url.host).is_loopback
+    except ValueError:
+        return url.host != "localhost"
+
+
+def _parsed(text: str) -> httpx.URL:
+    """Returns an empty URL for a malformed text."""
     with contextlib.suppress(httpx.InvalidURL, ValueError):
-        url = httpx.URL(text)
-        if url.scheme in ("http", "https") and url.host and 0 <= (url.port or 0) < 2**16:
-            return text.rstrip("/")
-    raise invalid(f"{endpoint!r} is not an endpoint", "write HOST:PORT, http://HOST:PORT or https://HOST:PORT")
+        if (url := httpx.URL(text)).host:
+            return url
+    return httpx.URL()
 
 
 class Endpoints:

@@ -1,14 +1,15 @@
-"""Rules for retries: when, at which node, and for how long. All functions are pure: time and random numbers are
+"""Rules for retries: when, at which node, and for how long. Time, random numbers and the life of a key are
 arguments, and no function waits or sends.
 
 - A call has one deadline for all its attempts.
-- A request is repeated only if that is safe: it changes nothing, has an idempotency key, or was certainly not
-  applied.
+- A request is repeated only if that is safe: it changes nothing, has an idempotency key that the cluster still
+  remembers, or was certainly not applied.
 - Pauses grow exponentially, and each is drawn from its whole range (full jitter).
 - A budget limits the retries of all calls of a client, so that retries cannot prolong an outage. A wait that a
   node has asked for needs no budget.
 """
 
+import math
 import random
 from collections import defaultdict
 from dataclasses import dataclass, replace
@@ -17,6 +18,7 @@ from functools import partial
 from ._breaker import Breaker, BreakerPolicy
 from ._errors import TEMPORARY, Applied, Problem, QuorateError, at_least, error
 from ._fallback import is_reshard
+from ._key_life import EXPIRED, KeyLife
 from ._request import AUTOMATIC_KEY_PREFIX
 from ._transport import unsent
 
@@ -208,6 +210,7 @@ class Call:
         changes: bool,
         repeatable: bool,
         idempotency_key: str | None = None,
+        key_life: KeyLife | None = None,
         attempt_s_max: float | None = None,
         guarded: bool = True,
         wait_s: float = 0.0,
@@ -222,6 +225,7 @@ class Call:
         self.changes, self.repeatable, self.idempotency_key = changes, repeatable, idempotency_key
         self.nodes, self.budget, self.policy, self.dice = nodes, budget, policy, dice
         self.attempt_s_max = attempt_s_max or policy.attempt_s_max
+        self.key_life = key_life or KeyLife()
         self.attempts = 0
         self.outcome: Applied = "not_applied"
         self.tried: set[int] = set()
@@ -229,10 +233,19 @@ class Call:
         self.guarded, self.wait_s, self.waits, self.prefers_zone = guarded, wait_s, waits, prefers_zone
         budget.on_call()
 
+    @property
+    def key_left_s(self) -> float:
+        """The time for which the idempotency key prevents a second effect. It has no limit before a first effect."""
+        return math.inf if self.outcome == "not_applied" else self.key_life.left_s
+
     def attempt(self, now: float, preferred: int | None = None) -> Attempt:
         """Returns the next attempt, at `preferred` if that node is healthy. Raises the error of the call if all circuit
-        breakers are open.
+        breakers are open, or if the cluster may have forgotten the idempotency key.
         """
+        if (key_left_s := self.key_left_s) < ATTEMPT_S_MIN:
+            raise self.final(EXPIRED)
+        if self.outcome == "not_applied":
+            self.key_life.restart()
         if self.guarded and not self.nodes.admitted(now):
             detail = "the circuit breakers of all nodes are open, after failed or slow attempts"
             raise self.final(unsent("UNAVAILABLE", detail, "try again later; check the nodes with quorate status"))
@@ -244,8 +257,13 @@ class Call:
             breaker.on_attempt(now)
         self.attempts += 1
         self.tried.add(self.node)
-        left = max(ATTEMPT_S_MIN, self.deadline - now)
+        left = min(max(ATTEMPT_S_MIN, self.deadline - now), key_left_s)
         return Attempt(self.node, min(left, self.attempt_s_max) if self.repeatable else left)
+
+    def check_key(self) -> None:
+        """Ends the call if a repeated request may have arrived after the end of its key, as in a paused process."""
+        if self.key_left_s <= 0:
+            raise self.final(EXPIRED)
 
     def on_answer(self, now: float) -> None:
         """Records a successful response."""
@@ -316,8 +334,10 @@ class Call:
     def final(self, problem: Problem) -> QuorateError:
         """Returns the error that ends the call, with the outcome of all its attempts."""
         told = replace(problem, applied=self.outcome, attempts=self.attempts, idempotency_key=self.idempotency_key)
-        if self.outcome == "unknown" and self.idempotency_key and problem.code != "IDEMPOTENCY_KEY_REUSED":
-            when = " within ten minutes" if self.idempotency_key.startswith(AUTOMATIC_KEY_PREFIX) else ""
+        if (left_s := self.key_left_s) < ATTEMPT_S_MIN:
+            told = replace(told, idempotency_key=None, next_step=EXPIRED.next_step, retry_safe=False)
+        elif self.outcome == "unknown" and self.idempotency_key and problem.code != "IDEMPOTENCY_KEY_REUSED":
+            when = f" within {left_s:.0f} s" if self.idempotency_key.startswith(AUTOMATIC_KEY_PREFIX) else ""
             again = f"repeat the call{when} with idempotency_key={self.idempotency_key!r}: it is applied only once"
             told = replace(told, next_step=again, retry_safe=True)
         return error(told)

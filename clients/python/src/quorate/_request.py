@@ -99,6 +99,13 @@ class Request[T]:
     """Replaces `body` once an attempt may have been applied."""
     automatic_key: str | None = None
     """The key of a `keyed` request without `idempotency_key`, if the client must be able to send the request again."""
+    has_inner_keys: bool = False
+    """Whether the parts of a batch have automatic idempotency keys."""
+
+    @property
+    def keyspace(self) -> str:
+        """The name of the request's keyspace, as in a path; empty for a request about the cluster."""
+        return (self.keyspace_path or self.path).partition("/v1/keyspaces/")[2].partition("/")[0]
 
     @property
     def purpose(self) -> Purpose:
@@ -118,8 +125,8 @@ class Request[T]:
         """Returns the name of the request's bulkhead."""
         if self.purpose == "waits":
             return "blocking reads"
-        scope = (self.keyspace_path or self.path).partition("/v1/keyspaces/")[2].partition("/")[0]
-        return f"{'writes' if self.changes else 'reads'} of {f'keyspace {scope}' if scope else 'the cluster'}"
+        scope = f"keyspace {self.keyspace}" if self.keyspace else "the cluster"
+        return f"{'writes' if self.changes else 'reads'} of {scope}"
 
     def url(self) -> str:
         """Returns path and query."""

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, fields
 from typing import Any, Literal
 
-from ._bytes import Bytes, given_base64, to_text
-from ._errors import at_least, whole
+from ._bytes import Bytes, given_base64, to_bytes, to_text
+from ._errors import at_least, flag, invalid, several, whole
 from ._receipt import Receipt
 from ._request import Answer, milliseconds
 
@@ -23,7 +23,7 @@ class NewRecord:
     key: Bytes | None = None
     partition: int | None = None
     """None selects the partition by the key's hash, or any partition without a key."""
-    headers: Sequence[tuple[Bytes, Bytes | None]] = ()
+    headers: Sequence[tuple[Bytes, Bytes | None]] | Mapping[str, Bytes | None] = ()
     timestamp_ms: int | None = None
     """None is the time of the append."""
     deliver_at_ms: int | None = None
@@ -222,15 +222,22 @@ def contract_json(contract: Mapping[str, Any]) -> dict[str, Any]:
 def record_json(record: NewRecord | Bytes) -> dict[str, Any]:
     """Returns the document of a record, or of a record that has only a value."""
     if not isinstance(record, NewRecord):
-        record = NewRecord(record)
+        record = NewRecord(to_bytes(record))
     return {
         **({} if record.key is None else given_base64("key", record.key)),
         **_value_json(record.value),
-        "headers": [{**given_base64("name", name), **_value_json(value)} for name, value in record.headers],
+        "headers": [{**given_base64("name", name), **_value_json(value)} for name, value in _pairs(record.headers)],
         "partition": record.partition,
         "timestamp_ms": record.timestamp_ms,
         "deliver_at_ms": due_ms(record.deliver_at_ms, record.delay_s),
     }
+
+
+def _pairs(headers: Any) -> list[Any]:
+    pairs = several("headers", headers.items() if isinstance(headers, Mapping) else headers)
+    if not all(isinstance(pair, tuple | list) and len(pair) == 2 for pair in pairs):
+        raise invalid("a header is no pair of a name and a value", "pass a list of pairs, or a dict")
+    return pairs
 
 
 def appended(answer: Answer) -> tuple[Appended, ...]:
@@ -271,7 +278,7 @@ def group_info(said: Mapping[str, Any], receipt: Receipt) -> GroupInfo:
 
 def partial_header(partial: bool) -> dict[str, str | None]:
     """Returns the header with which a response may omit the partitions of stopped shards."""
-    return {"quorate-partial": "true" if partial else None}
+    return {"quorate-partial": "true" if flag("partial", partial) else None}
 
 
 def unavailable_partitions(said: Mapping[str, Any]) -> tuple[UnavailablePartition, ...]:

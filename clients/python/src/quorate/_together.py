@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._bytes import Bytes, member, to_bytes, to_text
-from ._deprecated import warn
-from ._errors import wrong_type
+from ._errors import several
 from ._receipt import Receipt
 from ._request import Answer
 from ._results import Entry
@@ -57,11 +56,7 @@ def fitting(sizes: Sequence[int], bytes_max: int) -> int:
 
 def distinct_keys(keys: Sequence[Bytes]) -> list[bytes]:
     """Returns the keys in their order, without repetitions."""
-    if isinstance(keys, bytes):
-        raise wrong_type(keys, "a list of keys", "put the key into a list")
-    if isinstance(keys, str):
-        warn("str as a list of keys, which reads each character as a key,", "put the key into a list")
-    return list(dict.fromkeys(map(to_bytes, keys)))
+    return list(dict.fromkeys(map(to_bytes, several("keys", keys))))
 
 
 def document(keys: Sequence[bytes], steps: Sequence[Follow]) -> dict[str, Any]:

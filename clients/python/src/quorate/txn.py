@@ -5,7 +5,7 @@ from typing import Any, Literal, NewType
 
 from ._bytes import Bytes, given_base64
 from ._delayed import IfWaiting, checked_name, move_json, put_json
-from ._errors import flag, wrong_type
+from ._errors import flag, several, wrong_type
 from ._jobs import TakenJob
 from ._request import check_keep_ttl, milliseconds
 from ._streams import NewRecord, record_json
@@ -151,4 +151,8 @@ def nested(
 
 def document(when: Sequence[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]) -> dict[str, Any]:
     """Returns the document that the server accepts."""
-    return {"compares": list(when), "then": list(then), "else": list(otherwise)}
+    return {
+        "compares": several("compares", when),
+        "then": several("operations", then),
+        "else": several("operations", otherwise),
+    }

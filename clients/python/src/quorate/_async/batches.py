@@ -96,6 +96,7 @@ async def _send(
         changes=True,
         repeatable=resend != "never",
         keyspace_path=keyspace.path,
+        has_inner_keys=resend == "keyed",
     )
     return await keyspace.client.call(request, deadline_s=deadline_s)
 

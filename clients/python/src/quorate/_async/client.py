@@ -16,13 +16,24 @@ import httpx
 from .._breaker import BreakerPolicy
 from .._cleanup import LEAVE_S
 from .._credentials import CredentialFiles, Credentials
-from .._errors import ConflictError, Problem, QuorateError, invalid
+from .._errors import ConflictError, Problem, QuorateError, flag, invalid
 from .._fallback import fallback
+from .._key_life import AUTOMATIC_TTL_S, CHOSEN_TTL_S, KeyLife
 from .._leaderless import LeaderlessKeyspaces
-from .._nodes import Endpoints, named_endpoints, named_zone
+from .._nodes import Endpoints, is_exposed, named_endpoints, named_zone
 from .._policy import BulkheadPolicy, Call, Nodes, RetryBudget, RetryPolicy
 from .._process import PerProcess, mutex
-from .._request import Answer, Request, Resend, as_json, automatic_key, quoted_key, segment, understood
+from .._request import (
+    AUTOMATIC_KEY_PREFIX,
+    Answer,
+    Request,
+    Resend,
+    as_json,
+    automatic_key,
+    quoted_key,
+    segment,
+    understood,
+)
 from .._results import KeyspaceInfo
 from .._routing import Routes
 from .._runtime import AsyncRepeater, async_pause
@@ -50,7 +61,8 @@ class AsyncClient:
     """A client of one cluster. Name several nodes: if a call fails at one node, the client sends it to another.
 
     `deadline_s` is the time limit of one call with all its attempts. All tasks of the event loop may share a client.
-    Without `credentials`, the client uses those that the environment names: see `Credentials.from_env`.
+    Without `credentials`, the client uses those that the environment names: see `Credentials.from_env`. With an
+    authority or a certificate, an endpoint without a scheme uses HTTPS, and `http://` is refused beyond loopback.
     Without `endpoints`, it uses `QUORATE_ENDPOINTS`, or else `127.0.0.1:7400`. `breaker` turns circuit breakers on, and
     `bulkhead` limits the concurrent calls. With `phases`, receipts state where the time of a request went.
     Reads prefer the working nodes of `zone`, or else of `QUORATE_ZONE`, unless they go to a shard's leader.
@@ -69,12 +81,16 @@ class AsyncClient:
         phases: bool = False,
         zone: str | None = None,
     ) -> None:
-        self.endpoints = named_endpoints(endpoints)
+        credentials = credentials or Credentials.from_env()
+        self.has_tls = credentials.has_tls
+        self.endpoints = named_endpoints(endpoints, self.has_tls)
         self.leaderless = LeaderlessKeyspaces()
         self.deadline_s = deadline_s
         self.session = session if session is not None else Session()
         self._retry = retry or RetryPolicy()
-        self._phases = phases
+        self._phases = flag("phases", phases)
+        self._key_ttl_s: dict[str, float] = {}
+        """The `idempotency_ttl_s` of each keyspace whose contract the client has seen."""
         self._dice = random.SystemRandom()
         self._budget = RetryBudget(self._retry.budget_burst, self._retry.budget_percent / 100)
         self._zone = named_zone(zone)
@@ -86,7 +102,7 @@ class AsyncClient:
         self._lock = mutex()
         self._prober, self._probed_at = AsyncRepeater(self._probe), time.monotonic()
         self._turns = PerProcess(WeakValueDictionary[str, AsyncTurns])
-        self._credentials = CredentialFiles(credentials or Credentials.from_env())
+        self._credentials = CredentialFiles(credentials)
         self._session_headers = SessionHeaders()
         self._connections = AsyncConnections()
 
@@ -147,13 +163,15 @@ class AsyncClient:
     async def refresh_nodes(self) -> None:
         """Reads the cluster's nodes from a majority, and sends later calls to the voters and data nodes.
 
-        These addresses get the client's credentials, and use TLS if any named endpoint does. A named endpoint stays in
-        use until the cluster has listed it and no longer does. A standby node gets calls only if it is a named
-        endpoint, or in the client's zone.
+        These addresses get the client's credentials, and use TLS if any named endpoint does, or if the client has TLS
+        settings. A named endpoint stays in use until the cluster has listed it and no longer does. A standby node gets
+        calls only if it is a named endpoint, or in the client's zone.
         """
         scheme = "https" if any(endpoint.lower().startswith("https:") for endpoint in self.endpoints) else "http"
         listed = await self.nodes.list(read="strong")
         if current := listed.endpoints(scheme, self.endpoints, self._zone):
+            if self.has_tls:
+                current = [each.replace("http:", "https:", 1) if is_exposed(each) else each for each in current]
             with self._lock():
                 self._nodes.set_in_use(self._endpoints.follow(current))
 
@@ -169,7 +187,13 @@ class AsyncClient:
         """
         fields, deadline, left_s = dict(contract or {}), self.deadline(None), None
         path = f"/v1/keyspaces/{segment(name)}"
-        request = Request("PUT", path, _keyspace_info, body=as_json(fields), changes=True, repeatable=True)
+
+        def created(answer: Answer) -> KeyspaceInfo:
+            info = _keyspace_info(answer)
+            self._key_ttl_s[segment(name)] = info.contract["idempotency_ttl_s"]
+            return info
+
+        request = Request("PUT", path, created, body=as_json(fields), changes=True, repeatable=True)
         if fields.get("placement") == "balanced" and "hash" not in fields:
             # An existing keyspace may have the server's default hash.
             with contextlib.suppress(ConflictError):
@@ -241,6 +265,7 @@ class AsyncClient:
                 changes=request.changes,
                 repeatable=not request.changes or request.repeatable or key is not None,
                 idempotency_key=key,
+                key_life=self._key_life(request, key),
                 attempt_s_max=(request.attempt_s_max or self._retry.attempt_s_max) + request.wait_s,
                 guarded=request.guarded,
                 wait_s=request.wait_s,
@@ -264,6 +289,7 @@ class AsyncClient:
                 if not self.closed or call.outcome == "not_applied":
                     raise
                 raise call.final(unsent("UNAVAILABLE", "the client was closed", "create a new client")) from None
+            call.check_key()
             if answer is None:
                 continue
             if isinstance(answer, Answer):
@@ -276,6 +302,12 @@ class AsyncClient:
                 headers["quorate-repeated"] = "true"
                 request = replace(request, body=request.repeated_body or request.body)
             await async_pause(pause_s)
+
+    def _key_life(self, request: Request[Any], key: str | None) -> KeyLife:
+        if key is None and not request.has_inner_keys:
+            return KeyLife()
+        ttl_s = self._key_ttl_s.get(request.keyspace, CHOSEN_TTL_S)
+        return KeyLife(min(ttl_s, AUTOMATIC_TTL_S) if key is None or key.startswith(AUTOMATIC_KEY_PREFIX) else ttl_s)
 
     async def _send[T](
         self, request: Request[T], headers: Mapping[str, str], call: Call, loan: AsyncLoan

@@ -1,5 +1,6 @@
 """Listing and changing the nodes of a cluster."""
 
+from .._errors import whole
 from .._nodes import NodeChange, NodeList
 from .._request import Request, as_json
 lazy from .client import AsyncClient
@@ -40,7 +41,7 @@ class AsyncClusterNodes:
         body = _body(
             peer=peer, http=http, etcd=etcd, kafka=kafka, zone=zone, learner=learner, data=data, dry_run=dry_run
         )
-        return await self.client.call(_change("PUT", f"{node}", body))
+        return await self.client.call(_change("PUT", node, "", body))
 
     async def update(
         self,
@@ -55,15 +56,15 @@ class AsyncClusterNodes:
     ) -> NodeChange:
         """Changes the given addresses of a node."""
         body = _body(peer=peer, http=http, etcd=etcd, kafka=kafka, zone=zone, dry_run=dry_run)
-        return await self.client.call(_change("PATCH", f"{node}", body))
+        return await self.client.call(_change("PATCH", node, "", body))
 
     async def promote(self, node: int, *, dry_run: bool = False) -> NodeChange:
         """Makes a learner a voter. Raises `UnavailableError` if the learner has not caught up."""
-        return await self.client.call(_change("POST", f"{node}/promote", _body(dry_run=dry_run)))
+        return await self.client.call(_change("POST", node, "/promote", _body(dry_run=dry_run)))
 
     async def cancel_removal(self, node: int, *, dry_run: bool = False) -> NodeChange:
         """Lets a leaving node stay. The call fails once the node is removed."""
-        return await self.client.call(_change("POST", f"{node}/cancel-removal", _body(dry_run=dry_run)))
+        return await self.client.call(_change("POST", node, "/cancel-removal", _body(dry_run=dry_run)))
 
     async def remove(
         self,
@@ -76,19 +77,19 @@ class AsyncClusterNodes:
     ) -> NodeChange:
         """Lets a node leave, or withdraws its invitation. A `lost` node hands over nothing."""
         body = _body(lost=lost, accept_data_loss=accept_data_loss, below_three=below_three, dry_run=dry_run)
-        return await self.client.call(_change("POST", f"{node}/remove", body))
+        return await self.client.call(_change("POST", node, "/remove", body))
 
     async def replace(
         self, node: int, successor: int, *, lost: bool = False, accept_data_loss: bool = False, dry_run: bool = False
     ) -> NodeChange:
         """Lets an invited node or a learner take a node's place."""
         body = _body(**{"with": successor}, lost=lost, accept_data_loss=accept_data_loss, dry_run=dry_run)
-        return await self.client.call(_change("POST", f"{node}/replace", body))
+        return await self.client.call(_change("POST", node, "/replace", body))
 
     async def replace_disk(self, node: int, *, accept_data_loss: bool = False, dry_run: bool = False) -> NodeChange:
         """Lets a node that has lost its disk join again with its new, empty disk."""
         body = _body(new_disk=True, accept_data_loss=accept_data_loss, dry_run=dry_run)
-        request = _change("POST", f"{node}/replace", body, repeatable=False)
+        request = _change("POST", node, "/replace", body, repeatable=False)
         return await self.client.call(request, deadline_s=max(self.client.deadline_s, REPLACE_DISK_S))
 
 
@@ -97,10 +98,10 @@ def _body(**fields: object) -> bytes:
     return as_json({name: value for name, value in fields.items() if value is not None and value is not False})
 
 
-def _change(method: str, path: str, body: bytes, *, repeatable: bool = True) -> Request[NodeChange]:
+def _change(method: str, node: int, action: str, body: bytes, *, repeatable: bool = True) -> Request[NodeChange]:
     return Request(
         method,
-        f"/v1/nodes/{path}",
+        f"/v1/nodes/{whole('node', node)}{action}",
         lambda answer: NodeChange.parse(answer.json),
         body=body,
         changes=True,

@@ -20,7 +20,7 @@ from .._delayed import (
     schedule,
     stored,
 )
-from .._errors import Problem, error
+from .._errors import Problem, error, flag, several
 from .._receipt import Receipt
 from .._request import Answer, Request, as_json, milliseconds, segment
 from .._streams import (
@@ -134,7 +134,7 @@ class AsyncStream:
         deadline_s: float | None = None,
     ) -> tuple[Appended, ...]:
         """Appends up to 256 records, all or none. Each result has the place of its record."""
-        if not (records := list(records)):
+        if not (records := several("records", records)):
             return ()
         request = Request(
             "POST",
@@ -184,6 +184,7 @@ class AsyncStream:
 
         After a temporary error, continue at the last record's offset plus one.
         """
+        flag("follow", follow)
         # The first read does not wait: its retry would otherwise skip records by resolving "latest" again.
         page = await self.read(partition, start=start, read=read)
         end, stream_id = page.high_watermark, page.stream_id

@@ -19,7 +19,7 @@ from .._access import (
     User,
     UserLimits,
 )
-from .._errors import invalid
+from .._errors import flag, invalid, whole
 from .._request import Request, as_json, milliseconds, segment
 lazy from .client import Client
 lazy from .streams import Start
@@ -98,7 +98,7 @@ class Access:
             owner=owner,
         )
         for key, is_removed in (("password", remove_password), ("owner", remove_owner)):
-            if is_removed and body.setdefault(key, None) is not None:
+            if flag(f"remove_{key}", is_removed) and body.setdefault(key, None) is not None:
                 raise invalid(f"both `{key}` and `remove_{key}` are given", "give only one of them")
         return self._change("PATCH", f"users/{segment(name)}", _changed, body)
 
@@ -152,7 +152,7 @@ class Access:
 
     def revoke_token(self, token_id: int) -> AccessChange:
         """Revokes an API token."""
-        return self._change("DELETE", f"tokens/{token_id}", _changed)
+        return self._change("DELETE", f"tokens/{whole('token_id', token_id)}", _changed)
 
     def status(self) -> AccessStatus:
         """Returns the mode and the settings."""

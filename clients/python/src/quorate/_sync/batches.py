@@ -92,6 +92,7 @@ def _send(
         changes=True,
         repeatable=resend != "never",
         keyspace_path=keyspace.path,
+        has_inner_keys=resend == "keyed",
     )
     return keyspace.client.call(request, deadline_s=deadline_s)
 

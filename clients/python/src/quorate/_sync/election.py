@@ -71,7 +71,8 @@ class Leadership(Lock):
     def proclaim(self, value: Bytes, *, deadline_s: float | None = None) -> None:
         """Publishes another value. Raises `FencedError` if the office was lost."""
         body = as_json({"lease": self.lease.id, "token": self.token, **given_base64("value", value)})
-        request = Request("PUT", self._path, lambda answer: None, body=body, changes=True, keyed=True)
+        headers = self._plain.write_headers()
+        request = Request("PUT", self._path, lambda answer: None, headers=headers, body=body, changes=True, keyed=True)
         self._plain.client.call(request, deadline_s=deadline_s)
 
     def _enter(self, wait_s: float) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from .. import txn
 from .._background import Caller
 from .._cleanup import Cleanup, is_cancellation
-from .._errors import FencedError
+from .._errors import FencedError, invalid
 from .._jobs import (
     JobChanged,
     JobPage,
@@ -90,13 +90,13 @@ class Group:
         def undo() -> None:
             # A repetition returns the jobs of the first request, and this one takes no others.
             again = {**document, "max": 0, "wait_ms": 0, "repeated": True}
-            if jobs := client._give_back(work_request(self.path, headers, again, taken)):
+            if jobs := client._give_back(work_request(self.path, again, taken)):
                 results = {"lease_ms": lease_ms, "results": [result_json(job, "release") for job in jobs]}
-                client._give_back(work_request(self.path, headers, results, taken))
+                client._give_back(work_request(self.path, results, taken))
 
-        client, headers = self.keyspace.client, self.keyspace.write_headers()
+        client = self.keyspace.client
         try:
-            return client.call(work_request(self.path, headers, document, taken), deadline_s=deadline_s)
+            return client.call(work_request(self.path, document, taken), deadline_s=deadline_s)
         except BaseException as ended:
             if is_cancellation(ended):
                 Cleanup(undo).finish()
@@ -124,6 +124,8 @@ class Group:
         self, stream: str, partition: int | None = None, offset: int | None = None
     ) -> LettersReturned:
         """Appends one letter of the dead-letter `stream` to its origin again, or without a position up to 100."""
+        if self.keyspace.fence is not None:
+            raise invalid("a return of dead letters cannot be fenced", "use a handle without a fence")
 
         def returned(answer: Answer) -> LettersReturned:
             said = answer.json
@@ -133,7 +135,6 @@ class Group:
             "POST",
             f"{self.path}/jobs/return",
             returned,
-            headers=self.keyspace.write_headers(),
             body=as_json({"stream": stream, "partition": partition, "offset": offset}),
             changes=True,
             repeatable=offset is not None,
@@ -263,6 +264,8 @@ class Consumer:
 
     def commit(self, delivery: Delivery, *, through: Record | None = None) -> Receipt:
         """Commits the records, and ends the lease. With `through`, the records after that record stay leased."""
+        if through is not None and through not in delivery.records:
+            raise invalid("`through` is no record of this delivery", "pass one of delivery.records")
         offset = delivery.next if through is None or through == delivery.records[-1] else through.offset + 1
         return self._settle(delivery, next=offset)
 

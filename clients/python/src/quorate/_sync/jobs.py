@@ -104,7 +104,7 @@ class Job(TakenJob):
                     raise result.failure
                 return
         keyspace, alone = self._group.keyspace, {"lease_ms": self._lease_ms, "results": [document]}
-        request = work_request(self._group.path, keyspace.write_headers(), alone, lambda said: said.json["results"][0])
+        request = work_request(self._group.path, alone, lambda said: said.json["results"][0])
         if failure := refusal(self, action, keyspace.client.call(request)):
             raise failure
 

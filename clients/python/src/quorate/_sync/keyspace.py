@@ -1,19 +1,19 @@
 """One keyspace: keys and transactions, and access to typed values, watches, leases, locks and streams."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, get_args
+from typing import get_args
 
-from .._bytes import Bytes, to_bytes, to_text
-from .._deprecated import is_chunks, prefix_bytes, warn
-from .._errors import CompactedError, QuorateError, at_least, flag, invalid, wrong_type
+from .._bytes import Bytes, optional_bytes, to_bytes, to_text
+from .._errors import QuorateError, at_least, error, flag, invalid, whole, wrong_type
 from .._provisional import Reconcile, final_json
 from .._request import Ack, Answer, Request, Resend, as_json, check_keep_ttl, segment
 from .._results import Deleted, Done, Entry, Item, Page, Transacted, Written, item
 from .._streams import GroupInfo, StreamInfo, group_info, stream_info
 from .._together import Follow, Followed, distinct_keys, entry
 from .._together import document as pipeline
+from .._transport import unsent
 from ..txn import Compare, Operation, document
 from .batches import get_in_steps, put_in_batches, written
 from .cached import Cached
@@ -50,8 +50,7 @@ class Keyspace:
 
     def __init__(self, client: Client, name: str, fence: str | None = None, resend: Resend = "keyed") -> None:
         if resend not in get_args(Resend):
-            warn(f"resend={resend!r}", 'pass "keyed", "never" or "always"')
-            resend = "never"
+            raise invalid(f"resend is {resend!r}", 'pass "keyed", "never" or "always"')
         self.client, self.name, self.fence, self.resend = client, name, fence, resend
         self.path = f"/v1/keyspaces/{segment(name)}"
 
@@ -67,6 +66,8 @@ class Keyspace:
 
     def fenced(self, fence: str) -> Keyspace:
         """Returns the keyspace for a lock holder: every write is rejected once the lock has another holder."""
+        if not isinstance(fence, str) or not fence:
+            raise invalid("the fence is empty, or is no text", "pass the `fence` of a held lock")
         return Keyspace(self.client, self.name, fence, self.resend)
 
     def cached(self, *, fresh_s: float = 0.0, if_error_s: float = 60.0, entries_max: int = 10_000) -> Cached:
@@ -174,7 +175,7 @@ class Keyspace:
                 "keep_ttl": "true" if keep_ttl else None,
             },
             headers={**self.write_headers(), **_condition(if_revision)},
-            body=_body(value),
+            body=to_bytes(value),
             changes=True,
             keyed=self.resend == "keyed" and ack not in ("none", "leader"),
             repeatable=self.resend == "always",
@@ -195,6 +196,8 @@ class Keyspace:
         deadline_s: float | None = None,
     ) -> Deleted:
         """Removes a key. It is no error if the key does not exist."""
+        if if_revision == 0:
+            raise invalid("a delete with if_revision=0 has no effect", "pass the key's mod_revision")
         request = Request(
             "DELETE",
             self._key(key),
@@ -232,38 +235,32 @@ class Keyspace:
 
         A `limit` above 1,000 takes several requests.
         """
-        if isinstance(limit, int) and limit > PAGE_KEYS_MAX:
-            deadline = self.client.deadline(deadline_s)
-            in_range = partial(self.list, prefix, start=start, end=end, descending=descending)
-            list_page = partial(in_range, values=values, read=read, revision=revision, snapshot=snapshot)
-            page = list_page(cursor=cursor, at=at, deadline_s=deadline_s)
-            if revision is None and page.receipt.delivered == "linearizable":
-                at = page.position
-            while page.next is not None and (count := min(PAGE_KEYS_MAX, limit - len(page.items))):
-                more = list_page(limit=count, cursor=page.next, at=at, deadline_s=deadline.for_next_request())
-                page = replace(page, items=page.items + more.items, next=more.next)
-            return page
+        deadline = self.client.deadline(deadline_s)
+        is_long = isinstance(limit, int) and limit > PAGE_KEYS_MAX
+        params: dict[str, Bytes | int | None] = {
+            "prefix": to_bytes(prefix) or None,
+            "start": optional_bytes(start),
+            "end": optional_bytes(end),
+            "values": "true" if flag("values", values) else None,
+            "read": read,
+            "revision": revision,
+            "descending": "true" if flag("descending", descending) else None,
+        }
         # Either value requests the position.
-        wants_snapshot = "true" if snapshot and read in (None, "strong") else "false"
+        wants_snapshot = "true" if flag("snapshot", snapshot) and read in (None, "strong") else "false"
+        begins = (at, revision) == (None, None) and (cursor is None or is_long)
+        first = {"limit": PAGE_KEYS_MAX if is_long else limit, "cursor": cursor, "at": at}
         request = Request(
-            "GET",
-            f"{self.path}/keys",
-            _page,
-            params={
-                "prefix": prefix_bytes(prefix),
-                "start": start,
-                "end": end,
-                "limit": limit,
-                "values": "true" if values else None,
-                "read": read,
-                "revision": revision,
-                "cursor": cursor,
-                "at": at,
-                "descending": "true" if flag("descending", descending) else None,
-                "snapshot": wants_snapshot if (cursor, at, revision) == (None, None, None) else None,
-            },
+            "GET", f"{self.path}/keys", _page, {**params, **first, "snapshot": wants_snapshot if begins else None}
         )
-        return self.client.call(request, deadline_s=deadline_s)
+        page = self.client.call(request, deadline_s=deadline_s)
+        if is_long and begins:
+            at = _instant(page)
+        while is_long and page.next is not None and (count := min(PAGE_KEYS_MAX, limit - len(page.items))):
+            request = replace(request, params={**params, "limit": count, "cursor": page.next, "at": at})
+            more = self.client.call(request, deadline_s=deadline.for_next_request())
+            page = replace(page, items=page.items + more.items, next=more.next)
+        return page
 
     def scan(
         self,
@@ -274,27 +271,23 @@ class Keyspace:
         strict: bool = False,
         descending: bool = False,
     ) -> Iterator[Item]:
-        """Iterates over all keys with a prefix, page by page. A strong scan shows one instant.
+        """Iterates over all keys with a prefix, page by page. A strong scan shows one instant, and raises
+        `CompactedError` if that instant's history is compacted meanwhile.
 
-        If that instant's history is compacted meanwhile, the scan continues at the present state. With `strict`, it
-        raises `CompactedError` instead.
+        With `strict`, the scan also fails if it is not strong, as with a weaker level or at a degraded node.
         """
         list_page = partial(self.list, prefix, values=values, read=read, descending=descending)
+        flag("strict", strict)
         page = list_page()
-        at = page.position if page.receipt.delivered == "linearizable" else None
-        if strict and at is None:
-            raise invalid("the scan cannot show one instant", 'pass read="strong", in an upgraded Raft keyspace')
+        at = _instant(page)
+        if strict and page.receipt.delivered != "linearizable":
+            raise invalid("the scan cannot show one instant", 'pass read="strong", in a Raft keyspace with a majority')
         while True:
             for found in page.items:
                 yield found
             if page.next is None:
                 return
-            try:
-                page = list_page(cursor=page.next, at=at)
-            except CompactedError:
-                if strict:
-                    raise
-                page, at = list_page(cursor=page.next), None
+            page = list_page(cursor=page.next, at=at)
 
     def transact(
         self,
@@ -363,7 +356,8 @@ class Keyspace:
         """
         if after is not None and from_revision is not None:
             raise invalid("a watch has both `after` and `from_revision`", "pass only one of them")
-        return Watch(self, {"key": key, "prefix": prefix, "shard": shard}, from_revision, patience_s, after)
+        keys = {"key": optional_bytes(key), "prefix": optional_bytes(prefix), "shard": shard}
+        return Watch(self, keys, from_revision, patience_s, after)
 
     def lease(self, ttl_s: float = 10.0, *, keep_alive: bool = True, beside: str | None = None) -> Lease:
         """Returns a lease, which a `with` block keeps alive and then revokes, together with the keys bound to it.
@@ -436,25 +430,10 @@ class Keyspace:
         return f"{self.path}/keys/{segment(key)}"
 
 
-def _body(value: Any) -> bytes:
-    """Converts the value of a put. Chunks are joined at once, so that a retry has all of them."""
-    if value is None:
-        warn("None as a value", 'pass b"" for an empty value')
-        return b""
-    if not is_chunks(value):
-        return to_bytes(value)
-    try:
-        body = b"".join([chunk for chunk in value] if isinstance(value, Iterable) else value)
-    except TypeError:
-        raise wrong_type(value, "str or bytes", "convert it, for example with json.dumps()") from None
-    warn(f"{type(value).__name__} as a value", 'pass bytes, for example with b"".join()')
-    return body
-
-
 def _condition(revision: int | None) -> dict[str, str | None]:
     if revision is None:
         return {}
-    at_least(float("-inf"), "if_revision", revision)
+    at_least(0, "if_revision", whole("if_revision", revision))
     return {"if-match": f'"{revision}"'} if revision > 0 else {"if-none-match": "*"}
 
 
@@ -475,6 +454,16 @@ def _page(answer: Answer) -> Page:
     # A node of an earlier release sends no position, but the revision of a single shard is one.
     single = None if receipt.revision is None or receipt.degraded else str(receipt.revision)
     return Page(tuple(map(item, said["items"])), said["next"], receipt, said.get("position", single))
+
+
+def _instant(page: Page) -> str | None:
+    """Returns the position for the pages after a strong page. A strong list never continues without one."""
+    if page.receipt.delivered != "linearizable":
+        return None
+    if page.position is None and page.next is not None:
+        advice = "finalize the cluster's upgrade, or pass a weaker level as `read`"
+        raise error(unsent("UNSUPPORTED_VERSION", "the cluster cannot show several pages at one instant", advice))
+    return page.position
 
 
 def _deleted(answer: Answer) -> Deleted:

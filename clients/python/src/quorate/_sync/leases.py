@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Any
 
 from .._cleanup import Cleanup, is_cancellation
-from .._errors import TEMPORARY, LeaseLostError, PermissionDeniedError, Problem, QuorateError, at_least, error
+from .._errors import TEMPORARY, LeaseLostError, PermissionDeniedError, Problem, QuorateError, at_least, error, flag
 from .._policy import ATTEMPT_S_MIN, LeaseClock
 from .._process import PerProcess, ProcessId, this_process
 from .._receipt import Receipt
@@ -40,7 +40,7 @@ class Lease:
         self.id = ""
         self.receipt: Receipt | None = None
         """Receipt of the request that granted the lease."""
-        self._beside, self._keep = beside, keep_alive
+        self._beside, self._keep = beside, flag("keep_alive", keep_alive)
         self._given_up = False
         """Whether `revoke` was called for the present grant. A missing lease is then no loss."""
         self._removed_keys: int | None = None

@@ -1,5 +1,6 @@
 """Showing and steering the placement of shards."""
 
+from .._errors import whole
 from .._placer import PlacerStatus
 from .._request import Request, as_json, segment
 lazy from .client import Client
@@ -56,4 +57,4 @@ class Placer:
 
 
 def _of_shard(keyspace: str, shard: int, action: str) -> str:
-    return f"keyspaces/{segment(keyspace)}/shards/{shard}/{action}"
+    return f"keyspaces/{segment(keyspace)}/shards/{whole('shard', shard)}/{action}"

@@ -137,7 +137,7 @@ class Reservation:
     """One node's part of a counter. All calls go to that node, and never to another."""
 
     def __init__(self, keyspace: Keyspace, key: Bytes, endpoint: str) -> None:
-        self.keyspace, self.endpoint = keyspace, endpoint_url(endpoint)
+        self.keyspace, self.endpoint = keyspace, endpoint_url(endpoint, keyspace.client.has_tls)
         if self.endpoint not in keyspace.client.endpoints + keyspace.client.current_endpoints:
             raise invalid(f"{endpoint!r} is not an endpoint of this client", "name one of client.endpoints")
         self._path = f"{keyspace.path}/reservations/{segment(key)}"

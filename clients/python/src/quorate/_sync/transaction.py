@@ -12,7 +12,7 @@ from functools import partial
 from .. import txn
 from .._bytes import Bytes, given_base64, to_bytes, to_text
 from .._delayed import IfWaiting
-from .._errors import InvalidArgumentError, QuorateError, at_least, error, flag, invalid, whole, wrong_type
+from .._errors import InvalidArgumentError, QuorateError, at_least, error, flag, invalid, several, whole, wrong_type
 from .._footprint import Footprint, KeyRange
 from .._receipt import Receipt
 from .._request import Answer, Request, as_json
@@ -65,9 +65,7 @@ class Transaction:
     def get_many(self, keys: Sequence[Bytes]) -> tuple[Item, ...]:
         """Reads keys in one request, or in several beyond 4 MiB. Each result has the place of its key."""
         self._check()
-        if isinstance(keys, str | bytes):
-            raise wrong_type(keys, "a list of keys", "put the key into a list")
-        names = [to_bytes(key) for key in keys]
+        names = [to_bytes(key) for key in several("keys", keys)]
         self._load_many([name for name in dict.fromkeys(names) if not self._knows(name)])
         return tuple(map(self._item, names))
 

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Any, Literal
 
 from .. import ops
-from .._bytes import Bytes, member_text
-from .._errors import invalid
+from .._bytes import Bytes, member_text, to_bytes
+from .._errors import flag, invalid
 from .._provisional import Reconcile, final_json
 from .._request import Answer, Request, as_json, segment
 from .._results import Concurrent, Result
@@ -116,7 +116,9 @@ class Set(Value):
 
     def has(self, member: Bytes, *, read: str | None = None, deadline_s: float | None = None) -> Result[bool]:
         """Returns whether the set contains a member."""
-        return self._read(read, deadline_s, lambda said: bool(said["present"]), False, part="member", member=member)
+        return self._read(
+            read, deadline_s, lambda said: bool(said["present"]), False, part="member", member=to_bytes(member)
+        )
 
     def get(self, *, read: str | None = None, deadline_s: float | None = None) -> Result[frozenset[str]]:
         """Returns all members."""
@@ -184,7 +186,7 @@ class SortedSet(Value):
 
     def rank(self, member: Bytes, *, read: str | None = None, deadline_s: float | None = None) -> Result[int | None]:
         """Returns the number of members before this one; None if it is no member."""
-        return self._read(read, deadline_s, lambda said: said["rank"], None, part="member", member=member)
+        return self._read(read, deadline_s, lambda said: said["rank"], None, part="member", member=to_bytes(member))
 
     def get(
         self,
@@ -196,7 +198,7 @@ class SortedSet(Value):
         deadline_s: float | None = None,
     ) -> Result[tuple[tuple[str, float], ...]]:
         """Returns members with their scores, in ascending or descending order."""
-        order = "true" if descending else None
+        order = "true" if flag("descending", descending) else None
         return self._read(read, deadline_s, _scores, (), part="scores", skip=skip, limit=limit, descending=order)
 
 

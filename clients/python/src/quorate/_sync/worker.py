@@ -208,7 +208,7 @@ class Run:
         dispatch, keyspace = self.dispatch, self._group.keyspace
         try:
             parse = partial(self._parse, exchange)
-            request = work_request(self._group.path, keyspace.write_headers(), exchange.document, parse)
+            request = work_request(self._group.path, exchange.document, parse)
             jobs, outcomes = keyspace.client.call(request)
         except BaseException as failure:
             with dispatch.lock:
