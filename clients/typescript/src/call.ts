@@ -4,6 +4,7 @@ import { type Head, type Outgoing, readAll } from './connector.js';
 import { parseJson, randomHex, toText } from './encoding.js';
 import { type Applied, aborted, amended, hasCode, invalid, isTemporary, type Problem, QuorateError } from './errors.js';
 import { type Access, exchange } from './exchange.js';
+import { AUTOMATIC_KEY_PREFIX, KeyLife } from './keylife.js';
 import type { Failures, Node } from './nodes.js';
 import { ATTEMPT_MS, ATTEMPT_MS_MIN, backoffMs, isDecided } from './policy.js';
 import { decodeReceipt, type WireReceipt } from './receipt.js';
@@ -21,7 +22,6 @@ import {
 import { Scope, sleep, throwIfAborted } from './scope.js';
 import type { Transport } from './transport.js';
 
-const AUTOMATIC_KEY_PREFIX = '~auto:';
 const NODE_TIMEOUT_MS_MAX = 60_000;
 /** A node closes the connection during a much longer request, which would look like a lost response. */
 const VALUE_BYTES_MAX = 1.5 * 2 ** 20;
@@ -39,6 +39,7 @@ function automaticKey(): string {
 
 export class Call<T> {
   readonly #target: string;
+  readonly #life: KeyLife;
   #key: string | undefined;
   #applied: Applied = 'not_applied';
   #attempts = 0;
@@ -53,6 +54,7 @@ export class Call<T> {
     private readonly options: ReadOptions & WriteOptions,
   ) {
     const [{ kind, body = '' }, { read, ack, idempotencyKey }] = [request, options];
+    this.#life = request.keyLife ?? new KeyLife();
     this.#target = origin.path + request.path + queryString(kind === 'read' ? { read } : { ack }, request.query);
     if (kind === 'write' && idempotencyKey !== undefined) this.#key = printable('idempotencyKey', idempotencyKey);
     if (this.#target.length > TARGET_BYTES_MAX) throw invalid('a key or name is too long', 'use at most 4 KiB');
@@ -88,7 +90,7 @@ export class Call<T> {
       } else if (reason !== 'idempotency_key' || error.applied !== 'not_applied') {
         throw error;
       }
-      [this.#key, this.#applied, this.#attempts] = [undefined, 'not_applied', 0];
+      [this.#key, this.#applied, this.#attempts, this.#life.isInUse] = [undefined, 'not_applied', 0, false];
       return this.#repeat(scope, deadline);
     }
   }
@@ -108,8 +110,11 @@ export class Call<T> {
     for (let node = this.#leader() ?? next(); ; node = next()) {
       // The limit doubles once every node has exceeded it, so that a slow request can still finish.
       const patienceMs = attemptMs * 2 ** Math.floor(timeouts / nodes.count) + waitMs;
-      const limitMs = Math.min(deadline - performance.now(), this.#isRepeatable ? patienceMs : Infinity);
       const access = credentials.current;
+      this.#life.onAttempt(this.#key, this.transport.keyTtlMs.get(this.origin.keyspace));
+      const keyMs = this.#life.leftMs;
+      if (keyMs < ATTEMPT_MS_MIN) throw this.#final(keyExpired());
+      const limitMs = Math.min(deadline - performance.now(), this.#isRepeatable ? patienceMs : Infinity, keyMs);
       const result = await this.#attempt(node, access, limitMs, scope);
       if (!(result instanceof QuorateError)) return result;
 
@@ -117,6 +122,7 @@ export class Call<T> {
       const mayRepeat = this.#isRepeatable || this.#applied === 'not_applied';
       if (mayRepeat && !scope.aborted && credentials.isOutdated(access, result)) continue;
       if (!isTemporary(result) || (blocks && isEndOfWait(result))) throw this.#final(result);
+      if (this.#life.leftMs < ATTEMPT_MS_MIN) throw this.#final(keyExpired());
       const isBlameless = code === 'OVERLOADED' || isReshard(result.problem) || (waitMs > 0 && scope.isCancelled);
       if (!isBlameless) nodes.avoid(node, status === undefined, failures);
       if (scope.isCancelled) throw this.#final(aborted(scope));
@@ -173,8 +179,11 @@ export class Call<T> {
       result = connectionError(node.endpoint, error, scope);
     }
     scope.end();
+    // The process was paused, so the request may have arrived after the key's end.
+    if (this.#life.leftMs <= 0) result = keyExpired();
     if (!(result instanceof QuorateError)) result.followsLostAttempt = this.#applied === 'unknown';
     else if (outgoing.write) this.#addOutcome(result, outgoing);
+    this.#life.isInUse ||= this.#applied !== 'not_applied';
     return result;
   }
 
@@ -214,16 +223,23 @@ export class Call<T> {
 
   /** Adds the outcome of all attempts to the error that ends the call. */
   #final(error: QuorateError): QuorateError {
-    const key = this.#key;
+    const { leftMs } = this.#life;
+    const key = leftMs < ATTEMPT_MS_MIN ? undefined : this.#key;
     let { nextStep } = error.problem;
     if (this.#applied === 'unknown' && error.code !== 'PROVISIONAL' && error.code !== 'IDEMPOTENCY_KEY_REUSED') {
-      const when = key?.startsWith(AUTOMATIC_KEY_PREFIX) ? ' within ten minutes' : '';
+      const when = key?.startsWith(AUTOMATIC_KEY_PREFIX) ? ` within ${Math.floor(leftMs / 1000)} s` : '';
       if (key)
         nextStep = `repeat the call${when} with the idempotencyKey ${JSON.stringify(key)}: it is applied only once`;
-      else if (!this.#isRepeatable) nextStep = 'read the data that the call changes, and decide again';
+      else if (this.request.kind === 'write') nextStep = 'read the data that the call changes, and decide again';
     }
     return amended(error, { applied: this.#applied, attempts: this.#attempts, idempotencyKey: key, nextStep });
   }
+}
+
+function keyExpired(): QuorateError {
+  const detail = "the cluster may have forgotten the write's idempotency key, so the write is not sent again";
+  const nextStep = 'read the data that the call changes, and decide again';
+  return new QuorateError({ code: 'DEADLINE_EXCEEDED', applied: 'unknown', detail, nextStep });
 }
 
 /** Returns whether a node reports that the wait of a request with `blocks` is over. */

@@ -3,19 +3,21 @@
 import { Channel } from './channel.js';
 import type { Fetch } from './connector.js';
 import { toBase64, writeJson } from './encoding.js';
+import { baseUrls } from './endpoints.js';
 import { hasCode, invalid, notApplied } from './errors.js';
 import { type Access, Credentials } from './exchange.js';
 import { Keyspace } from './keyspace.js';
 import type { WireNodes } from './nodes.js';
-import { checkOptions } from './options.js';
+import { CALL_OPTIONS, checkObject, checkOptions } from './options.js';
 import { RetryBudget } from './policy.js';
 import { type CallOptions, printable } from './request.js';
 import { duration, sleep } from './scope.js';
 import type { Session } from './session.js';
-import { connectorFor } from './sockets.js';
+import { connectorFor, HAS_TLS } from './sockets.js';
 import { Transport } from './transport.js';
 
 const FOLLOW_MS_MIN = 100;
+export const CLIENT_OPTIONS = ['timeoutMs', 'retryPercent', 'retryBurst', 'token', 'user', 'password', 'fetch', 'zone'];
 
 export interface ClientOptions {
   /** Time for a call with all its attempts. The default is 10 s. */
@@ -27,7 +29,7 @@ export interface ClientOptions {
   token?: string;
   user?: string;
   password?: string;
-  /** Replaces the global `fetch`, for example with `tlsFetch` of `quorate/node`. */
+  /** Replaces the global `fetch`, for example with `tlsFetch` of `quorate/node`, which makes HTTPS the default. */
   fetch?: Fetch;
   /** The zone of this process. Reads prefer its working nodes, unless they go to a shard's leader. */
   zone?: string;
@@ -48,8 +50,9 @@ export class Client {
    * requests, about once a second, and returns a new login and `fetch` if they have changed.
    */
   constructor(endpoints: string | readonly string[], options: ClientOptions = {}, renew?: () => Login | undefined) {
-    checkOptions(options);
-    const urls = [...new Set([endpoints].flat().join(',').split(',').map(baseUrl))];
+    checkOptions(options, CLIENT_OPTIONS);
+    const hasTls = HAS_TLS in Object(options.fetch);
+    const urls = baseUrls(endpoints, hasTls);
     const timeoutMs = duration('timeoutMs', options.timeoutMs ?? 10_000);
     const credentials = new Credentials(accessOf(options), () => {
       try {
@@ -61,7 +64,7 @@ export class Client {
       }
     });
     const budget = new RetryBudget(options.retryPercent, options.retryBurst);
-    this.#transport = new Transport(urls, timeoutMs, budget, credentials, options.zone);
+    this.#transport = new Transport(urls, timeoutMs, budget, credentials, options.zone, hasTls);
   }
 
   /** The session, which every request carries and every response advances. */
@@ -79,11 +82,16 @@ export class Client {
    * keyspace gets `hash = slots`, unless the contract names a hash.
    */
   async createKeyspace(name: string, contract: Contract = {}, options?: CallOptions): Promise<Keyspace> {
+    checkObject('a contract', contract);
     const channel = new Channel(this.#transport, name);
     const deadline = performance.now() + (options?.timeoutMs ?? this.#transport.timeoutMs);
-    const create = (settings: Contract, options?: CallOptions) =>
-      channel.send({ method: 'PUT', path: '', kind: 'idempotent', body: writeJson(settings) }, options);
-    const addsHash = contract?.placement === 'balanced' && contract.hash === undefined;
+    const create = async (settings: Contract, options?: CallOptions) => {
+      const request = { method: 'PUT', path: '', kind: 'idempotent', body: writeJson(settings) } as const;
+      const { json } = await channel.send<{ contract?: { idempotency_ttl_s?: number } }>(request, options);
+      const ttlS = json.contract?.idempotency_ttl_s;
+      if (ttlS) this.#transport.keyTtlMs.set(name, ttlS * 1000);
+    };
+    const addsHash = contract.placement === 'balanced' && contract.hash === undefined;
     try {
       await create(addsHash ? { ...contract, hash: 'slots' } : contract, options);
     } catch (error) {
@@ -98,6 +106,7 @@ export class Client {
   async deleteKeyspace(name: string, options?: CallOptions): Promise<void> {
     try {
       await new Channel(this.#transport, name).send({ method: 'DELETE', path: '', kind: 'idempotent' }, options);
+      this.#transport.keyTtlMs.delete(name);
     } catch (error) {
       if (!hasCode(error, 'KEYSPACE_NOT_FOUND')) throw error;
     }
@@ -105,10 +114,11 @@ export class Client {
 
   /**
    * Reads the cluster's nodes, and adds the voters and data nodes to the endpoints. Calls then bypass a proxy. These
-   * addresses get the login, and use TLS if any named endpoint does. Nodes that have left are dropped. A standby node
-   * gets calls only if it is a named endpoint, or in the client's zone.
+   * addresses get the login, and use TLS if any named endpoint does, or if the client has TLS settings. Nodes that
+   * have left are dropped. A standby node gets calls only if it is a named endpoint, or in the client's zone.
    */
   async refreshNodes(options?: CallOptions): Promise<void> {
+    checkOptions(options, CALL_OPTIONS);
     const request = { method: 'GET', path: '/nodes', kind: 'read' } as const;
     const origin = { keyspace: '', path: '/v1' };
     const { json } = await this.#transport.call<WireNodes>(origin, request, { ...options, read: 'strong' });
@@ -132,15 +142,6 @@ export class Client {
   close(): void {
     this.#transport.lifetime.end(notApplied('CANCELLED', 'the client is closed', 'create a new client'));
   }
-}
-
-function baseUrl(endpoint: string): string {
-  const text = endpoint.includes('://') ? endpoint : `http://${endpoint.trim()}`;
-  const url = URL.canParse(text) ? new URL(text) : undefined;
-  if (!url || !/^https?:$/.test(url.protocol) || url.username || url.password || url.search) {
-    throw invalid('an endpoint is missing or malformed', 'write each as http://HOST:PORT or https://HOST:PORT');
-  }
-  return url.origin + url.pathname.replace(/\/$/, '');
 }
 
 function accessOf(login: Login): Access {

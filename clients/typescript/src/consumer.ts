@@ -3,13 +3,13 @@
 import type { Channel } from './channel.js';
 import { randomHex, segment, type WireInteger, writeJson } from './encoding.js';
 import { Members } from './members.js';
-import { checkOptions, refuseDelay } from './options.js';
+import { CALL_OPTIONS, checkOptions, refuseDelay } from './options.js';
 import { ATTEMPT_MS, PATIENCE_MS } from './policy.js';
 import type { Receipt } from './receipt.js';
 import { decodeRecord, type StreamRecord, type WireRecord } from './records.js';
 import type { CallOptions, WriteOptions } from './request.js';
 import { duration } from './scope.js';
-import { type Transacted, transact } from './transact.js';
+import { encodeBranches, type Transacted, transact } from './transact.js';
 import { type Branches, commitOffset, committedOffset, type GroupPartition } from './txn.js';
 
 export interface ConsumerOptions {
@@ -68,7 +68,7 @@ export class Consumer {
     private readonly channel: Channel,
     private readonly options: ConsumerOptions,
   ) {
-    checkOptions(options);
+    checkOptions(options, ['group', 'stream', 'member', 'leaseMs', 'limit']);
     this.keyspaceName = channel.keyspace;
     this.member = options.member ?? randomHex(16);
     this.#members = new Members(this.member);
@@ -92,7 +92,15 @@ export class Consumer {
     const waitMs = duration('waitMs', options.waitMs ?? ATTEMPT_MS);
     const body = writeJson({ stream, member, max: limit, lease_ms: leaseMs, wait_ms: waitMs });
     const path = `${this.#path}/poll`;
-    const request = { method: 'POST', path, kind: 'idempotent', body, waitMs, exempt: waitMs > 0 } as const;
+    const request = {
+      method: 'POST',
+      path,
+      kind: 'idempotent',
+      body,
+      waitMs,
+      exempt: waitMs > 0,
+      takes: ['waitMs'],
+    } as const;
     for (;;) {
       const { json, receipt } = await this.channel.withFence(undefined).send<WireDelivery>(request, options);
       if (json.records.length > 0) return decodeDelivery(group, stream, json, receipt);
@@ -101,7 +109,9 @@ export class Consumer {
   }
 
   /** Polls until the signal aborts, or no node has worked for a minute. The loop must commit each delivery. */
-  async *deliveries({ signal, timeoutMs = PATIENCE_MS }: CallOptions = {}): AsyncGenerator<Delivery, void> {
+  async *deliveries(options: CallOptions = {}): AsyncGenerator<Delivery, void> {
+    checkOptions(options, CALL_OPTIONS);
+    const { signal, timeoutMs = PATIENCE_MS } = options;
     for (;;) {
       const delivery = await this.poll({ signal, timeoutMs });
       if (delivery) yield delivery;
@@ -115,8 +125,9 @@ export class Consumer {
 
   /** Gives the records back. They are delivered again after a pause, during which their partition waits. */
   async retry(delivery: Delivery, afterMs = 0, options?: CallOptions): Promise<Receipt> {
-    if (afterMs === 0) refuseDelay(options, 'pass the pause as the second argument');
-    return this.#members.settle(delivery, () => this.#settle(delivery, { retry_in_ms: Math.ceil(afterMs) }, options));
+    refuseDelay(options, 'pass the pause as the second argument');
+    const change = { retry_in_ms: duration('afterMs', afterMs) };
+    return this.#members.settle(delivery, () => this.#settle(delivery, change, options));
   }
 
   /** Restarts the delivery's lease, for work that takes longer than `leaseMs`. */
@@ -134,6 +145,7 @@ export class Consumer {
     branches: Omit<Branches, 'otherwise'>,
     options?: WriteOptions,
   ): Promise<Transacted> {
+    encodeBranches(branches);
     const when = [...(branches.when ?? []), committedOffset(delivery, delivery.committed)];
     const then = [...(branches.then ?? []), commitOffset(delivery, delivery.next, delivery.streamId)];
     return this.#members.settle(delivery, () => transact(this.channel, { ...branches, when, then }, options));

@@ -2,9 +2,10 @@
 
 import type { Bytes, WireInteger } from './encoding.js';
 import { invalid } from './errors.js';
-import { checkNoDelay, checkOptions } from './options.js';
+import { checkOptions } from './options.js';
 import type { Receipt } from './receipt.js';
 import {
+  DUE_FIELDS,
   type Due,
   decodeContent,
   dueMs,
@@ -89,17 +90,16 @@ export interface WireSchedule extends WireContent {
   last_ms: number | null;
 }
 
-export function encodePut(record: NewRecord, options: IfWaiting = {}): object {
-  checkOptions(options, 'write');
+export function encodePut(record: NewRecord, options?: IfWaiting): object {
   const encoded = encodeRecord(record);
-  checkNoDelay(options, [encoded]);
   if (encoded.deliver_at_ms === undefined) {
     throw invalid('the delayed record has no time', 'give it delayMs or deliverAtMs');
   }
-  return { record: encoded, if_waiting: options.ifWaiting };
+  return { record: encoded, if_waiting: options?.ifWaiting };
 }
 
 export function encodeMove(due: Due): object {
+  checkOptions(due, DUE_FIELDS);
   const deliverAtMs = dueMs(Object(due));
   if (deliverAtMs === undefined) throw invalid('the move has no time', 'pass { delayMs } or { deliverAtMs }');
   return { deliver_at_ms: deliverAtMs };

@@ -6,6 +6,7 @@ import { type Bytes, fromBase64, segment, toBase64, writeJson } from './encoding
 import { type Content, withContent } from './items.js';
 import type { Keyspace } from './keyspace.js';
 import { acquire, heldByAnother, Lock, type LockOptions, type WireLock } from './lock.js';
+import { CALL_OPTIONS, checkOptions } from './options.js';
 import { ATTEMPT_MS, PATIENCE_MS } from './policy.js';
 import type { Receipt } from './receipt.js';
 import type { CallOptions, Query, Reply } from './request.js';
@@ -39,18 +40,20 @@ export class Election {
 
   /** Waits until this client leads, also through outages. The value is typically its address. */
   async campaign(value: Bytes, options: LockOptions = {}): Promise<Leadership> {
-    const waitMs = options.waitMs ?? Infinity;
-    const grant = await acquire(this.channel, this.name, toBase64(value), { ...options, waitMs });
+    const grant = await acquire(this.channel, this.name, toBase64(value), options, Infinity);
     if (!grant) throw heldByAnother(this.name);
     return new Leadership(this.keyspace, grant);
   }
 
   async leader(options?: CallOptions): Promise<Leader | undefined> {
+    checkOptions(options, CALL_OPTIONS);
     return decodeLeader(await this.channel.get(this.#path, {}, { ...options, read: 'strong' }, { key: this.name }));
   }
 
   /** Yields the present leader, and then the leader after each change. A slow loop skips to the newest state. */
-  async *observe({ signal, timeoutMs = PATIENCE_MS }: CallOptions = {}): AsyncGenerator<Leader | undefined, void> {
+  async *observe(options: CallOptions = {}): AsyncGenerator<Leader | undefined, void> {
+    checkOptions(options, CALL_OPTIONS);
+    const { signal, timeoutMs = PATIENCE_MS } = options;
     let query: Query | undefined;
     for (;;) {
       const wait = query && { query, waitMs: ATTEMPT_MS, blocks: true };

@@ -31,6 +31,10 @@ export function toBytes(value: Bytes): Uint8Array {
   return Uint8Array.from(bytes);
 }
 
+export function optionalBytes(value: Bytes | undefined): Uint8Array | undefined {
+  return value === undefined ? undefined : toBytes(value);
+}
+
 /** Decodes UTF-8. In other data, each byte above 127 becomes a lone surrogate, so that the text can be sent back. */
 export function toText(bytes: Uint8Array): string {
   try {

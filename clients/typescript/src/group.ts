@@ -3,8 +3,9 @@
 import type { Channel } from './channel.js';
 import { isAbandoned, leave } from './cleanup.js';
 import { exact, segment, writeJson } from './encoding.js';
+import { invalid } from './errors.js';
 import { Attempt, Job } from './job.js';
-import { checkOptions, refuseDelay } from './options.js';
+import { CALL_OPTIONS, checkOptions, refuseDelay } from './options.js';
 import type { Receipt } from './receipt.js';
 import { decodeRecord, type StreamRecord } from './records.js';
 import type { CallOptions, ReadOptions, WriteOptions } from './request.js';
@@ -134,16 +135,16 @@ export class Group {
 
   /** Leases jobs without a worker. The caller renews them, and gives each a result. */
   async take(streams: string | readonly string[], options: TakeOptions = {}): Promise<Taken> {
-    checkOptions(options);
-    const { limit: max = 1, member: name = defaultMember() } = options;
+    checkOptions(options, [...CALL_OPTIONS, 'limit', 'waitMs', 'leaseMs', 'member']);
+    const { limit: max = 1, member: name = defaultMember(), signal, timeoutMs } = options;
     const [waitMs, leaseMs] = [
       duration('waitMs', options.waitMs ?? 0),
       duration('leaseMs', options.leaseMs ?? LEASE_MS),
     ];
     const member = { channel: this.channel, group: this.name, name, leaseMs };
     const take = { streams: streamList(streams), max, waitMs, id: takeId(), isRepeated: false };
-    const { json, receipt } = await work(member, take, [], options).catch(async (error) => {
-      if (isAbandoned(error, this.channel, options.signal)) await leave(undoTake(member, take));
+    const { json, receipt } = await work(member, take, [], { signal, timeoutMs }).catch(async (error) => {
+      if (isAbandoned(error, this.channel, signal)) await leave(undoTake(member, take));
       throw error;
     });
     const jobs = json.jobs.map((wire) => new Job(wire, new Attempt(member)));
@@ -170,7 +171,9 @@ export class Group {
     type WireListed = WireJobRecord & { attempts: number; member: string | null; due_in_ms: number | null };
     type Wire = { jobs: WireListed[]; next: string | null };
     const query = { stream, state, after: options.after, limit: options.limit };
-    const { json, receipt } = await this.channel.get<Wire>(`${this.#path}/jobs`, query, options);
+    const { json, receipt } = await this.channel.get<Wire>(`${this.#path}/jobs`, query, options, {
+      takes: ['after', 'limit'],
+    });
     const jobs = json.jobs.map((wire) =>
       Object.assign(decodeRecord(wire), {
         stream: wire.stream,
@@ -197,6 +200,7 @@ export class Group {
 
   /** Appends dead letters to their streams again: one dead job, or up to 100 letters of a dead-letter stream. */
   async returnDead(letters: JobName | string, options?: CallOptions): Promise<LettersReturned> {
+    if (this.channel.fence) throw invalid('a return of dead letters cannot be fenced', 'use a handle without a fence');
     const fields = typeof letters === 'string' ? { stream: letters } : encodeName(letters);
     const { json, receipt } = await this.#change<LettersReturned>('return', fields, options);
     return { returned: json.returned, more: json.more, receipt };

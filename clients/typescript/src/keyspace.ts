@@ -3,15 +3,24 @@
 import type { Channel } from './channel.js';
 import { Consumer, type ConsumerOptions } from './consumer.js';
 import { Election } from './election.js';
-import { type Bytes, exact, type Integer, keyText, segment, toBytes, type WireInteger } from './encoding.js';
-import { hasCode } from './errors.js';
+import {
+  type Bytes,
+  exact,
+  type Integer,
+  keyText,
+  optionalBytes,
+  segment,
+  toBytes,
+  type WireInteger,
+} from './encoding.js';
+import { hasCode, invalid, notApplied } from './errors.js';
 import { Group, type GroupSummary, listGroups } from './group.js';
 import { decodeItem, type Entry, type Item, type WireItem, withContent } from './items.js';
 import { Lease, type LeaseOptions } from './lease.js';
 import { acquire, heldByAnother, Lock, type LockOptions } from './lock.js';
 import { getMany } from './many.js';
 import { Mirror, type MirrorOptions } from './mirror.js';
-import { EXPIRY_OPTIONS, encodeExpiry, isDescending } from './options.js';
+import { checkOptions, EXPIRY_OPTIONS, encodeExpiry, READ_OPTIONS } from './options.js';
 import type { Receipt } from './receipt.js';
 import { type ConditionalOptions, condition, printable, type ReadOptions, type WriteOptions } from './request.js';
 import { PAGE_KEYS, type Transaction } from './run.js';
@@ -23,8 +32,8 @@ import type { Branches, Expiry } from './txn.js';
 import { Counter, MapValue, SetValue, Siblings, SortedSet } from './values.js';
 import { Watch, type WatchOptions } from './watch.js';
 
-const KEY_OPTIONS = ['ifRevision', ...EXPIRY_OPTIONS];
-const LIST_OPTIONS = ['start', 'end', 'at', 'descending'];
+const PUT_OPTIONS = ['ifRevision', ...EXPIRY_OPTIONS];
+const LIST_OPTIONS = ['start', 'end', 'descending', 'limit', 'keysOnly', 'cursor', 'at', 'snapshot'];
 
 export interface ListOptions extends ReadOptions {
   /** The lowest key, and the key after the highest, in both directions. */
@@ -115,7 +124,7 @@ export class Keyspace {
   async put(key: Bytes, value: Bytes, options: ConditionalOptions & Expiry = {}): Promise<Written> {
     const [path, query, body] = [`/keys/${segment(key)}`, encodeExpiry(options), toBytes(value)];
     const { json, receipt } = await this.#channel.send<{ revision: WireInteger | null }>(
-      { method: 'PUT', path, kind: 'write', query, headers: condition(options), body, key, takes: KEY_OPTIONS },
+      { method: 'PUT', path, kind: 'write', query, headers: condition(options), body, key, takes: PUT_OPTIONS },
       options,
     );
     return { revision: BigInt(json.revision ?? 0), receipt };
@@ -123,14 +132,17 @@ export class Keyspace {
 
   /** Removes a key. A missing key is no error. */
   async delete(key: Bytes, options: ConditionalOptions = {}): Promise<Written & { existed: boolean | undefined }> {
+    const headers = condition(options);
+    if (headers['if-none-match'])
+      throw invalid('a delete with ifRevision 0 has no effect', "pass the key's modRevision");
     const { json, receipt } = await this.#channel.send<{ revision: WireInteger | null; existed?: boolean }>(
       {
         method: 'DELETE',
         path: `/keys/${segment(key)}`,
         kind: 'write',
-        headers: condition(options),
+        headers,
         key,
-        takes: KEY_OPTIONS,
+        takes: ['ifRevision'],
       },
       options,
     );
@@ -139,9 +151,14 @@ export class Keyspace {
 
   /** Returns one page of the keys with a prefix. `scan` returns all keys. */
   async list(prefix: Bytes, options: ListOptions = {}): Promise<Page> {
-    const { start, end, limit = PAGE_KEYS, keysOnly, cursor, at, snapshot = true } = options;
+    checkOptions(options, [...READ_OPTIONS, ...LIST_OPTIONS]);
+    const { start, end, limit = PAGE_KEYS, keysOnly, cursor, at, snapshot = true, descending } = options;
     if (limit > PAGE_KEYS) return this.#listLong(prefix, limit, options);
-    const range = { prefix: toBytes(prefix).length > 0 ? prefix : undefined, start, end };
+    const range = {
+      prefix: toBytes(prefix).length > 0 ? prefix : undefined,
+      start: optionalBytes(start),
+      end: optionalBytes(end),
+    };
     const query = {
       ...range,
       limit,
@@ -149,7 +166,7 @@ export class Keyspace {
       cursor,
       at,
       snapshot,
-      descending: isDescending(options) || undefined,
+      descending: descending || undefined,
     };
     type Wire = { items: WireItem[]; next: string | null; position?: string };
     const { json, receipt } = await this.#channel.get<Wire>('/keys', query, options, { takes: LIST_OPTIONS });
@@ -160,7 +177,7 @@ export class Keyspace {
     const leftMs = countdown(options.timeoutMs ?? this.#channel.transport.timeoutMs);
     const page = await this.list(prefix, { ...options, limit: PAGE_KEYS });
     while (page.next !== undefined && page.items.length < limit) {
-      const rest = { limit: Math.min(PAGE_KEYS, limit - page.items.length), cursor: page.next, at: page.position };
+      const rest = { limit: Math.min(PAGE_KEYS, limit - page.items.length), cursor: page.next, at: instantOf(page) };
       const { items, next } = await this.list(prefix, { ...options, ...rest, timeoutMs: leftMs() });
       page.items.push(...items);
       page.next = next;
@@ -170,15 +187,17 @@ export class Keyspace {
 
   /** Iterates over all pages, at the first page's position. It fails with `COMPACTED` if that history is removed. */
   async *pages(prefix: Bytes, options: ListOptions = {}): AsyncGenerator<Page, void> {
-    let { cursor, at } = options;
-    do {
-      const page = await this.list(prefix, { ...options, cursor, at });
-      [cursor, at] = [page.next, page.position];
+    let page = await this.list(prefix, options);
+    for (let at: string | undefined; page.next !== undefined;) {
+      const cursor = page.next;
+      at ??= instantOf(page);
       yield page;
-    } while (cursor !== undefined);
+      page = await this.list(prefix, { ...options, cursor, at });
+    }
+    yield page;
   }
 
-  /** Iterates over the keys with a prefix, in order. A strong scan shows one instant. */
+  /** Iterates over the keys with a prefix, in order. A strong scan shows one instant, or fails. */
   async *scan(prefix: Bytes, options?: ListOptions): AsyncGenerator<Item, void> {
     for await (const page of this.pages(prefix, options)) yield* page.items;
   }
@@ -219,14 +238,14 @@ export class Keyspace {
 
   /** Waits for a lock, and holds it until `release`. It fails with `DEADLINE_EXCEEDED` after `waitMs`. */
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
-    const lock = await this.tryLock(name, { ...options, waitMs: options.waitMs ?? 60_000 });
-    if (!lock) throw heldByAnother(name);
-    return lock;
+    const grant = await acquire(this.#channel, name, undefined, options, 60_000);
+    if (!grant) throw heldByAnother(name);
+    return new Lock(this, grant);
   }
 
   /** Takes a free lock. Returns undefined if another client holds the lock. */
   async tryLock(name: string, options: LockOptions = {}): Promise<Lock | undefined> {
-    const grant = await acquire(this.#channel, name, undefined, options);
+    const grant = await acquire(this.#channel, name, undefined, options, 0);
     return grant && new Lock(this, grant);
   }
 
@@ -296,4 +315,11 @@ export class Keyspace {
   groups(options?: ReadOptions): AsyncGenerator<GroupSummary, void> {
     return listGroups(this.#channel, options);
   }
+}
+
+/** Returns the position for the pages after this page. A strong list never continues without one. */
+function instantOf({ position, receipt }: Page): string | undefined {
+  if (position !== undefined || receipt.delivered !== 'linearizable') return position;
+  const nextStep = "finalize the cluster's upgrade, or pass a weaker level as read";
+  throw notApplied('UNSUPPORTED_VERSION', 'the cluster cannot show several pages at one instant', nextStep);
 }

@@ -4,7 +4,7 @@ import type { Channel } from './channel.js';
 import { isAbandoned, leave } from './cleanup.js';
 import { writeJson } from './encoding.js';
 import { amended, hasCode, isTemporary, notApplied, type QuorateError } from './errors.js';
-import { checkOptions } from './options.js';
+import { CALL_OPTIONS, checkOptions } from './options.js';
 import { ATTEMPT_MS, ATTEMPT_MS_MIN } from './policy.js';
 import type { Receipt } from './receipt.js';
 import type { CallOptions, Request } from './request.js';
@@ -42,7 +42,7 @@ export class Lease {
 
   /** Use `Keyspace.lease`. */
   static async grant(channel: Channel, options: LeaseOptions): Promise<Lease> {
-    checkOptions(options, 'write', ['ttlMs']);
+    checkOptions(options, [...CALL_OPTIONS, 'ttlMs', 'beside', 'idempotencyKey']);
     const { ttlMs = 10_000, beside, signal, idempotencyKey, timeoutMs = channel.transport.timeoutMs } = options;
     const [sentAt, body] = [performance.now(), writeJson({ ttl_ms: duration('ttlMs', ttlMs), beside })];
     const request = { method: 'POST', path: '/leases', kind: 'write', body } as const;

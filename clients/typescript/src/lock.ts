@@ -7,7 +7,7 @@ import { segment, type WireInteger, writeJson } from './encoding.js';
 import { amended, hasCode, isTemporary, notApplied, QuorateError } from './errors.js';
 import type { Keyspace } from './keyspace.js';
 import { Lease, lost } from './lease.js';
-import { checkOptions } from './options.js';
+import { CALL_OPTIONS, checkOptions } from './options.js';
 import { ATTEMPT_MS, backoffMs } from './policy.js';
 import type { Receipt } from './receipt.js';
 import { duration, Scope, sleep, throwIfAborted } from './scope.js';
@@ -113,11 +113,12 @@ export async function acquire(
   name: string,
   valueBase64: string | undefined,
   options: LockOptions,
+  defaultWaitMs: number,
 ): Promise<Grant | undefined> {
-  checkOptions(options, 'write', ['ttlMs']);
-  const { ttlMs, waitMs = 0, signal, timeoutMs = channel.transport.timeoutMs } = options;
+  checkOptions(options, [...CALL_OPTIONS, 'ttlMs', 'waitMs']);
+  const { ttlMs, signal, timeoutMs = channel.transport.timeoutMs } = options;
   const path = `/${valueBase64 === undefined ? 'locks' : 'elections'}/${segment(name)}`;
-  const until = performance.now() + duration('waitMs', waitMs);
+  const until = performance.now() + duration('waitMs', options.waitMs ?? defaultWaitMs);
   const deadline = until + duration('timeoutMs', timeoutMs);
   const remainingTime = () => new Scope(signal).limit(deadline - performance.now());
   for (let failures = 1; ; failures++) {

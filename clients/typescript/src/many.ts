@@ -2,9 +2,9 @@
 
 import type { Channel } from './channel.js';
 import { type Bytes, fromBase64, toBase64, writeJson } from './encoding.js';
-import { hasCode, invalid } from './errors.js';
+import { hasCode } from './errors.js';
 import { decodeVersion, type Entry, type WireItem, withContent } from './items.js';
-import { checkOptions } from './options.js';
+import { checkArray, checkOptions, READ_OPTIONS } from './options.js';
 import { decodeReceipt, type WireReceipt } from './receipt.js';
 import type { ReadOptions } from './request.js';
 import { countdown } from './scope.js';
@@ -18,8 +18,8 @@ type WireEntry = WireItem & { receipt: WireReceipt };
 
 /** A node's refusal of large values has no reason of its own, so a refused step is halved. */
 export async function getMany(channel: Channel, keys: readonly Bytes[], options: ReadOptions): Promise<Entry[]> {
-  checkOptions(options, 'read');
-  if (!Array.isArray(keys)) throw invalid('the keys are no array', 'pass an array');
+  checkOptions(options, READ_OPTIONS);
+  checkArray('keys', keys);
   const leftMs = countdown(options.timeoutMs ?? channel.transport.timeoutMs);
   const names = keys.map(toBase64);
   const [distinct, found] = [[...new Set(names)], new Map<string, WireEntry>()];

@@ -6,7 +6,7 @@ import { aborted, invalid, isTemporary, notApplied, QuorateError } from './error
 import { Feed } from './feed.js';
 import type { Item } from './items.js';
 import type { Keyspace, Page } from './keyspace.js';
-import { checkOptions } from './options.js';
+import { CALL_OPTIONS, checkOptions } from './options.js';
 import { ATTEMPT_MS, backoffMs, PATIENCE_MS } from './policy.js';
 import type { CallOptions } from './request.js';
 import { duration, Scope, sleep } from './scope.js';
@@ -53,7 +53,7 @@ export class Mirror implements Iterable<Item> {
 
   /** Use `Keyspace.mirror`. */
   static async start(keyspace: Keyspace, channel: Channel, prefix: Bytes, options: MirrorOptions): Promise<Mirror> {
-    checkOptions(options, 'read');
+    checkOptions(options, [...CALL_OPTIONS, 'refreshMs']);
     const refreshMs = duration('refreshMs', options.refreshMs ?? 1000);
     const mirror = new Mirror(keyspace, channel, toBytes(prefix));
     try {
@@ -96,7 +96,9 @@ export class Mirror implements Iterable<Item> {
   }
 
   /** Waits until the mirror has every write that was acknowledged before this call. A timeout reports `error`. */
-  async sync({ signal, timeoutMs = this.channel.transport.timeoutMs }: CallOptions = {}): Promise<void> {
+  async sync(options: CallOptions = {}): Promise<void> {
+    checkOptions(options, CALL_OPTIONS);
+    const { signal, timeoutMs = this.channel.transport.timeoutMs } = options;
     const [calledAt, limitMs] = [performance.now(), duration('timeoutMs', timeoutMs)];
     const waiter = new Scope(signal, this.#scope.signal).limit(limitMs);
     this.#waiters.set(waiter, calledAt);

@@ -6,11 +6,13 @@ import { Agent, request } from 'node:https';
 import { resolve } from 'node:path';
 import { createSecureContext } from 'node:tls';
 import { isDeepStrictEqual } from 'node:util';
-import { Client, type ClientOptions } from './client.js';
+import { CLIENT_OPTIONS, Client, type ClientOptions } from './client.js';
 import { type Connector, type Fetch, type Outgoing, RUNTIME } from './connector.js';
+import { clearText, isExposed } from './endpoints.js';
 import { invalid } from './errors.js';
+import { checkOptions } from './options.js';
 import { Scope } from './scope.js';
-import { CONNECTOR, connectorFor, socketConnector } from './sockets.js';
+import { CONNECTOR, connectorFor, HAS_TLS, socketConnector } from './sockets.js';
 
 /** Texts in PEM form. */
 export interface TlsOptions {
@@ -30,6 +32,7 @@ export function clientFromEnv(
   options: ClientOptions = {},
   env: Record<string, string | undefined> = process.env,
 ): Client {
+  checkOptions(options, CLIENT_OPTIONS);
   const [token, password, ca, cert, key] = ['TOKEN_FILE', 'PASSWORD_FILE', 'TLS_CA', 'TLS_CERT', 'TLS_KEY'].map(
     (name) => readerOf(`QUORATE_${name}`, env[`QUORATE_${name}`]),
   );
@@ -44,11 +47,12 @@ export function clientFromEnv(
     () => ({ ca: ca?.(), cert: cert?.(), key: key?.() }),
     (texts) => (Object.values(texts).some((text) => text !== undefined) ? tlsFetch(texts) : undefined),
   );
-  const addresses = (env.QUORATE_ENDPOINTS || '127.0.0.1:7400').split(',');
-  const endpoints = addresses.map((each) => (tls.value && !each.includes('://') ? `https://${each.trim()}` : each));
+  const own = options.fetch;
+  // The program's own function replaces the certificates, but not the demand for TLS.
+  const marked = own && tls.value && !(HAS_TLS in own) ? Object.assign(own.bind(undefined), { [HAS_TLS]: true }) : own;
   const fixed = { user: env.QUORATE_USER || undefined, ...options, zone: options.zone ?? env.QUORATE_ZONE };
-  const settings = () => ({ ...login.value, fetch: tls.value, ...fixed });
-  return new Client(endpoints, settings(), () =>
+  const settings = () => ({ ...login.value, ...fixed, fetch: marked ?? tls.value });
+  return new Client(env.QUORATE_ENDPOINTS || '127.0.0.1:7400', settings(), () =>
     [login.renew(), tls.renew()].includes(true) ? settings() : undefined,
   );
 }
@@ -80,18 +84,25 @@ class Renewable<Texts extends object, T> {
   }
 }
 
-/** Returns a `fetch` for `ClientOptions` that uses these certificates. It needs less CPU time than the global `fetch`. */
+/**
+ * Returns a `fetch` for `ClientOptions` that uses these certificates, and refuses `http://` beyond loopback. It needs
+ * less CPU time than the global `fetch`.
+ */
 export function tlsFetch(tls: TlsOptions): Fetch {
+  checkOptions(tls, ['ca', 'cert', 'key']);
   const [context, { ca, cert, key }] = [secureContext(tls), tls];
   const secure = socketConnector(
     { Agent, request },
     RUNTIME === 'node' ? { secureContext: context } : { ca, cert, key },
   );
   const plain = connectorFor();
-  const connector: Connector = (outgoing, scope) =>
-    (outgoing.endpoint.startsWith('https:') ? secure : plain)(outgoing, scope);
+  const connector: Connector = (outgoing, scope) => {
+    if (outgoing.endpoint.startsWith('https:')) return secure(outgoing, scope);
+    return isExposed(outgoing.endpoint) ? Promise.reject(clearText(outgoing.endpoint)) : plain(outgoing, scope);
+  };
   // The client takes the connector. Only a program's wrapper calls this function.
   const send: Fetch = async (url, init) => {
+    if (isExposed(url)) throw clearText(new URL(url).origin);
     if (!url.startsWith('https:')) return fetch(url, init);
     const [outgoing, scope] = [await outgoingOf(url, init), new Scope(init.signal ?? undefined)];
     const fail = (error: unknown) => {
@@ -111,7 +122,7 @@ export function tlsFetch(tls: TlsOptions): Fetch {
     const headers = Object.entries(allHeaders).map(([name, value]): [string, string] => [name, String(value)]);
     return new Response(body, { status, headers });
   };
-  return Object.assign(send, { [CONNECTOR]: connector });
+  return Object.assign(send, { [CONNECTOR]: connector, [HAS_TLS]: true });
 }
 
 async function outgoingOf(

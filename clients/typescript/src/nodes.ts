@@ -1,6 +1,7 @@
 // The choice of a node: the leader of a call's shard if it is known, and never a node that has failed while others work.
 
 import { type Bytes, toBinary } from './encoding.js';
+import { isExposed } from './endpoints.js';
 
 const SLOTS = 16_384;
 /** Keyspaces whose leaders are kept. A further keyspace displaces the oldest. */
@@ -48,6 +49,7 @@ export class Nodes {
     endpoints: readonly string[],
     private readonly probe: (node: Node) => void,
     zone?: string,
+    private readonly hasTls = false,
   ) {
     this.#zone = toBinary(zone ?? '');
     this.#named = endpoints;
@@ -135,7 +137,7 @@ export class Nodes {
       const isDemoted = demoted_nodes.includes(node);
       const hasData = membership === 'learner' && data_nodes.includes(node) && !changing;
       const serves = membership === 'voter' || hasData || isDemoted;
-      const url = `${this.#scheme}://${http}`;
+      const url = `${this.hasTls && isExposed(`http://${http}`) ? 'https' : this.#scheme}://${http}`;
       // A node that listens on all addresses may not know its host.
       if (!serves || !http || /^(0\.0\.0\.0|\[::\]):/.test(http) || !URL.canParse(url)) continue;
       const { origin } = new URL(url);

@@ -3,7 +3,7 @@
 import { type Bytes, fromBase64, toBase64, toText, type WireInteger } from './encoding.js';
 import { invalid } from './errors.js';
 import { type Content, withContent } from './items.js';
-import { checkOptions, delayNames } from './options.js';
+import { checkOptions, checkSpelling, delayNames } from './options.js';
 import { duration } from './scope.js';
 
 /** The time before which a record is not appended. With both fields, the later time counts. */
@@ -23,6 +23,9 @@ export interface NewRecord extends Due {
   headers?: readonly (readonly [name: Bytes, value: Bytes | null])[];
   timestampMs?: number;
 }
+
+export const DUE_FIELDS = ['deliverAtMs', 'delayMs'];
+const RECORD_FIELDS = ['value', 'key', 'partition', 'headers', 'timestampMs', ...DUE_FIELDS];
 
 export interface RecordContent extends Content {
   partition: number;
@@ -79,15 +82,26 @@ export function dueMs(due: Due): number | undefined {
 
 export function encodeRecord(record: NewRecord | Bytes): WireNewRecord {
   if (typeof record !== 'object' || ArrayBuffer.isView(record)) return encodeValue(record);
-  checkOptions(record);
+  if (record === null) throw invalid('the record is null', 'pass { value: null } for a tombstone');
+  // A record that was read from a stream has further properties, and can be appended as it is.
+  if ('isTombstone' in record) checkSpelling(record, RECORD_FIELDS);
+  else checkOptions(record, RECORD_FIELDS);
   return {
     ...encodeValue('isTombstone' in record && record.isTombstone ? null : record.value),
     key_base64: record.key === undefined ? undefined : toBase64(record.key),
     partition: record.partition,
-    headers: record.headers?.map(([name, value]) => ({ name_base64: toBase64(name), ...encodeValue(value) })),
+    headers: encodeHeaders(record.headers),
     timestamp_ms: record.timestampMs,
     deliver_at_ms: dueMs(record),
   };
+}
+
+function encodeHeaders(headers: NewRecord['headers']): object[] | undefined {
+  if (headers === undefined) return undefined;
+  if (!Array.isArray(headers) || !headers.every((header) => Array.isArray(header) && header.length === 2)) {
+    throw invalid('the headers are no array of pairs', 'pass [[name, value]], or Object.entries(headers)');
+  }
+  return headers.map(([name, value]) => ({ name_base64: toBase64(name), ...encodeValue(value) }));
 }
 
 function encodeValue(value: Bytes | null): WireNewRecord {

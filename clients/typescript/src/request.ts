@@ -2,7 +2,8 @@
 
 import type { Head } from './connector.js';
 import { type Bytes, exact, type Integer, parseJson, percentEncode, type WireInteger } from './encoding.js';
-import { invalid, QuorateError } from './errors.js';
+import { hasCode, invalid, QuorateError } from './errors.js';
+import type { KeyLife } from './keylife.js';
 import { decodeReceipt, type Receipt, type WireReceipt } from './receipt.js';
 import type { Scope } from './scope.js';
 import type { Turns } from './turns.js';
@@ -45,8 +46,10 @@ export interface Request {
   repeatedBody?: () => string;
   /** A key whose shard's leader should get the request. */
   key?: Bytes;
-  /** The call's special options, for `checkOptions`. */
+  /** The call's options besides those that all requests of its kind have. */
   takes?: readonly string[];
+  /** Shared by the calls that send one write under one idempotency key. */
+  keyLife?: KeyLife;
   /** Longest first wait for one node, instead of `ATTEMPT_MS`. */
   attemptMs?: number;
   /** Time for which the node may wait for an event. It extends all time limits. */
@@ -155,6 +158,7 @@ const UNSENT_IN_DENO = /^error sending request for url \S+ client error \(Connec
 
 /** Returns the error for a missing response. The outcome is unknown unless the request was certainly not sent. */
 export function connectionError(endpoint: string, cause: unknown, attempt: Scope): QuorateError {
+  if (hasCode(cause, 'INVALID_ARGUMENT')) return cause;
   const thrown = Object(attempt.aborted ? attempt.reason : cause);
   const { code, syscall, message } = thrown.cause ?? thrown;
   const isUnsent = syscall === 'connect' || UNSENT.test(code) || UNSENT_IN_DENO.test(message);

@@ -8,19 +8,11 @@ import { amended, hasCode, invalid, QuorateError } from './errors.js';
 import { type Content, decodeItem, type Item, type Lookup, type WireItem, withContent } from './items.js';
 import type { Job } from './job.js';
 import type { Keyspace } from './keyspace.js';
-import {
-  checkNoDelay,
-  checkOptions,
-  checkSurplus,
-  EXPIRY_OPTIONS,
-  type Expiry,
-  encodeExpiry,
-  isDescending,
-} from './options.js';
+import { checkArray, checkOptions, checkSurplus, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
 import type { Receipt } from './receipt.js';
 import type { Due, NewRecord } from './records.js';
 import type { ReadOptions } from './request.js';
-import { appendedRecords, transact } from './transact.js';
+import { transact } from './transact.js';
 import { contains, type Footprint, type Span } from './turns.js';
 import * as txn from './txn.js';
 
@@ -108,8 +100,9 @@ export class Run implements Transaction {
     return this.#reads.keys().next().value ?? this.#spans[0]?.start;
   }
 
-  get(key: Bytes): Promise<Lookup> {
+  get(key: Bytes, ...surplus: unknown[]): Promise<Lookup> {
     return this.#reading(async () => {
+      checkSurplus(surplus);
       const name = toBinary(key);
       if (this.#isUnknown(name)) await this.#loadKey(name);
       return this.#lookup(name);
@@ -118,7 +111,7 @@ export class Run implements Transaction {
 
   getMany(keys: readonly Bytes[]): Promise<Lookup[]> {
     return this.#reading(async () => {
-      if (!Array.isArray(keys)) throw invalid('the keys are no array', 'pass an array');
+      checkArray('keys', keys);
       const names = keys.map(toBinary);
       await this.#loadKeys([...new Set(names)].filter((name) => this.#isUnknown(name)));
       return names.map((name) => this.#lookup(name));
@@ -128,9 +121,8 @@ export class Run implements Transaction {
   list(prefix: Bytes, options: RangeOptions = {}): Promise<(Content & { key: string })[]> {
     return this.#reading(async () => {
       // A program may pass this method to `map`, whose second argument is an index.
-      if (typeof options !== 'number') checkOptions(options, 'read', ['start', 'end', 'descending']);
-      const { limit = Infinity } = options;
-      const descending = isDescending(options);
+      if (typeof options !== 'number') checkOptions(options, ['start', 'end', 'limit', 'descending']);
+      const { limit = Infinity, descending = false } = options;
       if (!(limit >= 1) || Math.floor(limit) !== limit) throw invalid(`limit is ${limit}`, 'pass a positive integer');
       let span = spanOf(toBinary(prefix), toBinary(options.start ?? ''), toBinary(options.end ?? ''));
       if (!contains(span, span.start)) return [];
@@ -167,7 +159,7 @@ export class Run implements Transaction {
 
   put(key: Bytes, value: Bytes, options: Expiry = {}): void {
     this.#requireOpen();
-    checkOptions(options, 'write', EXPIRY_OPTIONS);
+    checkOptions(options, EXPIRY_OPTIONS);
     const { ttl_ms: ttlMs, lease, keep_ttl: keepTtl } = encodeExpiry(options);
     const earlier = this.#writes.get(toBinary(key));
     const expiry = keepTtl && earlier ? earlier.expiry : { ttlMs, lease, keepTtl };
@@ -190,11 +182,10 @@ export class Run implements Transaction {
     this.#writes.set(toBinary(key), { ...earlier, ...change });
   }
 
-  append(stream: string, record: NewRecord | Bytes, surplus?: unknown): void {
+  append(stream: string, record: NewRecord | Bytes, ...surplus: unknown[]): void {
+    checkSurplus(surplus);
     this.#requireOpen();
-    const operation = txn.append(stream, record);
-    checkNoDelay(surplus, appendedRecords([operation]));
-    this.#streamOperations.push(operation);
+    this.#streamOperations.push(txn.append(stream, record));
   }
 
   putDelayed(stream: string, name: string, record: NewRecord, options?: IfWaiting): void {

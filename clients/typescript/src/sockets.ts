@@ -13,6 +13,9 @@ const PIECES_MAX = 16;
 /** A `Fetch` with this property offers a cheaper way. Both builds of the package share the symbol. */
 export const CONNECTOR = Symbol.for('quorate.connector');
 
+/** Marks a `Fetch` that stands for TLS settings. */
+export const HAS_TLS = Symbol.for('quorate.tls');
+
 /** Chooses the connector for the option `fetch`. */
 export function connectorFor(custom?: Fetch & { [CONNECTOR]?: Connector }): Connector {
   if (custom || RUNTIME !== 'bun') return custom?.[CONNECTOR] ?? fetchConnector(custom);

@@ -23,7 +23,7 @@ import {
 } from './delayed.js';
 import { type Bytes, exact, type Integer, segment, type WireInteger, writeJson } from './encoding.js';
 import { notApplied } from './errors.js';
-import { checkNoDelay, refuseDelay } from './options.js';
+import { checkArray, checkObject, checkOptions, READ_OPTIONS, refuseDelay, WRITE_OPTIONS } from './options.js';
 import { ATTEMPT_MS, PATIENCE_MS } from './policy.js';
 import type { Receipt } from './receipt.js';
 import {
@@ -39,6 +39,8 @@ import {
 } from './records.js';
 import type { CallOptions, ReadOptions, Reply, Request, WriteOptions } from './request.js';
 import { duration } from './scope.js';
+
+const PAGE_OPTIONS = ['from', 'limit', 'waitMs'];
 
 export interface RecordOptions extends ReadOptions {
   /** An offset, an end of the partition, or a timestamp. The default is `earliest`. */
@@ -82,9 +84,10 @@ export class Stream {
 
   /** Creates the stream unless it exists. It fails with `CONFLICT` if the stream has another contract. */
   async create(contract: Contract = {}, options?: CallOptions): Promise<Receipt> {
+    checkObject('a contract', contract);
     // A node takes even a single policy or group only as a list.
     const listed = (value: unknown) => (typeof value === 'string' ? [value] : value);
-    const body = writeJson({ ...contract, cleanup: listed(contract?.cleanup), groups: listed(contract?.groups) });
+    const body = writeJson({ ...contract, cleanup: listed(contract.cleanup), groups: listed(contract.groups) });
     return (await this.channel.send({ method: 'PUT', path: this.#path, kind: 'idempotent', body }, options)).receipt;
   }
 
@@ -120,10 +123,10 @@ export class Stream {
 
   /** Appends all records or none. It takes up to 256 records. */
   async appendMany(records: readonly (NewRecord | Bytes)[], options?: WriteOptions): Promise<Appended[]> {
+    checkArray('records', records);
+    checkOptions(options, WRITE_OPTIONS);
     if (records.length === 0) return [];
-    const encoded = records.map(encodeRecord);
-    checkNoDelay(options, encoded);
-    const body = writeJson({ records: encoded });
+    const body = writeJson({ records: records.map(encodeRecord) });
     const request = { method: 'POST', path: `${this.#path}/records/batch`, kind: 'write', body } as const;
     const { json, receipt } = await this.channel.send<{ records: WirePosition[] }>(request, options);
     return json.records.map((position) => ({ ...decodePosition(position), receipt }));
@@ -132,11 +135,24 @@ export class Stream {
   /** Returns one page. At the end of the partition, it waits for up to `waitMs`. */
   async read(partition: number, options: RecordOptions & { waitMs?: number } = {}): Promise<RecordPage> {
     const [{ from = 'earliest', limit = 100 }, waitMs] = [options, duration('waitMs', options.waitMs ?? 0)];
-    const start = typeof from === 'object' ? `time:${from.getTime()}` : typeof from === 'string' ? from : exact(from);
+    const start =
+      typeof from === 'object' && from?.getTime
+        ? `time:${from.getTime()}`
+        : typeof from === 'string'
+          ? from
+          : exact(from as Integer);
     const query = { partition, from: start, max: limit, wait_ms: waitMs };
     type Wire = { records: WireRecord[]; next: WireInteger; high_watermark: WireInteger; stream_id: WireInteger };
     const { json, receipt } = await this.channel.send<Wire>(
-      { method: 'GET', path: `${this.#path}/records`, kind: 'read', query, waitMs, exempt: waitMs > 0 },
+      {
+        method: 'GET',
+        path: `${this.#path}/records`,
+        kind: 'read',
+        query,
+        waitMs,
+        exempt: waitMs > 0,
+        takes: PAGE_OPTIONS,
+      },
       options,
     );
     return {
@@ -153,23 +169,27 @@ export class Stream {
     partition: number,
     options: RecordOptions & { follow?: boolean } = {},
   ): AsyncGenerator<StreamRecord, void> {
+    checkOptions(options, [...READ_OPTIONS, 'from', 'limit', 'follow']);
+    const { follow, ...reading } = options;
     // The first read does not wait, since its retry would resolve `latest` again and skip records.
-    let page = await this.read(partition, options);
+    let page = await this.read(partition, reading);
     const { highWatermark, streamId } = page;
-    const wait = options.follow ? { waitMs: ATTEMPT_MS, timeoutMs: PATIENCE_MS } : {};
+    const wait = follow ? { waitMs: ATTEMPT_MS, timeoutMs: PATIENCE_MS } : {};
     for (let from: bigint | undefined; page.streamId === streamId;) {
       yield* page.records;
       // Reads make no progress at an open Kafka transaction.
-      if (!options.follow && (page.next >= highWatermark || page.next === from)) return;
+      if (!follow && (page.next >= highWatermark || page.next === from)) return;
       from = page.next;
-      page = await this.read(partition, { ...wait, ...options, from });
+      page = await this.read(partition, { ...wait, ...reading, from });
     }
     throw notApplied('STREAM_NOT_FOUND', `"${this.name}" was deleted and created again`, 'read it from earliest');
   }
 
   /** Stores a record with `delayMs` or `deliverAtMs` under a name, which is its ID. */
   async putDelayed(name: string, record: NewRecord, options?: IfWaiting & WriteOptions): Promise<DelayedChanged> {
-    return this.#onDelayed('PUT', name, options, encodePut(record, options));
+    checkOptions(options, [...WRITE_OPTIONS, 'ifWaiting']);
+    const { ifWaiting, ...writing } = options ?? {};
+    return this.#onDelayed('PUT', name, writing, encodePut(record, { ifWaiting }));
   }
 
   /** Returns the record that waits under a name, or under the `delayedId` of its append. */
@@ -261,7 +281,9 @@ export class Stream {
     let after: string | undefined;
     do {
       const query = { after, limit: options.pageSize };
-      const { json, receipt }: Reply<Page> = await this.channel.get(`${this.#path}/${collection}`, query, options);
+      const { json, receipt }: Reply<Page> = await this.channel.get(`${this.#path}/${collection}`, query, options, {
+        takes: ['pageSize'],
+      });
       for (const wire of json[field]) yield decode(wire, receipt);
       after = json.next ?? undefined;
     } while (after !== undefined);

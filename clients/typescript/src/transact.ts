@@ -4,11 +4,11 @@ import type { Channel } from './channel.js';
 import { fromBase64, toText, type WireInteger, writeJson } from './encoding.js';
 import { invalid } from './errors.js';
 import { decodeItem, decodeVersion, type Item, type WireItem, withContent } from './items.js';
-import { checkNoDelay } from './options.js';
+import { checkObject } from './options.js';
 import type { Receipt } from './receipt.js';
-import { decodePosition, type RecordPosition, type WireNewRecord, type WirePosition } from './records.js';
+import { decodePosition, type RecordPosition, type WirePosition } from './records.js';
 import type { ReadOptions, Request, WriteOptions } from './request.js';
-import type { Branches, Operation } from './txn.js';
+import type { Branches } from './txn.js';
 
 /** The result of one operation, with the fields of its kind. */
 export interface OperationResult {
@@ -62,14 +62,8 @@ export async function transact(
   options?: ReadOptions & WriteOptions,
   kind: Request['kind'] = 'write',
 ): Promise<Transacted> {
-  const request = txnRequest(branches, kind);
-  checkNoDelay(options, appendedRecords([...(branches.then ?? []), ...(branches.otherwise ?? [])]));
-  const { json, receipt } = await channel.send<WireBranch>(request, options);
+  const { json, receipt } = await channel.send<WireBranch>(txnRequest(branches, kind), options);
   return { ...decodeBranch(json), receipt };
-}
-
-export function appendedRecords(operations: readonly Operation[]): WireNewRecord[] {
-  return operations.flatMap(({ operation }) => Object(operation).append ?? Object(operation).put_delayed?.record ?? []);
 }
 
 /** The request goes to the leader of its first key. */
@@ -83,6 +77,7 @@ export function encodeBranches(branches: Branches): object {
   if (typeof branches !== 'object' || !branches) {
     throw invalid('the branches are no object', 'pass { when, then }, or give a function to transaction');
   }
+  checkObject('branches', branches);
   const { when = [], then = [], otherwise = [], ...unknown } = branches;
   // Without this check, misspelled compares would make the writes unconditional.
   const [field] = Object.keys(unknown);

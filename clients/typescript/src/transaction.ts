@@ -3,13 +3,14 @@
 import type { Channel } from './channel.js';
 import { fromBinary } from './encoding.js';
 import { aborted, amended, invalid, isTemporary, notApplied, QuorateError } from './errors.js';
+import { KeyLife } from './keylife.js';
 import type { Keyspace } from './keyspace.js';
-import { checkNoDelay, checkOptions } from './options.js';
-import { backoffMs, isDecided } from './policy.js';
+import { checkOptions, WRITE_OPTIONS } from './options.js';
+import { ATTEMPT_MS_MIN, backoffMs, isDecided } from './policy.js';
 import { type CallOptions, printable, type ReadOptions, type Request, type WriteOptions } from './request.js';
 import { Run, type Transaction } from './run.js';
 import { duration, Scope, sleep, throwIfAborted } from './scope.js';
-import { appendedRecords, txnRequest } from './transact.js';
+import { txnRequest } from './transact.js';
 import type { Turn, Turns } from './turns.js';
 import * as txn from './txn.js';
 
@@ -47,9 +48,9 @@ export class FunctionCall<T> {
     base: Channel,
     private readonly turns: Turns,
     private readonly body: (tx: Transaction) => T | Promise<T>,
-    private readonly options: TransactionOptions,
+    options: TransactionOptions,
   ) {
-    checkOptions(options, 'write');
+    checkOptions(options, [...WRITE_OPTIONS, 'retryMs']);
     const { retryMs = 30_000, signal, idempotencyKey, ack } = options;
     if (typeof body !== 'function') throw invalid('the transaction is no function', 'pass a function, or use transact');
     if (idempotencyKey !== undefined) printable('idempotencyKey', idempotencyKey);
@@ -102,7 +103,6 @@ export class FunctionCall<T> {
   async #finish(run: Run): Promise<'done' | 'conflict' | 'busy'> {
     if (run.pendingReads > 0) throw invalid("the transaction's function returned during a read", 'await every read');
     const [when, then] = [[...run.guards, ...run.offsetGuards], run.operations];
-    checkNoDelay(this.options, appendedRecords(then));
     if (then.length === 0 && !this.#writing.idempotencyKey)
       return (await this.#isConsistent(run)) ? 'done' : 'conflict';
     if (this.#turn) {
@@ -147,9 +147,9 @@ export class FunctionCall<T> {
    * another run would send another request, which the key does not cover.
    */
   async #commit(request: Request): Promise<boolean> {
-    const hasOwnKey = this.#writing.idempotencyKey !== undefined;
+    const [hasOwnKey, keyLife] = [this.#writing.idempotencyKey !== undefined, new KeyLife()];
     const send = (options: WriteOptions, attemptMs?: number) =>
-      this.#channel.send<{ succeeded: boolean }>({ ...request, attemptMs }, options).then(
+      this.#channel.send<{ succeeded: boolean }>({ ...request, attemptMs, keyLife }, options).then(
         ({ json, followsLostAttempt }) => {
           if (hasOwnKey && followsLostAttempt) this.#isInDoubt = true;
           return json.succeeded;
@@ -168,7 +168,7 @@ export class FunctionCall<T> {
         const result = await send({ ...this.#writing, idempotencyKey, signal: scope.signal }, SETTLE_ATTEMPT_MS);
         if (typeof result === 'boolean') return result;
         if (isDecided(result.problem, request)) throw result;
-        mayPass = isTemporary(result);
+        mayPass = isTemporary(result) && keyLife.leftMs >= ATTEMPT_MS_MIN;
       }
       const nextStep = 'read the keys to learn whether the commit happened';
       const error = scope.isCancelled ? aborted(scope) : first;

@@ -4,7 +4,7 @@ import { Call } from './call.js';
 import { toBinary } from './encoding.js';
 import type { Credentials } from './exchange.js';
 import { type Node, Nodes } from './nodes.js';
-import { checkOptions } from './options.js';
+import { CALL_OPTIONS, checkOptions, READ_OPTIONS, WRITE_OPTIONS } from './options.js';
 import { ATTEMPT_MS, PerKeyspace, type RetryBudget, RUNNING_MAX, Slots } from './policy.js';
 import type { Origin, ReadOptions, Reply, Request, WriteOptions } from './request.js';
 import { duration, Scope } from './scope.js';
@@ -15,6 +15,7 @@ const OPENING_MAX = 16;
 const PROBE_MS = 1000;
 /** A queued call keeps a tenth of its time, up to this much, since a last-moment attempt only wastes a node's work. */
 const KEPT_MS_MAX = 1000;
+const OPTIONS = { read: READ_OPTIONS, write: WRITE_OPTIONS, idempotent: [...CALL_OPTIONS, 'ack'] };
 
 export class Transport {
   readonly session = new Session();
@@ -26,6 +27,8 @@ export class Transport {
   readonly openings = new Slots(OPENING_MAX);
   /** For each keyspace, the time until which its writes get no automatic key. */
   readonly leaderlessUntil = new Map<string, number>();
+  /** The `idempotency_ttl_s` of each keyspace whose contract the client has seen, in milliseconds. */
+  readonly keyTtlMs = new Map<string, number>();
   /** A paused keyspace can take only half of the client's slots. */
   readonly #keyspaceSlots = new PerKeyspace(() => new Slots(RUNNING_MAX));
   readonly #slots = new Slots(2 * RUNNING_MAX);
@@ -36,12 +39,13 @@ export class Transport {
     readonly budget: RetryBudget,
     readonly credentials: Credentials,
     zone?: string,
+    hasTls = false,
   ) {
-    this.nodes = new Nodes(endpoints, (node) => void this.#probe(node), zone);
+    this.nodes = new Nodes(endpoints, (node) => void this.#probe(node), zone, hasTls);
   }
 
   async call<T>(origin: Origin, request: Request, options: ReadOptions & WriteOptions = {}): Promise<Reply<T>> {
-    checkOptions(options, request.kind === 'read' ? 'read' : 'write', request.takes);
+    checkOptions(options, request.takes ? [...OPTIONS[request.kind], ...request.takes] : OPTIONS[request.kind]);
     const timeoutMs = duration('timeoutMs', options.timeoutMs ?? this.timeoutMs) + (request.waitMs ?? 0);
     const [call, { queue, keyspace }] = [new Call<T>(this, origin, request, options), origin];
     const scope = origin.cleansUp ? this.#outliving(options.signal) : new Scope(options.signal, this.lifetime);

@@ -2,7 +2,7 @@
 
 import { encodeMove, encodePut, type IfWaiting } from './delayed.js';
 import { type Bytes, exact, type Integer, toBase64 } from './encoding.js';
-import { checkNoDelay, checkOptions, checkSurplus, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
+import { checkOptions, checkSurplus, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
 import { type Due, encodeRecord, type NewRecord } from './records.js';
 import { encodeBranches } from './transact.js';
 import { ENTRUST, type JobToken } from './work.js';
@@ -38,10 +38,10 @@ export interface GroupPartition {
 function encodeKeys(keys: Bytes | Range): object {
   if (typeof keys !== 'object' || keys === null || ArrayBuffer.isView(keys)) return { key_base64: toBase64(keys) };
   if ('prefix' in keys) {
-    checkOptions(keys, 'read');
+    checkOptions(keys, ['prefix']);
     return { prefix_base64: toBase64(keys.prefix) };
   }
-  checkOptions(keys, 'read', ['start', 'end']);
+  checkOptions(keys, ['start', 'end']);
   return { key_base64: toBase64(keys.start), range_end_base64: toBase64(keys.end) };
 }
 
@@ -79,7 +79,7 @@ export function committedOffset({ group, stream, partition }: GroupPartition, of
 }
 
 export function put(key: Bytes, value: Bytes, expiry: Expiry = {}): Operation {
-  checkOptions(expiry, 'write', EXPIRY_OPTIONS);
+  checkOptions(expiry, EXPIRY_OPTIONS);
   return { operation: { put: { ...encodeKeys(key), value_base64: toBase64(value), ...encodeExpiry(expiry) } } };
 }
 
@@ -107,14 +107,14 @@ function remove(keys: Bytes | Range, ...surplus: unknown[]): Operation {
 export { remove as delete };
 
 export function append(stream: string, record: NewRecord | Bytes): Operation;
-export function append(stream: string, record: NewRecord | Bytes, surplus?: unknown): Operation {
-  const encoded = encodeRecord(record);
-  checkNoDelay(surplus, [encoded]);
-  return { operation: { append: { stream, ...encoded } } };
+export function append(stream: string, record: NewRecord | Bytes, ...surplus: unknown[]): Operation {
+  checkSurplus(surplus);
+  return { operation: { append: { stream, ...encodeRecord(record) } } };
 }
 
 /** Stores a record with `delayMs` or `deliverAtMs` under a name, which is its ID. */
 export function putDelayed(stream: string, name: string, record: NewRecord, options?: IfWaiting): Operation {
+  checkOptions(options, ['ifWaiting']);
   return { operation: { put_delayed: { stream, name, ...encodePut(record, options) } } };
 }
 

@@ -8,11 +8,13 @@ import {
   type Integer,
   segment,
   toBase64,
+  toBytes,
   toText,
   type WireInteger,
   writeJson,
 } from './encoding.js';
 import { hasCode, invalid } from './errors.js';
+import { checkArray } from './options.js';
 import type { Receipt } from './receipt.js';
 import { type ConditionalOptions, condition, type Query, type ReadOptions } from './request.js';
 
@@ -53,6 +55,11 @@ interface WireAnswer {
 }
 
 const encode = (bytes: Bytes): WireBytes => ({ base64: toBase64(bytes) });
+function encodeAll(members: readonly Bytes[]): WireBytes[] {
+  checkArray('members', members);
+  return members.map(encode);
+}
+
 const decode = (wire: WireBytes): string => (typeof wire === 'string' ? wire : toText(fromBase64(wire.base64)));
 
 abstract class TypedValue {
@@ -93,7 +100,7 @@ abstract class TypedValue {
       type Wire = W & { kind?: string; mod_revision: WireInteger };
       const { json, receipt } = await this.channel.get<Wire>(this.#path, query, options, {
         key: this.key,
-        takes: Object.keys(query),
+        takes: query.part === 'scores' ? ['min', 'max', 'skip', 'limit', 'descending'] : undefined,
       });
       if (json.kind && json.kind !== this.kind) {
         throw invalid(`the keyspace has values = ${json.kind}`, `use a keyspace with values = ${this.kind}`);
@@ -125,18 +132,22 @@ export class Counter extends TypedValue {
 abstract class Members extends TypedValue {
   /** Returns the number of members that existed. */
   async remove(members: readonly Bytes[], options?: ConditionalOptions): Promise<Result<number>> {
-    return this.apply({ remove: { members: members.map(encode) } }, ({ removed }) => removed, options);
+    return this.apply({ remove: { members: encodeAll(members) } }, ({ removed }) => removed, options);
   }
 
   async has(member: Bytes, options?: ReadOptions): Promise<Result<boolean>> {
-    return this.read({ part: 'member', member }, ({ present = false }: { present?: boolean }) => present, options);
+    return this.read(
+      { part: 'member', member: toBytes(member) },
+      ({ present = false }: { present?: boolean }) => present,
+      options,
+    );
   }
 }
 
 export class SetValue extends Members {
   /** Returns the number of new members. */
   async add(members: readonly Bytes[], options?: ConditionalOptions): Promise<Result<number>> {
-    return this.apply({ add: { members: members.map(encode) } }, ({ added }) => added, options);
+    return this.apply({ add: { members: encodeAll(members) } }, ({ added }) => added, options);
   }
 
   async get(options?: ReadOptions): Promise<Result<Set<string>>> {
@@ -156,7 +167,11 @@ export class SortedSet extends Members {
 
   /** Returns the number of members before this member, if it exists. */
   async rank(member: Bytes, options?: ReadOptions): Promise<Result<number | undefined>> {
-    return this.read({ part: 'member', member }, ({ rank }: { rank?: number | null }) => rank ?? undefined, options);
+    return this.read(
+      { part: 'member', member: toBytes(member) },
+      ({ rank }: { rank?: number | null }) => rank ?? undefined,
+      options,
+    );
   }
 
   /** Returns one page of members, in the order of their scores. */
@@ -182,12 +197,12 @@ export class MapValue extends TypedValue {
 
   /** Adds to a set, and returns the number of new members. */
   async add(field: Bytes, members: readonly Bytes[], options?: ConditionalOptions): Promise<Result<number>> {
-    return this.apply(within(field, { add: { members: members.map(encode) } }), ({ added }) => added, options);
+    return this.apply(within(field, { add: { members: encodeAll(members) } }), ({ added }) => added, options);
   }
 
   /** Removes from a set, and returns the number of members that existed. */
   async remove(field: Bytes, members: readonly Bytes[], options?: ConditionalOptions): Promise<Result<number>> {
-    return this.apply(within(field, { remove: { members: members.map(encode) } }), ({ removed }) => removed, options);
+    return this.apply(within(field, { remove: { members: encodeAll(members) } }), ({ removed }) => removed, options);
   }
 
   /** Removes a field, and returns whether it existed. */

@@ -1,11 +1,11 @@
 // Watches: every change of some keys, once, also when nodes fail.
 
 import type { Channel } from './channel.js';
-import { type Bytes, fromBase64, parseJson, toText, type WireInteger } from './encoding.js';
+import { type Bytes, fromBase64, optionalBytes, parseJson, toText, type WireInteger } from './encoding.js';
 import { invalid } from './errors.js';
 import { Feed, type ServerEvent } from './feed.js';
 import { decodeVersion, type Item, type NoContent, type WireItem, withContent } from './items.js';
-import { checkOptions } from './options.js';
+import { CALL_OPTIONS, checkOptions } from './options.js';
 import { PATIENCE_MS } from './policy.js';
 import { duration, Scope } from './scope.js';
 
@@ -42,12 +42,12 @@ export class Watch implements AsyncIterable<Change> {
 
   /** Use `Keyspace.watch`. */
   static async start(channel: Channel, options: WatchOptions): Promise<Watch> {
-    checkOptions(options, 'read');
+    checkOptions(options, [...CALL_OPTIONS, 'key', 'prefix', 'after', 'patienceMs']);
     const { key, prefix, after = 'now', patienceMs = PATIENCE_MS, signal } = options;
     if ('after' in options && options.after === undefined) {
       throw invalid('`after` is undefined, as for a page without a position', "list again, or pass 'now'");
     }
-    const feed = new Feed(channel, { key, prefix }, after);
+    const feed = new Feed(channel, { key: optionalBytes(key), prefix: optionalBytes(prefix) }, after);
     const watch = new Watch(feed, duration('patienceMs', patienceMs), signal);
     const timeoutMs = duration('timeoutMs', options.timeoutMs ?? channel.transport.timeoutMs);
     const start = new Scope(signal).limit(timeoutMs);

@@ -68,9 +68,7 @@ export class Worker {
 }
 
 function settingsOf(options: WorkerOptions): Settings {
-  checkOptions(options);
-  const misspelled = ['lease', 'timeLimit', 'timeoutMs', 'grace'].find((name) => Object(options)[name] !== undefined);
-  if (misspelled) throw invalid(`a worker has no option ${misspelled}`, 'use leaseMs, timeLimitMs or graceMs');
+  checkOptions(options, ['concurrency', 'leaseMs', 'timeLimitMs', 'graceMs', 'member', 'backoff', 'onError', 'signal']);
   const { concurrency = 1, member = defaultMember(), backoff, onError = log } = options;
   const leaseMs = duration('leaseMs', options.leaseMs ?? LEASE_MS);
   const timeLimitMs = duration('timeLimitMs', options.timeLimitMs ?? 30 * 60_000);

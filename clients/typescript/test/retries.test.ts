@@ -5,40 +5,9 @@ import { once } from 'node:events';
 import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import { Client, type Fetch, QuorateError } from 'quorate';
+import { fail, hang, lose, ok, receipt, refuse, type Step, scripted } from './scripted.js';
 
-type Step = (signal: AbortSignal) => Response | Promise<Response>;
-
-const receipt = { delivered: 'linearizable', revision: 1, degraded: null };
-const ok =
-  (body: object = { revision: 1 }, changes = {}): Step =>
-  () =>
-    Response.json(body, { headers: { 'quorate-receipt': JSON.stringify({ ...receipt, ...changes }) } });
-const refuse =
-  (code: string, fields = {}): Step =>
-  () =>
-    Response.json({ code, applied: 'not_applied', detail: '', ...fields }, { status: 503 });
-const fail =
-  (code: string): Step =>
-  () =>
-    Promise.reject(new TypeError('fetch failed', { cause: { code } }));
-const lose = fail('ECONNRESET');
-const hang: Step = (signal) => once(signal, 'abort').then(() => Promise.reject(signal.reason));
 const tooLarge = refuse('INVALID_ARGUMENT', { detail: 'too large for an idempotency key' });
-
-/** Returns a keyspace whose requests get these responses in turn. The last response repeats. */
-function scripted(...steps: Step[]) {
-  const sent: { host: string; key: string | null }[] = [];
-  const client = new Client('127.0.0.1:1,127.0.0.1:2,127.0.0.1:3', {
-    timeoutMs: 60_000,
-    fetch: async (url, { headers, signal }) => {
-      const step = steps[sent.length] ?? steps.at(-1);
-      sent.push({ host: new URL(url).host, key: new Headers(headers).get('idempotency-key') });
-      assert.ok(step && signal);
-      return step(signal);
-    },
-  });
-  return { client, keyspace: client.keyspace(), sent };
-}
 
 test('a retry keeps its key and moves to another node, where later calls stay', async () => {
   const { keyspace, sent } = scripted(lose, ok());
@@ -123,8 +92,6 @@ test('an invalid argument or an option without effect is refused before any requ
   ];
   await Promise.all(calls.map((call) => assert.rejects(call, { code: 'INVALID_ARGUMENT', applied: 'not_applied' })));
   assert.equal(sent.length, 0);
-  const shared = { timeoutMs: 5000, idempotencyKey: 'k', ttlMs: 5, requestId: 7 };
-  await Promise.all([keyspace.get('a', shared), keyspace.put('a', '1', shared)]);
 });
 
 test('no call outlives its time, even if fetch ignores the signal', { timeout: 30_000 }, async () => {
@@ -194,6 +161,12 @@ test('a function does not run again after an unknown outcome', async () => {
   const call = scripted(tooLarge, lose).keyspace.transaction((tx) => tx.put('a', String(++runs)));
   await assert.rejects(call, { applied: 'unknown' });
   assert.equal(runs, 1);
+});
+
+test('strong pages without a position fail', async () => {
+  const { keyspace } = scripted(ok({ items: [], next: '62' }));
+  await assert.rejects(keyspace.list('', { limit: 2000 }), /one instant/);
+  await assert.rejects(keyspace.scan('').next(), /one instant/);
 });
 
 test('a function cannot use a provisional read', async () => {

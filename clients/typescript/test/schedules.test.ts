@@ -147,12 +147,9 @@ check('a job or a delivery is not given back without its delay', async (stream, 
   await job.fail('slow', { delayMs: HOUR_MS });
 });
 
-check('other surplus fields stay accepted', async (stream, keyspace) => {
-  const shared = { value: 'shared', deliverAtMs: Date.now() + HOUR_MS, delay: undefined, timeoutMs: 20_000 };
-  await stream.append(shared, shared);
-  await stream.append(untyped({ value: 'now', id: 7, delivery: 'express', delay: 0 }), untyped({ tenant: 'a' }));
-  await keyspace.put('k', 'v', untyped({ delayMs: 100 }));
+check('a record that was read can be appended again', async (stream, keyspace) => {
   await keyspace.transact({ then: ['mapped'].map(txn.append.bind(null, 's')) });
+  await stream.appendMany((await stream.read(0)).records);
   const texts = (await stream.read(0)).records.map(({ text }) => text);
-  assert.deepEqual([...texts, ...(await waiting(stream))], ['now', 'mapped', 'shared 1']);
+  assert.deepEqual(texts, ['mapped', 'mapped']);
 });

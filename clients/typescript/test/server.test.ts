@@ -146,6 +146,18 @@ check('a watch begins at its call, continues in a later loop, and sees an expiry
   await assert.rejects(collect(idle), { code: 'DEADLINE_EXCEEDED' });
 });
 
+check('a scan fails once its instant is compacted', async (keyspace) => {
+  const putAll = (value: string) => keyspace.transact({ then: [...'abc'].map((key) => txn.put(key, value)) });
+  await putAll('old');
+  const scan = keyspace.scan('', { limit: 1 });
+  await scan.next();
+  await putAll('new');
+  assert.equal((await scan.next()).value?.text, 'old');
+  const { position } = await keyspace.list('');
+  await fetch(`${server.endpoint}/v1/keyspaces/${keyspace.name}/compact?position=${position}`, { method: 'POST' });
+  await assert.rejects(scan.next(), { code: 'COMPACTED' });
+});
+
 check('a mirror admits its staleness, and recovers from a compaction', async (keyspace) => {
   let isCutOff = true;
   const client = new Client(server.endpoint, {
