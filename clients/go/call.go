@@ -12,11 +12,8 @@ import (
 	"time"
 )
 
-const (
-	automaticKeyPrefix = "~auto:"
-	// leaderlessFor limits the memory of a leaderless keyspace, which may be created again with another contract.
-	leaderlessFor = 10 * time.Second
-)
+// leaderlessFor limits the memory of a leaderless keyspace, which may be created again with another contract.
+const leaderlessFor = 10 * time.Second
 
 // uniqueName begins with the time, so that a node stores idempotency keys side by side. The runtime seeds its ChaCha8
 // generator from the operating system.
@@ -86,7 +83,7 @@ func (r *request) sendWithKey(ctx context.Context, result any) (reply, error) {
 	case reason != "idempotency_key" || r.outcome != NotApplied:
 		return got, err
 	}
-	r.key = ""
+	r.key, r.keyLife = "", keyLife{}
 	return r.repeat(ctx, result)
 }
 
@@ -118,18 +115,29 @@ func (r *request) repeat(ctx context.Context, result any) (reply, error) {
 	r.client.budget.onCall()
 	next := func() *node { return cmp.Or(nodes.near(r, tried), nodes.pick(tried)) }
 	for attempts, node := 1, cmp.Or(nodes.leader(r), next()); ; attempts, node = attempts+1, next() {
-		limit := time.Until(deadline)
+		r.login = r.client.credentials.current(false)
+		began, keyLeft := time.Now(), r.keyLeft()
+		if keyLeft < attemptMin {
+			return reply{}, r.finalError(keyExpired(), attempts-1)
+		}
+		limit := min(time.Until(deadline), keyLeft)
 		if r.isRepeatable() {
 			// The limit doubles once every node has exceeded it, so that a slow request can still finish.
 			limit = min(limit, r.attemptLimit<<min(timeouts/nodes.count(), 5)+r.wait)
 		}
-		r.login = r.client.credentials.current(false)
 		got, e := r.attempt(ctx, node, limit, result)
+		if r.keyLeft() <= 0 {
+			// The process was paused, so the request may have arrived after the key's end.
+			e = keyExpired()
+		}
 		if e == nil {
 			return got, nil
 		}
 		if r.kind != read && (r.outcome == NotApplied || r.isDecidedBy(e)) {
 			r.outcome = e.Applied
+		}
+		if r.key != "" && r.outcome != NotApplied && r.keyLife.began.IsZero() {
+			r.keyLife = r.keyLifeSince(began)
 		}
 		if e.Applied == NotApplied && ctx.Err() == nil && r.client.credentials.isOutdated(r.login, e) {
 			continue
@@ -140,6 +148,9 @@ func (r *request) repeat(ctx context.Context, result any) (reply, error) {
 		}
 		if !IsTemporary(e) || r.blocks && isEndOfWait(e) {
 			return reply{}, r.finalError(e, attempts)
+		}
+		if r.keyLeft() < attemptMin {
+			return reply{}, r.finalError(keyExpired(), attempts)
 		}
 		isCancelled := errors.Is(ctx.Err(), context.Canceled)
 		if isBlameless := e.Code == ErrOverloaded || e.isReshard() || isCancelled && r.wait > 0; !isBlameless {
@@ -211,8 +222,10 @@ func (r *request) finalError(e *Error, attempts int) *Error {
 	e.Applied, e.Attempts, e.IdempotencyKey = r.outcome, attempts, r.key
 	switch {
 	case r.outcome != Unknown || e.Code == ErrProvisional || e.Code == ErrIdempotencyKeyReused:
+	case r.keyLeft() < attemptMin:
+		e.IdempotencyKey, e.NextStep = "", keyExpired().NextStep
 	case strings.HasPrefix(string(r.key), automaticKeyPrefix):
-		e.NextStep = fmt.Sprintf("repeat the call within ten minutes with IdempotencyKey(%q)", r.key)
+		e.NextStep = fmt.Sprintf("repeat the call within %d s with IdempotencyKey(%q)", r.keyLeft()/time.Second, r.key)
 	case r.key != "":
 		e.NextStep = "repeat the call with the same idempotency key: it is applied only once"
 	case !r.isRepeatable():

@@ -323,6 +323,18 @@ func TestSyncNamesTheMirrorsFailure(t *testing.T) {
 	}
 }
 
+func TestStrongPagesWithoutAPositionFail(t *testing.T) {
+	k, requests := scripted(t, ok(`{"items":[{}],"next":"62"}`))
+	_, err := k.List(background, ListOptions{Limit: 2000})
+	expect(t, err, ErrUnsupportedVersion, NotApplied)
+	for _, err := range k.Scan(background, ListOptions{}) {
+		expect(t, err, ErrUnsupportedVersion, NotApplied)
+	}
+	if len(requests()) != 2 {
+		t.Fatal(requests())
+	}
+}
+
 func TestInvalidArgumentsSendNothing(t *testing.T) {
 	k, requests := scripted(t, ok("{}"))
 	errorOf := func(_ any, err error) error { return err }
@@ -330,6 +342,13 @@ func TestInvalidArgumentsSendNothing(t *testing.T) {
 		errorOf(k.Put(background, "a", nil, KeepTTL, TTL(time.Hour))),
 		errorOf(k.Put(background, "a", make([]byte, 1<<21))),
 		errorOf(k.Get(background, "a", nil)),
+		errorOf(k.Get(background, "a", Strong, Eventual)),
+		errorOf(k.Put(background, "a", nil, IfRevision(1), IfRevision(2))),
+		errorOf(k.Delete(background, "a", IfRevision(0))),
+		errorOf(k.Transact(background, Txn{Then: []Op{OpPut("a", nil, nil)}})),
+		errorOf(k.Transact(background, Txn{Then: []Op{OpPut("a", nil, TTL(time.Hour), TTL(time.Minute))}})),
+		errorOf(k.Watch(background, WatchOptions{Patience: -1})),
+		errorOf(k.Fenced("a:1").Group("g").ReturnDead(background, "dead")),
 		errorOf(k.Consumer(ConsumerOptions{}).Commit(background, nil)),
 		errorOf(TupleKey(1.5)),
 		errorOf(TupleKey(uint64(1 << 63))),

@@ -17,7 +17,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -26,7 +25,8 @@ import (
 
 // Config has the settings of a client. Only Endpoints is required.
 type Config struct {
-	// Endpoints are the addresses of all nodes. An address without a scheme uses HTTPS if TLS is set.
+	// Endpoints are the addresses of all nodes. With TLS, an address without a scheme uses HTTPS, and
+	// http:// is refused beyond loopback.
 	Endpoints []string
 	// Timeout limits a call whose context has no deadline. The default is 10 s.
 	Timeout time.Duration
@@ -62,8 +62,12 @@ type Client struct {
 	session       Session
 	// leaderlessUntil maps a keyspace's name to the time until which its writes get no automatic key.
 	leaderlessUntil sync.Map
-	lifetime        context.Context
-	end             context.CancelCauseFunc
+	// keyTTLs maps a keyspace's name to its idempotency_ttl_s, if the client has seen the contract.
+	keyTTLs sync.Map
+	// wallClock is time.Now, unless a test stands in for a suspended machine.
+	wallClock func() time.Time
+	lifetime  context.Context
+	end       context.CancelCauseFunc
 }
 
 // New returns a client. It sends no request.
@@ -90,10 +94,12 @@ func New(config Config) (*Client, error) {
 	c := &Client{
 		timeout:   cmp.Or(config.Timeout, 10*time.Second),
 		transport: connections,
+		wallClock: time.Now,
 		budget:    retryBudget{RetryBudget: budget, tokens: float64(budget.Burst)},
 		slots:     make(slots, 2*runningMax),
 	}
 	c.nodes = newNodes(endpoints, config.Zone, c.probe)
+	c.nodes.hasTLS = config.TLS != nil
 	if budget != (RetryBudget{}) {
 		c.budget.reserve = runningMax
 	}
@@ -133,8 +139,16 @@ func (c *Client) CreateKeyspace(ctx context.Context, name string, contract Contr
 			return created, err
 		}
 	}
-	if _, err := keyspace.request(idempotent, "PUT").json(contract).send(ctx, nil); err != nil {
+	var wire struct {
+		Contract struct {
+			KeyTTLSeconds int64 `json:"idempotency_ttl_s"`
+		}
+	}
+	if _, err := keyspace.request(idempotent, "PUT").json(contract).send(ctx, &wire); err != nil {
 		return nil, err
+	}
+	if seconds := wire.Contract.KeyTTLSeconds; seconds > 0 {
+		c.keyTTLs.Store(name, time.Duration(seconds)*time.Second)
 	}
 	return keyspace, nil
 }
@@ -142,33 +156,11 @@ func (c *Client) CreateKeyspace(ctx context.Context, name string, contract Contr
 // DeleteKeyspace deletes a keyspace with all its data. A missing keyspace is no error.
 func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
 	_, err := c.Keyspace(name).request(idempotent, "DELETE").send(ctx, nil)
-	if errors.Is(err, ErrKeyspaceNotFound) {
-		return nil
+	if err != nil && !errors.Is(err, ErrKeyspaceNotFound) {
+		return err
 	}
-	return err
-}
-
-func (c Config) baseURLs() ([]string, error) {
-	const advice = "write each endpoint as http://HOST:PORT or https://HOST:PORT"
-	if len(c.Endpoints) == 0 {
-		return nil, invalid("there is no endpoint", advice)
-	}
-	scheme := "http://"
-	if c.TLS != nil {
-		scheme = "https://"
-	}
-	var bases []string
-	for index, endpoint := range c.Endpoints {
-		if endpoint = strings.TrimSpace(endpoint); !strings.Contains(endpoint, "://") {
-			endpoint = scheme + endpoint
-		}
-		u, err := url.Parse(endpoint)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" {
-			return nil, invalid(fmt.Sprintf("endpoint %d is malformed", index), advice)
-		}
-		bases = append(bases, u.Scheme+"://"+u.Host+strings.TrimSuffix(u.EscapedPath(), "/"))
-	}
-	return bases, nil
+	c.keyTTLs.Delete(name)
+	return nil
 }
 
 func (c Config) authorization() (string, error) {

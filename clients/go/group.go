@@ -248,6 +248,9 @@ func (g Group) ReturnDead(ctx context.Context, deadLetter string) (LettersReturn
 
 // returnLetters needs no idempotency key, since a letter returns at most once.
 func (g Group) returnLetters(ctx context.Context, body object) (result LettersReturned, err error) {
+	if g.keyspace.fence != nil {
+		return result, invalid("a return of dead letters cannot be fenced", "use a handle without a fence")
+	}
 	_, err = g.keyspace.request(idempotent, "POST", "groups", g.name, "jobs", "return").json(body).send(ctx, &result)
 	return result, err
 }

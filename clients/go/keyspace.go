@@ -114,7 +114,7 @@ func (k *Keyspace) Put(ctx context.Context, key string, value []byte, options ..
 	r := with(k.request(write, "PUT", "keys", key), options)
 	// An abandoned attempt can still read the body after this call has returned.
 	r.body = bytes.Clone(value)
-	r.limitBody(valueBytesMax).reject(checkExpiry(options))
+	r.limitBody(valueBytesMax)
 	var written Written
 	_, err := r.send(ctx, &written)
 	return written, err
@@ -129,8 +129,12 @@ type Deleted struct {
 
 // Delete removes a key. A missing key is no error.
 func (k *Keyspace) Delete(ctx context.Context, key string, options ...KeyOption) (Deleted, error) {
+	r := with(k.request(write, "DELETE", "keys", key), options)
+	if r.header.Get("If-None-Match") != "" {
+		r.reject(invalid("a delete with IfRevision(0) has no effect", "pass the key's ModRevision"))
+	}
 	var deleted Deleted
-	_, err := with(k.request(write, "DELETE", "keys", key), options).send(ctx, &deleted)
+	_, err := r.send(ctx, &deleted)
 	return deleted, err
 }
 
@@ -166,6 +170,15 @@ type Page struct {
 	Receipt  Receipt
 }
 
+// checkInstant refuses to continue a strong list whose later pages would show the present state.
+func (p Page) checkInstant() error {
+	if p.Next != "" && p.Position == "" && p.Receipt.Delivered == "linearizable" {
+		return notApplied(ErrUnsupportedVersion, "the cluster cannot show several pages at one instant",
+			"finalize the cluster's upgrade, or pass a weaker level as Read")
+	}
+	return nil
+}
+
 // List returns one page of keys. [Keyspace.Scan] returns all keys.
 func (k *Keyspace) List(ctx context.Context, o ListOptions) (Page, error) {
 	limit := o.Limit
@@ -178,6 +191,9 @@ func (k *Keyspace) List(ctx context.Context, o ListOptions) (Page, error) {
 	o.Limit = pageKeys
 	page, _, err := k.list(ctx, o, "")
 	for err == nil && page.Next != "" && len(page.Items) < limit {
+		if err := page.checkInstant(); err != nil {
+			return Page{}, err
+		}
 		o.Limit, o.Cursor, o.At = min(pageKeys, limit-len(page.Items)), page.Next, page.Position
 		var more Page
 		if more, _, err = k.list(ctx, o, ""); err != nil {
@@ -214,15 +230,18 @@ func (k *Keyspace) Pages(ctx context.Context, options ListOptions) iter.Seq2[Pag
 	return func(yield func(Page, error) bool) {
 		for next := options; ; {
 			page, err := k.List(ctx, next)
+			if err == nil && next.At == "" {
+				err = page.checkInstant()
+			}
 			if !yield(page, err) || err != nil || page.Next == "" {
 				return
 			}
-			next.Cursor, next.At = page.Next, page.Position
+			next.Cursor, next.At = page.Next, cmp.Or(next.At, page.Position)
 		}
 	}
 }
 
-// Scan yields keys in their order. A strong scan shows one instant. An error is the last element.
+// Scan yields keys in their order. A strong scan shows one instant, or fails. An error is the last element.
 func (k *Keyspace) Scan(ctx context.Context, options ListOptions) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		for page, err := range k.Pages(ctx, options) {

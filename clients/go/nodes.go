@@ -69,6 +69,8 @@ type route struct {
 
 type nodes struct {
 	scheme string
+	// hasTLS means that a listed node beyond loopback uses HTTPS, whatever the scheme of the named endpoints is.
+	hasTLS bool
 	// named has the endpoints that the program gave.
 	named []string
 	// zone is the client's zone, if it has one.
@@ -264,6 +266,9 @@ func (c *Client) RefreshNodes(ctx context.Context) error {
 	var listed []string
 	for _, each := range wire.Nodes {
 		endpoint, isNear := c.nodes.scheme+each.HTTP, each.Zone != "" && each.Zone == c.nodes.zone
+		if c.nodes.hasTLS && isExposed(endpoint) {
+			endpoint = "https://" + each.HTTP
+		}
 		// A voter that a switch demotes counts as a standby node, since a promotion may need it next.
 		isDemoted := slices.Contains(wire.DemotedNodes, each.Node)
 		standsBy := isDemoted || slices.Contains(wire.StandbyNodes, each.Node)

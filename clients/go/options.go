@@ -4,6 +4,7 @@ package quorate
 
 import (
 	"fmt"
+	"reflect"
 	"time"
 )
 
@@ -124,12 +125,18 @@ func (keepTTL) apply(r *request) { r.param("keep_ttl", true) }
 func (keepTTL) addTo(put object) { put["keep_ttl"] = true }
 func (keepTTL) forPut()          {}
 
-func checkExpiry[O option](options []O) error {
+// checkOptions refuses options of which one would be ignored.
+func checkOptions[O option](options []O) error {
 	var keeps, sets bool
-	for _, o := range options {
+	for i, o := range options {
+		for _, earlier := range options[:i] {
+			if reflect.TypeOf(earlier) == reflect.TypeOf(o) && any(earlier) != any(o) {
+				return invalid(fmt.Sprintf("the option %T has two values", o), "pass only one of them")
+			}
+		}
 		switch any(o).(type) {
 		case nil:
-			return nilOption()
+			return invalid("an option is nil", "omit the option")
 		case keepTTL:
 			keeps = true
 		case TTL, LeaseID:
@@ -142,15 +149,13 @@ func checkExpiry[O option](options []O) error {
 	return nil
 }
 
-func nilOption() error { return invalid("an option is nil", "omit the option") }
-
 func with[O option](r *request, options []O) *request {
+	if err := checkOptions(options); err != nil {
+		r.reject(err)
+		return r
+	}
 	for _, o := range options {
-		if any(o) == nil {
-			r.reject(nilOption())
-		} else {
-			o.apply(r)
-		}
+		o.apply(r)
 	}
 	return r
 }

@@ -47,6 +47,7 @@ type request struct {
 	header                 http.Header
 	body                   []byte
 	key                    IdempotencyKey
+	keyLife                keyLife
 	login                  login
 	queue                  *queue
 	// repeatedBody replaces the body after an unknown outcome, unless it is nil.
@@ -132,7 +133,9 @@ func (r *request) json(document object) *request {
 		document = object{}
 	}
 	var err error
-	if r.body, err = json.Marshal(document); err != nil {
+	if r.body, err = json.Marshal(document); asError(err) != nil {
+		r.reject(asError(err))
+	} else if err != nil {
 		r.reject(invalid("an argument cannot be sent: "+err.Error(), "pass a value that JSON can represent"))
 	}
 	return r.limitBody(documentBytesMax)

@@ -255,6 +255,22 @@ func TestMirrorAdmitsStalenessAndSurvivesCompaction(t *testing.T) {
 	equal(t, mirror.Items(), must(k.List(ctx, quorate.ListOptions{})).Items)
 }
 
+func TestScanFailsOnceItsInstantIsCompacted(t *testing.T) {
+	k := sharded(t)
+	run(k, put("a", "old"), put("b", "old"), put("c", "old"))
+	next, stop := iter.Pull2(k.Scan(ctx, quorate.ListOptions{Limit: 1}))
+	defer stop()
+	next()
+	run(k, put("a", "new"), put("b", "new"), put("c", "new"))
+	item, _, _ := next()
+	equal(t, string(item.Value), "old")
+	position := must(k.List(ctx, quorate.ListOptions{})).Position
+	address := fmt.Sprintf("%s/v1/keyspaces/%s/compact?position=%s", server.Endpoint, k.Name(), position)
+	equal(t, must(http.Post(address, "", nil)).StatusCode, 200)
+	_, err, _ := next()
+	is(t, err, quorate.ErrCompacted)
+}
+
 func TestLeaseTakesItsKeys(t *testing.T) {
 	k := sharded(t)
 	lease := must(k.Lease(ctx, quorate.LeaseOptions{TTL: lasting.TTL}))

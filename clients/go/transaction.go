@@ -204,7 +204,7 @@ func (f *functionCall) commit(txn Txn) (succeeded bool, err error) {
 	ctx, stop := f.limited(f.until)
 	defer stop()
 	r.timeMin, r.attemptLimit = 0, settleAttempt
-	for r.key != "" && IsTemporary(err) && sleep(ctx, settlePause+rand.N(settlePause)) {
+	for r.key != "" && r.keyLeft() >= attemptMin && IsTemporary(err) && sleep(ctx, settlePause+rand.N(settlePause)) {
 		if _, err = r.send(ctx, &wire); err == nil || r.isDecidedBy(asError(err)) {
 			return wire.Succeeded, err
 		}

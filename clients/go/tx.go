@@ -147,7 +147,7 @@ func (tx *Tx) Expiry(key string) (time.Time, error) {
 // Put sets a key at the commit.
 func (tx *Tx) Put(key string, value []byte, expiry ...Expiry) {
 	tx.buffer(func() error {
-		err := checkExpiry(expiry)
+		err := checkOptions(expiry)
 		if earlier, ok := tx.writes[key]; ok && slices.Contains(expiry, KeepTTL) {
 			expiry = earlier.expiry
 		}

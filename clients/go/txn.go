@@ -111,11 +111,19 @@ func AtLeast(key string, least int64) Compare {
 // OpPut sets a key.
 func OpPut(key string, value []byte, expiry ...Expiry) Op {
 	put := withKeys(key, object{"value_base64": encode(value)})
+	if err := checkOptions(expiry); err != nil {
+		put["expiry"], expiry = refused{err}, nil
+	}
 	for _, e := range expiry {
 		e.addTo(put)
 	}
 	return Op{object{"put": put}}
 }
+
+// refused stands for an invalid argument of an operation, and fails the encoding of its request.
+type refused struct{ err error }
+
+func (r refused) MarshalJSON() ([]byte, error) { return nil, r.err }
 
 // OpIncrement adds to the decimal number in a key. A missing key counts as 0.
 func OpIncrement(key string, by int64) Op {

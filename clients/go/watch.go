@@ -54,6 +54,9 @@ type Watch struct {
 
 // Watch returns a watch that has every change after this call, or after a position.
 func (k *Keyspace) Watch(ctx context.Context, options WatchOptions) (*Watch, error) {
+	if err := checkTime("Patience", options.Patience); err != nil {
+		return nil, err
+	}
 	options.After = cmp.Or(options.After, positionNow)
 	w := &Watch{keyspace: k, options: options}
 	if options.After == positionNow {
