@@ -5,6 +5,7 @@
   <version>0</version>
   <properties>
     <kafka.version>4.3.1</kafka.version>
+    <maven.compiler.release>25</maven.compiler.release>
   </properties>
   <dependencies>
     <dependency>

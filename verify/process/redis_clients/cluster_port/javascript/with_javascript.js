@@ -23,7 +23,8 @@ await once(subscriber, "ready");
 await subscriber.ssubscribe("news");
 const message = once(subscriber, "smessage");
 assert.equal(await redis.spublish("news", "hello"), 1);
-assert.deepEqual(await message, ["news", "hello"]);
+const [channel, text] = await message;
+assert.deepEqual([channel, text], ["news", "hello"]);
 subscriber.disconnect();
 
 const options = { connection: redis, prefix: `{${tag}}` };
