@@ -7,7 +7,7 @@
     <dependency>
       <groupId>com.palantir.javaformat</groupId>
       <artifactId>palantir-java-format</artifactId>
-      <version>2.89.0</version>
+      <version>2.103.0</version>
     </dependency>
   </dependencies>
 </project>
