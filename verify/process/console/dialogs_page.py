@@ -39,7 +39,8 @@ class Key:
         return self.cluster.admin("GET", self.typed)["value"]
 
     def expires_ms(self) -> int | None:
-        return self.cluster.admin("GET", f"{self.typed}?part=expiry")["expires_ms"]
+        expires_ms: int | None = self.cluster.admin("GET", f"{self.typed}?part=expiry")["expires_ms"]
+        return expires_ms
 
     def open(self, action: str) -> Locator:
         """Loads the key's current state, and opens a dialog."""

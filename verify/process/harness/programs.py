@@ -95,7 +95,7 @@ def java(source: str | Path, main: str = "WithJava", flags: Iterable[str] = ()) 
 
     def build(classes: Path) -> None:
         # The excluded warnings concern the libraries' jars.
-        lints = ["-Xlint:all,-path,-classfile", "-Werror", "-proc:none", "-parameters", "-encoding", "UTF-8"]
+        lints = ["-Xlint:all,-path,-classfile", "-Werror", "-proc:none", "-parameters", "--release", "25"]
         jvm = [f"-J{flag}" for flag in JVM_FLAGS]
         prepare(["javac", *jvm, *lints, "-cp", libraries, "-d", str(classes), *map(str, files)])
 

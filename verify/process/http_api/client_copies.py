@@ -31,7 +31,7 @@ def build_typescript(folder: Path) -> None:
     """Compiles a project with the client's tools. `.ci/run typescript` installs them."""
     tools = CLIENTS / "typescript/node_modules"
     programs.need("node", str(tools / ".bin/tsc"))
-    programs.prepare([str(tools / ".bin/tsc"), "--typeRoots", str(tools / "@types")], cwd=folder)
+    programs.prepare([str(tools / ".bin/tsc"), "--typeRoots", str(tools / "@types"), "--types", "node"], cwd=folder)
 
 
 def build_go(folder: Path) -> str:

@@ -54,9 +54,10 @@ async function successes(length: number, call: (number: number) => Promise<unkno
 async function readsOf(tx: Transaction, steps: Step[]): Promise<unknown[]> {
   const reads = [];
   for (const step of steps) {
+    const range = { start: step.start, end: step.end, limit: step.limit, descending: step.descending };
     if (step.do === 'get') reads.push((await tx.get(step.key)).text);
     else if (step.do === 'get_many') reads.push((await tx.getMany(step.keys)).map(({ text }) => text));
-    else if (step.do === 'list') reads.push((await tx.list(step.prefix, step)).map(({ key, text }) => [key, text]));
+    else if (step.do === 'list') reads.push((await tx.list(step.prefix, range)).map(({ key, text }) => [key, text]));
     else if (step.do === 'put') tx.put(step.key, step.value);
     else if (step.do === 'delete') tx.delete(step.key);
     else if (step.do === 'increment') tx.increment(step.key, step.by);
