@@ -181,6 +181,11 @@ features! {
         else "they have 7 MiB, and those of up to 1.5 MiB are rewritten";
     12 LiveReshard: "reshards that copy while the keyspace serves", else "the keyspace pauses for the whole copy";
     12 FieldExpiry: "Redis API: expiring fields of hashes", else "rejected";
+    13 ListCursors: "cursors of lists that carry the first page's position",
+        else "a page without `at`, as in `quorate export`, is read at a moment of its own";
+    13 RestoreGaps: "offsets that jump in a restore", else "a consumer that keeps running can skip new records";
+    13 SixthStreamRules: "a sixth set of rules for streams",
+        else "an idle group is deleted although retention has overtaken it, and then begins anew without an error";
     13 PendingChanges: "leaderless replicas report the changes that they have not applied yet",
         else "just after the loss of a disk, a session can drop a write that another replica still applies";
 }

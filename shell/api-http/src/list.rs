@@ -1,4 +1,6 @@
 //! Lists keys by range or prefix, in pages.
+//!
+//! Guarantee G-CUT: the pages of a Raft keyspace show one moment, or fail. A cursor carries the first page's position.
 
 mod folders;
 
@@ -20,7 +22,7 @@ use tokio::time::Instant;
 use types::{
     ClusterVersion, Feature, Receipt,
     contract::{Read, Replication},
-    limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
+    limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX, SHARDS_MAX},
 };
 
 use super::{HttpProblem, RequestState, older_clients, options, params, past, path, positions, receipt};
@@ -35,10 +37,17 @@ const PARAMETERS: &str =
 /// The start of a descending list's cursor.
 const DESCENDING_MARK: &str = "r";
 
+/// Precedes each revision of a cursor's position. Unlike a comma, it needs no encoding in a URL.
+const REVISION_MARK: &str = ".";
+
 const CURSOR: Parameter = Parameter::query(
     "cursor",
-    || json!({"type": "string", "pattern": format!("^{DESCENDING_MARK}?([0-9a-f]{{2}})+$")}),
-    "To get the next page, send the value of `next` from the previous page. Keep the other parameters unchanged.",
+    || {
+        let position = format!(r"(\{REVISION_MARK}[0-9]{{1,18}}){{0,{SHARDS_MAX}}}");
+        json!({"type": "string", "pattern": format!("^{DESCENDING_MARK}?([0-9a-f]{{2}})+{position}$")})
+    },
+    "To get the next page, send the value of `next` from the previous page. Keep the other parameters unchanged. The \
+     page shows the moment of the first page, or gets `COMPACTED`.",
 );
 
 const VALUES: Parameter = Parameter::query("values", flag, "Include the values.");
@@ -53,8 +62,8 @@ const DELIMITER: Parameter = Parameter::query(
 const SNAPSHOT: Parameter = Parameter::query(
     "snapshot",
     flag,
-    "Add the `position` to the page. With `true`, a strong list's position is one instant for the whole range, so the \
-     later pages at that position show no half transaction. With `false`, the instant covers only this page.",
+    "Add the `position` to the page. A strong list's position is one instant for the whole range, so the later pages \
+     show no half transaction. With `false`, the instant covers only this page, and a cursor's position is ignored.",
 );
 
 const AT: Parameter = Parameter::query(
@@ -98,21 +107,30 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let delimiter = query.bytes("delimiter").unwrap_or_default();
     let prefix_bytes = prefix.len();
     let descending = query.flag("descending")?;
+    let (has_cursor, carried) = (query.has("cursor"), take_position(&mut query)?);
     let range = range_within(prefix, descending, &mut query)?;
     let digest = earlier_digest(&headers)?;
     let mut options = options::of_plain_read(&mut query, &headers)?;
     let revision = query.revision("revision")?;
     // A request of an earlier release gets exactly the fields of that release.
     let wants_position = query.has("snapshot") || query.has("at");
-    let moment = match (positions::parameter(&mut query, "at")?, query.flag("snapshot")?) {
-        (Some(_), _) if revision.is_some() => return Err(params::malformed("at", "given without revision")),
-        (Some(position), _) => ListMoment::At(position),
-        (None, true) => ListMoment::Snapshot,
-        (None, false) if delimiter.is_empty() => ListMoment::Page,
-        (None, false) => ListMoment::Range,
+    let snapshot = query.has("snapshot").then(|| query.flag("snapshot")).transpose()?;
+    let at = match positions::parameter(&mut query, "at")? {
+        Some(_) if revision.is_some() => return Err(params::malformed("at", "given without revision")),
+        at => at.or(carried.filter(|_| revision.is_none() && snapshot != Some(false))),
     };
     query.end(PARAMETERS)?;
     let node = state.node()?;
+    // A list that began without a position continues so. A transaction's commit checks the keys behind a digest.
+    let keeps_moment = node.cluster_version().has(Feature::ListCursors)
+        && revision.is_none()
+        && (at.is_some() || snapshot == Some(true) || !has_cursor && digest.is_none());
+    let moment = match at {
+        Some(position) => ListMoment::At(position),
+        None if snapshot.unwrap_or(keeps_moment) => ListMoment::Snapshot,
+        None if delimiter.is_empty() => ListMoment::Page,
+        None => ListMoment::Range,
+    };
     let contract = node.contract(&keyspace).filter(|contract| contract.replication == Replication::Raft);
     options.shard = contract.filter(|it| it.shards > 1).and_then(|it| range.tagged_shard(it.sharding()));
     let shards = contract.map_or(1, |contract| contract.shards);
@@ -133,16 +151,25 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let folder =
         |prefix: Vec<u8>| api::Folder { prefix_encoded: path::encode(&prefix), prefix: prefix.into() };
     let mark = if descending { DESCENDING_MARK } else { "" };
+    let revisions = position.iter().filter(|_| keeps_moment).flat_map(|position| &position.0);
+    let carried = String::from_iter(revisions.map(|revision| format!("{REVISION_MARK}{revision}")));
     let show = if values && older_clients::recognizes_heads(&headers) { with_head } else { listed };
     let page = Page {
         items: items.into_iter().map(|item| show(item, values)).collect(),
         folders: folders.into_iter().map(folder).collect(),
-        next: next.map(|key| format!("{mark}{}", hex(&key))),
+        next: next.map(|key| format!("{mark}{}{carried}", hex(&key))),
         position: position.filter(|_| wants_position).map(|position| position.to_string()),
         digest,
         receipt: receipt::in_body(&receipt),
     };
     Ok(receipt::json(StatusCode::OK, page, &receipt))
+}
+
+/// Removes the position from the parameter `cursor`, and returns it.
+fn take_position(query: &mut params::Query) -> Result<Option<Position>, HttpProblem> {
+    let Some(revisions) = query.split_off("cursor", REVISION_MARK) else { return Ok(None) };
+    let position = positions::parse(revisions.replace(REVISION_MARK, ",").as_bytes());
+    position.map(Some).map_err(|_| params::malformed("cursor", "the `next` of an earlier page, unchanged"))
 }
 
 /// The digest of the earlier pages, if the request asks for digests.

@@ -198,6 +198,15 @@ impl Query {
         true
     }
 
+    /// Ends a parameter's text before the first `separator`, and returns the text behind that separator.
+    pub(super) fn split_off(&mut self, name: &str, separator: &str) -> Option<String> {
+        let value = self.0.get_mut(name)?;
+        let (kept, rest) = std::str::from_utf8(value).ok()?.split_once(separator)?;
+        let (kept_bytes, rest) = (kept.len(), rest.to_owned());
+        value.truncate(kept_bytes);
+        Some(rest)
+    }
+
     /// Rejects parameters that were not read.
     pub(super) fn end(self, known: &str) -> Result<(), HttpProblem> {
         match self.0.keys().next() {

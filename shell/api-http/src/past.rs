@@ -62,7 +62,7 @@ pub(super) fn not_readable(NotReadable { asked, revision, floor }: NotReadable) 
         let mut problem = Problem::not_applied(
             ErrorCode::Compacted,
             format!("revision {asked} is compacted: the oldest revision that can be read is {floor}"),
-            "read at a later revision, or without one for the newest",
+            "read at a later revision, or without one for the newest; begin a list again without its cursor",
         );
         problem.oldest_revision = Some(floor.saturating_add(1));
         problem.into()

@@ -13,7 +13,7 @@ use crate::{
     args::{Delete, List},
     client::Call,
     commands::{change, receipt_lines, with_options},
-    failure::{Failure, note},
+    failure::Failure,
     keyspaces::confirm,
     output::{escaped, readable, say, say_result, verbatim, verbatim_items},
     provisional::notices,
@@ -22,7 +22,7 @@ use crate::{
 /// `quorate list`.
 ///
 /// # Errors
-/// If the cluster does not respond.
+/// If the cluster does not respond, or the first page's position is compacted before the last page is read.
 pub async fn list(args: List, json: bool) -> Result<(), Failure> {
     let keyspace = args.connection.keyspace()?;
     let prefix = crate::args::bytes_of(&args.prefix);
@@ -44,24 +44,7 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
             (None, None) if cursor.is_none() => call.snapshot(),
             (None, None) => call,
         };
-        let page = match with_options(call, &args.reading).send().await {
-            Err(error)
-                if error.code() == Some("COMPACTED")
-                    && position.is_some()
-                    && args.at.is_none()
-                    && args.revision.is_none() =>
-            {
-                if !json {
-                    note(
-                        "the list is no snapshot: its position was compacted, so the later keys are newer",
-                        None,
-                    );
-                }
-                position = None;
-                continue;
-            }
-            page => page?,
-        };
+        let page = with_options(call, &args.reading).send().await?;
         if cursor.is_none() {
             position.clone_from(&page.position);
         }

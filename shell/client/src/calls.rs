@@ -196,7 +196,8 @@ impl ReadCall<Page> {
         self
     }
 
-    /// Continues the listing at a previous page's `next`.
+    /// Continues the listing at a previous page's `next`. In a Raft keyspace, the page shows the moment of the first
+    /// page, or the call fails with [`Code::Compacted`](crate::Code::Compacted).
     pub fn after(mut self, next: &str) -> ReadCall<Page> {
         self.outgoing.ask("cursor", next);
         self.outgoing.omit("snapshot");

@@ -79,7 +79,7 @@ pub struct List {
     /// If true, the list begins at the highest key.
     #[serde(default)]
     pub descending: bool,
-    /// `position` of the first page, so that all pages show the same state.
+    /// An earlier list's `position`, to see that state. A cursor keeps its list's state.
     pub at: Option<String>,
     /// `next` of the previous page. Only a null `next` ends the list.
     pub cursor: Option<String>,

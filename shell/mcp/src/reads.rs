@@ -87,9 +87,10 @@ fn requests(pipelines: impl Iterator<Item = Pipeline>) -> impl Iterator<Item = V
 pub async fn list(keyspace: Keyspace, arguments: List) -> Result<Page, String> {
     let call = keyspace.list(&arguments.prefix).without_values();
     let call = if arguments.descending { call.parameter("descending", "true") } else { call };
-    let call = arguments.cursor.as_deref().into_iter().fold(call, ReadCall::after);
-    let call = match &arguments.at {
-        Some(position) => call.at(position),
+    let (bound, carried) = arguments.cursor.as_deref().map(split_cursor).unzip();
+    let call = bound.into_iter().fold(call, ReadCall::after);
+    let call = match arguments.at.clone().or(carried.flatten()) {
+        Some(position) => call.at(&position),
         None if arguments.cursor.is_none() => call.snapshot(),
         None => call,
     };
@@ -105,13 +106,30 @@ pub async fn list(keyspace: Keyspace, arguments: List) -> Result<Page, String> {
         let bound =
             page.items.get(count).map(|item| item.key.iter().chain(arguments.descending.then_some(&0)));
         let next = bound.map(|bytes| String::from_iter(bytes.map(|byte| format!("{byte:02x}"))));
-        let next = next.map(|hex| format!("{mark}{hex}")).or_else(|| page.next.clone());
+        let next = next.map(|hex| format!("{mark}{hex}"));
+        let next = next.or_else(|| Some(split_cursor(page.next.as_deref()?).0.to_owned()));
+        let next = next.map(|bound| join_cursor(bound, page.position.as_deref()));
         let mut response = json!({"keys": keys.collect::<Value>(), "next": next, "position": page.position});
         if let Some(warning) = notices::of_read(&page.receipt) {
             response["warning"] = warning.into();
         }
         response
     }))
+}
+
+/// The bound of a list's cursor, and the position that it carries.
+fn split_cursor(cursor: &str) -> (&str, Option<String>) {
+    cursor
+        .split_once('.')
+        .map_or((cursor, None), |(bound, revisions)| (bound, Some(revisions.replace('.', ","))))
+}
+
+/// A cursor in the nodes' format, so that the next page shows the same moment.
+fn join_cursor(bound: String, position: Option<&str>) -> String {
+    match position {
+        Some(position) => format!("{bound}.{}", position.replace(',', ".")),
+        None => bound,
+    }
 }
 
 /// Sends a pipeline of reads. An eventual read has no session, so it works even if the session cannot be served.

@@ -105,7 +105,7 @@ class Holdings:
             assert (read.status == 200, not hint.startswith("session_dropped:")) == (is_kept, is_kept), read
         assert (self.pay(site), site.count(f"{name}-paid")) == (is_kept, 1), name
         site.refuses("COMPACTED", "GET", f"keys?cursor={self.page['next']}&at={self.page['position']}")
-        site.must("GET", f"keys?cursor={self.page['next']}")
+        site.must("GET", f"keys?cursor={self.page['next']}&snapshot=false")
         watch = site.send("GET", f"watch?prefix=&after={self.page['position']}&for_ms=5000")
         assert b"COMPACTED" in watch.body, watch
         if is_kept:

@@ -2,14 +2,13 @@
 //!
 //! Guarantee: nothing is written outside the directory, and keys that cannot be exported are listed. Exit code 0
 //! means that everything below the prefix was exported. Keys that are not valid paths get names that an import
-//! reads back. The export is not from one instant: a key that changes while it runs may be exported before or after
-//! the change.
+//! reads back. The export of a Raft keyspace shows one moment, or fails: each cursor carries the first page's position.
 
 use std::{io, path::Path, time::Instant};
 
 use cli_support::{
     args::bytes_of,
-    client::{BulkKeyspace, Call},
+    client::{BulkKeyspace, Call, CallError},
     failure::{Failure, note},
     output::{readable, say, tell},
     progress::Progress,
@@ -52,7 +51,7 @@ pub async fn run(args: &Export, json: bool) -> Result<(), Failure> {
     let progress = Progress::new("export", None, json);
     let (mut cursor, mut keys) = (None::<String>, 0);
     loop {
-        let page = keyspace.page(&prefix, cursor.as_deref(), true).await?;
+        let page = keyspace.page(&prefix, cursor.as_deref(), true).await.map_err(unreadable)?;
         cursor = page.next.clone();
         keys += page.items.len();
         let bytes =
@@ -121,6 +120,17 @@ fn write_page(mut assembler: Assembler, page: &Page, prefix_bytes: usize) -> io:
         assembler.accept(key, item.value.as_deref().unwrap_or_default())?;
     }
     Ok(assembler)
+}
+
+fn unreadable(error: CallError) -> Failure {
+    let is_compacted = error.code() == Some("COMPACTED");
+    let mut failure = Failure::from(error);
+    if is_compacted {
+        failure.message = format!("the export is incomplete: {}", failure.message);
+        return failure
+            .next("export again into an empty directory, or use `quorate backup`, which needs no history");
+    }
+    failure
 }
 
 fn check_empty(dir: &Path, force: bool) -> Result<(), Failure> {

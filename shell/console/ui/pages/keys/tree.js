@@ -51,7 +51,8 @@ export function treePanel(store) {
   let view = null;
 
   const refresh = live(store.page.signal, listing, 0, async () => {
-    const asked = { ...query(), delimiter: '/', limit: PAGE_ENTRIES, cursor: pages.cursor };
+    // Each page is a view of the present, which shows the user's own changes.
+    const asked = { ...query(), delimiter: '/', limit: PAGE_ENTRIES, cursor: pages.cursor, snapshot: 'false' };
     view = null;
     try {
       const { data } = await store.send('GET', `${store.url}/keys`, { query: asked });

@@ -6,6 +6,7 @@ mod folders;
 mod keyspaces;
 mod locks;
 mod older_clients;
+mod pages;
 mod restores;
 
 use reqwest::{Client, Method, Response, StatusCode};
