@@ -116,8 +116,8 @@ Examples:
 Each line has partition, offset, key and value, separated by tabs. Control characters are escaped, and
 a tombstone has no value column. --json prints an object for each record, with timestamp and headers.
 
-With --group, records are committed after they are printed, so a crash can repeat them. If a node
-fails, the command continues at another node.")]
+With --group, records are committed after they are printed, so a crash can repeat them. A pipe's
+reader must have read them. If a node fails, the command continues at another node.")]
 pub struct Read {
     /// The first record: earliest, latest, an offset, or time:MS (milliseconds since the Unix epoch)
     #[arg(long, value_name = "POSITION", default_value = "earliest", value_parser = start)]

@@ -3,6 +3,7 @@
 pub mod args;
 mod json_lines;
 mod lines;
+mod pipe;
 mod print;
 pub mod put;
 pub mod read;

@@ -1,18 +1,18 @@
 //! `quorate stream read`: prints records, from a position or as a member of a consumer group.
 
-use std::time::Duration;
+use std::{io, slice, sync::Arc, time::Duration};
 
 use cli_support::{
     failure::{Failure, note},
     provisional::words::counted,
     streams::{CommandKeyspace, all_pages, check_available, lacking_partitions},
 };
-use quorate::streams::{Batch, Bounds, Delivery, Group, Reader, Start, Stream};
-use serde_json::json;
+use quorate::streams::{Batch, Bounds, Delivery, Group, Reader, Record, Start, Stream};
+use serde_json::{Value, json};
 use tokio::{task, time::timeout};
 use types::contract::Read as Level;
 
-use super::{args::Read, print::Format};
+use super::{args::Read, pipe::OutputPipe, print::Format};
 
 /// Time for which `--follow` waits for a cluster that does not serve it.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -28,24 +28,30 @@ pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
     let format = Format::of(json, args.values);
     let Some(group) = &args.group else { return from_position(&remote, &stream, args, format).await };
     // A poll would count an attempt, and lease records that this command cannot commit.
-    if !args.no_commit && is_exactly_once(&remote, &stream, &args.named.stream).await? {
+    let delivery =
+        if args.no_commit { Value::Null } else { delivery_of(&remote, &stream, &args.named.stream).await? };
+    if delivery == json!(Delivery::ExactlyOnce) {
         let message = "the stream has delivery = exactly_once, and printing cannot be part of a transaction";
         return Err(Failure::usage(message).next("add --no-commit, and commit with `quorate txn`"));
     }
     let connection = &args.named.connection;
     let patience = if args.follow { PATIENCE.max(connection.timeout()) } else { connection.timeout() };
     let remote = CommandKeyspace::within(connection, patience)?;
-    Member { group: remote.keyspace.group(group), remote, format }.consume(args).await
+    let pipe = OutputPipe::open()?.map(Arc::new);
+    // Such a poll commits its records, so all but the first would be lost if the pipe's reader stops.
+    let is_single = pipe.is_some() && delivery == json!(Delivery::AtMostOnce);
+    let records_max = if is_single { 1 } else { POLL_RECORDS_MAX };
+    Member { group: remote.keyspace.group(group), remote, format, pipe, records_max }.consume(args).await
 }
 
-/// Looks in the list of streams first, which does not need the partitions' shards.
-async fn is_exactly_once(remote: &CommandKeyspace, stream: &Stream, name: &str) -> Result<bool, Failure> {
+/// The field `delivery` of a stream. Looks in the list of streams first, which does not need the partitions' shards.
+async fn delivery_of(remote: &CommandKeyspace, stream: &Stream, name: &str) -> Result<Value, Failure> {
     let listed = all_pages(&remote.keyspace, quorate::Keyspace::streams).await?;
     let summary = match listed.into_iter().find(|summary| summary.name == name) {
         Some(summary) => summary,
         None => remote.read(stream.describe()).await?.stream,
     };
-    Ok(*summary.contract.get("delivery") == json!(Delivery::ExactlyOnce))
+    Ok(summary.contract.get("delivery").clone())
 }
 
 async fn from_position(
@@ -130,11 +136,25 @@ fn note_open_transactions(partitions: &[Bounds], only: Option<u32>) {
     }
 }
 
+/// Prints records. A pipe gets each record only once its reader has taken the previous record. An error comes with
+/// the offset of the first record that the output may lack.
+fn hand_over(records: &[Record], format: Format, pipe: Option<&OutputPipe>) -> Result<(), (u64, io::Error)> {
+    let Some(first) = records.first() else { return Ok(()) };
+    let Some(pipe) = pipe else { return format.print(records).map_err(|error| (first.offset, error)) };
+    records.iter().try_for_each(|record| {
+        let taken = format.print(slice::from_ref(record)).and_then(|()| pipe.wait_until_empty());
+        taken.map_err(|error| (record.offset, error))
+    })
+}
+
 /// A member of a consumer group that prints its records.
 struct Member {
     remote: CommandKeyspace,
     group: Group,
     format: Format,
+    pipe: Option<Arc<OutputPipe>>,
+    /// Most records of a poll.
+    records_max: u64,
 }
 
 impl Member {
@@ -145,7 +165,7 @@ impl Member {
         let mut outage = OutageNote::default();
         let mut left = args.limit.unwrap_or(u64::MAX);
         while left > 0 {
-            let polled = self.remote.change(poll.clone().max(left.min(POLL_RECORDS_MAX) as u32)).await?;
+            let polled = self.remote.change(poll.clone().max(left.min(self.records_max) as u32)).await?;
             if polled.skipped > 0 {
                 note(
                     &format!(
@@ -174,27 +194,32 @@ impl Member {
         Ok(())
     }
 
-    /// Prints and commits a batch. The lease is renewed while a slow reader of the output blocks the printing.
+    /// Prints a batch, and commits the records that the output has taken. The lease is renewed while a slow reader of the output blocks the printing.
     async fn process(&self, mut batch: Batch) -> Result<(), Failure> {
         let (format, records) = (self.format, std::mem::take(&mut batch.records));
-        if batch.delivery == Delivery::AtMostOnce {
-            return Ok(format.print(&records)?);
-        }
-        let mut printing = task::spawn_blocking(move || format.print(&records));
+        let (pipe, first) = (self.pipe.clone(), records.first().map(|record| record.offset));
+        let mut printing = task::spawn_blocking(move || hand_over(&records, format, pipe.as_deref()));
+        let is_committed = batch.delivery == Delivery::AtMostOnce;
         let printed = loop {
             if let Ok(printed) = timeout(LEASE / 3, &mut printing).await {
                 break printed.expect("printing does not panic");
             }
             // The commit reports a lost lease. It succeeds unless another member has polled the records.
-            drop(self.group.renew(&batch).await);
+            if !is_committed {
+                drop(self.group.renew(&batch).await);
+            }
         };
-        let settle = if printed.is_ok() {
-            self.group.commit(&batch)
-        } else {
-            self.group.retry(&batch, Duration::ZERO)
-        };
-        self.remote.change(settle).await?;
-        Ok(printed?)
+        match printed {
+            _ if is_committed => {}
+            Ok(()) => drop(self.remote.change(self.group.commit(&batch)).await?),
+            Err((unread, _)) => {
+                if Some(unread) != first {
+                    self.remote.change(self.group.commit_before(&batch, unread)).await?;
+                }
+                self.remote.change(self.group.retry(&batch, Duration::ZERO)).await?;
+            }
+        }
+        Ok(printed.map_err(|(_, error)| error)?)
     }
 
     /// Reports partitions that were passed over, so that the end of the output is not taken for the stream's end.
