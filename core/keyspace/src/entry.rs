@@ -201,6 +201,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
                 RuleSet::Third => Some(3),
                 RuleSet::Fourth => Some(4),
                 RuleSet::Fifth => Some(5),
+                RuleSet::Sixth => Some(6),
             },
             mark_ms: *mark_ms,
             deleted_keys_max: limits.deleted_keys(),
@@ -337,6 +338,7 @@ fn decode_rules(number: Option<u32>) -> Result<RuleSet, DecodeError> {
         Some(3) => Ok(RuleSet::Third),
         Some(4) => Ok(RuleSet::Fourth),
         Some(5) => Ok(RuleSet::Fifth),
+        Some(6) => Ok(RuleSet::Sixth),
         Some(number) => Err(malformed(format!("no rules of streams have number {number}"))),
     }
 }

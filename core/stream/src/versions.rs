@@ -28,6 +28,8 @@ pub enum RuleSet {
     /// Each delayed record has an ID, and is indexed by its stream. A transaction's records without a key share a
     /// partition also with one shard.
     Fifth,
+    /// An idle ordered group without Kafka's members stays if retention has overtaken it, so that its next poll fails.
+    Sixth,
 }
 
 /// The limits of a keyspace that differ between the sets of rules.
@@ -54,7 +56,9 @@ pub struct RuleLimits {
 impl RuleSet {
     /// The rules for the new entries of a cluster at this version.
     pub fn of_cluster(version: u32) -> RuleSet {
-        if version.has(Feature::Schedules) {
+        if version.has(Feature::SixthStreamRules) {
+            RuleSet::Sixth
+        } else if version.has(Feature::Schedules) {
             RuleSet::Fifth
         } else if version.has(Feature::FourthStreamRules) {
             RuleSet::Fourth
@@ -93,7 +97,7 @@ impl RuleSet {
                 open_transactions: OPEN_TRANSACTIONS_MAX,
                 batch_bytes: BATCH_BYTES_MAX as u64,
             },
-            RuleSet::Fourth | RuleSet::Fifth => {
+            RuleSet::Fourth | RuleSet::Fifth | RuleSet::Sixth => {
                 RuleLimits { batch_bytes: LARGE_BATCH_BYTES_MAX as u64, ..RuleSet::Third.limits() }
             }
         }
@@ -127,6 +131,7 @@ impl Command {
     pub fn cluster_version(&self) -> u32 {
         match &self.change {
             Change::Jobs { .. } => Feature::SharedGroups.since(),
+            Change::Restore { step: crate::RestoreStep::FinishWithGaps, .. } => Feature::RestoreGaps.since(),
             Change::Restore { step: crate::RestoreStep::Named(_), .. } => Feature::Schedules.since(),
             Change::Restore { step: crate::RestoreStep::Delayed(records), .. }
                 if records.iter().any(|record| !record.id.is_empty()) =>

@@ -13,7 +13,7 @@ use backup::{
     stream_records::{OffsetRecord, PartitionRecord, StreamRecord},
 };
 use serde_json::Value;
-use stream::{Answer, Query, RestoreStep, shard_of};
+use stream::{Answer, Partition, Query, RestoreStep, shard_of};
 use types::Problem;
 
 use crate::{
@@ -155,17 +155,26 @@ pub(crate) async fn note(target: &Target<'_>, section: &Section) -> Result<(), P
 }
 
 /// Restores the kept offsets again if they must move, and returns a sentence for each move. The other shards have
-/// finished, but shard 0 still hides the streams, so no consumer sees an offset before its move.
-pub(crate) async fn move_back(target: &Target<'_>, shards: u32) -> Result<Vec<String>, Problem> {
+/// finished, but shard 0 still hides the streams, so no consumer sees an offset before its move. `has_gaps` says
+/// whether their partitions now end behind a gap.
+pub(crate) async fn move_back(
+    target: &Target<'_>,
+    shards: u32,
+    has_gaps: bool,
+) -> Result<Vec<String>, Problem> {
     let (notes, mut moves) = (target.notes().await?, Vec::new());
     if notes.offset_pages.is_empty() {
         return Ok(moves);
     }
     let is_doubtful = |shard: u32| may_be_old(target, &notes, shard);
-    let ends = restored_ends(target, shards, &notes).await?;
+    let mut ends = restored_ends(target, shards, &notes).await?;
     // A page is forgotten once it is done, so a repeated request continues with the others.
     for page in (0..notes.offset_pages.len()).rev() {
         let mut offsets = target.kept_offsets(&notes, page).await?;
+        if has_gaps {
+            let saved = saved_ends(target, shards, &ends, &offsets).await?;
+            ends.ends.extend(saved);
+        }
         offsets.retain_mut(|offset| {
             let before = offset.clone();
             moves.extend(ends.clamp_one(offset, shards, is_doubtful));
@@ -209,6 +218,36 @@ async fn restored_ends(
     }
     restored.ends = look_up_all(lookups).await?.into_iter().flatten().collect();
     Ok(restored)
+}
+
+/// The ends that the partitions of these offsets had before the restore's gap, as far as `ends` has the partitions.
+async fn saved_ends(
+    target: &Target<'_>,
+    shards: u32,
+    ends: &PartitionEnds,
+    offsets: &[OffsetRecord],
+) -> Result<Vec<((u64, u32), u64)>, Problem> {
+    let (mut seen, mut lookups) = (BTreeSet::new(), Vec::new());
+    for offset in offsets {
+        let Some(place) = ends.ids.get(&offset.stream).map(|id| (*id, offset.partition)) else { continue };
+        if ends.ends.contains_key(&place) && seen.insert(place) {
+            lookups.push(saved_end(target, shards, place, Partition::new(&offset.stream, offset.partition)));
+        }
+    }
+    look_up_all(lookups).await
+}
+
+async fn saved_end(
+    target: &Target<'_>,
+    shards: u32,
+    place: (u64, u32),
+    at: Partition,
+) -> Result<((u64, u32), u64), Problem> {
+    match query(target, shard_of(place.0, place.1, shards), Query::Unread { at, from: 0 }).await? {
+        // The last range is the gap's marker.
+        Answer::Unread(unread) => Ok((place, unread.gaps.iter().nth_back(1).ok_or_else(unexpected)?.start)),
+        _ => Err(unexpected()),
+    }
 }
 
 /// The ends above 0 of a stream's partitions in a shard.

@@ -97,7 +97,12 @@ impl StreamCheck {
             }),
             Kind::Partitions => each(section, |log: PartitionRecord| {
                 self.counts.partitions += 1;
-                self.counts.offsets = self.counts.offsets.saturating_add(log.end.saturating_sub(log.start));
+                let gaps = log.gaps.iter().filter(|gap| gap.marker >= log.start);
+                // The marker of a gap takes an offset too.
+                let offsets = gaps.fold(log.end.saturating_sub(log.start), |offsets, gap| {
+                    offsets.saturating_sub(gap.end.saturating_sub(gap.start.max(log.start))).saturating_sub(1)
+                });
+                self.counts.offsets = self.counts.offsets.saturating_add(offsets);
                 self.announced_segments = self.announced_segments.saturating_add(log.segments);
                 self.check_name(&log.stream)
             }),

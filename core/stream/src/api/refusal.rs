@@ -72,7 +72,9 @@ pub enum Refusal {
     /// Only the client's node makes this refusal, for a part of a fetch.
     #[error("the partition is in shard {0}, which has no leader")]
     ShardStopped(u32),
-    #[error("a recovery has lost the records before offset {next}, or has moved them to later offsets")]
+    #[error(
+        "a recovery or restore has lost the records before offset {next}, or has moved them to later offsets"
+    )]
     InGap { next: u64 },
     /// `is_shared` is the kind that the group has.
     #[error("group {group:?} is {}", if *.is_shared { "a shared group, whose workers take single jobs" } else { "an ordered group, whose consumers read whole partitions" })]

@@ -52,6 +52,9 @@ pub enum RestoreStep {
     /// Sets the defaults of topics, unless the keyspace has its own.
     Defaults(TopicDefaults),
     Named(#[serde(with = "messages")] Vec<DelayedRecord>),
+    /// Like `Finish`, but each partition continues behind a gap. Readers may hold offsets from after the backup, and
+    /// would skip new records at these offsets.
+    FinishWithGaps,
 }
 
 /// Consecutive blocks of a segment.

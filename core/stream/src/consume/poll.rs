@@ -47,7 +47,7 @@ pub struct PollResult {
     pub claim: Option<Claim>,
     /// Whether the poll ended without records at a limit on its offers, so that the next poll may find some.
     pub more: bool,
-    /// Number of offsets that the poll passed because retention or a trim had removed them before their commit.
+    /// Number of removed offsets that the poll passed: before the group's first commit, or with `at_most_once`.
     pub skipped: u64,
 }
 
@@ -66,7 +66,8 @@ pub struct Claim {
     pub page: Page,
 }
 
-/// Claims the next records of one partition. It may return without records before its wait is over.
+/// Claims the next records of one partition. It may return without records before its wait is over. It is refused
+/// with `OutOfRange` if retention or a trim has removed records at the group's offset.
 pub async fn poll<S: Streams>(streams: &S, poll: &Poll) -> Result<PollResult, S::Error> {
     let until_ms = streams.now_ms().saturating_add(poll.wanted.wait_ms);
     let query =

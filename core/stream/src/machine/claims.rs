@@ -11,7 +11,9 @@ use super::{
     rows::Rows,
     schema::{Lease, Place, Progress, Timer, key},
 };
-use crate::{Answer, Bounds, ChangeResult, Delivery, Offer, Partition, Purpose, Refusal, RuleSet, batch};
+use crate::{
+    Answer, Bounds, ChangeResult, Contract, Delivery, Offer, Partition, Purpose, Refusal, RuleSet, batch,
+};
 
 /// Most ranges with different numbers of deliveries in a partition. Beyond it, the furthest records count as new.
 pub(super) const DELIVERY_RANGES_MAX: usize = 64;
@@ -32,8 +34,19 @@ fn is_untried(progress: &Progress, offset: u64) -> bool {
     progress.claim.is_some_and(|(token, until)| until <= offset || progress.settled == Some((token, offset)))
 }
 
+/// Whether retention or a trim has removed records that the group still has to process. A group that has neither an
+/// offset nor a delivery in the partition begins at its `start`.
+pub(super) fn is_overtaken(progress: &Progress, contract: &Contract, start: u64) -> bool {
+    contract.delivery != Delivery::AtMostOnce
+        && match &progress.committed {
+            Some(committed) => committed.next < start,
+            None => progress.claim.is_some_and(|(_, until)| until <= start),
+        }
+}
+
 impl Rows<'_> {
-    /// A spread stream needs its `id`, and the bounds of the partitions that are `elsewhere`.
+    /// A spread stream needs its `id`, and the bounds of the partitions that are `elsewhere`. An
+    /// [overtaken](is_overtaken) group is refused with `OutOfRange`, unless another member may still commit.
     pub fn offer(
         &self,
         group: &str,
@@ -62,6 +75,10 @@ impl Rows<'_> {
             }
             match progress.lease {
                 Some(lease) if lease.member.as_deref() != Some(member) => {}
+                _ if is_overtaken(&progress, &stream.contract, bounds.start) => {
+                    let Bounds { start, end, .. } = bounds;
+                    return Err(Refusal::OutOfRange { offset: progress.next(), start, end }.into());
+                }
                 // A fetch beyond the end would be refused instead of waiting.
                 _ if offer.from >= offer.until => idle.push((partition, offer.from.min(bounds.end))),
                 None => offers.push(offer),

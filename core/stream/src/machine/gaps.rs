@@ -1,6 +1,6 @@
-//! The gaps that recoveries have left in partitions, by which a shard recognizes the offsets and sequence numbers that
-//! clients have from before. Only recoveries from cluster version 12 on record their gaps, so the entries of earlier
-//! versions keep their effects.
+//! The gaps that recoveries and restores have left in partitions, by which a shard recognizes the offsets and sequence
+//! numbers that clients have from before. Only recoveries from cluster version 12 on record their gaps, so the
+//! entries of earlier versions keep their effects.
 //!
 //! Guarantee G-RECOVERY: no transaction commits a delivery whose records a recovery has lost or moved. These records may be
 //! delivered again behind the gap, and would take effect twice.
@@ -55,7 +55,20 @@ impl Rows<'_> {
         })
     }
 
-    /// Whether a recovery has followed the batch at an offset, and so may have lost its producer's next batches.
+    /// The number of offsets from `from` to the last record, without the recorded gaps and their markers.
+    pub fn lag(&self, log: &Log, from: u64) -> Step<u64> {
+        let mut lag = log.records_end.saturating_sub(from);
+        if lag > 0 {
+            self.scan(key::gap(log.place, from).onwards(2), |_, gap| {
+                let skipped = gap.end.min(log.records_end).saturating_sub(gap.start.max(from));
+                lag = lag.saturating_sub(skipped + u64::from(gap.marker < log.records_end));
+                true
+            })?;
+        }
+        Ok(lag)
+    }
+
+    /// Whether a recovery or restore has followed the batch at an offset, and so may have lost its producer's next batches.
     pub fn precedes_recovery(&self, place: Place, offset: u64) -> Step<bool> {
         Ok(self.first(key::gap(place, offset).onwards(2))?.is_some())
     }

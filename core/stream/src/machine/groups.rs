@@ -5,7 +5,9 @@
 use bytes::Bytes;
 
 use super::{
-    Machine, OffsetLimit, Step, require,
+    Machine, OffsetLimit, Step,
+    claims::is_overtaken,
+    require,
     retention::REVIEW_PAUSE_MS,
     rows::Rows,
     schema::{Group, Place, Progress, Timer, USE_NOTED_MS, key},
@@ -49,6 +51,12 @@ impl Rows<'_> {
         let start = self.get(&key::start(place))?.unwrap_or_default();
         Ok(!self.owns(&stream, place.1)?
             && (start.offset < next || start.offset == next && start.has_records))
+    }
+
+    /// Whether the group's next poll fails because records were removed.
+    fn has_missed_records(&self, progress: &Progress) -> Step<bool> {
+        let Some(stream) = self.stream_by_id(progress.place.0)? else { return Ok(false) };
+        Ok(is_overtaken(progress, &stream.contract, self.known_log(&stream, progress.place)?.start))
     }
 
     /// A group's committed offset, or 0.
@@ -314,16 +322,13 @@ impl Machine<'_> {
         self.purge(key::progress(group.id, (0, 0)).onwards(1))
     }
 
-    /// Deletes an idle group, unless it has settings, or a record that it has committed could be delivered again.
+    /// Deletes an idle group, unless it has settings, or a new group of its name would repeat or miss records.
     pub(super) fn expire_group(&mut self, name: &str) -> Step {
         let Some(mut group) = self.rows.get(&key::group(name))? else { return Ok(()) };
         let idle_ms = if group.streams.is_empty() { GROUP_EMPTY_MS } else { GROUP_IDLE_MS };
         let left_ms = (group.used_ms + USE_NOTED_MS + idle_ms).saturating_sub(self.head.clock_ms);
         let is_idle = left_ms == 0 && group.summary.members == 0;
-        if is_idle
-            && self.rows.get(&key::settings(group.id))?.is_none()
-            && !self.has_offsets_in_data(&group)?
-        {
+        if is_idle && self.rows.get(&key::settings(group.id))?.is_none() && !self.needs_offsets(&group)? {
             return self.remove_group(&group);
         }
         self.forget_deleted_streams(&mut group)?;
@@ -332,9 +337,11 @@ impl Machine<'_> {
         Ok(())
     }
 
-    fn has_offsets_in_data(&self, group: &Group) -> Step<bool> {
+    fn needs_offsets(&self, group: &Group) -> Step<bool> {
+        let polls =
+            self.rules >= RuleSet::Sixth && group.summary.kind.is_empty() && !group.summary.is_shared();
         for (_, progress) in self.rows.take(key::progress(group.id, (0, 0)).onwards(1), usize::MAX)? {
-            if self.rows.is_in_data(&progress)? {
+            if self.rows.is_in_data(&progress)? || polls && self.rows.has_missed_records(&progress)? {
                 return Ok(true);
             }
         }

@@ -240,7 +240,7 @@ impl<'a> Machine<'a> {
     }
 
     /// Readers move only past batches, so a marker ends each gap. Its producer has no records.
-    fn gap_marker(&mut self) -> Vec<u8> {
+    pub(super) fn gap_marker(&mut self) -> Vec<u8> {
         batch::marker(Producer { id: self.next_producer_id(), epoch: 0 }, true, self.wall_ms)
     }
 

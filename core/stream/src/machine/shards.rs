@@ -108,7 +108,7 @@ impl Rows<'_> {
     pub fn backlog(&self, log: &Log, offset: u64) -> Step<Backlog> {
         let from = offset.max(log.start);
         let oldest_ms = if from < log.records_end { self.appended_ms(log, from)? } else { None };
-        Ok(Backlog { bounds: log.bounds(), lag: log.records_end.saturating_sub(from), oldest_ms })
+        Ok(Backlog { bounds: log.bounds(), lag: self.lag(log, from)?, oldest_ms })
     }
 
     pub fn backlogs(&self, offsets: &[(Place, u64)]) -> Step<Vec<Backlog>> {

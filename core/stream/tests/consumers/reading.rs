@@ -2,7 +2,7 @@
 
 use stream::batch::{Codec, Record};
 use stream::consume::{self, Page, PageLimits, Poll, PollResult, Streams};
-use stream::{Change, Cleanup, Contract, NewRecord, Partition};
+use stream::{Change, Cleanup, Contract, Delivery, NewRecord, Partition, Refusal, RuleSet};
 
 use crate::replica::{ALL, Replica, at, done, record};
 
@@ -178,12 +178,60 @@ fn a_large_record_that_its_commit_would_remove_is_delivered_again() {
 }
 
 #[test]
-fn a_poll_counts_the_records_that_were_removed_before_their_commit() {
+fn a_poll_counts_the_records_that_were_removed_before_the_first_commit() {
     let (replica, _) = Replica::with(Contract::default());
     replica.append(&vec![record("k", None); 3], Codec::None);
     assert_eq!(poll_at_once(&replica).skipped, 0);
     replica.change(Change::Trim { at: at(), before: Some(2) });
     assert_eq!(poll_at_once(&replica).skipped, 2);
+}
+
+fn reset(replica: &Replica, next: u64) {
+    replica.change(Change::Reset { group: "g".into(), offsets: vec![(at(), next)], backwards: false });
+}
+
+#[test]
+fn a_group_passes_removed_records_only_by_a_reset_or_with_at_most_once() {
+    for delivery in [Delivery::AtMostOnce, Delivery::AtLeastOnce, Delivery::ExactlyOnce] {
+        let (replica, _) = Replica::with(Contract { delivery, ..Contract::default() });
+        replica.append(&vec![record("k", None); 3], Codec::None);
+        reset(&replica, 1);
+        replica.change(Change::Trim { at: at(), before: Some(2) });
+        if delivery != Delivery::AtMostOnce {
+            let refusal = Refusal::OutOfRange { offset: 1, start: 2, end: 3 };
+            assert_eq!(done(consume::poll(&replica, &request())), Err(refusal));
+            reset(&replica, 2);
+        }
+        assert_eq!(offsets(poll_at_once(&replica).claim.unwrap().page).0, [2]);
+    }
+}
+
+#[test]
+fn a_removed_delivery_is_an_error_once_its_member_has_failed() {
+    let (replica, _) = Replica::with(Contract::default());
+    replica.append(&vec![record("k", None); 3], Codec::None);
+    assert!(poll_at_once(&replica).claim.is_some());
+    replica.change(Change::Trim { at: at(), before: None });
+    let other = || done(consume::poll(&replica, &Poll { member: "b".into(), ..request() }));
+    assert_eq!(other().unwrap().claim, None);
+    replica.pass(request().lease_ms);
+    assert_eq!(other(), Err(Refusal::OutOfRange { offset: 0, start: 3, end: 3 }));
+}
+
+#[test]
+fn an_idle_group_that_retention_has_overtaken_stays_for_its_error() {
+    for (rules, stays) in [(RuleSet::Fifth, false), (RuleSet::Sixth, true)] {
+        let (replica, _) = Replica::with(Contract::default());
+        replica.rules.set(rules);
+        replica.append(&vec![record("k", None); 3], Codec::None);
+        reset(&replica, 1);
+        for _ in 0..3 {
+            replica.pass(stream::limits::GROUP_IDLE_MS);
+            replica.settle();
+        }
+        let refusal = stays.then_some(Refusal::OutOfRange { offset: 1, start: 3, end: 3 });
+        assert_eq!(done(consume::poll(&replica, &request())).err(), refusal);
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use stream::batch::{self, Codec};
 use stream::consume::Streams;
 use stream::*;
 
-use crate::replica::{Replica, done, record};
+use crate::replica::{ALL, Replica, done, record};
 
 /// The partitions of the histories. `plain` has transactions, `keyed` is compacted, and `queue` has deliveries.
 const PARTITIONS: [(&str, u32); 5] = [("plain", 0), ("plain", 1), ("keyed", 0), ("queue", 0), ("dead", 0)];
@@ -408,6 +408,40 @@ fn a_stream_is_replaced_only_on_request_and_its_group_loses_its_members() {
     let membership = Bytes::from_static(&[EMPTIED_MEMBERSHIP, 7, 0, 0, 0]);
     let group = Answer::Group { summary: GroupSummary { members: 0, ..summary }, membership };
     assert_eq!(done(copy.query(Query::Group { group: "g".into() })), Ok(group));
+}
+
+#[test]
+fn a_reader_gets_the_new_records_after_each_restore_of_a_backup() {
+    let read = |replica: &Replica, from| {
+        let page = done(consume::read(replica, &Partition::new("s", 0), from, ALL)).unwrap();
+        (page.records.len(), page.next)
+    };
+    for original in [with_records(), Replica::with(Contract::default()).0] {
+        let (sections, saved) = (original.export(&BTreeSet::new()), original.records());
+        original.append(&vec![record("lost", None); 5], Codec::None);
+        let mut position = read(&original, saved.len() as u64).1;
+        for now_ms in [1_000, 2_000] {
+            let copy = Replica::empty(now_ms);
+            sections.iter().for_each(|section| send(&copy, section).unwrap());
+            assert_eq!(step(&copy, RestoreStep::FinishWithGaps), Ok(ChangeResult::Done));
+            assert_eq!(copy.records(), saved);
+            copy.append(&vec![record("new", None); 8], Codec::None);
+            let (count, next) = read(&copy, position);
+            assert_eq!(count, 8);
+            position = next;
+
+            let offsets = vec![(Partition::new("s", 0), 0)];
+            copy.change(Change::Reset { group: "g".into(), offsets, backwards: false });
+            let Ok(Answer::Offsets { offsets, .. }) =
+                done(copy.query(Query::Offsets { group: "g".into(), after: None }))
+            else {
+                panic!("no offsets")
+            };
+            let mut check = StreamCheck::new(false);
+            copy.export(&BTreeSet::new()).iter().for_each(|section| check.add(section).unwrap());
+            assert_eq!([offsets[0].lag, check.finish().unwrap().offsets], [saved.len() as u64 + 8; 2]);
+        }
+    }
 }
 
 #[test]

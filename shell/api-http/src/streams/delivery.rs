@@ -10,7 +10,7 @@ use stream::{
     consume::{self, Poll, PollResult, Streams},
     limits::LEASE_MS_MAX,
 };
-use types::{Applied, ClusterVersion, Feature, Problem};
+use types::{Applied, ClusterVersion, ErrorCode, Feature, Problem};
 
 use super::{
     CHANGE_ERRORS, GROUP,
@@ -77,7 +77,7 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
         Poll { group: call.name(), stream, member, lease_ms, wanted, is_repeated },
     );
     let PollResult { delivery, claim, more, skipped } = tokio::select! {
-        polled = consume::poll(&access, &poll) => polled.map_err(of_problem)?,
+        polled = consume::poll(&access, &poll) => polled.map_err(|problem| of_poll(&poll, problem))?,
         // The poll may already have proposed a claim, so its outcome is unknown.
         problem = call.stopped(), if wanted.wait_ms > 0 => {
             return Err(Problem { applied: Applied::Unknown, ..problem }.into());
@@ -114,6 +114,20 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
         skipped: (skipped > 0).then_some(skipped),
         unavailable: partial::in_body(unavailable),
     }))
+}
+
+/// The error of a poll. Only an offset below its partition's start is `COMPACTED`.
+fn of_poll(Poll { group, stream, .. }: &Poll, problem: Problem) -> HttpProblem {
+    if problem.code != ErrorCode::Compacted {
+        return of_problem(problem);
+    }
+    let message = format!(
+        "retention or a trim has removed records of stream {stream} before group {group:?} committed them: {}",
+        problem.message
+    );
+    let next_step =
+        format!("to continue without these records: quorate stream reset {group:?} {stream} --to earliest");
+    Problem::not_applied(ErrorCode::Compacted, message, next_step).into()
 }
 
 /// `POST groups/{group}/commit`.

@@ -51,8 +51,8 @@ pub struct PollResponse {
     /// cluster's version does not accept it yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_id: Option<u64>,
-    /// Number of offsets that the poll passed because retention or a trim had removed them before the group committed
-    /// them. It is absent if there are none.
+    /// Number of offsets that the poll passed because retention or a trim had removed them: before the group's first
+    /// commit, or with `at_most_once`. It is absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<u64>,
     /// The partitions that the poll could not examine, since their shards did not answer. It is absent if there are none.

@@ -11,7 +11,7 @@ use keyspace::{Command, Outcome, QueryAnswer};
 use node::{Options, backup::ShardView};
 use stream::{Answer, BlockRun, Change, ChangeResult, Query, Refusal, RestoreStep, Stream};
 use types::{
-    Contract, ErrorCode, Problem,
+    ClusterVersion, Contract, ErrorCode, Feature, Problem,
     contract::{Read, Replication},
 };
 
@@ -113,11 +113,15 @@ pub(crate) async fn finish(target: &Target<'_>, shards: u32) -> Result<Vec<Strin
     if is_restoring(first).await? {
         transactions::abort_open(first).await?;
     }
+    // A reshard keeps all records, so every offset that a client holds stays right.
+    let leaves_gaps =
+        target.node.cluster_version().has(Feature::RestoreGaps) && !transactions::is_reshard(target).await?;
+    let step = if leaves_gaps { RestoreStep::FinishWithGaps } else { RestoreStep::Finish };
     for shard in (1..shards).rev() {
-        finish_shard(&Target { shard, ..target.clone() }).await?;
+        finish_shard(&Target { shard, ..target.clone() }, &step).await?;
     }
-    let moves = offsets::move_back(first, shards).await?;
-    finish_shard(first).await.map(|()| moves)
+    let moves = offsets::move_back(first, shards, leaves_gaps).await?;
+    finish_shard(first, &step).await.map(|()| moves)
 }
 
 /// Whether a restore of streams runs in the shard.
@@ -136,9 +140,9 @@ pub(crate) async fn restored_id(target: &Target<'_>, id: u64) -> Result<u64, Pro
     }
 }
 
-async fn finish_shard(target: &Target<'_>) -> Result<(), Problem> {
+async fn finish_shard(target: &Target<'_>, step: &RestoreStep) -> Result<(), Problem> {
     loop {
-        match apply(target, RestoreStep::Finish).await {
+        match apply(target, step.clone()).await {
             Ok(Ok(ChangeResult::Unfinished)) if target.has_time() => {}
             Ok(Ok(ChangeResult::Unfinished)) => {
                 let message = "the deadline passed while the restored streams were made visible";

@@ -74,9 +74,12 @@ pub async fn lag(args: &NamedGroup, json: bool) -> Result<(), Failure> {
 
 pub async fn reset(args: &Reset, json: bool) -> Result<(), Failure> {
     let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
-    let offsets = resolve(&remote, &stream, args).await?;
+    let mut offsets = resolve(&remote, &stream, args).await?;
     let (group, name) = (remote.keyspace.group(&args.group), &args.named.stream);
     let state = remote.group_state(&group).await?;
+    if let (Some(state), Start::Earliest, None, false) = (&state, args.to, args.partition, args.backwards) {
+        keep_progress(&mut offsets, state, name);
+    }
     if args.dry_run {
         check(&remote, &stream, args, state.as_ref(), &offsets).await?;
     }
@@ -115,6 +118,18 @@ pub async fn delete(args: &DeleteGroup, json: bool) -> Result<(), Failure> {
     let result = remote.change(remote.keyspace.group(name).delete()).await?;
     print_result(json, &result, format!("deleted group {} with all its offsets", readable(name.as_bytes())));
     Ok(())
+}
+
+/// Lets a reset pass removed records: if the group is behind the start of a partition, its partitions that are ahead
+/// of their new offsets are left alone.
+fn keep_progress(offsets: &mut Vec<(u32, u64)>, group: &GroupState, stream: &str) {
+    let partitions = || group.partitions.iter().filter(|at| at.stream == stream);
+    if partitions().any(|at| at.committed.unwrap_or(0) < at.start) {
+        let committed =
+            BTreeMap::from_iter(partitions().filter_map(|at| Some((at.partition, at.committed?))));
+        offsets
+            .retain(|(partition, next)| committed.get(partition).is_none_or(|committed| committed <= next));
+    }
 }
 
 /// The partitions of a reset, each with the offset that `--to` stands for.

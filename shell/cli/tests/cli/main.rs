@@ -16,6 +16,7 @@ mod options;
 mod ports;
 mod prefixes;
 mod process;
+mod readers;
 mod rewind;
 mod server_files;
 mod spellings;

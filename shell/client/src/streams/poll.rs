@@ -84,7 +84,8 @@ pub struct Polled {
     pub batch: Option<Batch>,
     /// Whether a poll without records stopped before it had examined all partitions. Poll again at once then.
     pub more: bool,
-    /// Number of offsets that the poll passed because retention or a trim had removed them before their commit.
+    /// Number of removed offsets that the poll passed: before the group's first commit, or with `at_most_once`.
+    /// Otherwise a poll at a removed offset fails with [`Code::Compacted`](crate::Code::Compacted).
     pub skipped: u64,
     /// The partitions that the poll could not examine, since their shards did not answer.
     pub unavailable: Vec<UnavailablePartition>,

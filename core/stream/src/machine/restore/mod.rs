@@ -86,7 +86,8 @@ impl Machine<'_> {
         };
         let mut result = ChangeResult::Done;
         match step {
-            RestoreStep::Finish => result = self.finish_restore(&mut restore)?,
+            RestoreStep::Finish => result = self.finish_restore(&mut restore, false)?,
+            RestoreStep::FinishWithGaps => result = self.finish_restore(&mut restore, true)?,
             _ if restore.phase != RestorePhase::Receiving => {}
             RestoreStep::Begin { .. } => {}
             RestoreStep::Defaults(defaults) => {
@@ -213,7 +214,7 @@ impl Machine<'_> {
         self.rows.put(key::hidden(&hidden.stream.name), hidden);
     }
 
-    fn finish_restore(&mut self, restore: &mut RestoreRow) -> Step<ChangeResult> {
+    fn finish_restore(&mut self, restore: &mut RestoreRow, has_gaps: bool) -> Step<ChangeResult> {
         if restore.phase == RestorePhase::Receiving {
             if let Some(hidden) = self.rows.find(key::hidden("").onwards(0), |hidden| hidden.missing > 0)? {
                 let problem =
@@ -229,7 +230,7 @@ impl Machine<'_> {
             self.rows.delete(key::hidden(&stream.name));
             self.rows.put(key::stream(&stream.name), &stream);
             self.count_change(&stream)?;
-            self.open_partitions(&stream)?;
+            self.open_partitions(&stream, has_gaps)?;
             self.review_elsewhere(&stream)?;
         }
         // Delayed records come last, because a tick drops those whose stream is not visible.

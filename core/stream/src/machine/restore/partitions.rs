@@ -3,7 +3,7 @@
 use backup::stream_records::{self as records, AbortedRecord, GapRecord, OpenTransaction, PartitionRecord};
 use storage::segments::{Block, SegmentChange};
 
-use super::{NUMBER_MAX, check};
+use super::{IDS_SKIPPED, NUMBER_MAX, check};
 use crate::{
     BlockRun, Partition, Producer, Refusal, RestoredBlock, Stream,
     batch::{self, Header},
@@ -201,12 +201,18 @@ impl Machine<'_> {
     }
 
     /// Gives the partitions of a complete stream their active segments and timers, and aborts their transactions.
-    pub(super) fn open_partitions(&mut self, stream: &Stream) -> Step {
+    pub(super) fn open_partitions(&mut self, stream: &Stream, has_gaps: bool) -> Step {
+        let marker = has_gaps.then(|| self.gap_marker());
         for (key, partition) in
             self.rows.take(key::hidden_partition((stream.id, 0)).onwards(1), usize::MAX)?
         {
             self.rows.delete(key);
-            let Some(mut log) = self.rows.get(&key::log(partition.place))? else { continue };
+            let is_own = self.rows.owns(stream, partition.place.1)?;
+            let marker = marker.clone().filter(|_| is_own);
+            let mut log = self.rows.log(partition.place)?;
+            if marker.is_none() && self.rows.get(&key::log(log.place))?.is_none() {
+                continue;
+            }
             if let Some(opened_ms) = partition.active_block_ms
                 && let Some(active) = self.rows.get(&key::segment(log.place, log.end))?
                 && let Some(mut last) = self.rows.get(&key::block(active.file, LAST_BLOCK))?
@@ -219,10 +225,25 @@ impl Machine<'_> {
             log.open = partition.open.iter().map(|(producer, first)| (producer.id, *first)).collect();
             self.review_in(&mut log, 0);
             self.save_log(&log);
+            if let Some(marker) = marker {
+                self.leave_gap(stream, &mut log, marker)?;
+            }
             for (producer, _) in partition.open {
                 self.write_marker(&stream.contract, &mut log, producer, false)?;
             }
         }
         Ok(())
+    }
+
+    /// Moves a partition's end to the Unix time in microseconds. No state remains of earlier restores, which may have
+    /// been into other clusters. The time is above their offsets too, unless a partition has averaged a million records
+    /// a second.
+    fn leave_gap(&mut self, stream: &Stream, log: &mut Log, marker: Vec<u8>) -> Step {
+        let (start, now_us) = (log.end, self.wall_ms.saturating_mul(1_000).min(NUMBER_MAX / 2));
+        let end = if start < now_us { now_us } else { start + IDS_SKIPPED };
+        self.close_segment(log);
+        self.rows.put(key::gap(log.place, end), &Gap { start, end, marker: end });
+        log.end = end;
+        self.append_batch(&stream.contract, log, marker).map(drop)
     }
 }

@@ -311,7 +311,7 @@ pub(super) async fn produce(client: Customer) {
     loop {
         client.begin_round().await;
         if client.era() > 0 {
-            // Offsets do not jump in a restore, and the topic gets another ID.
+            // A restored topic has another ID, and its offsets jump only in an upgraded cluster.
             let is_restored =
                 std::mem::replace(&mut restored_us, client.shop.restored_us.get()) != restored_us;
             let kept = if is_restored || client.shop.may_have_lost_all() { Default::default() } else { logs };

@@ -114,7 +114,7 @@ pub async fn member(client: Client, name: &str) -> Result<(), Violation> {
 }
 
 /// Polls once. During the faults, the member may drop its records, outstay its lease, commit a part, or commit twice.
-/// Returns whether it received records.
+/// Returns whether it received records, or passed removed records.
 pub async fn work(client: &Client, member: &str) -> Result<bool, RequestError> {
     let wanted = wanted(client, client.below(2) * 100);
     let poll = Poll {
@@ -125,7 +125,12 @@ pub async fn work(client: &Client, member: &str) -> Result<bool, RequestError> {
         wanted,
         is_repeated: false,
     };
-    let polled = consume::poll(client, &poll).await?;
+    let polled = match consume::poll(client, &poll).await {
+        Err(RequestError::Refused(Refusal::OutOfRange { .. })) => {
+            return pass_removed(client).await.map(|()| true);
+        }
+        polled => polled?,
+    };
     let Some(Claim { partition, token, committed, page, .. }) = polled.claim else { return Ok(false) };
     let at = Partition::new(ORDERS, partition);
     client.observed(records::poll(&at, Some(WORKERS), committed, &page, false));
@@ -155,6 +160,19 @@ pub async fn work(client: &Client, member: &str) -> Result<bool, RequestError> {
         }
     }
     Ok(true)
+}
+
+/// Moves the native group past the removed records, as an operator does after a refused poll.
+async fn pass_removed(client: &Client) -> Result<(), RequestError> {
+    for (at, bounds) in client.setup.partitions().zip(describe(client, ORDERS).await?.1) {
+        if assign(client, WORKERS, &at).await? < bounds.start {
+            let form = LogForm::commit(WORKERS.into(), log(&at), bounds.start);
+            let reset =
+                Change::Reset { group: WORKERS.into(), offsets: vec![(at, bounds.start)], backwards: false };
+            client.record(vec![form], client.change(reset), |_, _| ()).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Adds orders to a counter, appends their invoice, and commits their offsets, all in one transaction.
