@@ -55,7 +55,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let kind = Values::ALL[usize::from(*kind) % Values::ALL.len()];
     let mut copies = [(); REPLICAS].map(|()| Value::new(kind));
     let mut done = [0; REPLICAS];
-    for (at_ms, step) in (1..).zip(steps.chunks_exact(3)) {
+    for (at_ms, step) in (1..).zip(steps.as_chunks::<3>().0) {
         let (what, name, how) = (step[0], step[1], step[2]);
         let at = usize::from(what & !MERGES) % REPLICAS;
         if what & MERGES != 0 {

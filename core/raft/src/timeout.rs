@@ -19,8 +19,8 @@ pub(crate) struct ElectionTimeout {
 impl ElectionTimeout {
     pub fn new(seed: u64, group: GroupId, node: NodeId, election_ticks: usize) -> ElectionTimeout {
         let mut bytes = [0; 32];
-        for (chunk, word) in bytes.chunks_exact_mut(8).zip([seed, group.0, node.0, 0]) {
-            chunk.copy_from_slice(&word.to_le_bytes());
+        for (chunk, word) in bytes.as_chunks_mut::<8>().0.iter_mut().zip([seed, group.0, node.0, 0]) {
+            *chunk = word.to_le_bytes();
         }
         let mut timeout = ElectionTimeout {
             rng: ChaCha8Rng::from_seed(bytes),

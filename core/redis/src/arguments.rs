@@ -86,7 +86,7 @@ pub(super) fn pairs<'a>(
     if arguments.is_empty() || !arguments.len().is_multiple_of(2) {
         return Err(Failure::wrong_count(command));
     }
-    Ok(arguments.chunks_exact(2).map(|pair| (&pair[0], &pair[1])))
+    Ok(arguments.as_chunks::<2>().0.iter().map(|pair| (&pair[0], &pair[1])))
 }
 
 /// Keys that follow their number, and the remaining arguments. Errors have the messages of commands on sorted sets.

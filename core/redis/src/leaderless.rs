@@ -202,9 +202,13 @@ fn scored(arguments: &[Bytes]) -> Result<(Vec<Operation>, Answers), Failure> {
             if !arguments.len().is_multiple_of(2) {
                 return Err(Failure::SYNTAX);
             }
-            let put =
-                |pair: &[Bytes]| Ok(Operation::Score { member: pair[1].to_vec(), score: score(&pair[0])? });
-            Ok((arguments.chunks_exact(2).map(put).collect::<Result<_, Failure>>()?, Answers::Count))
+            let put = |pair: &[Bytes; 2]| {
+                Ok(Operation::Score { member: pair[1].to_vec(), score: score(&pair[0])? })
+            };
+            Ok((
+                arguments.as_chunks::<2>().0.iter().map(put).collect::<Result<_, Failure>>()?,
+                Answers::Count,
+            ))
         }
         _ => Err(Failure::known(
             "ERR quorate: ZADD supports only INCR in a leaderless keyspace: its other options depend on \

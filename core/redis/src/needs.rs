@@ -20,7 +20,7 @@ impl Command {
             Server::Watch => self.key_needs(keyspace, arguments),
             Server::Keys => vec![listing(&arguments[1])],
             Server::Scan => {
-                let option = arguments[2..].chunks_exact(2).rfind(|option| is(&option[0], "match"));
+                let option = arguments[2..].as_chunks::<2>().0.iter().rfind(|option| is(&option[0], "match"));
                 vec![listing(option.map_or(&b"*"[..], |option| &option[1][..]))]
             }
             Server::DbSize | Server::RandomKey => vec![Need::all(Action::Read, keyspace, NameKind::Keys)],

@@ -82,7 +82,7 @@ pub(super) async fn config(api: &RedisApi, keyspace: &str, arguments: &[Bytes]) 
     ];
     let (what, given) = (&arguments[1], &arguments[2..]);
     if what.eq_ignore_ascii_case(b"set") && !given.is_empty() && given.len().is_multiple_of(2) {
-        let is_so = |pair: &[Bytes]| {
+        let is_so = |pair: &[Bytes; 2]| {
             let is = |name: &str| pair[0].eq_ignore_ascii_case(name.as_bytes());
             is(EVENTS)
                 || LAYOUTS.iter().any(|(name, _)| is(name))
@@ -90,8 +90,9 @@ pub(super) async fn config(api: &RedisApi, keyspace: &str, arguments: &[Bytes]) 
                 || is(BULK_BYTES) && pair[1] == ARGUMENT_BYTES_MAX.to_string()
                 || known.iter().any(|(name, value)| is(name) && pair[1] == value)
         };
-        if given.chunks_exact(2).all(is_so) {
-            let events = given.chunks_exact(2).rfind(|pair| pair[0].eq_ignore_ascii_case(EVENTS.as_bytes()));
+        if given.as_chunks::<2>().0.iter().all(is_so) {
+            let events =
+                given.as_chunks::<2>().0.iter().rfind(|pair| pair[0].eq_ignore_ascii_case(EVENTS.as_bytes()));
             if let Some(pair) = events {
                 api.set_event_classes(keyspace, EventClasses::parse(&pair[1])?).await?;
             }

@@ -162,7 +162,7 @@ impl RedisApi {
         if !arguments.len().is_multiple_of(2) {
             return Err(Failure::SYNTAX);
         }
-        for option in arguments[2..].chunks_exact(2) {
+        for option in arguments[2..].as_chunks::<2>().0 {
             match option[0].to_ascii_lowercase().as_slice() {
                 b"match" => pattern = &option[1],
                 b"type" => kind = Some(option[1].to_ascii_lowercase()),

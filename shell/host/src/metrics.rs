@@ -241,9 +241,9 @@ impl Metrics {
     }
 }
 
-/// A user's text as the value of a label: without control characters, and with the escapes that the encoder omits.
+/// A user's text as the value of a label: without control characters.
 pub fn label_value(text: &str) -> String {
-    spelling::printable(text).replace('\\', "\\\\").replace('"', "\\\"")
+    spelling::printable(text).into_owned()
 }
 
 /// Registers a counter.

@@ -45,7 +45,10 @@ impl SourceFile {
 /// If git or cargo cannot be run, or a file cannot be read.
 pub fn run(root: &Path) -> Result<Vec<String>, String> {
     let files = tracked(root)?;
-    let metadata = output(root, "cargo", &["metadata", "--format-version=1", "--locked", "--all-features"])?;
+    // Libraries have further dependencies for platforms such as WebAssembly, for which Quorate is not built.
+    let query =
+        ["metadata", "--format-version=1", "--locked", "--all-features", "--filter-platform=host-tuple"];
+    let metadata = output(root, "cargo", &query)?;
     let metadata = serde_json::from_str(&metadata).map_err(|error| format!("cargo metadata: {error}"))?;
     let mut findings = layout::check(&files);
     findings.extend(rules::check_sources(&files));

@@ -119,7 +119,7 @@ fn join_older(
     state: &mut GroupState,
     newest: u64,
 ) -> Result<(), StoreError> {
-    let step = newest & newest.wrapping_neg();
+    let step = newest.isolate_lowest_one();
     let number = newest.saturating_sub(step.saturating_mul(MARKS_UNJOINED));
     if number == 0 {
         return Ok(());

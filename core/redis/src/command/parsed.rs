@@ -77,7 +77,7 @@ impl ParsedCommand {
     /// The command's function on keys that were read in advance; `None` if it runs only in a program.
     pub fn on_preloaded(&self) -> Option<Run> {
         match self.command.kind {
-            Kind::Data(run) => Some(run).filter(|_| !self.command.needs_program),
+            Kind::Data(run) => (!self.command.needs_program).then_some(run),
             // `EXEC` publishes the message after the commit, and ends all watches.
             Kind::Server(ServerCommand::Publish | ServerCommand::SPublish | ServerCommand::Unwatch) => {
                 Some(|_, _| Ok(Reply::OK))

@@ -23,7 +23,7 @@ pub(crate) fn geoadd(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
         return Err(Failure::SYNTAX);
     }
     let mut scored = start.to_vec();
-    for place in places.chunks_exact(3) {
+    for place in places.as_chunks::<3>().0 {
         scored.extend([point(&place[0], &place[1])?.score().to_string().into(), place[2].clone()]);
     }
     zadd(view, &scored)

@@ -93,7 +93,7 @@ pub(super) fn zadd(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
         return Err(Failure::known("ERR INCR option supports a single increment-element pair"));
     }
     let given: Result<Vec<(f64, &Bytes)>, Failure> =
-        rest.chunks_exact(2).map(|pair| Ok((score(&pair[0])?, &pair[1]))).collect();
+        rest.as_chunks::<2>().0.iter().map(|pair| Ok((score(&pair[0])?, &pair[1]))).collect();
     let given = given?;
     let mut members = open(view, &arguments[1])?;
     let (mut new, mut changed, mut last) = (0, 0, None);

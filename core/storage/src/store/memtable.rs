@@ -315,7 +315,8 @@ impl Memtable {
         }
         let len = group.changes.len();
         let entry = group.changes.get_or_insert(key, || Entry { change: Change::Delete, below: below() });
-        let old = Some(std::mem::replace(&mut entry.change, change)).filter(|_| group.changes.len() == len);
+        let replaced = std::mem::replace(&mut entry.change, change);
+        let old = (group.changes.len() == len).then_some(replaced);
         if is_put && matches!(old, Some(Change::Delete)) && is_history_key(key) {
             group.rewritten.insert(key.to_vec());
         }

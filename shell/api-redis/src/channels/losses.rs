@@ -87,7 +87,8 @@ impl ReceivedTallies {
             counts.clear();
         }
         let mut losses = BTreeMap::new();
-        for mut tally in message.counts.chunks_exact(TALLY_BYTES) {
+        for tally in message.counts.as_chunks::<TALLY_BYTES>().0 {
+            let mut tally = &tally[..];
             let (number, sent, idle_ms) = (tally.get_u16_le(), tally.get_u64_le(), tally.get_u32_le());
             let known = counts.entry(number).or_default();
             if sent > *known {

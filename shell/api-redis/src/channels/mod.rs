@@ -199,7 +199,7 @@ impl Channels {
             by_name.into_iter().chain(by_pattern.map(|it| (SubscriptionKind::Pattern, it)))
         {
             let word = Bytes::from_static(kind.words()[2].as_bytes());
-            let pattern = Some(name).filter(|_| kind == SubscriptionKind::Pattern);
+            let pattern = (kind == SubscriptionKind::Pattern).then_some(name);
             let fields = [&word].into_iter().chain(pattern).chain([channel, message]);
             let push = Reply::Push(fields.cloned().map(Reply::Bulk).collect());
             let letter = Letter::new(&push, Protocol::Three, channel, subject.clone(), &self.memory);

@@ -35,7 +35,7 @@ pub enum KafkaCommand {
 #[derive(Clone, Debug, Subcommand)]
 pub enum KafkaUserCommand {
     /// Add a user, or replace the user's password.
-    #[command(mut_arg("login", without_alias), mut_arg("login_password_file", without_alias))]
+    #[command(mut_arg("login", without_alias), mut_arg("login_password_file", self::without_alias))]
     Add {
         /// Name of the user
         name: String,

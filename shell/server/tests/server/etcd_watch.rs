@@ -352,7 +352,7 @@ async fn a_large_revision_comes_in_parts_to_whoever_asks_for_that() {
     parts.begin(WatchCreateRequest { prev_kv: true, fragment: true, ..prefix("k", "l") }).await;
     // Two revisions of the largest size that a transaction allows. With the previous versions, the second exceeds
     // the limit of a fragment.
-    for value in [b'a', b'b'] {
+    for value in *b"ab" {
         let puts = (0..10).map(|number| {
             let put = pb::PutRequest {
                 key: format!("k{number}").into(),

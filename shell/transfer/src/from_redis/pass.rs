@@ -32,7 +32,7 @@ pub(super) struct Scan {
 impl Scan {
     pub(super) fn new(prefix: &[u8]) -> Scan {
         let escaped = |byte: &u8| b"*?[]\\".contains(byte).then_some(b'\\').into_iter().chain([*byte]);
-        Scan { pattern: prefix.iter().flat_map(escaped).chain([b'*']).collect(), cursor: Some(0) }
+        Scan { pattern: prefix.iter().flat_map(escaped).chain(*b"*").collect(), cursor: Some(0) }
     }
 
     pub(super) fn step(&self, cursor: u64) -> Words {

@@ -131,7 +131,8 @@ async fn by_name(server: &mut Server, command: Words) -> Result<BTreeMap<Bytes, 
 
 pub(super) fn field(description: &Reply, name: &str) -> Result<Bytes, Failure> {
     let Reply::Array(pairs) = description else { return Err(unexpected(name)) };
-    let pair = pairs.chunks_exact(2).find(|pair| matches!(&pair[0], Reply::Bulk(found) if found == name));
+    let pair =
+        pairs.as_chunks::<2>().0.iter().find(|pair| matches!(&pair[0], Reply::Bulk(found) if found == name));
     word(&pair.ok_or_else(|| unexpected(name))?[1])
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn start(
     let (expiry, base_ms) = if is_recent { ("PEXPIRETIME", 0) } else { ("PTTL", server.now_ms().await?) };
     let asked = keys.iter().flat_map(|key| [words!["TYPE", key], words![expiry, key]]).collect();
     let mut starts = Vec::new();
-    for (key, replies) in keys.iter().zip(server.ask_all(asked).await?.chunks_exact(2)) {
+    for (key, replies) in keys.iter().zip(server.ask_all(asked).await?.as_chunks::<2>().0) {
         let time_ms: i64 = parsed(&replies[1])?;
         let kind = if time_ms == -2 { "none".to_owned() } else { parsed(&replies[0])? };
         let ends_ms = (time_ms >= 0).then(|| time_ms.saturating_add(base_ms));

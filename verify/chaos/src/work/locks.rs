@@ -157,7 +157,7 @@ impl Locks {
                 let mut op = op;
                 let kind = done(&mut op, &result);
                 self.client.complete(began, kind, &op, None);
-                return Some(result).filter(|_| kind == Kind::Ok);
+                return (kind == Kind::Ok).then_some(result);
             }
             CallOutcome::Refused(code) => (Kind::Fail, code),
             CallOutcome::Unknown(code) => (Kind::Unknown, code),

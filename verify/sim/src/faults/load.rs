@@ -195,7 +195,7 @@ impl World {
             return;
         }
         self.counts.add("snapshots_cut", 1);
-        let to = Some(to).filter(|_| self.dice.chance(500));
+        let to = self.dice.chance(500).then_some(to);
         self.cut_apart(from, to, self.plan.lasting_us.unwrap_or(2 * SECOND));
     }
 

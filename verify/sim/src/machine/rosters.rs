@@ -207,7 +207,7 @@ impl World {
                 Ok(()) => Ok(begun),
                 Err(unmet) => {
                     let lags = matches!(unmet, ReplacementError::Lags { .. });
-                    self.hosts[number].replacement = Some(begun).filter(|_| lags);
+                    self.hosts[number].replacement = lags.then_some(begun);
                     Err(unmet)
                 }
             },

@@ -144,7 +144,7 @@ pub(super) async fn take_whole(client: &Customer) -> Option<Backup> {
         _ => take_cut(client).await?,
     };
     client.check_total(backup.total(), began_us);
-    Some(backup).filter(|_| !client.is_cut())
+    (!client.is_cut()).then_some(backup)
 }
 
 async fn take_cut(client: &Customer) -> Option<Backup> {

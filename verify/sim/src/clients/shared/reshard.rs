@@ -63,7 +63,7 @@ async fn save(client: &Customer, shards: &[(u64, u64)]) -> Option<Backup> {
             client.choose_node();
         }
     }
-    Some(saved).filter(|_| !client.is_cut())
+    (!client.is_cut()).then_some(saved)
 }
 
 /// Copies the keyspace while it serves, up to the freeze. Clients write between the passes.
