@@ -10,7 +10,7 @@ use ring::{
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::{LoginClient, Renewal, grants::field, web::discovery_url};
+use crate::{LoginClient, Renewal, grants::field};
 
 /// The default pause between two polls, and its growth after `slow_down`, in seconds.
 const INTERVAL_S: u64 = 5;
@@ -53,11 +53,13 @@ impl DeviceLogin {
     ///
     /// # Errors
     /// If the issuer is unreachable, or does not offer this grant to the client.
-    pub async fn begin(client: LoginClient, scopes: &[String]) -> Result<DeviceLogin, DeviceError> {
+    pub async fn begin(mut client: LoginClient, scopes: &[String]) -> Result<DeviceLogin, DeviceError> {
         let field = |response: &Value, name: &str| field(response, name).map_err(DeviceError::Refused);
-        let web = client.web().await.map_err(DeviceError::Unreachable)?;
-        let document =
-            web.discover(&discovery_url(&client.url), &client.url).await.map_err(DeviceError::Unreachable)?;
+        let document = client.discover().await.map_err(DeviceError::Unreachable)?;
+        // Every issuer must accept HTTP Basic (RFC 6749, section 2.3.1), but some register a client only for the form.
+        let methods = document["token_endpoint_auth_methods_supported"].as_array();
+        client.uses_basic =
+            !methods.is_some_and(|methods| methods.iter().any(|it| it == "client_secret_post"));
         let further = scopes.iter().map(String::as_str).filter(|scope| *scope != "openid");
         let scope = Vec::from_iter(["openid"].into_iter().chain(further)).join(" ");
         let random = generate::<[u8; 32]>(&SystemRandom::new())

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::web::WebClient;
+use crate::web::{WebClient, discovery_url};
 
 /// The errors that end a login. Outages have no standard errors, so any other error may pass. Dex answers an expired
 /// refresh token with `invalid_request`, and Entra demands a second factor with `interaction_required`.
@@ -27,18 +27,30 @@ pub struct LoginClient {
     pub secret: Option<String>,
     /// The authorities in PEM that replace those of the system.
     pub authority: Option<String>,
+    /// Whether the secret goes into the header `Authorization`, and not into the form. A login takes this from its
+    /// issuer's discovery document.
+    #[serde(default)]
+    pub uses_basic: bool,
 }
 
 impl LoginClient {
     /// Posts a form in the client's name.
     pub(crate) async fn post(&self, url: &str, form: &[(&str, &str)]) -> Result<Value, String> {
-        let own = [("client_id", Some(self.id.as_str())), ("client_secret", self.secret.as_deref())];
+        let secret = self.secret.as_deref();
+        let own =
+            [("client_id", Some(self.id.as_str())), ("client_secret", secret.filter(|_| !self.uses_basic))];
         let own = own.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let form = Vec::from_iter(own.chain(form.iter().copied()));
-        self.web().await?.post(url, &form).await
+        let login = secret.filter(|_| self.uses_basic).map(|secret| (self.id.as_str(), secret));
+        self.web().await?.post(url, &form, login).await
     }
 
-    pub(crate) async fn web(&self) -> Result<WebClient, String> {
+    /// The discovery document of the client's issuer.
+    pub(crate) async fn discover(&self) -> Result<Value, String> {
+        self.web().await?.discover(&discovery_url(&self.url), &self.url).await
+    }
+
+    async fn web(&self) -> Result<WebClient, String> {
         WebClient::new(&self.url, self.authority.as_deref()).await
     }
 }
@@ -87,6 +99,22 @@ impl Renewal {
         } else {
             RenewalError::Temporary
         })
+    }
+
+    /// Ends the login at its issuer (RFC 7009). Returns false if the issuer offers no revocation.
+    ///
+    /// # Errors
+    /// If the issuer is unreachable, or refuses.
+    pub async fn revoke(&self) -> Result<bool, String> {
+        let document = self.client.discover().await?;
+        let Some(url) = document["revocation_endpoint"].as_str() else { return Ok(false) };
+        let form = [("token", self.refresh_token.as_str()), ("token_type_hint", "refresh_token")];
+        let response = self.client.post(url, &form).await?;
+        match response.get("error") {
+            // Google answers so for a token that has already ended.
+            Some(error) if error != "invalid_token" => field(&response, "revoked").map(|_| false),
+            _ => Ok(true),
+        }
     }
 
     /// Sends the refresh token, and keeps its successor.

@@ -2,13 +2,14 @@
 
 use std::{error::Error, iter, net::IpAddr, time::Duration};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use egress::Egress;
 use http::{Request, StatusCode, Uri, header, request::Builder};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_tls::Trust;
 use serde_json::Value;
 use tokio::{task::spawn_blocking, time::timeout};
@@ -17,6 +18,9 @@ use tokio::{task::spawn_blocking, time::timeout};
 const ISSUER_RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 /// Time limit of each request.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// The characters that a form encodes. Some issuers decode nothing in HTTP Basic, so the usual ones stay as they are.
+const FORM_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The place of a discovery document below its issuer's URL.
 pub(crate) const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
@@ -88,15 +92,27 @@ impl WebClient {
     }
 
     /// Posts a form, and returns the JSON of the response, also of a refusal. An outage or a limit of rates is an error.
-    pub(crate) async fn post(&self, url: &str, form: &[(&str, &str)]) -> Result<Value, String> {
-        let fields = form
-            .iter()
-            .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC)));
-        let form = Vec::from_iter(fields).join("&");
-        let request = Request::builder()
+    pub(crate) async fn post(
+        &self,
+        url: &str,
+        form: &[(&str, &str)],
+        login: Option<(&str, &str)>,
+    ) -> Result<Value, String> {
+        let encoded = |text| utf8_percent_encode(text, FORM_ENCODED);
+        let form =
+            Vec::from_iter(form.iter().map(|(name, value)| format!("{name}={}", encoded(value)))).join("&");
+        let mut request = Request::builder()
             .method("POST")
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some((id, secret)) = login {
+            let pair = BASE64_STANDARD.encode(format!("{}:{}", encoded(id), encoded(secret)));
+            request = request.header(header::AUTHORIZATION, format!("Basic {pair}"));
+        }
         let (status, body) = self.send(url, request, form).await?;
+        // A revocation has no content.
+        if status.is_success() && body.trim_ascii().is_empty() {
+            return Ok(Value::Null);
+        }
         let response = serde_json::from_slice::<Value>(&body);
         // Auth0 sends `slow_down` with this status too.
         let is_limited = status == StatusCode::TOO_MANY_REQUESTS

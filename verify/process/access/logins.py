@@ -48,8 +48,11 @@ class DemandingIssuer(ScriptedIssuer):
         self.before_response: Callable[[], object] = lambda: None
 
     def answer(self, path: str, form: dict[str, str]) -> tuple[int, dict[str, Any]]:
-        if form.get("client_secret") != SECRET:
+        if form.get("basic_secret" if self.method == "client_secret_basic" else "client_secret") != SECRET:
             return 401, {"error": "invalid_client"}
+        if path == "/revoke":
+            self.refresh_tokens.remove(form["token"])
+            return 200, {}
         if path == "/device":
             self.challenge = form["code_challenge"]
             return 200, {"device_code": "d", "user_code": "U", "interval": "1", **self.links}
@@ -70,6 +73,8 @@ class DemandingIssuer(ScriptedIssuer):
 
 class HostedIssuer(DemandingIssuer):
     """Renews an ID token only for a request with scopes, like Okta, and gives the `refusals` first."""
+
+    method = "client_secret_post"
 
     def __init__(self, folder: str) -> None:
         super().__init__(folder)
@@ -167,7 +172,9 @@ def renewal(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         # A command that is killed during a write leaves such a file.
         files.append(person.home / "quorate/logins/.tmpKilled")
         files[-1].write_bytes(b"an earlier token")
+        newest = issuer.refresh_tokens[-1]
         person.run("logout")
+        assert newest not in issuer.refresh_tokens, "the issuer still accepts the refresh token"
         assert not any(path.exists() for path in files), "a refresh token outlasts the logout"
         assert "quorate login" in person.run("whoami", code=1), "a person without a token gets no next step"
     return "a login is renewed once for many commands, also in a long one, and ends with its issuer's or with a logout"

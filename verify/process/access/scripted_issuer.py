@@ -66,6 +66,9 @@ class Key:
 class ScriptedIssuer:
     """Serves inside a `with` block. `responses` replaces the status and the body of a path."""
 
+    # The way in which a client must send its secret.
+    method = "client_secret_basic"
+
     def __init__(self, *keys: Key) -> None:
         self.keys, self.requests = list(keys), list[str]()
         self.responses: dict[str, tuple[int, str]] = {}
@@ -77,6 +80,8 @@ class ScriptedIssuer:
 
             def do_POST(self) -> None:
                 form = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
+                if login := self.headers["Authorization"]:
+                    form["basic_secret"] = base64.b64decode(login.removeprefix("Basic ")).decode().partition(":")[2]
                 status, body = answer(self.path, form)
                 self.reply(status, json.dumps(body))
 
@@ -104,11 +109,12 @@ class ScriptedIssuer:
     def _respond(self, path: str) -> tuple[int, str]:
         self.requests.append(path)
         paths = {"jwks_uri": "keys", "device_authorization_endpoint": "device", "token_endpoint": "token"}
-        discovery = json.dumps({"issuer": self.url} | {name: f"{self.url}/{it}" for name, it in paths.items()})
+        urls = {name: f"{self.url}/{it}" for name, it in (paths | {"revocation_endpoint": "revoke"}).items()}
+        discovery = json.dumps({"issuer": self.url, "token_endpoint_auth_methods_supported": [self.method], **urls})
         return self.responses.get(path, (200, discovery if path == DISCOVERY else self.key_set()))
 
     def answer(self, path: str, form: dict[str, str]) -> tuple[int, dict[str, Any]]:
-        """Returns the response to a form. A subclass serves a person's login here."""
+        """Returns the response to a form, with the password of HTTP Basic as `basic_secret`."""
         return 400, {"error": "invalid_request", "error_description": f"{path} takes no {list(form)}"}
 
     def use_tls(self, context: ssl.SSLContext, url: str) -> None:

@@ -38,7 +38,13 @@ pub async fn log_in(args: LogIn, json: bool) -> Result<(), Failure> {
             .next("use https:// endpoints"));
     }
     let failed = |reason| Failure::error(format!("the login at {} failed: {reason}", printable(&issuer.url)));
-    let client = LoginClient { url: issuer.url.clone(), id: issuer.client_id.clone(), secret, authority };
+    let client = LoginClient {
+        url: issuer.url.clone(),
+        id: issuer.client_id.clone(),
+        secret,
+        authority,
+        uses_basic: false,
+    };
     let login = DeviceLogin::begin(client, &issuer.scopes).await;
     let login = login.map_err(|error| match error {
         DeviceError::Unreachable(reason) => failed(reason)
@@ -101,14 +107,33 @@ pub async fn log_in(args: LogIn, json: bool) -> Result<(), Failure> {
 /// Runs `quorate logout`.
 ///
 /// # Errors
-/// If a file cannot be removed.
+/// If a file cannot be removed, or the issuer does not end the login.
 pub async fn log_out(connection: &Connection, json: bool) -> Result<(), Failure> {
     // Without a usable directory, there is no renewal either.
     let mut renewals = Renewals::lock(None).await.ok();
     let removed = saved_login::remove(&connection.endpoints()?).map_err(unusable)?;
-    renewals.as_mut().map(Renewals::save).transpose().map_err(unusable)?;
-    let text = if removed { "deleted the saved token" } else { "no token is saved for these endpoints" };
-    print_result(json, &json!({"removed": removed}), text.to_owned());
+    let mut revoked = false;
+    if let Some(renewals) = &mut renewals {
+        // A renewal that the issuer has not revoked stays on disk, so that the command can be repeated.
+        for renewal in renewals.ended() {
+            revoked |= renewal.revoke().await.map_err(|reason| {
+                Failure::error(format!(
+                    "the saved token is deleted, but {} has not ended the login: {reason}",
+                    renewal.issuer()
+                ))
+                .next("run `quorate logout` again, or end the session in the issuer's own pages")
+            })?;
+        }
+        renewals.save().map_err(unusable)?;
+    }
+    let text = if revoked {
+        "deleted the saved token, and ended the login at its issuer"
+    } else if removed {
+        "deleted the saved token"
+    } else {
+        "no token is saved for these endpoints"
+    };
+    print_result(json, &json!({"removed": removed, "revoked": revoked}), text.to_owned());
     Ok(())
 }
 

@@ -57,6 +57,14 @@ struct RenewableLogin {
     paused_until_ms: u64,
 }
 
+impl RenewableLogin {
+    fn has_ended(&self) -> bool {
+        self.tokens
+            .iter()
+            .all(|token| saved_login::files_with(token.as_bytes()).is_ok_and(|it| it.is_empty()))
+    }
+}
+
 impl Renewals {
     /// Waits for other commands, and reads the renewals.
     ///
@@ -94,14 +102,17 @@ impl Renewals {
     /// # Errors
     /// If the file cannot be written.
     pub fn save(&mut self) -> io::Result<()> {
-        let is_replaced =
-            |token: &String| saved_login::files_with(token.as_bytes()).is_ok_and(|it| it.is_empty());
-        self.logins.retain(|login| !login.tokens.iter().all(is_replaced));
+        self.logins.retain(|login| !login.has_ended());
         match self.logins.is_empty() {
             true if self.file.exists() => fs::remove_file(&self.file),
             true => Ok(()),
             false => self.write(),
         }
+    }
+
+    /// The renewals whose tokens are no longer saved.
+    pub fn ended(&self) -> Vec<&Renewal> {
+        self.logins.iter().filter(|login| login.has_ended()).map(|login| &login.renewal).collect()
     }
 
     fn write(&self) -> io::Result<()> {

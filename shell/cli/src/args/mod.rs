@@ -336,7 +336,7 @@ Examples:
 Later commands send the token until it expires, unless they name another credential.")]
     #[command(display_order = Purpose::Access)]
     Login(LogIn),
-    /// Delete the token that `quorate login` has saved for these endpoints.
+    /// Delete the token that `quorate login` has saved for these endpoints, and revoke its renewal.
     #[command(display_order = Purpose::Access)]
     Logout(Connection),
     /// Turn on access control, check a permission, or recover a lost administrator.
