@@ -5,7 +5,7 @@
 //! margin for clock differences, has passed since the last successful keep-alive was *sent*. This process can detect the
 //! loss only while it runs. Late writes are made harmless by the fence that the command's writes carry.
 
-use std::{os::unix::process::ExitStatusExt, process::ExitStatus, time::Duration};
+use std::{process::Command, time::Duration};
 
 use quorate::{
     Keyspace, Read, Response,
@@ -15,9 +15,8 @@ use quorate::{
     },
     wire::AttemptError,
 };
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, WaitStatus};
 use tokio::{
-    process::{Child, Command},
     signal::unix::{self, SignalKind, signal},
     sync::watch,
     time::Instant,
@@ -27,6 +26,7 @@ use crate::{
     args::{Campaign, Connection, ElectionCommand, Lock, LockedCommand, Observe, Proclaim, Resign, bytes_of},
     client::{Call, beginning_at},
     commands,
+    descendants::Descendants,
     failure::{Exit, Failure},
     output::{readable, say, say_result, tell},
 };
@@ -43,6 +43,8 @@ const WAIT_MS: u64 = 55_000;
 const FIRST_WAIT_MS: u64 = 3_000;
 /// Longest time between the reads that check the lock's holder, in milliseconds.
 const CHECK_EVERY_MS: u64 = 1_000;
+/// Time after which the processes that a kill has missed are killed too.
+const KILL_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Exit code when the lock was lost although the command reported success.
 const LOST: u8 = 6;
 /// Added to the number of the signal that ended the command, as shells do.
@@ -134,14 +136,14 @@ async fn hold(
     }
     let keyspace = connection.keyspace()?;
     let (program, arguments) = running.command.split_first().expect("clap demands a command");
-    let child = Command::new(program)
+    let mut command = Command::new(program);
+    command
         .args(arguments)
         .env("QUORATE_LOCK", &acquired.name)
         .env("QUORATE_LEASE", lease.to_string())
         .env("QUORATE_FENCING_TOKEN", acquired.token.to_string())
-        .env("QUORATE_FENCE", &acquired.fence)
-        .spawn();
-    let child = child.map_err(|error| {
+        .env("QUORATE_FENCE", &acquired.fence);
+    let work = Descendants::start(&mut command).map_err(|error| {
         Failure::error(format!("cannot run {}: {error}", program.to_string_lossy()))
             .next("name a command after `--`")
     })?;
@@ -164,7 +166,7 @@ async fn hold(
             () = until_replaced => "its key was deleted, or its lease has ended",
         }
     };
-    let code = watch_command(child, running, loss, terminate).await?;
+    let code = watch_command(work, running, loss, terminate).await?;
     // The command of an election's leader may resign as its last step.
     if code == 0 && held.value.is_none() && is_replaced().await == Some(true) {
         tell!("the lock was lost before the command ended");
@@ -232,33 +234,38 @@ async fn acquire(
     }
 }
 
-/// Waits for the command's end, or ends the command once the lock is lost. Returns the exit code.
+/// Waits for the command's end, or ends it with all its descendants once the lock is lost. Returns the exit code.
 async fn watch_command(
-    mut child: Child,
+    mut work: Descendants,
     running: &LockedCommand,
     loss: impl Future<Output = &'static str>,
     mut terminate: unix::Signal,
 ) -> Result<i32, Failure> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut loss = std::pin::pin!(loss);
+    // After a stop, the lock is held until all of the work has ended.
+    let mut is_stopped = false;
     let reason = loop {
         tokio::select! {
-            status = child.wait() => return Ok(code(status?)),
+            status = work.ended(is_stopped) => return Ok(code(status)),
             // A terminal sends Ctrl-C to the command as well, and the command decides what to do.
             _ = interrupt.recv() => {}
-            _ = terminate.recv() => send(&child, Signal::TERM),
+            _ = terminate.recv() => {
+                is_stopped = true;
+                work.signal(Signal::TERM);
+            }
             reason = &mut loss => break reason,
         }
     };
     tell!("the lock is lost: {reason}; ending the command");
-    send(&child, Signal::TERM);
-    let grace = Duration::from_millis(running.grace_ms);
-    let status = match tokio::time::timeout(grace, child.wait()).await {
-        Ok(status) => status?,
-        Err(_) => {
-            send(&child, Signal::KILL);
-            child.wait().await?
+    work.signal(Signal::TERM);
+    let mut patience = Duration::from_millis(running.grace_ms);
+    let status = loop {
+        match tokio::time::timeout(patience, work.ended(true)).await {
+            Ok(status) => break status,
+            Err(_) => work.signal(Signal::KILL),
         }
+        patience = KILL_AGAIN_AFTER;
     };
     Ok(match code(status) {
         0 => LOST.into(),
@@ -266,15 +273,8 @@ async fn watch_command(
     })
 }
 
-fn send(child: &Child, signal: Signal) {
-    if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid as i32)) {
-        // The command may have ended by itself; then there is nothing to signal.
-        let _ = kill_process(pid, signal);
-    }
-}
-
-fn code(status: ExitStatus) -> i32 {
-    status.code().unwrap_or_else(|| SIGNALLED + status.signal().unwrap_or(0))
+fn code(status: WaitStatus) -> i32 {
+    status.exit_status().unwrap_or_else(|| SIGNALLED + status.terminating_signal().unwrap_or(0))
 }
 
 /// Completes once the lock is lost. Never completes if the sender was dropped.

@@ -13,6 +13,7 @@ mod check;
 mod commands;
 mod conflicts;
 mod defragment;
+mod descendants;
 mod dev;
 mod differing;
 mod events;
