@@ -142,6 +142,7 @@ impl Command {
                     crate::Restore::MergedOnce(_) | crate::Restore::LeaseFloor(_) | crate::Restore::Freeze { .. },
                 ..
             } => Feature::Reshard,
+            Command::Restore { restore: crate::Restore::SkipTo(_), .. } => Feature::SkippedRevisions,
             Command::Restore { restore: crate::Restore::Begin { replaces: true, .. }, .. } => {
                 Feature::IdempotencyTime
             }

@@ -186,6 +186,7 @@ features! {
     13 RestoreGaps: "offsets that jump in a restore", else "a consumer that keeps running can skip new records";
     13 SixthStreamRules: "a sixth set of rules for streams",
         else "an idle group is deleted although retention has overtaken it, and then begins anew without an error";
+    13 SkippedRevisions: "migrations from etcd that continue above its revisions", else "rejected";
     13 PendingChanges: "leaderless replicas report the changes that they have not applied yet",
         else "just after the loss of a disk, a session can drop a write that another replica still applies";
 }

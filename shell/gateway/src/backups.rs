@@ -114,7 +114,7 @@ impl NodeHandle {
             return Err(Problem::not_applied(
                 ErrorCode::Conflict,
                 format!("the etcd API of keyspace {keyspace:?} has users already"),
-                "to replace them by the users of the backup, restore with --replace",
+                "to replace them by the users of the backup, restore with --replace-users",
             ));
         }
         let changes = user_changes::of_etcd(&decode(&known.value).unwrap_or_default(), &restored);

@@ -10,9 +10,10 @@ use std::time::Duration;
 use access::{Action, Api, Kind, Need};
 use futures_util::future::BoxFuture;
 use keyspace::{
-    Command, Expect, Item, KeyRange, Keys, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, prefix_range,
+    Command, Expect, Item, KeyRange, Keys, Outcome, Query, QueryAnswer, Restore, Txn, TxnOp, TxnOutcome,
+    prefix_range,
 };
-use node::{CatalogOp, Op, Reply, ReplyBody, Request};
+use node::{CatalogOp, Op, Options, Reply, ReplyBody, Request};
 use tokio::time::Instant;
 use types::{Contract, ErrorCode, Problem, Receipt, SYSTEM_KEYSPACE, limits::RANGE_ITEMS_MAX};
 
@@ -37,6 +38,7 @@ impl NodeHandle {
     /// - `READ` takes an offset, and returns an earlier offset followed by the bytes between the two.
     /// - `ADD` appends records of 16 bytes.
     /// - `CLEAR` removes the list.
+    /// - `SKIP` uses no list: it takes a revision, and raises the revision of each shard to it.
     ///
     /// The list reveals keys and decides about their deletion, so only callers who may read and write all keys share it.
     /// Every other writer has a list of its own.
@@ -77,6 +79,9 @@ impl NodeHandle {
                 {
                     Ok((Vec::new(), list.append(argument).await?))
                 }
+                (b"SKIP", Ok(revision)) => {
+                    Ok((Vec::new(), self.skip_to(keyspace, u64::from_be_bytes(revision)).await?))
+                }
                 (b"CLEAR", _) => Ok((Vec::new(), list.clear().await?)),
                 _ => Err(Problem::not_applied(
                     ErrorCode::InvalidArgument,
@@ -85,6 +90,16 @@ impl NodeHandle {
                 )),
             }
         })
+    }
+
+    async fn skip_to(&self, keyspace: &str, revision: u64) -> Result<Receipt, Problem> {
+        let mut receipt = None;
+        for shard in 0..self.contract(keyspace).map_or(1, |contract| contract.shards) {
+            let op = Op::Command(Command::Restore { shard, restore: Restore::SkipTo(revision) });
+            let request = Request { keyspace: keyspace.to_owned(), op, options: Options::default() };
+            receipt = Some(self.request(request, TIME_LIMIT).await?.receipt);
+        }
+        receipt.ok_or_else(unexpected)
     }
 }
 

@@ -299,8 +299,11 @@ def many_leased_keys(options: Namespace, folder: str, _dice: Random) -> str:
             sides.put(f"app/event-{number}", lease=9)
         assert 'order of creation in "app/"' in sides.migrate().expect().warnings
         sides.check_equal()
-        assert json.loads(etcdctl(sides.target, "get", "any", "-w", "json"))["header"]["revision"] < 30
-    return "keys with leases share transactions, and a lock among them keeps its order"
+        copies = json.loads(etcdctl(sides.target, "get", "app/", "--prefix", "-w", "json"))["kvs"]
+        revisions = {copy["create_revision"] for copy in copies}
+        newest = sides.call("kv/range", key=encoded("any"))["header"]["revision"]
+        assert len(revisions) < 30 and min(revisions) > int(newest), (revisions, newest)
+    return "keys with leases share transactions, a lock among them keeps its order, and its fencing tokens rise"
 
 
 def locks(options: Namespace, folder: str, _dice: Random) -> str:

@@ -31,6 +31,7 @@ const THAW: u32 = 13;
 const OPEN: u32 = 14;
 const RESUME: u32 = 15;
 const PASS: u32 = 16;
+const SKIP_TO: u32 = 17;
 
 #[derive(Clone, PartialEq, Message)]
 struct Head {
@@ -153,6 +154,7 @@ pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
         Restore::Keys(_) => (KEYS, 0),
         Restore::MergedOnce(_) => (MERGED_ONCE, 0),
         Restore::LeaseFloor(floor) => (LEASE_FLOOR, *floor),
+        Restore::SkipTo(revision) => (SKIP_TO, *revision),
         Restore::Freeze { step: FreezeStep::Freeze, reshard } => (FREEZE, *reshard),
         Restore::Freeze { step: FreezeStep::Thaw, reshard } => (THAW, *reshard),
         Restore::Freeze { step: FreezeStep::Open, reshard } => (OPEN, *reshard),
@@ -161,7 +163,11 @@ pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
     };
     append(data, &Head { shard, step, revision, records: restore.records() as u32 });
     match restore {
-        Restore::Begin { .. } | Restore::End | Restore::LeaseFloor(_) | Restore::Freeze { .. } => {}
+        Restore::Begin { .. }
+        | Restore::End
+        | Restore::LeaseFloor(_)
+        | Restore::SkipTo(_)
+        | Restore::Freeze { .. } => {}
         Restore::Pass(step) => *data = stream::encode(step, std::mem::take(data)),
         Restore::Superseded(writes) => writes.iter().for_each(|write| append(data, write)),
         Restore::Leases(leases) => {
@@ -209,6 +215,7 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
         BEGIN | REPLACE => Restore::Begin { revision, replaces: step == REPLACE },
         END => Restore::End,
         LEASE_FLOOR => Restore::LeaseFloor(revision),
+        SKIP_TO => Restore::SkipTo(revision),
         FREEZE => Restore::Freeze { step: FreezeStep::Freeze, reshard: revision },
         THAW => Restore::Freeze { step: FreezeStep::Thaw, reshard: revision },
         OPEN => Restore::Freeze { step: FreezeStep::Open, reshard: revision },

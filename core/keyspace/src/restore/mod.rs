@@ -86,6 +86,9 @@ pub enum Restore {
     MergedOnce(Vec<RestoredOnce>),
     /// Raises the [`lease_floor`].
     LeaseFloor(u64),
+    /// Raises the shard's revision to this one, and compacts the history. It needs no running restore. Written from
+    /// cluster version 13 on.
+    SkipTo(u64),
     /// A step of a reshard. It needs no running restore.
     Freeze {
         /// The step.
@@ -177,7 +180,7 @@ pub struct LeaseTime {
 impl Restore {
     fn records(&self) -> usize {
         match self {
-            Restore::Begin { .. } | Restore::End | Restore::LeaseFloor(_) => 0,
+            Restore::Begin { .. } | Restore::End | Restore::LeaseFloor(_) | Restore::SkipTo(_) => 0,
             Restore::Freeze { .. } | Restore::Pass(_) => 0,
             Restore::Leases(leases) => leases.len(),
             Restore::Rows(rows) => rows.len(),
@@ -193,7 +196,7 @@ impl Restore {
     pub(crate) fn validate(&self) -> Result<(), Problem> {
         check("the number of records in a step of a restore", self.records(), 0..=RECORDS_MAX)?;
         match self {
-            Restore::Begin { revision, .. } => {
+            Restore::Begin { revision, .. } | Restore::SkipTo(revision) => {
                 check("a restored shard's revision", *revision, 1..=u64::MAX / 2)
             }
             Restore::Times(_) | Restore::End | Restore::Freeze { .. } => Ok(()),
@@ -317,7 +320,7 @@ pub(crate) fn run(
             pages.iter().all(|restored| restored.page.collection < u64::from_le_bytes(*begun))
         }),
         Restore::Keys(_) => begun.is_some() && bounds.clock_ms.is_some(),
-        Restore::Freeze { .. } | Restore::Pass(_) => true,
+        Restore::Freeze { .. } | Restore::Pass(_) | Restore::SkipTo(_) => true,
         _ => begun.is_some(),
     };
     if !proceed {
@@ -336,7 +339,11 @@ pub(crate) fn run(
             }
             records::put(rows, group, state, &begun_key(), revision.to_le_bytes().to_vec())?;
         }
-        Restore::Begin { .. } | Restore::Times(_) | Restore::Superseded(_) => {}
+        Restore::SkipTo(revision) if revision > state.revision => {
+            state.revision = revision;
+            history::compact(rows, group, state, revision)?;
+        }
+        Restore::Begin { .. } | Restore::Times(_) | Restore::Superseded(_) | Restore::SkipTo(_) => {}
         Restore::End => {
             if !end(rows, group, state)? {
                 return Ok(Outcome::Conflict { revision: state.revision, current: state.revision });

@@ -143,6 +143,7 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
         Command::Rewind(_) => ("rewind", false),
         Command::Restore { restore: Restore::Begin { .. }, .. } => ("begin restore", false),
         Command::Restore { restore: Restore::End, .. } => ("end restore", false),
+        Command::Restore { restore: Restore::SkipTo(_), .. } => ("skip revisions", false),
         Command::Provisional(ProvisionalCommand::Decide { .. }) => ("decide provisional write", false),
         Command::Provisional(ProvisionalCommand::Undo { .. }) => ("undo provisional write", false),
         Command::Provisional(ProvisionalCommand::Acknowledge { .. }) => ("acknowledge differences", true),

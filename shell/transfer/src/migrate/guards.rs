@@ -4,6 +4,7 @@ use cli_support::failure::Failure;
 use etcd::pb::etcdserverpb::{
     DeleteRangeRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op::Request,
 };
+use keyspace::restore::REVISIONS_SKIPPED;
 
 use super::{
     history::{self, Evidence},
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::{
     args::Migrate,
-    copies::{Copies, emptied_source, rolled_back_source},
+    copies::{Copies, ListStore, emptied_source, rolled_back_source},
     etcd_client::{Etcd, failed},
 };
 
@@ -49,8 +50,30 @@ pub(super) async fn check_target(
     let evidence = history::examine(source, to, keys, &copies).await?;
     match &evidence.endangered {
         Some(key) if !args.trusts_source() => Err(rolled_back_source(key)),
-        _ => Ok((copies, evidence)),
+        _ => {
+            let [theirs, ours] =
+                sides.map(|side| side.header.map_or(0, |header| header.revision.cast_unsigned()));
+            outrun_source(to, theirs, ours).await?;
+            Ok((copies, evidence))
+        }
     }
+}
+
+/// Lets the keyspace's revisions continue far above those that the source has and will have. So every fencing token
+/// rises, and no revision of the source matches a key of the keyspace.
+async fn outrun_source(to: &Etcd, theirs: u64, ours: u64) -> Result<(), Failure> {
+    // A resumed migration has done it before.
+    if ours > theirs.saturating_add(REVISIONS_SKIPPED / 2) {
+        return Ok(());
+    }
+    let skipped =
+        to.clone().ask_list("SKIP", &theirs.saturating_add(REVISIONS_SKIPPED).to_be_bytes()).await?;
+    skipped.map(drop).map_err(|reason| {
+        Failure::error(format!(
+            "the keyspace's revisions cannot be raised above etcd's, so nothing was copied: {reason}"
+        ))
+        .next("use a Raft keyspace in an upgraded cluster, and a user with `admin` on that keyspace")
+    })
 }
 
 /// Whether the keyspace has copies, and shares no key with the source.

@@ -2,7 +2,7 @@
 //!
 //! Guarantee: exit code 0 means that the keyspace had, below the prefix, exactly the keys, values and leases that
 //! etcd had at the reported revision. Both sides are read completely after the last change, and their hashes are
-//! compared. Revisions and versions are not copied, since the keyspace has its own; nor are later writes to etcd.
+//! compared. Revisions and versions are not copied, nor are later writes to etcd. The keyspace's revisions lie above etcd's.
 //! The keys of a lock keep their [order] of creation.
 //!
 //! The command copies etcd at one revision, and follows the later changes until the cutover. Then it makes both
