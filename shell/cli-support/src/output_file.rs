@@ -41,6 +41,16 @@ impl OutputFile {
         Ok(OutputFile { file, names: Some((temporary, target)) })
     }
 
+    /// Writes a whole file.
+    ///
+    /// # Errors
+    /// If nothing can be written there, or the disk fails.
+    pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
+        let output = OutputFile::create(path)?;
+        io::Write::write_all(&mut output.file(), content)?;
+        output.finish()
+    }
+
     /// Standard output, without a buffer.
     ///
     /// # Errors

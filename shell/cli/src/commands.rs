@@ -12,6 +12,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use clap::CommandFactory;
+use cli_support::output_file::OutputFile;
 use http::HeaderValue;
 use quorate::{Applied, Code, Condition, Keyspace, ReadCall, Response, WriteCall, wire::encode};
 use serde_json::json;
@@ -155,7 +156,7 @@ pub async fn get(args: Get, json: bool) -> Result<(), Failure> {
         .fold(args.connection.timed_keyspace(args.phases)?.get(&key), ReadCall::at_revision);
     let answer = with_options(call, &args.reading).send().await?;
     if let Some(path) = &args.output {
-        fs::write(path, answer.body()).map_err(|error| {
+        OutputFile::write(path, answer.body()).map_err(|error| {
             Failure::error(format!("cannot write {}: {error}", path.display())).next("name another --output")
         })?;
     }

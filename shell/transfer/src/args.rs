@@ -70,7 +70,7 @@ Examples:
 
 From etcd: copies every key and lease, then every change as it happens. The cut-over makes the copy equal to etcd's
 keys at one revision, and compares a hash of both. Later writes to etcd are not copied, so stop its writers first.
-Revisions are not preserved: see docs/operating/migrate-from-etcd.md.
+Revisions continue above etcd's: see docs/operating/migrate-from-etcd.md.
 
 From Redis: copies the keys that differ, then compares both sides. Stop the writers, and repeat it with --resume.
 See docs/operating/migrate-from-redis.md.")]
@@ -163,6 +163,9 @@ pub struct Import {
     /// Give up when no write was acknowledged for this many seconds
     #[arg(long, value_name = "S", default_value_t = 60, value_parser = units::seconds(units::ANY))]
     pub retry_for_s: u64,
+    /// Write only while the lock NAME is held with this fencing token, otherwise fail with FENCED
+    #[arg(long, value_name = "NAME:TOKEN", env = "QUORATE_FENCE", value_parser = cli_support::args::fence)]
+    pub fence: Option<String>,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

@@ -3,6 +3,7 @@
 use std::{fs, net::TcpListener, process::Stdio, time::Duration};
 
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::cluster::Cluster;
 
@@ -28,6 +29,8 @@ async fn commands_respect_the_kind_of_keyspace() {
     commands_pass_a_node_that_hangs(&cluster).await;
     let left = a_terminated_lock_leaves_the_queue(&cluster);
     tokio::time::timeout(Duration::from_secs(120), left).await.expect("both clients join the queue");
+    let ended = a_lost_lock_ends_the_children_of_its_command(&cluster);
+    tokio::time::timeout(Duration::from_secs(120), ended).await.expect("the work ends with the lock");
     a_plan_counts_a_lost_majority(&mut cluster).await;
 }
 
@@ -138,14 +141,16 @@ async fn a_failed_import_or_export_keeps_the_older_data(cluster: &Cluster) {
     create(cluster, "small", "--quota-bytes 1500000").await;
     cluster.run(0, "put file/below kept --keyspace small").await;
     cluster.write("in/file", &"x".repeat(4_000_000));
-    assert!(cluster.run(1, "import in --keyspace small").await.contains("QUOTA_EXCEEDED"));
+    assert!(cluster.run(1, "import in --keyspace small").await.contains("nothing was imported"));
     assert_eq!(cluster.run(0, "get file/below --keyspace small").await.trim(), "kept");
+    cluster.run(0, "delete file/below --keyspace small").await;
+    assert!(cluster.run(1, "import in --keyspace small").await.contains("QUOTA_EXCEEDED"));
     // The export refuses the part that was imported.
     assert!(cluster.run(1, "export out --keyspace small").await.contains("not exported: file"));
 
     cluster.write("in/file", "old");
+    assert!(cluster.run(4, "import in --keyspace small --fence none:1").await.contains("FENCED"));
     cluster.run(0, "import in --keyspace small").await;
-    cluster.run(3, "get file/below --keyspace small").await;
     cluster.run(0, "export good --keyspace small").await;
     cluster.write("in/file", &"x".repeat(4_000_000));
     cluster.run(1, "import in --keyspace small").await;
@@ -175,6 +180,21 @@ async fn commands_pass_a_node_that_hangs(cluster: &Cluster) {
     }
     let ledger = cluster.json(0, &format!("ledger {endpoints} --timeout-ms 2000")).await;
     assert!(ledger["unanswered"][0].as_str().unwrap().contains(&hanging.local_addr().unwrap().to_string()));
+}
+
+async fn a_lost_lock_ends_the_children_of_its_command(cluster: &Cluster) {
+    // The orphan ignores SIGTERM, and keeps the output open for as long as it runs.
+    cluster.write("work.sh", "(trap '' TERM; echo $QUORATE_LEASE; sleep 200) &\nwait\n");
+    let endpoints = cluster.endpoints.join(",");
+    let line = format!(
+        "lock work --ttl-ms 600000 --grace-ms 100 --timeout-ms 30000 --endpoints {endpoints} -- sh work.sh"
+    );
+    let mut holder = cluster.binary(&line).stdout(Stdio::piped()).spawn().unwrap();
+    let mut output = BufReader::new(holder.stdout.take().unwrap()).lines();
+    let lease = output.next_line().await.unwrap().unwrap();
+    cluster.run(0, &format!("lease revoke {lease}")).await;
+    assert_eq!(output.next_line().await.unwrap(), None);
+    assert!(!holder.wait().await.unwrap().success());
 }
 
 async fn a_terminated_lock_leaves_the_queue(cluster: &Cluster) {

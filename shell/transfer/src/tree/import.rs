@@ -6,7 +6,7 @@
 //! read is stored as it was read.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs::{File, OpenOptions},
     io::{self, Read},
     os::unix::{ffi::OsStrExt, fs::OpenOptionsExt},
@@ -113,8 +113,12 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
         json,
     );
     let client = args.connection.client()?;
+    let mut keyspace = client.keyspace(&args.connection.keyspace);
+    if let Some(fence) = &args.fence {
+        keyspace = keyspace.fenced(fence).map_err(|error| Failure::usage(error.detail()))?;
+    }
     let mut job = Job {
-        keyspace: BulkKeyspace::new(client.keyspace(&args.connection.keyspace)),
+        keyspace: BulkKeyspace::new(keyspace),
         client,
         root: args.dir.clone(),
         prefix: bytes_of(&args.prefix),
@@ -133,7 +137,7 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
         empty_directories: AtomicU64::new(0),
         refused: Mutex::new(refused),
     };
-    job.find_stale(&entries).await.map_err(|error| job.stalled(error))?;
+    job.find_stale(&entries).await.inspect_err(|_| job.progress.finish())?;
     job.paths = entries.into_iter().filter(|(_, kind)| *kind != Kind::Dir).collect();
     let job = Arc::new(job);
     let mut workers = JoinSet::new();
@@ -143,7 +147,6 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
     while let Some(result) = workers.join_next().await {
         result.expect("a worker does not panic").map_err(|error| job.stalled(*error))?;
     }
-    job.remove_displaced().await.map_err(|error| job.stalled(error))?;
     job.progress.finish();
     job.summary(started.elapsed(), json)
 }
@@ -297,29 +300,17 @@ impl Job {
         Ok(())
     }
 
-    /// Removes the stale keys above and below the imported paths.
-    async fn remove_displaced(&self) -> Result<(), CallError> {
-        let mut imported: BTreeSet<&[u8]> = self.paths.iter().map(|(path, _)| &path[..]).collect();
-        for refused in self.refused.lock().expect("not poisoned").iter() {
-            imported.remove(&refused.path[..]);
-        }
-        for path in self.stale.keys() {
-            if !imported.contains(&path[..]) && stale::is_displaced(&imported, path) {
-                self.remove_stale(path).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Notes the stored keys that contradict the tree, and the parts of older files.
-    async fn find_stale(&mut self, tree: &BTreeMap<Vec<u8>, Kind>) -> Result<(), CallError> {
+    /// Notes the stored keys that the import replaces, and refuses a tree that conflicts with other keys.
+    async fn find_stale(&mut self, tree: &BTreeMap<Vec<u8>, Kind>) -> Result<(), Failure> {
         let mut cursor = None::<String>;
         loop {
-            let page = self.persist(|| self.keyspace.page(&self.prefix, cursor.as_deref(), false)).await?;
+            let page = self.persist(|| self.keyspace.page(&self.prefix, cursor.as_deref(), false)).await;
+            let page = page.map_err(|error| self.stalled(error))?;
             for item in page.items {
                 let Some(rest) = item.key.strip_prefix(&self.prefix[..]) else { continue };
                 let noted = match stale::check(tree, rest) {
                     Verdict::Keep => continue,
+                    Verdict::Conflict => return Err(conflict(&item.key)),
                     Verdict::Remove => &mut self.stale,
                     Verdict::RemoveUnlessWritten => &mut self.older_parts,
                 };
@@ -386,6 +377,14 @@ impl Job {
         }
         refusal("imported", &refused, json)
     }
+}
+
+fn conflict(key: &[u8]) -> Failure {
+    let key = readable(key);
+    Failure::error(format!(
+        "the key {key} lies below a file of the tree, or in the place of a directory; nothing was imported"
+    ))
+    .next("import below another --prefix, or remove such keys with `quorate delete`")
 }
 
 /// Formats a refused path as JSON.

@@ -113,7 +113,9 @@ impl Place {
     /// # Errors
     /// If it cannot be created or opened.
     pub fn open(dir: &Path) -> io::Result<Place> {
-        std::fs::create_dir_all(dir)?;
+        // The files get their stored modes, so a new directory keeps other users away from them.
+        std::os::unix::fs::DirBuilderExt::mode(std::fs::DirBuilder::new().recursive(true), 0o700)
+            .create(dir)?;
         let root = fs::openat(CWD, dir, OFlags::RDONLY | DIRECTORY, Mode::empty())?;
         Ok(Place { root, last: None })
     }

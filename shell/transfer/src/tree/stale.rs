@@ -1,12 +1,9 @@
 //! Finds keys of an older import that conflict with the new tree. A pure function: one key against the walked tree.
 //!
 //! An import adds and replaces; it does not mirror. A file that no longer exists in the tree stays in the store.
-//! Only keys that would break the export of a new path are removed.
+//! It removes only the keys of the paths that it writes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Bound,
-};
+use std::collections::BTreeMap;
 
 use super::{
     keys::{Piece, ancestors, is_path, split},
@@ -18,8 +15,10 @@ use super::{
 pub enum Verdict {
     /// The key is right, not from an import, or about a path that the tree does not have.
     Keep,
-    /// The key contradicts the tree.
+    /// The key describes an earlier form of a path that the import writes.
     Remove,
+    /// The key lies below a file of the tree, or has a value where the tree has a directory. No export could have both.
+    Conflict,
     /// The key belongs to a split file. It is removed after the import has written the file, unless the import
     /// wrote the key anew.
     RemoveUnlessWritten,
@@ -35,7 +34,7 @@ pub fn check(tree: &BTreeMap<Vec<u8>, Kind>, key: &[u8]) -> Verdict {
     if may_be_in_the_way
         && ancestors(path).any(|above| matches!(tree.get(above), Some(Kind::File { .. } | Kind::Link)))
     {
-        return Verdict::Remove;
+        return Verdict::Conflict;
     }
     let right = match (tree.get(path), piece) {
         (None, _) => true,
@@ -43,31 +42,15 @@ pub fn check(tree: &BTreeMap<Vec<u8>, Kind>, key: &[u8]) -> Verdict {
         (Some(Kind::File { mode, .. }), Piece::Mode) => *mode != MODE_DEFAULT,
         (Some(Kind::File { .. }), piece) => piece == Piece::File,
         (Some(Kind::Link), piece) => piece == Piece::Link,
-        (Some(Kind::EmptyDir), piece) => piece == Piece::Dir,
-        (Some(Kind::Dir), _) => false,
+        (Some(Kind::EmptyDir | Kind::Dir), Piece::Dir) => true,
+        (Some(Kind::EmptyDir | Kind::Dir), _) => return Verdict::Conflict,
     };
     if right { Verdict::Keep } else { Verdict::Remove }
-}
-
-/// Whether a path above or below this one was imported, and so has taken its place.
-pub fn is_displaced(imported: &BTreeSet<&[u8]>, path: &[u8]) -> bool {
-    let below = [path, b"/"].concat();
-    let next = imported.range::<[u8], _>((Bound::Included(&below[..]), Bound::Unbounded)).next();
-    next.is_some_and(|next| next.starts_with(&below)) || ancestors(path).any(|above| imported.contains(above))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_an_imported_path_above_or_below_displaces_a_path() {
-        let imported = BTreeSet::from([&b"a/b"[..]]);
-        for (path, expected) in [("a", true), ("a/b/c", true), ("a/b", false), ("a/bc", false), ("b", false)]
-        {
-            assert_eq!(is_displaced(&imported, path.as_bytes()), expected, "{path}");
-        }
-    }
 
     #[test]
     fn the_table() {
@@ -89,17 +72,17 @@ mod tests {
             ("dir/file\0split", Verdict::RemoveUnlessWritten),
             ("dir/file\0mode", Verdict::Remove),
             ("dir/file\0link", Verdict::Remove),
-            ("dir/file/below", Verdict::Remove),
-            ("dir/file/deep/below\0dir", Verdict::Remove),
-            ("dir", Verdict::Remove),
-            ("dir\0dir", Verdict::Remove),
-            ("dir\0part00000001", Verdict::Remove),
-            ("empty", Verdict::Remove),
+            ("dir/file/below", Verdict::Conflict),
+            ("dir/file/deep/below\0dir", Verdict::Conflict),
+            ("dir", Verdict::Conflict),
+            ("dir\0dir", Verdict::Keep),
+            ("dir\0part00000001", Verdict::Conflict),
+            ("empty", Verdict::Conflict),
             ("empty\0dir", Verdict::Keep),
             ("empty/below", Verdict::Keep),
             ("link", Verdict::Remove),
             ("link\0link", Verdict::Keep),
-            ("link/below", Verdict::Remove),
+            ("link/below", Verdict::Conflict),
             ("run\0mode", Verdict::Keep),
         ];
         for (key, verdict) in table {
