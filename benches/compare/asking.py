@@ -22,7 +22,7 @@ class Nodes:
         reader, writer = (
             self.idle[node].pop() if self.idle[node] else await asyncio.open_connection(*self.addresses[node])
         )
-        lines = [f"{method} {path} HTTP/1.1", "Host: quorate", f"Content-Length: {len(body)}"]
+        lines = [f"{method} {path} HTTP/1.1", "Host: localhost", f"Content-Length: {len(body)}"]
         lines += [f"Quorate-Timeout-Ms: {timeout_s * 1000:.0f}", *headers, "", ""]
         try:
             writer.write("\r\n".join(lines).encode() + body)

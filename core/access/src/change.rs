@@ -57,6 +57,8 @@ pub enum Change {
     Protect(Protected),
     /// Lifts a protection.
     Unprotect(Protected),
+    /// Removes the grants on a deleted keyspace, and the users and roles that it owns.
+    EndKeyspace(String),
     /// Sets `stale_s`.
     StaleAfter(u64),
     /// Adds an issuer, or replaces its settings.

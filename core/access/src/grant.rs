@@ -1,6 +1,6 @@
 //! Grants: an action on a resource. Grants only add up, so their order never matters.
 //!
-//! A grant names its keyspace, so it outlives the keyspace and applies to a new keyspace of the same name.
+//! A grant can precede its keyspace. The keyspace's deletion removes it.
 
 use serde::{Deserialize, Serialize};
 use types::{Feature, Problem, SYSTEM_KEYSPACE, contract::check_name};

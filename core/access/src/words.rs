@@ -203,6 +203,9 @@ impl Display for Change {
             Change::Unbind { issuer, binding } => {
                 write!(f, "remove the binding of {binding} at the issuer {}", quoted(issuer))
             }
+            Change::EndKeyspace(keyspace) => {
+                write!(f, "remove the grants, users and roles of the keyspace {}", quoted(keyspace))
+            }
             Change::StaleAfter(seconds) => write!(f, "set stale_s to {seconds}"),
         }
     }

@@ -21,10 +21,10 @@ use tokio::time::Instant;
 use tower::Service;
 use types::{ErrorCode, Problem, SessionToken};
 
-use super::{HttpProblem, RequestState, body, leaders::LEADERS, options, params, path, receipt};
+use super::{HttpProblem, RequestState, body, fence, leaders::LEADERS, options, params, path, receipt};
 use crate::route::{
     Content, Route,
-    parameters::{CLIENT, DEADLINE, SESSION},
+    parameters::{CLIENT, DEADLINE, FENCE, SESSION},
 };
 
 /// Largest document, in bytes.
@@ -34,7 +34,7 @@ const ANSWERS_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Concurrent requests. They bound the size of the responses beyond [`ANSWERS_BYTES_MAX`].
 const AT_ONCE: usize = 32;
 /// Headers that each request takes from the batch unless it has its own.
-const INHERITED: [HeaderName; 3] = [options::SESSION, options::CLIENT, options::PRIORITY];
+const INHERITED: [HeaderName; 4] = [options::SESSION, options::CLIENT, options::PRIORITY, fence::FENCE];
 
 /// The batch's deadline, for requests that may wait beyond their own time limit.
 #[derive(Clone, Copy)]
@@ -46,7 +46,12 @@ pub(super) fn routes(parts: Router) -> Vec<Route> {
     let handler = |state, extensions, uri, headers, body| post(state, parts, extensions, uri, headers, body);
     vec![
         Route::new(Method::POST, "/v1/batch", handler, "sendBatch", summary)
-            .parameters(&[SESSION, CLIENT, DEADLINE])
+            .parameters(&[
+                SESSION,
+                CLIENT,
+                DEADLINE,
+                FENCE.described("The fence of each write that has none of its own."),
+            ])
             .body(Content::json::<Batch>(""))
             .response(
                 200,
@@ -69,6 +74,7 @@ async fn post(
     params::Query::of(&uri)?.end("none")?;
     let mut session = options::session(&headers)?;
     options::name(&headers, options::CLIENT)?;
+    fence::of(&headers)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
     let requests = parse(&document.bytes)?;

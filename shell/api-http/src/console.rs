@@ -27,7 +27,7 @@ pub(super) async fn serve(
     let Some(response) = state.api.console.and_then(|files| files(&method, uri.path(), &headers)) else {
         return Err(no_route(uri).await);
     };
-    if let Err(problem) = state.sites().check_page(&uri, &headers) {
+    if let Err(problem) = state.sites(&state.caller).check_page(&uri, &headers) {
         state.note_denial(&state.caller, "use", problem.message.clone());
         return Err(HttpProblem::from(problem).with_status(StatusCode::FORBIDDEN));
     }

@@ -9,7 +9,7 @@ use types::limits::LOCK_NAME_BYTES_MAX;
 
 use super::{HttpProblem, path};
 
-const FENCE: HeaderName = HeaderName::from_static("quorate-fence");
+pub(super) const FENCE: HeaderName = HeaderName::from_static("quorate-fence");
 
 /// The fence of a write, if it has one.
 pub(super) fn of(headers: &HeaderMap) -> Result<Option<Fence>, HttpProblem> {

@@ -9,7 +9,7 @@ use types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 
 use super::HttpProblem;
 
-const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The key in the request, if there is one.
 pub(super) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, HttpProblem> {

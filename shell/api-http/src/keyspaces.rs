@@ -20,9 +20,7 @@ use types::{
     contract::{Changes, KeyHash},
 };
 
-use super::{
-    HttpProblem, RequestState, body, conditions, idempotency, older_clients, options, params, path, receipt,
-};
+use super::{HttpProblem, RequestState, body, conditions, older_clients, options, params, path, receipt};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
     parameters::{DEADLINE, IF_MATCH, KEYSPACE, READ, SESSION},
@@ -34,6 +32,12 @@ const READ_OF_CATALOG: Parameter = READ
 const IF_VERSION: Parameter = IF_MATCH.described(
     "With `*`, the request is applied only if the keyspace exists. With a version such as `\"2\"`, the request is \
      applied only if the keyspace's contract has that version.",
+);
+
+const KEEP_ACCESS: Parameter = Parameter::query(
+    "keep_access",
+    crate::route::parameters::flag,
+    "Keep the keyspace's grants, users and roles for a new keyspace of this name.",
 );
 
 pub(super) fn routes() -> Vec<Route> {
@@ -78,8 +82,9 @@ pub(super) fn routes() -> Vec<Route> {
             path,
             delete,
             "deleteKeyspace",
-            "Delete a keyspace with all its data",
+            "Delete a keyspace with all its data, the grants on it, and the users and roles that it owns",
         ))
+        .parameters(&[KEEP_ACCESS])
         .response(200, Content::json::<KeyspaceDeleted>(deleted)),
     ];
     routes.extend(reshard::routes());
@@ -118,14 +123,6 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
 /// Largest contract in bytes of JSON; a contract has a few short fields.
 const CONTRACT_BYTES_MAX: usize = 64 * 1024;
 
-fn no_key(headers: &HeaderMap) -> Result<(), HttpProblem> {
-    idempotency::none(
-        headers,
-        "a change of a keyspace is idempotent by itself",
-        "omit the header; with If-Match and the contract's version, the change is applied at most once",
-    )
-}
-
 /// `PUT /v1/keyspaces/{keyspace}`.
 async fn create(
     state: RequestState,
@@ -134,7 +131,6 @@ async fn create(
     body: Body,
 ) -> Result<Response, HttpProblem> {
     params::Query::of(&uri)?.end("none")?;
-    no_key(&headers)?;
     let name = path::keyspace_alone(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let bytes = body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes;
@@ -180,7 +176,6 @@ async fn alter(
     body: Body,
 ) -> Result<Response, HttpProblem> {
     params::Query::of(&uri)?.end("none")?;
-    no_key(&headers)?;
     let name = path::keyspace_alone(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let version = conditions::of_contract(&headers)?.flatten();
@@ -197,12 +192,22 @@ async fn alter(
 
 /// `DELETE /v1/keyspaces/{keyspace}`.
 async fn delete(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
-    params::Query::of(&uri)?.end("none")?;
-    no_key(&headers)?;
+    let mut query = params::Query::of(&uri)?;
+    let keeps_access = query.flag(KEEP_ACCESS.name)?;
+    query.end(KEEP_ACCESS.name)?;
     let name = path::keyspace_alone(&uri)?;
     let version = conditions::of_contract(&headers)?.flatten();
     let op = CatalogOp::Delete { version };
-    let (answer, receipt) = ask(&state, name, op, params::time_limit(&headers)?).await?;
+    let deleted = ask(&state, name.clone(), op, params::time_limit(&headers)?).await;
+    // A repetition completes a deletion that was interrupted here.
+    let is_gone = deleted.as_ref().err().is_none_or(|problem| problem.code() == ErrorCode::KeyspaceNotFound);
+    if is_gone && !keeps_access {
+        state.node()?.end_access_to(&name).await.map_err(|problem| {
+            let message = format!("the keyspace is gone, but its grants may remain: {}", problem.message);
+            types::Problem::unknown(problem.code, message, "repeat the deletion before you reuse the name")
+        })?;
+    }
+    let (answer, receipt) = deleted?;
     let CatalogAnswer::Deleted(keyspace) = answer else { return Err(unexpected().into()) };
     let body = KeyspaceDeleted { keyspace: described(keyspace), receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))

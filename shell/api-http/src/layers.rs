@@ -46,7 +46,7 @@ pub(super) fn guarded(handler: AnyHandler, api: Arc<HttpApi>) -> AnyHandler {
 async fn admit(api: &HttpApi, head: &mut Parts) -> Result<(), HttpProblem> {
     const ADDED: &str = "the outer layer adds it to every request";
     let client = head.extensions.get::<RequestState>().expect(ADDED).caller.clone();
-    if let Err(problem) = api.gateway.sites().check(&head.uri, &head.headers) {
+    if let Err(problem) = api.gateway.sites(&client).check(&head.uri, &head.headers) {
         api.gateway.note_denial(&client, "use", problem.message.clone());
         return Err(HttpProblem::from(problem).with_status(StatusCode::FORBIDDEN));
     }

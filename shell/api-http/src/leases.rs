@@ -22,7 +22,7 @@ use super::{HttpProblem, RequestState, body, idempotency, keys, options, params,
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
     parameters::{
-        AFTER, DEADLINE, KEYSPACE, LIMIT, OF_READ, OF_WRITE, OPTIONAL_LIMIT, SESSION, SHARD, lease_id,
+        AFTER, DEADLINE, FENCE, KEYSPACE, LIMIT, OF_READ, OF_WRITE, OPTIONAL_LIMIT, SESSION, SHARD, lease_id,
     },
 };
 
@@ -32,6 +32,10 @@ const DOCUMENT_BYTES_MAX: usize = 64 * 1024;
 const LEASE: Parameter = Parameter::path("lease", lease_id, "ID of the lease, in hexadecimal.");
 const AFTER_LEASE: Parameter = Parameter { schema: lease_id, ..AFTER };
 const KEYS: Parameter = OPTIONAL_LIMIT.described("Maximum number of keys to show; default: all.");
+
+/// A handle with a fence may send it with every request that is no read.
+const RENEWAL_FENCE: &str =
+    "Accepted, and not compared: a renewal changes no data, so there is no write to fence.";
 
 pub(super) fn routes() -> Vec<Route> {
     let (all, one) = ("/v1/keyspaces/{keyspace}/leases", "/v1/keyspaces/{keyspace}/leases/{lease}");
@@ -66,7 +70,7 @@ pub(super) fn routes() -> Vec<Route> {
             .response(200, Content::json::<LeaseRevoked>("The lease was revoked."))
             .errors(WRITE_ERRORS),
         Route::new(Method::POST, renew_path, keep_alive, "keepLeaseAlive", renew_summary)
-            .parameters(&[KEYSPACE, LEASE, SESSION, DEADLINE])
+            .parameters(&[KEYSPACE, LEASE, SESSION, DEADLINE, FENCE.described(RENEWAL_FENCE)])
             .response(200, Content::json::<LeaseRenewal>(renewed))
             .errors(READ_ERRORS),
     ]
@@ -99,7 +103,6 @@ async fn grant(
 
 /// `POST /v1/keyspaces/{keyspace}/leases/{lease}/keepalive`.
 async fn keep_alive(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
-    idempotency::none(&headers, "keeping alive is idempotent by itself", "omit the header")?;
     let (keyspace, id) = lease(&uri, "/keepalive")?;
     params::Query::of(&uri)?.end("none")?;
     let (LiveLease { ttl_ms, remaining_ms, .. }, receipt) =

@@ -142,11 +142,6 @@ async fn acquire(
 ) -> Result<Response, HttpProblem> {
     let (keyspace, name) = path::lock(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
-    idempotency::none(
-        &headers,
-        "acquiring a lock under the same lease is idempotent by itself",
-        "omit the header, and send the same lease again",
-    )?;
     let options = keys::write_options(&uri, &headers)?;
     let bytes = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?.bytes;
     let LockAcquire { lease, ttl_ms, value, value_base64, keep_place } = document(&bytes)?;

@@ -76,7 +76,9 @@ pub(super) async fn log_in(gateway: &Gateway, client: Caller, request: &Parts) -
         return Ok(gateway.log_in(&client, authorization.shown()).await.unwrap_or(client));
     }
     let caller = gateway.log_in(&client, authorization.shown()).await.map_err(|problem| {
-        let has_only_file = problem.code == ErrorCode::Unauthenticated && !gateway.has_stored_users();
+        let has_only_file = problem.code == ErrorCode::Unauthenticated
+            && gateway.has_http_tokens()
+            && !gateway.has_stored_users();
         if has_only_file { no_token() } else { problem }
     })?;
     if let Some(connection) = request.extensions.get::<ConnectionUser>() {
@@ -109,7 +111,7 @@ mod tests {
     fn a_password_may_have_any_bytes_and_a_scheme_any_case() {
         let mut random = fastrand::Rng::with_seed(1);
         for length in 0..200 {
-            let password: Vec<u8> = (0..length).map(|_| random.u8(..)).chain([b':']).collect();
+            let password: Vec<u8> = (0..length).map(|_| random.u8(..)).chain(*b":").collect();
             let header = format!("bASIC  {}", STANDARD.encode([&b"ann:"[..], &password].concat()));
             let expected = Authorization::Basic { user: "ann".to_owned(), password };
             assert!(Authorization::parse(header.as_bytes()) == Some(expected), "{header}");

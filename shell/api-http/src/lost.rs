@@ -13,7 +13,7 @@ use quorate_api::lost_writes::{self as api, Loss, LostAcknowledged, LostWrites};
 use serde_json::json;
 use types::Receipt;
 
-use super::{HttpProblem, RequestState, idempotency, params, path, receipt};
+use super::{HttpProblem, RequestState, params, path, receipt};
 use crate::route::{
     Content, Parameter, Route,
     parameters::{AFTER, DEADLINE},
@@ -58,7 +58,6 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
 
 /// `DELETE /v1/lost-writes`.
 async fn acknowledge(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
-    idempotency::none(&headers, "acknowledging is idempotent by itself", "omit the header")?;
     let mut query = params::Query::of(&uri)?;
     let ids = query.bytes("ids").unwrap_or_default();
     query.end("ids: IDs of items, separated by commas")?;

@@ -11,7 +11,7 @@ use node::{CatalogOp, Op, Request, UpgradeOp, UpgradeStatus};
 use quorate_api::upgrade::{self as api, UpgradeChanged};
 use types::ErrorCode;
 
-use super::{HttpProblem, RequestState, idempotency, params, receipt};
+use super::{HttpProblem, RequestState, params, receipt};
 use crate::route::{Content, Route, parameters::DEADLINE};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -64,7 +64,6 @@ async fn release(state: RequestState, headers: HeaderMap) -> Result<Response, Ht
 }
 
 async fn change(state: &RequestState, headers: &HeaderMap, op: UpgradeOp) -> Result<Response, HttpProblem> {
-    idempotency::none(headers, "this request is idempotent by itself", "omit the header")?;
     let request = Request::new(node::META_NAME, Op::Catalog(CatalogOp::Upgrade(op)));
     let node = state.node()?;
     let answer = node.request(request, params::time_limit(headers)?).await;

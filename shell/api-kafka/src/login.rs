@@ -30,7 +30,7 @@ const SASL_MESSAGE_BYTES_MAX: usize = 64 * 1024;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
 const NOT_AUTHENTICATED: &str = "it sent a request without authenticating; configure SASL in the client";
-const ANONYMOUS: &str = "it is anonymous and on another machine; set `sasl` or `allow_anonymous` in [kafka]";
+const ANONYMOUS: &str = "it is anonymous and on another machine; set `sasl` in [kafka], or `allow_anonymous`";
 const WRONG: &str = "the user name or the password is wrong";
 const BAD_TOKEN: &str = "its token is not valid; the audit log has the reason";
 const OTHER_SUBJECT: &str = "a connection cannot change its subject, or act as another one";

@@ -17,7 +17,7 @@ use super::{Channels, RedisApi, RedisOptions, api::SharedState, cluster::Masters
 /// Error like that of Redis' protected mode. Clients know its code.
 const DENIED: &[u8] =
     b"-DENIED the Redis API requires neither a password nor a certificate, and therefore serves only local clients; \
-    set `password_file` in the table [redis] of the server's configuration, or connect from there\r\n";
+    set `password_file` in the table [redis] of the server's configuration, or `allow_anonymous` above its tables\r\n";
 
 /// The Redis API of a node. Its ports share their scripts, clients and limits.
 #[derive(Debug)]

@@ -226,7 +226,9 @@ async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {
     if !args.yes {
         confirm("keyspace", &args.name, "data")?;
     }
-    let found = change(keyspace.delete_keyspace(), args.if_version).await?;
+    let call = keyspace.delete_keyspace();
+    let call = if args.keep_access { call.parameter("keep_access", "true") } else { call };
+    let found = change(call, args.if_version).await?;
     say_result!(json, found.json(), "deleted keyspace {} with all its data", args.name);
     Ok(())
 }

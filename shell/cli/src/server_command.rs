@@ -175,6 +175,7 @@ fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
     if let Some(cluster) = args.cluster_id {
         config.cluster = cluster.to_string();
     }
+    config.allow_anonymous |= args.allow_anonymous;
     config.first_election = args.first_election;
     config.holds_upgrade = args.hold_upgrade;
     if let Some(node) = args.node {

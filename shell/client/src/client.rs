@@ -134,7 +134,7 @@ impl Client {
         settings: Settings,
     ) -> Result<Client, Error> {
         let parse = |text: E| {
-            let parsed = text.as_ref().parse::<Endpoint>();
+            let parsed = Endpoint::of_client(text.as_ref(), transport.has_tls());
             parsed.map_err(|error| Error::invalid(error.to_string(), "name nodes as http://HOST:PORT"))
         };
         let endpoints: Vec<Endpoint> = endpoints.into_iter().map(parse).collect::<Result<_, _>>()?;

@@ -139,7 +139,7 @@ impl Keyspace {
         self.check_contract(changes).parameter("alter", "true")
     }
 
-    /// Deletes the keyspace with all its data.
+    /// Deletes the keyspace with all its data, the grants on it, and the users and roles that it owns.
     pub fn delete_keyspace(&self) -> WriteCall<KeyspaceDeleted> {
         self.client.administer(self.of_contract(Class::Write, Method::DELETE))
     }

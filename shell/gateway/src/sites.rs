@@ -2,8 +2,8 @@
 //!
 //! Any web page can make a browser send requests to a node on the same machine or network. Browsers name the page's
 //! site in `Sec-Fetch-Site` or `Origin`; such requests are rejected. A page whose own host name later resolves to
-//! the node (DNS rebinding) looks like the node's own site, and only the host name reveals it: see `allowed_hosts`
-//! in the configuration. Programs send none of these headers, and are not affected.
+//! the node (DNS rebinding) looks like the node's own site, and only the host name reveals it. A node that
+//! needs no login therefore accepts only the names that it knows. Programs send none of these headers, and are not affected.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -29,6 +29,13 @@ impl Sites {
     /// Accepts only these names, `localhost` and IP addresses; any name if `None`.
     pub fn new(allowed_hosts: Option<&[String]>) -> Sites {
         Sites(allowed_hosts.map(Arc::from))
+    }
+
+    /// These sites, or else only the hosts of these addresses.
+    pub(crate) fn or_hosts_of<'a>(&self, addresses: impl Iterator<Item = &'a String>) -> Sites {
+        let hosts =
+            addresses.filter_map(|address| Some(address.parse::<Authority>().ok()?.host().to_owned()));
+        Sites(self.0.clone().or_else(|| Some(hosts.collect())))
     }
 
     /// Checks that the request was sent by a program, or by a page of this node's own site.

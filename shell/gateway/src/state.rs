@@ -19,7 +19,7 @@ use crate::{
     access::{AccessCollector, AccessOptions, AccessState, audit::Audit},
     admission::FreeMemory,
     bound_clients::BoundClients,
-    caller::Caller,
+    caller::{Caller, Connection},
     credentials::{Credentials, CredentialsCollector},
     handle::{NodeHandle, RunningNode},
     member::Member,
@@ -74,6 +74,8 @@ pub struct Gateway(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     options: GatewayOptions,
+    /// The configured sites, or else the node's own addresses.
+    known_sites: Sites,
     node: OnceLock<Arc<RunningNode>>,
     credentials: Arc<Credentials>,
     access: Arc<AccessState>,
@@ -102,7 +104,10 @@ impl Gateway {
         metrics.register(|registry| registry.register_collector(Box::new(collector)));
         let slow = access.peers.slow.get_or_init(|| Arc::new(SlowList::new(options.slow_request_ms))).clone();
         let locator = Locator::new(options.node, options.slow_request_ms, metrics.clone());
+        let own = options.members.iter().filter(|member| member.node == options.node.0);
+        let own_addresses = own.flat_map(|member| [&member.http, &member.etcd, &member.peer]).flatten();
         Gateway(Arc::new(Inner {
+            known_sites: options.sites.or_hosts_of(own_addresses),
             recorders: Arc::new(Recorders::new(slow, locator, options.tracer.take())),
             access,
             audit,
@@ -248,9 +253,12 @@ impl Gateway {
         self.0.options.etcd_member_changes
     }
 
-    /// The web sites whose pages may send requests to this node.
-    pub fn sites(&self) -> &Sites {
-        &self.0.options.sites
+    /// The web sites whose pages may send requests on this client's connection. A page that has pointed its own name at
+    /// the node has no login, and fails in TLS. Without either protection, only the node's own names are accepted.
+    pub fn sites(&self, client: &Caller) -> &Sites {
+        let is_exposed =
+            |it: &Connection| !it.has_tls && self.access().policies().trusts_the_nameless(it.api);
+        if client.connection().is_some_and(is_exposed) { &self.0.known_sites } else { &self.0.options.sites }
     }
 
     /// Certificates and secrets, with the problems of their files.

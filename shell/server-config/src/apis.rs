@@ -13,6 +13,7 @@ impl ServerConfig {
             tls.as_ref().is_some_and(DoorCertificates::requires_certificates)
         };
         ApiSetup {
+            allows_anonymous: self.allow_anonymous,
             has_http_tokens: self.http_tokens_file.is_some(),
             has_root_password: self.root_password_file.is_some(),
             http_requires_certificates: is_required(&self.http_tls),
@@ -47,6 +48,7 @@ impl ServerConfig {
         let (redis, kafka) = (self.redis.as_ref(), self.kafka.as_ref());
         let switches = [
             ("http_tokens_file", self.http_tokens_file.is_some()),
+            ("allow_anonymous = true", self.allow_anonymous),
             ("allowed_hosts", self.allowed_hosts.is_some()),
             ("console = false", !self.console),
             ("etcd", self.etcd.is_some()),

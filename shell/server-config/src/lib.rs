@@ -131,18 +131,22 @@ settings! {
     } with defaults {
         /// `host:port` of the HTTP API; port 0 selects a free port.
         pub http: String = format!("127.0.0.1:{HTTP_PORT_DEFAULT}");
+        /// Whether clients of other machines may use an API that requires no credential. Anybody who reaches its port
+        /// can then read and change everything. Data that another API protects stays closed.
+        pub allow_anonymous: bool = false;
         /// TLS of the HTTP API. Without it, connections are not encrypted.
         pub http_tls: Option<DoorCertificates> = None;
         /// File with the bearer tokens that HTTP clients may use, one per line. Each request must carry one of these
-        /// tokens or the credential of a stored user, except `/healthz`, `/readyz` and `/servez`. Without the file, no
-        /// token is required.
+        /// tokens or the credential of a stored user, except `/healthz`, `/readyz` and `/servez`. Without the file,
+        /// clients of other machines need another credential, or `allow_anonymous`.
         pub http_tokens_file: Option<PathBuf> = None;
         /// File whose first line is the first password of the user `root`. A new cluster then enforces access control
         /// before it admits a client. Later starts do not reset the password. Set it on all founders.
         pub root_password_file: Option<PathBuf> = None;
         /// Host names that clients may use to address this node's HTTP and etcd APIs. `localhost` and IP addresses are
         /// always allowed. Requests for any other host name are rejected, which prevents DNS rebinding attacks. Without
-        /// this setting, every host name is accepted.
+        /// this setting, an API with neither logins nor TLS accepts the hosts of the node's own addresses, and the
+        /// others accept every name.
         pub allowed_hosts: Option<Vec<String>> = None,
             check |names| names.iter().flatten().try_for_each(|name| check_host_name(name));
         /// Whether the HTTP API serves the console at `/ui`.
@@ -249,14 +253,8 @@ impl ServerConfig {
         ids
     }
 
-    /// Whether the HTTP API accepts every client.
-    pub fn http_is_open(&self) -> bool {
-        self.http_tokens_file.is_none()
-            && !self.http_tls.as_ref().is_some_and(DoorCertificates::requires_certificates)
-    }
-
-    /// Checks that each API whose `client_certificates` has this value can verify certificates.
-    pub fn check_client_authorities(&self, asked: ClientCertificates) -> Result<(), ConfigError> {
+    /// Checks that each API with `client_certificates` can verify certificates.
+    fn check_client_authorities(&self) -> Result<(), ConfigError> {
         let doors = [
             ("http_tls.client_certificates", self.http_tls.as_ref()),
             ("etcd_tls.client_certificates", self.etcd_tls.as_ref()),
@@ -264,7 +262,7 @@ impl ServerConfig {
             ("kafka.tls.client_certificates", self.kafka.as_ref().and_then(|kafka| kafka.tls.as_ref())),
         ];
         for (key, tls) in doors.into_iter().filter_map(|(key, tls)| Some((key, tls?))) {
-            if tls.client_authority.is_none() && tls.client_certificates == Some(asked) {
+            if tls.client_authority.is_none() && tls.client_certificates.is_some() {
                 let reason = "without an authority, no client is asked for a certificate; set `client_authority`, or \
                               remove this key";
                 return Err(value(key, reason.to_owned()));
@@ -337,8 +335,7 @@ impl ServerConfig {
                 "the etcd API is not enabled; set `etcd` to its address".to_owned(),
             ));
         }
-        // `required` without an authority only causes a warning, because release 0.1.0 started with it.
-        self.check_client_authorities(ClientCertificates::Optional)?;
+        self.check_client_authorities()?;
         if let Some(redis) = &self.redis {
             redis.check()?;
         }

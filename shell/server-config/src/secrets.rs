@@ -1,7 +1,6 @@
 //! The files with the tokens of the HTTP API and with the passwords of the Redis API and of `root`.
 //!
-//! The server accepts every file that release 0.1.0 accepted. If a file probably does not mean what the server reads,
-//! the server logs an objection, and `--check` fails. No message quotes a file.
+//! If a file is not text, the server logs an objection, and `--check` fails. No message quotes a file.
 
 use std::path::PathBuf;
 
@@ -16,13 +15,15 @@ const NO_PASSWORD: &str = "its first line is empty; write the password there";
 pub struct SecretsFile {
     key: &'static str,
     path: PathBuf,
-    parse: fn(&[u8]) -> Result<ParsedSecrets, &'static str>,
+    parse: fn(&[u8]) -> Parsed,
 }
 
-#[derive(Default)]
+/// The secrets of a file, or the reason why it has none.
+type Parsed = Result<Vec<Vec<u8>>, &'static str>;
+
 struct ParsedSecrets {
     secrets: Vec<Vec<u8>>,
-    /// The first probable mistake in the file.
+    /// The reason why the file is probably not read as it was meant.
     objection: Option<String>,
 }
 
@@ -68,7 +69,7 @@ impl SecretsFile {
         let logged = Current::new(None);
         Secrets::of(self.path.clone(), move || {
             let ParsedSecrets { secrets, objection } = self.read()?;
-            let no_secrets = "it has only comments, so every request is rejected";
+            let no_secrets = "it has no token, so it admits nobody";
             let warning = objection.or_else(|| secrets.is_empty().then(|| no_secrets.to_owned()));
             if let Some(text) = warning.as_ref().filter(|_| *logged.get() != warning) {
                 tracing::warn!("{}", self.error(text));
@@ -85,9 +86,9 @@ impl SecretsFile {
 
     fn read(&self) -> Result<ParsedSecrets, ConfigError> {
         let file = text_file::read(&self.path).map_err(|error| self.error(&error.to_string()))?;
-        let parsed = (self.parse)(&file.bytes).map_err(|reason| self.error(reason))?;
-        let not_text = file.error.map(|error| format!("clients must send the file's raw bytes: {error}"));
-        Ok(ParsedSecrets { objection: not_text.or(parsed.objection), ..parsed })
+        let secrets = (self.parse)(&file.bytes).map_err(|reason| self.error(reason))?;
+        let objection = file.error.map(|error| format!("clients must send the file's raw bytes: {error}"));
+        Ok(ParsedSecrets { secrets, objection })
     }
 
     fn error(&self, reason: &str) -> ConfigError {
@@ -95,47 +96,29 @@ impl SecretsFile {
     }
 }
 
-/// Every line that is neither empty nor a comment. A single word that starts with `#` is no comment.
-fn tokens(text: &[u8]) -> Result<ParsedSecrets, &'static str> {
-    if text.trim_ascii().is_empty() {
-        return Err("it is empty; write a token on each line");
-    }
-    let mut parsed = ParsedSecrets::default();
-    for (number, line) in (1_u64..).zip(lines(text).map(<[u8]>::trim_ascii)) {
-        let is_marked = line.starts_with(b"#");
-        let has_words = line.iter().any(u8::is_ascii_whitespace);
-        if (is_marked && has_words) || line.iter().all(|byte| *byte == b'#') {
-            continue;
-        }
-        if line.split(u8::is_ascii_whitespace).any(|word| word.starts_with(b"#")) {
-            parsed.objection.get_or_insert_with(|| match is_marked {
-                true => format!(
-                    "line {number} is one word that starts with `#`, so it is a valid token; for a comment, write \
-                     a space after the `#`"
-                ),
-                false => format!(
-                    "the text from `#` on is part of the token in line {number}; give a comment its own line"
-                ),
-            });
-        }
-        parsed.secrets.push(line.to_vec());
-    }
-    Ok(parsed)
+/// The token of each line. A word that starts with `#` begins a comment.
+fn tokens(text: &[u8]) -> Parsed {
+    let before_comment = |line: &[u8]| {
+        let begins_comment =
+            |at: &usize| line[*at] == b'#' && (*at == 0 || line[at - 1].is_ascii_whitespace());
+        line[..(0..line.len()).find(begins_comment).unwrap_or(line.len())].trim_ascii().to_vec()
+    };
+    Ok(lines(text).map(before_comment).filter(|token| !token.is_empty()).collect())
 }
 
 /// The first line.
-fn password(text: &[u8]) -> Result<ParsedSecrets, &'static str> {
+fn password(text: &[u8]) -> Parsed {
     match lines(text).next().unwrap_or_default().trim_ascii_end() {
         [] => Err(NO_PASSWORD),
-        line => Ok(ParsedSecrets { secrets: vec![line.to_vec()], objection: None }),
+        line => Ok(vec![line.to_vec()]),
     }
 }
 
 /// The first line with its trailing spaces, as the command line reads a user's password.
-fn user_password(text: &[u8]) -> Result<ParsedSecrets, &'static str> {
+fn user_password(text: &[u8]) -> Parsed {
     match text.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default() {
         [] => Err(NO_PASSWORD),
-        line => Ok(ParsedSecrets { secrets: vec![line.to_vec()], objection: None }),
+        line => Ok(vec![line.to_vec()]),
     }
 }
 
@@ -148,8 +131,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_token_can_be_revoked_by_a_comment() {
-        let parsed = tokens(b"# abc\n###\n\n").unwrap();
-        assert!(parsed.secrets.is_empty() && parsed.objection.is_none());
+    fn neither_a_comment_nor_an_empty_file_is_a_token() {
+        let secrets = |text: &[u8]| tokens(text).unwrap();
+        assert_eq!(secrets(b"#ops\r\n a#b  #ann \n# c\n###\n\nd"), [&b"a#b"[..], b"d"]);
+        assert!(secrets(b"").is_empty());
     }
 }

@@ -33,7 +33,7 @@ use wire::joining::InvitationClaim;
 
 use crate::{
     allocator,
-    config::{ClientCertificates, ConfigError, SecretsFile, ServerConfig},
+    config::{ConfigError, SecretsFile, ServerConfig},
     error::ServerError,
     ports::{Ports, resolve},
     recover::recover,
@@ -100,9 +100,6 @@ async fn serve(
     let config = config.completed()?;
     config.check()?;
     choose_planted_bug()?;
-    if let Err(error) = config.check_client_authorities(ClientCertificates::Required) {
-        tracing::warn!("{error}");
-    }
     allocator::avoid_huge_pages();
     descriptors::raise_limit();
     let clock = Clock::start();
@@ -151,7 +148,7 @@ async fn serve(
         Gateway::new(gateway_options(&config, tls.clone(), access, tracer)?, metrics.clone(), credentials);
 
     let http = ports.http.address();
-    warn_of_addresses(&config, http, gateway.is_enforced());
+    warn_of_addresses(&config);
     let [etcd, redis, kafka] =
         [&ports.etcd, &ports.redis, &ports.kafka].map(|port| port.as_ref().map(Port::address));
     let console = config.console.then_some(console);
@@ -341,16 +338,7 @@ fn no_peer_port() -> ConfigError {
     ConfigError::Value { key: "join", reason: reason.to_owned() }
 }
 
-fn warn_of_addresses(config: &ServerConfig, http_address: SocketAddr, is_enforced: bool) {
-    if !http_address.ip().is_loopback() && config.http_is_open() && !is_enforced {
-        tracing::warn!(%http_address, "the HTTP API is open to the whole network: it requires neither a certificate nor a token");
-    }
-    if config.allowed_hosts.is_none() && (config.http_is_open() || config.etcd.is_some()) {
-        tracing::warn!(
-            "`allowed_hosts` is not set: a web page that uses DNS rebinding can send requests from a browser that \
-             reaches this node; list the host names that clients use, or [] to allow only IP addresses"
-        );
-    }
+fn warn_of_addresses(config: &ServerConfig) {
     let unannounced = config.unannounced();
     // The members of a node that joins have recorded their addresses.
     if !unannounced.is_empty() && !config.joins() {
@@ -424,7 +412,6 @@ pub fn check(config: &ServerConfig) -> BoxFuture<'_, Result<(), ServerError>> {
     Box::pin(async move {
         let config = &config.clone().completed()?;
         config.check()?;
-        config.check_client_authorities(ClientCertificates::Required)?;
         if config.data_dir.exists() && !config.data_dir.is_dir() {
             let reason =
                 format!("{} is not a directory; name a directory, or a new path", config.data_dir.display());

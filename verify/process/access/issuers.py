@@ -438,7 +438,7 @@ def backups(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         issuer.keys, issuer.responses = [Key(folder)], {"/keys": (500, "")}
         for name in "corp", "fixed":
             cli(cluster, f"issuer remove {name}")
-        ran = cluster.run("restore", f"{folder}/all.backup", "--replace")
+        ran = cluster.run("restore", f"{folder}/all.backup", "--replace", "--replace-users")
         assert ran.returncode == 0 and 'the issuer "corp" was added' in ran.stdout + ran.stderr, ran
         assert [whoami(cluster, token).status for token in (withdrawn, fixed)] == [503, 200]
         assert f"discovery    {issuer.url}{DISCOVERY}" in cli(cluster, "issuer list")

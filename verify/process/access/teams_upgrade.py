@@ -14,7 +14,7 @@ from teams_site import ETCD_DENIAL, Site, failed, succeeded
 
 # The Redis API of this node has no password, so it leaves open what the other APIs protect.
 OPEN_NODE = 2
-WARNING = "the Redis API serves clients without a credential"
+WARNING = "the Redis API serves local clients without a credential"
 
 
 class OldCredentials:

@@ -57,7 +57,7 @@ def users(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cli.fails("restore all.qbk --keyspace shop --as copy", "quorate role grant")
 
     with BackupSite(options.binary, folder, "new") as new:
-        new.cli.run("restore all.qbk --replace" if new.cluster.root else "restore all.qbk")
+        new.cli.run("restore all.qbk --replace --replace-users" if new.cluster.root else "restore all.qbk")
         new.log_in(old.cluster.root)
         reads = (ann, "open/a"), (ann, "closed/a"), (job, "open/a"), (None, "open/a")
         equal(

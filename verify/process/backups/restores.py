@@ -29,14 +29,15 @@ def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
         stream = "stream orders of keyspace default gets the backup's contract: partitions: 3 -> 1"
         equal((cli.json("restore all.qbk --replace --keep-users")["changes"], logins()), ([stream], [401, 200]))
+        equal((cli.json("restore all.qbk --replace")["changes"], logins()), ([], [401, 200]))
         users = ['the user "ann" was added', 'the user "bea" was removed', 'the user "admin" was changed: tokens']
-        restored = cli.json("restore all.qbk --replace")
+        restored = cli.json("restore all.qbk --replace --replace-users")
         equal((restored["changes"], logins()), (users, [200, 401]))
         assert "quorate access recover" in "".join(restored["notes"]), restored
         equal(cli.json("restore all.qbk --replace")["changes"], [])
         shards = old.create_sharded("wide", 4)
         cli.fails("restore all.qbk --keyspace narrow --as wide", f"shards: {shards} -> 2", code=0)
-    return "changes to users and contracts are named; --keep-users leaves the users alone"
+    return "changes to users and contracts are named; only --replace-users changes the users"
 
 
 def lost_access(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -69,9 +70,9 @@ def own_schemes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         site.cli.run("backup all.qbk")
         site.cluster.admin("PUT", "/v1/kafka/users/app", {"password": secrets.token_hex(8)})
         site.etcdctl("auth", "enable")
-        equal(site.cli.json("restore all.qbk --replace --keep-users")["changes"], [])
+        equal(site.cli.json("restore all.qbk --replace")["changes"], [])
         said = "authentication is now disabled", 'Kafka user "app" was changed: password'
-        site.cli.fails("restore all.qbk --replace", *said, code=0)
+        site.cli.fails("restore all.qbk --replace --replace-users", *said, code=0)
     return "changes to the own users of the etcd and Kafka APIs are named"
 
 

@@ -35,7 +35,7 @@ ANSWER_SECONDS_MAX = 5
 TRICKLE_SECONDS = 0.5
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 SETTINGS = b"\0\0\0\4\0\0\0\0\0"
-HEAD = b"POST /v3/kv/put HTTP/1.1\r\nHost: quorate\r\n"
+HEAD = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\n"
 
 
 def kinds(dice):
@@ -51,7 +51,7 @@ def kinds(dice):
         "sends a body of blanks": (body, b" ", True),
         "never ends its body": (body + b'{"key":"', b"a", True),
         "opens a stream of requests and never ends one": (
-            b"POST /v3/watch HTTP/1.1\r\nHost: quorate\r\nContent-Length: 1000000\r\n\r\n" + b'{"create_',
+            b"POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n" + b'{"create_',
             b"r",
             True,
         ),

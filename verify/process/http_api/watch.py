@@ -63,7 +63,7 @@ class Watch:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_bytes)
         self.socket.connect(address)
         resume = f"Last-Event-ID: {last_id}\r\n" if last_id is not None else ""
-        head = f"GET /v1/keyspaces/default/watch?{query} HTTP/1.1\r\nHost: x\r\n{resume}\r\n"
+        head = f"GET /v1/keyspaces/default/watch?{query} HTTP/1.1\r\nHost: localhost\r\n{resume}\r\n"
         self.socket.sendall(head.encode())
         self.text, self.ids, self.started = b"", [], False
 

@@ -1,7 +1,14 @@
 """SASL over TLS with confluent-kafka."""
 
+from pathlib import Path
+
 from confluent_kafka import KafkaError
-from confluent_kafka.admin import ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
+from confluent_kafka.admin import (
+    ScramCredentialInfo,
+    ScramMechanism,
+    UserScramCredentialDeletion,
+    UserScramCredentialUpsertion,
+)
 
 from brokers import MECHANISMS, Brokers
 from harness.cluster import wait_until
@@ -56,6 +63,14 @@ def users(brokers: Brokers) -> None:
     send(kafka.producer(login), topic, [b"accepted"])
     brokers.cli("kafka", "user", "remove", "bob")
     rejected(kafka, topic, login)
+
+    # This user has a password beside its SCRAM credentials.
+    password_file = Path(brokers.cluster.folder, "carl.pw")
+    password_file.write_text(brokers.password)
+    brokers.cli("user", "add", "carl", "--scram", f"--password-file={password_file}")
+    mechanisms = ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512
+    result(kafka.admin.alter_user_scram_credentials([UserScramCredentialDeletion("carl", it) for it in mechanisms]))
+    rejected(kafka, topic, {"sasl.username": "carl", "sasl.mechanism": "PLAIN"})
 
 
 PARTS = [mechanisms, users]

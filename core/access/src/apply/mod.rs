@@ -169,6 +169,7 @@ impl Record {
             Change::RemoveIssuer(issuer) => self.remove_issuer(issuer, by),
             Change::Bind { issuer, binding } => self.bind(issuer, binding, by),
             Change::Unbind { issuer, binding } => self.unbind(issuer, binding, by),
+            Change::EndKeyspace(keyspace) => self.end_keyspace(keyspace, by),
             Change::StaleAfter(seconds) => self.set_stale_s(*seconds, by),
         }
     }

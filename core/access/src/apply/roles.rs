@@ -99,6 +99,26 @@ impl Record {
         if name == ROOT {
             return Err(invalid("the role root cannot be removed", "take the role from its users instead"));
         }
+        self.forget_role(name);
+        Ok(())
+    }
+
+    /// Leaves nothing that would apply to a new keyspace of this name.
+    pub(super) fn end_keyspace(&mut self, keyspace: &str, by: &Actor<'_>) -> Result<(), Problem> {
+        by.require(&crate::Need::Cluster(crate::Action::Operate))?;
+        let is_owner = |owner: &Option<String>| owner.as_deref() == Some(keyspace);
+        self.users.retain(|_, user| !is_owner(&user.owner));
+        let owned = self.roles.iter().filter(|(_, role)| is_owner(&role.owner));
+        for name in Vec::from_iter(owned.map(|(name, _)| name.clone())) {
+            self.forget_role(&name);
+        }
+        for role in self.roles.values_mut() {
+            role.grants.retain(|grant| grant.keyspace() != Some(keyspace));
+        }
+        Ok(())
+    }
+
+    fn forget_role(&mut self, name: &str) {
         self.roles.remove(name);
         for issuer in self.issuers.values_mut() {
             issuer.bindings.retain(|_, binding| binding.role != name);
@@ -109,7 +129,6 @@ impl Record {
                 roles.remove(name);
             }
         }
-        Ok(())
     }
 }
 

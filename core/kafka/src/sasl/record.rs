@@ -88,8 +88,11 @@ pub fn changes_of_user(
     let verifiers = altered(user.map(verifiers_of).unwrap_or_default(), changes)?;
     let added =
         user.is_none().then(|| Change::AddUser { user: name.to_owned(), owner: owner.map(str::to_owned) });
-    let edit = UserEdit::Scram((!verifiers.is_empty()).then(|| encode(&verifiers)));
-    Ok(added.into_iter().chain([Change::EditUser { user: name.to_owned(), edit }]).collect())
+    // The stored password is the one that the changed credential has replaced or withdrawn, and would log in by PLAIN.
+    let had_scram = user.is_some_and(|user| user.scram.is_some());
+    let edits = had_scram.then_some(UserEdit::Password(None)).into_iter();
+    let edits = edits.chain([UserEdit::Scram((!verifiers.is_empty()).then(|| encode(&verifiers)))]);
+    Ok(added.into_iter().chain(edits.map(|edit| Change::EditUser { user: name.to_owned(), edit })).collect())
 }
 
 /// The value for [`UserEdit::Scram`] with a new password, and with the user's mechanisms and iterations.

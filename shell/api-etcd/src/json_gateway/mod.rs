@@ -171,7 +171,7 @@ async fn reject_other_sites(
     next: Next,
 ) -> Response {
     let gateway = json.api.gateway();
-    let Err(problem) = gateway.sites().check(request.uri(), request.headers()) else {
+    let Err(problem) = gateway.sites(json.connection.client()).check(request.uri(), request.headers()) else {
         return next.run(request).await;
     };
     gateway.note_denial(json.connection.client(), "use", problem.message.clone());

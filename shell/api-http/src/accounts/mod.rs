@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use types::{ErrorCode, NodeId, Problem};
 
 use crate::{
-    HttpProblem, RequestState, body, idempotency, params, path,
+    HttpProblem, RequestState, body, params, path,
     route::{Content, Route},
     txn,
 };
@@ -79,8 +79,6 @@ impl FromRequestParts<()> for Call {
         let Ok(state) = RequestState::from_request_parts(parts, &()).await;
         params::Query::of(&parts.uri)?.end("none")?;
         let (uri, headers) = (parts.uri.clone(), std::mem::take(&mut parts.headers));
-        let reason = "changes of users and roles keep no record of their responses";
-        idempotency::none(&headers, reason, "omit the header")?;
         Ok(Call { node: state.node()?, state, uri, headers })
     }
 }

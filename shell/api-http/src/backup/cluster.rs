@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::{READ, is_eventual, one_section};
 use crate::{
-    HttpProblem, RequestState, body, idempotency, params, path,
+    HttpProblem, RequestState, body, params, path,
     route::{
         Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
         parameters::{DEADLINE, KEYSPACE, SHARD},
@@ -89,7 +89,6 @@ async fn restore(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<SectionReport>, HttpProblem> {
-    idempotency::none(&headers, "a section may be sent twice", "omit the header")?;
     let time_limit = params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;
     let replace = query.flag("replace")?;

@@ -16,7 +16,7 @@ use quorate_api::{
 };
 
 use crate::{
-    HttpProblem, RequestState, idempotency, params, path,
+    HttpProblem, RequestState, params, path,
     route::{
         Content, Parameter, READ_ERRORS, Route,
         parameters::{DEADLINE, KEYSPACE, number, positive},
@@ -77,7 +77,6 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
 
 /// `POST`.
 async fn take(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<BackupCut>, HttpProblem> {
-    idempotency::none(&headers, "each request takes a new cut", "omit the header")?;
     params::Query::of(&uri)?.end("none")?;
     let (keyspace, cut) = (path::keyspace(&uri)?, fastrand::u64(1..=EXACT_MAX));
     let what = format!("take a cut of keyspace {keyspace}");

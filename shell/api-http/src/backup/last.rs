@@ -10,7 +10,7 @@ use crate::route::{
     Content, Parameter, Route,
     parameters::{DEADLINE, flag},
 };
-use crate::{HttpProblem, RequestState, idempotency, params};
+use crate::{HttpProblem, RequestState, params};
 
 const PATH: &str = "/v1/backup/last";
 
@@ -42,7 +42,6 @@ async fn show(state: RequestState) -> Result<Json<LastBackup>, HttpProblem> {
 
 /// `PUT /v1/backup/last`.
 async fn report(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<LastBackup>, HttpProblem> {
-    idempotency::none(&headers, "a report may be sent twice", "omit the header")?;
     let has_cuts = params::Query::of(&uri)?.flag("cuts")?;
     let completed_ms = state.node()?.report_backup(has_cuts, params::time_limit(&headers)?).await?;
     Ok(Json(LastBackup { completed_ms: Some(completed_ms) }))

@@ -25,7 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use types::{ErrorCode, Problem};
 
 use crate::{
-    HttpProblem, RequestState, body, idempotency, older_clients, params, path,
+    HttpProblem, RequestState, body, older_clients, params, path,
     route::{
         Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
         parameters::{DEADLINE, KEYSPACE, SHARD},
@@ -201,7 +201,6 @@ async fn restore(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<SectionReport>, HttpProblem> {
-    idempotency::none(&headers, "a section may be sent twice", "omit the header")?;
     let keyspace = path::keyspace(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use types::{ErrorCode, Problem, limits::SHARDS_MAX};
 
 use super::{CONTRACT_BYTES_MAX, reshard::required_number};
-use crate::{HttpProblem, RequestState, body, idempotency, params, path};
+use crate::{HttpProblem, RequestState, body, params, path};
 
 /// Most changes of a batch. Clients' writes wait while a replica applies one, so it is small.
 const BATCH_CHANGES: usize = 256;
@@ -88,7 +88,6 @@ pub(super) async fn work(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<PassReport>, HttpProblem> {
-    idempotency::none(&headers, "each phase of a reshard may be repeated", "omit the header")?;
     let (keyspace, number, node) = (path::keyspace(&uri)?, required_number(&uri)?, state.node()?);
     let request: PassRequest = json_body(&state, &headers, body).await?.unwrap_or_default();
     if let Some(meant) = request.node.filter(|meant| *meant != state.node_id().0) {

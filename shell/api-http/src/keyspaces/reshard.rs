@@ -23,7 +23,7 @@ use types::{Contract, shard::split_successor};
 
 use super::{CONTRACT_BYTES_MAX, described, parse, passes};
 use crate::{
-    HttpProblem, RequestState, body, idempotency, params, path,
+    HttpProblem, RequestState, body, params, path,
     route::{
         Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
         parameters::{DEADLINE, KEYSPACE, flag, positive},
@@ -134,7 +134,6 @@ async fn ask(
     headers: &HeaderMap,
     op: ReshardOp,
 ) -> Result<CatalogAnswer, HttpProblem> {
-    idempotency::none(headers, "each phase of a reshard may be repeated", "omit the header")?;
     let scope = Scope::new(path::keyspace(uri)?, params::time_limit(headers)?);
     Ok(state.node()?.catalog(scope, CatalogOp::Reshard(op)).await?.0)
 }

@@ -21,7 +21,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use types::{ErrorCode, NodeId, Problem, contract::Read};
 
-use super::{HttpProblem, RequestState, body, idempotency, options, params, path};
+use super::{HttpProblem, RequestState, body, options, params, path};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
     parameters::{DEADLINE, KEYSPACE, READ, text},
@@ -196,7 +196,6 @@ struct ChangeCall {
 impl ChangeCall {
     fn new(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<ChangeCall, HttpProblem> {
         params::Query::of(&uri)?.end("none")?;
-        idempotency::none(&headers, "this request is idempotent by itself", "omit the header")?;
         Ok(ChangeCall { time_limit: params::time_limit(&headers)?, state, uri, headers })
     }
 

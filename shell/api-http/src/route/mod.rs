@@ -2,6 +2,7 @@
 //! cannot be served without being described.
 
 mod content;
+mod guards;
 mod handler;
 pub(crate) mod parameters;
 
@@ -139,12 +140,13 @@ pub(crate) fn router(
 ) -> Router {
     let mut paths: BTreeMap<&str, MethodRouter> = BTreeMap::new();
     for route in routes {
+        let handler = guards::checked_handler(&route);
         let filter = MethodFilter::try_from(route.method).expect("routes have standard methods");
         let empty = route.path.rsplit_once("{*").filter(|_| route.may_end_empty).map(|(empty, _)| empty);
         for path in empty.into_iter().chain([route.path]) {
             let methods =
                 paths.remove(path).unwrap_or_else(|| MethodRouter::new().fallback_service(no_method(path)));
-            paths.insert(path, methods.on_service(filter, wrap(route.handler.clone(), path)));
+            paths.insert(path, methods.on_service(filter, wrap(handler.clone(), path)));
         }
     }
     paths.into_iter().fold(Router::new(), |router, (path, methods)| router.route(path, methods))

@@ -108,10 +108,6 @@ impl Call {
         Ok(self.state.view()?.cluster_version())
     }
 
-    pub(super) fn is_fenced(&self) -> bool {
-        self.options.fence.is_some()
-    }
-
     /// Makes the reads of a request strong, because it decides a change from them.
     pub(super) fn strong(mut self) -> Call {
         self.options.read = Some(Read::Strong);

@@ -24,7 +24,7 @@ use crate::route::{
     Content, Parameter, Route, WRITE_ERRORS,
     parameters::{ACK, DEADLINE, KEYSPACE, SESSION},
 };
-use crate::{HttpProblem, idempotency, txn::invalid_field};
+use crate::{HttpProblem, txn::invalid_field};
 
 const REPEATED_HEADER: &str = "Quorate-Repeated";
 const REPEATED: Parameter = Parameter::header(
@@ -57,13 +57,6 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `POST groups/{group}/poll`.
 async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
-    idempotency::none(call.headers(), "each poll is a delivery of its own", "omit the header")?;
-    if call.is_fenced() {
-        return Err(HttpProblem::invalid(
-            "a poll does not accept Quorate-Fence",
-            "send the fence with the commit",
-        ));
-    }
     let PollRequest { member, stream, max, wait_ms, lease_ms } = call.document(body).await?;
     let wanted = read::wanted(max, wait_ms)?;
     let lease_ms @ 1..=LEASE_MS_MAX = lease_ms.unwrap_or(LEASE_MS_DEFAULT) else {

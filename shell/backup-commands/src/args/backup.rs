@@ -135,7 +135,7 @@ Examples:
   quorate restore cluster.qbk --keyspace orders --as orders-monday
   quorate restore orders.qbk --keyspace orders --shards 12 --replace
   quorate restore --from /srv/backups --at '2h ago' --identity backup.key
-  quorate restore cluster.qbk --replace --keep-users
+  quorate restore cluster.qbk --replace --replace-users
   quorate restore cluster.qbk --dry-run            verify the file, and list its contents
 
 The whole backup is verified before anything is changed. Keyspaces that already have keys, or streams of the backup, are
@@ -157,7 +157,7 @@ pub struct Restore {
     /// With --shards or --hash: omit these kinds of data. The last three cannot move
     #[arg(long, value_enum, value_name = "KINDS", value_delimiter = ',', requires = "sharding")]
     pub drop: Vec<Unmovable>,
-    /// Replace keys, contracts, streams, consumer groups and users. Streams and groups that the backup lacks stay
+    /// Replace keys, contracts, streams and consumer groups. Streams and groups that the backup lacks stay
     #[arg(long)]
     pub replace: bool,
     /// Accept a backup that lacks shards, from `quorate backup --partial`. These shards stay empty
@@ -169,6 +169,10 @@ pub struct Restore {
     /// Leave the users, roles, tokens, protections and enforcement of all APIs as they are
     #[arg(long)]
     pub keep_users: bool,
+    /// Replace the cluster's users, roles and tokens by those of the backup. This also brings back the credentials and
+    /// rights that were withdrawn after the backup
+    #[arg(long, conflicts_with = "keep_users")]
+    pub replace_users: bool,
     /// If a keyspace gets new shards, do not wait for the standby nodes' copy; a promotion until then loses its data
     #[arg(long)]
     pub without_standby: bool,

@@ -135,7 +135,9 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         }
     }
     let restrictions = Restrictions::of(&client).await?;
-    let target = Target::new(client, &id, args.replace).without_standby(args.without_standby);
+    let target = Target::new(client, &id, args.replace)
+        .without_standby(args.without_standby)
+        .replacing_users(args.replace_users);
     let has_cluster_state = !verified.cluster_kinds.is_empty();
     let cluster_kinds = verified.cluster_kinds.iter().copied().filter(|_| only.is_none()).collect();
     let (mut notes, mut interruption) =

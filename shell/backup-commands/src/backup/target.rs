@@ -49,6 +49,7 @@ pub struct Target {
     /// The backup's id, in hexadecimal digits.
     id: String,
     replace: bool,
+    replaces_users: bool,
     /// Whether a switch to hidden shards does not wait until the standby nodes have them.
     skips_standby: bool,
     /// The number of the reshard of each keyspace whose sections go to hidden shards.
@@ -70,6 +71,7 @@ impl Target {
             client,
             id,
             replace,
+            replaces_users: false,
             skips_standby: false,
             successors: Arc::default(),
             report: Arc::default(),
@@ -81,6 +83,11 @@ impl Target {
     /// This target, with the flag `--without-standby`.
     pub fn without_standby(self, skips_standby: bool) -> Target {
         Target { skips_standby, ..self }
+    }
+
+    /// This target, with the flag `--replace-users`.
+    pub fn replacing_users(self, replaces_users: bool) -> Target {
+        Target { replaces_users, ..self }
     }
 
     /// The client for other requests to the cluster.
@@ -337,7 +344,8 @@ impl Target {
     /// # Errors
     /// If the cluster rejects the request, or does not respond.
     pub async fn delete(&self, name: &str) -> Result<bool, CallError> {
-        match send_for_refusal(|| self.writer.keyspace(name).delete_keyspace().repeatable()).await {
+        let delete = || self.writer.keyspace(name).delete_keyspace().parameter("keep_access", "true");
+        match send_for_refusal(|| delete().repeatable()).await {
             // An earlier attempt already deleted the keyspace.
             Err(error) if error.code() == Some("KEYSPACE_NOT_FOUND") => Ok(true),
             Err(error) if error.code() == Some("INVALID_ARGUMENT") => Ok(false),
@@ -363,14 +371,15 @@ impl Target {
         bytes: Bytes,
         changes: &mut Changes,
     ) -> Result<Option<String>, Failure> {
-        let note = match self.send(name, 0, bytes).await {
+        let of_users = Target { replace: self.replaces_users, ..self.clone() };
+        let note = match of_users.send(name, 0, bytes).await {
             Ok(restored) => {
                 changes.add(changes_in(&restored));
                 return Ok(restored.skipped.first().map(|users| format!("not restored: {users}")));
             }
             Err(error) if error.code() == Some("CONFLICT") => {
                 "the cluster already has users of the etcd API: they are kept, and the users of the backup \
-                 were not restored"
+                 were not restored; --replace-users restores them"
             }
             Err(error) if error.is_denial() => {
                 "the users of the etcd API were not restored, since only `root` restores them"
@@ -391,7 +400,8 @@ impl Target {
         bytes: Bytes,
         changes: &mut Changes,
     ) -> Result<Option<Vec<String>>, Failure> {
-        match self.writer.restore_cluster(self.replace, bytes).send().await {
+        let replace = if kind == Kind::Functions { self.replace } else { self.replaces_users };
+        match self.writer.restore_cluster(replace, bytes).send().await {
             Err(error) if error.is_denial() && !error.maybe_applied => Ok(None),
             restored => {
                 let restored = restored?;

@@ -19,7 +19,7 @@ pub struct Connection {
     /// [default: http://127.0.0.1:7400 and the next two ports, as `quorate dev` serves them]
     #[arg(long, env = "QUORATE_ENDPOINTS", value_delimiter = ',', value_name = "URL,URL")]
     pub endpoints: Vec<String>,
-    /// Certificate of the authority that signs the nodes' certificates, for https:// endpoints
+    /// Certificate of the authority that signs the nodes' certificates. An endpoint HOST:PORT then means https://
     #[arg(long, env = "QUORATE_TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
     /// Client certificate, for nodes that request one
@@ -65,7 +65,8 @@ impl Connection {
         named
             .map(|text| {
                 let advice = "for example: --endpoints http://127.0.0.1:7400,http://127.0.0.1:7401";
-                text.parse().map_err(|error| Failure::usage(format!("{error}")).next(advice))
+                Endpoint::of_client(text, self.tls_ca.is_some())
+                    .map_err(|error| Failure::usage(format!("{error}")).next(advice))
             })
             .collect()
     }

@@ -170,6 +170,10 @@ pub struct Server {
     /// Address of the HTTP API
     #[arg(long, value_name = "ADDR:PORT")]
     pub http: Option<SocketAddr>,
+    /// Let clients of other machines use the APIs without a credential. Anybody who reaches a port can then read and
+    /// change everything
+    #[arg(long)]
+    pub allow_anonymous: bool,
     /// Address of the etcd API; without it, the API is off
     #[arg(long, value_name = "ADDR:PORT")]
     pub etcd: Option<SocketAddr>,

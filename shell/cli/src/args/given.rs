@@ -101,17 +101,15 @@ impl GivenOptions {
                 ignored.push(IgnoredOption { option, reason: reason.clone() });
             }
         }
-        let writes_in_bulk = matches!(
+        let cannot_be_fenced = matches!(
             cli.command,
-            Command::Import(_)
-                | Command::Restore(_)
-                | Command::Migrate(_)
-                | Command::Rewind(_)
-                | Command::Reapply(_)
+            Command::Restore(_) | Command::Migrate(_) | Command::Rewind(_) | Command::Reapply(_)
         );
-        if writes_in_bulk && std::env::var_os(FENCE_VARIABLE).is_some() {
-            let reason = "the command continues to write after the lock is lost".to_owned();
-            ignored.push(IgnoredOption { option: FENCE_VARIABLE.to_owned(), reason });
+        if cannot_be_fenced && std::env::var_os(FENCE_VARIABLE).is_some_and(|fence| !fence.is_empty()) {
+            return Err(Failure::usage(format!(
+                "{FENCE_VARIABLE} is set, and this command cannot fence its writes; nothing was changed"
+            ))
+            .next(format!("to write without the fence, begin the command with `env -u {FENCE_VARIABLE}`")));
         }
         Ok(ignored)
     }

@@ -58,7 +58,8 @@ Examples:
   quorate keyspace delete orders            asks for the name, on a terminal
   quorate keyspace delete orders --yes      asks nothing
 
-This permanently deletes the keys, idempotency keys and revisions. A new keyspace with the same name starts empty.
+This permanently deletes the keys, idempotency keys and revisions, the grants on the keyspace, and the users and roles
+that it owns. A new keyspace with the same name starts empty.
 Exit code 4 if the contract does not have the version of --if-version.")]
     Delete(DeleteKeyspace),
     /// Protect a keyspace and its streams from being deleted or emptied through any API, also by root.
@@ -112,6 +113,9 @@ pub struct DeleteKeyspace {
     /// Delete it without asking for its name
     #[arg(long)]
     pub yes: bool,
+    /// Keep the keyspace's grants, users and roles for a new keyspace of this name
+    #[arg(long)]
+    pub keep_access: bool,
     /// Only if its contract has this version
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub if_version: Option<u64>,

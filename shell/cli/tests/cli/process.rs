@@ -101,7 +101,8 @@ pub fn request(connection: &mut TcpStream, method: &str, path: &str, body: &[u8]
 
 /// Like [`request`], with further lines of headers.
 pub fn request_with(connection: &mut TcpStream, line: &str, headers: &str, body: &[u8]) -> u16 {
-    let head = format!("{line} HTTP/1.1\r\nhost: x\r\n{headers}content-length: {}\r\n\r\n", body.len());
+    let head =
+        format!("{line} HTTP/1.1\r\nhost: localhost\r\n{headers}content-length: {}\r\n\r\n", body.len());
     if connection.write_all(&[head.as_bytes(), body].concat()).is_err() {
         return 0;
     }

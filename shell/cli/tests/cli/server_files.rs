@@ -92,22 +92,16 @@ fn a_file_in_another_encoding_is_named_with_the_cause() {
 }
 
 #[test]
-fn the_check_objects_to_doubtful_tokens_that_the_server_still_accepts() {
+fn a_comment_is_no_token_and_the_check_objects_to_a_file_that_is_no_text() {
     let dir = tempfile::tempdir().expect("a directory");
     let tokens = dir.path().join("tokens");
     let config = configure(dir.path(), &format!("http_tokens_file = {tokens:?}"));
-    let cases: [(&[u8], _, _); 3] = [
-        (b"secret\n#ops\n", "#ops", "line 2 is one word that starts with `#`"),
-        (b"secret # ops\n", "secret # ops", "part of the token in line 1"),
-        (b"secret\n# Z\xfcrich\n", "secret", "line 2 is not UTF-8"),
-    ];
-    for (content, token, cause) in cases {
-        fs::write(&tokens, content).expect("written");
-        let said = objection(&config).expect("an objection");
-        assert!(said.contains(cause) && !said.contains(token), "{said}");
-        let mut node = Node::start_with(&config, ":");
-        assert_eq!(status_with_token(&mut node, token), 200);
-        node.signal(rustix::process::Signal::TERM);
-        assert!(node.ended().1.contains(cause));
-    }
+    fs::write(&tokens, b"secret # ops\n#revoked\n# Z\xfcrich\n").expect("written");
+    let (said, cause) = (objection(&config).expect("an objection"), "line 3 is not UTF-8");
+    assert!(said.contains(cause) && !said.contains("secret"), "{said}");
+    let mut node = Node::start_with(&config, ":");
+    let statuses = ["secret", "secret # ops", "#revoked"].map(|token| status_with_token(&mut node, token));
+    assert_eq!(statuses, [200, 401, 401]);
+    node.signal(rustix::process::Signal::TERM);
+    assert!(node.ended().1.contains(cause));
 }

@@ -1,6 +1,6 @@
 //! Address of a node's HTTP API.
 
-use std::{fmt, str::FromStr};
+use std::{fmt, net::IpAddr, str::FromStr};
 
 use http::uri::{Authority, PathAndQuery, Scheme};
 
@@ -23,9 +23,29 @@ pub enum EndpointError {
     /// The URL has a path.
     #[error("`{0}`: an endpoint has no path; write http://HOST:PORT")]
     Path(String),
+    /// The client has TLS settings, and the URL leads to another machine without TLS.
+    #[error(
+        "`{0}` is not encrypted, although the client has TLS settings; write https://, or remove the settings"
+    )]
+    Plaintext(String),
 }
 
 impl Endpoint {
+    /// Reads the endpoint of a client. With TLS settings, `HOST:PORT` means `https://`, and `http://` must be local.
+    ///
+    /// # Errors
+    /// If the text is no such endpoint.
+    pub fn of_client(text: &str, has_tls: bool) -> Result<Endpoint, EndpointError> {
+        let endpoint: Endpoint = text.parse()?;
+        let host = endpoint.authority.host().trim_matches(['[', ']']);
+        let is_local = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+        match has_tls && !endpoint.is_https() {
+            true if !text.contains("://") => Ok(Endpoint { scheme: Scheme::HTTPS, ..endpoint }),
+            true if !is_local => Err(EndpointError::Plaintext(endpoint.to_string())),
+            _ => Ok(endpoint),
+        }
+    }
+
     /// Whether the endpoint uses TLS.
     pub fn is_https(&self) -> bool {
         self.scheme == Scheme::HTTPS
@@ -79,6 +99,16 @@ impl FromStr for Endpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_with_tls_settings_sends_nothing_in_clear_to_another_machine() {
+        let url =
+            |text, has_tls| Endpoint::of_client(text, has_tls).ok().map(|endpoint| endpoint.to_string());
+        assert_eq!(url("db:7", true).as_deref(), Some("https://db:7"));
+        assert_eq!(url("db:7", false).as_deref(), Some("http://db:7"));
+        assert_eq!(url("http://db:7", true), None);
+        assert_eq!(url("http://[::1]:7", true).as_deref(), Some("http://[::1]:7"));
+    }
 
     #[test]
     fn accepts_urls_and_host_ports() {

@@ -109,6 +109,10 @@ impl Transport {
         Transport { http, trusts, authorization: None, pieces_refused_at: Arc::default() }
     }
 
+    pub(crate) fn has_tls(&self) -> bool {
+        self.trusts
+    }
+
     /// Sends this token with every request.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ use super::{
     audit::Event,
     entropy, kafka_users,
     passwords::{NOBODY, matches_hash},
-    policies::{no_credential, revoked},
+    policies::revoked,
     sessions::Session,
     tokens::{digest_of, is_token},
 };
@@ -124,9 +124,12 @@ impl AccessState {
         login: Option<Login>,
     ) -> Result<Caller, Problem> {
         match &login {
-            None if !policies.setup().admits(connection) => {
+            // A client of etcd has no login until it has called `Authenticate`. Its other calls need rights.
+            None if connection.api != Api::Etcd
+                && let Err(refusal) = policies.check_anonymous(connection) =>
+            {
                 self.audit.note(Event::failed_login(caller, None, String::new()));
-                return Err(no_credential());
+                return Err(refusal);
             }
             Some(login) if !policies.accepts(login, self.now_ms()) => {
                 self.audit.note(Event::failed_login(caller, Some(&login.user), String::new()));
@@ -208,7 +211,7 @@ impl AccessState {
     ) -> Result<Verdict, Problem> {
         let (api, record) = (connection.api, policies.stored.readable()?.record());
         // An API without a secret of its own ignores unknown credentials, as proxies add theirs to HTTP requests.
-        let ignores = !record.is_enforced && policies.setup().admits(connection) && !shown.has_token();
+        let ignores = !record.is_enforced && policies.setup().is_open(api) && !shown.has_token();
         let issued = self.by_issuer(policies, connection, shown.secret());
         let is_issued = matches!(issued, Some(Ok(_)));
         let (login, is_ignored) = match (shown, api) {

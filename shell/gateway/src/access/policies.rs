@@ -183,6 +183,39 @@ impl Policies {
         !self.record().is_enforced && self.etcd.value.store.is_enabled()
     }
 
+    /// Checks that a connection is served without a login. Without logins, a node serves only its own machine and the
+    /// holders of its certificates, unless it invites anybody. An invitation opens no data that another API protects.
+    pub(super) fn check_anonymous(&self, connection: &Connection) -> Result<(), Problem> {
+        let (api, is_enforced) = (connection.api, self.record().is_enforced);
+        if !self.setup.is_open(api) {
+            return Err(no_credential());
+        }
+        let is_trusted = connection.has_certificate || connection.address.ip().to_canonical().is_loopback();
+        if is_trusted || (matches!(api, Api::Http | Api::Etcd) && !self.trusts_the_nameless(api)) {
+            return Ok(());
+        }
+        let is_bypass =
+            || self.setup.bypasses(Some(self.has_etcd_realm())).iter().any(|(open, _)| *open == api);
+        let refusal =
+            |message, next_step| Err(Problem::not_applied(ErrorCode::Unauthenticated, message, next_step));
+        match self.setup.invites_anybody(api) {
+            true if is_enforced || !is_bypass() => Ok(()),
+            true => refusal(
+                "another API protects this data, so clients of other machines need a credential here too",
+                "log in as a user of `quorate user add`, which works at every API",
+            ),
+            false => refusal(
+                "without a credential, this node serves only its own machine",
+                "log in as a user of `quorate user add`, or set `allow_anonymous = true` in the node's configuration",
+            ),
+        }
+    }
+
+    /// Whether a client that this API admits without a login may do everything.
+    pub(crate) fn trusts_the_nameless(&self, api: Api) -> bool {
+        self.setup.is_open(api) && !self.record().is_enforced && !(api == Api::Etcd && self.has_etcd_realm())
+    }
+
     /// The rights of a caller for a request at this wall time.
     #[inline]
     pub(crate) fn rights<'a>(&'a self, caller: &'a Caller, now_ms: u64) -> Result<Cow<'a, Rights>, Problem> {
@@ -201,9 +234,7 @@ impl Policies {
         if let Some(login) = self.login_by_certificate(connection) {
             return self.rights_of(&login, now_ms).ok_or_else(|| revoked(&login.user));
         }
-        if !self.setup.admits(connection) {
-            return Err(no_credential());
-        }
+        self.check_anonymous(connection)?;
         if stored.record().is_enforced {
             return Ok(stored.anonymous());
         }
@@ -340,7 +371,7 @@ pub(super) fn ended(caller: &Caller) -> Problem {
 }
 
 /// The error for a client that its API does not serve without a login.
-pub(super) fn no_credential() -> Problem {
+fn no_credential() -> Problem {
     Problem::not_applied(
         ErrorCode::Unauthenticated,
         "this API requires a credential, and the client has sent none",

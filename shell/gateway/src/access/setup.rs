@@ -6,7 +6,7 @@ use access::Api;
 use serde::{Deserialize, Serialize};
 
 use super::proof_file::StoredProof;
-use crate::{caller::Connection, credentials::Secrets};
+use crate::credentials::Secrets;
 
 /// A node's settings for logins.
 #[derive(Debug, Default)]
@@ -24,6 +24,9 @@ pub struct AccessOptions {
 /// The APIs of a node. Nodes send this to each other, so it has no secret.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ApiSetup {
+    /// Whether clients of other machines need no credential.
+    #[serde(default)]
+    pub allows_anonymous: bool,
     /// Whether the HTTP API has a tokens file.
     pub has_http_tokens: bool,
     /// Whether the node has `root_password_file`, and so admits no client unless access control is enforced.
@@ -76,21 +79,20 @@ pub struct KafkaSetup {
 }
 
 impl ApiSetup {
-    /// Whether the API serves this connection without a login.
-    pub(super) fn admits(&self, connection: &Connection) -> bool {
-        let is_trusted = connection.has_certificate || connection.address.ip().to_canonical().is_loopback();
-        match connection.api {
+    /// Whether an API's own settings let a client do without a login.
+    pub(super) fn is_open(&self, api: Api) -> bool {
+        match api {
             Api::Http => !self.has_http_tokens,
             Api::Etcd => true,
-            Api::Redis => self
-                .redis
-                .as_ref()
-                .is_some_and(|redis| !redis.has_password && !redis.requires_login && is_trusted),
-            Api::Kafka => self
-                .kafka
-                .as_ref()
-                .is_some_and(|kafka| !kafka.requires_login && (kafka.allows_anonymous || is_trusted)),
+            Api::Redis => self.redis.as_ref().is_some_and(|it| !it.has_password && !it.requires_login),
+            Api::Kafka => self.kafka.as_ref().is_some_and(|it| !it.requires_login),
         }
+    }
+
+    /// Whether the configuration says that anybody may connect to this API.
+    pub(super) fn invites_anybody(&self, api: Api) -> bool {
+        self.allows_anonymous
+            || (api == Api::Kafka && self.kafka.as_ref().is_some_and(|it| it.allows_anonymous))
     }
 
     /// The warning for an etcd API whose keyspace has several shards, given the number of a keyspace's shards.
@@ -126,9 +128,9 @@ impl ApiSetup {
         }
     }
 
-    /// A sentence for each API that leaves open a keyspace which another API protects, while access control is not
-    /// enforced. `has_etcd_auth` is `None` if the state of etcd's authentication is unknown.
-    pub(crate) fn warnings(&self, has_etcd_auth: Option<bool>) -> Vec<String> {
+    /// Each API that needs no credential for a keyspace which another API protects, with that other API.
+    /// `has_etcd_auth` is `None` if the state of etcd's authentication is unknown.
+    pub(super) fn bypasses(&self, has_etcd_auth: Option<bool>) -> Vec<(Api, Api)> {
         // Each API with its keyspaces (`None`: all), and with whether it requires a credential.
         let mut apis: Vec<(Api, Option<Vec<&String>>, bool)> =
             vec![(Api::Http, None, self.has_http_tokens || self.http_requires_certificates)];
@@ -143,7 +145,7 @@ impl ApiSetup {
         apis.extend(self.kafka.as_ref().map(|kafka| {
             (Api::Kafka, Some(vec![&kafka.keyspace]), kafka.requires_login || kafka.requires_certificates)
         }));
-        let mut warnings = Vec::new();
+        let mut bypasses = Vec::new();
         for (open, served, _) in apis.iter().filter(|(_, _, is_protected)| !is_protected) {
             let shares_data = |other: Api, keyspaces: &Option<Vec<&String>>| match (served, keyspaces) {
                 // Kafka serves only streams, and the other two serve only keys.
@@ -154,14 +156,20 @@ impl ApiSetup {
             let protecting = apis
                 .iter()
                 .find(|(api, keyspaces, is_protected)| *is_protected && shares_data(*api, keyspaces));
-            warnings.extend(protecting.map(|(protecting, ..)| {
-                format!(
-                    "the {} API serves clients without a credential the data that the {} API protects; {ADVICE}",
-                    title(*open),
-                    title(*protecting)
-                )
-            }));
+            bypasses.extend(protecting.map(|(protecting, ..)| (*open, *protecting)));
         }
+        bypasses
+    }
+
+    /// A sentence for each of the [bypasses](ApiSetup::bypasses), while access control is not enforced.
+    pub(crate) fn warnings(&self, has_etcd_auth: Option<bool>) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.bypasses(has_etcd_auth).into_iter().map(|(open, protecting)| {
+            format!(
+                "the {} API serves local clients without a credential the data that the {} API protects; {ADVICE}",
+                title(open),
+                title(protecting)
+            )
+        }));
         let is_shared = |redis: &RedisSetup| redis.keyspaces.contains(&self.etcd_keyspace);
         if warnings.is_empty() && self.has_etcd && has_etcd_auth == Some(true) {
             let has_redis = self.redis.as_ref().is_some_and(is_shared);

@@ -150,11 +150,37 @@ async fn redis_and_kafka_serve_other_machines_only_with_a_user_or_a_setting() {
     );
 }
 
+#[test]
+fn a_stranger_needs_an_invitation_which_opens_no_protected_data() {
+    let served = |allows_anonymous, has_password, address| {
+        let access = with(ApiSetup {
+            allows_anonymous,
+            has_etcd: true,
+            redis: Some(RedisSetup {
+                keyspaces: vec!["default".into()],
+                has_password,
+                ..RedisSetup::default()
+            }),
+            kafka: Some(KafkaSetup::default()),
+            ..ApiSetup::default()
+        });
+        [Api::Http, Api::Etcd, Api::Redis, Api::Kafka]
+            .map(|api| access.policies().rights(&client(api, address), 0).is_ok())
+    };
+    assert_eq!(served(false, false, LOCAL), [true; 4]);
+    assert_eq!(served(false, false, REMOTE), [false; 4]);
+    assert_eq!(served(true, false, REMOTE), [true; 4]);
+    assert_eq!(served(true, true, REMOTE), [false, false, false, true], "Kafka serves none of Redis' keys");
+}
+
 #[tokio::test]
 async fn an_etcd_session_ends_with_its_password_and_a_login_outlasts_the_import() {
     let (access, caller) =
         (with(ApiSetup { has_etcd: true, ..ApiSetup::default() }), client(Api::Etcd, REMOTE));
-    assert_eq!(is_root(&access, &caller, SentCredential::EtcdSession("ignored")).await, Ok(true));
+    assert_eq!(
+        is_root(&access, &client(Api::Etcd, LOCAL), SentCredential::EtcdSession("ignored")).await,
+        Ok(true)
+    );
     let (mut store, fact) = (Store::default(), etcd_fact("default"));
     for user in ["root", "bob"] {
         store.add_user(user, Some(hash(user))).unwrap();

@@ -1,6 +1,6 @@
 //! Certificates, keys, tokens and passwords: read from files, and read again when the files change.
 //!
-//! New connections use the new files. If the new files cannot be used, the previous ones stay in use, so that a
+//! New connections use the new files. If new certificates cannot be used, the previous ones stay in use, so that a
 //! certificate and its key may be replaced one after the other. Each check then tries again, and the status and a metric
 //! name the files.
 

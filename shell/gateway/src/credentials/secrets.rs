@@ -48,9 +48,11 @@ impl FromFiles for Secrets {
         vec![self.file.clone()]
     }
 
+    /// A file that cannot be used admits nobody, since it may have been emptied or deleted to revoke its secrets.
     fn reload(&self) -> Result<(), String> {
-        self.digests.set(digests(&(self.read)()?));
-        Ok(())
+        let secrets = (self.read)();
+        self.digests.set(digests(secrets.as_deref().unwrap_or_default()));
+        secrets.map(drop)
     }
 }
 

@@ -113,7 +113,10 @@ fn a_failed_reload_is_repeated_without_a_further_change() {
     fs::write(&obstacle, "").unwrap();
     for _ in 0..2 {
         credentials.look();
-        assert!(secrets.contain(b"two") && credentials.known().failing[&path]);
+        assert!(
+            !secrets.contain(b"two") && credentials.known().failing[&path],
+            "a replaced secret has ended"
+        );
     }
     fs::remove_file(&obstacle).unwrap();
     credentials.look();

@@ -92,9 +92,9 @@ impl NodeHandle {
             if own.encode() == plain {
                 return Ok((RestoredUsers::default(), None));
             }
-            if own.names().next().is_some() && !replace {
+            if fact.revision > 0 && !replace {
                 return Ok((
-                    kept("the Kafka API's users: the cluster keeps its own, unless you pass --replace"),
+                    kept("the Kafka API's users: the cluster keeps its own, unless you pass --replace-users"),
                     None,
                 ));
             }
@@ -119,7 +119,7 @@ impl NodeHandle {
             }
             let (record, is_own) = restored(policies.record(), saved, replace)?;
             let kept = is_own.then_some(
-                "the users, roles and tokens: the cluster keeps its own, unless you pass --replace",
+                "the users, roles and tokens: the cluster keeps its own, unless you pass --replace-users",
             );
             let changes = user_changes::of_record(policies.record(), &record);
             *effect.lock().expect("nothing panics while it is held") = RestoredUsers { kept, changes };
@@ -139,7 +139,8 @@ fn restored(own: &Record, saved: &Record, replace: bool) -> Result<(Record, bool
         == (&saved.users, &saved.roles, saved.is_enforced)
         && saved_issuers(own) == saved.issuers;
     let has_logins = |record: &Record| !record.users.is_empty() || !record.issuers.is_empty();
-    if is_equal || !replace && has_logins(own) {
+    // A cluster whose last user was removed has used serial numbers.
+    if is_equal || !replace && (has_logins(own) || own.last_serial > 0) {
         return Ok((Record { protected, ..own.clone() }, !is_equal && has_logins(saved)));
     }
     let mut record = Record { secret: Secret::default(), ..saved.clone() };
@@ -214,6 +215,11 @@ mod tests {
         let (own, saved) = (record_of("bob"), record_of("ann"));
         let (kept, is_own) = restored(&own, &saved, false).unwrap();
         assert_eq!((&kept.users, kept.protected.len(), is_own), (&own.users, 2, true));
+        let emptied = Record { last_serial: 2, ..Record::default() };
+        assert!(
+            restored(&emptied, &saved, false).unwrap().0.users.is_empty(),
+            "a removed user stays removed"
+        );
         let (replaced, is_own) = restored(&own, &saved, true).unwrap();
         assert_eq!((replaced.users.len(), replaced.protected.len(), is_own), (1, 2, false));
         assert!(replaced.users["ann"].tokens.keys().all(|id| *id > own.last_serial));

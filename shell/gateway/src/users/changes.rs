@@ -83,6 +83,14 @@ impl NodeHandle {
         self.apply_changes(password, &changes).await
     }
 
+    /// Removes the grants on a deleted keyspace, and the users and roles that it owns.
+    pub async fn end_access_to(&self, keyspace: &str) -> Result<(), Problem> {
+        if self.running().access.policies().has_record() {
+            self.apply_changes(None, &|_| Ok(vec![Change::EndKeyspace(keyspace.to_owned())])).await?;
+        }
+        Ok(())
+    }
+
     fn apply_changes<'a>(
         &'a self,
         password: Option<&'a str>,

@@ -97,6 +97,11 @@ impl Gateway {
         self.access().policies().etcd_store().cloned().unwrap_or_default()
     }
 
+    /// Whether the HTTP API has a tokens file.
+    pub fn has_http_tokens(&self) -> bool {
+        self.access().policies().setup().has_http_tokens
+    }
+
     /// The warning for an etcd API whose keyspace has several shards.
     pub fn shards_warning(&self) -> Option<String> {
         self.access().policies().setup().shards_warning(|name| Some(self.view().ok()?.contract(name)?.shards))

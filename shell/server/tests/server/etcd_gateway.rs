@@ -128,7 +128,7 @@ async fn refusals_are_written_as_grpc_gateway_writes_them() {
     for path in ["/v3/kv/put", "/v3/watch"] {
         let (mut stream, length) = (TcpStream::connect(etcd).await.unwrap(), body.len());
         let head = format!(
-            "POST {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n"
+            "POST {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n"
         );
         stream.write_all(&[head.as_bytes(), &body].concat()).await.unwrap();
         let mut text = String::new();
@@ -251,8 +251,8 @@ async fn garbage_and_half_requests_harm_no_other_connection() {
     let (node, etcd) = started(directory.path()).await;
     let mut held = Vec::new();
     for bytes in [
-        &b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\n{\"key\":"[..],
-        b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n{\"cre\r\n",
+        &b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n{\"key\":"[..],
+        b"POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n{\"cre\r\n",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         b"POST /v3/kv/p",
     ] {

@@ -243,7 +243,7 @@ async fn garbage_on_the_port_is_answered_or_closed_and_harms_nobody() {
         b"GET /v1/keyspaces/default/keys/a HTTP/9.9\r\n\r\n",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         b"PUT /v1/keyspaces/default/keys/a HTTP/1.1\r\ncontent-length: -1\r\n\r\n",
-        b"PUT /v1/keyspaces/default/keys/a HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\nzz\r\n",
+        b"PUT /v1/keyspaces/default/keys/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\nzz\r\n",
         long.as_bytes(),
         many.as_bytes(),
         &binary,
@@ -268,7 +268,7 @@ async fn a_body_that_never_arrives_ends_at_the_deadline() {
     let directory = tempfile::tempdir().unwrap();
     let node = start(config(directory.path())).await.unwrap();
     let mut stream = TcpStream::connect(node.http()).await.unwrap();
-    let head = "PUT /v1/keyspaces/default/keys/a HTTP/1.1\r\nhost: x\r\ncontent-length: 10\r\n\
+    let head = "PUT /v1/keyspaces/default/keys/a HTTP/1.1\r\nhost: localhost\r\ncontent-length: 10\r\n\
         quorate-timeout-ms: 50\r\n\r\nabc";
     stream.write_all(head.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
@@ -290,7 +290,7 @@ async fn bodies_that_are_announced_and_never_sent_take_no_room_from_others() {
     for number in 0..300 {
         let mut stream = TcpStream::connect(node.http()).await.unwrap();
         let head = format!(
-            "PUT /v1/keyspaces/default/keys/slow-{number} HTTP/1.1\r\nhost: x\r\ncontent-length: 1048576\r\n\
+            "PUT /v1/keyspaces/default/keys/slow-{number} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1048576\r\n\
              quorate-timeout-ms: 60000\r\nexpect: 100-continue\r\n\r\n"
         );
         stream.write_all(head.as_bytes()).await.unwrap();
@@ -320,7 +320,7 @@ async fn connections_that_ask_nothing_or_read_nothing_are_closed() {
     let mut idle = TcpStream::connect(node.http()).await.unwrap();
     let mut unread = TcpStream::connect(node.http()).await.unwrap();
     // Responses that exceed every socket buffer.
-    let request = format!("GET {key} HTTP/1.1\r\nhost: x\r\n\r\n");
+    let request = format!("GET {key} HTTP/1.1\r\nhost: localhost\r\n\r\n");
     unread.write_all(request.repeat(32).as_bytes()).await.unwrap();
 
     let mut rest = Vec::new();

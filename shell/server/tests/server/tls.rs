@@ -143,11 +143,10 @@ async fn files_that_cannot_be_used_are_named_before_anything_starts() {
     assert!(matches!(&error, ServerError::Tls(TlsError::KeyMismatch { .. })), "{error}");
     let error = refused(&|tls| tls.client_authority = Some(other.clone())).await;
     assert!(matches!(&error, ServerError::Tls(TlsError::NotPem { path, .. }) if *path == other), "{error}");
-    let error = refused(&|tls| tls.client_certificates = Some(ClientCertificates::Optional)).await;
-    assert!(error.to_string().contains("etcd_tls.client_certificates"), "{error}");
-    let mut open = config.clone();
-    open.etcd_tls.as_mut().unwrap().client_certificates = Some(ClientCertificates::Required);
-    assert!(server::check(&open).await.unwrap_err().to_string().contains("set `client_authority`"));
+    for asked in [ClientCertificates::Optional, ClientCertificates::Required] {
+        let error = refused(&|tls| tls.client_certificates = Some(asked)).await;
+        assert!(error.to_string().contains("etcd_tls.client_certificates"), "{error}");
+    }
     fs::write(&other, fs::read_to_string(&other).unwrap().replace("PRIVATE", "ENCRYPTED PRIVATE")).unwrap();
     let error = refused(&|tls| tls.key.clone_from(&other)).await;
     assert!(matches!(&error, ServerError::Tls(TlsError::Encrypted { .. })), "{error}");

@@ -133,8 +133,9 @@ impl Machines {
     fn write(&self, node: usize, config: &ServerConfig) -> Result<(), ChaosError> {
         let invalid = |error: toml::ser::Error| ChaosError::start(error.to_string());
         let mut table = toml::Table::try_from(config).map_err(invalid)?;
-        // The nodes may run an earlier release, which rejects this key.
+        // The nodes may run an earlier release, which rejects these keys.
         table.remove("etcd_member_changes");
+        table.retain(|key, _| key != "allow_anonymous" || config.allow_anonymous);
         let path = config_path(&self.dir, node);
         fs::write(&path, toml::to_string(&table).map_err(invalid)?).map_err(ChaosError::file(&path))
     }

@@ -99,6 +99,8 @@ pub async fn start(
         let mut config = ServerConfig::single(cluster, homes[node].join("data"));
         config.node = node as u64;
         config.http = http[node].to_string();
+        // In network namespaces, the clients are on another machine.
+        config.allow_anonymous = !http[node].ip().is_loopback();
         config.etcd = has_etcd.then(|| second[node].to_string());
         config.redis = wanted.redis.then(|| RedisDoor::with_defaults(second[node].to_string()));
         config.peer_listen = Some(peers[node].to_string());

@@ -12,7 +12,7 @@ use stream::{
 };
 use types::{ErrorCode, Receipt};
 
-use super::{RESPONSE_BYTES, check_unconditional};
+use super::RESPONSE_BYTES;
 use crate::{
     HttpProblem, receipt,
     route::{
@@ -87,7 +87,6 @@ async fn cancel(call: Call, body: Body) -> Result<Response, HttpProblem> {
 
 /// `POST groups/{group}/jobs/return`.
 async fn give_back(call: Call, body: Body) -> Result<Response, HttpProblem> {
-    check_unconditional(&call, "a letter returns at most once")?;
     let ReturnRequest { stream, partition, offset } = call.document(body).await?;
     let (call, mut returned, mut last) = (call.strong(), 0, None);
     let (access, group) = (call.streams()?, call.name());

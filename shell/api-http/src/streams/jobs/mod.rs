@@ -7,8 +7,7 @@ mod work;
 use quorate_api::streams as api;
 use stream::{batch::Record, consume::jobs::Job, limits};
 
-use super::call::Call;
-use crate::{HttpProblem, idempotency, route::Route};
+use crate::route::Route;
 
 // The crate of the bodies is published alone, so it has its own copies of the limits.
 const _: () = {
@@ -36,13 +35,4 @@ fn record_of(Job { at, record, span, .. }: Job) -> api::JobRecord {
         headers: headers.into_iter().map(|(name, value)| api::Header { name, value }).collect(),
         last_error: span.error,
     }
-}
-
-/// Refuses the headers that only a request with a single log entry can honour.
-fn check_unconditional(call: &Call, repetition: &str) -> Result<(), HttpProblem> {
-    idempotency::none(call.headers(), repetition, "omit the header")?;
-    if call.is_fenced() {
-        return Err(HttpProblem::invalid("this request does not accept Quorate-Fence", "omit the header"));
-    }
-    Ok(())
 }

@@ -17,7 +17,7 @@ use stream::{
 use tokio::time::{Instant, timeout_at};
 use types::{Applied, Problem};
 
-use super::{RESPONSE_BYTES, check_unconditional, record_of};
+use super::{RESPONSE_BYTES, record_of};
 use crate::{
     HttpProblem, receipt,
     route::{
@@ -46,7 +46,6 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `POST groups/{group}/work`.
 async fn work(call: Call, body: Body) -> Result<Response, HttpProblem> {
-    check_unconditional(&call, "take_id and repeated make a repetition safe")?;
     let request: WorkRequest = txn::parse_object(&call.body(body, DOCUMENT_BYTES_MAX).await?.bytes)?;
     let mut work = parse(call.name(), request)?;
     let until = Instant::now() + Duration::from_millis(work.wait_ms);

@@ -201,6 +201,23 @@ async fn a_backup_needs_only_its_action_and_a_protection_holds_for_root() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn grants_and_owned_users_end_with_their_keyspace() {
+    let (_directory, node) = node().await;
+    let (admin, orders) = (enforce(&node).await, "/v1/keyspaces/orders");
+    admin.change(Method::PUT, orders, Value::Null).await;
+    let ann = admin.user("ann", json!([{"action": "admin", "keyspace": "orders"}])).await;
+    ann.change(Method::POST, "/v1/users", json!({"name": "owned"})).await;
+    let owned = ann.token("owned").await;
+    for (query, statuses) in [("?keep_access=true", [200, 403]), ("", [403, 401])] {
+        admin.change(Method::DELETE, &format!("{orders}{query}"), Value::Null).await;
+        admin.change(Method::PUT, orders, Value::Null).await;
+        let keys = format!("{orders}/keys");
+        assert_eq!([ann.get(&keys).await.status(), owned.get(&keys).await.status()], statuses, "{query}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_routes_of_kafka_users_work_before_and_after_enforcement() {
     let (_directory, node) = node().await;
     let password = json!({"password": "a secret"});

@@ -219,7 +219,7 @@ async fn an_idempotency_key_that_would_not_be_kept_is_refused() {
         let answer = send(&node, method, path, &[("Idempotency-Key", "a-1")], Vec::new()).await;
         let problem = problem(answer, 400, "INVALID_ARGUMENT").await;
         assert!(
-            problem["detail"].as_str().unwrap().contains("does not accept an Idempotency-Key"),
+            problem["detail"].as_str().unwrap().contains("does not accept the header idempotency-key"),
             "{path}: {problem}"
         );
     }
@@ -351,6 +351,38 @@ async fn web_pages_of_other_sites_reach_nothing() {
     for header in [("host", "db.example:7400"), ("host", "localhost"), ("sec-fetch-site", "none")] {
         assert_eq!(get(&node, &format!("{KEYS}a"), &[header]).await.text().await.unwrap(), "b", "{header:?}");
     }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_logins_answers_only_to_its_own_names() {
+    let (_directory, node) = node().await;
+    for (host, status) in [("rebound.example", 403), ("localhost:7400", 200), ("[::1]", 200)] {
+        assert_eq!(get(&node, "/v1/status", &[("host", host)]).await.status(), status, "{host}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_guard_is_enforced_or_refused() {
+    let (_directory, node) = node().await;
+    let (fence, condition) = (("quorate-fence", "job:1"), ("if-match", "\"1\""));
+    let unguarded = [
+        (Method::PUT, "/v1/keyspaces/orders", fence),
+        (Method::POST, "/v1/keyspaces/default/txn", condition),
+        (Method::POST, "/v1/batch", condition),
+    ];
+    for (method, path, guard) in unguarded {
+        let refused = send(&node, method, path, &[guard], "{}".into()).await;
+        let refused = problem(refused, 400, "INVALID_ARGUMENT").await;
+        assert!(refused["detail"].as_str().unwrap().contains(guard.0), "{path}: {refused}");
+    }
+    let path = format!("{KEYS}a");
+    let batch = serde_json::json!({"requests": [{"method": "PUT", "path": path, "text": "late"}]});
+    let answers =
+        json(send(&node, Method::POST, "/v1/batch", &[fence], batch.to_string().into()).await).await;
+    assert!(answers["answers"][0].to_string().contains("FENCED"), "{answers}");
+    problem(get(&node, &path, &[]).await, 404, "KEY_NOT_FOUND").await;
     node.stop().await;
 }
 
