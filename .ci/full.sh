@@ -457,7 +457,7 @@ step helm_lifecycle works 45 "the Helm chart on a real API server, root_password
     markdown release releases curl ip mount etcd etcdctl redis-cli kcat openssl helm kube-apiserver kubectl
 step_helm_lifecycle() {
     each process access/founding observability/verify_command
-    process deployment/helm/lifecycle --old target/releases/quorate-6f5165ea
+    process deployment/helm/lifecycle --old "target/releases/quorate-${releases[-1]}"
 }
 
 # The needs of the tests that use a real client of each API.

@@ -206,8 +206,7 @@ monitoring:
   enabled: false
   labels: {}
 
-# Turns off TLS for clients, `allowed_hosts`, the NetworkPolicy, and the logins of all APIs but Redis. Every pod can then
-# read and write all data. Fixed.
+# Turns off TLS for clients, the NetworkPolicy, and all logins. Every pod can then read and write all data. Fixed.
 insecure: false
 # Only for packaging/kubernetes/quorate.yaml, whose pods take their whole configuration from one Secret.
 plainManifest: false

@@ -39,7 +39,7 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, file: tokens }
-            exp_annotations: { summary: "a cannot reload tokens, so revoked credentials may still work" }
+            exp_annotations: { summary: "a cannot reload tokens, so it keeps an old certificate, or admits none of the file's secrets" }
 
   - name: an election is silent, and a lost majority is not
     interval: 15s

@@ -68,7 +68,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} cannot reload {{ $labels.file }}, so revoked credentials may still work"
+          summary: "{{ $labels.instance }} cannot reload {{ $labels.file }}, so it keeps an old certificate, or admits none of the file's secrets"
 
       - alert: QuorateIssuerKeysOld
         expr: max by (issuer) (quorate_access_issuer_keys_age_seconds) > 3600

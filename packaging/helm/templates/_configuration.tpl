@@ -19,10 +19,12 @@ standby.firstNode: {{ (.Values.standby).firstNode | default "" | quote }}
 {{- $discovery := dict "founders" .Values.founders "peer" (print $host ":7500") "http" (print $host ":7400") "zone_variable" "POD_ZONE" }}
 {{- $all := dict "cluster" .Values.clusterId "node" "hostname" "data_dir" "/var/lib/quorate/data" "http" (print $any ":7400") "peer_listen" (print $any ":7500") "discovery" $discovery }}
 {{- $_ := set $all "tls" (dict "authority" "/etc/quorate/ca.pem" "certificate" "/etc/quorate/node-{node}.pem" "key" "/etc/quorate/node-{node}.key") }}
-{{- if $secure }}
-  {{- $pods := list }}
-  {{- range include "quorate.nodes" (list . .Values.maxNodes) | fromJsonArray }}{{ $pods = append $pods (printf "%s-%s" (include "quorate.name" $) .) }}{{ end }}
-  {{- $_ = set $all "allowed_hosts" (include "quorate.clientHosts" (list . $pods) | splitList " ") }}
+{{- $pods := list }}
+{{- range include "quorate.nodes" (list . .Values.maxNodes) | fromJsonArray }}{{ $pods = append $pods (printf "%s-%s" (include "quorate.name" $) .) }}{{ end }}
+{{- $_ = set $all "allowed_hosts" (include "quorate.clientHosts" (list . $pods) | splitList " ") }}
+{{- if not $secure }}
+  {{- $_ = set $all "allow_anonymous" true }}
+{{- else }}
   {{- $_ = set $all "root_password_file" "/etc/quorate/root.password" }}
   {{- $_ = set $all "http_tls" (merge (dict "client_authority" "/etc/quorate/users-ca.pem" "client_certificates" "optional") $tls) }}
 {{- end }}
@@ -32,7 +34,7 @@ standby.firstNode: {{ (.Values.standby).firstNode | default "" | quote }}
   {{- if $secure }}{{ $_ = set $all "etcd_tls" (deepCopy $tls) }}{{ end }}
 {{- end }}
 {{- if .Values.apis.redis }}
-  {{- $_ = set $all "redis" (dict "listen" (print $any ":6379") "cluster_listen" (print $any ":6380") "login_required" true) }}
+  {{- $_ = set $all "redis" (dict "listen" (print $any ":6379") "cluster_listen" (print $any ":6380") "login_required" $secure) }}
   {{- if $secure }}{{ $_ = set $all.redis "tls" (deepCopy $tls) }}{{ end }}
 {{- end }}
 {{- if .Values.apis.kafka }}

@@ -40,6 +40,7 @@ class Site:
 
     def __init__(self, machines: Machines, founders: int) -> None:
         self._machines, self._environment = machines, {"MACHINES": str(machines.folder)}
+        self._environment |= {"QUORATE_USER": "root", "QUORATE_PASSWORD_FILE": "/root/root.password"}
         self._scheme = "http"
         for name in ["operator", *(f"db{number}" for number in range(7))]:
             machines.create(name)
@@ -47,6 +48,8 @@ class Site:
             machines.install(tool, tool.name)
         shutil.copy(Path(ROOT, "packaging/quorate.service"), machines.folder)
         cluster = secrets.token_hex(16)
+        if founders:
+            self.output("umask 077 && openssl rand -hex 16 > root.password")
         if founders > 1:
             make_certificates(machines.path("operator", "/root"), cluster, founders, days=2)
         for node in range(founders):
@@ -55,7 +58,9 @@ class Site:
                 f"node = {node}",
                 'data_dir = "/var/lib/quorate"',
                 'http = "0.0.0.0:7400"',
+                'root_password_file = "/etc/quorate/root.password"',
             ]
+            self.output(f"scp -q root.password db{node}:/etc/quorate/")
             if founders > 1:
                 for member in range(founders):
                     lines += [

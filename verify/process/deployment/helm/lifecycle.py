@@ -163,8 +163,7 @@ def sizes(options: argparse.Namespace, folder: Path) -> str:
 def versions(options: argparse.Namespace, folder: Path) -> str:
     with running(options.binary, folder, addresses=11) as db:
         shutil.copy(options.old, image(db, "old", 'exec old "$@"') / "old")
-        # Release 0.5.0 has no `root_password_file`.
-        db.prepare(image="quorate:old", insecure=True)
+        db.prepare(image="quorate:old")
         db.helm("install")
         with db.under_load():
             db.helm("upgrade", "--set image=quorate:1")

@@ -24,6 +24,10 @@ def compatibility(_options: argparse.Namespace, folder: Path) -> str:
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
         }
+        if "insecure" in values:
+            # These pods get `allow_anonymous`, so the checksum of their configuration changes.
+            earlier, later = (it["StatefulSet", "db"]["spec"]["template"]["metadata"] for it in (before, after))
+            earlier["annotations"] |= {name: it for name, it in later["annotations"].items() if "checksum" in name}
         for key in before:
             if key[0] not in ("Service", "ConfigMap", "ServiceAccount", "Job", "CronJob", "Pod"):
                 assert before[key]["spec"] == after[key]["spec"], f"the upgrade changes {key}"
@@ -164,7 +168,7 @@ def sidecars(_options: argparse.Namespace, folder: Path) -> str:
     )
     assert {"http_tls", "etcd_tls", "root_password_file"} <= secure.keys()
     assert "tls" in secure["redis"] and "tls" in secure["kafka"] and secure["kafka"]["sasl"]
-    assert secure["redis"]["login_required"] and insecure["redis"]["login_required"]
+    assert secure["redis"]["login_required"] and "allow_anonymous" not in secure and insecure["allow_anonymous"]
     return "no API gives a sidecar more than other clients"
 
 
