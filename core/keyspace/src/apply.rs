@@ -52,6 +52,8 @@ pub enum Effect {
     AwaitsRestore,
     /// No effect: a restore or a recovery has contradicted the outcome of the key's command, and the command cannot run again.
     PartlyUndone,
+    /// No effect: the same command has run under an [overlapping](crate::idempotency_key) key, perhaps for another user.
+    Withheld,
     /// No effect: a transaction across shards holds a key of the command. The idempotency key is not used.
     Held,
 }

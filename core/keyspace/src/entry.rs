@@ -6,8 +6,7 @@
 use prost::Message;
 use stream::RuleSet;
 use types::contract::{KeyHash, Values};
-use types::limits::{AUTOMATIC_KEY_PREFIX, IDEMPOTENCY_KEY_BYTES_MAX};
-use types::{ErrorCode, GroupId, NodeId, Now, Problem, SessionToken, Sharding};
+use types::{GroupId, NodeId, Now, SessionToken, Sharding};
 use values::codec::{kind_number, kind_of_number};
 
 use crate::codec::{
@@ -15,48 +14,13 @@ use crate::codec::{
 };
 use crate::command::Command;
 use crate::entry_limits::EntryLimits;
+use crate::idempotency_key::IdempotencyKey;
 use crate::lease::{Fence, FenceBody};
 use crate::messages::{EarlyBody, EntryBody, NowBody, OnceBody, SeenBody};
 use crate::remembered::Retention;
 
 /// Protobuf key of [`EntryBody::command`]: field 1, length-delimited.
 const COMMAND_KEY: u8 = 0x0a;
-
-/// A client's name for one request, within one keyspace
-/// (draft-ietf-httpapi-idempotency-key-header-07, section 2).
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct IdempotencyKey(Vec<u8>);
-
-impl IdempotencyKey {
-    /// An idempotency key of these bytes.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` if there are no bytes, or more than [`IDEMPOTENCY_KEY_BYTES_MAX`].
-    pub fn new(bytes: Vec<u8>) -> Result<IdempotencyKey, Problem> {
-        if (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&bytes.len()) {
-            return Ok(IdempotencyKey(bytes));
-        }
-        Err(Problem::not_applied(
-            ErrorCode::InvalidArgument,
-            format!(
-                "the idempotency key has {} bytes, the limits are 1 to {IDEMPOTENCY_KEY_BYTES_MAX}",
-                bytes.len()
-            ),
-            "use a key within the limits, such as a random UUID, and a new one for every request",
-        ))
-    }
-
-    /// The key's bytes.
-    pub fn as_bytes(&self) -> &[u8] {
-        &self.0
-    }
-
-    /// Whether a client library made the key for its own retries. The mark is a part of the key, so every API, format
-    /// and release passes it on.
-    pub fn is_automatic(&self) -> bool {
-        self.0.starts_with(AUTOMATIC_KEY_PREFIX.as_bytes())
-    }
-}
 
 /// Idempotency key of a command, with the limits for remembering keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,7 +127,8 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     } = terms;
     let now = now.map(|Now { mono_ms, wall_ms }| NowBody { mono_ms, wall_ms });
     let once = once.as_ref().map(|once| OnceBody {
-        key: once.key.0.clone(),
+        key: once.key.as_bytes().to_vec(),
+        owner: once.key.owner().to_vec(),
         elapsed_ms: once.elapsed_ms,
         ttl_ms: once.retention.ttl_ms,
         keys_max: once.retention.keys_max,
@@ -344,7 +309,7 @@ fn decode_rules(number: Option<u32>) -> Result<RuleSet, DecodeError> {
 }
 
 fn decode_once(body: OnceBody) -> Result<IdempotencyTerms, DecodeError> {
-    let key = IdempotencyKey::new(body.key).map_err(|problem| malformed(problem.message))?;
+    let key = IdempotencyKey::from_fields(body.key, &body.owner).map_err(malformed)?;
     let retention = Retention { ttl_ms: body.ttl_ms, keys_max: body.keys_max, automatic: body.automatic };
     Ok(IdempotencyTerms { key, elapsed_ms: body.elapsed_ms, retention })
 }

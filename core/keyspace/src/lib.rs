@@ -24,6 +24,7 @@ mod entry_limits;
 mod entry_size;
 mod frontier;
 pub mod history;
+pub mod idempotency_key;
 pub mod kind;
 pub mod lease;
 pub mod members;
@@ -53,10 +54,11 @@ pub use apply::{ApplyError, Effect, apply, apply_with};
 pub use codec::DecodeError;
 pub use command::{Command, Expect, Item, KeyRange, Outcome, Query, QueryAnswer};
 pub use counts::{COUNT_UNLIMITED, KeyCounts, count_limit};
-pub use entry::{EarlyAck, IdempotencyKey, IdempotencyTerms, LogCommand, Terms};
+pub use entry::{EarlyAck, IdempotencyTerms, LogCommand, Terms};
 pub use entry_limits::EntryLimits;
 pub use entry_size::{changes_more_than, deletes_more_than};
 pub use frontier::frontier;
+pub use idempotency_key::IdempotencyKey;
 pub use lease::{
     Fence, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockHolder, LockWait,
 };

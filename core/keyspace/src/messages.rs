@@ -126,6 +126,8 @@ pub struct OnceBody {
     pub keys_max: u64,
     #[prost(message, optional, tag = "5")]
     pub automatic: Option<crate::remembered::AutomaticRetention>,
+    #[prost(bytes = "vec", tag = "6")]
+    pub owner: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

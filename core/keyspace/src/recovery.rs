@@ -154,7 +154,7 @@ fn apply_unproven(
     for entry in entries {
         let decoded = decode_entry(&entry.data).ok();
         if let Some(LogCommand { terms, command: Command::Step { .. } }) = &decoded {
-            found.keys_across.extend(terms.once.as_ref().map(|once| once.key.as_bytes().to_vec()));
+            found.keys_across.extend(terms.once.as_ref().map(|once| once.key.record_key().into_owned()));
         }
         let command = decoded.as_ref().map(|decoded| decoded.command.inner());
         let change = if let Some(Command::Stream(own)) = command { Some(&own.change) } else { None };

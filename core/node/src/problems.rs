@@ -324,6 +324,24 @@ pub(crate) fn key_partly_undone() -> Problem {
     )
 }
 
+pub(crate) fn response_withheld() -> Problem {
+    Problem::unknown(
+        ErrorCode::IdempotencyKeyReused,
+        "an earlier request with this idempotency key was carried out, but its response is no longer kept, or may be \
+         another user's",
+        "do not repeat the operation under a new key, which could pay twice: read the data to learn the earlier result",
+    )
+}
+
+pub(crate) fn no_room_for_key() -> Problem {
+    Problem::not_applied(
+        ErrorCode::QuotaExceeded,
+        format!("this key of a Paxos keyspace changes too often to remember another {IDEMPOTENCY_KEY}"),
+        "send the request without an idempotency key, lower idempotency_ttl_s, or move the key to a Raft keyspace",
+    )
+    .because(Reason::IdempotencyKey)
+}
+
 /// Whether the outcome is unknown for good, as with [`key_partly_undone`]. A repetition would get the same error.
 pub(crate) fn stays_unknown(problem: &Problem) -> bool {
     (problem.code, problem.applied) == (ErrorCode::IdempotencyKeyReused, Applied::Unknown)

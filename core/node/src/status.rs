@@ -166,8 +166,6 @@ pub enum IdempotencyLimit {
     ClusterVersion,
     /// The keyspace is from an earlier release, and a disk has little space.
     DiskSpace,
-    /// Each register holds a limited number of keys.
-    Paxos,
 }
 
 /// A group's replica on one node.

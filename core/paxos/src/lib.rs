@@ -24,6 +24,7 @@ mod ballot;
 mod floor;
 mod proposer;
 mod register;
+mod traces;
 
 pub use acceptor::{Acceptor, BallotRejection};
 pub use api::{AcceptorRequest, AcceptorState, Answer, Operation, Output, Reply, Response};
@@ -34,3 +35,4 @@ pub use register::{
     Change, ChangeOutcome, IdempotencyTerms, KEY_BYTES_MAX, RECOVERY_JUMP, REMEMBERED_MAX, Register,
     RegisterError, VALUE_BYTES_MAX, restored,
 };
+pub use traces::{AUTOMATIC_TRACES_MAX, TRACES_MAX};

@@ -4,16 +4,19 @@ use bytes::Bytes;
 use keyspace::{Command, Expect, IdempotencyKey, Outcome, Restore, codec, restore::RestoredRow};
 use prost::Message;
 use storage::Row;
-use types::NodeId;
+use types::{NodeId, limits::AUTOMATIC_KEY_TTL_MS};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::Ballot;
+use crate::{
+    Ballot,
+    traces::{AUTOMATIC_TRACES_MAX, KeyDigest, TRACES_MAX, Trace, is_automatic},
+};
 
 /// Longest key, in bytes. An acceptor's promise is a record with the key after a prefix.
 pub const KEY_BYTES_MAX: usize = 4_000;
 /// Largest value, in bytes. A register also contains the idempotency keys of its changes.
 pub const VALUE_BYTES_MAX: usize = types::limits::VALUE_BYTES_MAX - 64 * 1024;
-/// Most idempotency keys in one register. Beyond it the oldest are dropped, whatever their age.
+/// Most idempotency keys whose outcomes one register keeps. Older keys leave a trace.
 pub const REMEMBERED_MAX: usize = 100;
 /// Distance by which each recovery from a lost majority raises the revisions of later changes. Lost acceptors may have
 /// decided revisions that no survivor knows, but no key changes this often.
@@ -39,6 +42,8 @@ pub struct Register {
     marks: Vec<Ballot>,
     /// Outcomes of changes with idempotency keys, the oldest first.
     remembered: Vec<IdempotencyRecord>,
+    /// The idempotency keys before these, the oldest first.
+    traces: Vec<Trace>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +52,14 @@ struct IdempotencyRecord {
     fingerprint: u128,
     outcome: Vec<u8>,
     at_ms: u64,
+}
+
+impl IdempotencyRecord {
+    /// Whether the key's time is over. `ttl_ms` is that of chosen keys.
+    fn has_ended(&self, wall_ms: u64, ttl_ms: u64) -> bool {
+        let ttl_ms = if is_automatic(&self.key) { ttl_ms.max(AUTOMATIC_KEY_TTL_MS) } else { ttl_ms };
+        wall_ms.saturating_sub(self.at_ms) > ttl_ms
+    }
 }
 
 /// A change of a key.
@@ -64,9 +77,10 @@ pub struct Change {
 pub struct IdempotencyTerms {
     /// The key.
     pub key: IdempotencyKey,
-    /// Time for which it is kept, by the wall clocks of the nodes that change the register, in milliseconds, unless
-    /// [`REMEMBERED_MAX`] newer ones were used.
+    /// Time for which it is kept, by the wall clocks of the nodes that change the register, in milliseconds.
     pub ttl_ms: u64,
+    /// Whether a key leaves a trace after [`REMEMBERED_MAX`] newer ones. That is so from cluster version 13 on.
+    pub leaves_traces: bool,
 }
 
 /// Outcome of a change.
@@ -83,6 +97,10 @@ pub enum ChangeOutcome {
     KeyReused,
     /// No effect: a backup had the idempotency key, so the change may be among the restored data.
     KeyRestored,
+    /// No effect: the idempotency key was used, but its outcome is no longer kept, or may be another user's.
+    Withheld,
+    /// No effect: the register has no room for another idempotency key.
+    NoRoomForKey,
 }
 
 /// Error for bytes that are not a register of a known version.
@@ -121,30 +139,70 @@ impl Register {
             return (ChangeOutcome::Done { outcome, deduplicated: false }, changed);
         };
         let fingerprint = xxh3_128(&codec::encode_command(&change.command));
-        if let Some(known) = self.remembered.iter().find(|known| known.key == once.key.as_bytes()) {
-            let outcome = codec::decode_outcome(&known.outcome).ok();
-            return match outcome {
-                Some(outcome) if known.fingerprint == fingerprint => {
-                    (ChangeOutcome::Done { outcome, deduplicated: true }, false)
-                }
-                Some(Outcome::Restored { .. }) => (ChangeOutcome::KeyRestored, false),
-                _ => (ChangeOutcome::KeyReused, false),
-            };
+        let record_key = once.key.record_key();
+        if let Some(earlier) = self.earlier_use(&once.key, &record_key, fingerprint) {
+            return (earlier, false);
+        }
+        let is_optional = once.key.is_automatic() && restored(&change.command).is_none();
+        if !self.make_room(once, wall_ms, if is_optional { AUTOMATIC_TRACES_MAX } else { TRACES_MAX }) {
+            return (ChangeOutcome::NoRoomForKey, false);
         }
         let outcome = match restored(&change.command) {
             Some(saved) => self.continue_above(saved.row.mod_revision),
             None => self.run(&change.command, above).0,
         };
-        self.remembered.retain(|known| wall_ms.saturating_sub(known.at_ms) <= once.ttl_ms);
-        let surplus = (self.remembered.len() + 1).saturating_sub(REMEMBERED_MAX);
-        self.remembered.drain(..surplus);
         self.remembered.push(IdempotencyRecord {
-            key: once.key.as_bytes().to_vec(),
+            key: record_key.into_owned(),
             fingerprint,
             outcome: codec::encode_outcome(&outcome),
             at_ms: wall_ms,
         });
         (ChangeOutcome::Done { outcome, deduplicated: false }, true)
+    }
+
+    /// The result for a change whose idempotency key is known.
+    fn earlier_use(
+        &self,
+        key: &IdempotencyKey,
+        record_key: &[u8],
+        fingerprint: u128,
+    ) -> Option<ChangeOutcome> {
+        if let Some(known) = self.remembered.iter().find(|known| known.key == record_key) {
+            return Some(match codec::decode_outcome(&known.outcome) {
+                Ok(outcome) if known.fingerprint == fingerprint => {
+                    ChangeOutcome::Done { outcome, deduplicated: true }
+                }
+                Ok(Outcome::Restored { .. }) => ChangeOutcome::KeyRestored,
+                _ => ChangeOutcome::KeyReused,
+            });
+        }
+        // A restore has made full records of a backup's traces.
+        let restored = self.remembered.iter().filter_map(|known| KeyDigest::parse(&known.key));
+        let (own, mut digests) =
+            (KeyDigest::of(record_key), self.traces.iter().map(|it| it.digest).chain(restored));
+        let is_used = digests.any(|digest| digest.matches(own))
+            || self.remembered.iter().any(|known| key.overlaps(&known.key));
+        is_used.then_some(ChangeOutcome::Withheld)
+    }
+
+    /// Makes room for one more record. Returns false, and changes nothing, if that would forget a key before its time.
+    fn make_room(&mut self, once: &IdempotencyTerms, wall_ms: u64, traces_max: usize) -> bool {
+        // This node may not have learned of the upgrade, although an earlier proposer had.
+        let leaves_traces = once.leaves_traces || !self.traces.is_empty();
+        let is_kept = |known: &IdempotencyRecord| !known.has_ended(wall_ms, once.ttl_ms);
+        let kept = || self.remembered.iter().filter(|known| is_kept(known));
+        let surplus = (kept().count() + 1).saturating_sub(REMEMBERED_MAX);
+        let evicted =
+            kept().take(surplus).filter(|_| leaves_traces).map(|known| Trace::new(&known.key, known.at_ms));
+        let traces = self.traces.iter().copied().chain(evicted);
+        let traces = Vec::from_iter(traces.filter(|trace| trace.is_needed(wall_ms, once.ttl_ms)));
+        if traces.len() > traces_max {
+            return false;
+        }
+        self.traces = traces;
+        self.remembered.retain(is_kept);
+        self.remembered.drain(..surplus);
+        true
     }
 
     /// A register without a value hides the floor, so its own revision must exceed those from before a restore.
@@ -156,8 +214,10 @@ impl Register {
     }
 
     /// The idempotency keys, the oldest first, each with its change's fingerprint and the wall-clock time of its use.
-    pub fn idempotency_keys(&self) -> impl Iterator<Item = (&[u8], u128, u64)> {
-        self.remembered.iter().map(|known| (&known.key[..], known.fingerprint, known.at_ms))
+    /// A trace has a digest in place of its key, and the fingerprint 0.
+    pub fn idempotency_keys(&self) -> impl Iterator<Item = (Vec<u8>, u128, u64)> {
+        let traces = self.traces.iter().map(|trace| (trace.digest.to_record_key(), 0, trace.used_ms()));
+        traces.chain(self.remembered.iter().map(|known| (known.key.clone(), known.fingerprint, known.at_ms)))
     }
 
     /// Restores a key, unless it exists. Its revisions continue above that of its row.
@@ -213,13 +273,14 @@ impl Register {
         Register { revision, ..Register::default() }
     }
 
-    /// Whether the register can be removed: it has no value, and all its idempotency keys are older than `ttl_ms`.
+    /// Whether the register can be removed: it has no value, and the time of all its idempotency keys is over.
     pub fn is_spent(&self, wall_ms: u64, ttl_ms: u64) -> bool {
         self.value.is_none()
-            && self.remembered.iter().all(|known| wall_ms.saturating_sub(known.at_ms) > ttl_ms)
+            && self.remembered.iter().all(|known| known.has_ended(wall_ms, ttl_ms))
+            && !self.traces.iter().any(|trace| trace.is_needed(wall_ms, ttl_ms))
     }
 
-    /// The idempotency key that the next change drops at any age, with the wall-clock time of its use.
+    /// The idempotency key whose outcome the next change drops at any age, with the wall-clock time of its use.
     pub(crate) fn next_evicted(&self) -> Option<(IdempotencyKey, u64)> {
         let oldest = self.remembered.first().filter(|_| self.remembered.len() >= REMEMBERED_MAX)?;
         Some((IdempotencyKey::new(oldest.key.clone()).ok()?, oldest.at_ms))
@@ -257,6 +318,7 @@ impl Register {
             value: self.value.clone(),
             marks: self.marks.iter().map(mark).collect(),
             remembered: self.remembered.iter().map(remembered).collect(),
+            traces: Trace::encode_all(&self.traces).into(),
         };
         body.encode_to_vec().into()
     }
@@ -287,6 +349,8 @@ impl Register {
             value: body.value,
             marks: body.marks.into_iter().map(mark).collect(),
             remembered: body.remembered.into_iter().map(remembered).collect::<Result<_, _>>()?,
+            traces: Trace::decode_all(&body.traces)
+                .ok_or_else(|| RegisterError::new("a trace is malformed"))?,
         })
     }
 }
@@ -315,6 +379,8 @@ struct RegisterBody {
     marks: Vec<MarkBody>,
     #[prost(message, repeated, tag = "7")]
     remembered: Vec<RememberedBody>,
+    #[prost(bytes = "bytes", tag = "8")]
+    traces: Bytes,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]

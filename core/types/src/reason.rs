@@ -22,11 +22,13 @@ pub enum Reason {
     Held,
     /// A reshard has paused the keyspace, or has replaced its shards during the request.
     Reshard,
+    /// A retry has come too late for its idempotency key, so the outcome of the earlier attempts stays unknown.
+    KeyExpired,
 }
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Reason; 8] = [
+    pub const ALL: [Reason; 9] = [
         Reason::Other,
         Reason::IdempotencyKey,
         Reason::LeaderlessIdempotencyKey,
@@ -35,6 +37,7 @@ impl Reason {
         Reason::TooFewNodes,
         Reason::Held,
         Reason::Reshard,
+        Reason::KeyExpired,
     ];
 
     /// The stable name, as sent between nodes and in the header `Quorate-Reason`.
@@ -48,6 +51,7 @@ impl Reason {
             Reason::TooFewNodes => "too_few_nodes",
             Reason::Held => "held",
             Reason::Reshard => "reshard",
+            Reason::KeyExpired => "key_expired",
         }
     }
 
@@ -80,7 +84,7 @@ impl Reason {
     /// Whether released programs recognize this reason in the message.
     pub(crate) fn is_phrased_in(self, message: &str) -> bool {
         match self {
-            Reason::Other => true,
+            Reason::Other | Reason::KeyExpired => true,
             Reason::IdempotencyKey => message.contains(phrases::IDEMPOTENCY_KEY),
             Reason::LeaderlessIdempotencyKey => {
                 Reason::Leaderless.is_phrased_in(message) && Reason::IdempotencyKey.is_phrased_in(message)

@@ -8,7 +8,7 @@ use quorate_api::{
     problem as api,
     provisional::{Difference, Found},
 };
-use types::{Applied, ErrorCode, Problem, Receipt};
+use types::{Applied, ErrorCode, Problem, Reason, Receipt};
 
 use super::receipt;
 
@@ -100,7 +100,7 @@ impl HttpProblem {
                 Applied::Applied => api::Applied::Applied,
                 Applied::Unknown => api::Applied::Unknown,
             },
-            retry_safe: problem.retry_safe() || self.under_key,
+            retry_safe: problem.retry_safe() || self.under_key && problem.reason != Reason::KeyExpired,
             next_step: problem.next_step.clone(),
             current_revision: problem.current_revision,
             oldest_revision: problem.oldest_revision,

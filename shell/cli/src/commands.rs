@@ -91,12 +91,16 @@ pub async fn write<T>(
     if let Some(token) = session(options.session.as_ref()) {
         call = call.header(SESSION, token);
     }
-    call.send().await.map_err(|error| match Failure::from(error) {
-        failure if failure.code.as_deref() == Some(Code::IdempotencyKeyReused.name()) => failure,
-        failure if failure.applied == Some(Applied::Unknown) && idempotency_key.is_some() => {
-            failure.next("send it again with the same --idempotency-key: it is carried out at most once")
+    call.send().await.map_err(|error| {
+        let key_helps = idempotency_key.is_some()
+            && !error.is_key_expired
+            && error.code() != Some(Code::IdempotencyKeyReused.name());
+        match Failure::from(error) {
+            failure if key_helps && failure.applied == Some(Applied::Unknown) => {
+                failure.next("send it again with the same --idempotency-key: it is carried out at most once")
+            }
+            failure => failure,
         }
-        failure => failure,
     })
 }
 

@@ -1,6 +1,6 @@
 //! The loop that runs a call: the policies decide, and the loop waits and sends.
 
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::{HeaderName, HeaderValue};
@@ -9,13 +9,30 @@ use crate::{
     Applied, Client, Error,
     client::{BulkheadQueue, ClientState, Headers, lock},
     outgoing::Outgoing,
-    policy::{Attempt, Call, Policies, Repeat, Step, call::RequestedWait, nodes::Event},
+    policy::{Attempt, Call, Fault, Policies, Repeat, Step, call::RequestedWait, nodes::Event},
     silence::AwaitedResponse,
     wire::{AttemptError, FailedAttempt},
 };
 
 /// Marks a change of which an earlier attempt may have been applied.
 const REPEATED_HEADER: HeaderName = HeaderName::from_static("quorate-repeated");
+/// The time since that attempt. A node knows how long idempotency keys last, and refuses a retry that comes later.
+const RETRY_AGE_HEADER: HeaderName = HeaderName::from_static("quorate-retry-age-ms");
+
+/// The time at which a change was sent, on both clocks. The monotonic clock stops while the machine is suspended, and
+/// the wall clock can be set back.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SendTime(Instant, SystemTime);
+
+impl SendTime {
+    pub fn now() -> SendTime {
+        SendTime(Instant::now(), SystemTime::now())
+    }
+
+    fn age_ms(self) -> u64 {
+        self.0.elapsed().max(self.1.elapsed().unwrap_or_default()).as_millis() as u64
+    }
+}
 
 impl Client {
     /// Makes attempts until one succeeds, or a further one would be useless.
@@ -36,6 +53,7 @@ impl Client {
         let trace = self.trace();
         let mut attempts = FuturesUnordered::new();
         let (mut queued, mut maybe_applied) = (false, false);
+        let (mut last_sent, mut in_doubt_since) = (None, outgoing.in_doubt_since);
         loop {
             let step = running.poll();
             if std::mem::replace(&mut queued, matches!(step, Step::Queue(_))) && !queued {
@@ -53,6 +71,10 @@ impl Client {
                     let mut headers = self.headers(trace);
                     if maybe_applied && outgoing.repeat() != Repeat::Read {
                         headers.push((REPEATED_HEADER, HeaderValue::from_static("true")));
+                    }
+                    if outgoing.repeat() == Repeat::Keyed {
+                        headers.extend(in_doubt_since.map(|since| (RETRY_AGE_HEADER, since.age_ms().into())));
+                        last_sent = Some(SendTime::now());
                     }
                     let sent = send(attempt, headers);
                     let awaited = AwaitedResponse::new(self, outgoing, attempt);
@@ -85,6 +107,7 @@ impl Client {
                     }
                     Err(failed) => {
                         maybe_applied |= failed.error.may_have_applied();
+                        in_doubt_since = in_doubt_since.or(last_sent.filter(|_| maybe_applied));
                         running.on_failure(attempt, failed);
                     }
                 },
@@ -149,8 +172,11 @@ impl<'a> RunningCall<'a> {
     }
 
     fn on_failure(&mut self, attempt: Attempt, FailedAttempt { error, reason }: FailedAttempt) {
-        let failure = error.failure();
+        let mut failure = error.failure();
         let error = Error::of_attempt(&self.shared.endpoints.get(attempt.node), error).because(reason);
+        if error.is_key_expired() {
+            failure.fault = Fault::Final;
+        }
         let wait = error.requested_wait();
         if failure.fault.is_of_the_node() && wait != Some(RequestedWait::Reshard) {
             lock(&self.shared.routes).forget(attempt.node);

@@ -262,10 +262,11 @@ impl Error {
 
     /// Adds the idempotency key of the call. A repetition under a refused key would only be refused again.
     pub(crate) fn under_key(mut self, idempotency_key: Option<&str>) -> Error {
-        let inner = &mut self.0;
+        let (is_expired, inner) = (self.is_key_expired(), &mut self.0);
         inner.idempotency_key = idempotency_key.map(str::to_owned);
         if let (Applied::Unknown, Some(key)) = (inner.applied, idempotency_key)
             && inner.code != Code::IdempotencyKeyReused
+            && !is_expired
         {
             let when = if key.starts_with(crate::outgoing::AUTOMATIC_KEY_PREFIX) {
                 " within ten minutes"
@@ -308,6 +309,11 @@ impl Error {
     /// nodes before 0.6.0.
     pub fn reason(&self) -> Option<&str> {
         self.0.reason.as_deref()
+    }
+
+    /// Whether a retry came too late for its idempotency key. A further call under that key could apply the change twice.
+    pub fn is_key_expired(&self) -> bool {
+        self.reason() == Some("key_expired")
     }
 
     /// The stable error code.

@@ -12,6 +12,7 @@ use tokio::{sync::oneshot, time::timeout};
 use crate::{
     Applied, Client, Code, Error, TraceContext, answers,
     api::batch::{Batch, BatchAnswer, BatchMethod, BatchPart, BatchRequest},
+    attempts::SendTime,
     calls::Erased,
     client::{Answer, lock},
     outgoing::{Class, Outgoing},
@@ -119,6 +120,7 @@ impl Client {
         let deadline = writes.iter().map(|write| write.deadline).max().unwrap_or_default();
         together.deadline = Some(deadline.saturating_sub(self.now()));
         let saved = writes.len() as u64 - 1;
+        let sent = SendTime::now();
         let answer = self.call_with_earlier(&together).await;
         let parts = answer.and_then(|(answer, earlier)| {
             let parts: Result<BatchAnswer, String> = answers::json(&answer);
@@ -139,7 +141,7 @@ impl Client {
                     self.start_search(keyspace);
                 }
                 for (write, part) in writes.into_iter().zip(parts) {
-                    write.on_answer(part, earlier);
+                    write.on_answer(part, earlier, sent);
                 }
             }
             Err(error) => writes.into_iter().for_each(|write| write.tell(Err(error.clone()))),
@@ -172,7 +174,7 @@ impl BatchedWrite {
         BatchRequest { method, path: request.path, headers, json: None, text, base64 }
     }
 
-    fn on_answer(mut self, part: BatchPart, earlier: Applied) {
+    fn on_answer(mut self, part: BatchPart, earlier: Applied, sent: SendTime) {
         let reason = part.headers.get(REASON_HEADER).cloned();
         let error = match reply_of(part) {
             Ok(reply) => return self.tell(Ok(Answer::Reply(reply))),
@@ -183,8 +185,12 @@ impl BatchedWrite {
         let applied = outcome.0;
         let may_repeat = error.failure().may_repeat(Repeat::Keyed);
         let error = self.client.error_of(0, error).because(reason);
-        if may_repeat && (error.requested_wait().is_some() || self.client.may_retry()) {
+        if may_repeat
+            && !error.is_key_expired()
+            && (error.requested_wait().is_some() || self.client.may_retry())
+        {
             self.outgoing.earlier = applied;
+            self.outgoing.in_doubt_since = (applied != Applied::NotApplied).then_some(sent);
             // A write that must be sent again does not delay the others.
             tokio::spawn(self.send_alone());
         } else {

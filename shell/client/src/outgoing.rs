@@ -7,7 +7,7 @@ use http::{HeaderName, HeaderValue, Method, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Serialize;
 
-use crate::{Applied, policy::Repeat, wire::Request};
+use crate::{Applied, attempts::SendTime, policy::Repeat, wire::Request};
 
 const IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 /// Marks the idempotency keys that the client makes itself. A busy cluster forgets them after ten minutes.
@@ -70,6 +70,8 @@ pub(crate) struct Outgoing {
     pub absent_is_answer: bool,
     /// Whether the change was applied as a part of an earlier batch.
     pub earlier: Applied,
+    /// Set if a request before this call may have been applied under the same idempotency key.
+    pub in_doubt_since: Option<SendTime>,
     /// For a batch: the endpoint that leads the shards of its parts.
     pub leader: Option<usize>,
 }
@@ -94,6 +96,7 @@ impl Outgoing {
             alone: false,
             absent_is_answer: false,
             earlier: Applied::NotApplied,
+            in_doubt_since: None,
             leader: None,
         }
     }

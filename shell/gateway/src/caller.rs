@@ -17,6 +17,8 @@ use crate::{
 
 /// Header that asks for the phases in receipts, with the value `true`.
 const PHASES: &str = "quorate-phases";
+/// Header of a retry: the milliseconds since the first attempt that may have been applied.
+const RETRY_AGE: &str = "quorate-retry-age-ms";
 
 /// The client on whose behalf a request is made, or the server itself. Clones are cheap.
 #[derive(Clone, Debug)]
@@ -31,6 +33,8 @@ pub struct Caller {
     reads_are_calls: bool,
     trace: Option<Arc<Trace>>,
     wants_phases: bool,
+    /// The value of the header [`RETRY_AGE`].
+    retry_age_ms: Option<u32>,
     /// Set during a call that is timed as a whole.
     pub(crate) steps: Option<Arc<Mutex<FinishedSteps>>>,
 }
@@ -131,6 +135,7 @@ impl Caller {
             reads_are_calls: false,
             trace: None,
             wants_phases: false,
+            retry_age_ms: None,
             steps: None,
         }
     }
@@ -152,13 +157,18 @@ impl Caller {
         }
     }
 
-    /// Adopts the trace in a call's headers, and their request for phases.
+    /// Adopts the trace in a call's headers, their request for phases, and the age of a retry.
     pub fn read_headers(&mut self, headers: &HeaderMap) {
         // Calls have few headers, so comparing their names costs less than hashing two names.
         for (name, value) in headers {
             match name.as_str() {
                 trace::PARENT => self.trace = Trace::of(headers, fastrand::u64(..)).map(Arc::new),
                 PHASES => self.wants_phases = value == "true",
+                // An unreadable age may be any age.
+                RETRY_AGE => {
+                    self.retry_age_ms =
+                        value.to_str().ok().and_then(|age| age.parse().ok()).or(Some(u32::MAX))
+                }
                 _ => {}
             }
         }
@@ -256,6 +266,10 @@ impl Caller {
     /// Whether the user belongs to etcd's or Kafka's own scheme, not to the stored users.
     pub fn is_of_old_scheme(&self) -> bool {
         self.login().is_some_and(|login| matches!(login.realm, Realm::Etcd(_) | Realm::Kafka(_)))
+    }
+
+    pub(crate) fn retry_age_ms(&self) -> Option<u64> {
+        self.retry_age_ms.map(u64::from)
     }
 
     pub(crate) fn is_server(&self) -> bool {

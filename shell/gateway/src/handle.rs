@@ -359,13 +359,13 @@ impl NodeHandle {
     /// Sends a request that the gate has allowed.
     async fn send(
         &self,
-        request: Box<Request>,
+        mut request: Box<Request>,
         bytes: usize,
         time_limit: Duration,
         observation: &mut Observation<'_>,
     ) -> Result<Reply, Problem> {
         let counted = self.caller().reads_are_calls().then(|| CountedRead::of(&request)).flatten();
-        let key = self.admit(&request, time_limit, observation).await?;
+        let key = self.admit(&mut request, time_limit, observation).await?;
         let (kept, deadline) = (self.keep(&request), observation.deadline);
         let mut result =
             self.node.link.answer_timed(request, key, bytes, deadline, &mut observation.times).await;
@@ -399,7 +399,7 @@ impl NodeHandle {
             let cleared = self.clear_boxed(&mut request, observation.deadline).await;
             clearance = Some(Box::new(cleared.inspect_err(|problem| observation.end(Err(problem)))?));
         }
-        let key = self.admit(&request, time_limit, &mut observation).await;
+        let key = self.admit(&mut request, time_limit, &mut observation).await;
         let (kept, deadline) = (self.keep(&request), observation.deadline);
         match key.and_then(|key| Ok((key, self.node.link.submit(request, key, deadline)?))) {
             Ok((key, response)) => Ok(async move {
@@ -442,11 +442,12 @@ impl NodeHandle {
     /// Waits for a request's turn, and returns its place in the queue.
     async fn admit(
         &self,
-        request: &Request,
+        request: &mut Request,
         time_limit: Duration,
         observation: &mut Observation<'_>,
     ) -> Result<QueueKey, Problem> {
         observation.traffic = self.count(request);
+        self.pass.claim_key(request, &mut observation.deadline)?;
         let key = self.caller().queue_key(&request.keyspace);
         // Keep-alives and locks have a flow of their own, so that other requests never cause the loss of a lease or
         // lock.

@@ -49,8 +49,10 @@ pub fn describe_change_error(error: &Error, idempotency_key: Option<&str>) -> St
     let outcome = match (error.applied(), idempotency_key) {
         (Applied::NotApplied, _) => "no",
         (Applied::Applied, _) => "yes",
-        (_, Some(_)) => "unknown; call again with the same idempotency_key: the change is applied only once",
-        (_, None) => "unknown; read the key before you call again",
+        (_, Some(_)) if !error.is_key_expired() => {
+            "unknown; call again with the same idempotency_key: the change is applied only once"
+        }
+        _ => "unknown; read the key before you call again",
     };
     let key = idempotency_key.map(|key| format!(" [idempotency_key: {key}]")).unwrap_or_default();
     format!("{} [applied: {outcome}]{key}", describe_error(CallError::of_change(error)))

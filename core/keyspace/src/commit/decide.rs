@@ -56,7 +56,7 @@ impl Shard<'_> {
             return Ok(Effect::Done { outcome, deduplicated: false });
         }
         let succeeded = has_succeeded(&own);
-        let once = once.map(|once| (once.key.as_bytes().to_vec(), decide.draft(own.clone())));
+        let once = once.map(|once| (once.key.record_key().into_owned(), decide.draft(own.clone())));
         if let Some((key, (_, draft))) = unused.zip(once.as_ref()) {
             self.idempotency().remember(key, Some(&draft.clone().complete(&BTreeMap::new())))?;
         }

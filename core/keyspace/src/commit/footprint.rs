@@ -34,7 +34,7 @@ impl Footprint {
         fence: Option<&Fence>,
         key: Option<&IdempotencyKey>,
     ) -> Result<Footprint, StoreError> {
-        let found = key.map(|key| Footprint::of_idempotency_key(key.as_bytes(), Read)).unwrap_or_default();
+        let found = key.map(|key| Footprint::of_idempotency_key(&key.record_key(), Read)).unwrap_or_default();
         let mut builder = Builder { rows, group, found };
         builder.command(command)?;
         builder.fence(fence)?;

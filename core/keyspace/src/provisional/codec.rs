@@ -73,6 +73,8 @@ struct WriteBody {
     existed: bool,
     #[prost(bytes = "vec", tag = "16")]
     answers: Vec<u8>,
+    #[prost(bytes = "vec", tag = "17")]
+    key_owner: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -196,6 +198,7 @@ impl Write {
             pending: self.base.pending.to_bytes(),
             follows: self.base.follows.map(|dot| Pair(dot.actor, dot.counter)),
             idempotency_key: self.idempotency_key.as_ref().map(|key| key.as_bytes().to_vec()),
+            key_owner: self.idempotency_key.as_ref().map(|key| key.owner().to_vec()).unwrap_or_default(),
             rule: self.rule.map(rule_number),
             draw: self.draw.map(|draw| Pair(draw.disk, draw.amount)),
             seen: self.seen.to_string(),
@@ -233,12 +236,18 @@ impl Write {
             pending: VersionVector::from_bytes(&body.pending).map_err(malformed)?,
             follows: body.follows.map(|Pair(actor, counter)| Dot { actor, counter }),
         };
+        let idempotency_key = match body.idempotency_key {
+            None if body.key_owner.is_empty() => None,
+            name => Some(
+                IdempotencyKey::from_fields(name.unwrap_or_default(), &body.key_owner).map_err(malformed)?,
+            ),
+        };
         Ok(Write {
             id: body.id.into(),
             time: Hlc(body.time),
             command,
             base,
-            idempotency_key: body.idempotency_key.map(IdempotencyKey::new).transpose().map_err(malformed)?,
+            idempotency_key,
             rule: body.rule.map(rule_of).transpose()?,
             draw: body.draw.map(|Pair(disk, amount)| ReservationSpend { disk, amount }),
             seen: body.seen.parse().map_err(malformed)?,

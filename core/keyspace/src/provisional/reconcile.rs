@@ -137,8 +137,9 @@ impl Shard<'_> {
         let reason = match self.records().repetition(key, &write.command)? {
             Some(Effect::Done { outcome, .. }) => return Ok(Some(Plan::Repeat(outcome))),
             // A spend is never refused here, since its client already got a final response.
+            Some(Effect::Withheld) if write.draw.is_some() => return Ok(Some(Plan::Skip(Verdict::Repeated))),
             _ if write.draw.is_some() => return Ok(None),
-            Some(Effect::KeyReused | Effect::PartlyUndone) => Reason::KeyReused,
+            Some(Effect::KeyReused | Effect::PartlyUndone | Effect::Withheld) => Reason::KeyReused,
             Some(Effect::AwaitsRestore | Effect::Held) => Reason::KeyForgotten,
             None if is_unchanged => return Ok(None),
             None if self.records().may_have_forgotten(key, write.base.index)? => Reason::KeyForgotten,

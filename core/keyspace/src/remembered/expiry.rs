@@ -20,7 +20,7 @@ const EXPIRED_MAX: usize = 256;
 /// same keys.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Retention {
-    /// Age after which any key is forgotten, in milliseconds.
+    /// Age after which a key is forgotten, in milliseconds.
     #[prost(uint64, tag = "1")]
     pub ttl_ms: u64,
     /// Number of keys of one kind above which the oldest are forgotten at any age.
@@ -40,18 +40,23 @@ pub struct AutomaticRetention {
     /// Number of the newest automatic keys, which stay as long as chosen keys.
     #[prost(uint64, tag = "2")]
     pub keys_min: u64,
+    /// Whether the key reaches this age although chosen keys end earlier. Written from cluster version 13 on.
+    #[prost(bool, tag = "3")]
+    pub outlasts_chosen: bool,
 }
 
 impl Retention {
     /// Whether a queue of this length forgets its oldest key, which has this age.
     pub(super) fn forgets(self, kind: KeyKind, keys: u64, age_ms: u64) -> bool {
         let is_spare = self.shorter(kind).is_some_and(|own| keys > own.keys_min && age_ms > own.ttl_ms);
-        keys > 0 && (keys > self.keys_max || age_ms > self.ttl_ms || is_spare)
+        keys > 0 && (keys > self.keys_max || age_ms > self.ttl_ms.max(self.promised_ms(kind)) || is_spare)
     }
 
     /// Time for which a key stays at any rate of writes, unless `keys_max` is reached.
     pub(super) fn promised_ms(self, kind: KeyKind) -> u64 {
-        self.shorter(kind).map_or(self.ttl_ms, |own| own.ttl_ms.min(self.ttl_ms))
+        self.shorter(kind).map_or(self.ttl_ms, |own| {
+            if own.outlasts_chosen { own.ttl_ms } else { own.ttl_ms.min(self.ttl_ms) }
+        })
     }
 
     /// The limit that the same configuration has below cluster version 9.

@@ -22,11 +22,11 @@ use storage::{GroupState, ReadRows, StoreError, WriteRows};
 use types::{GroupId, LogPosition, limits::OUTCOME_BYTES_MAX};
 
 use crate::{
-    Pending, PendingEffect, Txn, TxnOutcome,
+    IdempotencyKey, Pending, PendingEffect, Txn, TxnOutcome,
     apply::{ApplyError, Bounds, Effect, run},
     codec::{encode_command, encode_outcome},
     command::{Command, Outcome},
-    entry::{IdempotencyKey, IdempotencyTerms},
+    entry::IdempotencyTerms,
     lease::{LeaseOutcome, is_foreign, lock_changes},
     records,
 };
@@ -91,7 +91,7 @@ impl<'a> IdempotencyTable<'a> {
         let outcome = run(self.rows, self.group, self.state, command, bounds)?;
         if may_record {
             // The command may have remembered the key of a provisional write, even this very key.
-            if outcomes::find(self.rows, self.group, once.key.as_bytes())?.is_some() {
+            if outcomes::find(self.rows, self.group, &once.key.record_key())?.is_some() {
                 return Ok(Effect::Done { outcome, deduplicated: false });
             }
             let now_ms = unused.summary.now_ms;
@@ -115,7 +115,7 @@ impl<'a> IdempotencyTable<'a> {
         command: &Command,
         fingerprint: Fingerprint,
     ) -> Result<ControlFlow<Effect, UnusedKey<'k>>, StoreError> {
-        let (key, before) = (once.key.as_bytes(), self.summary()?);
+        let (key, before) = (&*once.key.record_key(), self.summary()?);
         let summary = before.after(once.elapsed_ms);
         let has_advanced = summary.now_ms > before.now_ms;
         if let Some(record) = outcomes::find_for(self.rows, self.group, key, fingerprint)? {
@@ -129,6 +129,14 @@ impl<'a> IdempotencyTable<'a> {
                 ));
             }
             self.remove_outcome(key, u64::MAX)?;
+        }
+        if (summary.has_owners || !once.key.owner().is_empty())
+            && let Some(effect) = outcomes::overlap(self.rows, self.group, &once.key, command, fingerprint)?
+        {
+            if has_advanced {
+                self.save(&summary)?;
+            }
+            return Ok(ControlFlow::Break(effect));
         }
         Ok(ControlFlow::Continue(UnusedKey { once, fingerprint, summary, has_advanced }))
     }
@@ -158,7 +166,7 @@ impl<'a> IdempotencyTable<'a> {
         command: &Command,
         outcome: &Outcome,
     ) -> Result<(), StoreError> {
-        self.remove_outcome(once.key.as_bytes(), u64::MAX)?;
+        self.remove_outcome(&once.key.record_key(), u64::MAX)?;
         let summary = self.summary()?.after(once.elapsed_ms);
         self.add(summary, once, fingerprint(command), outcome)
     }
@@ -176,8 +184,10 @@ impl<'a> IdempotencyTable<'a> {
         let kind = if is_apart { KeyKind::Automatic } else { KeyKind::Chosen };
         let now_ms = summary.now_ms;
         summary.adopt(retention);
-        self.insert_outcome(once.key.as_bytes(), fingerprint, &encode_outcome(outcome));
-        self.enqueue(&mut summary, kind, once.key.as_bytes(), now_ms);
+        summary.has_owners |= !once.key.owner().is_empty();
+        let key = once.key.record_key();
+        self.insert_outcome(&key, fingerprint, &encode_outcome(outcome));
+        self.enqueue(&mut summary, kind, &key, now_ms);
         self.forget(&mut summary, kind, retention, FORGOTTEN_MAX)?;
         self.save(&summary)
     }

@@ -163,8 +163,46 @@ pub(crate) fn repetition(
     command: &Command,
 ) -> Result<Option<Effect>, StoreError> {
     let fingerprint = fingerprint(command);
-    let Some(record) = find_for(rows, group, key.as_bytes(), fingerprint)? else { return Ok(None) };
-    record.effect_of(rows, group, command, fingerprint)
+    if let Some(record) = find_for(rows, group, &key.record_key(), fingerprint)?
+        && let Some(effect) = record.effect_of(rows, group, command, fingerprint)?
+    {
+        return Ok(Some(effect));
+    }
+    overlap(rows, group, key, command, fingerprint)
+}
+
+/// The refusal of a command whose key [overlaps](IdempotencyKey::overlaps) that of a record; `None` if the command runs.
+pub(super) fn overlap(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &IdempotencyKey,
+    command: &Command,
+    fingerprint: Fingerprint,
+) -> Result<Option<Effect>, StoreError> {
+    let mut others = Vec::new();
+    if key.owner().is_empty() {
+        let [start, end] = key.owned_range().map(|bound| RaftRow::IdempotencyKey.key(&[&bound]));
+        let prefix_bytes = RaftRow::IdempotencyKey.key(&[]).len();
+        rows.scan_meta(group, &start, Some(&end), &mut |row_key, _| {
+            others.push(row_key[prefix_bytes..].to_vec());
+            true
+        })?;
+    } else {
+        others.push(key.as_bytes().to_vec());
+    }
+    let mut refusal = None;
+    for other in others {
+        let Some(record) = find_for(rows, group, &other, fingerprint)? else { continue };
+        let Some(effect) = record.effect_of(rows, group, command, fingerprint)? else { continue };
+        let same = (record.fingerprint == fingerprint).then_some(command);
+        match record.refusal_after_restore(rows, group, same)?.unwrap_or(effect) {
+            Effect::Done { .. } => return Ok(Some(Effect::Withheld)),
+            // A later record may be that of the same command, whose outcome is unknown.
+            Effect::KeyReused => refusal = Some(Effect::KeyReused),
+            effect => return Ok(Some(effect)),
+        }
+    }
+    Ok(refusal)
 }
 
 impl IdempotencyTable<'_> {

@@ -65,6 +65,8 @@ pub struct Summary {
     chosen: Queue,
     /// `None` until the group applies an entry of cluster version 9.
     automatic: Option<Queue>,
+    /// Whether an entry has used a key with an owner. Other groups need no search for overlapping keys.
+    pub(super) has_owners: bool,
 }
 
 impl Summary {
@@ -170,8 +172,10 @@ impl Summary {
         };
         let first = half(self.now_ms, self.chosen);
         let Some(automatic) = self.automatic else { return first.concat() };
-        let cuts = u64::from(self.chosen.is_cut) | u64::from(automatic.is_cut) << 1;
-        [first, half(cuts, automatic)].as_flattened().concat()
+        let flags = u64::from(self.chosen.is_cut)
+            | u64::from(automatic.is_cut) << 1
+            | u64::from(self.has_owners) << 2;
+        [first, half(flags, automatic)].as_flattened().concat()
     }
 
     fn decode(bytes: &[u8]) -> Option<Summary> {
@@ -187,6 +191,7 @@ impl Summary {
         };
         chosen.is_cut = second.is_some_and(|(cuts, _)| cuts & 1 != 0);
         let automatic = second.map(|(cuts, queue)| Queue { is_cut: cuts & 2 != 0, ..queue });
-        Some(Summary { now_ms, chosen, automatic })
+        let has_owners = second.is_some_and(|(flags, _)| flags & 4 != 0);
+        Some(Summary { now_ms, chosen, automatic, has_owners })
     }
 }

@@ -16,7 +16,7 @@ use types::{GroupId, LogPosition, rows::RaftRow};
 use crate::memory::MemoryRows;
 
 const GROUP: GroupId = GroupId(3);
-const AUTOMATIC: AutomaticRetention = AutomaticRetention { ttl_ms: 100, keys_min: 3 };
+const AUTOMATIC: AutomaticRetention = AutomaticRetention { ttl_ms: 100, keys_min: 3, outlasts_chosen: false };
 const BY_TIME: Retention = Retention { ttl_ms: 1_000, keys_max: u64::MAX, automatic: Some(AUTOMATIC) };
 const BY_COUNT: Retention = Retention { ttl_ms: 1_000, keys_max: 3, automatic: None };
 

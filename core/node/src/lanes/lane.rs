@@ -120,7 +120,8 @@ impl Lane {
             return Ok(());
         }
         let now = self.shared.now;
-        for id in self.own.router.routable(now.mono_ms, self.shared.config.late_ms(now)) {
+        let StepContext { config, directory, cluster_version, router, .. } = self.borrowed();
+        for id in router.routable(directory, cluster_version, now.mono_ms, config.late_ms(now)) {
             self.route(id)?;
         }
         for group in self.own.raft.ids() {

@@ -31,7 +31,7 @@ impl Node {
             Replication::Paxos => {
                 let wall_ms = self.corrected(now).wall_ms;
                 let window_ms = |group| self.engines.paxos.short_window_ms(group, wall_ms, retention.ttl_ms);
-                (None, keyspace.groups().filter_map(window_ms).min(), Some(IdempotencyLimit::Paxos))
+                (None, keyspace.groups().filter_map(window_ms).min(), Some(IdempotencyLimit::ClusterVersion))
             }
             Replication::Raft => {
                 let here = keyspace.groups().filter(|group| self.has_replica(*group));

@@ -55,7 +55,8 @@ impl Node {
     /// Gives each request that is due to its engine or to the leader of its group.
     pub(super) fn route(&mut self, now: Now) -> Result<(), Fatal> {
         let (mut paced, mut command_bytes) = (Vec::new(), 0);
-        for id in self.router.routable(now.mono_ms, self.config.late_ms(now)) {
+        let version = self.cluster_version();
+        for id in self.router.routable(&self.directory, version, now.mono_ms, self.config.late_ms(now)) {
             let Some(waiting) = self.router.get(id) else { continue };
             match waiting.destination(&self.config, &self.directory, self.cluster_version()) {
                 Ok(Some(group)) if self.is_paced(now, &waiting.request.op, group, &mut command_bytes) => {

@@ -3,7 +3,7 @@
 
 use keyspace::QueryAnswer;
 use paxos::{Answer, ChangeOutcome, Response};
-use types::{Acks, GroupId, Guarantee, Problem};
+use types::{Acks, ClusterVersion, Feature, GroupId, Guarantee, Problem};
 
 use super::{PaxosGroups, requests::key_of};
 use crate::{
@@ -17,7 +17,9 @@ impl PaxosGroups {
     pub(super) fn answer(&mut self, context: &mut EngineContext<'_>, group: GroupId, answer: Answer) {
         debug_assert!(self.logs.get(group).is_some(), "only a group that runs decides");
         let Answer { id, response, acks, next_evicted, turns } = answer;
-        if let Some((key, used_ms)) = next_evicted {
+        if let Some((key, used_ms)) = next_evicted
+            && !context.cluster_version.has(Feature::LastingKeys)
+        {
             self.keys(group).evictions.note(&key, used_ms);
         }
         let holders = context.directory.holders(group);
@@ -34,6 +36,12 @@ impl PaxosGroups {
             }
             Response::Changed(ChangeOutcome::KeyRestored) => {
                 return self.refuse(context, group, id, problems::key_partly_undone());
+            }
+            Response::Changed(ChangeOutcome::Withheld) => {
+                return self.refuse(context, group, id, problems::response_withheld());
+            }
+            Response::Changed(ChangeOutcome::NoRoomForKey) => {
+                return self.refuse(context, group, id, problems::no_room_for_key());
             }
             Response::Changed(ChangeOutcome::KeyReused) => {
                 return self.refuse(context, group, id, problems::idempotency_key_reused());

@@ -1,4 +1,4 @@
-//! The idempotency keys that full registers drop early, as far as this node's proposers have seen them.
+//! The idempotency keys that full registers drop early below cluster version 13, as far as this node's proposers have seen them.
 
 use keyspace::IdempotencyKey;
 use types::{GroupId, limits::AUTOMATIC_KEY_TTL_MS};

@@ -187,7 +187,8 @@ impl PaxosGroups {
         if let Some(problem) = context.refuse_decision_for_space(group, &request.op) {
             return context.refuse(id, problem);
         }
-        match requests::operation(&request, &context.directory.contract_of(&request)) {
+        match requests::operation(&request, &context.directory.contract_of(&request), context.cluster_version)
+        {
             Ok((key, operation)) => {
                 let keys = self.keys(group);
                 keys.proposers.entry(key.clone()).or_default().ask(id, operation);

@@ -3,7 +3,7 @@
 
 use keyspace::{Command, Query};
 use paxos::{Change, IdempotencyTerms, KEY_BYTES_MAX, Operation, VALUE_BYTES_MAX, restored};
-use types::{Contract, ErrorCode, Problem, contract::Ack};
+use types::{ClusterVersion, Contract, ErrorCode, Feature, Problem, contract::Ack};
 
 use crate::api::{Op, Request};
 
@@ -22,7 +22,11 @@ pub(super) fn key_of(op: &Op) -> Option<&[u8]> {
 ///
 /// # Errors
 /// Why the keyspace cannot carry the request out.
-pub(super) fn operation(request: &Request, contract: &Contract) -> Result<(Vec<u8>, Operation), Problem> {
+pub(super) fn operation(
+    request: &Request,
+    contract: &Contract,
+    cluster_version: u32,
+) -> Result<(Vec<u8>, Operation), Problem> {
     let ack = request.options.ack.unwrap_or(contract.ack);
     if matches!(ack, Ack::Leader | Ack::All) {
         return Err(cannot(
@@ -44,7 +48,8 @@ pub(super) fn operation(request: &Request, contract: &Contract) -> Result<(Vec<u
         Op::Command(command) => (command, None),
         Op::Once(key, command) => {
             let ttl_ms = contract.idempotency_ttl_s.saturating_mul(1_000);
-            (command, Some(IdempotencyTerms { key: key.clone(), ttl_ms }))
+            let leaves_traces = cluster_version.has(Feature::LastingKeys);
+            (command, Some(IdempotencyTerms { key: key.clone(), ttl_ms, leaves_traces }))
         }
         other => return Err(refuse(other)),
     };

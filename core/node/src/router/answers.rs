@@ -1,6 +1,7 @@
 //! The end of a waiting request, and what its error says about earlier tries.
 
-use types::{Applied, Problem};
+use keyspace::idempotency_key::key_expired;
+use types::{Applied, ErrorCode, Problem};
 
 use super::{Router, programs::LogEvidence};
 use crate::{
@@ -27,6 +28,7 @@ impl Router {
         let result = result.map_err(|problem| match waiting.maybe_applied {
             _ if problems::stays_unknown(&problem) => problem,
             _ if is_applied && problem.applied == Applied::Unknown => problems::reply_lost(problem),
+            true if waiting.ends_with_key && problem.code == ErrorCode::DeadlineExceeded => key_expired(),
             true => problems::after_a_try(problem),
             false if under_key && problem.applied == Applied::Unknown => problems::under_key(problem),
             false => problem,

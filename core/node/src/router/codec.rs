@@ -98,6 +98,8 @@ struct WireOnce {
     key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     command: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    owner: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -220,9 +222,11 @@ struct WireProblem {
 pub fn encode_request(request: &Request) -> Vec<u8> {
     let op = match &request.op {
         Op::Command(command) => WireOp::Command(encode_command(command)),
-        Op::Once(key, command) => {
-            WireOp::Once(WireOnce { key: key.as_bytes().to_vec(), command: encode_command(command) })
-        }
+        Op::Once(key, command) => WireOp::Once(WireOnce {
+            key: key.as_bytes().to_vec(),
+            command: encode_command(command),
+            owner: key.owner().to_vec(),
+        }),
         Op::Query(query) => WireOp::Query(encode_query(query)),
         Op::Redis(op) => WireOp::Redis(WireRedis::of_op(op)),
         op @ (Op::Fetch(_) | Op::Replica(_) | Op::Provisional(_) | Op::Superseded { .. }) => {
@@ -247,7 +251,7 @@ pub fn decode_request(bytes: &[u8]) -> Result<Request, DecodeError> {
         Some(WireOp::Command(bytes)) => Op::Command(decode_command(&bytes)?),
         Some(WireOp::Query(bytes)) => Op::Query(decode_query(&bytes)?),
         Some(WireOp::Once(once)) => {
-            let key = IdempotencyKey::new(once.key).map_err(|problem| malformed(problem.message))?;
+            let key = IdempotencyKey::from_fields(once.key, &once.owner).map_err(malformed)?;
             Op::Once(key, decode_command(&once.command)?)
         }
         Some(WireOp::Redis(op)) => Op::Redis(op.into_op().ok_or_else(|| malformed("a Redis request"))?),

@@ -76,6 +76,19 @@ impl Tables {
         self.all_mut().find_map(|table| table.waiting.get_mut(&id))
     }
 
+    /// Moves a request's deadline to the end of its idempotency key, unless it is earlier already.
+    pub fn end_with_key(&mut self, id: u64, deadline_ms: u64) {
+        for table in self.all_mut() {
+            if let Some(waiting) =
+                table.waiting.get_mut(&id).filter(|waiting| waiting.deadline_ms > deadline_ms)
+            {
+                table.deadlines.remove(&(waiting.deadline_ms, id));
+                table.deadlines.insert((deadline_ms, id));
+                (waiting.deadline_ms, waiting.ends_with_key) = (deadline_ms, true);
+            }
+        }
+    }
+
     pub fn remove(&mut self, id: u64) -> Option<PendingRequest> {
         self.all_mut().find_map(|table| {
             let waiting = table.waiting.remove(&id)?;

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     api::{Destination, Op, Request, replica::ReplicaOp},
+    directory::Directory,
     request::{Origin, Place, Submission},
 };
 
@@ -41,6 +42,8 @@ pub(crate) struct PendingRequest {
     pub attempts: u32,
     /// Whether an earlier try may have been carried out, or may yet be.
     pub maybe_applied: bool,
+    /// Whether the deadline is that of the idempotency key, and earlier than the client's.
+    pub ends_with_key: bool,
     pub place: Place,
     /// What this node's log can prove about the last forwarded try.
     pub evidence: LogEvidence,
@@ -108,6 +111,7 @@ impl Router {
             not_before_ms: 0,
             attempts,
             maybe_applied: false,
+            ends_with_key: false,
             place,
             evidence: LogEvidence::None,
             parts: BTreeMap::new(),
@@ -212,10 +216,28 @@ impl Router {
     }
 
     /// Requests to route now: not those whose deadline is at or before `late_ms`, which are refused instead.
-    pub(crate) fn routable(&self, now_ms: u64, late_ms: u64) -> Vec<u64> {
-        let wanted =
-            |waiting: &PendingRequest| waiting.not_before_ms <= now_ms && waiting.deadline_ms > late_ms;
-        self.unrouted.iter().filter(|id| self.get(**id).is_some_and(wanted)).copied().collect()
+    /// A write that may have been applied gets no more time than its idempotency key lasts.
+    pub(crate) fn routable(
+        &mut self,
+        directory: &Directory,
+        cluster_version: u32,
+        now_ms: u64,
+        late_ms: u64,
+    ) -> Vec<u64> {
+        let mut routable = Vec::new();
+        for &id in &self.unrouted {
+            let Some(waiting) = self.waiting.get(id) else { continue };
+            let (not_before_ms, mut deadline_ms) = (waiting.not_before_ms, waiting.deadline_ms);
+            if let (true, Op::Once(key, _)) = (waiting.maybe_applied, &waiting.request.op) {
+                let ttl_s = directory.contract_of(&waiting.request).idempotency_ttl_s;
+                deadline_ms = deadline_ms.min(waiting.came_ms + key.retry_window_ms(ttl_s, cluster_version));
+                self.waiting.end_with_key(id, deadline_ms);
+            }
+            if not_before_ms <= now_ms && deadline_ms > late_ms {
+                routable.push(id);
+            }
+        }
+        routable
     }
 
     /// Requests whose deadline is at or before `by_ms`.

@@ -6,7 +6,7 @@ use keyspace::{
     TxnOutcome, TxnRefusal,
 };
 use node::{CatalogOp, IdempotencyLimit, IdempotencyStatus, Input, Op, ReplyBody, UpgradeOp};
-use types::{Applied, Contract, ErrorCode, Limits, NodeId, contract::Replication, versions};
+use types::{Applied, Contract, ErrorCode, Feature, Limits, NodeId, contract::Replication, versions};
 
 use super::{keyspaces::call, upgrade};
 
@@ -271,15 +271,18 @@ fn keys_outlast_any_number_of_writes_and_expire_without_writes_under_the_next_le
     assert_eq!(status(&cluster, leader, "brief").keys, Some(40));
     assert_eq!(shortened_by(&cluster, leader, "brief"), None);
     cluster.run_ms(23_000);
-    assert!((0..3).all(|node| status(&cluster, NodeId(node), "brief").keys == Some(0)));
+    assert!((0..3).all(|node| status(&cluster, NodeId(node), "brief").keys == Some(20)));
+    // Clients rely on their automatic keys, whatever the contract says.
+    assert!(put_at(&call(&mut cluster, leader, "brief", once("~auto:0", "k", "v"))).1);
+    assert!(!put_at(&call(&mut cluster, leader, "brief", once("order-0", "k", "v"))).1);
 }
 
 #[test]
-fn only_a_keyspace_of_an_earlier_release_gives_up_keys_for_disk_space() {
+fn only_an_old_keyspace_of_an_old_cluster_gives_up_keys_for_disk_space() {
     let limits = Limits { idempotency_keys_max: 5, ..Limits::default() };
     let mut cluster = Cluster::knowing(8, 3, limits);
     cluster.elect();
-    (0..3).for_each(|node| upgrade::restart(&mut cluster, NodeId(node), versions::NEWEST));
+    (0..3).for_each(|node| upgrade::restart(&mut cluster, NodeId(node), Feature::LastingKeys.since() - 1));
     let leader = cluster.elect();
     assert!(!outlasts(&mut cluster, leader, "default", "a", 10));
     assert_eq!(shortened_by(&cluster, leader, "default"), Some(IdempotencyLimit::ClusterVersion));
@@ -293,6 +296,13 @@ fn only_a_keyspace_of_an_earlier_release_gives_up_keys_for_disk_space() {
     assert_eq!(status(&cluster, leader, "default").keys, Some(5));
     assert_eq!(shortened_by(&cluster, leader, "default"), Some(IdempotencyLimit::DiskSpace));
     assert!(outlasts(&mut cluster, leader, "new", "c", 10));
+
+    (0..3).for_each(|node| upgrade::restart(&mut cluster, NodeId(node), versions::NEWEST));
+    let leader = cluster.elect();
+    upgrade::change(&mut cluster, leader, UpgradeOp::Finalize).expect("all nodes run this release");
+    cluster.disk_free(NodeId((leader.0 + 1) % 3), 5 * limits.disk_free_bytes_min);
+    cluster.run_ms(3_000);
+    assert!(outlasts(&mut cluster, leader, "default", "d", 10));
 }
 
 fn under(idempotency_key: &str, command: &Command) -> Op {
@@ -343,14 +353,15 @@ fn a_retry_waits_for_the_end_of_a_restore_that_replaces_the_data() {
 }
 
 #[test]
-fn a_full_paxos_register_shows_in_the_status() {
-    let (mut cluster, node, ..) = cluster();
+fn a_full_paxos_register_of_an_old_cluster_shows_in_the_status() {
+    let mut cluster = Cluster::knowing(Feature::LastingKeys.since() - 1, 3, Limits::default());
+    let node = cluster.elect();
     let contract = Contract { replication: Replication::Paxos, ..Contract::default() };
     call(&mut cluster, node, "seats", Op::Catalog(CatalogOp::Create(contract))).expect("it can be kept");
     assert!(outlasts(&mut cluster, node, "seats", "a", 99));
     assert_eq!(shortened_by(&cluster, node, "seats"), None);
     assert!(!outlasts(&mut cluster, node, "seats", "b", 101));
-    assert_eq!(shortened_by(&cluster, node, "seats"), Some(IdempotencyLimit::Paxos));
+    assert_eq!(shortened_by(&cluster, node, "seats"), Some(IdempotencyLimit::ClusterVersion));
 }
 
 #[test]

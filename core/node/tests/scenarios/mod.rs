@@ -42,6 +42,7 @@ mod read_leases;
 mod recovery;
 mod reshard_standby;
 mod reshards;
+mod retries;
 mod returned_space;
 mod returning_clients;
 mod shard_clock;

@@ -177,7 +177,12 @@ fn completion(response: Response) -> Completion {
             Outcome::Conflict { current, .. } => Completion::Fail { current: Some(current) },
             other => panic!("a register answers {other:?}"),
         },
-        Response::Changed(ChangeOutcome::KeyReused | ChangeOutcome::KeyRestored) => {
+        Response::Changed(
+            ChangeOutcome::KeyReused
+            | ChangeOutcome::KeyRestored
+            | ChangeOutcome::Withheld
+            | ChangeOutcome::NoRoomForKey,
+        ) => {
             panic!("no idempotency keys are used")
         }
     }

@@ -159,9 +159,12 @@ fn show(answer: &Answer) -> String {
             Outcome::Conflict { current, .. } => format!("it is at {current}"),
             other => panic!("a register answers {other:?}"),
         },
-        Response::Changed(ChangeOutcome::KeyReused | ChangeOutcome::KeyRestored) => {
-            "the idempotency key was used".to_owned()
-        }
+        Response::Changed(
+            ChangeOutcome::KeyReused
+            | ChangeOutcome::KeyRestored
+            | ChangeOutcome::Withheld
+            | ChangeOutcome::NoRoomForKey,
+        ) => "the idempotency key was used".to_owned(),
     };
     format!("{what}, on {}", answer.acks)
 }

@@ -1,10 +1,12 @@
 //! The keys of a Paxos shard, which are read and written one by one, and their idempotency keys.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use backup::{IdempotencyRecord, Kind, REVISIONS_SKIPPED, Row, Section, ShardEnd};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keyspace::{Command, Expect, IdempotencyKey, Restore};
 use node::{KeyspaceInfo, Op, Options};
-use types::{ClusterVersion, ErrorCode, Feature, Problem, limits::AUTOMATIC_KEY_TTL_MS};
+use types::{ClusterVersion, ErrorCode, Feature, Problem, Reason, limits::AUTOMATIC_KEY_TTL_MS};
 
 use super::keys::row_of;
 use crate::{
@@ -57,7 +59,7 @@ pub(crate) fn export_idempotency(export: &ShardExport<'_>, emit: Emit<'_>) -> Re
         result = export.view.register(held).map(|register| {
             register.idempotency_keys().all(|(key, fingerprint, used_wall_ms)| {
                 records.push(&IdempotencyRecord {
-                    key: key.to_vec(),
+                    key,
                     fingerprint: fingerprint.to_le_bytes().to_vec(),
                     register: held.to_vec(),
                     register_revision: register.revision,
@@ -93,10 +95,11 @@ pub(crate) async fn restore_idempotency(
         ));
         return Ok(0);
     }
+    let without_room = &AtomicU64::new(0);
     let use_up = |record: IdempotencyRecord| async move {
         let key = IdempotencyKey::new(record.key)?;
         let ttl_ms = info.contract.idempotency_ttl_s.saturating_mul(1_000);
-        let ttl_ms = if key.is_automatic() { ttl_ms.min(AUTOMATIC_KEY_TTL_MS) } else { ttl_ms };
+        let ttl_ms = if key.is_automatic() { AUTOMATIC_KEY_TTL_MS } else { ttl_ms };
         if target.node.wall_ms().saturating_sub(record.used_wall_ms) > ttl_ms {
             return Ok(());
         }
@@ -106,6 +109,11 @@ pub(crate) async fn restore_idempotency(
         row.check_numbers().map_err(inconsistent)?;
         let command = Command::Restore { shard: target.shard, restore: Restore::Rows(vec![row.into()]) };
         match target.request(&target.keyspace, Op::Once(key, command), Options::default()).await {
+            // The register also has the keys from after the backup.
+            Err(problem) if problem.reason == Reason::IdempotencyKey => {
+                without_room.fetch_add(1, Ordering::Relaxed);
+                Ok(())
+            }
             Err(problem) if problem.code != ErrorCode::IdempotencyKeyReused => Err(problem),
             _ => Ok(()),
         }
@@ -116,7 +124,13 @@ pub(crate) async fn restore_idempotency(
     let registers =
         Vec::from_iter(records.chunk_by(|one, next| one.register == next.register).map(of_register));
     stream::iter(registers).buffer_unordered(KEYS_AT_ONCE).try_collect::<()>().await?;
-    Ok(count)
+    let without_room = without_room.load(Ordering::Relaxed);
+    if without_room > 0 {
+        skipped.push(format!(
+            "{without_room} idempotency keys, so their retries run again; their Paxos keys have no room for more"
+        ));
+    }
+    Ok(count - without_room)
 }
 
 /// The revisions of keys that were deleted before or after the backup are no longer known. Deleting a key with

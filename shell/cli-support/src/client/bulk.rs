@@ -106,5 +106,5 @@ fn degraded(is_change: bool) -> CallError {
     let mut problem = RemoteProblem::new(Code::Conflict.name(), applied, detail);
     problem.next_step = "run the command again once a majority is back".into();
     let error = AttemptError::Problem(Box::new(problem));
-    CallError { error, endpoint: None, is_change, maybe_applied: is_change }
+    CallError { error, endpoint: None, is_change, maybe_applied: is_change, is_key_expired: false }
 }

@@ -25,6 +25,8 @@ pub struct CallError {
     pub is_change: bool,
     /// Whether a change may have been applied. False for reads.
     pub maybe_applied: bool,
+    /// Whether a retry came too late for its idempotency key, so that the key no longer makes a repetition safe.
+    pub is_key_expired: bool,
 }
 
 impl fmt::Display for CallError {
@@ -45,18 +47,29 @@ impl CallError {
         let mut problem = RemoteProblem::new(error.code().name(), error.applied(), error.detail());
         problem.next_step = error.next_step().to_owned();
         let error = AttemptError::Problem(Box::new(problem));
-        CallError { error, endpoint: None, is_change: false, maybe_applied: false }
+        CallError { error, endpoint: None, is_change: false, maybe_applied: false, is_key_expired: false }
     }
 
     /// The error of a read that failed at this endpoint.
     pub fn of_read_at(endpoint: &Endpoint, error: AttemptError) -> CallError {
-        CallError { error, endpoint: Some(endpoint.clone()), is_change: false, maybe_applied: false }
+        CallError {
+            error,
+            endpoint: Some(endpoint.clone()),
+            is_change: false,
+            maybe_applied: false,
+            is_key_expired: false,
+        }
     }
 
     /// The error of a change.
     pub fn of_change(error: &quorate::Error) -> CallError {
         let maybe_applied = error.applied() != Applied::NotApplied;
-        CallError { is_change: true, maybe_applied, ..CallError::of_read(error) }
+        CallError {
+            is_change: true,
+            maybe_applied,
+            is_key_expired: error.is_key_expired(),
+            ..CallError::of_read(error)
+        }
     }
 
     /// The error with an outcome, for a group of commands whose errors all have the same fields.

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     Applied, Code, Error, Keyspace, Read, ReadCall, answers,
+    attempts::SendTime,
     calls::check_idempotency_key,
     client::lock,
     outgoing::Class,
@@ -144,8 +145,8 @@ struct FunctionCall<'a> {
     turn: Option<Turn>,
     runs: u32,
     conflicts: u32,
-    /// Whether a lost commit may still succeed. The caller's idempotency key does not remember a failed commit.
-    is_in_doubt: bool,
+    /// Set while a lost commit may still succeed. The caller's idempotency key does not remember a failed commit.
+    in_doubt_since: Option<SendTime>,
 }
 
 impl<'a> FunctionCall<'a> {
@@ -163,7 +164,7 @@ impl<'a> FunctionCall<'a> {
             turn: None,
             runs: 0,
             conflicts: 0,
-            is_in_doubt: false,
+            in_doubt_since: None,
         })
     }
 
@@ -221,9 +222,12 @@ impl<'a> FunctionCall<'a> {
         let done: Transacted = match &self.key {
             None => self.admission.send(commit).await?,
             Some(key) => {
-                let outgoing = commit.idempotency_key(key).parameter("remember", "success").outgoing;
+                let mut outgoing = commit.idempotency_key(key).parameter("remember", "success").outgoing;
+                outgoing.in_doubt_since = self.in_doubt_since;
+                let sent = SendTime::now();
                 let (answer, earlier) = self.admission.send(client.call_with_earlier(&outgoing)).await?;
-                self.is_in_doubt |= earlier != Applied::NotApplied;
+                self.in_doubt_since =
+                    self.in_doubt_since.or((earlier != Applied::NotApplied).then_some(sent));
                 answers::json(&answer).map_err(|error| Error::misread(Applied::Unknown, error))?
             }
         };
@@ -256,7 +260,7 @@ impl<'a> FunctionCall<'a> {
     }
 
     fn advised(&self, error: Error) -> Error {
-        let is_open = self.is_in_doubt && error.code() != Code::IdempotencyKeyReused;
+        let is_open = self.in_doubt_since.is_some() && error.code() != Code::IdempotencyKeyReused;
         let error = if is_open { error.maybe_applied() } else { error };
         error.of_function().under_key(self.key.as_deref())
     }

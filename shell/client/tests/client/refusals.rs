@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use quorate::{
-    Client, Settings,
+    Applied, Client, Settings,
     policy::{BreakerState, Repeat},
     wire::Request,
 };
@@ -81,4 +81,25 @@ async fn a_long_session_travels_in_pieces_until_a_node_refuses_them() {
         assert_eq!(reply.headers["quorate-session"], changed);
         assert_eq!(reply.headers["quorate-receipt"], json!({"session": changed}).to_string());
     }
+}
+
+#[tokio::test]
+async fn a_retry_states_its_age_and_ends_with_its_idempotency_key() {
+    let client = client_of(|number, headers| {
+        // Only an attempt that may have been applied starts the age.
+        assert_eq!(headers.contains_key("quorate-retry-age-ms"), number > 1);
+        let (code, applied, reason) = match number {
+            0 => return refusal("UNAVAILABLE", ""),
+            1 => ("DEADLINE_EXCEEDED", "unknown", "other"),
+            _ => ("DEADLINE_EXCEEDED", "unknown", "key_expired"),
+        };
+        let problem = json!({"code": code, "applied": applied, "detail": "", "next_step": "read"});
+        (StatusCode::GATEWAY_TIMEOUT, [("quorate-reason", reason)], Json(problem)).into_response()
+    })
+    .await;
+    let client =
+        Client::with(client.endpoints().iter().map(ToString::to_string), Settings::default()).unwrap();
+    let error = client.keyspace("default").put("k", "v").response().await.unwrap_err();
+    assert!(error.is_key_expired(), "{error}");
+    assert_eq!((error.applied(), error.attempts(), error.next_step()), (Applied::Unknown, 3, "read"));
 }

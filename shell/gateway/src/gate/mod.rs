@@ -6,6 +6,7 @@
 mod calls;
 mod clearance;
 mod guards;
+mod idempotency;
 mod limits;
 mod lists;
 mod needs;

@@ -194,6 +194,7 @@ impl Machine {
             Ok(Some(Effect::Held)) => unreachable!("scripts have one shard"),
             Ok(Some(Effect::AwaitsRestore)) => "refused: a restore is running".to_owned(),
             Ok(Some(Effect::PartlyUndone)) => "refused: a restore has undone a part".to_owned(),
+            Ok(Some(Effect::Withheld)) => "refused: the response may be another user's".to_owned(),
             Ok(Some(Effect::KeyReused)) => "refused: the idempotency key is of another command".to_owned(),
             Err(error) => format!("error: {error}"),
         }

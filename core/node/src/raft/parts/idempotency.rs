@@ -59,16 +59,23 @@ pub(crate) fn retention(
 ) -> Retention {
     let contract = keyspace.map_or_else(Contract::default, |keyspace| keyspace.contract);
     let (keys_min, keeps_time) = (limits.idempotency_keys_max, version.has(Feature::IdempotencyTime));
+    let is_lasting = version.has(Feature::LastingKeys);
     let keys_max = if !keeps_time || limits.caps_idempotency_keys {
         keys_min
-    } else if keyspace.is_some_and(|keyspace| keyspace.creator_version.has(Feature::IdempotencyTime)) {
+    } else if is_lasting
+        || keyspace.is_some_and(|keyspace| keyspace.creator_version.has(Feature::IdempotencyTime))
+    {
         u64::MAX
     } else {
         // The disks were sized for the former limit, so the keys give way before any write is refused.
         keys_min.max(spare_bytes / SPARE_BYTES_PER_KEY / u64::from(contract.shards))
     };
-    let automatic = keeps_time.then_some(AutomaticRetention { ttl_ms: AUTOMATIC_KEY_TTL_MS, keys_min });
-    Retention { ttl_ms: contract.idempotency_ttl_s.saturating_mul(1_000), keys_max, automatic }
+    let ttl_ms = contract.idempotency_ttl_s.saturating_mul(1_000);
+    // A client does not know the contract, and relies on the whole time of its automatic keys.
+    let outlasts_chosen = is_lasting && ttl_ms < AUTOMATIC_KEY_TTL_MS;
+    let automatic =
+        keeps_time.then_some(AutomaticRetention { ttl_ms: AUTOMATIC_KEY_TTL_MS, keys_min, outlasts_chosen });
+    Retention { ttl_ms, keys_max, automatic }
 }
 
 impl IdempotencyTimers {

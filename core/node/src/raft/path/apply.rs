@@ -179,6 +179,7 @@ impl RaftGroups {
             }
             Effect::AwaitsRestore => problems::key_awaits_restore(),
             Effect::PartlyUndone => problems::key_partly_undone(),
+            Effect::Withheld => problems::response_withheld(),
             Effect::KeyReused => {
                 types::mark!("key_reused");
                 problems::idempotency_key_reused()

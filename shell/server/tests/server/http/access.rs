@@ -235,3 +235,29 @@ async fn the_routes_of_kafka_users_work_before_and_after_enforcement() {
     assert_eq!(listed["users"], json!([{"name": "late", "mechanisms": ["SCRAM-SHA-256", "SCRAM-SHA-512"]}]));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stored_response_reaches_only_its_user() {
+    let (_directory, node) = node().await;
+    let path = "/v1/keyspaces/default/txn";
+    let count = json!({"then": [{"increment": {"key": "shop/count", "by": 1}}]});
+    let once = async |login: &Login<'_>, key: &str| {
+        let headers = [("idempotency-key", key), ("authorization", login.1.as_str())];
+        let headers = if login.1.is_empty() { &headers[..1] } else { &headers[..] };
+        send(&node, Method::POST, path, headers, count.to_string().into_bytes()).await
+    };
+    assert_eq!(once(&Login(&node, String::new()), "early").await.status(), 200);
+    let admin = enforce(&node).await;
+    let (ann, bob) = (admin.user("ann", shop()).await, admin.user("bob", shop()).await);
+    let renewed = admin.token("ann").await;
+
+    let mut results = Vec::new();
+    for login in [&ann, &bob, &renewed] {
+        results.push(body(once(login, "order-17").await).await["responses"][0]["increment"]["value"].clone());
+    }
+    assert_eq!(results, [2, 3, 2]);
+    let refused: Value = once(&ann, "early").await.json().await.unwrap();
+    assert_eq!([&refused["code"], &refused["applied"]], ["IDEMPOTENCY_KEY_REUSED", "unknown"]);
+    assert_eq!(ann.get("/v1/keyspaces/default/keys/shop/count").await.text().await.unwrap(), "3");
+    node.stop().await;
+}

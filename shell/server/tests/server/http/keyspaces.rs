@@ -6,6 +6,32 @@ use serde_json::Value;
 use super::{get, header, json, node, problem, send};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_that_may_have_outlived_its_idempotency_key_is_refused() {
+    let (_directory, node) = node().await;
+    let created =
+        send(&node, Method::PUT, "/v1/keyspaces/brief", &[], br#"{"idempotency_ttl_s": 60}"#.into()).await;
+    assert!(created.status().is_success());
+    let path = "/v1/keyspaces/brief/keys/k";
+    for (key, age_ms, is_applied) in [
+        ("a", "30000", true),
+        ("b", "60000", false),
+        ("~auto:c", "60000", true),
+        ("~auto:d", "600000", false),
+        ("e", "old", false),
+    ] {
+        let headers = [("idempotency-key", key), ("quorate-retry-age-ms", age_ms)];
+        let response = send(&node, Method::PUT, path, &headers, key.into()).await;
+        if !is_applied {
+            assert_eq!(response.headers()["quorate-reason"], "key_expired");
+            assert_eq!(problem(response, 504, "DEADLINE_EXCEEDED").await["applied"], "unknown");
+        }
+        let value = get(&node, path, &[]).await.text().await.unwrap();
+        assert_eq!(value == key, is_applied, "{key}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keyspaces_are_created_shown_and_listed() {
     let (_directory, node) = node().await;
     let path = "/v1/keyspaces/orders";

@@ -1,0 +1,39 @@
+//! The rules for a client's idempotency key, in every API: the key belongs to its user, and a retry ends with the key.
+
+use std::time::Duration;
+
+use keyspace::idempotency_key::{KeyOwner, key_expired};
+use node::{Op, Request};
+use ring::digest::{SHA256, digest};
+use tokio::time::Instant;
+use types::{ClusterVersion, Feature, Problem};
+
+use super::Pass;
+
+impl Pass {
+    /// Gives a request's idempotency key to the caller, and limits a retry's deadline to the key's time.
+    ///
+    /// # Errors
+    /// If the request is a retry, and the record of its first attempt may have ended.
+    pub(crate) fn claim_key(&self, request: &mut Request, deadline: &mut Instant) -> Result<(), Problem> {
+        let Op::Once(key, _) = &mut request.op else { return Ok(()) };
+        let view = self.gate.link.view();
+        let version = view.cluster_version();
+        if let Some(principal) = self.caller.principal().filter(|_| version.has(Feature::KeyOwners)) {
+            *key = key.owned_by(owner(principal));
+        }
+        if let Some(age_ms) = self.caller.retry_age_ms() {
+            let ttl_s = view.contract(&request.keyspace).unwrap_or_default().idempotency_ttl_s;
+            match key.retry_window_ms(ttl_s, version).saturating_sub(age_ms) {
+                0 => return Err(key_expired()),
+                left_ms => *deadline = (*deadline).min(Instant::now() + Duration::from_millis(left_ms)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The owner depends on no credential, so a renewed token keeps its user's keys.
+fn owner(principal: &str) -> KeyOwner {
+    *digest(&SHA256, principal.as_bytes()).as_ref().first_chunk().expect("the digest is longer")
+}
