@@ -102,7 +102,9 @@ pub(crate) fn too_long_to_forward(bytes: usize, limit: usize, node: NodeId) -> P
     Problem::not_applied(
         ErrorCode::InvalidArgument,
         format!("the response has {bytes} bytes, more than the limit of {limit} between nodes"),
-        format!("send the request directly to node {node}"),
+        format!(
+            "send the request directly to node {node}, or finalize the upgrade: quorate upgrade finalize"
+        ),
     )
 }
 

@@ -151,16 +151,20 @@ pub(crate) trait RequestPath {
 
     /// Gives a result to the client, the peer or the part of this node that made the request.
     fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>, journey: Journey) {
-        let StepContext { directory, outbox, .. } = self.borrowed();
+        let StepContext { directory, cluster_version, outbox, .. } = self.borrowed();
         // Forwarding joins tokens after their receipts were built.
         if let Ok(reply) = &mut result {
             directory.shorten(&mut reply.receipt.session);
         }
         match origin {
             Origin::Client { token } => outbox.push(Output::Reply { token, result, journey }),
-            Origin::Peer(peer) => {
-                forwarding::reply(peer.from, peer.boot, peer.id, &result, journey.phases, outbox)
-            }
+            Origin::Peer(peer) => forwarding::reply(
+                (peer.from, peer.boot, peer.id),
+                &result,
+                journey.phases,
+                cluster_version,
+                outbox,
+            ),
             Origin::Nobody => {}
             _ => self.reply_to_part(origin, result, journey),
         }

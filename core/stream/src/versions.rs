@@ -132,6 +132,9 @@ impl Command {
         match &self.change {
             Change::Jobs { .. } => Feature::SharedGroups.since(),
             Change::Restore { step: crate::RestoreStep::FinishWithGaps, .. } => Feature::RestoreGaps.since(),
+            Change::Restore { step: crate::RestoreStep::AllDelayed(_), .. } => {
+                Feature::AllDelayedRecords.since()
+            }
             Change::Restore { step: crate::RestoreStep::Named(_), .. } => Feature::Schedules.since(),
             Change::Restore { step: crate::RestoreStep::Delayed(records), .. }
                 if records.iter().any(|record| !record.id.is_empty()) =>

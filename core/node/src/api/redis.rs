@@ -27,8 +27,6 @@ use types::{ErrorCode, Problem, Reason, Sharding, phrases::ONE_SHARD_ONLY};
 pub const WAIT_MS: u64 = 5_000;
 /// Time after which a waiter without a request is passed over, in milliseconds.
 pub const PLACE_KEPT_MS: u64 = 250;
-/// Longest result that a leader sends to another node. It fits into the queue of a link.
-pub(crate) const FORWARDED_RESULT_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// Name of the [fact](crate::Fact) whose revision changes with each [`ScriptOp::Flush`].
 pub const SCRIPTS_FLUSHED_FACT: &str = "redis-scripts-flushed";
 /// Name of the fact with the value of `notify-keyspace-events`.

@@ -7,12 +7,23 @@ pub mod streams;
 pub mod value_kinds;
 pub mod versions;
 
-use types::{GroupId, NodeId, ReplicaId};
+use types::{ClusterVersion, Feature, GroupId, NodeId, ReplicaId};
 
 use crate::api::Request;
 
 /// Longest time that a forwarded request may wait here, whatever its sender says.
 pub(crate) const FORWARD_TIMEOUT_MS_MAX: u64 = 60_000;
+/// Longest result that a node sends to another. No request has a longer result: the longest has the keys of a lease.
+const RESULT_BYTES_MAX: usize = 512 * 1024 * 1024;
+const _: () =
+    assert!(types::limits::LEASE_KEYS_MAX as usize * types::limits::KEY_BYTES_MAX < RESULT_BYTES_MAX);
+/// The same without [`Feature::LongResponses`].
+const OLD_RESULT_BYTES_MAX: usize = 24 * 1024 * 1024;
+
+/// Longest result that every node of a cluster at this version accepts.
+pub(crate) fn result_bytes_max(cluster_version: u32) -> usize {
+    if cluster_version.has(Feature::LongResponses) { RESULT_BYTES_MAX } else { OLD_RESULT_BYTES_MAX }
+}
 
 /// Timeout that a forwarded request carries, in milliseconds. The receiver gives up shortly before the sender's
 /// deadline, so that its more precise error arrives in time.

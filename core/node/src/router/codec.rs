@@ -17,13 +17,15 @@ use super::{redis_codec::WireRedis, replica_codec};
 use crate::api::{
     Op, Options, Pause, Reply, ReplyBody, Request,
     cuts::{CutOption, CutReply, ShardStep},
-    redis::FORWARDED_RESULT_BYTES_MAX,
 };
 
 /// Length of each part of a long answer.
 const PART_BYTES: usize = 1024 * 1024;
+
 /// Longest answer that is sent in parts: the longest result, and its receipt.
-pub const PARTED_BYTES_MAX: usize = FORWARDED_RESULT_BYTES_MAX + PART_BYTES;
+pub(crate) fn parted_bytes_max(cluster_version: u32) -> usize {
+    crate::request::result_bytes_max(cluster_version) + PART_BYTES
+}
 
 #[derive(Clone, PartialEq, Message)]
 struct WireRequest {
@@ -418,15 +420,16 @@ pub fn decode_reply(
     let Some(WireBody::Part(WirePart { number, count, data })) = wire.body else {
         return decode_whole(wire, records).map(Some);
     };
-    if number >= count || count as usize > PARTED_BYTES_MAX / PART_BYTES || data.len() > PART_BYTES {
+    let count_max = parted_bytes_max(types::versions::NEWEST) / PART_BYTES;
+    if number >= count || count as usize > count_max || data.len() > PART_BYTES {
         return Err(malformed("a part beyond the limits"));
     }
     parts.insert(number, data);
     if parts.len() < count as usize {
         return Ok(None);
     }
-    let parts: Vec<Vec<u8>> = std::mem::take(parts).into_values().collect();
-    decode_whole(decode(&parts.concat())?, records).map(Some)
+    let whole = Vec::from_iter(std::mem::take(parts).into_values()).concat();
+    decode_whole(decode(&whole)?, records).map(Some)
 }
 
 fn decode_whole(wire: WireReply, records: &[u8]) -> Result<Result<Reply, Problem>, DecodeError> {

@@ -23,7 +23,7 @@ use crate::{
     request::{FORWARD_TIMEOUT_MS_MAX, ForwardId, Origin, Place, Submission, forward_timeout_ms},
 };
 
-/// Longest response to a forwarded request, in bytes. The rest of a frame is enough for the message's other fields.
+/// Longest response that is not split into parts, in bytes. The rest of a frame is enough for the message's other fields.
 const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
 /// Most bytes of records in the response to a forwarded fetch. The longest batch has this size too.
 const FETCHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -343,7 +343,7 @@ pub(crate) fn admit(
             })
         }
         Err(problem) => {
-            reply(from, forward.boot, forward.id, &Err(problem), Phases::default(), out);
+            refuse(from, forward, problem, out);
             None
         }
     }
@@ -363,7 +363,7 @@ pub(crate) fn refuse_deleted(
             let applied = if request.op.is_query() { Applied::NotApplied } else { Applied::Unknown };
             let is_replaced = directory.is_resharded(&request.keyspace);
             let problem = problems::shards_gone(&request.keyspace, is_replaced, applied);
-            reply(from, forward.boot, forward.id, &Err(problem), Phases::default(), out);
+            refuse(from, forward, problem, out);
         }
         Err(error) => {
             out.disconnect(from, format!("a forwarded request to group {id} cannot be decoded: {error}"));
@@ -371,32 +371,23 @@ pub(crate) fn refuse_deleted(
     }
 }
 
+/// Refuses a peer's request before it is admitted.
+fn refuse(to: NodeId, forward: &Forward, problem: Problem, out: &mut Outbox) {
+    // A refusal is short enough for every version.
+    reply((to, forward.boot, forward.id), &Err(problem), Phases::default(), types::versions::FIRST, out);
+}
+
 /// Sends a peer the result of the request that it forwarded under `boot` and `id`.
 pub(crate) fn reply(
-    to: NodeId,
-    boot: u64,
-    id: u64,
+    (to, boot, id): (NodeId, u64, u64),
     result: &Result<Reply, Problem>,
     phases: Phases,
+    cluster_version: u32,
     out: &mut Outbox,
 ) {
-    let mut encoded = codec::encode_reply(result);
-    let has_parts = matches!(
-        result,
-        Ok(Reply {
-            body: ReplyBody::Redis(_)
-                | ReplyBody::Replica(_)
-                | ReplyBody::Answer(keyspace::QueryAnswer::Lease(_))
-                | ReplyBody::Lookup(_)
-                | ReplyBody::Superseded(_),
-            ..
-        })
-    );
-    let limit = if has_parts { codec::PARTED_BYTES_MAX } else { REPLY_BYTES_MAX };
-    // The link would drop the message, and the client would wait until its deadline. A program with so long a result
-    // has changed nothing.
-    if let Ok(Reply { body, receipt }) = result
-        && (has_parts || matches!(body, ReplyBody::Answer(_)))
+    let (mut encoded, limit) = (codec::encode_reply(result), codec::parted_bytes_max(cluster_version));
+    // The peer would reject the parts. A request with so long a result has changed nothing.
+    if let Ok(Reply { receipt, .. }) = result
         && encoded.len() > limit
     {
         let problem = problems::too_long_to_forward(encoded.len(), limit, receipt.served_by);
@@ -413,7 +404,7 @@ pub(crate) fn reply(
         return out.push(Output::SendBlock(Box::new(BlockResponse { to, message, content })));
     }
     let mut send = |encoded: Vec<u8>| out.send(GroupId::META, to, body_of(encoded));
-    if encoded.len() > REPLY_BYTES_MAX && has_parts {
+    if encoded.len() > REPLY_BYTES_MAX {
         codec::encode_parts(&encoded).for_each(send);
     } else {
         send(encoded);

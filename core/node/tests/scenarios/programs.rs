@@ -145,7 +145,13 @@ fn a_reply_that_is_longer_than_a_message_arrives_in_parts() {
         Op::Redis(RedisOp::Run { program, ticket: None })
     };
     assert_eq!(replies(&cluster.call(asker, reads(9))).len() >> 20, 9);
-    let problem = cluster.call(asker, reads(25)).map(drop).expect_err("it is too long for a link");
+    assert_eq!(replies(&cluster.call(asker, reads(33))).len() >> 20, 33);
+
+    let mut cluster = Cluster::knowing(Feature::LongResponses.since() - 1, 3, Limits::default());
+    let asker = types::NodeId((cluster.elect().0 + 1) % 3);
+    cluster.call(asker, put("k", &"x".repeat(1 << 20))).expect("it fits");
+    assert_eq!(replies(&cluster.call(asker, reads(9))).len() >> 20, 9);
+    let problem = cluster.call(asker, reads(25)).map(drop).expect_err("an earlier release would reject it");
     assert_eq!((problem.code, problem.applied), (ErrorCode::InvalidArgument, Applied::NotApplied));
     assert_eq!(cluster.redis(asker, "GET n"), "$1 1");
 }

@@ -55,6 +55,8 @@ pub enum RestoreStep {
     /// Like `Finish`, but each partition continues behind a gap. Readers may hold offsets from after the backup, and
     /// would skip new records at these offsets.
     FinishWithGaps,
+    /// Like `Delayed`, without the shard's limit. A reshard to fewer shards can leave more records in a shard.
+    AllDelayed(#[serde(with = "messages")] Vec<DelayedRecord>),
 }
 
 /// Consecutive blocks of a segment.

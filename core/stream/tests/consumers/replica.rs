@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use backup::Section;
 use futures_util::FutureExt;
-use storage::{MemFiles, Row, Store, StoreError, StoreOptions, WriteRows};
+use storage::{MemFiles, ReadRows, Row, Store, StoreError, StoreOptions, WriteRows};
 use stream::batch::{self, Codec, Record};
 use stream::consume::{self, PageLimits, Streams};
 use stream::*;
-use types::{GroupId, Now};
+use types::{
+    GroupId, Now,
+    rows::{RaftRow, StreamRow},
+};
 
 const GROUP: GroupId = GroupId(64);
 pub const ALL: PageLimits = PageLimits { records: 1_000, bytes: 1 << 20, wait_ms: 0 };
@@ -96,6 +99,17 @@ impl Replica {
     pub fn skew(&self, by_ms: i64) {
         self.skew_ms.set(by_ms);
         self.pass(0);
+    }
+
+    /// Sets the shard's count of delayed records, which spares a test a million appends.
+    pub fn count_delayed(&self, count: u64) {
+        /// The head has 13 numbers, and this one is the count.
+        const POSITION: usize = 10;
+        let (mut store, key) = (self.store.borrow_mut(), RaftRow::Stream.key(&[&[StreamRow::Head as u8]]));
+        let row = store.get(GROUP, &key).unwrap().unwrap();
+        let mut numbers: [u64; 13] = decode(&row.value).unwrap();
+        numbers[POSITION] = count;
+        store.put(GROUP, &key, Row { value: encode(&numbers, Vec::new()), ..row });
     }
 
     fn now(&self) -> Now {

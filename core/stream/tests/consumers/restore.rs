@@ -347,6 +347,33 @@ fn with_records() -> Replica {
 }
 
 #[test]
+fn the_limit_of_delayed_records_stops_new_records_and_no_restore() {
+    let (original, _) = Replica::with(Contract::default());
+    let delayed = NewRecord { deliver_at_ms: Some(1 << 30), ..record("k", None) };
+    let append = Change::Append { stream: "s".into(), records: vec![delayed] };
+    original.change(append.clone());
+    let copy = Replica::empty(0);
+    copy.change(Change::NewProducer);
+    copy.count_delayed(limits::DELAYED_MAX);
+    let mut restored = 0;
+    for section in original.export(&BTreeSet::new()) {
+        for one in RestoreStep::of_section(&section, 1).unwrap().0 {
+            if let RestoreStep::Delayed(records) = &one {
+                assert!(step(&copy, one.clone()).is_err(), "an earlier entry keeps its effect");
+                restored += records.len();
+                step(&copy, RestoreStep::AllDelayed(records.clone())).unwrap();
+            } else {
+                step(&copy, one).unwrap();
+            }
+        }
+    }
+    finish(&copy).unwrap();
+    let sections = copy.export(&BTreeSet::new());
+    assert!(restored == 1 && sections.iter().any(|section| section.kind() == Kind::Delayed));
+    assert!(run(&copy, append).is_err());
+}
+
+#[test]
 fn a_half_restored_stream_is_neither_used_nor_trimmed() {
     let (original, copy) = (with_records(), Replica::empty(0));
     let sections = original.export(&BTreeSet::new());

@@ -71,6 +71,11 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
                 records.iter_mut().for_each(|record| record.gaps.clear());
                 apply(target, RestoreStep::Partitions(records)).await??;
             }
+            RestoreStep::Delayed(records)
+                if target.node.cluster_version().has(Feature::AllDelayedRecords) =>
+            {
+                apply(target, RestoreStep::AllDelayed(records)).await??;
+            }
             RestoreStep::Producers(mut records) => {
                 transactions::interrupt(target, &mut records).await?;
                 apply(target, RestoreStep::Producers(records)).await??;

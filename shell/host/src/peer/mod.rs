@@ -312,8 +312,9 @@ pub struct PeerHandle {
 }
 
 impl PeerHandle {
-    /// Queues messages for a peer, which are sent in this order. It never blocks. A message is dropped and counted
-    /// if the queue is full, if it is too large for a frame, or if the receiver is not connected or not a member.
+    /// Queues messages for a peer, which are sent in this order, except that long responses let others pass. It never
+    /// blocks. A message is dropped and counted if the queue is full, if it is too large for a frame, or if the receiver
+    /// is not connected or not a member.
     pub fn send(&self, to: NodeId, messages: Vec<PeerMessage>) {
         self.queue(to, messages);
         self.shared.links.all().get(&to).into_iter().for_each(|link| link.queue.wake());

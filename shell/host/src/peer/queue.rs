@@ -23,6 +23,10 @@ pub const QUEUE_MESSAGES_MAX: usize = 16_384;
 /// Size at which a batch ends. So a long queue is sent in several frames, and the receiver handles the first while
 /// the next is on its way.
 const BATCH_BYTES: usize = 1024 * 1024;
+/// A response of this size waits apart from the other messages. It is the size of a long response's parts.
+const LONG_BYTES_MIN: usize = 1024 * 1024;
+/// No further long response is queued while these bytes of them wait: four of the longest replies of the Redis API.
+const LONG_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Limit of the waiting low-priority messages, in bytes: twice the buffer of a Redis subscriber.
 const SPARE_BYTES_MAX: usize = 8 * types::limits::FRAME_BYTES_MAX;
 /// Overhead that is counted for each of them.
@@ -36,7 +40,8 @@ const HERE_BYTES_MAX: usize = 16 * 1024;
 
 /// A bounded queue, closed while there is no connection. When it is full, new messages are dropped.
 ///
-/// Invariant: `bytes` is the sum of the queued messages' sizes, and `spare_bytes` that of the low-priority ones.
+/// Invariant: `bytes` is the sum of the queued messages' sizes, `long_bytes` that of the long responses, and
+/// `spare_bytes` that of the low-priority messages.
 /// The queue is empty while closed. Only the holder of the sender's lock takes messages, which keeps them in order.
 pub struct SendQueue {
     state: Mutex<State>,
@@ -50,6 +55,9 @@ struct State {
     sender: Option<Weak<sync::Mutex<Sender>>>,
     messages: VecDeque<(usize, PeerMessage)>,
     bytes: usize,
+    /// Long responses and their parts. Each batch takes one, so they neither delay nor displace the other messages.
+    long: VecDeque<(usize, PeerMessage)>,
+    long_bytes: usize,
     /// Low-priority messages, sent when there are no others.
     spare: VecDeque<(usize, PeerMessage)>,
     spare_bytes: usize,
@@ -71,8 +79,17 @@ impl SendQueue {
         {
             let mut state = self.state();
             state.notices.on_queued(Instant::now(), &messages);
-            let mut takes_parts = false;
+            let (mut takes_parts, mut response, mut takes_response) = (false, None, false);
             for message in messages {
+                if let Some(PeerBody::ForwardReply(reply)) = &message.body
+                    && reply.reply.len() >= LONG_BYTES_MIN
+                {
+                    if response.replace(reply.id) != Some(reply.id) {
+                        takes_response = state.long_bytes < LONG_BYTES_MAX;
+                    }
+                    dropped += u64::from(!(takes_response && state.push_long(message)));
+                    continue;
+                }
                 let part =
                     if let Some(PeerBody::LeaderlessPart(part)) = &message.body { Some(part) } else { None };
                 if part.is_some_and(|part| part.position == 0) {
@@ -99,7 +116,7 @@ impl SendQueue {
         let sender = match &*self.state() {
             state if !state.is_due() => return,
             state if state.notices.needs_timer() => None,
-            State { bytes: ..=HERE_BYTES_MAX, sender: Some(sender), .. } => sender.upgrade(),
+            State { bytes: ..=HERE_BYTES_MAX, long_bytes: 0, sender: Some(sender), .. } => sender.upgrade(),
             _ => None,
         };
         let locked = sender.as_ref().and_then(|sender| sender.try_lock().ok());
@@ -125,8 +142,8 @@ impl SendQueue {
 
     /// Drops the queued messages, and closes the queue after the connection has ended.
     pub fn close(&self) {
-        let State { messages, spare, .. } = mem::take(&mut *self.state());
-        let dropped = messages.len() + spare.len();
+        let State { messages, long, spare, .. } = mem::take(&mut *self.state());
+        let dropped = messages.len() + long.len() + spare.len();
         self.metrics.messages_dropped.add(dropped as u64);
         self.metrics.connected.store(false, Ordering::Relaxed);
     }
@@ -173,7 +190,7 @@ impl SendQueue {
 impl State {
     /// Whether there are messages that must leave now.
     fn is_due(&self) -> bool {
-        !self.messages.is_empty() && !self.notices.may_wait(Instant::now())
+        !self.long.is_empty() || !self.messages.is_empty() && !self.notices.may_wait(Instant::now())
     }
 
     fn push(&mut self, message: PeerMessage) -> bool {
@@ -193,6 +210,15 @@ impl State {
         true
     }
 
+    fn push_long(&mut self, message: PeerMessage) -> bool {
+        let Some(bytes) = message_bytes(&message).ok().filter(|_| self.sender.is_some()) else {
+            return false;
+        };
+        self.long_bytes += bytes;
+        self.long.push_back((bytes, message));
+        true
+    }
+
     fn push_spare(&mut self, message: PeerMessage) -> bool {
         let Ok(bytes) = message_bytes(&message) else { return false };
         let bytes = bytes + SPARE_BYTES;
@@ -204,8 +230,18 @@ impl State {
         true
     }
 
-    /// Takes the oldest messages, about enough for a frame.
+    /// Takes the oldest messages, and the next long response or part.
     fn take(&mut self) -> Vec<PeerMessage> {
+        let mut batch = self.take_short();
+        if let Some((bytes, message)) = self.long.pop_front() {
+            self.long_bytes -= bytes;
+            batch.push(message);
+        }
+        batch
+    }
+
+    /// Takes the oldest other messages, about enough for a frame.
+    fn take_short(&mut self) -> Vec<PeerMessage> {
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
         if self.messages.is_empty() {
@@ -313,6 +349,21 @@ mod tests {
             error = &mut sending => panic!("{error}"),
             last = timeout(Duration::from_secs(60), receive()) => assert_eq!(last.unwrap(), [append(0)]),
         }
+    }
+
+    #[test]
+    fn long_responses_are_queued_whole_and_let_other_messages_pass() {
+        let queue = SendQueue::new(Arc::default());
+        queue.open(Weak::new());
+        let (data, parts) =
+            (bytes::Bytes::from(vec![0; LONG_BYTES_MIN]), LONG_BYTES_MAX / LONG_BYTES_MIN * 3 / 4);
+        let part = |id| {
+            let reply = ForwardReply { id, reply: data.clone(), ..Default::default() };
+            PeerMessage { body: Some(PeerBody::ForwardReply(reply)), ..PeerMessage::default() }
+        };
+        queue.push((1..=3).flat_map(|id| vec![part(id); parts]).chain([append(1)]).collect());
+        assert_eq!(queue.state().long.len(), 2 * parts, "the third response finds the queue full");
+        assert!(queue.state().take() == [append(1), part(1)]);
     }
 
     #[test]

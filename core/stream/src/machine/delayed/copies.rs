@@ -5,13 +5,12 @@ use backup::stream_records::{DelayedRecord, ScheduleRecord};
 use super::schema::{DelayedRow, Label, key};
 use crate::{
     OwedTimes, Refusal, Schedule, Timing, assigned_partition,
-    limits::{DELAYED_BYTES_MAX, DELAYED_MAX},
+    limits::DELAYED_BYTES_MAX,
     machine::{
         Machine, Step,
         catalog::place_of,
         restore::{check, intact_header},
         schema::RestoreRow,
-        within,
     },
     validate::delayed_name,
 };
@@ -89,7 +88,6 @@ impl Machine<'_> {
         }
         let key = key::hidden(restore.id, row.due_ms, record.number);
         restore.delayed += u64::from(self.rows.get(&key)?.is_none());
-        within(self.head.delayed + restore.delayed, DELAYED_MAX, "delayed records of a keyspace")?;
         self.rows.put(key, &row);
         Ok(())
     }

@@ -17,7 +17,11 @@ use super::{
     schema::{HiddenStream, RestorePhase, RestoreRow, STRAY_IDS_FROM, SpreadRow, key},
     within,
 };
-use crate::{ChangeResult, Refusal, RestoreStep, RuleSet, Stream, limits::NAME_BYTES_MAX, validate_name};
+use crate::{
+    ChangeResult, Refusal, RestoreStep, RuleSet, Stream,
+    limits::{DELAYED_MAX, NAME_BYTES_MAX},
+    validate_name,
+};
 
 /// Distance by which IDs and fencing tokens jump, since clients may have some from after the backup.
 pub(super) const IDS_SKIPPED: u64 = 1_000_000_000;
@@ -117,6 +121,16 @@ impl Machine<'_> {
                 records.into_iter().try_for_each(|record| self.restore_aborted(record))?;
             }
             RestoreStep::Delayed(records) => {
+                for record in records {
+                    self.restore_delayed(&mut restore, record)?;
+                    within(
+                        self.head.delayed + restore.delayed,
+                        DELAYED_MAX,
+                        "delayed records of a keyspace",
+                    )?;
+                }
+            }
+            RestoreStep::AllDelayed(records) => {
                 records.into_iter().try_for_each(|record| self.restore_delayed(&mut restore, record))?;
             }
             RestoreStep::Named(records) => {

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     api::{
         Fatal, Op, Request,
-        redis::{FORWARDED_RESULT_BYTES_MAX, PLACE_KEPT_MS, ProgramRun, RedisAnswer, RedisOp, Ticket},
+        redis::{PLACE_KEPT_MS, ProgramRun, RedisAnswer, RedisOp, Ticket},
     },
     engine::EngineContext,
     problems,
@@ -403,13 +403,9 @@ fn origin(
     changes: &[Change],
 ) -> Result<Option<Origin>, Problem> {
     let Some(peer) = peer else { return Ok(None) };
-    let encoded = result.encode();
-    if encoded.len() > FORWARDED_RESULT_BYTES_MAX {
-        return Err(problems::too_long_to_forward(
-            encoded.len(),
-            FORWARDED_RESULT_BYTES_MAX,
-            context.config.node,
-        ));
+    let (encoded, limit) = (result.encode(), crate::request::result_bytes_max(context.cluster_version));
+    if encoded.len() > limit {
+        return Err(problems::too_long_to_forward(encoded.len(), limit, context.config.node));
     }
     let room = entry_bytes_max(context).saturating_sub(changes.iter().map(redis::encoded_bytes).sum());
     let result =
