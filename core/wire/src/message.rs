@@ -10,8 +10,7 @@ pub struct PeerMessage {
     /// The content. It is missing if a newer peer sends an unknown kind; such a message is ignored and counted.
     #[prost(oneof = "PeerBody", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 20, 21")]
     pub body: Option<PeerBody>,
-    /// The sender's hybrid logical clock ([`types::Hlc`]) at the time of sending; 0 if it sends none. The message
-    /// is valid with any value.
+    /// The sender's hybrid logical clock ([`types::Hlc`]) when it sends; 0 if it sends none. Any value is valid.
     #[prost(fixed64, tag = "50")]
     pub hlc: u64,
     /// The sender's replica ID ([`types::ReplicaId::from_field`]).
@@ -293,6 +292,9 @@ pub struct NodeHeartbeat {
     /// Disk space that the sender can fill before it nears refusing any write, in bytes; absent if it is unknown.
     #[prost(uint64, optional, tag = "17")]
     pub spare_bytes: Option<u64>,
+    /// Size of the history that the sender's disk has room for in each shard; absent while the disk has space.
+    #[prost(uint64, optional, tag = "19")]
+    pub history_bytes_max: Option<u64>,
     /// The sender's disk and its replicas of placed shards; absent below cluster version 9.
     #[prost(message, optional, tag = "18")]
     pub storage: Option<crate::reports::WireStorage>,
@@ -352,8 +354,7 @@ pub struct RaftMessage {
     /// The replica ID that the message is meant for, in the same form. Any other replica drops the message.
     #[prost(uint64, tag = "17")]
     pub to_replica: u64,
-    /// Members at `snapshot_index`, encoded as in a log entry; empty while the group has the founders as its first
-    /// members.
+    /// Members at `snapshot_index`, encoded as in a log entry; empty while the founders are the first members.
     #[prost(bytes = "vec", tag = "18")]
     pub snapshot_members: Vec<u8>,
     /// In a heartbeat: the leader offers to replace heartbeats by its leader list. In the response: the follower agrees.

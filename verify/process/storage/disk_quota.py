@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Tests that a disk quota counts the history and streams, stops new data, and ends when data is removed."""
+"""Tests that a disk quota shortens the history, stops new keys and records, and ends when data is removed."""
 
 import argparse
 import contextlib
+import itertools
 import random
 import sys
 from pathlib import Path
@@ -26,9 +27,10 @@ def is_accepted(cluster: Cluster, method: str, path: str, value: bytes = b"small
 
 def fill(cluster: Cluster, method: str, path: str, dice: random.Random) -> None:
     """Exactly as many values are accepted as reach the quota."""
+    numbers = itertools.count()
 
     def write() -> bool:
-        return is_accepted(cluster, method, path, dice.randbytes(VALUE_BYTES))
+        return is_accepted(cluster, method, path.format(next(numbers)), dice.randbytes(VALUE_BYTES))
 
     assert all(write() for _ in range(QUOTA_BYTES // VALUE_BYTES - 1))
     # A value that is replaced during a checkpoint counts twice until the next one.
@@ -55,11 +57,14 @@ def run(options: argparse.Namespace, scratch: str, dice: random.Random) -> str:
     with Cluster(options.binary, scratch, etcd_keyspace="team", databases=["team"]) as cluster:
         cluster.cli("keyspace", "alter", "team", f"--disk-quota-bytes={QUOTA_BYTES}")
         cluster.cli("stream", "create", "log", "--keyspace=team")
-        fill(cluster, "PUT", "/keys/same", dice)
+        fill(cluster, "PUT", "/keys/{}", dice)
         check_full(cluster)
-        revision = cluster.admin("DELETE", f"{TEAM}/keys/same")["receipt"]["revision"]
-        cluster.cli("compact", f"--revision={revision}", "--keyspace=team")
+        for item in cluster.admin("GET", f"{TEAM}/keys")["items"]:
+            cluster.admin("DELETE", f"{TEAM}/keys/{item['key']}")
         wait_free(cluster)
+        for _ in range(3 * QUOTA_BYTES // VALUE_BYTES):
+            assert is_accepted(cluster, "PUT", "/keys/same", dice.randbytes(VALUE_BYTES)), "old versions give way"
+        cluster.admin("DELETE", f"{TEAM}/keys/same")
 
         fill(cluster, "POST", "/streams/log/records", dice)
         cluster.stop()
@@ -68,7 +73,7 @@ def run(options: argparse.Namespace, scratch: str, dice: random.Random) -> str:
         cluster.cli("stream", "read", "log", "--group=readers", "--json", "--keyspace=team")
         cluster.admin("DELETE", f"{TEAM}/streams/log")
         wait_free(cluster)
-    return "old versions and records each reach the quota, and their removal frees it"
+    return "keys and records each reach the quota, their removal frees it, and old versions give way"
 
 
 if __name__ == "__main__":

@@ -192,6 +192,19 @@ pub fn has_journal(rows: &dyn ReadRows, group: GroupId, collection: u64) -> Resu
     Ok(rows.meta(group, &generation_key(collection))?.is_some())
 }
 
+/// Whether the history keeps journals that no present version refers to.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn has_retired_journals(rows: &dyn ReadRows, group: GroupId) -> Result<bool, StoreError> {
+    let mut is_found = false;
+    rows.scan_meta(group, &retired_key(0, 0), Some(&RaftRow::RetiredJournal.end()), &mut |_, _| {
+        is_found = true;
+        false
+    })?;
+    Ok(is_found)
+}
+
 /// Removes rows of the journals that were retired after one revision and up to another. Returns whether none is left.
 pub(crate) fn reclaim_journals(
     rows: &mut dyn WriteRows,

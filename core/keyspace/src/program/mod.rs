@@ -21,7 +21,7 @@ pub(crate) use deadline_leases::{
     DeadlineLease, DeadlinePuts, LeaseSearch, SEARCH_ROWS_MAX, lease_of_deadline, renew_deadline,
 };
 pub(crate) use journal::reclaim_journals;
-pub use journal::{Journal, JournalAppend, has_journal};
+pub use journal::{Journal, JournalAppend, has_journal, has_retired_journals};
 pub use pieces::Piece;
 pub use rows::{
     DueKey, Totals, dropped, due_keys, first_deadline, has_page, next_collection, page, record,

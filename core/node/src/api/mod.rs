@@ -524,6 +524,13 @@ pub enum NodeEvent {
         /// Log index of the snapshot.
         index: u64,
     },
+    /// This leader compacts a history up to a revision before its time, because a disk or the disk quota is filling.
+    HistoryShortened {
+        /// The group.
+        group: GroupId,
+        /// The newest revision that is compacted.
+        revision: u64,
+    },
     /// A leaderless value is too long for a message. A read of several copies of the value fails. Below cluster
     /// version 7, the group's replication stops too.
     ValueTooLong {

@@ -9,6 +9,7 @@ mod checkpoints;
 mod deleted;
 mod erasure;
 mod free_pages;
+pub(crate) mod history_room;
 pub mod log_speed;
 pub mod log_writes;
 pub mod own_log;

@@ -7,6 +7,11 @@
 use storage::{ReadRows, Store};
 use types::{Contract, ErrorCode, GroupId, Problem};
 
+/// The history shrinks to leave this part of the quota free, so that writes cause neither a refusal nor a warning.
+const FREE_PARTS: u64 = 8;
+/// The history always keeps this part of the quota. Less would end every watch that lags for a moment.
+const HISTORY_KEPT_PARTS: u64 = 32;
+
 /// A shard's use of its equal part of `disk_quota_bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskQuota {
@@ -18,8 +23,8 @@ pub struct DiskQuota {
 
 impl DiskQuota {
     /// The ways to get below the quota.
-    pub const NEXT_STEP: &str = "trim streams, or delete keys and run quorate compact --revision N; or raise the \
-        quota with quorate keyspace alter --disk-quota-bytes";
+    pub const NEXT_STEP: &str =
+        "trim streams or delete keys, or raise the quota with quorate keyspace alter --disk-quota-bytes";
 
     /// `None` if the contract has no disk quota.
     pub(crate) fn of(store: &Store, contract: &Contract, group: GroupId) -> Option<DiskQuota> {
@@ -35,6 +40,12 @@ impl DiskQuota {
     /// Whether the quota is nine tenths used.
     pub fn is_near(self) -> bool {
         self.used_bytes >= self.limit_bytes - self.limit_bytes / 10
+    }
+
+    /// The size that the history may keep, if the shard uses so much of the quota that the history must shrink.
+    pub(crate) fn history_bytes_max(self) -> Option<u64> {
+        let DiskQuota { used_bytes, limit_bytes } = self;
+        (used_bytes > limit_bytes - limit_bytes / FREE_PARTS).then_some(limit_bytes / HISTORY_KEPT_PARTS)
     }
 
     /// Whether a checkpoint should measure a shard again, because data that was removed since the last one may soon

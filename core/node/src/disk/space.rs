@@ -17,7 +17,7 @@ use types::{
 };
 use wire::message::NodeHeartbeat;
 
-use super::{Disk, free_pages::FreePages};
+use super::{Disk, free_pages::FreePages, history_room};
 use crate::{
     api::{NodeConfig, NodeEvent, space_level::SpaceLevel},
     members::Peers,
@@ -74,6 +74,7 @@ struct PeerSpace {
     /// Counter that changes when the peer gains room for a snapshot that it had refused.
     news: u32,
     spare_bytes: Option<u64>,
+    history_bytes_max: Option<u64>,
 }
 
 /// Entries or a snapshot that a peer had no room for.
@@ -112,6 +113,8 @@ pub(crate) struct Space {
     pub(super) free_pages: FreePages,
     /// Free space beyond the needs of all writes, with one more `disk_free_bytes_min` as a margin.
     spare_bytes: Option<u64>,
+    /// Size of the history that each shard may keep, if this disk is filling.
+    history_bytes_max: Option<u64>,
     log_is_full: bool,
     room: SpaceLevel,
     peers: BTreeMap<NodeId, PeerSpace>,
@@ -210,6 +213,14 @@ impl Space {
         peers.filter_map(|(_, peer)| peer.spare_bytes).chain(self.spare_bytes).min().unwrap_or(u64::MAX)
     }
 
+    /// The size of a shard's history that fits the disks of this node and of the peers that count. `None` while all of
+    /// them have space.
+    pub fn history_bytes_max(&self, counts: impl Fn(NodeId) -> bool) -> Option<u64> {
+        let peers = self.peers.iter();
+        let limits = peers.filter_map(|(node, peer)| peer.history_bytes_max.filter(|_| counts(*node)));
+        limits.chain(self.history_bytes_max).min()
+    }
+
     /// Whether to wait before a peer without room is sent entries again. `matched` is the end of the peer's log.
     pub fn keeps_entries_back(&mut self, now: Now, group: GroupId, to: NodeId, matched: u64) -> bool {
         let before = self.entries.get(&(group, to)).copied();
@@ -274,9 +285,16 @@ impl Space {
 
     /// A copy for a lane. `None` while a peer lacks room, since a group's turn then records the entries that it sent.
     pub fn for_lane(&self) -> Option<Space> {
-        let Space { free_bytes, spare_bytes, room, ref peers, .. } = *self;
+        let Space { free_bytes, spare_bytes, history_bytes_max, room, ref peers, .. } = *self;
         let has_room = peers.values().all(|peer| peer.room >= SpaceLevel::Following);
-        has_room.then(|| Space { free_bytes, spare_bytes, room, peers: peers.clone(), ..Space::default() })
+        has_room.then(|| Space {
+            free_bytes,
+            spare_bytes,
+            history_bytes_max,
+            room,
+            peers: peers.clone(),
+            ..Space::default()
+        })
     }
 
     fn room_of(&self, free_bytes: u64, store: &Store, limits: &Limits) -> SpaceLevel {
@@ -353,11 +371,16 @@ impl Disk {
     }
 
     /// Records the driver's measurement of free space. [`Disk::follow_space`] acts on it.
-    pub fn on_space(&mut self, free_bytes: u64, capacity_bytes: u64, log_is_full: bool) {
+    pub fn on_space(&mut self, free_bytes: u64, capacity_bytes: u64, log_is_full: bool, limits: &Limits) {
         self.space.capacity_bytes = capacity_bytes;
         if !self.shrinking.is_running() {
             self.space.lasting_free_bytes = free_bytes;
         }
+        self.space.history_bytes_max = history_room::history_bytes_max(
+            free_bytes.max(self.space.lasting_free_bytes),
+            &self.store,
+            limits,
+        );
         (self.space.free_bytes, self.space.log_is_full) = (Some(free_bytes), log_is_full);
     }
 
@@ -401,14 +424,15 @@ impl Disk {
             room: self.space.room.to_wire(),
             space_news: self.space.news,
             spare_bytes: self.space.spare_bytes,
+            history_bytes_max: self.space.history_bytes_max,
             ..NodeHeartbeat::default()
         }
     }
 
     /// Records a peer's room. If it has more than before, the peer is sent its missing data at once.
     pub fn on_peer_room(&mut self, from: NodeId, heartbeat: &NodeHeartbeat) {
-        let NodeHeartbeat { room, space_news: news, spare_bytes, .. } = *heartbeat;
-        let now = PeerSpace { room: SpaceLevel::from_wire(room), news, spare_bytes };
+        let NodeHeartbeat { room, space_news: news, spare_bytes, history_bytes_max, .. } = *heartbeat;
+        let now = PeerSpace { room: SpaceLevel::from_wire(room), news, spare_bytes, history_bytes_max };
         let before = self.space.peers.insert(from, now).unwrap_or_default();
         if now.room > before.room || now.news != before.news {
             self.space.entries.retain(|(_, peer), _| *peer != from);

@@ -149,6 +149,14 @@ impl EngineContext<'_> {
             .least_spare_bytes(|node| goal.has_node(node) && !goal.is_standby(node) && self.is_reached(node))
     }
 
+    /// The size of a Raft group's history that fits the disks of its nodes. `None` while all of them have space.
+    pub(crate) fn history_bytes_max(&self, group: GroupId) -> Option<u64> {
+        self.space.history_bytes_max(|node| {
+            let goal = self.goal(group);
+            goal.has_node(node) && !goal.is_standby(node) && self.is_reached(node)
+        })
+    }
+
     /// Returns the error for a change that has no room on this node, or on so many peers that it could not be
     /// committed.
     pub(crate) fn refuse_for_space(

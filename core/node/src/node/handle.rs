@@ -248,7 +248,7 @@ impl Node {
         {
             return;
         });
-        self.disk.on_space(free_bytes, capacity_bytes, log_is_full);
+        self.disk.on_space(free_bytes, capacity_bytes, log_is_full, &self.config.limits);
         self.follow_space(now);
     }
 }

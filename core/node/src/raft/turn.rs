@@ -193,7 +193,7 @@ impl RaftGroups {
 
 impl Group {
     /// Proposes the leader's own entries that are due. They follow the clients' commands, which wait for an answer.
-    fn propose_chores(&mut self, context: &EngineContext<'_>) -> Result<(), Fatal> {
+    fn propose_chores(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         self.streams.propose_tick(context, &mut self.replica, self.freeze.is_closed())?;
         self.retention.propose_step(context, &mut self.replica)?;
         Ok(self.idempotency.propose_expiry(context, &mut self.replica)?)

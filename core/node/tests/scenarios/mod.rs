@@ -19,6 +19,7 @@ mod foreign_sessions;
 mod forwards;
 mod guests;
 mod held_partitions;
+mod history_room;
 mod idempotency;
 mod inventory;
 mod keyspaces;

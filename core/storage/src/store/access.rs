@@ -236,8 +236,10 @@ impl WriteRows for Store {
             Ok(true)
         })?;
         self.begin_change(group);
+        let before_bytes = self.active.payload_bytes(group);
         deleted.iter().for_each(|key| self.add_deletion(group, key));
-        self.active.move_boundary(group, boundary, removed.bytes);
+        let dropped_bytes = before_bytes.saturating_sub(self.active.payload_bytes(group));
+        self.active.move_boundary(group, boundary, removed.bytes, dropped_bytes);
         Ok(removed.hash)
     }
 

@@ -111,6 +111,8 @@ pub(super) struct GroupMemtable {
     pub boundary: Option<Boundary>,
     /// Change of the history's size, in bytes.
     pub history_growth: i64,
+    /// Size of the removed part of the history that a memtable or the last checkpoint still has.
+    pub history_removed_bytes: u64,
     /// Length of the values that versions have in files.
     pub referred_bytes: u64,
     /// Whether any row or part of the history was removed.
@@ -196,11 +198,13 @@ impl Memtable {
         self.groups.get(&group)?.boundary.as_ref()
     }
 
-    /// Removes the history before a boundary, which has this size.
-    pub fn move_boundary(&mut self, group: GroupId, boundary: Boundary, bytes: u64) {
+    /// Removes the history before a boundary, which has this size. Deletions have taken `dropped_bytes` of it out of this
+    /// memtable.
+    pub fn move_boundary(&mut self, group: GroupId, boundary: Boundary, bytes: u64, dropped_bytes: u64) {
         let own = self.groups.entry(group).or_default();
         (own.boundary, own.has_removals) = (Some(boundary), true);
         own.history_growth -= bytes.cast_signed();
+        own.history_removed_bytes += bytes.saturating_sub(dropped_bytes);
     }
 
     /// A group's changes from `start` to before `end`, in key order. `start` is not above `end`.
@@ -285,6 +289,7 @@ impl Memtable {
             group.rewritten.extend(newer.rewritten);
             group.boundary = newer.boundary.or(group.boundary.take());
             group.history_growth += newer.history_growth;
+            group.history_removed_bytes += newer.history_removed_bytes;
             group.referred_bytes += newer.referred_bytes;
             group.has_removals |= newer.has_removals;
             group.first_event = group.first_event.or(newer.first_event);

@@ -8,6 +8,7 @@ use super::{
     Store,
     engine::corrupt,
     format::{checksum, u64_at},
+    memtable::Memtable,
 };
 use crate::{
     StoreError,
@@ -100,12 +101,33 @@ impl DiskUsage {
 
 impl Store {
     /// The size of a group's rows and batches at the last checkpoint, plus the bytes that it has written since. Removed
-    /// data therefore counts until the next checkpoint.
+    /// data other than the history therefore counts until the next checkpoint.
     pub fn stored_bytes(&self, group: GroupId) -> u64 {
-        let usage = self.usage().and_then(|usage| usage.get(&group)).copied().unwrap_or_default();
-        let memtables = self.frozen(group).into_iter().chain([&self.active]);
-        let written_bytes: u64 = memtables.map(|memtable| memtable.payload_bytes(group)).sum();
-        usage.state_file_bytes() + usage.segment_bytes + written_bytes
+        let usage = self.usage_of(group);
+        let written_bytes: u64 = self.memtables_of(group).map(|memtable| memtable.payload_bytes(group)).sum();
+        let changes = self.memtables_of(group).filter_map(|memtable| memtable.groups.get(&group));
+        (usage.state_file_bytes() + usage.segment_bytes + written_bytes)
+            .saturating_sub(changes.map(|own| own.history_removed_bytes).sum())
+    }
+
+    /// The present size of a group's events and old versions.
+    pub fn history_bytes(&self, group: GroupId) -> u64 {
+        let changes = self.memtables_of(group).filter_map(|memtable| memtable.groups.get(&group));
+        self.usage_of(group).history_bytes.saturating_add_signed(changes.map(|own| own.history_growth).sum())
+    }
+
+    /// The part of a group's [`DiskUsage::data_bytes`] that is not its clients' keys and values.
+    pub fn overhead_bytes(&self, group: GroupId) -> u64 {
+        let state = self.checkpointed(group);
+        self.usage_of(group).data_bytes.saturating_sub(state.bytes + state.keys * ROW_BYTES)
+    }
+
+    fn usage_of(&self, group: GroupId) -> DiskUsage {
+        self.usage().and_then(|usage| usage.get(&group)).copied().unwrap_or_default()
+    }
+
+    fn memtables_of(&self, group: GroupId) -> impl Iterator<Item = &Memtable> {
+        self.frozen(group).into_iter().chain([&self.active])
     }
 }
 

@@ -1,8 +1,15 @@
 //! Log messages for the node's events.
 
+use std::{sync::LazyLock, time::Instant};
+
 use node::{NodeEvent, SpaceLevel};
 use storage::ShrinkResult;
 use types::Replica;
+
+use crate::log_limit::LogLimit;
+
+/// A history shrinks in many small steps.
+static SHORTENED_HISTORIES: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 fn join(items: impl Iterator<Item = impl ToString>) -> String {
     items.map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
@@ -74,6 +81,11 @@ pub(super) fn log_event(event: &NodeEvent) {
         }
         NodeEvent::SnapshotInstalled { group, index } => {
             tracing::info!(%group, index, "installed a snapshot");
+        }
+        NodeEvent::HistoryShortened { group, revision } => {
+            if SHORTENED_HISTORIES.admit(Instant::now()).is_some() {
+                tracing::warn!(%group, revision, "a disk or the disk quota is filling: the history ends before history_ttl_s; add space to keep it");
+            }
         }
         NodeEvent::ValueTooLong { group, bytes } => {
             tracing::error!(%group, bytes, "a leaderless value is too long for a message; quorate status names its key");

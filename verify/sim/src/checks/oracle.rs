@@ -104,6 +104,8 @@ pub struct Oracle {
     pub(crate) copies: BTreeSet<(GroupId, ReplicaId, u64)>,
     /// The row that a fault has written into a replica's state, until that state is replaced.
     pub(crate) foreign: Option<ForeignRow>,
+    /// The compactions that leaders have announced as early, for lack of space.
+    pub(crate) shortened: BTreeSet<(GroupId, u64)>,
     /// Number of elections won.
     pub elections: u64,
 }
@@ -320,7 +322,7 @@ impl Oracle {
     }
 
     /// Checks that a leader compacts on its own initiative only revisions that are old enough, or more than the
-    /// history may hold.
+    /// history or a disk may hold.
     fn check_compaction(&self, now_us: u64, group: GroupId, compaction: Compaction) -> Result<(), Violation> {
         let Compaction { floor, revision } = compaction;
         let seen_us = self.revisions.get(&(group, floor)).copied();
@@ -332,7 +334,8 @@ impl Oracle {
         // Clocks may run slightly fast.
         let young = seen_us
             .is_none_or(|seen_us| now_us - seen_us < ttl_us - ttl_us * 2 * self.clock_drift_ppm / 1_000_000);
-        if young && revision - floor < self.history_revisions_max {
+        if young && revision - floor < self.history_revisions_max && !self.shortened.contains(&(group, floor))
+        {
             let message = format!(
                 "group {group} at revision {revision}: a leader compacts to {floor}, seen first {:?} us ago",
                 seen_us.map(|seen_us| now_us - seen_us)

@@ -376,6 +376,9 @@ impl World {
                     NodeEvent::ProvisionalDropped { writes, .. } => {
                         self.counts.add("provisional_writes_deleted", writes.len() as u64)
                     }
+                    NodeEvent::HistoryShortened { group, revision } => {
+                        self.oracle.shortened.insert((group, revision));
+                    }
                     NodeEvent::Room { .. } => self.counts.add("room_changed", 1),
                     NodeEvent::Shrunk { shrunk, .. } => {
                         self.counts

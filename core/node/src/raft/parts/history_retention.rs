@@ -1,19 +1,21 @@
 //! History retention: a leader's proposals to compact old revisions, and to reclaim compacted revisions.
 //!
 //! Guarantee G-HISTORY-TTL: no leader compacts a revision before it is as old as the contract's `history_ttl_s`,
-//! unless the group has more than `history_revisions_max` newer ones. Ages are measured on the
+//! unless the group has more than `history_revisions_max` newer ones, or a [disk](crate::disk::history_room) or the disk
+//! quota is filling. Ages are measured on the
 //! [shard's clock](crate::raft::replica::shard_clock), from when a leader saw the revision. Leaders record some of
 //! these times in the log, and the next leader continues from them. Below cluster version 7 none are recorded, so each
 //! leader begins anew.
 
 use std::{collections::VecDeque, iter};
 
-use keyspace::{Command, clock, codec::encode_command, history};
+use keyspace::{Command, clock, codec::encode_command, history, program};
 use storage::{ReadRows, StoreError};
 use types::GroupId;
 
 use crate::{
-    api::{Fatal, space_level::SpaceLevel},
+    api::{Fatal, NodeEvent, space_level::SpaceLevel},
+    disk::quota::DiskQuota,
     engine::EngineContext,
     raft::replica::LocalReplica,
 };
@@ -30,6 +32,9 @@ const STAMP_EVERY_MS: u64 = 300_000;
 const SLACK_PART: u64 = 16;
 /// Most entries of one step that reclaims. The step delays other requests while it is applied.
 const RECLAIM_ENTRIES_MAX: usize = 16;
+/// A history that takes too much space loses this part of its revisions in each step, and is then measured again. The
+/// sizes of single revisions are unknown.
+const SHORTENING_PARTS: u64 = 8;
 
 /// A leader's knowledge of the age of its group's revisions.
 #[derive(Debug, Default)]
@@ -44,6 +49,8 @@ pub(crate) struct HistoryRetention {
     proposed: Option<u64>,
     /// Whether the group was checked since the last tick.
     is_checked: bool,
+    /// The group's revision at the last check, if it has a disk quota. Writes can fill a quota between two ticks.
+    quota_checked_at: Option<u64>,
     /// The last step that reclaimed, while compacted revisions are left.
     reclaiming: Option<ReclaimStep>,
 }
@@ -59,10 +66,10 @@ struct ReclaimStep {
 
 impl HistoryRetention {
     /// Proposes the next step of retention, if there is one and none is under way. The check runs once per tick, and
-    /// again as soon as a step is applied.
+    /// again as soon as a step is applied. Under a disk quota, it also runs after each write.
     pub fn propose_step(
         &mut self,
-        context: &EngineContext<'_>,
+        context: &mut EngineContext<'_>,
         replica: &mut LocalReplica,
     ) -> Result<(), Fatal> {
         let group_id = replica.id();
@@ -75,7 +82,11 @@ impl HistoryRetention {
         match self.proposed {
             Some(index) if index > context.store.state(group_id).applied_index => return Ok(()),
             Some(_) => self.proposed = None,
-            None if self.is_checked => return Ok(()),
+            None if self.is_checked
+                && self.quota_checked_at.is_none_or(|at| at == context.store.state(group_id).revision) =>
+            {
+                return Ok(());
+            }
             None => {}
         }
         self.is_checked = true;
@@ -83,6 +94,8 @@ impl HistoryRetention {
         let history_ms = keyspace.contract.history_ttl_s.saturating_mul(1_000);
         types::planted!(let history_ms = crate::raft::planted::history_ms(context, history_ms));
         let state = context.store.state(group_id);
+        let quota = DiskQuota::of(context.store, &keyspace.contract, group_id);
+        self.quota_checked_at = quota.map(|_| state.revision);
         let old = self.old(now_ms, state.revision, history_ms);
         if context.room() < SpaceLevel::Freeing || !context.may_write(group_id, 0) {
             return Ok(());
@@ -91,16 +104,29 @@ impl HistoryRetention {
         let most = context.config.limits.history_revisions_max;
         let over = state.revision.saturating_sub(most);
         let over = if over > floor.revision + most / SLACK_PART { over } else { 0 };
-        let target = old.max(over);
+        let due = old.max(over);
+        // The size is exact only once the compacted revisions are reclaimed.
+        let is_early = due <= floor.revision
+            && floor.revision < state.revision
+            && !floor.has_garbage()
+            && takes_too_much_space(context, group_id, quota)?;
+        let target = match is_early {
+            true => floor.revision + (state.revision - floor.revision).div_ceil(SHORTENING_PARTS),
+            false => due,
+        };
         let compact = (target > floor.revision).then_some(Command::Compact { revision: target, shard: None });
         let reclaim = Command::Reclaim { events_max: history::RECLAIM_EVENTS_MAX };
-        let reclaims = iter::repeat_n(reclaim, self.reclaim_entries(state.revision, floor));
+        let reclaims =
+            iter::repeat_n(reclaim, self.reclaim_entries(state.revision, floor).max(is_early.into()));
         let entries: Vec<_> =
             compact.into_iter().chain(reclaims).map(|command| encode_command(&command).into()).collect();
         let Some(after_first) = (entries.len() as u64).checked_sub(1) else { return Ok(()) };
         match replica.raft.propose(entries) {
             Ok(proposed) => self.proposed = Some(proposed.first_index + after_first),
             Err(_) => self.reclaiming = None,
+        }
+        if is_early && self.proposed.is_some() {
+            context.event(NodeEvent::HistoryShortened { group: group_id, revision: target });
         }
         Ok(())
     }
@@ -211,4 +237,19 @@ impl HistoryRetention {
         }
         old
     }
+}
+
+/// Whether a group's history must shrink, so that its disks and its quota keep room for writes.
+fn takes_too_much_space(
+    context: &EngineContext<'_>,
+    group: GroupId,
+    quota: Option<DiskQuota>,
+) -> Result<bool, StoreError> {
+    let limits = [context.history_bytes_max(group), quota.and_then(DiskQuota::history_bytes_max)];
+    let Some(bytes_max) = limits.into_iter().flatten().min() else { return Ok(false) };
+    let bytes = context.store.history_bytes(group);
+    // The old versions of Redis' collections are in journals, which the store counts only as a part of the overhead.
+    Ok(bytes > bytes_max
+        || bytes + context.store.overhead_bytes(group) > bytes_max
+            && program::has_retired_journals(context.store, group)?)
 }
