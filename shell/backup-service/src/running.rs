@@ -91,7 +91,6 @@ async fn stream(
         None => node.checkpointed(&keyspace, shard, session, deadline).await?,
     };
     if format == 1
-        && view.contract.replication == Replication::Raft
         && let Err(ExportError::Failed(problem)) = check_first_format(&view)
     {
         return Err(problem);

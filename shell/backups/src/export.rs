@@ -168,7 +168,7 @@ impl<'a> ShardExport<'a> {
         } else if replication == Replication::Leaderless && self.format > 1 {
             leaderless::export_superseded(self.view, emit)?;
         } else if replication == Replication::Paxos && self.format > 1 {
-            paxos::export_idempotency(&self, emit)?;
+            paxos::export_idempotency(self.view, emit)?;
         }
         emit(Section::of(Kind::ShardEnd, &sum))
     }

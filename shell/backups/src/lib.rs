@@ -9,6 +9,7 @@ compile_error!("feature `planted` contains deliberate bugs: it needs debug asser
 
 mod calls;
 mod export;
+mod first_format;
 mod hidden_fields;
 mod majority;
 mod notes;
@@ -22,7 +23,8 @@ pub mod withheld;
 
 pub use calls::{Call, NodeCalls, WriteCount};
 pub use export::{Authority, Emit, ExportError, ShardExport};
+pub use first_format::check_first_format;
 pub use majority::Majority;
 pub use passes::{PassBudget, continue_pass};
 pub use restore::{Target, all, damaged, inconsistent, invalid, look_up_all, restore_shard};
-pub use state::{provisional::pending_write, redis::check_first_format, streams::stream_names};
+pub use state::{provisional::pending_write, streams::stream_names};

@@ -196,7 +196,7 @@ ROWS = [
     row("GET ~/values/{key} keyspace=counts", READ_COUNT),
     row("POST ~/pipeline", READ_LINK, READ_LINKED, body=PIPELINE, reads=True),
     row("POST /v1/batch", READ_KEY, body=BATCH, reads=True, case="each request by itself, such as a read of a key"),
-    row("GET ~/backup", COPY),
+    row("GET ~/backup?format=2", COPY),
     row("GET ~/backup?format=2&read=eventual", COPY, case="without a majority"),
     row("POST ~/backup?format=2", COPY, body=UNKNOWN_DIGEST),
     row("GET ~/backup/pending keyspace=counts", copy_of("counts")),

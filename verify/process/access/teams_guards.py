@@ -67,7 +67,8 @@ def backups(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         job = site.add_user("job", [{"action": "backup"}])
         for number in range(ETCD_USERS):
             succeeded(site.etcdctl(None, f"user add etcd-{number} --interactive=false", f"{site.shell.new_secret()}\n"))
-        partial, whole = (site.cluster.http(login, "GET", "/v1/keyspaces/default/backup") for login in (reader, job))
+        path = "/v1/keyspaces/default/backup?format=2"
+        partial, whole = (site.cluster.http(login, "GET", path) for login in (reader, job))
         equal((partial.status, whole.status), (200, 200))
         difference = len(whole.body) - len(partial.body)
         assert difference >= ETCD_USERS * HASH_BYTES_MIN, f"a reader's backup has the users: {difference} bytes less"

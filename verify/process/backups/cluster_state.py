@@ -155,7 +155,8 @@ def missed_spends(options: argparse.Namespace, folder: str, _dice: Random) -> st
         old.cluster.admin("POST", pen, {"spend": 5}, 4)
         old.cluster.kill(4)
         old.cluster.wait_ready(range(3))
-        equal([each["names"] for each in old.cli.json("backup all.qbk")["omitted"]], [["node 4"]])
+        report = json.loads(old.cli.run("backup all.qbk --json", code=1)[0].splitlines()[0])
+        equal([each["names"] for each in report["omitted"]], [["node 4"]])
     with BackupSite(options.binary, folder, "new") as new:
         notes = new.cli.run("restore all.qbk")[1]
         equal(new.cluster.admin("GET", f"{SPACES}/stock/values/pen")["value"], 60)
@@ -243,7 +244,8 @@ def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.old, folder, "old", nodes=3, version=1) as old:
         open_account(old.cli)
         old.cli.run("backup by-old.qbk")
-        report = Cli(options.binary, old.cli.folder, old.cli.environment).json("backup by-new.qbk")
+        new_cli = Cli(options.binary, old.cli.folder, old.cli.environment)
+        report = json.loads(new_cli.run("backup by-new.qbk --json", code=1)[0].splitlines()[0])
         omitted = {each["kind"]: each["names"] for each in report["omitted"]}
         equal((report["format"], omitted["stream"], omitted["consumer_group"]), (1, ["orders"], ["billing"]))
     for name in "by-old", "by-new":
@@ -252,15 +254,8 @@ def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             equal(new.keys(), {"account": b"100"})
             open_account(new.cli)
             old_cli = Cli(old.cluster.binary, new.cli.folder, new.cli.environment)
-            append_once = "stream put orders third --idempotency-key order-3"
-            new.cli.run(append_once)
-            equal(old_cli.json("backup of-new.qbk --keyspace default")["keys"], 1)
-            # Format 1 has no records, so it must not suppress a retried append.
-            new.cli.run("restore of-new.qbk --keyspace default --as copy")
-            for line in "stream create orders", append_once:
-                new.cli.run(f"{line} --keyspace copy")
-            equal(new.records("orders", "copy"), [b"third"])
-    return "backups of 0.2.0 restore, and each release's command backs up the other release's nodes"
+            old_cli.fails("backup of-new.qbk --keyspace default", "format 1")
+    return "backups of 0.2.0 restore, and its command takes no backup that would lack a stream"
 
 
 def json_lines(options: argparse.Namespace, folder: str, _dice: Random) -> str:

@@ -111,7 +111,7 @@ def salvage(operator: Operator, scratch: Path) -> None:
     """Uses the disk of node 3, which is stopped and has two of the four shards."""
     cli, disk = operator.cluster.cli, f"{operator.cluster.folder}/node-3"
     backup, inspection, plan = scratch / "part.qbk", scratch / "3.json", scratch / "plan.json"
-    cli("backup", backup, "--data-dir", disk)
+    cli("backup", backup, "--data-dir", disk, "--partial")
     checked = cli("backup", backup, "--check")
     assert "only 2 of 4 shards of keyspace orders" in checked and "complete" not in checked, checked
     operator.run("keyspace create kept")

@@ -27,6 +27,10 @@ use self::{
 };
 use super::{item::of_item, revision::shown};
 
+/// Name of the metadata with which a client accepts notices in the place of Redis-only values. Such a client reports
+/// these keys itself.
+pub const TAKES_NOTICES: &str = "quorate-takes-notices";
+
 /// Memory for creating a snapshot, in bytes: records that are sorted or merged, and pages that are written.
 pub const MEMORY_BYTES_MAX: usize = sort::RUN_BYTES + sort::MERGE_BYTES + bolt::BUFFER_BYTES;
 

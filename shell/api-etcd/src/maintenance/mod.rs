@@ -205,7 +205,14 @@ impl Maintenance {
         let audited = self.api.node(&call.caller)?.check_admin(&call.needs, "snapshot").await;
         audited.map_err(|problem| call.status(&problem))?;
         let (sender, messages) = snapshot::channel();
-        gateway::tasks::spawn(snapshot::send(self.api.clone(), call, sender, self.snapshots.clone()));
+        let takes_notices = request.metadata().contains_key(etcd::snapshot::TAKES_NOTICES);
+        gateway::tasks::spawn(snapshot::send(
+            self.api.clone(),
+            call,
+            takes_notices,
+            sender,
+            self.snapshots.clone(),
+        ));
         Ok(Response::new(ReceiverStream::new(messages)))
     }
 

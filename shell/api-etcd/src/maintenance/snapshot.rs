@@ -1,6 +1,8 @@
 //! Snapshots from which etcd can be restored. A snapshot is first written in the data directory, to unnamed files
 //! that disappear with the process. Then it is sent, followed by its SHA-256, as by etcd.
 //!
+//! A snapshot that would lack the value of a Redis-only key is refused, unless its client has asked for notices.
+//!
 //! One snapshot is created at a time, while others are sent. Memory is bounded by
 //! [`etcd::snapshot::MEMORY_BYTES_MAX`], a page of the range being read and the bytes on their way to the
 //! client. The disk must have enough free space beforehand.
@@ -13,7 +15,7 @@ use etcd::{
     revision,
     snapshot::{Builder, Lease, disk_bytes},
 };
-use gateway::tasks::spawn_blocking;
+use gateway::{KeyRecord, tasks::spawn_blocking};
 use keyspace::{LeaseQuery, lease::LeaseRecord};
 use ring::digest;
 use storage::{DiskError, File};
@@ -84,14 +86,14 @@ fn check_room(data_dir: &Path, keys: u64, bytes: u64) -> Result<(), Status> {
 
 /// Creates and sends a snapshot when its turn comes. Errors are sent too. The work ends when the client
 /// disconnects.
-pub(super) async fn send(api: EtcdApi, call: Call, to: Sender, turns: SnapshotTurns) {
+pub(super) async fn send(api: EtcdApi, call: Call, takes_notices: bool, to: Sender, turns: SnapshotTurns) {
     let work = async {
         let _file = turns.files.acquire().await.expect("the semaphore is never closed");
         let made = {
             let _turn = turns.making.lock().await;
             let (_, replica) = api.known(&call).await?;
             check_room(api.gateway().data_dir(), replica.keys, replica.bytes)?;
-            make(&api, &call).await?
+            make(&api, &call, takes_notices).await?
         };
         stream(&api, made, &to).await
     };
@@ -113,10 +115,10 @@ struct SnapshotFile {
     left_out: u64,
 }
 
-async fn make(api: &EtcdApi, call: &Call) -> Result<SnapshotFile, Status> {
+async fn make(api: &EtcdApi, call: &Call, takes_notices: bool) -> Result<SnapshotFile, Status> {
     let mut last = None;
     for _ in 0..TRIES_MAX {
-        match attempt(api, call).await {
+        match attempt(api, call, takes_notices).await {
             Ok(Some(made)) => return Ok(made),
             Ok(None) => {}
             Err(problem) if problem.message() == error::COMPACTED.message => last = Some(problem),
@@ -132,7 +134,7 @@ async fn make(api: &EtcdApi, call: &Call) -> Result<SnapshotFile, Status> {
 
 /// Creates a snapshot file. `None`: a lease that a key of the revision names has ended meanwhile, so its time to
 /// live is unknown, or a new lease has the ID that a deadline got.
-async fn attempt(api: &EtcdApi, call: &Call) -> Result<Option<SnapshotFile>, Status> {
+async fn attempt(api: &EtcdApi, call: &Call, takes_notices: bool) -> Result<Option<SnapshotFile>, Status> {
     let data_dir = api.gateway().data_dir();
     let (scratch, file) = (Scratch::create(data_dir)?, Scratch::create(data_dir)?);
     let before = leases(api, call).await?;
@@ -155,6 +157,11 @@ async fn attempt(api: &EtcdApi, call: &Call) -> Result<Option<SnapshotFile>, Sta
                 rest.next_if(|(item, record)| long_string_bytes(item, *record).is_none())
             });
             let round = Vec::from_iter([(item, record)].into_iter().chain(short));
+            if !takes_notices
+                && let Some((item, _)) = round.iter().find(|(_, record)| *record == KeyRecord::Paged)
+            {
+                return Err(lacks_value(&item.key));
+            }
             let added = blocking(move || {
                 round.into_iter().try_for_each(|(item, record)| builder.add(redis.convert(item, record)))?;
                 Ok((builder, redis))
@@ -181,6 +188,15 @@ async fn attempt(api: &EtcdApi, call: &Call) -> Result<Option<SnapshotFile>, Sta
     let written = file.clone();
     let length = blocking(move || builder.finish(&*written, revision, &all)).await?;
     Ok(Some(SnapshotFile { file, length, revision, left_out }))
+}
+
+/// The code is not `UNAVAILABLE`, which etcdctl would retry without showing the message.
+fn lacks_value(key: &[u8]) -> Status {
+    Status::failed_precondition(format!(
+        "quorate: no snapshot was made, because etcd cannot hold the Redis value of the key \"{}\". \
+         Use `quorate backup`, or `quorate export --etcd-snapshot` for a snapshot without such values",
+        key.escape_ascii()
+    ))
 }
 
 /// All current leases.

@@ -57,8 +57,8 @@ const RESHARD: Parameter = Parameter::query(
 const FORMAT_WANTED: Parameter = Parameter::query(
     "format",
     || json!({"type": "integer", "minimum": 1, "maximum": FORMAT, "default": 1}),
-    "Format of the sections. Format 1 has keys, leases and idempotency keys. Format 2 adds streams, pages and other \
-     state.",
+    "Format of the sections. Format 1 has keys, leases and idempotency keys, and is refused for a shard with other data. \
+     Format 2 adds streams, pages and other state.",
 );
 
 const READ: Parameter = Parameter::query(

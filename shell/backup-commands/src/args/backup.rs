@@ -71,7 +71,8 @@ Examples:
   quorate backup --check cluster.qbk               verify a file, and list its contents
 
 The file gets its name when it is complete. It contains password hashes, and only its owner can read it. The command
-names the data that it omits. docs/operating/backup.md lists the contents of a backup."
+names the data that it omits, and exits with code 1 unless your options leave that data out.
+docs/operating/backup.md lists the contents of a backup."
 )]
 pub struct Backup {
     /// The file to write, or the backup to verify.
@@ -89,8 +90,8 @@ pub struct Backup {
     /// Read the data directory of a stopped node instead of a cluster. The directory is not changed
     #[arg(long, value_name = "DIR", conflicts_with_all = ["read", "from", "identity"])]
     pub data_dir: Option<PathBuf>,
-    /// Save the shards that work, and name the others, instead of failing. With --check: accept such a backup
-    #[arg(long, conflicts_with = "data_dir")]
+    /// Save the data that is available, and name the rest, instead of failing. With --check: accept missing shards
+    #[arg(long)]
     pub partial: bool,
     /// Verify a backup instead, and list its contents. Needs no cluster
     #[arg(long, conflicts_with_all = ["to", "recipient", "read", "data_dir"])]

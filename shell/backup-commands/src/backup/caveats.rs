@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use backup::{Contents, Omission, Start, inventory::GAPS};
 use cli_support::{
-    failure::note,
+    failure::{Failure, note},
     provisional::words::counted,
     streams::{NAMES_MAX, name_list},
 };
@@ -12,10 +12,16 @@ use repository::Scope;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::args::{Backup, BackupRead};
+
 /// The kind of omission for all data outside of keyspaces.
 pub const CLUSTER_STATE: &str = "cluster_state";
 /// The kind of omission for the keyspaces that the caller may not see.
 pub const HIDDEN_KEYSPACE: &str = "hidden_keyspace";
+/// The kind of omission for the users of the etcd API.
+pub const ETCD_USER: &str = "etcd_user";
+/// The kind of omission for provisional writes.
+const PENDING_WRITE: &str = "pending_write";
 /// The kind of omission for shards.
 pub const SHARD: &str = "shard";
 /// The data outside of keyspaces, for messages.
@@ -37,7 +43,7 @@ pub fn named(keyspace: &str, kind: &str, names: &[String]) -> Option<Omission> {
 pub fn pending_writes(keyspace: &str, nodes: &[u64], has_unknown_nodes: bool) -> Option<Omission> {
     let mut names: Vec<String> = nodes.iter().map(|node| format!("node {node}")).collect();
     names.extend(has_unknown_nodes.then(|| "unknown nodes".to_owned()));
-    (!names.is_empty()).then(|| Omission { names, ..uncounted(keyspace, "pending_write") })
+    (!names.is_empty()).then(|| Omission { names, ..uncounted(keyspace, PENDING_WRITE) })
 }
 
 /// The data in a backup, as a repository records it.
@@ -109,6 +115,36 @@ impl Caveats {
     /// Whether the backup has all data that a backup can have.
     pub fn is_complete(&self) -> bool {
         self.start.lists_omissions && self.start.omissions.is_empty() && self.risks.is_empty()
+    }
+
+    /// Checks that the backup lacks only what its options leave out.
+    ///
+    /// # Errors
+    /// Names the first other gap.
+    pub fn check_requested(&self, args: &Backup) -> Result<(), Failure> {
+        let is_one_copy = args.data_dir.is_some() || args.read == Some(BackupRead::Eventual);
+        let is_requested = |omission: &&Omission| match omission.kind.as_str() {
+            CLUSTER_STATE | ETCD_USER => args.connection.named_keyspace().is_some(),
+            PENDING_WRITE => is_one_copy,
+            _ => false,
+        };
+        let omission = self.start.omissions.iter().find(|omission| !is_requested(omission));
+        let (gap, step) = match (omission, self.without_cut.first()) {
+            _ if args.partial => return Ok(()),
+            (Some(omission), _) if [HIDDEN_KEYSPACE, CLUSTER_STATE].contains(&omission.kind.as_str()) => (
+                "the users, and the keyspaces that this user cannot see".to_owned(),
+                "use a login with the action `backup`, or name one keyspace with --keyspace",
+            ),
+            (Some(omission), _) => {
+                (described(omission), "take a backup of the running cluster once all nodes respond")
+            }
+            (None, Some(keyspace)) if !is_one_copy => {
+                (format!("a cut of keyspace {keyspace}"), "take another backup")
+            }
+            _ => return Ok(()),
+        };
+        Err(Failure::error(format!("the backup was written, but is incomplete: it lacks {gap}"))
+            .next(format!("{step}; --partial accepts an incomplete backup")))
     }
 
     /// Adds the caveats to a JSON object. `omitted` is null if the backup does not list its omissions.

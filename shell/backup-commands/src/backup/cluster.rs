@@ -384,7 +384,8 @@ impl ClusterSource {
         self.omissions.push(caveats::uncounted("", CLUSTER_STATE));
         let Ok(caller) = self.client.whoami().deadline(PROBE_TIMEOUT).send().await else { return };
         if !caller.root && !caller.enforced && caller.grants.iter().all(|grant| grant.action != "backup") {
-            let users = self.keyspaces.iter().map(|keyspace| caveats::uncounted(&keyspace.name, "etcd_user"));
+            let users =
+                self.keyspaces.iter().map(|keyspace| caveats::uncounted(&keyspace.name, caveats::ETCD_USER));
             self.omissions.extend(users);
         }
     }

@@ -49,7 +49,7 @@ struct BackupJob<'a> {
 /// Takes a backup.
 ///
 /// # Errors
-/// If the data cannot be read, or the backup cannot be written.
+/// If the data cannot be read, or the backup cannot be written, or lacks data that its options ask for.
 pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     let started = Instant::now();
     let mut attempts = 0;
@@ -98,7 +98,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         } else {
             say!("{event}");
         }
-        return Ok(());
+        return caveats.check_requested(&args);
     }
     caveats.print();
     if !missing.is_empty() {
@@ -137,7 +137,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         let (added, reused) = (HumanBytes(stored.new_bytes), counted(stored.reused_segments, "segment"));
         say!("backup {} added {added}, and shares {reused} with earlier backups", stored.id);
     }
-    Ok(())
+    caveats.check_requested(&args)
 }
 
 impl<'a> BackupJob<'a> {

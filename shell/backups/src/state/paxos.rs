@@ -49,14 +49,14 @@ pub(crate) async fn restore(target: &Target<'_>, rows: Vec<Row>) -> Result<(), P
 }
 
 /// Exports the idempotency keys that this node has accepted, also those of deleted keys.
-pub(crate) fn export_idempotency(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), ExportError> {
+pub(crate) fn export_idempotency(view: &node::backup::ShardView, emit: Emit<'_>) -> Result<(), ExportError> {
     // An earlier release refuses these records in a restore.
-    if !export.view.cluster_version()?.has(Feature::RestoredHoldings) {
+    if !view.cluster_version()?.has(Feature::RestoredHoldings) {
         return Ok(());
     }
     let (mut records, mut result) = (Records::new(Kind::Once, emit), Ok(true));
-    export.view.held_keys(&[], &mut |held| {
-        result = export.view.register(held).map(|register| {
+    view.held_keys(&[], &mut |held| {
+        result = view.register(held).map(|register| {
             register.idempotency_keys().all(|(key, fingerprint, used_wall_ms)| {
                 records.push(&IdempotencyRecord {
                     key,

@@ -18,13 +18,14 @@ use keyspace::{
 use node::{KeyspaceInfo, backup::ShardView};
 use storage::{ReadRows, StoreError};
 use types::{
-    ErrorCode, LeaseId, Problem,
+    LeaseId, Problem,
     limits::{LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, OLD_LEASES_MAX},
 };
 
 use super::keys::{check_revisions, check_row, row_of};
 use crate::{
     export::{Emit, ExportError, Records, ShardExport},
+    first_format::beyond_first_format,
     restore::{Target, all, misplaced},
 };
 
@@ -110,7 +111,7 @@ pub(crate) async fn restore(
 }
 
 /// Rejects a backup in format 1 that could not be restored completely.
-pub fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
+pub(crate) fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
     let totals = program::totals(&view.rows, view.group)?;
     let mut is_whole = Ok(true);
     program::visit_records(&view.rows, view.group, &[], &mut |_, record| {
@@ -176,12 +177,4 @@ fn load(view: &ShardView, key: &[u8]) -> Result<Row, StoreError> {
     let row = keyspace::with_whole_value(&view.rows, view.group, key, row)?;
     let queued = lease::has_place(&view.rows, view.group, key, row.create_revision)?;
     Ok(Row { queued, ..row_of(key.to_vec(), row) })
-}
-
-fn beyond_first_format(data: &str) -> ExportError {
-    ExportError::Failed(Problem::not_applied(
-        ErrorCode::InvalidArgument,
-        format!("the shard has {data}, which a backup of format 1 cannot hold"),
-        "use `quorate backup` of release 0.3.0 or later, or request format=2",
-    ))
 }

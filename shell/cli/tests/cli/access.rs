@@ -90,6 +90,12 @@ async fn jobs_need_only_their_action(cluster: &Cluster) {
     cluster.run(0, "status --token-file monitor.token").await;
     let backup = cluster.json(0, "backup all.qbk --token-file backup.token").await;
     assert!(backup["streams"] == 1 && backup["is_reported"] == true, "{backup}");
+    cluster.run(0, &format!("role grant monitor read --keyspace default {ADMIN}")).await;
+    let limited = "backup limited.qbk --token-file monitor.token";
+    assert!(cluster.run(1, limited).await.contains("is incomplete: it lacks the users"));
+    for option in ["--keyspace default", "--partial"] {
+        cluster.run(0, &format!("{limited} {option}")).await;
+    }
     for grant in ["operate", "admin --keyspace copy"] {
         cluster.run(0, &format!("role grant backup {grant} {ADMIN}")).await;
     }

@@ -103,7 +103,8 @@ async fn a_reservation_of_a_node_that_the_backup_missed_does_not_return_by_itsel
     cluster.run(0, "value incr ink --ack all --idempotency-key replicated --keyspace stock").await;
     cluster.kill(&[2]).await;
     cluster.endpoints.truncate(2);
-    cluster.run(0, "backup running.qbk --keyspace stock").await;
+    let incomplete = cluster.run(1, "backup running.qbk --keyspace stock").await;
+    assert!(incomplete.contains("is incomplete") && incomplete.contains("on node 2"), "{incomplete}");
     cluster.run(0, "node remove 2 --lost --below-three --accept-data-loss --wait").await;
     cluster.run(0, "backup lost.qbk --keyspace stock").await;
     cluster.kill(&[0, 1]).await;

@@ -17,6 +17,10 @@ use server::{
     config::{Member, TlsFiles},
     tls::CertificateAuthority,
 };
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
 use tonic::{Code, transport::Channel};
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
@@ -416,4 +420,25 @@ async fn keyspaces_without_a_leader_are_shown_as_they_are() {
         assert!(keys.is_some_and(|line| line.ends_with(" 1")), "{keys:?}");
         server.stop().await;
     }
+}
+
+#[tokio::test]
+async fn a_snapshot_that_would_lack_a_redis_list_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = config(directory.path());
+    config.etcd = Some("127.0.0.1:0".to_owned());
+    config.redis = Some(server::config::RedisDoor::with_defaults("127.0.0.1:0".to_owned()));
+    let server = start(config).await.unwrap();
+    let mut redis = TcpStream::connect(server.ready.redis.unwrap()).await.unwrap();
+    redis.write_all(b"RPUSH queue job\r\nQUIT\r\n").await.unwrap();
+    redis.read_to_end(&mut Vec::new()).await.unwrap();
+
+    let first_message =
+        async |request| maintenance(&server).await.snapshot(request).await?.into_inner().message().await;
+    let refusal = first_message(tonic::Request::new(SnapshotRequest {})).await.unwrap_err();
+    assert!(refusal.code() == Code::FailedPrecondition && refusal.message().contains("queue"), "{refusal}");
+    let mut request = tonic::Request::new(SnapshotRequest {});
+    request.metadata_mut().insert(etcd::snapshot::TAKES_NOTICES, "true".parse().unwrap());
+    assert!(first_message(request).await.unwrap().is_some());
+    server.stop().await;
 }

@@ -14,6 +14,7 @@ use cli_support::{
 use etcd::pb::etcdserverpb::SnapshotRequest;
 use ring::digest;
 use serde_json::json;
+use tonic::metadata::MetadataValue;
 
 use super::{
     export::PAGED,
@@ -51,12 +52,10 @@ pub async fn run(
     };
     let output = OutputFile::create(file).map_err(unwritable)?;
     let mut written = output.file();
-    let mut stream = etcd
-        .maintenance()
-        .snapshot(SnapshotRequest {})
-        .await
-        .map_err(|refused| failed(WHAT, &refused))?
-        .into_inner();
+    let mut request = tonic::Request::new(SnapshotRequest {});
+    request.metadata_mut().insert(etcd::snapshot::TAKES_NOTICES, MetadataValue::from_static("true"));
+    let mut stream =
+        etcd.maintenance().snapshot(request).await.map_err(|refused| failed(WHAT, &refused))?.into_inner();
     // The last 32 bytes of the stream are the checksum of the bytes before.
     let (mut sum, mut bytes, mut held, mut revision) =
         (digest::Context::new(&digest::SHA256), 0, Vec::new(), 0);

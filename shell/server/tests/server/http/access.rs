@@ -180,7 +180,7 @@ async fn a_backup_needs_only_its_action_and_a_protection_holds_for_root() {
     admin.change(Method::PUT, "/v1/keyspaces/default/keys/a", json!("marker")).await;
 
     let archivist = admin.user("archivist", json!([{"action": "backup"}])).await;
-    let bytes = archivist.get("/v1/keyspaces/default/backup").await.bytes().await.unwrap();
+    let bytes = archivist.get("/v1/keyspaces/default/backup?format=2").await.bytes().await.unwrap();
     let (mut sections, mut contents) = (backup::Sections::of_part(), backup::Contents::default());
     sections.push(&bytes);
     while let Some(section) = sections.take().unwrap() {
