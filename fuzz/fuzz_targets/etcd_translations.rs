@@ -101,5 +101,5 @@ fn item(number: u8) -> Item {
         lease: None,
         value,
     };
-    Item { key: vec![b'k', number], row, value_bytes, redis_only: None }
+    Item { key: vec![b'k', number], row, value_bytes, redis_only: None, expires: false }
 }

@@ -125,7 +125,7 @@ fn of_raft(row: RaftRow, rest: &[u8]) -> Option<Treatment> {
         DeadlineLease => OWN_CLOCK,
         Clock if rest.is_empty() => OWN_CLOCK,
         Clock => match ClockRow::of(rest)? {
-            ClockRow::Outage => OWN_CLOCK,
+            ClockRow::Outage | ClockRow::Deadlines => OWN_CLOCK,
             ClockRow::TimeMark | ClockRow::NextTimeMark | ClockRow::RevisionAge => LeftOut(HISTORY),
         },
         Provisional => of_provisional(ProvisionalRow::of(rest)?),

@@ -35,6 +35,34 @@ pub struct RedisKey {
     /// The deadlines of a hash's fields. Written from cluster version 12 on.
     #[prost(message, optional, tag = "4")]
     pub fields: Option<ExpiringFields>,
+    /// The time of day from which the remaining times count, in milliseconds since the Unix epoch. Release 0.7.0 and
+    /// earlier releases do not write it.
+    #[prost(uint64, optional, tag = "5")]
+    pub saved_ms: Option<u64>,
+}
+
+impl RedisKey {
+    /// Whether the key or a field expires.
+    pub fn expires(&self) -> bool {
+        self.remaining_ms.is_some() || self.fields.is_some()
+    }
+}
+
+/// The same keys, with remaining times that count from `saved_ms` unless they have a time of their own. `None` if the
+/// section stays as it is.
+pub fn with_time_of_day(section: &Section, saved_ms: u64) -> Option<Section> {
+    if section.kind() != Kind::RedisKeys {
+        return None;
+    }
+    let (mut content, mut is_changed) = (Vec::new(), false);
+    for key in section.records::<RedisKey>() {
+        let mut key = key.ok()?;
+        if key.expires() && key.saved_ms.is_none() {
+            (key.saved_ms, is_changed) = (Some(saved_ms), true);
+        }
+        content.extend(key.encode_length_delimited_to_vec());
+    }
+    is_changed.then(|| Section::of_content(Kind::RedisKeys, content))
 }
 
 /// The data of a hash with expiring fields besides its pages. The pages have the deadlines, on the hash's own clock.
@@ -49,6 +77,15 @@ pub struct ExpiringFields {
     /// The value that the other APIs read; empty for a Redis-only hash.
     #[prost(bytes = "vec", tag = "3")]
     pub whole_value: Vec<u8>,
+}
+
+impl ExpiringFields {
+    /// The same deadlines after this time has passed.
+    #[must_use]
+    pub fn after(self, passed_ms: u64) -> ExpiringFields {
+        let hash_ms = self.hash_ms.saturating_add(passed_ms.saturating_sub(self.remaining_ms));
+        ExpiringFields { remaining_ms: self.remaining_ms.saturating_sub(passed_ms), hash_ms, ..self }
+    }
 }
 
 /// The cluster's libraries of functions.

@@ -137,7 +137,12 @@ fn each_collection_has_its_pages_and_then_one_key() {
     let key = |collection| {
         Section::of(
             Kind::RedisKeys,
-            &RedisKey { row: rows(1, 1).record().unwrap(), collection, remaining_ms: Some(5), fields: None },
+            &RedisKey {
+                row: rows(1, 1).record().unwrap(),
+                collection,
+                remaining_ms: Some(5),
+                ..RedisKey::default()
+            },
         )
     };
     let end = |bytes| Section::of(Kind::ShardEnd, &ShardEnd { keys: 1, bytes, revision: 1 });
@@ -237,4 +242,22 @@ fn data_of_a_newer_release_is_named_in_the_error() {
     section[12..16].copy_from_slice(&crc.to_le_bytes());
     let said = read(&[&preamble()[..], &section].concat(), 100).unwrap_err().to_string();
     assert!(said.contains(&SectionError::Kind(200).to_string()), "{said}");
+}
+
+#[test]
+fn remaining_times_without_a_time_of_day_count_from_the_given_time() {
+    let key = |remaining_ms, saved_ms| RedisKey { remaining_ms, saved_ms, ..RedisKey::default() };
+    let dated = |key| crate::redis_records::with_time_of_day(&Section::of(Kind::RedisKeys, &key), 70);
+    assert_eq!(dated(key(Some(5), None)), Some(Section::of(Kind::RedisKeys, &key(Some(5), Some(70)))));
+    assert_eq!((dated(key(Some(5), Some(60))), dated(key(None, None))), (None, None));
+}
+
+#[test]
+fn the_clock_of_a_hash_runs_on_after_its_first_field_is_due() {
+    let fields = |remaining_ms, hash_ms| crate::redis_records::ExpiringFields {
+        remaining_ms,
+        hash_ms,
+        whole_value: Vec::new(),
+    };
+    assert_eq!([4, 25].map(|passed_ms| fields(10, 100).after(passed_ms)), [fields(6, 100), fields(0, 115)]);
 }

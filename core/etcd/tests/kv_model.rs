@@ -37,6 +37,7 @@ fn rows() -> impl Strategy<Value = Vec<Item>> {
                 value: vec![value],
             },
             redis_only: None,
+            expires: false,
             value_bytes: 1,
         };
         rows.into_iter().map(item).collect()

@@ -6,6 +6,7 @@
 //! The records are rows with reserved keys. Each has two numbers (8 bytes each, little-endian). After the prefix:
 //!
 //! - `b`: the last [`Stamp`];
+//! - `b`, `d`: the [`DeadlineClock`];
 //! - `b`, `o` and the index of an entry (8 bytes, big-endian): an [`Outage`];
 //! - `b`, `r` and the index of an entry (8 bytes, big-endian): a [`RevisionAge`].
 
@@ -48,6 +49,26 @@ pub struct Outage {
     pub to_ms: u64,
 }
 
+/// The clock of the deadlines of keys and fields. It is the shard's clock plus the time that this clock has lost while
+/// replicas were down. Written from cluster version 13 on.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct DeadlineClock {
+    /// The lead over the shard's clock, in milliseconds. It only rises.
+    #[prost(uint64, tag = "1")]
+    pub lead_ms: u64,
+    /// An upper bound of the time of day minus the shard's clock; [`u64::MAX`] if the leader knew no bound. A leader
+    /// that finds a larger difference knows that the shard's clock has lost the excess.
+    #[prost(uint64, tag = "2")]
+    pub origin_ms: u64,
+}
+
+impl DeadlineClock {
+    /// The latest time of day at which the shard's clock shows `clock_ms`.
+    pub fn wall_ms_at(self, clock_ms: u64) -> Option<u64> {
+        self.origin_ms.checked_add(clock_ms).filter(|wall_ms| *wall_ms < u64::MAX)
+    }
+}
+
 /// A revision, and a time at which it already existed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RevisionAge {
@@ -88,6 +109,9 @@ pub struct ClockEntry {
     /// New ends of leases.
     #[prost(message, repeated, tag = "4")]
     pub leases: Vec<LeaseEnd>,
+    /// The clock of deadlines from this entry on.
+    #[prost(message, optional, tag = "5")]
+    pub deadlines: Option<DeadlineClock>,
 }
 
 impl ClockEntry {
@@ -112,6 +136,9 @@ impl ClockEntry {
         let mut records = Records { rows, group, state };
         if let Some(Outage { from_ms, to_ms }) = self.outage {
             OUTAGES.push(&mut records, position.index, [from_ms, to_ms])?;
+        }
+        if let Some(DeadlineClock { lead_ms, origin_ms }) = self.deadlines {
+            records.put(&deadline_clock_key(), encode_pair([lead_ms, origin_ms]))?;
         }
         if let Some(revision) = self.revision {
             REVISION_AGES.push(&mut records, position.index, [self.now_ms, revision])?;
@@ -148,6 +175,31 @@ pub fn reading_in(data: &[u8]) -> Option<u64> {
 pub fn stamp(rows: &dyn ReadRows, group: GroupId) -> Result<Option<Stamp>, StoreError> {
     let row = rows.get(group, &RaftRow::Clock.key(&[]))?;
     row.map(|row| decode_pair(group, &row.value).map(|[now_ms, term]| Stamp { now_ms, term })).transpose()
+}
+
+/// The clock of a group's deadlines; `None` until a leader has recorded it.
+///
+/// # Errors
+/// If the store cannot be read, or the record is invalid.
+pub fn deadline_clock(rows: &dyn ReadRows, group: GroupId) -> Result<Option<DeadlineClock>, StoreError> {
+    let pair = rows.get(group, &deadline_clock_key())?.map(|row| decode_pair(group, &row.value));
+    Ok(pair.transpose()?.map(|[lead_ms, origin_ms]| DeadlineClock { lead_ms, origin_ms }))
+}
+
+/// The clock of a group's deadlines when the shard's clock shows `clock_ms`.
+///
+/// # Errors
+/// As [`deadline_clock`].
+pub fn of_deadlines(rows: &dyn ReadRows, group: GroupId, clock_ms: u64) -> Result<u64, StoreError> {
+    Ok(clock_ms.saturating_add(lead_ms(rows, group)?))
+}
+
+pub(crate) fn lead_ms(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreError> {
+    Ok(deadline_clock(rows, group)?.map_or(0, |clock| clock.lead_ms))
+}
+
+fn deadline_clock_key() -> Vec<u8> {
+    RaftRow::Clock.key(&[&[ClockRow::Deadlines as u8]])
 }
 
 /// The newest outages of a group, oldest first.

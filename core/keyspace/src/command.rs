@@ -393,16 +393,24 @@ pub struct Item {
     pub value_bytes: u64,
     /// The head that an omitted value is. Nodes of release 0.6.0 report none, and expect its length in `value_bytes`.
     pub redis_only: Option<RedisOnly>,
+    /// Whether a list has found an expiry that no lease shows: that of a leaderless key, or of a field in the value.
+    pub expires: bool,
 }
 
 impl Item {
     /// A key with its value.
     pub fn of(key: Vec<u8>, row: Row) -> Item {
-        Item { key, value_bytes: row.value.len() as u64, row, redis_only: None }
+        Item { key, value_bytes: row.value.len() as u64, row, redis_only: None, expires: false }
     }
 
     pub(crate) fn without_value(key: Vec<u8>, meta: RowMeta, redis_only: Option<RedisOnly>) -> Item {
-        Item { key, row: meta.with_value(Vec::new()), value_bytes: meta.value_bytes, redis_only }
+        Item {
+            key,
+            row: meta.with_value(Vec::new()),
+            value_bytes: meta.value_bytes,
+            redis_only,
+            expires: false,
+        }
     }
 }
 

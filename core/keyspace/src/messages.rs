@@ -257,13 +257,16 @@ pub struct ItemBody {
     /// See [`Item::redis_only`].
     #[prost(bytes = "vec", tag = "4")]
     pub head: Vec<u8>,
+    /// See [`Item::expires`].
+    #[prost(bool, tag = "5")]
+    pub expires: bool,
 }
 
 impl ItemBody {
     /// The item; `None` without a row.
     pub fn into_item(self) -> Option<Item> {
-        let ItemBody { key, row, value_bytes, head } = self;
-        Some(Item { key, row: row?.into(), value_bytes, redis_only: RedisOnly::of(&head) })
+        let ItemBody { key, row, value_bytes, head, expires } = self;
+        Some(Item { key, row: row?.into(), value_bytes, redis_only: RedisOnly::of(&head), expires })
     }
 }
 
@@ -329,6 +332,7 @@ impl From<&Item> for ItemBody {
             row: Some(RowBody::from(&item.row)),
             value_bytes: item.value_bytes,
             head: item.redis_only.map(RedisOnly::head).unwrap_or_default(),
+            expires: item.expires,
         }
     }
 }

@@ -38,8 +38,9 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
                         proceed == Ok(true)
                     })?,
                     false => ShownRows(rows).scan(group, &range.start, Some(end), &mut |key, row| {
-                        let value_bytes = row.value.len() as u64;
-                        page.visit(key, row, value_bytes)
+                        let record = (key, row.mod_revision);
+                        proceed = page.visit_with_value(rows, group, key, row, record);
+                        proceed == Ok(true)
                     })?,
                 }
             }
@@ -53,7 +54,13 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
                 let meta = shown::meta(rows, group, meta, record)?;
                 match keys_only {
                     true => page.visit_without_value(rows, group, key, meta, record),
-                    false => Ok(page.visit(key, history::load(rows, group, meta, record)?, meta.value_bytes)),
+                    false => page.visit_with_value(
+                        rows,
+                        group,
+                        key,
+                        history::load(rows, group, meta, record)?,
+                        record,
+                    ),
                 }
             };
             rows.scan_back(group, &range.start, visible_end(range), &mut |key, meta| {
@@ -130,7 +137,7 @@ impl Page {
     }
 
     /// Adds a row, or records its key as the start of the next page. Returns whether to continue.
-    pub(crate) fn visit(&mut self, key: &[u8], row: storage::Row, value_bytes: u64) -> bool {
+    fn visit(&mut self, key: &[u8], row: storage::Row, value_bytes: u64) -> bool {
         let bytes = self.bytes + key.len() + row.value.len();
         let full = self.items.len() == self.items_max || bytes > RANGE_BYTES_MAX;
         if full && !self.items.is_empty() {
@@ -138,8 +145,26 @@ impl Page {
             return false;
         }
         self.bytes = bytes;
-        self.items.push(Item { key: key.to_vec(), row, value_bytes, redis_only: None });
+        self.items.push(Item { key: key.to_vec(), row, value_bytes, redis_only: None, expires: false });
         true
+    }
+
+    /// Like [`Page::visit`], for a page with values.
+    pub(crate) fn visit_with_value(
+        &mut self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+        key: &[u8],
+        row: storage::Row,
+        record: history::Record<'_>,
+    ) -> Result<bool, StoreError> {
+        let (expires, value_bytes) =
+            (shown::has_expiring_fields(rows, group, &row.value, record)?, row.value.len());
+        let is_added = self.visit(key, row, value_bytes as u64);
+        if let Some(item) = self.items.last_mut().filter(|_| is_added) {
+            item.expires = expires;
+        }
+        Ok(is_added)
     }
 
     /// Like [`Page::visit`], for a page without values.

@@ -32,6 +32,17 @@ pub(crate) fn head(
     Ok(rows.get_written(group, record.0, record.1)?.map(|row| row.value))
 }
 
+/// Whether the row with this shown value is a hash with expiring fields. Only a collection costs a read.
+pub(crate) fn has_expiring_fields(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    value: &[u8],
+    record: Record<'_>,
+) -> Result<bool, StoreError> {
+    Ok(value.starts_with(program::MARK)
+        && head(rows, group, record)?.is_some_and(|head| Journal::has_expiring_fields(&head)))
+}
+
 /// The journal of a stored row.
 pub(crate) fn journal(
     rows: &dyn ReadRows,

@@ -235,11 +235,25 @@ impl ShardView {
         }
     }
 
-    /// The shard's clock, against which remaining times are measured. On a stopped node it is the last stamp.
+    /// The clock of deadlines, against which their remaining times are measured.
     ///
     /// # Errors
-    /// When the stamp cannot be read.
+    /// When the clock cannot be read.
     pub fn clock_ms(&self) -> Result<u64, StoreError> {
+        keyspace::clock::of_deadlines(&self.rows, self.group, self.shard_clock_ms()?)
+    }
+
+    /// The latest time of day of that reading, by a majority of the wall clocks; `None` if no leader has recorded it.
+    ///
+    /// # Errors
+    /// When the clock cannot be read.
+    pub fn wall_ms(&self) -> Result<Option<u64>, StoreError> {
+        let clock_ms = self.shard_clock_ms()?;
+        Ok(keyspace::clock::deadline_clock(&self.rows, self.group)?.and_then(|it| it.wall_ms_at(clock_ms)))
+    }
+
+    /// On a stopped node, the shard's clock is the last stamp.
+    fn shard_clock_ms(&self) -> Result<u64, StoreError> {
         let stamp_ms = keyspace::clock::stamp(&self.rows, self.group)?.map(|stamp| stamp.now_ms);
         Ok(self.running_clock_ms.or(stamp_ms).unwrap_or(0))
     }

@@ -110,6 +110,8 @@ letters! {
 
     /// Rows after [`RaftRow::Clock`].
     ClockRow {
+        /// The clock of deadlines.
+        Deadlines = b'd',
         /// A revision, with a span of wall-clock time.
         TimeMark = b'm',
         /// The number of the next time mark.

@@ -194,6 +194,8 @@ features! {
     13 LongResponses: "responses of any size at a node that forwards the request",
         else "a response above 24 MiB needs a request at the leader";
     13 AllDelayedRecords: "restores of a shard with more than 1,000,000 delayed records", else "rejected";
+    13 DeadlineClock: "expiries of keys and fields that count the time in which a shard was down",
+        else "an outage of all replicas postpones each expiry";
     13 PendingChanges: "leaderless replicas report the changes that they have not applied yet",
         else "just after the loss of a disk, a session can drop a write that another replica still applies";
 }

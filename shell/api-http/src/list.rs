@@ -154,8 +154,12 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let revisions = position.iter().filter(|_| keeps_moment).flat_map(|position| &position.0);
     let carried = String::from_iter(revisions.map(|revision| format!("{REVISION_MARK}{revision}")));
     let show = if values && older_clients::recognizes_heads(&headers) { with_head } else { listed };
+    let with_expiry = |item: Item| api::Item {
+        expires: values && (item.expires || item.row.lease.is_some()),
+        ..show(item, values)
+    };
     let page = Page {
-        items: items.into_iter().map(|item| show(item, values)).collect(),
+        items: items.into_iter().map(with_expiry).collect(),
         folders: folders.into_iter().map(folder).collect(),
         next: next.map(|key| format!("{mark}{}{carried}", hex(&key))),
         position: position.filter(|_| wants_position).map(|position| position.to_string()),
@@ -280,6 +284,7 @@ fn as_stored(item: Item, values: bool) -> api::Item {
         version: item.row.version,
         value_bytes: item.value_bytes,
         value: values.then(|| item.row.value.into()),
+        expires: false,
     }
 }
 

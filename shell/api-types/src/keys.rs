@@ -136,6 +136,10 @@ pub struct Item {
     )]
     #[schemars(with = "String")]
     pub value: Option<Bytes>,
+    /// Whether the key has an expiry or a lease, or a field of its value expires. Only a list with values has the field,
+    /// and only if it is true.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expires: bool,
 }
 
 /// A version of a key.

@@ -52,6 +52,10 @@ impl NodeCalls for ServerCalls {
         self.node.wall_ms()
     }
 
+    fn reached_wall_ms(&self) -> u64 {
+        self.node.reached_wall_ms()
+    }
+
     fn unique_wall_us(&self) -> u64 {
         self.node.unique_wall_us()
     }

@@ -35,6 +35,11 @@ pub trait NodeCalls: Sync {
     /// The wall clock, in milliseconds since the Unix epoch.
     fn wall_ms(&self) -> u64;
 
+    /// A time of day that a majority of the nodes' wall clocks has reached, so that one wrong clock expires nothing.
+    fn reached_wall_ms(&self) -> u64 {
+        self.wall_ms()
+    }
+
     /// The wall clock in microseconds. No two calls get the same number.
     fn unique_wall_us(&self) -> u64;
 

@@ -196,6 +196,9 @@ pub struct Export {
     /// Only keys with this prefix, which is removed from the paths
     #[arg(long, value_name = "PREFIX", default_value = "")]
     pub prefix: OsString,
+    /// Also export the keys that have an expiry or a lease. Their files have neither, so an import keeps them forever
+    #[arg(long, conflicts_with = "etcd_snapshot")]
+    pub drop_expiries: bool,
     /// Write into a directory that is not empty, and replace files with the same names
     #[arg(long)]
     pub force: bool,

@@ -241,13 +241,10 @@ def redis_values(binary, scratch):
             assert redis(name, f"SET k v\nEXPIREAT k {END_OF_YEAR_9999}") == ["OK", "1"]
         assert redis("hashes", "HSET account balance 100\nHINCRBY account balance -70") == ["1", "30"]
         redis("counters", "".join(f"INCRBY {number} 7\r\n" for number in range(COUNTERS)), "--pipe")
-        began = time.monotonic()
         cluster.cli("backup", file)
         cluster.cli("restore", file, "--replace")
-        assert redis("merged", "EXPIRETIME k") == [END_OF_YEAR_9999]
-        # A restored lease keeps its remaining time, so it ends later by the time between backup and restore.
-        late_s = int(redis("ordered", "EXPIRETIME k")[0]) - int(END_OF_YEAR_9999)
-        assert 0 <= late_s <= time.monotonic() - began + 1, late_s
+        for name in ("ordered", "merged"):
+            assert redis(name, "EXPIRETIME k") == [END_OF_YEAR_9999]
         assert redis("hashes", "HGET account balance") == ["30"]
         assert redis("counters", "MGET " + " ".join(map(str, range(COUNTERS)))) == ["7"] * COUNTERS
 

@@ -298,7 +298,7 @@ mod tests {
                 rows.iter().zip(0..).map(move |(&(mod_revision, bytes), at)| {
                     let value = vec![7; if has_values { bytes } else { 0 }];
                     let row = Row { create_revision: 1, mod_revision, version: 1, lease: None, value };
-                    Item { key: vec![b'a', at], row, value_bytes: bytes as u64, redis_only: None }
+                    Item { key: vec![b'a', at], row, value_bytes: bytes as u64, redis_only: None, expires: false }
                 })
             };
             let mut filled = ResponseBuilder::new(Range::of(&request).unwrap());

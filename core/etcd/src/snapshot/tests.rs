@@ -174,7 +174,13 @@ proptest! {
 
 fn item(key: &str, mod_revision: u64, lease: Option<LeaseId>) -> Item {
     let row = Row { create_revision: 1, mod_revision, version: 2, lease, value: key.as_bytes().to_vec() };
-    Item { key: key.as_bytes().to_vec(), row, value_bytes: key.len() as u64, redis_only: None }
+    Item {
+        key: key.as_bytes().to_vec(),
+        row,
+        value_bytes: key.len() as u64,
+        redis_only: None,
+        expires: false,
+    }
 }
 
 #[test]

@@ -92,7 +92,9 @@ pub fn at(
                 }
                 match keys_only {
                     true => page.visit_without_value(rows, group, key, meta, record),
-                    false => Ok(page.visit(key, load(rows, group, meta, record)?, meta.value_bytes)),
+                    false => {
+                        page.visit_with_value(rows, group, key, load(rows, group, meta, record)?, record)
+                    }
                 }
             })?;
             let (items, _) = page.into_parts();

@@ -103,6 +103,8 @@ pub(crate) struct DeadlineLease {
     pub keys: Vec<Vec<u8>>,
     /// The deadline of the last key.
     deadline: Deadline,
+    /// The same time on the shard's clock, which measures leases.
+    ends_ms: u64,
     ttl_ms: u64,
 }
 
@@ -148,16 +150,17 @@ impl DeadlineLease {
         let Some(last) = keys.last() else { return Ok(LeaseSearch::Missing) };
         let deadline =
             record(rows, group, last)?.deadline.ok_or_else(|| corrupt(group, "the lease of a deadline"))?;
+        let ends_ms = deadline.clock_ms.saturating_sub(clock::lead_ms(rows, group)?);
         let ttl_ms = match IndexValue::read(rows, group, last, deadline.clock_ms)?.ttl_ms {
             Some(ttl_ms) => ttl_ms,
-            None => ttl_ms(deadline.clock_ms, clock::stamp(rows, group)?.map_or(0, |stamp| stamp.now_ms)),
+            None => ttl_ms(ends_ms, clock::stamp(rows, group)?.map_or(0, |stamp| stamp.now_ms)),
         };
-        Ok(LeaseSearch::Found(DeadlineLease { keys, deadline, ttl_ms }))
+        Ok(LeaseSearch::Found(DeadlineLease { keys, deadline, ends_ms, ttl_ms }))
     }
 
     /// The lease's data for a query.
     pub fn record(&self) -> LeaseRecord {
-        let (until_ms, ends_ms) = (Some(self.deadline.wall_ms), Some(self.deadline.clock_ms));
+        let (until_ms, ends_ms) = (Some(self.deadline.wall_ms), Some(self.ends_ms));
         LeaseRecord { ttl_ms: self.ttl_ms, keys: self.keys.len() as u64, granted: 0, until_ms, ends_ms }
     }
 }
@@ -204,12 +207,11 @@ pub(crate) fn renew_deadline(
     end: LeaseEnd,
     now_ms: u64,
 ) -> Result<(), StoreError> {
-    let id = LeaseId(end.id);
+    let (id, clock_ms) = (LeaseId(end.id), clock::of_deadlines(rows, group, end.ends_ms)?);
     let found =
-        DeadlineLease::find(rows, group, id)?.found().filter(|lease| lease.deadline.clock_ms < end.ends_ms);
+        DeadlineLease::find(rows, group, id)?.found().filter(|lease| lease.deadline.clock_ms < clock_ms);
     let Some(DeadlineLease { keys, deadline: old, .. }) = found else { return Ok(()) };
-    let deadline =
-        Deadline { clock_ms: end.ends_ms, wall_ms: old.wall_ms.saturating_add(end.ends_ms - old.clock_ms) };
+    let deadline = Deadline { clock_ms, wall_ms: old.wall_ms.saturating_add(clock_ms - old.clock_ms) };
     let binding = Binding { id, deadline, ttl_ms: ttl_ms(end.ends_ms, now_ms) };
     keys.iter().try_for_each(|key| binding.write(rows, group, state, key))
 }

@@ -53,7 +53,7 @@ pub const EXPIRING_HASH_LETTER: u8 = b'H';
 /// The time at which a key expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadline {
-    /// The time on the [shard's clock](crate::clock), which decides. The key is due from this reading on.
+    /// The time on the [clock of deadlines](crate::clock::DeadlineClock). The key is due from this reading on.
     pub clock_ms: u64,
     /// The requested time in milliseconds since the Unix epoch, for `EXPIRETIME`.
     pub wall_ms: u64,
@@ -61,11 +61,11 @@ pub struct Deadline {
 
 /// The time at which the leader next looks for due fields of a hash.
 ///
-/// The deadlines in a hash's pages are on a clock of its own, which runs with the shard's clock. A restore thus moves
+/// The deadlines in a hash's pages are on a clock of its own, which runs with that of deadlines. A restore thus moves
 /// all deadlines by changing only this pair, and interprets no page.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct FieldCheck {
-    /// The time on the [shard's clock](crate::clock).
+    /// The time on the [clock of deadlines](crate::clock::DeadlineClock).
     #[prost(uint64, tag = "1")]
     pub clock_ms: u64,
     /// The same time on the hash's clock.
@@ -74,7 +74,7 @@ pub struct FieldCheck {
 }
 
 impl FieldCheck {
-    /// The reading of the hash's clock at a time of the shard's clock.
+    /// The reading of the hash's clock at a time on the clock of deadlines.
     pub fn hash_ms_at(self, clock_ms: u64) -> u64 {
         self.hash_ms.saturating_add(clock_ms).saturating_sub(self.clock_ms)
     }

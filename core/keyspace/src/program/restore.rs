@@ -52,6 +52,7 @@ pub(crate) fn keys(
     keys: Vec<RestoredKey>,
     clock_ms: u64,
 ) -> Result<(), StoreError> {
+    let clock_ms = crate::clock::of_deadlines(rows, group, clock_ms)?;
     let mut writer = Writer::new(rows, group, state)?;
     writer.put(&closed_key(), Vec::new())?;
     for RestoredKey { mut row, collection, expiry, mut fields } in keys {

@@ -55,7 +55,7 @@ impl Totals {
 /// A key in the expiry index, which has the order of this type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DueKey {
-    /// The key's deadline on the shard's clock.
+    /// The key's time on the clock of deadlines.
     pub clock_ms: u64,
     /// The key, or its [form for the check of a hash's fields](DueKey::of_fields).
     pub key: Bytes,
@@ -255,7 +255,7 @@ pub fn due_keys(
     found.into_iter().map(|due| due.ok_or_else(|| corrupt(group, "a row of the expiry index"))).collect()
 }
 
-/// The earliest deadline on the shard's clock. `after` is as for [`due_keys`].
+/// The earliest deadline. `after` is as for [`due_keys`].
 pub fn first_deadline(
     rows: &dyn ReadRows,
     group: GroupId,

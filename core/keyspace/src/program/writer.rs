@@ -6,7 +6,7 @@ use types::GroupId;
 use super::deadline_leases::{IndexValue, bound_key, ttl_ms};
 use super::rows::{dropped_at, dropped_key, expiry_key, key_of_record, page_key, page_of_key, totals_key};
 use super::{Deadline, DueKey, KeyRecord, PageId, Totals, record, totals};
-use crate::{command::Outcome, records};
+use crate::{clock, command::Outcome, records};
 
 /// Bytes of pages after which an entry removes no further page. It is part of the entry's effect.
 const RECLAIM_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -65,7 +65,8 @@ impl<'a> Writer<'a> {
                 self.totals.deadlines -= 1;
             }
             if let Some(clock_ms) = new_ms {
-                let ttl_ms = self.now_ms.map(|now_ms| ttl_ms(clock_ms, now_ms));
+                let now_ms = self.now_ms.map(|now_ms| clock::of_deadlines(self.rows, self.group, now_ms));
+                let ttl_ms = now_ms.transpose()?.map(|now_ms| ttl_ms(clock_ms, now_ms));
                 records::replace(
                     self.rows,
                     self.group,

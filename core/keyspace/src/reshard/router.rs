@@ -127,7 +127,12 @@ impl<'a> Router<'a> {
             Some(collection) => *collection = self.destination(*collection)?.1,
             None => copy = renamed_place(&mut key.row, *from, *to),
         }
-        let copy = copy.map(|row| RedisKey { row, remaining_ms: key.remaining_ms, ..RedisKey::default() });
+        let copy = copy.map(|row| RedisKey {
+            row,
+            remaining_ms: key.remaining_ms,
+            saved_ms: key.saved_ms,
+            ..RedisKey::default()
+        });
         for key in copy.iter().chain([&key]) {
             let shard = to.shard_of(&key.row.key);
             match self.pass {

@@ -37,6 +37,7 @@ pub fn answer(
             Ok(refused.map_or(QueryAnswer::Rewind(RewindAnswer::Time(found)), QueryAnswer::NotReadable))
         }
         RewindQuery::Differences { to, from, range, restores_deadlines, .. } => {
+            let now_ms = crate::clock::of_deadlines(rows, group, now_ms)?;
             let rule = DeadlineRule { now_ms, restores: *restores_deadlines };
             let revisions = [*to, from.unwrap_or(rows.state(group).revision)];
             for revision in revisions {

@@ -29,8 +29,8 @@ pub(crate) fn run(
         }
     }
     // Without a stamp, no deadline is known to be ahead.
-    let rule =
-        DeadlineRule { now_ms: bounds.clock_ms.unwrap_or(u64::MAX), restores: rewind.restores_deadlines };
+    let now_ms = crate::clock::of_deadlines(rows, group, bounds.clock_ms.unwrap_or(u64::MAX))?;
+    let rule = DeadlineRule { now_ms, restores: rewind.restores_deadlines };
     let Plan { writes: then, deadlines, results } = plan(rows, group, rewind, rule)?;
     Ok(match txn::apply(rows, group, state, &Txn { then, ..Txn::default() }, bounds)? {
         Outcome::Txn(TxnOutcome::Done { revision, succeeded, .. }) => {
@@ -47,7 +47,7 @@ pub(crate) fn run(
 /// The effect of a rewind on its first keys.
 struct Plan<'a> {
     writes: Vec<TxnOp>,
-    /// The written keys that get a deadline, with its time on the shard's clock.
+    /// The written keys that get a deadline, with its time on the clock of deadlines.
     deadlines: Vec<(&'a [u8], u64)>,
     results: Vec<TxnResult>,
 }

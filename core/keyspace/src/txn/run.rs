@@ -93,7 +93,8 @@ pub(crate) fn apply(
             deadlines.write(rows, group, state, (&key, id), change.kept.collection)?;
         } else if let Some(ttl_ms) = change.ttl_ms {
             // The stamp is rounded down, so one more millisecond keeps the key for its whole time.
-            let clock_ms = bounds.clock_ms.unwrap_or(0).saturating_add(ttl_ms).saturating_add(1);
+            let now_ms = crate::clock::of_deadlines(rows, group, bounds.clock_ms.unwrap_or(0))?;
+            let clock_ms = now_ms.saturating_add(ttl_ms).saturating_add(1);
             let wall_ms = bounds.now.wall_ms.saturating_add(ttl_ms);
             program::set_deadline(rows, group, state, &key, program::Deadline { clock_ms, wall_ms })?;
         } else if change.kept != KeptParts::default() {
@@ -408,7 +409,7 @@ impl Run<'_, '_> {
                 self.staged.item_without_value(key, meta, None)?
             } else {
                 let row = self.staged.get(&key)?.expect("the scan found it, and nothing ran since");
-                Item { key, row, value_bytes: meta.value_bytes, redis_only: None }
+                Item { key, row, value_bytes: meta.value_bytes, redis_only: None, expires: false }
             });
         }
         Ok(page)
@@ -431,7 +432,7 @@ impl Run<'_, '_> {
                 self.staged.item_without_value(key, meta, Some((&record, written)))?
             } else {
                 let row = self.staged.load(&key, meta, (&record, written))?;
-                Item { key, row, value_bytes: meta.value_bytes, redis_only: None }
+                Item { key, row, value_bytes: meta.value_bytes, redis_only: None, expires: false }
             });
         }
         Ok(page)
@@ -446,7 +447,13 @@ impl Run<'_, '_> {
         for (key, meta) in found {
             if prev {
                 let row = self.staged.get(&key)?.expect("it was just found");
-                removed.push(Item { key: key.clone(), row, value_bytes: meta.value_bytes, redis_only: None });
+                removed.push(Item {
+                    key: key.clone(),
+                    row,
+                    value_bytes: meta.value_bytes,
+                    redis_only: None,
+                    expires: false,
+                });
             }
             self.staged.remove(key, meta)?;
         }

@@ -64,7 +64,7 @@ fn only_the_newest_outages_and_ages_are_kept() {
             now_ms,
             outage: Some(outage(now_ms)),
             revision: Some(2 * now_ms),
-            leases: Vec::new(),
+            ..ClockEntry::default()
         };
         apply(&mut rows, &entry.to_entry());
     }
@@ -80,8 +80,17 @@ fn entries() -> impl Strategy<Value = ClockEntry> {
         granted,
         ends_ms,
     });
-    (any::<u64>(), option::of(outage), any::<Option<u64>>(), vec(end, 0..4))
-        .prop_map(|(now_ms, outage, revision, leases)| ClockEntry { now_ms, outage, revision, leases })
+    let deadlines =
+        any::<(u64, u64)>().prop_map(|(lead_ms, origin_ms)| clock::DeadlineClock { lead_ms, origin_ms });
+    (any::<u64>(), option::of(outage), any::<Option<u64>>(), vec(end, 0..4), option::of(deadlines)).prop_map(
+        |(now_ms, outage, revision, leases, deadlines)| ClockEntry {
+            now_ms,
+            outage,
+            revision,
+            leases,
+            deadlines,
+        },
+    )
 }
 
 proptest! {

@@ -93,6 +93,7 @@ fn results() -> impl Strategy<Value = TxnResult> {
             row,
             value_bytes,
             redis_only: None,
+            expires: false,
         })
     };
     let leaf = prop_oneof![
@@ -248,9 +249,9 @@ impl Model {
                 };
                 let keys = Keys::Range(range.clone());
                 let shown = |found| {
-                    let Item { key, row, value_bytes, redis_only } = item(found);
+                    let Item { key, row, value_bytes, redis_only, expires } = item(found);
                     let value = if *keys_only { vec![] } else { row.value.clone() };
-                    Item { key, row: Row { value, ..row }, value_bytes, redis_only }
+                    Item { key, row: Row { value, ..row }, value_bytes, redis_only, expires }
                 };
                 let most = if *limit == 0 { usize::MAX } else { *limit as usize };
                 let items = within(rows, &keys).take(most).map(shown).collect();

@@ -215,7 +215,7 @@ fn item(key: Vec<u8>, value: &Value, keys_only: bool) -> Item {
     if keys_only {
         row.value = Vec::new();
     }
-    Item { key, row, value_bytes, redis_only: None }
+    Item { key, row, value_bytes, redis_only: None, expires: value.expires().is_some() }
 }
 
 fn problem(op: &Op, refused: &RequestError) -> Problem {

@@ -16,6 +16,7 @@ use crate::{api::NodeConfig, outbox::Outbox};
 use leader_lists::LeaderLists;
 use stops::Stops;
 use suspicion::{PeerStatus, Suspicion};
+use wall_clocks::WallBounds;
 
 /// Members that can be reached.
 #[derive(Debug)]
@@ -25,6 +26,8 @@ pub(crate) struct Peers {
     unreachable: BTreeSet<NodeId>,
     stops: Stops,
     lists: LeaderLists,
+    /// The members' time of day at the last tick.
+    wall_bounds: Option<WallBounds>,
 }
 
 impl Peers {
@@ -34,12 +37,22 @@ impl Peers {
             unreachable: BTreeSet::new(),
             stops: Stops::default(),
             lists: LeaderLists::new(timing),
+            wall_bounds: None,
         }
     }
 
     pub fn on_tick(&mut self, now: Now) {
         self.suspicion.on_tick(now);
         self.lists.on_tick();
+    }
+
+    pub fn set_wall_bounds(&mut self, bounds: Option<WallBounds>) {
+        self.wall_bounds = bounds;
+    }
+
+    /// The bounds of the time of day; `None` until a majority of the members' clocks is measured.
+    pub fn wall_bounds(&self, now: Now) -> Option<WallBounds> {
+        self.wall_bounds.map(|bounds| bounds.at(now.mono_ms))
     }
 
     pub fn leader_lists(&self) -> &LeaderLists {

@@ -44,14 +44,50 @@ pub struct ClockStatus {
     pub peers: Vec<PeerClock>,
 }
 
+/// The times between which the time of day lies, unless a majority of the wall clocks is wrong.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WallBounds {
+    /// A majority of the clocks has reached this time.
+    pub earliest_ms: u64,
+    /// A majority of the clocks has not passed this time.
+    pub latest_ms: u64,
+    /// This node's monotonic clock.
+    at_ms: u64,
+}
+
+impl WallBounds {
+    /// The bounds at a later time of this node's monotonic clock.
+    pub fn at(self, mono_ms: u64) -> WallBounds {
+        let age_ms = mono_ms.saturating_sub(self.at_ms);
+        WallBounds {
+            earliest_ms: self.earliest_ms.saturating_add(age_ms - age_ms.div_ceil(DRIFT)),
+            latest_ms: self.latest_ms.saturating_add(age_ms + age_ms.div_ceil(DRIFT)),
+            at_ms: mono_ms,
+        }
+    }
+
+    /// Whether a majority of the clocks agrees.
+    pub fn are_close(self) -> bool {
+        self.latest_ms.saturating_sub(self.earliest_ms) <= TOLERANCE_MS
+    }
+}
+
 /// A peer's wall clock at a time of this node's monotonic clock.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     wall_ms: u64,
     at_ms: u64,
+    /// Largest error of the measurement.
+    error_ms: u64,
 }
 
 impl Reading {
+    fn bounds(self, now: Now) -> WallBounds {
+        let Reading { wall_ms, at_ms, error_ms } = self;
+        let (earliest_ms, latest_ms) = (wall_ms.saturating_sub(error_ms), wall_ms.saturating_add(error_ms));
+        WallBounds { earliest_ms, latest_ms, at_ms }.at(now.mono_ms)
+    }
+
     fn wall_ms(self, now: Now) -> u64 {
         self.wall_ms.saturating_add(now.mono_ms.saturating_sub(self.at_ms))
     }
@@ -68,6 +104,8 @@ pub(crate) struct WallClocks {
     readings: BTreeMap<NodeId, Reading>,
     /// Each peer's monotonic time in its last heartbeat, and the arrival of that heartbeat.
     echoes: BTreeMap<NodeId, (u64, u64)>,
+    /// A buffer, which saves an allocation in each tick.
+    spare_bounds: Vec<WallBounds>,
 }
 
 /// Number of the nodes whose clocks count. A distant standby side must not take their majority away.
@@ -77,7 +115,12 @@ fn primary_size(topology: &Topology) -> usize {
 
 impl WallClocks {
     pub fn new(now: Now) -> WallClocks {
-        WallClocks { started_ms: now.mono_ms, readings: BTreeMap::new(), echoes: BTreeMap::new() }
+        WallClocks {
+            started_ms: now.mono_ms,
+            readings: BTreeMap::new(),
+            echoes: BTreeMap::new(),
+            spare_bounds: Vec::new(),
+        }
     }
 
     /// Adds this node's clocks to a heartbeat. `own` must be uncorrected, or errors would confirm each other.
@@ -95,7 +138,8 @@ impl WallClocks {
         let is_prompt = |echo_ms: &u64| echo_ms.abs_diff(now.mono_ms) <= ROUND_TRIP_MS_MAX;
         if let Some(echo_ms) = heartbeat.echo_mono_ms.filter(is_prompt) {
             let wall_ms = heartbeat.wall_ms.saturating_add(now.mono_ms.saturating_sub(echo_ms) / 2);
-            self.readings.insert(from, Reading { wall_ms, at_ms: now.mono_ms });
+            let error_ms = echo_ms.abs_diff(now.mono_ms).div_ceil(2);
+            self.readings.insert(from, Reading { wall_ms, at_ms: now.mono_ms, error_ms });
         }
     }
 
@@ -120,6 +164,23 @@ impl WallClocks {
         };
         let newest = others().filter(has_majority).max_by_key(|reading| reading.at_ms);
         newest.map_or(own, |reading| Now { wall_ms: reading.wall_ms(own), ..own })
+    }
+
+    /// The bounds of the time of day; `None` until a majority of the clocks is measured.
+    pub fn bounds(&mut self, now: Now, config: &NodeConfig, topology: &Topology) -> Option<WallBounds> {
+        let own = Reading { wall_ms: now.wall_ms, at_ms: now.mono_ms, error_ms: 0 };
+        types::planted!(if config.has_bug(types::Planted::WrongClockTrusted) {
+            return Some(own.bounds(now));
+        });
+        let reading = |node| if node == config.node { Some(own) } else { self.readings.get(&node).copied() };
+        let readings = topology.node_ids().filter(|node| !topology.is_standby(*node)).filter_map(reading);
+        let (all, minority) = (&mut self.spare_bounds, primary_size(topology) / 2);
+        all.clear();
+        all.extend(readings.map(|reading| reading.bounds(now)));
+        let reached = all.len().checked_sub(minority + 1)?;
+        let earliest_ms = all.select_nth_unstable_by_key(reached, |one| one.earliest_ms).1.earliest_ms;
+        let latest_ms = all.select_nth_unstable_by_key(minority, |one| one.latest_ms).1.latest_ms;
+        Some(WallBounds { earliest_ms, latest_ms, at_ms: now.mono_ms })
     }
 
     /// Whether every peer's clock was measured, or the node has waited long enough for that since its start.

@@ -111,6 +111,7 @@ impl Node {
 
     fn on_tick(&mut self, now: Now) -> Result<(), Fatal> {
         self.peers.on_tick(now);
+        self.peers.set_wall_bounds(self.wall_clocks.bounds(now, &self.config, self.directory.topology()));
         types::planted!(if self.config.has_bug(types::Planted::SuspicionElects) {
             for peer in self.peers_heard(now).into_iter().filter(|peer| peer.suspected) {
                 self.on_peer_down(now, peer.node);

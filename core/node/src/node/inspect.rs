@@ -108,6 +108,11 @@ impl Node {
         self.wall_clocks.corrected(own, &self.config, self.directory.topology())
     }
 
+    /// A time of day that a majority of the wall clocks has reached; `None` until a majority is measured.
+    pub fn reached_wall_ms(&self, own: Now) -> Option<u64> {
+        self.peers.wall_bounds(own).map(|bounds| bounds.earliest_ms)
+    }
+
     /// The last comparison of a group's replicas.
     pub fn compared(&self, now: Now, group: GroupId) -> Option<ComparisonResult> {
         self.engines.raft.compared(now, group)

@@ -122,7 +122,7 @@ impl Group {
             (then.mono_ms + TIMER_HORIZON_MS, then.wall_ms.saturating_add(TIMER_HORIZON_MS));
         let id = self.id();
         Ok(self.leases.any_ends_by(then.mono_ms)
-            || self.programs.has_key_due_at(context, id, clock_ms)?
+            || self.programs.has_key_due_at(context, id, self.clock.of_deadlines(clock_ms))?
             || self.needs_stamp_by(context, clock_ms)?
             || stream::wants_tick(
                 context.store,

@@ -58,6 +58,7 @@ impl RaftGroups {
 
     /// Gives the engine all entries and reads that wait. Returns whether commands still wait.
     fn propose_all(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> Result<bool, Fatal> {
+        group.follow_wall_clocks(context)?;
         let commands_wait = self.propose(context, group)?;
         self.serve_programs(context, group)?;
         group.propose_chores(context)?;
@@ -101,6 +102,7 @@ impl RaftGroups {
         // keep-alives that the turn has answered.
         Ok(group.dependent_pause.take_release(context.now.mono_ms)
             || group.programs.queued() > programs_left
+            || group.follow_wall_clocks(context)?
             || group.record_clock(context)?)
     }
 
@@ -114,7 +116,10 @@ impl RaftGroups {
         let mut output = self.spare_output.take().unwrap_or_default();
         group.replica.raft.poll(&mut output);
         while self.carry_out(context, group, &mut output)? {
-            commands_wait = commands_wait && self.propose(context, group)?;
+            if commands_wait {
+                group.follow_wall_clocks(context)?;
+                commands_wait = self.propose(context, group)?;
+            }
             group.replica.raft.poll(&mut output);
         }
         output.committed.shrink_to(SPARE_ITEMS_MAX);

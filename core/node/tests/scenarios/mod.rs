@@ -12,6 +12,7 @@ mod degrade;
 mod disks;
 mod draining;
 mod elsewhere;
+mod expiry_times;
 mod facts;
 mod first_revisions;
 mod follower_reads;

@@ -1,7 +1,7 @@
 //! The deadlines of a hash's fields.
 //!
 //! A hash with such a field has pages, and two further trees of these fields: by name, and by deadline. The deadlines are
-//! on the hash's own clock, which the key's [`FieldCheck`] ties to the shard's clock.
+//! on the hash's own clock, which the key's [`FieldCheck`] ties to the clock of deadlines.
 //!
 //! Opening a hash deletes some due fields. Any number of fields can be due at once, so the others count as
 //! [missing](super::live) until the leader has deleted them too.

@@ -28,7 +28,7 @@ pub struct DueStep {
 }
 
 impl DueStep {
-    /// Whether the step leaves a hash with further fields that are due at this time on the shard's clock.
+    /// Whether the step leaves a hash with further fields that are due at this time on the clock of deadlines.
     pub fn leaves_due_fields(&self, clock_ms: u64) -> bool {
         self.changes.iter().any(|change| {
             matches!(change, Change::Put { record, .. } if record.fields.is_some_and(|check| check.clock_ms <= clock_ms))

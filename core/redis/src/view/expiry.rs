@@ -1,4 +1,4 @@
-//! The expiry of keys. The shard's clock decides, and the wall clock only translates absolute times.
+//! The expiry of keys. The clock of deadlines decides, and the wall clock only translates absolute times.
 
 use keyspace::{
     lease::{self, LeaseRecord},
@@ -28,7 +28,7 @@ pub enum Expiry {
 }
 
 impl View<'_> {
-    /// The reading of the shard's clock. A snapshot has no deadlines to compare with it.
+    /// The reading of the clock of deadlines. A snapshot has no deadlines to compare with it.
     pub(crate) fn clock_ms(&self) -> u64 {
         self.context.map_or(0, |context| context.clock_ms)
     }

@@ -72,6 +72,8 @@ pub struct Transfer<'a> {
     is_ending: bool,
     /// Whether the sections were sorted into other shards.
     is_moved: bool,
+    /// The time at which the backup began. It stands in for the times that keys of older releases lack.
+    saved_ms: Option<u64>,
 }
 
 /// Runs `quorate restore`.
@@ -170,7 +172,8 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         is_renamed: args.name.is_some(),
         keeps_users: args.keep_users,
     };
-    let mut transfer = Transfer { notes, ..Transfer::new(&target, &chosen, users, changes) };
+    let saved_ms = verified.contents.start.as_ref().map(|start| start.wall_ms).filter(|wall_ms| *wall_ms > 0);
+    let mut transfer = Transfer { notes, saved_ms, ..Transfer::new(&target, &chosen, users, changes) };
     let moves = resharding.and_then(|plan| plan.moves.as_ref());
     let passes = moves.map_or(1, |moves| moves.passes().len() as u64);
     let progress =
@@ -302,6 +305,7 @@ impl<'a> Transfer<'a> {
             access: RestoredAccess::Nothing,
             is_ending: false,
             is_moved: false,
+            saved_ms: None,
         }
     }
 
@@ -425,6 +429,9 @@ impl<'a> Transfer<'a> {
         self.window = window;
         if window.is_some() {
             let keys = section.keys();
+            let dated =
+                self.saved_ms.and_then(|saved_ms| backup::redis_records::with_time_of_day(section, saved_ms));
+            let bytes = dated.map_or(bytes, |section| section.encode().into());
             let (target, name) = (self.target.clone(), name.to_owned());
             self.under_way.spawn(async move {
                 Ok(SectionResult { place, keys, skipped: target.section(&name, shard, bytes).await? })

@@ -6,7 +6,7 @@ use keyspace::{
     commit::{CommitState, Footprint},
     lease, restore,
 };
-use types::{LeaseId, Problem};
+use types::{LeaseId, Problem, limits::LEASE_TTL_MS_MIN};
 
 use super::redis;
 use crate::{
@@ -79,13 +79,19 @@ pub(crate) async fn export_times(export: &ShardExport<'_>, emit: Emit<'_>) -> Re
 }
 
 pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: &Section) -> Result<u64, Problem> {
-    let leases: Vec<Lease> = all(section)?;
+    let mut leases: Vec<Lease> = all(section)?;
     leases.iter().try_for_each(Lease::check_id).map_err(inconsistent)?;
     let others = |lease: &Lease| (u64::MAX >> (u64::BITS - shards)) & !(1 << LeaseId(lease.id).shard(shards));
     if leases.iter().any(|lease| lease.guests & !others(lease) != 0) {
         return Err(inconsistent(
             "a lease has a guest in its own shard, or in a shard that does not exist".to_owned(),
         ));
+    }
+    // The lease of an expiry ends at its time of day. No timer exceeds the time to live.
+    let now_ms = target.node.reached_wall_ms();
+    for lease in &mut leases {
+        let left_ms = lease.until_ms.map_or(u64::MAX, |until_ms| until_ms.saturating_sub(now_ms));
+        lease.ttl_ms = lease.ttl_ms.min(left_ms.max(LEASE_TTL_MS_MIN));
     }
     let (step, guests) = Restore::of_leases(target.shard, &leases);
     target.restore(step).await?;

@@ -32,6 +32,9 @@ use crate::{
 /// The lowest ID that release 0.2.0 gives to the lease of an expiry.
 const EXPIRY_LEASES_FROM: u64 = types::lease::EXPIRY_PREFIX << types::lease::EXPIRY_BITS;
 
+/// Largest difference between a key's requested expiry and its real end at which a backup has the former, as `EXPIRETIME`.
+const AGREES_WITHIN_MS: u64 = 1_000;
+
 /// Emits the pages that belong to keys, and then the keys with records.
 pub(crate) fn export(view: &ShardView, sum: &mut ShardEnd, emit: Emit<'_>) -> Result<(), ExportError> {
     let dropped = BTreeSet::from_iter(program::dropped(&view.rows, view.group)?);
@@ -56,6 +59,7 @@ pub(crate) fn export(view: &ShardView, sum: &mut ShardEnd, emit: Emit<'_>) -> Re
     has_journal?;
     pages.finish()?;
     let (mut keys, clock_ms) = (Records::new(Kind::RedisKeys, emit), view.clock_ms()?);
+    let wall_ms = view.wall_ms()?;
     visit_keys(view, &mut |mut row, KeyRecord { collection, deadline, fields: check }| {
         let mut fields = check.map(|check| check.not_before(clock_ms)).map(|check| ExpiringFields {
             remaining_ms: check.clock_ms - clock_ms,
@@ -69,9 +73,26 @@ pub(crate) fn export(view: &ShardView, sum: &mut ShardEnd, emit: Emit<'_>) -> Re
         }
         sum.count(&row);
         let remaining_ms = deadline.map(|deadline| deadline.clock_ms.saturating_sub(clock_ms));
-        Ok(keys.push(&RedisKey { row, collection, remaining_ms, fields }))
+        let requested_ms = deadline.zip(remaining_ms).map(|(at, left_ms)| at.wall_ms.saturating_sub(left_ms));
+        let agrees = |ms: &u64| wall_ms.is_none_or(|wall_ms| wall_ms.abs_diff(*ms) <= AGREES_WITHIN_MS);
+        let expires = deadline.is_some() || fields.is_some();
+        let saved_ms = requested_ms.filter(agrees).or(wall_ms).filter(|_| expires);
+        Ok(keys.push(&RedisKey { row, collection, remaining_ms, fields, saved_ms }))
     })?;
     keys.finish()
+}
+
+/// A key at this time of day; `None` if it has expired. The end of the restore drops the pages of such a key.
+fn restored(key: RedisKey, now_ms: u64) -> Option<restore::RestoredKey> {
+    let saved_ms = key.saved_ms.unwrap_or(now_ms);
+    let passed_ms = now_ms.saturating_sub(saved_ms);
+    let expiry = key.remaining_ms.map(|remaining_ms| restore::RestoredExpiry {
+        remaining_ms: remaining_ms.saturating_sub(passed_ms),
+        wall_ms: saved_ms.saturating_add(remaining_ms),
+    });
+    let fields = key.fields.map(|fields| fields.after(passed_ms));
+    let lives = expiry.as_ref().is_none_or(|expiry| expiry.remaining_ms > 0);
+    lives.then(|| restore::RestoredKey { row: key.row.into(), collection: key.collection, expiry, fields })
 }
 
 pub(crate) async fn restore(
@@ -93,18 +114,9 @@ pub(crate) async fn restore(
             keys.iter().try_for_each(|key| check_row(target, info, &key.row))?;
             let newest = keys.iter().map(|key| &key.row).max_by_key(|row| row.mod_revision);
             check_revisions(target, newest).await?;
-            let now_ms = target.node.wall_ms();
-            let expiry = |remaining_ms| restore::RestoredExpiry {
-                remaining_ms,
-                wall_ms: now_ms.saturating_add(remaining_ms),
-            };
-            let key = |key: RedisKey| restore::RestoredKey {
-                row: key.row.into(),
-                collection: key.collection,
-                expiry: key.remaining_ms.map(expiry),
-                fields: key.fields,
-            };
-            target.restore_counted(keys.len(), Restore::Keys(keys.into_iter().map(key).collect())).await
+            let (count, now_ms) = (keys.len(), target.node.reached_wall_ms());
+            let keys = keys.into_iter().filter_map(|key| restored(key, now_ms)).collect();
+            target.restore_counted(count, Restore::Keys(keys)).await
         }
         _ => Err(misplaced()),
     }

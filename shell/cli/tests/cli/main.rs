@@ -6,6 +6,7 @@ mod cluster;
 mod degrade;
 mod delayed;
 mod dev;
+mod expiries;
 mod jobs;
 mod keyspaces;
 mod later_release;

@@ -56,6 +56,8 @@ pub(crate) struct AgreedClock {
     clock: Clock,
     /// The node's wall time minus its monotonic time, in its last round.
     origin_ms: Arc<AtomicU64>,
+    /// The same for the time that a majority of the clocks has reached.
+    reached_origin_ms: Arc<AtomicU64>,
     /// The last reading in microseconds.
     last_us: Arc<Mutex<u64>>,
 }
@@ -65,13 +67,24 @@ impl AgreedClock {
     const DIFFERENCE_MS_MIN: u64 = 1_000;
 
     pub(crate) fn new(clock: Clock) -> AgreedClock {
-        let agreed = AgreedClock { clock, origin_ms: Arc::default(), last_us: Arc::default() };
-        agreed.set(clock.now());
+        let agreed = AgreedClock {
+            clock,
+            origin_ms: Arc::default(),
+            reached_origin_ms: Arc::default(),
+            last_us: Arc::default(),
+        };
+        agreed.set(clock.now(), None);
         agreed
     }
 
-    pub(crate) fn set(&self, now: Now) {
+    pub(crate) fn set(&self, now: Now, reached_ms: Option<u64>) {
         self.origin_ms.store(now.wall_ms.wrapping_sub(now.mono_ms), Ordering::Relaxed);
+        let reached_ms = reached_ms.unwrap_or(now.wall_ms);
+        self.reached_origin_ms.store(reached_ms.wrapping_sub(now.mono_ms), Ordering::Relaxed);
+    }
+
+    pub(crate) fn reached_wall_ms(&self) -> u64 {
+        self.reached_origin_ms.load(Ordering::Relaxed).wrapping_add(self.clock.mono_ms())
     }
 
     pub(crate) fn wall_ms(&self) -> u64 {

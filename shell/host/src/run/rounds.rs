@@ -268,7 +268,7 @@ impl Rounds {
 
     fn poll(&mut self, now: Now) -> Result<(), Fatal> {
         self.polled = now;
-        self.parts.agreed_clock.set(self.parts.node.corrected(now));
+        self.parts.agreed_clock.set(self.parts.node.corrected(now), self.parts.node.reached_wall_ms(now));
         let lanes = self.parts.lanes.as_mut().map(|lanes| lanes as &mut dyn Lanes);
         self.parts.node.poll_on(now, lanes, &mut self.outputs)
     }

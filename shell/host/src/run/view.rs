@@ -146,6 +146,11 @@ impl NodeView {
         self.clock.wall_ms()
     }
 
+    /// A time of day that a majority of the members' clocks has reached, or the same clock until they are measured.
+    pub fn reached_wall_ms(&self) -> u64 {
+        self.clock.reached_wall_ms()
+    }
+
     /// The same clock in microseconds. Each reading differs from the others, and from those of Redis programs.
     pub fn unique_wall_us(&self) -> u64 {
         node::TimeSource::unique_us(&self.clock)

@@ -110,6 +110,15 @@ impl Assembler {
     /// # Errors
     /// If the disk accepts no more data. A problem with one path is listed in the totals instead.
     pub fn accept(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let is_paged = redis::is_head(value) || keyspace::is_notice(value);
+        self.take(key, if is_paged { Err(super::export::PAGED) } else { Ok(value) })
+    }
+
+    /// Takes the next key with its value, or with the reason why its path is not exported.
+    ///
+    /// # Errors
+    /// As for [`Assembler::accept`].
+    pub fn take(&mut self, key: &[u8], value: Result<&[u8], &str>) -> io::Result<()> {
         let (path, piece) = split(key);
         if self.current.as_ref().is_none_or(|current| current.path != path) {
             self.finish_current()?;
@@ -119,9 +128,10 @@ impl Assembler {
         if current.failed {
             return Ok(());
         }
-        if redis::is_head(value) || keyspace::is_notice(value) {
-            return self.fail(ExportError::Path(super::export::PAGED.to_owned()));
-        }
+        let value = match value {
+            Ok(value) => value,
+            Err(reason) => return self.fail(reason.into()),
+        };
         match current.take(piece, value, &mut self.place, &mut self.written) {
             Ok(()) => Ok(()),
             Err(trouble) => self.fail(trouble),

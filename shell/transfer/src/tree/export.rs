@@ -28,6 +28,9 @@ use crate::args::Export;
 
 /// The reason why a key with pages is not exported.
 pub(super) const PAGED: &str = "it is a Redis-only key, which only `quorate backup` saves";
+/// The reason why a key that expires is not exported.
+const EXPIRES: &str =
+    "it has an expiry or a lease, which no file keeps: use `quorate backup`, or add --drop-expiries";
 
 /// Runs `quorate export`.
 ///
@@ -57,6 +60,8 @@ pub async fn run(args: &Export, json: bool) -> Result<(), Failure> {
         let bytes =
             page.items.iter().filter_map(|item| item.value.as_ref()).map(|value| value.len() as u64).sum();
         let (before, prefix_bytes) = (assembler.paths(), prefix.len());
+        let mut page = page;
+        page.items.iter_mut().for_each(|item| item.expires &= !args.drop_expiries);
         assembler = task::spawn_blocking(move || write_page(assembler, &page, prefix_bytes))
             .await
             .expect("writing does not panic")
@@ -117,7 +122,10 @@ async fn note_typed_values(keyspace: &Keyspace) {
 fn write_page(mut assembler: Assembler, page: &Page, prefix_bytes: usize) -> io::Result<Assembler> {
     for item in &page.items {
         let key = item.key.get(prefix_bytes..).unwrap_or_default();
-        assembler.accept(key, item.value.as_deref().unwrap_or_default())?;
+        match item.expires {
+            true => assembler.take(key, Err(EXPIRES))?,
+            false => assembler.accept(key, item.value.as_deref().unwrap_or_default())?,
+        }
     }
     Ok(assembler)
 }

@@ -121,7 +121,10 @@ impl Holders {
             // Some leases end with their last key.
             (None, _) if ttl_ms == 3_000 => {
                 let id = LeaseId(now_us * 64 + client as u64 % 64 + 1);
-                (LockRequest::Grant, command(LeaseCommand::GrantToKeys { id, ttl_ms, until_ms: now_us / MS }))
+                (
+                    LockRequest::Grant,
+                    command(LeaseCommand::GrantToKeys { id, ttl_ms, until_ms: i64::MAX as u64 }),
+                )
             }
             (None, _) => {
                 (LockRequest::Grant, command(LeaseCommand::Grant { id: None, ttl_ms, beside: Vec::new() }))

@@ -25,6 +25,7 @@ impl World {
         let far_ms = self.dice.pick(&OFFSETS_MS);
         let offset_ms = self.dice.below(2 * far_ms) as i64 - far_ms as i64;
         self.shop.had_far_clock.update(|had| had || offset_ms.unsigned_abs() > 60 * 60 * 1_000);
+        self.shop.wrong_clocks.update(|nodes| nodes | 1 << (node.0 % 64));
         let clock = &mut self.hosts[node.0 as usize].clock;
         match kind {
             Fault::WallJump => clock.set_wall(offset_ms),

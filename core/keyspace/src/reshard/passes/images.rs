@@ -29,6 +29,8 @@ pub struct SourceView {
     /// The shard's clock and the wall clock when the view was taken.
     pub(super) clock_ms: u64,
     wall_ms: u64,
+    /// The lead of the clock of deadlines. Images have all times on the shard's clock.
+    lead_ms: u64,
     has_records: bool,
     _segments: PinnedSegments,
 }
@@ -42,9 +44,19 @@ impl SourceView {
         clock_ms: u64,
     ) -> Result<SourceView, StoreError> {
         let (freeze, has_records) = (FreezeRow::of(store, group)?, program::has_had_records(store, group)?);
+        let lead_ms = crate::clock::lead_ms(store, group)?;
         let rows = store.fork_for_reading(group, &[group]);
         let _segments = rows.store().pin_segments(&rows.store().checkpoint(), group);
-        Ok(SourceView { rows, group, freeze, clock_ms, wall_ms: now.wall_ms, has_records, _segments })
+        Ok(SourceView {
+            rows,
+            group,
+            freeze,
+            clock_ms,
+            wall_ms: now.wall_ms,
+            lead_ms,
+            has_records,
+            _segments,
+        })
     }
 
     pub(super) fn rows(&self) -> &Store {
@@ -172,8 +184,10 @@ impl Images {
     /// The image of a key that keeps its place in a queue; `None` if the key is dropped with its lease.
     fn key_image(&self, view: &SourceView, key: &[u8], row: Row) -> Result<Option<KeyImage>, StoreError> {
         let record = view.record(key)?;
-        let mut deadline =
-            record.deadline.map(|due| Expiry { clock_ms: due.clock_ms, shared_ms: due.wall_ms });
+        let mut deadline = record.deadline.map(|due| Expiry {
+            clock_ms: due.clock_ms.saturating_sub(view.lead_ms),
+            shared_ms: due.wall_ms,
+        });
         let mut lease = None;
         if let Some(id) = row.lease
             && let Some(own) = view.lease(id)?
@@ -199,7 +213,10 @@ impl Images {
             is_queued: lease::owns_place(view.rows(), view.group, key, create_revision)?,
             has_collection: record.collection.is_some(),
             deadline,
-            fields: record.fields.map(|check| Expiry { clock_ms: check.clock_ms, shared_ms: check.hash_ms }),
+            fields: record
+                .fields
+                .map(|check| check.not_before(view.lead_ms))
+                .map(|check| Expiry { clock_ms: check.clock_ms - view.lead_ms, shared_ms: check.hash_ms }),
         }))
     }
 

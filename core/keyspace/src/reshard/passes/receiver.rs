@@ -387,6 +387,11 @@ impl Receiver<'_> {
         let (image, old) = (image.filter(|_| !is_early), rows.meta(group, key)?);
         let old_record =
             if old.is_some() { program::record(*rows, group, key)? } else { KeyRecord::default() };
+        let expires = image.as_ref().is_some_and(|image| image.deadline.is_some() || image.fields.is_some());
+        let clocks = match expires {
+            true => ClockPair { own_ms: crate::clock::of_deadlines(*rows, group, clocks.own_ms)?, ..clocks },
+            false => clocks,
+        };
         let record = image.as_ref().map_or(KeyRecord::default(), |image| KeyRecord {
             collection: image.has_collection.then_some(0),
             deadline: image.deadline.map(|Expiry { clock_ms, shared_ms }| Deadline {

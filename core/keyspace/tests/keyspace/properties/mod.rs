@@ -126,6 +126,7 @@ fn answers() -> impl Strategy<Value = QueryAnswer> {
         row,
         value_bytes,
         redis_only: None,
+        expires: false,
     });
     prop_oneof![
         (any::<u64>(), proptest::option::of(rows(blobs())))

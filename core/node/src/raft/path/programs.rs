@@ -24,6 +24,7 @@ use crate::{
             reads::{READ_US_MAX, ShardContext},
             run::{ProgramBatch, ProposedBatch, StartedProgram, program_of},
         },
+        replica::shard_clock::LostTime,
         requests::{ActiveRequest, ConfirmedReads, Stage},
     },
 };
@@ -264,7 +265,9 @@ impl Replicas<'_> {
             lacks_lease.set(lacks_lease.get() || left_ms.is_none());
             left_ms
         };
-        if group.raft.leader().is_some() && program.has_many_keys() {
+        // A leader that has not counted an outage yet would show the keys that have expired in it.
+        let is_behind = group.lost_time().is_some_and(|lost_time| lost_time != LostTime::Counted);
+        if is_behind || group.raft.leader().is_some() && program.has_many_keys() {
             return Ok(LocalRead::default());
         }
         let leads = group.raft.role() == Role::Leader;
@@ -274,7 +277,7 @@ impl Replicas<'_> {
             let shard = ShardContext::new(self.directory, now, group, clock_ms);
             redis::run(program, Context { limits, time, ..shard.with(self.store, id, &lease_left_ms) }, None)
         };
-        let mut ran = run_at(group.clock.at(now.mono_ms))?;
+        let mut ran = run_at(group.clock.of_deadlines(group.clock.at(now.mono_ms)))?;
         types::planted!(if self.config.has_bug(types::Planted::ReaderExpiresKey) {
             ran.changes.clear();
         });

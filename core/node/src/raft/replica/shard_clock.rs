@@ -5,9 +5,9 @@
 //! nodes lead. A leader does not reset its clock to its own stamps, since each stamp would cost it a replication delay.
 //!
 //! Only a leader that has applied the first entry of its term may read the clock, since all stamps of earlier leaders
-//! are applied by then.
+//! are applied by then. It also waits until the clock of deadlines has made up for the time that was lost before its term.
 
-use keyspace::clock::{self, Outage, Stamp};
+use keyspace::clock::{self, ClockEntry, DeadlineClock, Outage, Stamp};
 use storage::{ReadRows, StoreError};
 use types::{ClusterVersion, Entry, Feature, GroupId, Role};
 
@@ -22,6 +22,8 @@ const CHECK_EVERY_MS: u64 = 100;
 pub(crate) struct ShardClock {
     /// The last applied stamp.
     stamp: Option<Stamp>,
+    /// The last applied clock of deadlines.
+    deadlines: Option<DeadlineClock>,
     /// The clock showed `base_ms` when this node's monotonic clock showed `base_mono_ms`.
     base_ms: u64,
     base_mono_ms: u64,
@@ -44,6 +46,18 @@ struct Leadership {
     is_proposed: bool,
     /// Time on the shard's clock of the next check whether a stamp is due.
     check_ms: u64,
+    /// The clock of deadlines at the end of the log.
+    deadlines: Option<DeadlineClock>,
+    lost_time: LostTime,
+}
+
+/// A leader's progress with the time that the shard's clock has lost before its term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LostTime {
+    Unknown,
+    /// The entry that adds it to the clock of deadlines is not applied yet.
+    Proposed,
+    Counted,
 }
 
 /// The state of a leader that has no [`clock::ClockEntry`] in flight.
@@ -59,7 +73,36 @@ impl ShardClock {
     pub(super) fn new(stamp: Option<Stamp>, mono_ms: u64) -> ShardClock {
         let base_ms = stamp.map_or(0, |stamp| stamp.now_ms);
         // The monotonic reading is rounded down, which must not count as time that has passed.
-        ShardClock { stamp, base_ms, base_mono_ms: mono_ms + 1, served_mono_ms: mono_ms, led: None }
+        ShardClock {
+            stamp,
+            deadlines: None,
+            base_ms,
+            base_mono_ms: mono_ms + 1,
+            served_mono_ms: mono_ms,
+            led: None,
+        }
+    }
+
+    /// The clock of deadlines when the shard's clock shows `clock_ms`.
+    pub fn of_deadlines(&self, clock_ms: u64) -> u64 {
+        clock_ms.saturating_add(self.deadlines.map_or(0, |clock| clock.lead_ms))
+    }
+
+    /// The clock of deadlines at the end of a leader's log.
+    pub fn logged_deadlines(&self) -> Option<DeadlineClock> {
+        self.led.as_ref()?.deadlines
+    }
+
+    /// The outage before this leader's term, unless it is recorded.
+    pub fn unrecorded_outage(&self) -> Option<Outage> {
+        self.led.as_ref()?.outage
+    }
+
+    /// Records the clock of deadlines at the end of a leader's log.
+    pub fn log_deadlines(&mut self, clock: DeadlineClock, lost_time: LostTime) {
+        if let Some(led) = &mut self.led {
+            (led.deadlines, led.lost_time) = (Some(clock), lost_time);
+        }
     }
 
     /// The clock at a reading of this node's monotonic clock.
@@ -94,18 +137,37 @@ impl ShardClock {
     pub fn applied(&mut self, entry: &Entry, leads: bool, mono_ms: u64) {
         let term = entry.term;
         let is_own = self.led.as_ref().is_some_and(|led| led.term == term);
+        let deadlines = ClockEntry::from_entry(&entry.data).and_then(|entry| entry.ok()?.deadlines);
+        self.deadlines = deadlines.or(self.deadlines);
         match (clock::reading_in(&entry.data), &mut self.led) {
             (Some(now_ms), Some(led)) if is_own => {
                 self.stamp = Some(Stamp { now_ms, term });
-                if clock::is_clock_entry(&entry.data) {
+                if led.lost_time == LostTime::Proposed {
+                    (led.outage, led.lost_time) = (None, LostTime::Counted);
+                } else if deadlines.is_none() && clock::is_clock_entry(&entry.data) {
                     (led.outage, led.is_proposed) = (None, false);
                 }
             }
-            (Some(now_ms), _) => *self = ShardClock::new(Some(Stamp { now_ms, term }), mono_ms),
+            (Some(now_ms), _) => {
+                *self = ShardClock {
+                    deadlines: self.deadlines,
+                    ..ShardClock::new(Some(Stamp { now_ms, term }), mono_ms)
+                };
+            }
             (None, _) if leads && !is_own => {
                 let since_ms = self.at(mono_ms);
                 let outage = Some(Outage { from_ms: self.at(self.served_mono_ms), to_ms: since_ms });
-                self.led = Some(Leadership { term, since_ms, outage, is_proposed: false, check_ms: 0 });
+                let deadlines = self.deadlines;
+                let lost_time = if deadlines.is_some() { LostTime::Unknown } else { LostTime::Counted };
+                self.led = Some(Leadership {
+                    term,
+                    since_ms,
+                    outage,
+                    is_proposed: false,
+                    check_ms: 0,
+                    deadlines,
+                    lost_time,
+                });
             }
             (None, _) => {}
         }
@@ -146,8 +208,13 @@ impl LocalReplica {
 
     /// The shard's clock, if this node leads and may read it.
     pub fn clock_ms(&self, context: &EngineContext<'_>) -> Option<u64> {
-        let runs = self.clock.led.as_ref().is_some_and(|led| led.term == self.raft.term());
-        (runs && self.raft.role() == Role::Leader).then(|| self.clock.at(context.now.mono_ms))
+        (self.lost_time() == Some(LostTime::Counted)).then(|| self.clock.at(context.now.mono_ms))
+    }
+
+    /// `None` unless this node leads, and has applied the first entry of its term.
+    pub fn lost_time(&self) -> Option<LostTime> {
+        let led = self.clock.led.as_ref().filter(|led| led.term == self.raft.term())?;
+        (self.raft.role() == Role::Leader).then_some(led.lost_time)
     }
 
     /// The stamp for an entry that this node proposes now.
@@ -163,6 +230,7 @@ impl LocalReplica {
     /// Continues from the stamp in the replica's state, after a start or a snapshot.
     pub fn load_clock(&mut self, context: &EngineContext<'_>) -> Result<(), StoreError> {
         self.clock = ShardClock::new(clock::stamp(context.store, self.id())?, context.now.mono_ms);
+        self.clock.deadlines = clock::deadline_clock(context.store, self.id())?;
         Ok(())
     }
 }

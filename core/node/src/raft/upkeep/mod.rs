@@ -6,6 +6,7 @@
 mod blocks;
 mod checkpoints;
 mod comparisons;
+mod deadline_clock;
 mod expiries;
 pub(super) mod inputs;
 mod lend;

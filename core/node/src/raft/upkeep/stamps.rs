@@ -34,7 +34,7 @@ impl Group {
         let revision = self.retention.revision_to_record(context, &self.replica, now_ms)?;
         let leases = self.leases.ends_to_log(context.now.mono_ms, now_ms, self.programs.holds_writes());
         let is_needed = is_due || revision.is_some() || !leases.is_empty();
-        let entry = ClockEntry { now_ms, outage, revision, leases };
+        let entry = ClockEntry { now_ms, outage, revision, leases, deadlines: None };
         // If the proposal is rejected, a later turn tries again.
         let is_proposed = is_needed && self.replica.raft.propose(vec![entry.to_entry().into()]).is_ok();
         if is_proposed {
@@ -62,7 +62,12 @@ impl Group {
         let now_ms = self.clock.at(context.now.mono_ms);
         let is_recent =
             self.clock.stamped_ms().is_some_and(|stamped_ms| now_ms < stamped_ms + STAMP_OFTEN_MS);
-        Ok(!is_recent && self.programs.has_key_due_at(context, self.id(), now_ms + STAMP_EVERY_MS)?)
+        Ok(!is_recent
+            && self.programs.has_key_due_at(
+                context,
+                self.id(),
+                self.clock.of_deadlines(now_ms + STAMP_EVERY_MS),
+            )?)
     }
 
     /// Longest time between stamps, in a term of this age. `None` if nothing in the shard ages.

@@ -2,6 +2,8 @@
 //!
 //! Faults can delay an expiry for any time. So lateness counts only *served* time, in which the newest leader polled
 //! and had applied its whole log. This time adds up over terms, up to each leader's last stamp of the shard's clock.
+//!
+//! A key may end early only by the time that a leader has counted as lost after a majority of the wall clocks was wrong.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +53,11 @@ pub struct Expiry {
     served_us: u64,
     /// The last stamp of the shard's clock, and the served time at which it was committed.
     stamp: (u64, u64),
+    /// The lead of the clock of deadlines.
+    lead_ms: u64,
+    /// The smallest quorum so far, and whether as many wall clocks were ever wrong.
+    quorum_min: Option<u32>,
+    had_wrong_majority: bool,
 }
 
 impl Expiry {
@@ -107,6 +114,12 @@ impl Expiry {
         }
     }
 
+    /// Notes the number of nodes whose wall clocks were ever wrong, and the group's present quorum.
+    pub fn on_clocks(&mut self, wrong: u32, quorum: u32) {
+        let quorum = *self.quorum_min.insert(self.quorum_min.map_or(quorum, |least| least.min(quorum)));
+        self.had_wrong_majority |= wrong > 0 && wrong >= quorum;
+    }
+
     /// Follows the replay of the committed entries, after a poll of a replica with this commit index.
     pub fn on_rows(
         &mut self,
@@ -123,7 +136,12 @@ impl Expiry {
         if let Some(stamp) = stamp.filter(|stamp| stamp.now_ms != self.stamp.0) {
             self.stamp = (stamp.now_ms, self.served_us);
         }
+        let lead_ms = keyspace::clock::of_deadlines(rows, group, 0).expect("rows in memory can be read");
+        let lost_ms = lead_ms.saturating_sub(std::mem::replace(&mut self.lead_ms, lead_ms));
         for (key, life) in &mut self.lives {
+            if self.had_wrong_majority {
+                life.shortest_us = life.shortest_us.saturating_sub(lost_ms.saturating_mul(MS));
+            }
             let exists = rows.get(group, key.as_bytes()).expect("rows in memory can be read").is_some();
             life.stage = match (life.stage, exists) {
                 (Stage::Requested, true) => Stage::Alive(self.served_us),

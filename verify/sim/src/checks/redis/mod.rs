@@ -68,6 +68,7 @@ impl World {
         let raft = host.process.as_ref().and_then(|process| process.node.raft(group));
         let Some((raft, line)) = raft.zip(self.oracle.past.of(group)) else { return Ok(()) };
         checks.expiry.on_term(self.oracle.last_term(group));
+        checks.expiry.on_clocks(self.shop.wrong_clocks.get().count_ones(), raft.members().quorum_size());
         checks.expiry.on_rows(self.now_us, line.rows(), group, raft.commit_index()).unless_left_out()?;
         if raft.role() == Role::Leader && !host.full {
             checks.expiry.on_leader(self.now_us, raft).unless_left_out()?;

@@ -72,6 +72,8 @@ pub(crate) struct Shop {
     pub is_restoring: Cell<bool>,
     /// Whether a wall clock was ever wrong by more than an hour.
     pub had_far_clock: Cell<bool>,
+    /// One bit for each node whose wall clock was ever wrong.
+    pub wrong_clocks: Cell<u64>,
     /// Whether only the operator reaches the cluster.
     is_disconnected: Cell<bool>,
     /// The [`generation`] with which a restore has created the keyspace again.

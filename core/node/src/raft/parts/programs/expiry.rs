@@ -1,7 +1,7 @@
 //! The leader's deletion of due keys and fields, and of the pages of dropped collections.
 //!
-//! Guarantee G-DEADLINE: only an entry deletes a key or a field, and only once its deadline has come on the shard's
-//! clock. A leader looks for due keys at each tick. Guarantee G-PAGES: the leader removes the pages that belong to no key,
+//! Guarantee G-DEADLINE: only an entry deletes a key or a field, and only once its time has come on the clock of
+//! deadlines. A leader looks for due keys at each tick. Guarantee G-PAGES: the leader removes the pages that belong to no key,
 //! in steps.
 
 use bytes::Bytes;
@@ -44,11 +44,20 @@ pub(crate) struct Cleanup {
     /// The shard's totals, and the applied index at which they were read.
     totals: Totals,
     totals_index: u64,
+    /// Whether a program has set a deadline since the totals were read.
+    has_new_deadline: bool,
 }
 
 impl Cleanup {
     pub fn request_check(&mut self) {
         self.is_check_due = true;
+    }
+
+    /// Follows the changes of a program.
+    pub fn note_changes(&mut self, changes: &[Change]) {
+        self.has_new_deadline |= changes.iter().any(|change| {
+            matches!(change, Change::Put { record, .. } if record.deadline.is_some() || record.fields.is_some())
+        });
     }
 
     /// Looks at all due keys again, since an expiry may have met a hold.
@@ -78,6 +87,7 @@ impl Programs {
         }
         if cleanup.totals_index != applied {
             (cleanup.totals, cleanup.totals_index) = (program::totals(context.store, group_id)?, applied);
+            cleanup.has_new_deadline = false;
         }
         let totals = cleanup.totals;
         if context.room() < SpaceLevel::Freeing || context.is_memory_full() {
@@ -211,7 +221,12 @@ impl Programs {
         self.cleanup.totals.deadlines + self.cleanup.totals.expiring_hashes > 0
     }
 
-    /// Whether a key is due at this time on the shard's clock.
+    /// Whether the shard has deadlines, or a program has just set one.
+    pub fn expects_deadlines(&self) -> bool {
+        self.has_deadlines() || self.cleanup.has_new_deadline
+    }
+
+    /// Whether a key is due at this time on the clock of deadlines.
     pub fn has_key_due_at(
         &self,
         context: &EngineContext<'_>,

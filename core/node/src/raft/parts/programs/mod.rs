@@ -171,7 +171,7 @@ impl Programs {
     fn deadline_clock_ms(context: &EngineContext<'_>, replica: &LocalReplica) -> Option<u64> {
         let clock_ms = replica.clock_ms(context)?;
         types::planted!(let clock_ms = planted::clock_ms(context, replica, clock_ms));
-        Some(clock_ms)
+        Some(replica.clock.of_deadlines(clock_ms))
     }
 
     fn awaits_store(&self, replica: &LocalReplica) -> bool {

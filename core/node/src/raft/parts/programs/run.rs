@@ -226,6 +226,7 @@ impl Programs {
             return Ok(Ok(self.hold_answer(context, replica, started, result)));
         }
         self.waiters.note_changes(&changes);
+        self.cleanup.note_changes(&changes);
         // A read, or a command that still waits, is safe to repeat.
         let peer = peer.filter(|_| result.wait.is_none() && started.program().may_write());
         let index = replica.raft.last_index() + batch.entries.len() as u64 + 1;
