@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use keyspace::idempotency_key::{KeyOwner, key_expired};
+use keyspace::{
+    Command,
+    idempotency_key::{KeyOwner, key_expired},
+};
 use node::{Op, Request};
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
@@ -16,7 +19,11 @@ impl Pass {
     /// # Errors
     /// If the request is a retry, and the record of its first attempt may have ended.
     pub(crate) fn claim_key(&self, request: &mut Request, deadline: &mut Instant) -> Result<(), Problem> {
-        let Op::Once(key, _) = &mut request.op else { return Ok(()) };
+        let Op::Once(key, command) = &mut request.op else { return Ok(()) };
+        // A backup's keys have their owners already, and do not belong to the operator who restores them.
+        if matches!(command, Command::Restore { .. }) {
+            return Ok(());
+        }
         let view = self.gate.link.view();
         let version = view.cluster_version();
         if let Some(principal) = self.caller.principal().filter(|_| version.has(Feature::KeyOwners)) {

@@ -205,3 +205,36 @@ async fn the_restore_of_an_older_command_line_gets_the_hidden_fields_from_the_ba
     assert_eq!(show(&node, "default/keys/saved").await, 1);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_idempotency_keys_of_a_paxos_keyspace_keep_their_owner() {
+    let (_directory, node) = node().await;
+    let mut logins = Vec::new();
+    for name in ["ann", "operator"] {
+        let user = json!({"name": name, "roles": ["root"]});
+        send(&node, Method::POST, "/v1/users", JSON, user.to_string().into()).await;
+        let token =
+            send(&node, Method::POST, "/v1/tokens", JSON, json!({"user": name}).to_string().into()).await;
+        let token: Value = token.json().await.unwrap();
+        logins.push(format!("Bearer {}", token["secret"].as_str().unwrap()));
+    }
+    let write = async |keyspace: &str, number: u32| {
+        let (path, key) = (format!("/v1/keyspaces/{keyspace}/keys/k"), number.to_string());
+        let headers = [("authorization", logins[0].as_str()), ("idempotency-key", key.as_str())];
+        send(&node, Method::PUT, &path, &headers, b"v".to_vec()).await.status()
+    };
+    for keyspace in ["seats", "copy"] {
+        change(&node, Method::PUT, keyspace, json!({"replication": "paxos"})).await;
+    }
+    // The first of these keys is left as a trace.
+    for number in 0..=100 {
+        assert!(write("seats", number).await.is_success());
+    }
+    let sections = back_up(&node, "seats", "shard=0", &[]).await;
+    restore(&node, "copy", &[&sections], &[("authorization", logins[1].as_str())]).await;
+    for number in [0, 100] {
+        assert_eq!(write("copy", number).await, 422, "{number}");
+    }
+    assert!(write("copy", 101).await.is_success());
+    node.stop().await;
+}
