@@ -95,7 +95,7 @@ fn headers_agree_with_the_oracle() {
 
 /// The Java client's versions are those of Kafka's schemas, from which the oracle is generated.
 #[test]
-fn java_4_1_selects_the_expected_versions() {
+fn java_4_4_selects_the_expected_versions() {
     let select = |offer: &ApiVersion| {
         let java = theirs::ApiKey::try_from(offer.api_key).unwrap().valid_versions();
         let version = java.max.min(offer.max_version);
@@ -104,9 +104,9 @@ fn java_4_1_selects_the_expected_versions() {
     };
     assert_eq!(
         ApiVersionsResponse::to(4, u32::MAX).api_keys.iter().map(select).collect::<Vec<_>>().join(" "),
-        "0:12 1:17 2:10 3:12 8:9 9:9 10:6 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 24:5 \
+        "0:12 1:17 2:11 3:12 8:9 9:9 10:6 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 24:5 \
          25:4 26:5 28:5 29:3 30:3 31:3 32:4 33:2 35:4 36:2 37:3 41:3 42:2 43:2 44:1 46:0 47:0 48:1 50:0 \
-         51:0 55:2 60:2 61:0 65:0 66:2 68:1 69:1 74:1 75:0 76:1 77:1 78:1 79:1 90:0 91:0 92:0"
+         51:0 55:2 60:2 61:0 65:0 66:2 68:1 69:1 74:1 75:0 76:1 77:1 78:2 79:2 90:1 91:0 92:0"
     );
 }
 

@@ -77,8 +77,8 @@ const REFUSED: Result<bool, ErrorCode> = Err(ErrorCode::Unauthenticated);
 
 #[tokio::test]
 async fn an_open_http_port_ignores_unknown_credentials_and_holds_stored_users_to_their_grants() {
-    let (access, caller, (mut record, token)) =
-        (with(ApiSetup::default()), client(Api::Http, REMOTE), record());
+    let access = with(ApiSetup { allows_anonymous: true, ..ApiSetup::default() });
+    let (caller, (mut record, token)) = (client(Api::Http, REMOTE), record());
     install(&access, RECORD_FACT, record.encode().unwrap());
     let unknown = NewToken::random().unwrap().text;
     for (shown, expected) in [
