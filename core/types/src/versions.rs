@@ -187,15 +187,15 @@ features! {
     13 SixthStreamRules: "a sixth set of rules for streams",
         else "an idle group is deleted although retention has overtaken it, and then begins anew without an error";
     13 SkippedRevisions: "migrations from etcd that continue above its revisions", else "rejected";
-    13 KeyOwners: "idempotency keys that belong to their user", else "all users of a keyspace share its keys";
-    13 LastingKeys: "idempotency keys that no default limit ends early",
-        else "a Paxos key remembers 100 of them, a keyspace from before 0.4.0 forgets them on a filling disk, and an \
-              automatic key ends with `idempotency_ttl_s`";
     13 LongResponses: "responses of any size at a node that forwards the request",
         else "a response above 24 MiB needs a request at the leader";
     13 AllDelayedRecords: "restores of a shard with more than 1,000,000 delayed records", else "rejected";
     13 DeadlineClock: "expiries of keys and fields that count the time in which a shard was down",
         else "an outage of all replicas postpones each expiry";
+    13 KeyOwners: "idempotency keys that belong to their user", else "all users of a keyspace share its keys";
+    13 LastingKeys: "idempotency keys that no default limit ends early",
+        else "a Paxos key remembers 100 of them, a keyspace from before 0.4.0 forgets them on a filling disk, and an \
+              automatic key ends with `idempotency_ttl_s`";
     13 PendingChanges: "leaderless replicas report the changes that they have not applied yet",
         else "just after the loss of a disk, a session can drop a write that another replica still applies";
 }

@@ -8,7 +8,7 @@ use crate::shard::{Shard, pipeline, script, transaction};
 #[test]
 fn released_versions_keep_their_commands() {
     let released = COMMANDS.iter().filter(|command| command.since <= RELEASES.last().unwrap().version);
-    assert_eq!(released.count(), 219, "a new command needs `.since(feature)` with a new cluster version");
+    assert_eq!(released.count(), 231, "a new command needs `.since(feature)` with a new cluster version");
 }
 
 #[test]

@@ -20,13 +20,12 @@ async fn calls_say_what_they_did_also_while_nodes_go() {
     let shop = client.keyspace("default");
 
     // The example on the first page of the documentation.
-    let example = std::env::current_exe().unwrap().with_file_name("../examples/first_call");
+    let this_test = std::env::current_exe().unwrap();
+    let mut places = this_test.ancestors().map(|folder| folder.join("examples/first_call"));
+    let example = places.find(|place| place.exists()).expect("`cargo build --examples` built it");
     let endpoints = nodes.iter().map(|node| node.url("")).collect::<Vec<_>>().join(",");
     let said = tokio::task::spawn_blocking(move || {
-        Command::new(example)
-            .env("QUORATE_ENDPOINTS", endpoints)
-            .output()
-            .expect("`cargo build --examples` built it")
+        Command::new(example).env("QUORATE_ENDPOINTS", endpoints).output().unwrap()
     });
     let said = String::from_utf8(said.await.unwrap().stdout).unwrap();
     assert!(said.ends_with("Some(\"1.0842\") at revision 1\n"), "{said}");

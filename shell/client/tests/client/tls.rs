@@ -125,7 +125,7 @@ async fn nodes_that_have_tokens_want_one() {
     let showing = |transport: Transport| {
         Client::over(transport, [node.url("")], Settings::default()).unwrap().keyspace("default")
     };
-    for token in ["#1", "the-old-one", "the-new-one"] {
+    for token in ["the-old-one", "the-new-one"] {
         showing(Transport::new().bearing(token).unwrap()).put("a", token).await.unwrap();
     }
     // The first line of a file, as the command line reads it.
@@ -135,7 +135,7 @@ async fn nodes_that_have_tokens_want_one() {
     for transport in [
         Transport::new(),
         Transport::new().bearing("another").unwrap(),
-        Transport::new().bearing("#").unwrap(),
+        Transport::new().bearing("#1").unwrap(),
     ] {
         let refused = showing(transport).put("a", "none").await.unwrap_err();
         let said = (refused.code(), refused.applied(), refused.attempts());
