@@ -143,7 +143,10 @@ def exports(options: argparse.Namespace, folder: str, dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
         fill(site, dice)
         collections = [key for key in PAGED if key != "long"]
-        for target, refused in ("files --drop-expiries", PAGED), ("--etcd-snapshot etcd.db --keyspace default", collections):
+        for target, refused in (
+            ("files --drop-expiries", PAGED),
+            ("--etcd-snapshot etcd.db --keyspace default", collections),
+        ):
             report = json.loads(site.etcd_cli().run(f"export {target} --json", code=1)[0].splitlines()[0])
             equal([each["path"] for each in report["refused"]], refused)
             equal(sorted(path.name for path in Path(folder, "files").iterdir()), ["plain", "session", "small"])
