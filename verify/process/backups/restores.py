@@ -86,7 +86,7 @@ def origins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         first.enforce_users()
         first.cluster.create_keyspace("team")
         member = first.cluster.add_user("member", [{"action": "admin", "keyspace": "team"}])
-        first.cli.using(QUORATE_TOKEN_FILE=first.cluster.token_file(member)).run("backup --to vault")
+        first.cli.using(QUORATE_TOKEN_FILE=first.cluster.token_file(member)).run("backup --to vault --partial")
         with BackupSite(options.binary, folder, "second") as second:
             second.cli.run("backup --to vault")
             second.cli.fails("restore --from vault --replace", "several clusters", code=0)

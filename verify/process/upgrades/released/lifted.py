@@ -1,4 +1,4 @@
-"""The released checks that expect a refusal which a later release has lifted or reworded. No other check may fail."""
+"""The released checks that expect a behaviour which the upgrade notes have changed. No other check may fail."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -17,7 +17,16 @@ class LiftedRefusal:
     reason: str
 
 
-LIFTED: list[LiftedRefusal] = []
+LIFTED = [
+    LiftedRefusal(
+        "python_tests",
+        "tests.test_functions.test_a_scan_shows_one_instant_until_that_is_compacted",
+        "CompactedError",
+        "a scan fails instead of continuing at a later moment",
+    ),
+    LiftedRefusal("manual", "docs/reference/http-api.md:93", '"next":"757365722f32.', "cursors have a position"),
+    LiftedRefusal("manual", "docs/reference/http-api.md:111", '"next":"r757365722f3100.', "cursors have a position"),
+]
 
 
 def verdict(part: str, failures: Failures) -> str:
