@@ -63,14 +63,21 @@ def users(brokers: Brokers) -> None:
     send(kafka.producer(login), topic, [b"accepted"])
     brokers.cli("kafka", "user", "remove", "bob")
     rejected(kafka, topic, login)
+    if brokers.cluster.root:
+        deleted_credentials(brokers, topic)
 
-    # This user has a password beside its SCRAM credentials.
+
+def deleted_credentials(brokers: Brokers, topic: str) -> None:
+    """A stored user has a password beside its SCRAM credentials, and loses it with them."""
+    kafka, login = brokers.kafka, {"sasl.username": "carl", "sasl.mechanism": "PLAIN"}
     password_file = Path(brokers.cluster.folder, "carl.pw")
     password_file.write_text(brokers.password)
     brokers.cli("user", "add", "carl", "--scram", f"--password-file={password_file}")
+    brokers.cli("role", "grant", "user:carl", "write", "--keyspace=default")
+    send(kafka.producer(login), topic, [b"accepted"])
     mechanisms = ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512
     result(kafka.admin.alter_user_scram_credentials([UserScramCredentialDeletion("carl", it) for it in mechanisms]))
-    rejected(kafka, topic, {"sasl.username": "carl", "sasl.mechanism": "PLAIN"})
+    rejected(kafka, topic, login)
 
 
 PARTS = [mechanisms, users]
