@@ -228,12 +228,9 @@ def renewal(options: Namespace, folder: str, _: Random) -> str:
 
         assert "spans.pem" in failing("old"), "the file does not exist yet"
         files.issue("spans", by="own", flags="-set_serial 1")
-        Path(folder, "next").write_text("new")
-        Path(folder, "next").chmod(0)
-        Path(folder, "next").rename(tokens)
         authority.rename(f"{folder}/saved.pem")
-        wait_until("the metric names the files", lambda: failing("old") == {"tokens", "ca.pem"}, every=0.5)
-        assert f"{tokens} cannot be reloaded" in get("old", "/v1/status")[1]
+        wait_until("the metric names the files", lambda: failing("old") == {"ca.pem"}, every=0.5)
+        assert f"{authority} cannot be reloaded" in get("old", "/v1/status")[1]
         wait_until("spans arrive", lambda: get("old") and 1 in collector.client_serials, every=0.5)
         # A join token has the authority that is in use, or the command could not sign.
         Path(folder, "login").write_text("old")
@@ -241,8 +238,12 @@ def renewal(options: Namespace, folder: str, _: Random) -> str:
 
         Path(folder, "saved.pem").rename(authority)
         files.issue("spans", by="own", flags="-set_serial 2")
+        Path(folder, "next").write_text("new")
+        Path(folder, "next").chmod(0)
+        Path(folder, "next").rename(tokens)
+        wait_until("an unreadable file admits nobody", lambda: get("old")[0] == 401, every=0.5)
         tokens.chmod(0o600)
-        wait_until("the token is revoked", lambda: get("old")[0] == 401, every=0.5)
+        wait_until("the new token works", lambda: get("new")[0] == 200, every=0.5)
         wait_until("spans have the new certificate", lambda: get("new") and 2 in collector.client_serials, every=0.5)
         wait_until("no file is named", lambda: not failing("new"), every=0.5)
         status, text = get("new", "/v1/status")

@@ -145,9 +145,8 @@ def kubernetes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         commands = replay("docs/operating/containers.md", kubelet.execute)
         assert len(kubelet.addresses) == 4, f"the page does not scale to four pods: {kubelet.addresses}"
         assert any(len(used) > 1 for used in kubelet.addresses.values()), "no pod has changed its address"
-        nodes = json.loads(
-            machines.output("quorate-0", ["quorate", "node", "list", "--json"], read_image().environment)
-        )
+        listing = "quorate --user root --password-file /etc/quorate/root.password node list --json"
+        nodes = json.loads(machines.output("quorate-0", listing.split(), read_image().environment))
         found = [(node["node"], node["membership"], node["state"]) for node in nodes["nodes"]]
         assert found == [(node, "voter", "active") for node in range(3)], nodes
     return f"{commands} commands print what the page says"

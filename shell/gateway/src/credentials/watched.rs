@@ -72,7 +72,7 @@ impl FailedReload {
     pub fn warning(&self) -> String {
         let files: Vec<String> = self.files.iter().map(|path| path.display().to_string()).collect();
         format!(
-            "{} cannot be reloaded, so any previous certificates and secrets stay in use until this is corrected: {}",
+            "{} cannot be reloaded, so until this is corrected, previous certificates stay in use, and previous secrets do not: {}",
             files.join(" and "),
             self.reason
         )
