@@ -76,6 +76,8 @@ class HttpsServer(ThreadingHTTPServer):
     def __init__(self, folder: str, name: str) -> None:
         super().__init__(("127.0.0.1", ports.reserve_port()), _Handler)
         tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=f"{folder}/{name}.pem")
+        # Python would demand extensions that the certificates of `openssl req -x509` lack.
+        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         tls.load_cert_chain(f"{folder}/{name}.pem", f"{folder}/{name}.key")
         tls.verify_mode = ssl.CERT_OPTIONAL
         self.socket, self.url = tls.wrap_socket(self.socket, server_side=True), f"https://127.0.0.1:{self.server_port}"
@@ -243,7 +245,7 @@ def renewal(options: Namespace, folder: str, _: Random) -> str:
         Path(folder, "next").rename(tokens)
         wait_until("an unreadable file admits nobody", lambda: get("old")[0] == 401, every=0.5)
         tokens.chmod(0o600)
-        wait_until("the new token works", lambda: get("new")[0] == 200, every=0.5)
+        wait_until("the new token works", lambda: get("new", "/v1/status")[0] == 200, every=0.5)
         wait_until("spans have the new certificate", lambda: get("new") and 2 in collector.client_serials, every=0.5)
         wait_until("no file is named", lambda: not failing("new"), every=0.5)
         status, text = get("new", "/v1/status")
