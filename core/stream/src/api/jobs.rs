@@ -191,8 +191,8 @@ pub enum JobAction {
     Reject {
         error: String,
     },
-    /// A node's `Release` of jobs that it has not passed on. It is fenced unless their lease still ends at this time,
-    /// since a repetition of the take may have passed them on.
+    /// A node's `Release` of jobs that it has not passed on, which go to the front. It is fenced unless their lease
+    /// still ends at this time, since a repetition of the take may have passed them on.
     Undo {
         due_ms: u64,
     },

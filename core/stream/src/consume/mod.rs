@@ -27,6 +27,15 @@ pub trait Streams {
         command: Command,
     ) -> impl Future<Output = Result<Result<ChangeResult, Refusal>, Self::Error>>;
 
+    /// Applies a command that cleans up after an earlier command. Neither the request's deadline nor a limit of its rate
+    /// prevents that.
+    fn clean_up(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<Result<ChangeResult, Refusal>, Self::Error>> {
+        self.command(command)
+    }
+
     /// Answers a query.
     fn query(&self, query: Query) -> impl Future<Output = Result<Answer, Self::Error>>;
 

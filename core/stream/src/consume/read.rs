@@ -52,10 +52,19 @@ pub(super) async fn read_within<S: Streams>(
     offsets: Range<u64>,
     wanted: PageLimits,
 ) -> Result<Result<Page, Refusal>, S::Error> {
-    let max_bytes = wanted.bytes.min(wanted.records.saturating_mul(BYTES_PER_RECORD)) as u64;
-    let part = FetchPart { at: at.clone(), offset: offsets.start, max_bytes };
-    let fetched = fetch_one(streams, part, wanted.wait_ms, true).await?;
+    let fetched = fetch_page(streams, at, offsets.start, wanted).await?;
     Ok(streams.compute(move || decode(fetched?, offsets, wanted).map_err(unreadable)).await)
+}
+
+/// Fetches about as many batches as a page needs.
+pub(super) async fn fetch_page<S: Streams>(
+    streams: &S,
+    at: &Partition,
+    offset: u64,
+    wanted: PageLimits,
+) -> Result<Result<FetchedBatches, Refusal>, S::Error> {
+    let max_bytes = wanted.bytes.min(wanted.records.saturating_mul(BYTES_PER_RECORD)) as u64;
+    fetch_one(streams, FetchPart { at: at.clone(), offset, max_bytes }, wanted.wait_ms, true).await
 }
 
 /// All records of a fetch that consumers see, each with the ID of its producer. `next` moves past the batches.

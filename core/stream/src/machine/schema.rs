@@ -1,4 +1,5 @@
-//! The stored format: keys and values of the rows of streams, except for those of [delayed records](super::delayed).
+//! The stored format: keys and values of the rows of streams, except for those of [delayed records](super::delayed)
+//! and the values of [queues](super::jobs::schema).
 //! Values are encoded by position, so fields never change.
 //!
 //! Times are those of the streams' clock ([`Head::clock_ms`]), unless their names say `wall`.
@@ -10,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use storage::segments::Block;
 use types::{Now, rows::StreamRow};
 
+pub use super::jobs::schema::{Queue, Turn};
 use super::rows::Value;
 use crate::{
-    Bounds, ByState, CommittedOffset, EarlierRoute, GroupSettings, GroupSummary, JobSpan, JobState, LogStart,
-    Permit, Producer, Stream, TopicDefaults,
+    Bounds, CommittedOffset, EarlierRoute, GroupSettings, GroupSummary, JobSpan, JobState, LogStart, Permit,
+    Producer, Stream, TopicDefaults,
 };
 
 /// Size from which a block takes no further batch.
@@ -127,6 +129,10 @@ pub mod key {
     }
     pub fn turn(queue: u64, state: JobState, due_ms: u64, end: u64) -> Key<Turn> {
         Key::new(StreamRow::JobTurn, &[queue, state as u64, due_ms, end], &[])
+    }
+    /// The new jobs that end at an offset. No state has the highest number.
+    pub fn arrival(queue: u64, end: u64) -> Key<Turn> {
+        Key::new(StreamRow::JobTurn, &[queue, u64::MAX, end], &[])
     }
     pub fn timer(timer: TimerId) -> Key<(TimerId, Timer)> {
         Key::new(StreamRow::Timer, &[timer.due_ms, timer.id], &[])
@@ -490,37 +496,6 @@ pub struct Lease {
     pub member: Option<String>,
     pub lease_ms: u64,
     pub timer: TimerId,
-}
-
-/// The jobs of a shared group in a partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Queue {
-    /// A reset assigns a new ID, so later entries can remove the old spans.
-    pub id: u64,
-    pub group: u64,
-    pub place: Place,
-    /// The offsets from here on were never taken. A lower offset is finished unless a span has it.
-    pub next: u64,
-    /// Number of offsets in spans.
-    pub counts: ByState,
-    /// Lower bounds for the first turns, so that no scan passes the deleted rows before them.
-    pub due_ms: ByState,
-    /// Lower tokens are from before a reset, a restore or a recovery, and may have stood for other records.
-    pub first_token: u64,
-    /// Number of unfinished offsets that retention or a trim has removed.
-    pub removed: u64,
-    pub has_workers: bool,
-    /// Offset and token of the last job that has run alone, because its last attempt followed an ended lease.
-    pub suspect: Option<(u64, u64)>,
-    pub timer: Option<TimerId>,
-}
-
-/// The entry of a span in the index by state and time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Turn {
-    pub due_ms: u64,
-    pub end: u64,
-    pub take_id: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use stream::batch::Codec;
-use stream::consume::jobs::{self, Job, Work};
+use stream::consume::{
+    Streams,
+    jobs::{self, Job, Work},
+};
 use stream::*;
 
 use super::{
@@ -51,8 +54,98 @@ fn counts(replica: &Replica) -> [u64; 4] {
 
 fn with_jobs(count: usize, contract: Contract) -> Replica {
     let (replica, _) = Replica::with(contract);
-    replica.append(&vec![record("k", Some("v")); count], Codec::None);
+    replica.rules.set(RuleSet::Sixth);
+    add(&replica, count);
     replica
+}
+
+fn add(replica: &Replica, count: usize) {
+    replica.append(&vec![record("k", Some("v")); count], Codec::None);
+}
+
+/// A take whose leases outlast the test.
+fn take(replica: &Replica, max: u64) -> Vec<Job> {
+    work(replica, &Work { lease_ms: limits::LEASE_MS_MAX, ..request(max) })
+}
+
+fn offsets(jobs: &[Job]) -> Vec<u64> {
+    jobs.iter().map(|job| job.record.offset).collect()
+}
+
+#[test]
+fn new_released_and_retried_jobs_come_in_the_order_in_which_they_became_ready() {
+    let replica = with_jobs(8, Contract::default());
+    let first = take(&replica, 4);
+    for job in &first[..3] {
+        replica.pass(1_000);
+        add(&replica, 1);
+        report(&replica, std::slice::from_ref(job), &JobAction::Snooze { delay_ms: 500 });
+        assert_eq!(offsets(&take(&replica, 1)), [job.record.offset + 4]);
+    }
+    replica.pass(1_000);
+    report(&replica, &first[3..], &JobAction::Release);
+    replica.pass(1);
+    add(&replica, 1);
+    let order = [1, 3, 9].map(|max| offsets(&take(&replica, max)));
+    assert_eq!(order, [vec![7], vec![8, 0, 9], vec![1, 10, 2, 3, 11]]);
+}
+
+#[test]
+fn a_hole_among_the_new_jobs_keeps_the_turns_of_the_others() {
+    let replica = with_jobs(8, Contract::default());
+    let first = take(&replica, 1);
+    for _ in 0..6 {
+        replica.pass(1_000);
+        add(&replica, 1);
+        take(&replica, 1);
+    }
+    let (stream_id, holes) = (first[0].stream_id, vec![7..9, 9..11]);
+    let skip = JobChange::Skip { at: at(), stream_id, offsets: holes, token: None };
+    replica.change(Change::Jobs { group: "g".into(), change: skip });
+    replica.pass(1);
+    report(&replica, &first, &JobAction::Release);
+    assert_eq!(offsets(&take(&replica, 9)), [11, 12, 13, 0]);
+}
+
+#[test]
+fn jobs_that_reach_no_worker_keep_their_place_in_front() {
+    let replica = with_jobs(6, Contract::default());
+    replica.pass(1_000);
+    for offset in 0..6 {
+        assert_eq!(attempts(&work(&replica, &Work { bytes: 1, ..request(3) })), [(offset, 1)]);
+        replica.pass(1);
+    }
+}
+
+#[test]
+fn one_fetch_reads_all_retries_of_a_batch_in_the_order_of_their_turns() {
+    let replica = with_jobs(1_000, Contract::default());
+    report(&replica, &take(&replica, 1_000), &JobAction::Fail { error: String::new(), delay_ms: None });
+    replica.pass(1_000);
+    replica.fetch_ms.set(1);
+    let before_ms = replica.now_ms();
+    let mut jobs = work(&replica, &Work { bytes: 100 * record_bytes(), ..request(1_000) });
+    assert_eq!((jobs.len(), replica.now_ms() - before_ms), (100, 1));
+    jobs.extend(take(&replica, 1_000));
+    assert_eq!((BTreeSet::from_iter(offsets(&jobs)).len(), replica.now_ms() - before_ms), (1_000, 2));
+    assert!(jobs.iter().all(|job| job.span.attempts == 2) && !offsets(&jobs[..100]).is_sorted());
+}
+
+/// The decoded size of a record of [`add`].
+fn record_bytes() -> usize {
+    size_of::<batch::Record>() + "kv".len()
+}
+
+#[test]
+fn a_take_on_a_slow_disk_answers_with_some_jobs_and_the_others_lose_no_attempt() {
+    let replica = with_jobs(1, Contract::default());
+    (0..5).for_each(|_| replica.append(&[record("k", Some(&"x".repeat(200_000)))], Codec::None));
+    let all = work(&replica, &Work { bytes: 8 << 20, ..request(6) });
+    report(&replica, &all[..1], &JobAction::Ack);
+    report(&replica, &all[1..], &JobAction::Fail { error: String::new(), delay_ms: Some(0) });
+    replica.fetch_ms.set(600);
+    let takes = [(); 3].map(|()| attempts(&take(&replica, 9)));
+    assert_eq!(takes, [vec![(1, 2), (2, 2)], vec![(3, 2), (4, 2)], vec![(5, 2)]]);
 }
 
 #[test]

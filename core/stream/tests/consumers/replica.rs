@@ -27,6 +27,8 @@ pub struct Replica {
     pub rules: Cell<RuleSet>,
     /// Time that each command takes.
     pub command_ms: Cell<u64>,
+    /// Time that each fetch takes.
+    pub fetch_ms: Cell<u64>,
 }
 
 pub fn done<T>(future: impl Future<Output = T>) -> T {
@@ -57,6 +59,7 @@ impl Replica {
             commands_left,
             rules,
             command_ms: 0.into(),
+            fetch_ms: 0.into(),
         }
     }
 
@@ -231,6 +234,7 @@ impl Streams for Replica {
     }
 
     async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, Refusal> {
+        self.now_ms.update(|now_ms| now_ms + self.fetch_ms.get());
         let located = self.locate(&fetch);
         if fetch.wait_ms > 0 && !located.ends_wait(fetch.min_bytes) {
             self.pass(fetch.wait_ms);

@@ -22,6 +22,8 @@ use crate::{NodeHandle, mismatch::unexpected, typed_calls::Scope};
 
 /// Time limit of each request if the sequence has no deadline.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
+/// Least time limit of a command that cleans up. It outlasts an election.
+const CLEAN_UP_TIME: Duration = Duration::from_secs(3);
 
 /// The streams of a keyspace, through this node.
 #[derive(Debug)]
@@ -152,9 +154,27 @@ impl NodeStreams {
         }
     }
 
+    async fn apply(
+        &self,
+        node: &NodeHandle,
+        deadline: Instant,
+        command: Command,
+    ) -> Result<Result<ChangeResult, Refusal>, Problem> {
+        let command = keyspace::Command::Stream(Command { term: command.term.or(self.term), ..command });
+        let scope = self.scope_until(deadline, Options { ack: self.ack, ..Options::default() });
+        let (outcome, receipt) = node.command(scope, command).await?;
+        self.keep(receipt, false);
+        let Outcome::Stream { result, .. } = outcome else { return Err(unexpected()) };
+        Ok(result)
+    }
+
     fn scope(&self, options: Options) -> Scope {
+        self.scope_until(self.deadline(), options)
+    }
+
+    fn scope_until(&self, deadline: Instant, options: Options) -> Scope {
         let options = Options { session: self.progress().session.clone(), shard: self.shard, ..options };
-        Scope::new(&self.keyspace, self.deadline().saturating_duration_since(Instant::now())).with(options)
+        Scope::new(&self.keyspace, deadline.saturating_duration_since(Instant::now())).with(options)
     }
 
     /// Keeps the receipt of a response. A fetch only advances the revision of an earlier receipt.
@@ -180,12 +200,11 @@ impl Streams for NodeStreams {
     type Error = Problem;
 
     async fn command(&self, command: Command) -> Result<Result<ChangeResult, Refusal>, Problem> {
-        let command = keyspace::Command::Stream(Command { term: command.term.or(self.term), ..command });
-        let scope = self.scope(Options { ack: self.ack, ..Options::default() });
-        let (outcome, receipt) = self.node.command(scope, command).await?;
-        self.keep(receipt, false);
-        let Outcome::Stream { result, .. } = outcome else { return Err(unexpected()) };
-        Ok(result)
+        self.apply(&self.node, self.deadline(), command).await
+    }
+
+    async fn clean_up(&self, command: Command) -> Result<Result<ChangeResult, Refusal>, Problem> {
+        self.apply(&self.node.unpaced(), self.deadline().max(Instant::now() + CLEAN_UP_TIME), command).await
     }
 
     async fn query(&self, query: Query) -> Result<Answer, Problem> {

@@ -33,7 +33,7 @@ async fn bury<S: Streams>(
     else {
         return Err(mismatch());
     };
-    let mut reader = SpanReader::new(at, *stream_id);
+    let mut reader = SpanReader::new(at, *stream_id, spans);
     for span in spans.iter().take_while(|_| streams.now_ms() < end_ms) {
         let (mut budget, mut jobs) = (ResponseBudget { records: u64::MAX, bytes }, Vec::new());
         reader.read(streams, span, &mut budget, &mut jobs).await.1??;

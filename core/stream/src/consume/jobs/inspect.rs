@@ -157,7 +157,7 @@ pub async fn list_jobs<S: Streams>(
         };
         let PartitionJobs { at, stream_id, spans } = jobs;
         (page.stream_id, page.clock_ms) = (stream_id, clock_ms);
-        let mut reader = SpanReader::new(&at, stream_id);
+        let mut reader = SpanReader::new(&at, stream_id, &spans);
         for mut span in spans {
             let end = if span.offsets.end == u64::MAX { bounds.stable } else { span.offsets.end };
             examined += 1;
@@ -202,11 +202,11 @@ pub async fn prepare_cancel<S: Streams>(
         return Err(mismatch());
     };
     let Unread { mut gaps, .. } = unread(streams, at.clone(), 0).await?;
-    let (mut reader, span) =
-        (SpanReader::new(at, stream_id), JobSpan::untaken(offset..offset.saturating_add(1), 0));
-    let Some(job) =
-        reader.read_one(streams, &span).await?.or_else(|| is_running.then(|| reader.without_record(span)))
-    else {
+    let span = JobSpan::untaken(offset..offset.saturating_add(1), 0);
+    let mut reader = SpanReader::new(at, stream_id, std::slice::from_ref(&span));
+    let (mut budget, mut jobs) = (ResponseBudget { records: 1, bytes: 1 }, Vec::new());
+    reader.read_one(streams, &span, &mut budget, &mut jobs).await?;
+    let Some(job) = jobs.pop().or_else(|| is_running.then(|| reader.without_record(span))) else {
         return Ok(None);
     };
     gaps.retain(|gap| gap.end <= offset);

@@ -3,6 +3,7 @@
 mod batches;
 mod burial;
 mod inspect;
+mod lookahead;
 mod records;
 mod work;
 
@@ -31,6 +32,12 @@ pub async fn change_jobs<S: Streams>(
     change: JobChange,
 ) -> Result<Result<ChangeResult, Refusal>, S::Error> {
     streams.command(Change::Jobs { group: group.to_owned(), change }.into()).await
+}
+
+/// Applies a change without which the leases of a take would end, and use up attempts.
+async fn clean_up<S: Streams>(streams: &S, group: &str, change: JobChange) -> Result<(), S::Error> {
+    streams.clean_up(Change::Jobs { group: group.to_owned(), change }.into()).await??;
+    Ok(())
 }
 
 async fn ask<S: Streams>(streams: &S, group: &str, query: JobQuery) -> Result<JobAnswer, S::Error> {
@@ -78,7 +85,7 @@ async fn skip<S: Streams>(
     if !offsets.is_empty() {
         let (at, stream_id, token) =
             (jobs.at.clone(), jobs.stream_id, jobs.spans.first().map(|span| span.token));
-        change_jobs(streams, group, JobChange::Skip { at, stream_id, offsets, token }).await??;
+        clean_up(streams, group, JobChange::Skip { at, stream_id, offsets, token }).await?;
     }
     Ok(())
 }
@@ -92,8 +99,7 @@ fn undo(at: &Partition, span: &JobSpan, from: u64) -> JobReport {
 /// Applies reports of [`undo`].
 async fn give_back<S: Streams>(streams: &S, group: &str, reports: Vec<JobReport>) -> Result<(), S::Error> {
     if !reports.is_empty() {
-        change_jobs(streams, group, JobChange::Work { reports, lease_ms: LEASE_MS_DEFAULT, take: None })
-            .await??;
+        clean_up(streams, group, JobChange::Work { reports, lease_ms: LEASE_MS_DEFAULT, take: None }).await?;
     }
     Ok(())
 }

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
+use super::lookahead::{Found, Lookahead};
 use crate::{
     JobSpan, Partition, Refusal,
     batch::Record,
-    consume::{PageLimits, Streams, read::read_within},
+    consume::{PageLimits, Streams, read::fetch_page, scan::unreadable},
 };
 
 /// A job with its record.
@@ -42,13 +43,15 @@ impl ResponseBudget {
 pub(super) struct SpanReader<'a> {
     at: &'a Partition,
     stream_id: u64,
+    ahead: Lookahead,
     /// Offsets that will never have a record. The last may reach beyond its span, so one step closes a whole gap.
     pub holes: Vec<Range<u64>>,
 }
 
 impl<'a> SpanReader<'a> {
-    pub fn new(at: &'a Partition, stream_id: u64) -> SpanReader<'a> {
-        SpanReader { at, stream_id, holes: Vec::new() }
+    /// A reader of these spans or their parts. In this order, it decodes each batch once.
+    pub fn new(at: &'a Partition, stream_id: u64, spans: &[JobSpan]) -> SpanReader<'a> {
+        SpanReader { at, stream_id, ahead: Lookahead::new(spans), holes: Vec::new() }
     }
 
     /// Adds a span's jobs while there is room. Returns the offset from which the span is unread, also after a failure.
@@ -60,48 +63,67 @@ impl<'a> SpanReader<'a> {
         budget: &mut ResponseBudget,
         jobs: &mut Vec<Job>,
     ) -> (u64, Result<Result<(), Refusal>, S::Error>) {
-        let Range { start: mut next, end } = span.offsets;
+        let (Range { start: mut next, end }, mut fetched_at) = (span.offsets.clone(), None);
         while next < end && budget.is_left() {
-            let wanted = PageLimits {
-                records: (end - next).min(budget.records) as usize,
-                bytes: budget.bytes,
-                wait_ms: 0,
-            };
-            let page = match read_within(streams, self.at, next..u64::MAX, wanted).await {
-                Ok(Ok(page)) if page.id == self.stream_id => page,
-                Ok(Ok(_)) => return (next, Ok(Err(Refusal::Recreated(self.at.stream.clone())))),
-                failed => return (next, failed.map(|page| page.map(drop))),
-            };
-            if page.next <= next {
-                break;
-            }
-            let mut page_end = page.next;
-            for record in page.records {
-                if record.offset >= end {
-                    page_end = record.offset;
-                    break;
+            match self.ahead.take(next) {
+                Some(Found::Record(record)) => {
+                    next += 1;
+                    budget.spend(&record);
+                    jobs.push(Job {
+                        at: self.at.clone(),
+                        stream_id: self.stream_id,
+                        record,
+                        span: span.clone(),
+                    });
                 }
-                self.note_hole(next..record.offset);
-                next = record.offset + 1;
-                budget.spend(&record);
-                jobs.push(Job { at: self.at.clone(), stream_id: self.stream_id, record, span: span.clone() });
+                Some(Found::Hole(hole_end)) => {
+                    self.note_hole(next..hole_end);
+                    next = hole_end;
+                }
+                None if fetched_at == Some(next) => break,
+                None => match self.fetch(streams, next..end, *budget).await {
+                    Ok(Ok(())) => fetched_at = Some(next),
+                    failed => return (next, failed),
+                },
             }
-            self.note_hole(next..page_end);
-            next = page_end;
         }
         (next, Ok(Ok(())))
     }
 
-    /// The first job of a span, if it has a record.
+    async fn fetch<S: Streams>(
+        &mut self,
+        streams: &S,
+        Range { start, end }: Range<u64>,
+        budget: ResponseBudget,
+    ) -> Result<Result<(), Refusal>, S::Error> {
+        let wanted = PageLimits {
+            records: (end - start).min(budget.records) as usize,
+            bytes: budget.bytes,
+            wait_ms: 0,
+        };
+        let fetched = match fetch_page(streams, self.at, start, wanted).await? {
+            Ok(fetched) if fetched.id == self.stream_id => fetched,
+            Ok(_) => return Ok(Err(Refusal::Recreated(self.at.stream.clone()))),
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let mut ahead = std::mem::take(&mut self.ahead);
+        let (decoded, ahead) = streams.compute(move || (ahead.decode(fetched, start, budget), ahead)).await;
+        self.ahead = ahead;
+        Ok(decoded.map_err(unreadable))
+    }
+
+    /// Adds the job of a span with one offset, if the budget is not spent. Returns whether the job has a record.
     pub async fn read_one<S: Streams>(
         &mut self,
         streams: &S,
         span: &JobSpan,
-    ) -> Result<Option<Job>, S::Error> {
-        let (mut budget, mut jobs) = (ResponseBudget { records: 1, bytes: 1 }, Vec::new());
-        match self.read(streams, span, &mut budget, &mut jobs).await.1? {
-            Err(Refusal::OutOfRange { .. }) => Ok(None),
-            read => Ok(read.map(|()| jobs.pop().filter(|job| job.record.offset == span.offsets.start))?),
+        budget: &mut ResponseBudget,
+        jobs: &mut Vec<Job>,
+    ) -> Result<bool, S::Error> {
+        let count = jobs.len();
+        match self.read(streams, span, budget, jobs).await.1? {
+            Ok(()) | Err(Refusal::OutOfRange { .. }) => Ok(jobs.len() > count),
+            Err(refusal) => Err(refusal.into()),
         }
     }
 
@@ -118,9 +140,11 @@ impl<'a> SpanReader<'a> {
                 return Ok(offset);
             }
             let one = JobSpan { offsets: offset..offset + 1, ..span.clone() };
-            let job = self.read_one(streams, &one).await?.unwrap_or_else(|| self.without_record(one));
-            budget.spend(&job.record);
-            jobs.push(job);
+            if !self.read_one(streams, &one, budget, jobs).await? {
+                let job = self.without_record(one);
+                budget.spend(&job.record);
+                jobs.push(job);
+            }
         }
         Ok(span.offsets.end)
     }

@@ -170,14 +170,17 @@ impl<S: Streams> Request<'_, S> {
         Ok(sources)
     }
 
-    /// Reads the records of taken jobs. Jobs that are unreadable or do not fit are given back, and lose no attempt.
+    /// Reads the records of taken jobs. Jobs that are unreadable, do not fit or would make the response late are given
+    /// back, and lose no attempt.
     async fn read(&mut self, taken: &[PartitionJobs]) -> Result<(), S::Error> {
         let (mut budget, mut reports, mut failure) =
             (ResponseBudget { records: u64::MAX, bytes: self.work.bytes }, Vec::new(), None);
-        for jobs @ PartitionJobs { at, stream_id, spans } in taken {
-            let (mut reader, mut has_failed) = (SpanReader::new(at, *stream_id), false);
+        let (end_ms, mut holes) = (self.streams.now_ms() + OFFERS_MS_MAX, Vec::new());
+        for PartitionJobs { at, stream_id, spans } in taken {
+            let (mut reader, mut has_failed) = (SpanReader::new(at, *stream_id, spans), false);
             for span in spans {
-                let (next, read) = match has_failed {
+                let is_late = !self.result.jobs.is_empty() && self.streams.now_ms() >= end_ms;
+                let (next, read) = match has_failed || is_late {
                     false => reader.read(self.streams, span, &mut budget, &mut self.result.jobs).await,
                     true => (span.offsets.start, Ok(Ok(()))),
                 };
@@ -191,9 +194,12 @@ impl<S: Streams> Request<'_, S> {
                     reports.push(undo(at, span, next));
                 }
             }
-            skip(self.streams, &self.work.group, jobs, reader.holes).await?;
+            holes.push(reader.holes);
         }
         give_back(self.streams, &self.work.group, reports).await?;
+        for (jobs, holes) in taken.iter().zip(holes) {
+            skip(self.streams, &self.work.group, jobs, holes).await?;
+        }
         if self.result.jobs.is_empty() && self.work.results.is_empty() {
             self.is_begun = false;
             return failure.map_or(Ok(()), Err);

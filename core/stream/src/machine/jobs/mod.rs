@@ -6,15 +6,18 @@
 //!
 //! | module | work |
 //! |---|---|
-//! | `spans` | the rows of spans, with their index by state and time |
+//! | `schema`, `spans` | the rows of queues and spans, with their index by state and time |
+//! | `arrivals` | the turns of new jobs |
 //! | `takes`, `reports` | the beginning and the end of attempts |
 //! | `setup` | first offsets and settings |
 //! | `inspection` | queries |
 //! | `copies` | backups, and the gaps of recoveries |
 
+mod arrivals;
 mod copies;
 mod inspection;
 mod reports;
+pub(super) mod schema;
 mod setup;
 mod spans;
 mod takes;
@@ -29,8 +32,8 @@ use super::{
     schema::{Group, Place, Progress, Queue, key},
 };
 use crate::{
-    ByState, ChangeResult, GroupSummary, JobChange, JobSpan, JobState, JobToken, Partition, Refusal, Stream,
-    Worked,
+    ByState, ChangeResult, GroupSummary, JobChange, JobSpan, JobState, JobToken, Partition, Refusal, RuleSet,
+    Stream, Worked,
 };
 
 /// Most spans that a reset finishes one by one. It bounds the time of the entry.
@@ -198,8 +201,8 @@ impl Machine<'_> {
                 return Ok(false);
             };
             let job = machine.cut(queue, span, offset..offset + 1);
-            machine
-                .add_span(queue, &JobSpan { state: JobState::Waiting, due_ms: machine.head.clock_ms, ..job });
+            let due_ms = machine.front_ms(queue);
+            machine.add_span(queue, &JobSpan { state: JobState::Waiting, due_ms, ..job });
             Ok(true)
         })
     }
@@ -248,7 +251,7 @@ impl Machine<'_> {
     pub(super) fn remove_queue(&mut self, queue: &Queue) -> Step {
         self.cancel(queue.timer);
         self.rows.delete(key::queue(queue.group, queue.place));
-        if queue.counts.sum() > 0 {
+        if queue.counts.sum() > 0 || !queue.tail.arrivals.is_empty() {
             self.purge(key::span(queue.id, 0).onwards(1))?;
             self.purge(key::turn(queue.id, JobState::Waiting, 0, 0).onwards(1))?;
         }

@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    Contract, JobAction, JobOutcome, JobReport, JobSpan, JobState, JobToken, Refusal, Worked,
+    Contract, JobAction, JobOutcome, JobReport, JobSpan, JobState, JobToken, Refusal, RuleSet, Worked,
     machine::{
         Machine, Step,
         schema::{Place, Queue, Timer, key},
@@ -43,12 +43,13 @@ impl Machine<'_> {
             return Ok(());
         };
         self.in_queue(group, &stream, at.partition, |machine, queue| {
+            let front_ms = machine.front_ms(queue);
             for report in reports {
                 let mut offset = report.offsets.start;
                 while offset < report.offsets.end {
                     let (outcome, end) = match machine.rows.span_at(queue, offset)? {
                         Some(span) => {
-                            machine.apply(&stream.contract, queue, span, (report, offset), lease_ms)
+                            machine.apply(&stream.contract, queue, span, (report, offset), lease_ms, front_ms)
                         }
                         None if offset < queue.next && machine.has_issued(queue, report.token) => {
                             (JobOutcome::Finished, offset + 1)
@@ -63,6 +64,16 @@ impl Machine<'_> {
         })
     }
 
+    /// A turn before all others: for jobs that have reached no worker, and for those that an operator runs.
+    pub(super) fn front_ms(&self, queue: &Queue) -> u64 {
+        if self.rules < RuleSet::Sixth {
+            return self.head.clock_ms;
+        }
+        let arrived = queue.tail.arrivals.iter().map(|arrival| arrival.due_ms);
+        let turns = arrived.chain([queue.due_ms[JobState::Waiting], queue.due_ms[JobState::Retrying]]);
+        turns.fold(self.head.clock_ms, u64::min).saturating_sub(1)
+    }
+
     fn has_issued(&self, queue: &Queue, token: u64) -> bool {
         (queue.first_token..=self.head.last_id).contains(&token)
     }
@@ -75,6 +86,7 @@ impl Machine<'_> {
         span: JobSpan,
         (report, offset): (&JobReport, u64),
         lease_ms: u64,
+        front_ms: u64,
     ) -> (JobOutcome, u64) {
         let end = match report.action {
             // Each job has its own jitter.
@@ -101,8 +113,11 @@ impl Machine<'_> {
             JobAction::Renew => {
                 JobSpan { state: JobState::Running, due_ms: now_ms + lease_ms, holder, ..jobs }
             }
-            JobAction::Release | JobAction::Undo { .. } => {
+            JobAction::Release => {
                 JobSpan { state: JobState::Waiting, due_ms: now_ms, attempts: uncounted, ..jobs }
+            }
+            JobAction::Undo { .. } => {
+                JobSpan { state: JobState::Waiting, due_ms: front_ms, attempts: uncounted, ..jobs }
             }
             JobAction::Snooze { delay_ms } => {
                 JobSpan { state: JobState::Retrying, due_ms: now_ms + delay_ms, attempts: uncounted, ..jobs }

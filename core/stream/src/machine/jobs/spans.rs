@@ -95,13 +95,18 @@ impl Machine<'_> {
     /// Removes and returns up to `max` jobs of the earliest span in a state, if its time has come.
     pub(super) fn cut_due(&mut self, queue: &mut Queue, state: JobState, max: u64) -> Step<Option<JobSpan>> {
         let Some(turn) = self.due_turn(queue, state)? else { return Ok(None) };
-        let span = self.rows.span_of(queue, &turn)?;
+        self.cut_turn(queue, &turn, max).map(Some)
+    }
+
+    /// Removes and returns up to `max` jobs of a turn's span.
+    pub(super) fn cut_turn(&mut self, queue: &mut Queue, turn: &Turn, max: u64) -> Step<JobSpan> {
+        let span = self.rows.span_of(queue, turn)?;
         let first = span.offsets.start;
-        Ok(Some(self.cut(queue, span, first..first.saturating_add(max))))
+        Ok(self.cut(queue, span, first..first.saturating_add(max)))
     }
 
     /// The earliest turn in a state, if its time has come. Raises the queue's lower bound.
-    fn due_turn(&self, queue: &mut Queue, state: JobState) -> Step<Option<Turn>> {
+    pub(super) fn due_turn(&self, queue: &mut Queue, state: JobState) -> Step<Option<Turn>> {
         if queue.due_ms[state] > self.head.clock_ms {
             return Ok(None);
         }

@@ -2,13 +2,13 @@
 //! jobs. It reads no record.
 
 use crate::{
-    Bounds, Contract, Delivery, JobSource, JobSpan, JobState, Partition, PartitionJobs, Refusal, Stream,
-    Take, Worked, batch,
+    Bounds, Contract, Delivery, JobSource, JobSpan, JobState, Partition, PartitionJobs, Refusal, RuleSet,
+    Stream, Take, Worked, batch,
     limits::OPEN_JOBS_MAX,
     machine::{
         Machine, Step, require,
         rows::Rows,
-        schema::{Queue, key},
+        schema::{Queue, Turn, key},
     },
 };
 
@@ -212,7 +212,23 @@ impl Machine<'_> {
         Ok(removed)
     }
 
-    /// Leases due retries, then jobs that were given back, and then new jobs.
+    /// The earliest turn in some states that is due, and precedes `before_ms`. Earlier rules prefer the first state.
+    fn next_turn(&self, queue: &mut Queue, states: &[JobState], mut before_ms: u64) -> Step<Option<Turn>> {
+        let mut first = None;
+        for &state in states {
+            if queue.due_ms[state] < before_ms
+                && let Some(turn) = self.due_turn(queue, state)?.filter(|turn| turn.due_ms < before_ms)
+            {
+                (first, before_ms) = (Some(turn), turn.due_ms);
+                if self.rules < RuleSet::Sixth {
+                    break;
+                }
+            }
+        }
+        Ok(first)
+    }
+
+    /// Leases jobs in the order in which they became ready. New jobs without an arrival come last.
     fn take_from(
         &mut self,
         contract: &Contract,
@@ -222,12 +238,19 @@ impl Machine<'_> {
         lease_ms: u64,
         left: &mut u64,
     ) -> Step<Vec<JobSpan>> {
-        let (mut spans, mut suspect, mut postponed) = (Vec::new(), None, 0);
-        for state in [JobState::Retrying, JobState::Waiting] {
-            while *left > 0
-                && (postponed < POSTPONED_PER_TAKE || state == JobState::Waiting)
-                && let Some(span) = self.cut_due(queue, state, *left)?
-            {
+        let (mut spans, mut suspect, mut postponed) = (Vec::<JobSpan>::new(), None, 0);
+        let new_end = match queue.next < bounds.stable {
+            true => self.rows.before_open_gap(queue.place, bounds.stable)?,
+            false => queue.next,
+        };
+        while *left > 0 {
+            let has_new = queue.next < new_end && !queue.is_limited();
+            let arrival = self.first_arrival(queue)?.filter(|_| has_new);
+            let (arrived_ms, arrived_end) = arrival.map_or((u64::MAX, new_end), |it| (it.due_ms, it.end));
+            let states =
+                &[JobState::Retrying, JobState::Waiting][usize::from(postponed >= POSTPONED_PER_TAKE)..];
+            if let Some(turn) = self.next_turn(queue, states, arrived_ms)? {
+                let span = self.cut_turn(queue, &turn, *left)?;
                 if span.is_suspect(contract) {
                     if postponed > 0 || suspect.is_some() || self.rows.runs_suspect(queue)? {
                         postponed += 1;
@@ -239,15 +262,23 @@ impl Machine<'_> {
                 }
                 *left -= span.count();
                 spans.push(span);
+            } else if has_new {
+                let end = new_end.min(arrived_end).min(queue.next + *left);
+                // The jobs of consecutive arrivals share a span.
+                match spans.last_mut() {
+                    Some(last) if *last == JobSpan::untaken(last.offsets.start..queue.next, u64::MAX) => {
+                        last.offsets.end = end;
+                    }
+                    _ => spans.push(JobSpan::untaken(queue.next..end, u64::MAX)),
+                }
+                *left -= end - queue.next;
+                queue.next = end;
+            } else {
+                break;
             }
         }
-        if *left > 0 && queue.next < bounds.stable && !queue.is_limited() {
-            let end = self.rows.before_open_gap(queue.place, bounds.stable)?.min(queue.next + *left);
-            if queue.next < end {
-                *left -= end - queue.next;
-                spans.push(JobSpan::untaken(queue.next..end, 0));
-                queue.next = end;
-            }
+        if self.rules >= RuleSet::Sixth {
+            self.note_arrival(queue, new_end)?;
         }
         types::planted!(if has_bug!(TakeOverlaps) && spans.is_empty() && *left > 0 {
             let running = self.rows.first_turn(queue, JobState::Running)?;
