@@ -101,7 +101,7 @@ func (g Group) Take(ctx context.Context, o TakeOptions) (Taken, error) {
 type JobQueue struct {
 	Stream                                  string
 	Waiting, Running, Retrying, Dying, Dead int64
-	// DeadLetter is the stream with the dead jobs, if there is one.
+	// DeadLetter is the stream that gets a copy of each job that dies, if there is one.
 	DeadLetter string `json:"dead_letter"`
 	// Removed counts the jobs that retention has removed before they were finished.
 	Removed int64
@@ -140,7 +140,7 @@ func milliseconds(count int64) time.Duration { return time.Duration(count) * tim
 // JobState is the state of an unfinished job.
 type JobState string
 
-// A dying job has used its last attempt, and becomes a dead letter with the next request of a worker.
+// A dying job has used its last attempt, and is dead once a request of a worker has appended its dead letter.
 const (
 	JobWaiting  JobState = "waiting"
 	JobRunning  JobState = "running"
@@ -160,7 +160,7 @@ type JobListOptions struct {
 	Read  Level
 }
 
-// ListedJob is a job in a list. A dead job has the record and the stream of its letter.
+// ListedJob is a job in a list.
 type ListedJob struct {
 	Record
 	Stream    string
@@ -228,29 +228,25 @@ func (g Group) changeJob(ctx context.Context, verb string, job JobName, options 
 	return result, err
 }
 
-// LettersReturned counts the dead letters that are jobs again.
+// LettersReturned counts the dead jobs that wait again.
 type LettersReturned struct {
 	Returned int
-	// More means that further letters may wait.
+	// More means that the stream has further dead jobs.
 	More    bool
 	Receipt Receipt
 }
 
-// ReturnJob appends a dead job to its stream again.
-func (g Group) ReturnJob(ctx context.Context, letter JobName) (LettersReturned, error) {
-	return g.returnLetters(ctx, letter.encode())
+// ReturnJob lets a dead job run again in this group, with new attempts.
+func (g Group) ReturnJob(ctx context.Context, job JobName) (LettersReturned, error) {
+	return g.returnJobs(ctx, job.encode())
 }
 
-// ReturnDead appends up to 100 letters of a dead-letter stream to their streams again.
-func (g Group) ReturnDead(ctx context.Context, deadLetter string) (LettersReturned, error) {
-	return g.returnLetters(ctx, object{"stream": deadLetter})
+// ReturnDead returns up to 1,000 of a stream's dead jobs.
+func (g Group) ReturnDead(ctx context.Context, stream string) (LettersReturned, error) {
+	return g.returnJobs(ctx, object{"stream": stream})
 }
 
-// returnLetters needs no idempotency key, since a letter returns at most once.
-func (g Group) returnLetters(ctx context.Context, body object) (result LettersReturned, err error) {
-	if g.keyspace.fence != nil {
-		return result, invalid("a return of dead letters cannot be fenced", "use a handle without a fence")
-	}
-	_, err = g.keyspace.request(idempotent, "POST", "groups", g.name, "jobs", "return").json(body).send(ctx, &result)
+func (g Group) returnJobs(ctx context.Context, body object) (result LettersReturned, err error) {
+	_, err = g.keyspace.request(write, "POST", "groups", g.name, "jobs", "return").json(body).send(ctx, &result)
 	return result, err
 }

@@ -119,7 +119,7 @@ func (j *Job) FailFor(ctx context.Context, cause error, delay time.Duration) err
 	return j.end(ctx, jobResult{action: actionFail, text: fmt.Sprint(cause), delay: &delay})
 }
 
-// Reject makes the job a dead letter. It fails with [ErrInvalidArgument] if the stream has no dead_letter.
+// Reject makes the job dead, whatever attempts it has left.
 func (j *Job) Reject(ctx context.Context, cause error) error {
 	return j.end(ctx, jobResult{action: actionReject, text: fmt.Sprint(cause)})
 }

@@ -298,12 +298,14 @@ func TestProgramTakesJobsAndOperatorMendsThem(t *testing.T) {
 	is(t, errorOf(old.Finish(ctx, quorate.Txn{})), quorate.ErrFenced)
 	is(t, job.Reject(ctx, io.EOF), nil)
 	equal(t, must(g.ReturnJob(ctx, only(quorate.JobDead).Name())).Returned, 1)
-	equal(t, must(g.ReturnDead(ctx, "dead")).Returned, 0)
+	equal(t, must(g.ReturnDead(ctx, "s")).Returned, 0)
+	is(t, errorOf(g.ReturnDead(ctx, "dead")), quorate.ErrInvalidArgument)
 	equal(t, must(g.CancelJob(ctx, take("s").Name())).Changed, true)
 
 	must(k.Stream("plain").Create(ctx, nil))
 	run(k, quorate.OpAppend("plain", quorate.NewRecord{Value: []byte("b")}))
-	is(t, take("plain").Reject(ctx, io.EOF), quorate.ErrInvalidArgument)
+	is(t, take("plain").Reject(ctx, io.EOF), nil)
+	equal(t, must(g.ReturnDead(ctx, "plain")).Returned, 1)
 	equal(t, must(first(k.Groups(ctx))).Shared, true)
 }
 

@@ -384,7 +384,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, keyspace: shop, consumer_group: g, stream: mail }
             exp_annotations:
-              summary: group g has 3 dead letters of mail in keyspace shop
+              summary: group g has 3 dead jobs of mail in keyspace shop
       - { alertname: QuorateDeadLetters, eval_time: 8m }
 
   - name: a job may be dying until the next request of a worker

@@ -273,7 +273,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: >-
-            group {{ $labels.consumer_group }} has {{ $value }} dead letters of {{ $labels.stream }} in keyspace
+            group {{ $labels.consumer_group }} has {{ $value }} dead jobs of {{ $labels.stream }} in keyspace
             {{ $labels.keyspace }}
 
       - alert: QuorateJobsStayDying

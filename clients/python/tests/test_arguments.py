@@ -64,7 +64,6 @@ def test_a_malformed_endpoint_is_rejected(named: Any) -> None:
         (lambda keys: keys.get_many("ab"), "list of keys"),
         (lambda keys: keys.follow("ab"), "list of keys"),
         (lambda keys: keys.fenced(None), "fence"),
-        (lambda keys: keys.fenced("a:1").group("g").return_dead_letters("dead"), "cannot be fenced"),
         (lambda keys: keys.lease(keep_alive="no"), "keep_alive"),
         (lambda keys: keys.set("k").has(1), "got int"),
         (lambda keys: keys.sorted_set("k").get(descending="no"), "descending"),

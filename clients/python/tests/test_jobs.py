@@ -149,24 +149,25 @@ def test_the_calls_of_a_job_and_of_an_operator(keyspace: Keyspace) -> None:
     third.reject("gone")
     assert counts(group) == {"dead": 1}
     assert [job.text for job in group.jobs("jobs", "dead").jobs] == ["7"]
-    assert group.return_dead_letters("failed").returned == 1
-    assert group.cancel_job("jobs", 0, 1).changed
+    with pytest.raises(InvalidArgumentError, match='own stream, "jobs"'):
+        group.return_dead_letters("failed")
+    assert group.return_dead_letters("jobs").returned == 1
+    assert group.cancel_job("jobs", 0, 0).changed
     assert counts(group) == {}
 
 
-def test_a_refused_reject_fails_the_attempt(keyspace: Keyspace) -> None:
-    group = queue(keyspace, "a", backoff_ms=3_600_000)
-    worker, errors = group.worker("jobs", on_error=lambda *_: None), []
+def test_a_rejected_job_is_dead_without_a_dead_letter_stream(keyspace: Keyspace) -> None:
+    group = queue(keyspace, "a")
+    worker = group.worker("jobs")
 
     def handle(job: Job) -> None:
         worker.stop()
-        try:
-            job.reject("gone")
-        except InvalidArgumentError as refused:
-            errors.append(refused)
+        job.reject("gone")
 
     worker.run(handle)
-    assert (len(errors), counts(group)) == (1, {"retrying": 1})
+    assert counts(group) == {"dead": 1}
+    assert [group.return_dead_letters("jobs", 0, 0).returned for _ in range(2)] == [1, 0]
+    assert [(job.offset, job.attempt, job.last_error) for job in group.take("jobs")] == [(0, 1, "gone")]
 
 
 def test_a_lease_is_renewed_until_it_is_lost(keyspace: Keyspace, wire: Wire) -> None:

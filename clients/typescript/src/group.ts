@@ -3,7 +3,6 @@
 import type { Channel } from './channel.js';
 import { isAbandoned, leave } from './cleanup.js';
 import { exact, segment, writeJson } from './encoding.js';
-import { invalid } from './errors.js';
 import { Attempt, Job } from './job.js';
 import { CALL_OPTIONS, checkOptions, refuseDelay } from './options.js';
 import type { Receipt } from './receipt.js';
@@ -78,7 +77,7 @@ export interface JobQueues {
   receipt: Receipt;
 }
 
-/** A job in a list. A dead job has the record of its letter. */
+/** A job in a list. */
 export interface ListedJob extends StreamRecord, JobName {
   partition: number;
   offset: bigint;
@@ -111,7 +110,7 @@ export interface JobChanged {
 
 export interface LettersReturned {
   returned: number;
-  /** Whether further letters may wait. */
+  /** Whether the stream has further dead jobs. */
   more: boolean;
   receipt: Receipt;
 }
@@ -198,10 +197,9 @@ export class Group {
     return { changed: json.changed, receipt };
   }
 
-  /** Appends dead letters to their streams again: one dead job, or up to 100 letters of a dead-letter stream. */
-  async returnDead(letters: JobName | string, options?: CallOptions): Promise<LettersReturned> {
-    if (this.channel.fence) throw invalid('a return of dead letters cannot be fenced', 'use a handle without a fence');
-    const fields = typeof letters === 'string' ? { stream: letters } : encodeName(letters);
+  /** Lets dead jobs run again in this group, with new attempts: one job, or up to 1,000 jobs of a stream. */
+  async returnDead(jobs: JobName | string, options?: WriteOptions): Promise<LettersReturned> {
+    const fields = typeof jobs === 'string' ? { stream: jobs } : encodeName(jobs);
     const { json, receipt } = await this.#change<LettersReturned>('return', fields, options);
     return { returned: json.returned, more: json.more, receipt };
   }
@@ -209,9 +207,7 @@ export class Group {
   #change<T>(verb: string, fields: object, options?: WriteOptions) {
     const [path, body] = [`${this.#path}/jobs/${verb}`, writeJson(fields)];
     refuseDelay(options, 'remove the option: the change takes effect at once');
-    // A letter returns at most once, so that request accepts no idempotency key.
-    const kind = verb === 'return' ? 'idempotent' : 'write';
-    return this.channel.send<T>({ method: 'POST', path, kind, body }, options);
+    return this.channel.send<T>({ method: 'POST', path, kind: 'write', body }, options);
   }
 }
 

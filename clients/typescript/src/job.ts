@@ -127,7 +127,7 @@ export class Job implements StreamRecord, JobToken {
     return this.#end(() => ({ action: 'fail', error: errorText(error), delayMs: wait() }), options);
   }
 
-  /** Makes the job a dead letter. It fails with `INVALID_ARGUMENT` if the stream has no `dead_letter`. */
+  /** Makes the job dead, whatever attempts it has left. */
   reject(error: unknown, options?: CallOptions): Promise<void> {
     return this.#end(() => ({ action: 'reject', error: errorText(error) }), options);
   }

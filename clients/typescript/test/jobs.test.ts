@@ -208,15 +208,17 @@ check('a program takes jobs by itself, and an operator mends them', ['a'], async
   await assert.rejects(first.ack(), { code: 'FENCED' });
   await assert.rejects(first.finish(), { code: 'FENCED' });
   await second.reject('spam');
-  const [letter] = (await group.jobs('s', 'dead')).jobs;
-  assert.ok(letter);
-  assert.equal((await group.returnDead(letter)).returned, 1);
-  assert.equal((await group.returnDead('dead')).returned, 0);
+  const [dead] = (await group.jobs('s', 'dead')).jobs;
+  assert.ok(dead);
+  assert.equal((await group.returnDead(dead)).returned, 1);
+  assert.equal((await group.returnDead('s')).returned, 0);
+  await assert.rejects(group.returnDead('dead'), { code: 'INVALID_ARGUMENT' });
   assert.equal((await group.cancelJob(await take())).changed, true);
 
   await keyspace.stream('plain').create();
   await keyspace.stream('plain').append('b');
-  await assert.rejects((await take('plain')).reject('spam'), { code: 'INVALID_ARGUMENT' });
+  await (await take('plain')).reject('spam');
+  assert.equal((await group.returnDead('plain')).returned, 1);
   assert.equal((await keyspace.groups().next()).value?.shared, true);
 });
 

@@ -62,11 +62,14 @@ pub const METADATA_BYTES_MAX: usize = 4_096;
 pub const LEASE_MS_DEFAULT: u64 = 30_000;
 /// Longest lease of a delivery, and longest pause before a redelivery, in milliseconds.
 pub const LEASE_MS_MAX: u64 = 30 * 60 * 1_000;
-/// Most jobs that one request takes, and most that it reports.
+/// Failed attempts after which a job is dead by default. With the default backoff, they last about three days.
+pub const JOB_ATTEMPTS_DEFAULT: u32 = 100;
+/// Most jobs that one request takes, reports or returns.
 pub const JOBS_MAX: u64 = 1_000;
 /// Most streams from which one request takes jobs.
 pub const JOB_STREAMS_MAX: usize = 16;
-/// Number of a group's running, retrying and dying jobs in a partition at which it gives no new jobs. Each may need two rows.
+/// Number of a group's running, retrying, dying and dead jobs in a partition at which it gives no new jobs. Each may need
+/// two rows.
 pub const OPEN_JOBS_MAX: u64 = 2_000_000;
 /// Longest backoff or snooze of a job, in milliseconds.
 pub const JOB_DELAY_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;

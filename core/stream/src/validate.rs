@@ -103,11 +103,8 @@ impl Contract {
             "cleanup = consumed and groups belong together; name both, or use cleanup = delete without groups",
         )?;
         check(
-            self.attempts_max.is_some() == self.dead_letter.is_some(),
-            "attempts_max and dead_letter belong together; name both or neither",
-        )?;
-        check(
-            self.attempts_max.is_none() || self.delivery != Delivery::AtMostOnce,
+            self.attempts_max.is_none() && self.dead_letter.is_none()
+                || self.delivery != Delivery::AtMostOnce,
             "delivery = at_most_once makes no second attempt; use at_least_once, or omit attempts_max and dead_letter",
         )
     }

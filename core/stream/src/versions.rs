@@ -3,8 +3,8 @@
 use types::{ClusterVersion, Feature};
 
 use crate::{
-    Change, Command, Contract, GroupSummary, MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, PartitionAction, Query,
-    TxnPart, TxnStep, encoded_bytes,
+    Change, Command, Contract, GroupSummary, JobChange, JobQuery, JobState, MAX_COMPACTION_LAG,
+    MIN_COMPACTION_LAG, PartitionAction, Query, RestoreStep, TxnPart, TxnStep, encoded_bytes,
     limits::{
         BATCH_BYTES_MAX, COMMAND_BYTES_MAX, LARGE_BATCH_BYTES_MAX, OPEN_TRANSACTIONS_MAX, PARTITIONS_MAX,
         RESTORE_BYTES_MAX, STREAMS_MAX, TRANSACTION_MS_MAX, TRANSACTION_PARTS_MAX, YEAR_S,
@@ -29,6 +29,7 @@ pub enum RuleSet {
     /// partition also with one shard.
     Fifth,
     /// An idle ordered group without Kafka's members stays if retention has overtaken it, so that its next poll fails.
+    /// Jobs are taken in the order in which they became ready, have a default limit of attempts, and stay when they die.
     Sixth,
 }
 
@@ -126,35 +127,55 @@ impl Contract {
     }
 }
 
+impl Change {
+    /// Whether the change has dead jobs, or a contract whose limit of attempts and `dead_letter` do not come together.
+    fn needs_dead_jobs(&self) -> bool {
+        let is_unpaired =
+            |contract: &Contract| contract.attempts_max.is_some() != contract.dead_letter.is_some();
+        match self {
+            Change::Jobs { change, .. } => matches!(change, JobChange::Return { .. }),
+            Change::Create { contract, .. } | Change::Alter { contract, .. } => is_unpaired(contract),
+            Change::Restore {
+                step: RestoreStep::Stream { stream, .. } | RestoreStep::KeptStream(stream),
+                ..
+            } => is_unpaired(&stream.contract),
+            Change::Restore { step: RestoreStep::Offsets(records), .. } => {
+                let mut jobs = records.iter().flat_map(|record| &record.queue).flat_map(|queue| &queue.jobs);
+                jobs.any(|jobs| jobs.state == JobState::Dead as u32)
+            }
+            _ => false,
+        }
+    }
+}
+
 impl Command {
     /// The first cluster version whose releases can all carry out the command.
     pub fn cluster_version(&self) -> u32 {
         match &self.change {
+            change if change.needs_dead_jobs() => Feature::SixthStreamRules.since(),
             Change::Jobs { .. } => Feature::SharedGroups.since(),
-            Change::Restore { step: crate::RestoreStep::FinishWithGaps, .. } => Feature::RestoreGaps.since(),
-            Change::Restore { step: crate::RestoreStep::AllDelayed(_), .. } => {
-                Feature::AllDelayedRecords.since()
-            }
-            Change::Restore { step: crate::RestoreStep::Named(_), .. } => Feature::Schedules.since(),
-            Change::Restore { step: crate::RestoreStep::Delayed(records), .. }
+            Change::Restore { step: RestoreStep::FinishWithGaps, .. } => Feature::RestoreGaps.since(),
+            Change::Restore { step: RestoreStep::AllDelayed(_), .. } => Feature::AllDelayedRecords.since(),
+            Change::Restore { step: RestoreStep::Named(_), .. } => Feature::Schedules.since(),
+            Change::Restore { step: RestoreStep::Delayed(records), .. }
                 if records.iter().any(|record| !record.id.is_empty()) =>
             {
                 Feature::Schedules.since()
             }
             Change::StoreGroup { summary, .. } if summary.is_shared() => Feature::SharedGroups.since(),
-            Change::Restore { step: crate::RestoreStep::Groups(records), .. }
+            Change::Restore { step: RestoreStep::Groups(records), .. }
                 if records
                     .iter()
                     .any(|group| GroupSummary::names_shared(&group.kind, &group.protocol_type)) =>
             {
                 Feature::SharedGroups.since()
             }
-            Change::Restore { step: crate::RestoreStep::Offsets(records), .. }
+            Change::Restore { step: RestoreStep::Offsets(records), .. }
                 if records.iter().any(|record| record.queue.is_some()) =>
             {
                 Feature::SharedGroups.since()
             }
-            Change::Restore { step: crate::RestoreStep::Partitions(records), .. }
+            Change::Restore { step: RestoreStep::Partitions(records), .. }
                 if records.iter().any(|record| !record.gaps.is_empty()) =>
             {
                 Feature::RecoveryGaps.since()
@@ -180,13 +201,13 @@ impl Command {
             | Change::Enlist { .. }
             | Change::Admit(_)
             | Change::Mark(_) => Feature::ThirdStreamRules.since(),
-            Change::Restore { step: crate::RestoreStep::KeptStream(_), .. } => Feature::Reshard.since(),
+            Change::Restore { step: RestoreStep::KeptStream(_), .. } => Feature::Reshard.since(),
             Change::InitTransactions { timeout_ms, .. }
                 if *timeout_ms > RuleSet::Second.limits().transaction_ms =>
             {
                 Feature::KafkaLimits.since()
             }
-            Change::SetDefaults { .. } | Change::Restore { step: crate::RestoreStep::Defaults(_), .. } => {
+            Change::SetDefaults { .. } | Change::Restore { step: RestoreStep::Defaults(_), .. } => {
                 Feature::KafkaLimits.since()
             }
             Change::Restore { .. } => Feature::CompleteRestores.since(),
@@ -237,6 +258,9 @@ impl Query {
             Query::Admitted { .. } | Query::Stranded => Feature::ThirdStreamRules.since(),
             Query::Changes { .. } | Query::Overview => Feature::KafkaLimits.since(),
             Query::Restored { .. } => Feature::CompleteRestores.since(),
+            Query::Jobs { query: JobQuery::Spans { state: JobState::Dead, .. }, .. } => {
+                Feature::SixthStreamRules.since()
+            }
             Query::Jobs { .. } | Query::Unread { .. } | Query::Exhausted { .. } => {
                 Feature::SharedGroups.since()
             }

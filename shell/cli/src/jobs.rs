@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     args::{
         Connection, KEYSPACE_DEFAULT,
-        jobs::{JobsCommand, ListJobs, NamedJob, ReturnLetters},
+        jobs::{JobsCommand, ListJobs, NamedJob, ReturnJobs},
         stream::NamedGroup,
     },
     failure::{Exit, Failure, note},
@@ -31,7 +31,7 @@ pub async fn run(command: JobsCommand, json: bool) -> Result<(), Failure> {
         JobsCommand::List(args) => list(&args, json).await,
         JobsCommand::Run(args) => run_now(&args, json).await,
         JobsCommand::Cancel(args) => cancel(&args, json).await,
-        JobsCommand::Return(args) => return_letters(&args, json).await,
+        JobsCommand::Return(args) => return_jobs(&args, json).await,
     }
 }
 
@@ -162,22 +162,21 @@ async fn cancel(args: &NamedJob, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn return_letters(args: &ReturnLetters, json: bool) -> Result<(), Failure> {
+async fn return_jobs(args: &ReturnJobs, json: bool) -> Result<(), Failure> {
     let remote = CommandKeyspace::of(&args.connection)?;
     let group = remote.keyspace.group(&args.group);
-    let queue = queue_of_letters(remote.read(group.queues()).await?.queues, args)?;
+    let dead = count_dead(&remote.read(group.queues()).await?.queues, args)?;
     let result = if let Some(offset) = args.offset {
-        let letter = job_name(&remote, &args.stream, args.partition, offset).await?;
-        let result = remote.change(group.return_letter(&letter)).await?;
+        let job = job_name(&remote, &args.stream, args.partition, offset).await?;
+        let result = remote.change(group.return_letter(&job)).await?;
         if result.returned == 0 {
-            let rest = format!("{} --state dead", queue.stream);
+            let rest = format!("{} --state dead", job.stream);
             let list = next_command(&args.connection, "list", &args.group, &rest);
-            return Err(unchanged(&letter, "is no dead letter of the group").next(format!("see {list}")));
+            return Err(unchanged(&job, "is not dead").next(format!("see {list}")));
         }
         result
     } else {
-        let (progress, mut returned) =
-            (Progress::counting("returning", "letters", Some(queue.dead), json), 0);
+        let (progress, mut returned) = (Progress::counting("returning", "jobs", Some(dead), json), 0);
         let last = loop {
             let mut result = match remote.change(group.return_letters(&args.stream)).await {
                 Ok(result) => result,
@@ -185,8 +184,8 @@ async fn return_letters(args: &ReturnLetters, json: bool) -> Result<(), Failure>
             };
             progress.add_paths(result.returned);
             returned += result.returned;
-            // Returned jobs may die again at once, so the command ends with the letters that it has counted.
-            if !result.more || returned >= queue.dead {
+            // Returned jobs may die again at once, so the command ends with the jobs that it has counted.
+            if !result.more || returned >= dead {
                 result.returned = returned;
                 break Ok(result);
             }
@@ -194,32 +193,36 @@ async fn return_letters(args: &ReturnLetters, json: bool) -> Result<(), Failure>
         progress.finish();
         last.map_err(|mut failure| {
             if returned > 0 {
-                failure.message += &format!("\n  The command had returned {}.", counted(returned, "letter"));
+                failure.message += &format!("\n  The command had returned {}.", counted(returned, "job"));
             }
             failure
         })?
     };
-    print_result(json, &result, format!("returned {}", counted(result.returned, "letter")));
+    print_result(json, &result, format!("returned {}", counted(result.returned, "job")));
     Ok(())
 }
 
-/// A queue whose dead letters are in the named stream.
-fn queue_of_letters(queues: Vec<JobQueue>, args: &ReturnLetters) -> Result<JobQueue, Failure> {
-    let own_letters = queues.iter().find(|it| it.stream == args.stream).and_then(|it| it.dead_letter.clone());
-    queues.into_iter().find(|queue| queue.dead_letter.as_ref() == Some(&args.stream)).ok_or_else(|| {
-        let message = format!("{} is no dead-letter stream of the group", readable(args.stream.as_bytes()));
-        Failure::usage(message).next(match own_letters {
-            Some(stream) => {
-                let which =
-                    args.offset.map_or_else(|| "--all".to_owned(), |offset| format!("--offset {offset}"));
-                format!(
-                    "run {}",
-                    next_command(&args.connection, "return", &args.group, &format!("{stream} {which}"))
-                )
-            }
-            None => format!("see {}", next_command(&args.connection, "show", &args.group, "")),
-        })
-    })
+/// The number of the named stream's dead jobs. A stream that only gets their copies is refused.
+fn count_dead(queues: &[JobQueue], args: &ReturnJobs) -> Result<u64, Failure> {
+    if let Some(own) = queues.iter().find(|queue| queue.stream == args.stream) {
+        return Ok(own.dead);
+    }
+    let (problem, next_step) = match queues
+        .iter()
+        .find(|queue| queue.dead_letter.as_ref() == Some(&args.stream))
+    {
+        Some(origin) => {
+            let rest = format!("{} {}", origin.stream, if args.all { "--all" } else { "--state dead" });
+            let command =
+                next_command(&args.connection, if args.all { "return" } else { "list" }, &args.group, &rest);
+            ("has only copies of dead jobs", format!("name the stream of the jobs, as in {command}"))
+        }
+        None => (
+            "is no stream of the group",
+            format!("see {}", next_command(&args.connection, "show", &args.group, "")),
+        ),
+    };
+    Err(Failure::usage(format!("{} {problem}", readable(args.stream.as_bytes()))).next(next_step))
 }
 
 async fn job_name(

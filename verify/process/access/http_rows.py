@@ -127,7 +127,7 @@ def stock_delayed(shop: Shop) -> None:
 
 
 def stock_jobs(shop: Shop) -> None:
-    """Offsets 0 to 2 become dead letters, offset 3 is retrying, offset 4 is running, and the others are waiting."""
+    """Offsets 0 to 2 become dead jobs, offset 3 is retrying, offset 4 is running, and the others are waiting."""
     shop.admin("PUT", f"{DEFAULT}/streams/{FAILED}")
     shop.admin("PUT", f"{DEFAULT}/streams/{TASKS}", {"attempts_max": 3, "dead_letter": FAILED})
     shop.admin("POST", f"{DEFAULT}/streams/{TASKS}/records/batch", {"records": [{"value": MARKER}] * 9})
@@ -154,14 +154,9 @@ WRITE_DEAD = on("write", "streams", "shop.dead", "the dead-letter stream")
 READ_WORKERS, MANAGE_WORKERS, SEE_WORKERS = (
     on(actions, "groups", WORKERS, "the group") for actions in ("read", "manage", " ".join(ACTIONS_OF_KIND["groups"]))
 )
-READ_TASKS, READ_FAILED = (
-    on("read", "streams", TASKS, "the stream"),
-    on("read", "streams", FAILED, "the dead-letter stream"),
-)
-SEE_TASKS = on(" ".join(ACTIONS_OF_KIND["streams"]), "streams", TASKS, "the stream")
-WRITE_TASKS = on("write", "streams", TASKS, "the letters' streams")
+READ_TASKS = on("read", "streams", TASKS, "the stream")
 MEND = READ_WORKERS, MANAGE_WORKERS
-JOB, LETTER = f"stream: {TASKS}, partition: 0, offset: %d", f"stream: {FAILED}, partition: 0, offset: %d"
+JOB = f"stream: {TASKS}, partition: 0, offset: %d"
 RUNNING = f"{JOB % 4}, token: $job_token"
 DUE, DELAYED = "deliver_at_ms: $tomorrow", f"stream: {STREAM}, id: {LATER}"
 RECORD = f"record: {{value: new, {DUE}}}"
@@ -292,7 +287,7 @@ ROWS = [
     # Jobs.
     of_jobs("GET queues", SEE_WORKERS),
     of_jobs(f"GET jobs?stream={TASKS}&state=waiting", READ_WORKERS, READ_TASKS, reads=True),
-    of_jobs(f"GET jobs?stream={TASKS}&state=dead", READ_WORKERS, SEE_TASKS, READ_FAILED, reads=True, case="dead"),
+    of_jobs(f"GET jobs?stream={TASKS}&state=dead", READ_WORKERS, READ_TASKS, reads=True, case="dead"),
     of_jobs(
         "POST work", READ_WORKERS, READ_TASKS, body=f"{{streams: [{TASKS}], max: 1, lease_ms: 1800000}}", reads=True
     ),
@@ -300,9 +295,8 @@ ROWS = [
     txn("`ack`", f"then: [{{ack: {{group: {WORKERS}, {RUNNING}}}}}]", READ_WORKERS, READ_TASKS),
     of_jobs("POST jobs/run", *MEND, READ_TASKS, body=f"{{{JOB % 3}}}"),
     of_jobs("POST jobs/cancel", *MEND, READ_TASKS, body=f"{{{JOB % 3}}}"),
-    of_jobs("POST jobs/cancel", *MEND, READ_FAILED, body=f"{{{LETTER % 0}}}", case="a dead letter"),
-    of_jobs("POST jobs/return", *MEND, READ_FAILED, WRITE_TASKS, body=f"{{{LETTER % 1}}}"),
-    of_jobs("POST jobs/return", *MEND, READ_FAILED, WRITE_TASKS, body=f"{{stream: {FAILED}}}", case="all letters"),
+    of_jobs("POST jobs/return", *MEND, READ_TASKS, body=f"{{{JOB % 1}}}"),
+    of_jobs("POST jobs/return", *MEND, READ_TASKS, body=f"{{stream: {TASKS}}}", case="all jobs"),
     # Partitions.
     row("GET ~/provisional", COPY),
     row("GET ~/provisional/{id}", VISIBLE),

@@ -19,10 +19,8 @@ BASE = "/v1/keyspaces/default"
 GROUP = f"{BASE}/groups/{quote(HTML, safe='')}"
 STATES = ("waiting", "running", "retrying", "dying", "dead")
 ERROR = f"timeout {HTML}\n  at send (mail.js:7)"
-# One request returns at most 100 letters, and a page has 20 jobs.
+# A page has 20 jobs.
 DEAD, RETRYING, RUNNING, WAITING = 105, 3, 2, 25
-# The console's deadline for a return of 100 letters.
-RETURN_MS = 60_000
 
 
 def fill(cluster: Cluster) -> None:
@@ -42,7 +40,7 @@ def fill(cluster: Cluster) -> None:
         {field: job[field] for field in ("stream", "partition", "offset", "token")} | action | {"error": ERROR}
         for job, action in zip(jobs, actions, strict=False)
     ]
-    # One request moves only a few jobs to the dead letters.
+    # One request appends only a few dead letters.
     for first in range(0, len(results), 10):
         cluster.admin("POST", f"{GROUP}/work", {"results": results[first : first + 10]})
 
@@ -108,9 +106,9 @@ def check_lists(tab: Tab) -> None:
     expect(page.get_by_role("heading", name="Jobs of urgent")).to_be_visible()
     expect(open_state(tab, "waiting")).to_contain_text(["call back"])
     open_state(tab, "dead")
-    expect(page.get_by_text("The stream has no dead letters")).to_be_visible()
+    expect(page.get_by_text("No dead jobs")).to_be_visible()
     queues.get_by_role("button", name="emails").click()
-    expect(rows.first.get_by_role("cell")).to_contain_text([f"emails 0:0, group {HTML}", "1", f"timeout {HTML}"])
+    expect(rows.first.get_by_role("cell")).to_contain_text(["0:0", f"mail 0 {HTML}", "1", f"timeout {HTML}"])
     tab.review("dead-jobs")
 
 
@@ -118,7 +116,7 @@ def check_actions(tab: Tab, cluster: Cluster) -> None:
     page, dialog = tab.page, tab.page.get_by_role("dialog")
 
     def is_done(message: str) -> None:
-        expect(page.locator("#toasts")).to_contain_text(message, timeout=RETURN_MS)
+        expect(page.locator("#toasts")).to_contain_text(message)
         expect(dialog).to_have_count(0)
 
     rows = open_state(tab, "retrying")
@@ -148,18 +146,18 @@ def check_actions(tab: Tab, cluster: Cluster) -> None:
 
     open_state(tab, "dead").filter(has_text="mail 0 <").get_by_role("button", name="Return").click()
     confirm(tab, "Return")
-    is_done("Returned letter 0:0")
+    is_done("Returned job 0:0")
     rows.filter(has_text="mail 1 <").get_by_role("button", name="Cancel").click()
-    confirm(tab, "Cancel the letter", "0:1")
-    is_done("Cancelled letter 0:1")
+    confirm(tab, "Cancel the job", "0:1")
+    is_done("Cancelled job 0:1")
     rows.filter(has_text="mail 2 <").get_by_role("button", name="Return").click()
     run_shown_command(tab, cluster)
     page.keyboard.press("Escape")
     expect(page.get_by_role("button", name=f"Dead {DEAD - 3}")).to_be_visible()
     waiting = queue(cluster)["waiting"]
     page.get_by_role("button", name="Return all").click()
-    confirm(tab, "Return all", "failed")
-    is_done(f"Returned {DEAD - 3} letters")
+    confirm(tab, "Return all", "emails")
+    is_done(f"Returned {DEAD - 3} jobs")
     expect(page.get_by_text("No dead jobs")).to_be_visible()
     expect(page.get_by_role("button", name="Return all")).to_be_disabled()
     assert queue(cluster)["waiting"] == waiting + DEAD - 3
@@ -207,11 +205,13 @@ def jobs_denied(options: argparse.Namespace, scratch: str, _dice: random.Random)
         with console_of(options, cluster, cluster.add_user("guest", grants)) as tab:
             page = tab.page
             tab.allow(403)
-            tab.go("streams", keyspace="default", group=HTML, stream="emails", state="dead")
-            expect(page.locator("[data-problem=PERMISSION_DENIED]")).to_contain_text("failed")
+            tab.go("streams", keyspace="default", group=HTML, stream="urgent", state="waiting")
+            expect(page.locator("[data-problem=PERMISSION_DENIED]")).to_contain_text("urgent")
             expect(page.get_by_role("table", name="Queues")).to_contain_text(str(DEAD))
-            expect(page.get_by_role("main")).not_to_contain_text("mail 0")
+            expect(page.get_by_role("main")).not_to_contain_text("call back")
             before = [queue(cluster)[state] for state in STATES]
+            page.get_by_role("table", name="Queues").get_by_role("button", name="emails").click()
+            expect(page.get_by_role("heading", name="Jobs of emails")).to_be_visible()
             open_state(tab, "retrying").first.get_by_role("button", name="Run now").click()
             confirm(tab, "Run now")
             expect(page.get_by_role("dialog").locator("[data-problem=PERMISSION_DENIED]")).to_contain_text("manage")

@@ -129,10 +129,11 @@ def check_attempts(site: Site) -> None:
         assert (job["attempt"], job["last_error"] is None) == (attempt, attempt == 1), job
     wait_until("the dead letter", lambda: queue.take(wait_ms=200) == [] and queue.counts() == {"dead": 1})
     assert queue.listed("dead")[0]["attempts"] == 3
-    returns = [queue.ask("POST", "jobs/return", {"stream": queue.letters})["returned"] for _ in range(2)]
+    site.refuses("INVALID_ARGUMENT", "POST", "groups/attempts/jobs/return", {"stream": queue.letters})
+    returns = [queue.ask("POST", "jobs/return", {"stream": queue.name})["returned"] for _ in range(2)]
     assert (returns, queue.counts()) == ([1, 0], {"waiting": 1})
     assert [(text(job), job["attempt"], job["headers"]) for job in queue.take()] == [("a", 1, [])]
-    site.refuses("INVALID_ARGUMENT", "POST", "groups/attempts/jobs/return", {**place(job)})
+    assert queue.ask("POST", "jobs/return", place(job))["returned"] == 0
 
 
 def check_mending(site: Site) -> None:
@@ -227,7 +228,7 @@ def prepare(site: Site) -> Callable[[Site], None]:
         wait_until("the waiting jobs", lambda: taken.extend(queue.take()) or len(taken) >= 3)
         assert (texts(sorted(taken, key=text)), queue.take()) == ("efg", [])
         assert [queue.finish(job) for job in (done, released, running)] == ["FENCED", "FENCED", ""]
-        assert queue.ask("POST", "jobs/return", {"stream": queue.letters})["returned"] == 1
+        assert queue.ask("POST", "jobs/return", {"stream": queue.name})["returned"] == 1
         assert (texts(queue.take()), later.count("kept/b")) == ("d", 1)
         assert queue.counts() == {"running": 4, "retrying": 1}, queue.counts()
 

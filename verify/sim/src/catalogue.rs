@@ -184,7 +184,11 @@ pub fn search(bug: Planted) -> Search {
         | Planted::ExpiredTokenAcks
         | Planted::TakeOverlaps
         | Planted::AckOutsideDecision
-        | Planted::AttemptsInMemory => Outcomes("jobs"),
+        | Planted::AttemptsInMemory
+        | Planted::ReturnRevivesFinished
+        | Planted::RetriesFirst
+        | Planted::UndoUsesAttempt
+        | Planted::ExpiryIsFree => Outcomes("jobs"),
         Planted::NewLeaderFiresAgain | Planted::CancelAfterDue => Outcomes("jobs_schedules"),
         Planted::RestoreDropsDone => Outcomes("jobs_restores"),
         Planted::DecideInLaterTerm

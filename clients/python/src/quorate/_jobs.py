@@ -74,7 +74,7 @@ class TakenJob:
 
 @dataclass(frozen=True, slots=True)
 class ListedJob(Record):
-    """A job in a list. The record of a dead job is its letter."""
+    """A job in a list."""
 
     stream: str
     attempts: int
@@ -105,9 +105,9 @@ class JobQueue:
     running: int
     retrying: int
     dying: int
-    """Jobs that have used their last attempt, and are no dead letters yet."""
+    """Jobs that have used their last attempt, and whose dead letters are not appended yet."""
     dead: int
-    """Records of the stream `dead_letter` that the group has neither returned nor cancelled."""
+    """Jobs that were rejected or have used their last attempt. They stay until they are returned or cancelled."""
     dead_letter: str | None
     removed: int
     """Jobs that retention has removed before they were finished."""
@@ -138,11 +138,11 @@ class JobChanged:
 
 @dataclass(frozen=True, slots=True)
 class LettersReturned:
-    """Result of a return of dead letters."""
+    """Result of a return of dead jobs."""
 
     returned: int
     more: bool
-    """Whether further letters may wait."""
+    """Whether the stream has further dead jobs."""
     receipt: Receipt
 
 

@@ -428,7 +428,7 @@ pub struct JobsRecord {
     /// The offset after the last.
     #[prost(uint64, tag = "2")]
     pub end: u64,
-    /// 0: waiting, 1: running, 2: retrying, 3: dying.
+    /// 0: waiting, 1: running, 2: retrying, 3: dying, 4: dead.
     #[prost(uint32, tag = "3")]
     pub state: u32,
     /// The rest of the lease or the wait, in milliseconds.

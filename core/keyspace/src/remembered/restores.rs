@@ -221,6 +221,7 @@ fn streams_changed(command: &Command) -> Option<Vec<&str>> {
         Change::Jobs { change: JobChange::Run { at, .. } | JobChange::Cancel { at, .. }, .. } => {
             Some(vec![&at.stream])
         }
+        Change::Jobs { change: JobChange::Return { stream, .. }, .. } => Some(vec![stream]),
         Change::Reset { offsets, .. } => Some(offsets.iter().map(|(at, _)| at.stream.as_str()).collect()),
         _ => streams_written(command),
     }

@@ -266,6 +266,11 @@ pub enum ChangeResult {
     Worked(Box<Worked>),
     /// Whether the job was in a state that the change applies to.
     JobChanged(bool),
+    /// `more`: whether the stream has further dead jobs.
+    JobsReturned {
+        count: u64,
+        more: bool,
+    },
 }
 
 /// A partition of a stream.
@@ -461,7 +466,8 @@ pub enum TxnStep {
         group: String,
         job: JobToken,
     },
-    /// A [`JobChange::Cancel`] that is refused with `Taken` if the job is finished.
+    /// A [`JobChange::Cancel`] that is refused with `Taken` if the job is finished. Only stored entries, and nodes of
+    /// release 0.7.0, have it.
     Cancel {
         group: String,
         at: Partition,

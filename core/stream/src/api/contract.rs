@@ -22,7 +22,7 @@ pub struct Contract {
     pub delivery: Delivery,
     pub timestamps: Timestamps,
     pub batch_bytes_max: u64,
-    /// Deliveries after which a record moves to `dead_letter`.
+    /// Failed attempts after which a job is dead, or an ordered group's record moves to `dead_letter`.
     pub attempts_max: Option<u32>,
     pub dead_letter: Option<String>,
     /// With `compact`: the time for which a tombstone stays after its first compaction.

@@ -1,8 +1,8 @@
 //! Shared groups, in which each record is a job.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, fmt, ops::Range};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{Bounds, Contract, GroupSummary, NewRecord, Partition};
 
@@ -37,6 +37,12 @@ impl GroupSummary {
 }
 
 impl Contract {
+    /// The deliveries after which an ordered group passes a record. Such a group keeps no dead records, so it needs a
+    /// `dead_letter`.
+    pub(crate) fn deliveries_max(&self) -> Option<u32> {
+        self.attempts_max.filter(|_| self.dead_letter.is_some())
+    }
+
     /// A job's backoff after this number of attempts, without jitter. A first backoff above the default maximum raises it.
     pub fn backoff_ms(&self, attempts: u32) -> u64 {
         let first_ms = self.hint(BACKOFF).unwrap_or(BACKOFF_MS_DEFAULT);
@@ -51,13 +57,15 @@ pub enum JobState {
     Waiting,
     Running,
     Retrying,
-    /// The job needs a [`JobChange::Bury`].
+    /// The job has used its last attempt, and needs a [`JobChange::Bury`] for its dead letter.
     Dying,
+    /// The job waits for a [`JobChange::Return`] or a [`JobChange::Cancel`].
+    Dead,
 }
 
 impl JobState {
-    pub const ALL: [JobState; 4] =
-        [JobState::Waiting, JobState::Running, JobState::Retrying, JobState::Dying];
+    pub const ALL: [JobState; 5] =
+        [JobState::Waiting, JobState::Running, JobState::Retrying, JobState::Dying, JobState::Dead];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -65,17 +73,70 @@ impl JobState {
             JobState::Running => "running",
             JobState::Retrying => "retrying",
             JobState::Dying => "dying",
+            JobState::Dead => "dead",
+        }
+    }
+
+    /// Whether such a job stays when its record is gone, since no take would find that out. An operator can still list
+    /// and cancel it.
+    pub fn outlasts_record(self) -> bool {
+        matches!(self, JobState::Running | JobState::Dead)
+    }
+}
+
+/// A count, or a lower bound of times, for each state of jobs.
+///
+/// Its encoding has the first four numbers, as before cluster version 13, if the fifth is 0 or the highest number, which
+/// both stand for no dead job. That number is then read as 0. Otherwise, all five follow a mark.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ByState(pub [u64; 5]);
+
+impl ByState {
+    /// The mark of five numbers.
+    const WIDE: u64 = u64::MAX - 1;
+
+    pub fn sum(&self) -> u64 {
+        self.0.iter().sum()
+    }
+
+    /// The sum without the dead jobs.
+    pub fn living(&self) -> u64 {
+        self.sum() - self[JobState::Dead]
+    }
+}
+
+impl Serialize for ByState {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            [narrow @ .., 0 | u64::MAX] if narrow[0] != ByState::WIDE => narrow.serialize(serializer),
+            all => (ByState::WIDE, all).serialize(serializer),
         }
     }
 }
 
-/// A number for each state of jobs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ByState(pub [u64; 4]);
+impl<'de> Deserialize<'de> for ByState {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ByState, D::Error> {
+        struct Numbers;
 
-impl ByState {
-    pub fn sum(&self) -> u64 {
-        self.0.iter().sum()
+        impl<'de> de::Visitor<'de> for Numbers {
+            type Value = ByState;
+
+            fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                formatter.write_str("a number for each state of jobs")
+            }
+
+            fn visit_seq<A: de::SeqAccess<'de>>(self, mut items: A) -> Result<ByState, A::Error> {
+                let missing = || de::Error::missing_field("a state's number");
+                let first = items.next_element()?.ok_or_else(missing)?;
+                if first == ByState::WIDE {
+                    return items.next_element()?.map(ByState).ok_or_else(missing);
+                }
+                let mut next = || items.next_element()?.ok_or_else(missing);
+                Ok(ByState([first, next()?, next()?, next()?, 0]))
+            }
+        }
+
+        deserializer.deserialize_tuple(4, Numbers)
     }
 }
 
@@ -98,7 +159,7 @@ impl std::ops::IndexMut<JobState> for ByState {
 pub struct JobSpan {
     pub offsets: Range<u64>,
     pub state: JobState,
-    /// The end of the lease or the wait, on the streams' clock.
+    /// The end of the lease or the wait, or the time of death, on the streams' clock.
     pub due_ms: u64,
     pub attempts: u32,
     /// The token of the last take; 0 before the first.
@@ -142,12 +203,12 @@ pub enum JobChange {
     /// Finishes offsets that the sender has found to be no jobs of the group. With the `token` of the sender's take, the
     /// running jobs of other takes remain, since their workers may have the records.
     Skip { at: Partition, stream_id: u64, offsets: Vec<Range<u64>>, token: Option<u64> },
-    /// Finishes a dying job, and appends its letter to the contract's `dead_letter` stream. Refused with `Taken` if the
-    /// job has changed.
+    /// Makes a dying job dead, and appends its letter to the contract's `dead_letter` stream. Rules before the sixth
+    /// finish the job. Refused with `Taken` if the job has changed.
     Bury { job: JobToken, letter: Box<NewRecord> },
     /// `JobChanged`. Makes a retrying or dying job waiting.
     Run { at: Partition, offset: u64 },
-    /// `JobChanged`. Finishes a job. The sender has read its record, or has seen it run.
+    /// `JobChanged`. Finishes a job. The sender has read its record, or knows that it outlasts that.
     Cancel { at: Partition, stream_id: u64, offset: u64 },
     /// Commits the offsets of those partitions in which the group has none yet. The sender has read their bounds.
     /// Creates the group.
@@ -155,7 +216,11 @@ pub enum JobChange {
     /// Sets or removes some [`GroupSettings`]. Creates the group.
     Configure { changes: BTreeMap<String, Option<String>> },
     /// Retries a dying job whose record fits into no letter, after its backoff. Refused with `Taken` if the job has changed.
+    /// From the sixth rules on, a dead job keeps its record, so `JobChanged(false)` asks for a letter that refers to it.
     Reprieve { job: JobToken },
+    /// `JobsReturned`. Makes dead jobs waiting, without attempts: the job with this partition and offset, or up to
+    /// [`JOBS_MAX`](crate::limits::JOBS_MAX) jobs in the order of their deaths.
+    Return { stream: String, job: Option<(u32, u64)> },
 }
 
 /// A job under one of its tokens.
@@ -204,6 +269,7 @@ pub enum JobOutcome {
     Applied,
     Finished,
     Fenced,
+    /// Rules before the sixth refuse a rejection in a stream without a `dead_letter`.
     NoDeadLetter,
 }
 
@@ -278,7 +344,7 @@ pub enum JobAnswer {
     Streams(Vec<String>),
     Queues(Vec<Vec<QueueState>>),
     Spans { jobs: PartitionJobs, more: bool, clock_ms: u64 },
-    Status { stream_id: u64, is_finished: bool, is_running: bool },
+    Status { stream_id: u64, is_finished: bool, outlasts_record: bool },
     Settings(GroupSettings),
 }
 
@@ -287,7 +353,7 @@ pub enum JobAnswer {
 pub struct QueueState {
     pub partition: u32,
     pub bounds: Bounds,
-    /// The lowest unfinished offset that the partition has.
+    /// The lowest offset that the partition has, and that is neither finished nor dead.
     pub oldest: u64,
     /// The offsets from here on were never taken. The counts lack them.
     pub next: u64,

@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{
-    Cleanup, Contract, NewRecord, Partition, batch::Record, encoded_bytes, limits::COMMAND_BYTES_MAX,
-};
+use crate::{NewRecord, Partition, batch::Record, encoded_bytes, limits::COMMAND_BYTES_MAX};
 
 /// Largest encoded dead letter, in bytes. The rest of its command has the names of the group and the stream.
 const DEAD_LETTER_BYTES_MAX: usize = COMMAND_BYTES_MAX - 2 * 1024;
@@ -33,9 +31,9 @@ pub struct Failure {
 
 impl Failure {
     /// The letter for a record. A record that a producer compressed may not fit into a command. Its dead letter then only
-    /// refers to it, and a header names the omitted parts. `None` if the commit would remove such a record, which
-    /// therefore stays unfinished.
-    pub(super) fn letter(&self, record: Record, contract: &Contract) -> Option<NewRecord> {
+    /// refers to it, and a header names the omitted parts. `None` for such a record if it would be removed, and must
+    /// therefore stay unfinished.
+    pub(super) fn letter(&self, record: Record, is_removed: bool) -> Option<NewRecord> {
         let Record { offset, timestamp_ms, key, value, headers } = record;
         let origin = [
             (STREAM, self.at.stream.clone()),
@@ -54,33 +52,11 @@ impl Failure {
             (encoded_bytes(&letter) <= DEAD_LETTER_BYTES_MAX).then_some(letter)
         };
         let whole = letter(key.clone(), value, headers.clone(), None);
-        if whole.is_some() || contract.cleanup.contains(&Cleanup::Consumed) {
+        if whole.is_some() || is_removed {
             return whole;
         }
         // The value is empty, since a record without a value would be a tombstone.
         letter(key, Some(Bytes::new()), headers, Some("value"))
             .or_else(|| letter(None, Some(Bytes::new()), Vec::new(), Some("key,value,headers")))
-    }
-
-    /// The failure that a letter names, and its original record unless the letter omits parts of it. `None` for another
-    /// record.
-    pub fn of_letter(letter: &Record) -> Option<(Failure, Option<NewRecord>)> {
-        let (own, added) =
-            letter.headers.split_at(letter.headers.iter().rposition(|(name, _)| name == STREAM)?);
-        let text = |wanted: &str| {
-            let (_, value) = added.iter().find(|(name, _)| name == wanted)?;
-            String::from_utf8(value.as_ref()?.to_vec()).ok()
-        };
-        let at = Partition::new(text(STREAM)?, text(PARTITION)?.parse().ok()?);
-        let original = text(OMITTED).is_none().then(|| NewRecord {
-            partition: Some(at.partition),
-            key: letter.key.clone(),
-            value: letter.value.clone(),
-            headers: own.to_vec(),
-            ..NewRecord::default()
-        });
-        let failure =
-            Failure { at, group: text(GROUP)?, attempts: text(ATTEMPTS)?.parse().ok()?, error: text(ERROR) };
-        Some((failure, original))
     }
 }

@@ -5,8 +5,8 @@ use std::ops::Range;
 use super::read::read_within;
 use super::{Failure, Page, PageLimits, Streams, mismatch};
 use crate::{
-    Answer, Change, ChangeResult, Contract, Delivery, Fetch, FetchPart, Offer, Partition, Purpose, Query,
-    Refusal,
+    Answer, Change, ChangeResult, Cleanup, Contract, Delivery, Fetch, FetchPart, Offer, Partition, Purpose,
+    Query, Refusal,
     limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX},
 };
 
@@ -147,7 +147,8 @@ async fn burial<S: Streams>(
         }
     }
     let failure = Failure { at: at.clone(), group: group.to_owned(), attempts: offer.attempts, error: None };
-    Ok(failure.letter(record.clone(), contract).map(|letter| Purpose::DeadLetter(Box::new(letter))))
+    let is_removed = contract.cleanup.contains(&Cleanup::Consumed);
+    Ok(failure.letter(record.clone(), is_removed).map(|letter| Purpose::DeadLetter(Box::new(letter))))
 }
 
 async fn claim<S: Streams>(
@@ -161,12 +162,12 @@ async fn claim<S: Streams>(
     let at = Partition::new(&poll.stream, partition);
     // A retry or a last attempt delivers a single record, so that a poison record does not turn its neighbours into
     // dead letters.
-    let is_single = contract.attempts_max.is_some_and(|max| attempts > 0 || max == 1);
+    let is_single = contract.deliveries_max().is_some_and(|max| attempts > 0 || max == 1);
     let (lease_ms, records) = adapted(poll, attempts);
     let records = if is_single { 1 } else { records };
     let wanted = PageLimits { records, wait_ms: 0, ..poll.wanted };
     let Some(page) = read_offered(streams, &at, from..until, wanted).await? else { return Ok(None) };
-    let is_dead = !poll.is_repeated && contract.attempts_max.is_some_and(|max| attempts >= max);
+    let is_dead = !poll.is_repeated && contract.deliveries_max().is_some_and(|max| attempts >= max);
     let burial =
         if is_dead { burial(streams, (&poll.group, &at), contract, &offer, &page).await? } else { None };
     let purpose = match burial {

@@ -70,7 +70,8 @@ impl Rows<'_> {
             };
             let mut offer = offer_of(bounds, &progress);
             // A batch may have used up the attempts before the limit was set or lowered. Each record keeps one.
-            if let Some(max) = stream.contract.attempts_max.filter(|_| is_untried(&progress, offer.from)) {
+            if let Some(max) = stream.contract.deliveries_max().filter(|_| is_untried(&progress, offer.from))
+            {
                 offer.attempts = offer.attempts.min(max.saturating_sub(1));
             }
             match progress.lease {
@@ -110,7 +111,7 @@ impl Rows<'_> {
         let has_failed = offer.from < offer.until
             && progress.lease.as_ref().is_none_or(|lease| lease.member.is_none())
             && !is_untried(&progress, offer.from)
-            && stream.contract.attempts_max.is_some_and(|max| offer.attempts >= max);
+            && stream.contract.deliveries_max().is_some_and(|max| offer.attempts >= max);
         Ok(Answer::Offer {
             contract: Box::new(stream.contract),
             offer: has_failed.then_some(offer),

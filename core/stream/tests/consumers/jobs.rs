@@ -10,7 +10,7 @@ use stream::consume::{
 use stream::*;
 
 use super::{
-    replica::{Replica, at, done, record},
+    replica::{ALL, Replica, at, done, record},
     restore::{finish, send},
 };
 
@@ -47,8 +47,8 @@ fn attempts(jobs: &[Job]) -> Vec<(u64, u32)> {
     jobs.iter().map(|job| (job.record.offset, job.span.attempts)).collect()
 }
 
-/// The waiting, running, retrying and dying jobs.
-fn counts(replica: &Replica) -> [u64; 4] {
+/// The waiting, running, retrying, dying and dead jobs.
+fn counts(replica: &Replica) -> [u64; 5] {
     done(jobs::job_counts(replica, "g")).unwrap().0[0].counts.0
 }
 
@@ -155,7 +155,7 @@ fn a_late_undo_of_the_first_try_leaves_a_repeated_take_its_jobs() {
     let first = work(&replica, &take);
     assert_eq!(attempts(&work(&replica, &Work { is_repeated: true, ..take })), [(0, 1), (1, 1)]);
     report(&replica, &first, &JobAction::Undo { due_ms: first[0].span.due_ms });
-    assert_eq!((counts(&replica), attempts(&work(&replica, &request(2)))), ([0, 2, 0, 0], vec![]));
+    assert_eq!((counts(&replica), attempts(&work(&replica, &request(2)))), ([0, 2, 0, 0, 0], vec![]));
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn markers_and_aborted_records_are_no_jobs_and_an_open_transaction_waits() {
     assert_eq!((attempts(&first), attempts(&work(&replica, &request(9)))), (vec![(501, 1)], vec![]));
     replica.end(open, true);
     let second = work(&replica, &request(9));
-    assert_eq!((attempts(&second), counts(&replica)), (vec![(503, 1)], [0, 2, 0, 0]));
+    assert_eq!((attempts(&second), counts(&replica)), (vec![(503, 1)], [0, 2, 0, 0, 0]));
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn a_restore_keeps_many_scattered_jobs_even_if_its_sections_repeat() {
         (0..2).for_each(|_| send(&copy, &section).unwrap());
     }
     finish(&copy).unwrap();
-    assert_eq!(counts(&copy), [100, 0, 450, 0]);
+    assert_eq!(counts(&copy), [100, 0, 450, 0, 0]);
     copy.pass(DAY_MS - 1);
     assert_eq!(
         attempts(&work(&copy, &request(1_000))),
@@ -224,13 +224,8 @@ fn a_restore_keeps_many_scattered_jobs_even_if_its_sections_repeat() {
 }
 
 #[test]
-fn a_job_that_kills_its_worker_is_the_only_dead_letter() {
-    let replica = Replica::empty(0);
-    replica.change(Change::Create { stream: "dead".into(), contract: Contract::default().into() });
-    let contract =
-        Contract { attempts_max: Some(3), dead_letter: Some("dead".into()), ..Contract::default() };
-    replica.change(Change::Create { stream: at().stream, contract: contract.into() });
-    replica.append(&vec![record("k", None); 4], Codec::None);
+fn a_job_that_kills_its_worker_is_the_only_one_that_dies() {
+    let replica = with_jobs(4, Contract { attempts_max: Some(3), ..Contract::default() });
     for _ in 0..20 {
         let mut jobs = work(&replica, &request(4));
         jobs.extend(work(&replica, &request(4)));
@@ -239,13 +234,13 @@ fn a_job_that_kills_its_worker_is_the_only_dead_letter() {
         }
         (0..2).for_each(|_| replica.pass(10_000));
     }
-    let queue = done(jobs::job_counts(&replica, "g")).unwrap().0.remove(0);
-    assert_eq!((queue.counts.sum(), queue.dead), (0, 1));
+    assert_eq!(counts(&replica), [0, 0, 0, 0, 1]);
 }
 
-#[test]
-fn a_job_that_fits_into_no_letter_is_retried_and_holds_up_no_other() {
+/// Rejects a job that fits into no letter, and a small job.
+fn with_large_rejection(rules: RuleSet) -> Replica {
     let replica = Replica::empty(0);
+    replica.rules.set(rules);
     replica.change(Change::Create { stream: "dead".into(), contract: Contract::default().into() });
     let (cleanup, groups, dead_letter) = (vec![Cleanup::Consumed], vec!["g".into()], Some("dead".into()));
     let contract = Contract { attempts_max: Some(1), dead_letter, cleanup, groups, ..Contract::default() };
@@ -255,6 +250,137 @@ fn a_job_that_fits_into_no_letter_is_retried_and_holds_up_no_other() {
     report(&replica, &jobs, &JobAction::Reject { error: "no".into() });
     assert_eq!(attempts(&work(&replica, &request(2))), []);
     (0..6).for_each(|_| replica.pass(10_000));
+    replica
+}
+
+#[test]
+fn a_job_that_fits_into_no_letter_is_retried_while_a_letter_would_replace_it() {
+    let replica = with_large_rejection(RuleSet::Fifth);
     assert_eq!(attempts(&work(&replica, &request(2))), [(0, 2)]);
-    assert_eq!(counts(&replica), [0, 1, 0, 0], "the small job is a dead letter");
+    assert_eq!(counts(&replica), [0, 1, 0, 0, 0], "the small job is a dead letter");
+}
+
+#[test]
+fn a_job_that_fits_into_no_letter_dies_and_returns_whole() {
+    let replica = with_large_rejection(RuleSet::Sixth);
+    assert_eq!((work(&replica, &request(2)), counts(&replica)), (vec![], [0, 0, 0, 0, 2]));
+    let letters = done(consume::read(&replica, &Partition::new("dead", 0), 0, ALL)).unwrap().records;
+    let is_reference =
+        |letter: &batch::Record| letter.headers.iter().any(|(name, _)| name == "quorate-omitted");
+    assert_eq!(Vec::from_iter(letters.iter().map(is_reference)), [true, false]);
+    assert_eq!(give_back(&replica, None), (2, false));
+    assert_eq!(take(&replica, 1)[0].record.value.as_ref().unwrap().len(), 5 << 20);
+}
+
+/// Returns dead jobs. The result is their number, and whether more are dead.
+fn give_back(replica: &Replica, job: Option<(u32, u64)>) -> (u64, bool) {
+    match replica
+        .change(Change::Jobs { group: "g".into(), change: JobChange::Return { stream: at().stream, job } })
+    {
+        ChangeResult::JobsReturned { count, more } => (count, more),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn fail() -> JobAction {
+    JobAction::Fail { error: "no".into(), delay_ms: Some(0) }
+}
+
+#[test]
+fn a_job_dies_after_a_hundred_failures_by_default_and_nothing_else_counts() {
+    let replica = with_jobs(1, Contract::default());
+    for attempt in 1..=100 {
+        for action in [JobAction::Release, JobAction::Snooze { delay_ms: 0 }, fail()] {
+            let jobs = take(&replica, 1);
+            assert_eq!(attempts(&jobs), [(0, attempt)]);
+            report(&replica, &jobs, &action);
+        }
+    }
+    assert_eq!((take(&replica, 1), counts(&replica)), (vec![], [0, 0, 0, 0, 1]));
+}
+
+#[test]
+fn a_job_whose_last_lease_has_ended_accepts_only_a_late_ack() {
+    let replica = with_jobs(1, Contract { attempts_max: Some(1), ..Contract::default() });
+    let jobs = work(&replica, &request(1));
+    replica.pass(1_000);
+    for action in [JobAction::Renew, JobAction::Release, JobAction::Snooze { delay_ms: 0 }, fail()] {
+        report(&replica, &jobs, &action);
+        assert_eq!(counts(&replica), [0, 0, 0, 0, 1], "{action:?}");
+    }
+    report(&replica, &jobs, &JobAction::Ack);
+    assert_eq!((counts(&replica), give_back(&replica, Some((0, 0)))), ([0; 5], (0, false)));
+}
+
+#[test]
+fn dead_jobs_hold_the_committed_offset_but_wake_nobody_and_have_no_age() {
+    let replica = with_jobs(1_000, Contract { attempts_max: Some(1), ..Contract::default() });
+    let jobs = take(&replica, 1_000);
+    let state = || {
+        let source = JobSource { stream: at().stream, bounds: None };
+        let queue = done(jobs::queues(&replica, "g", vec![source])).unwrap().remove(0).remove(0);
+        (queue.oldest, queue.ready, queue.is_busy)
+    };
+    jobs[..900].chunks(100).for_each(|jobs| report(&replica, jobs, &fail()));
+    assert_eq!(state(), (900, 0, true));
+    report(&replica, &jobs[900..], &JobAction::Ack);
+    assert_eq!(state(), (1_000, 0, false));
+    let query = Query::Committed { group: "g".into(), partitions: vec![at()] };
+    let Ok(Answer::Offsets { offsets, .. }) = done(replica.query(query)) else { panic!("no offsets") };
+    assert_eq!(offsets[0].committed.as_ref().unwrap().next, 0);
+    assert_eq!((give_back(&replica, Some((0, 7))), state().0), ((1, false), 7));
+}
+
+#[test]
+fn returns_reach_all_dead_jobs_although_the_returned_jobs_die_again() {
+    let replica = with_jobs(1_500, Contract::default());
+    let reject = || {
+        let jobs = take(&replica, 1_000);
+        replica.pass(1);
+        report(&replica, &jobs, &JobAction::Reject { error: "no".into() });
+        jobs.iter().map(|job| (job.record.offset, job.span.attempts)).max()
+    };
+    assert_eq!([reject(), reject()], [Some((999, 1)), Some((1_499, 1))]);
+    assert_eq!((give_back(&replica, None), reject()), ((1_000, true), Some((999, 1))));
+    assert_eq!((give_back(&replica, None), reject()), ((1_000, true), Some((1_499, 1))));
+}
+
+#[test]
+fn a_restore_keeps_dead_jobs_with_their_errors() {
+    let (original, copy) =
+        (with_jobs(3, Contract { attempts_max: Some(1), ..Contract::default() }), Replica::empty(0));
+    report(&original, &take(&original, 2), &fail());
+    copy.rules.set(RuleSet::Sixth);
+    original.export(&BTreeSet::new()).iter().for_each(|section| send(&copy, section).unwrap());
+    finish(&copy).unwrap();
+    let dead =
+        done(jobs::list_jobs(&copy, ("g", "s"), JobState::Dead, Default::default(), ALL)).unwrap().jobs;
+    assert_eq!((attempts(&dead), dead[1].span.error.as_deref()), (vec![(0, 1), (1, 1)], Some("no")));
+    assert_eq!((give_back(&copy, None), offsets(&take(&copy, 9))), ((2, false), vec![0, 1, 2]));
+}
+
+#[test]
+fn counts_without_dead_jobs_keep_their_encoding() {
+    assert_eq!(encode(&ByState([1, 2, 3, 4, 0]), Vec::new()), [1, 2, 3, 4]);
+    for numbers in [[1, 2, 3, 4, 0], [1, 2, 3, 4, 5], [u64::MAX - 1, 0, 0, 0, 0], [u64::MAX, 0, 0, 0, 9]] {
+        assert_eq!(decode(&encode(&(ByState(numbers), 7), Vec::new())), Ok((ByState(numbers), 7)));
+    }
+}
+
+#[test]
+fn an_ordered_group_passes_no_record_without_a_dead_letter_stream() {
+    let replica = with_jobs(2, Contract { attempts_max: Some(1), ..Contract::default() });
+    let (group, member) = ("ordered".to_owned(), "a".to_owned());
+    let poll = consume::Poll {
+        group,
+        stream: at().stream,
+        member,
+        lease_ms: 1_000,
+        wanted: ALL,
+        is_repeated: false,
+    };
+    for attempt in 1..=3 {
+        let claim = done(consume::poll(&replica, &poll)).unwrap().claim.unwrap();
+        assert_eq!((claim.attempt, claim.page.records.len()), (attempt, 2));
+    }
 }

@@ -346,6 +346,14 @@ catalogue! {
     RestoreDropsDone,
     /// A new leader counts the attempts of jobs from zero.
     AttemptsInMemory,
+    /// The return of a job also revives a finished job.
+    ReturnRevivesFinished,
+    /// A take prefers all due retries to the new jobs that have waited longer.
+    RetriesFirst,
+    /// A job that did not fit into a take's response loses an attempt.
+    UndoUsesAttempt,
+    /// A lease that ends uses up no attempt.
+    ExpiryIsFree,
     /// A new leader appends the record of a schedule's last due time again.
     NewLeaderFiresAgain,
     /// A named record is appended although it was cancelled after the leader had found it due.

@@ -188,7 +188,7 @@ async fn progress(
     };
     let bounds = (0..).zip(bounds).filter(|(partition, _)| partitions.contains(partition));
     let progress = |queue: QueueState| {
-        let lag = queue.counts.sum() + queue.bounds.end.saturating_sub(queue.next);
+        let lag = queue.counts.living() + queue.bounds.end.saturating_sub(queue.next);
         let is_known = unavailable.iter().all(|lacking| lacking.at.partition != queue.partition);
         (queue.partition, (queue.oldest.cast_signed(), if is_known { lag.cast_signed() } else { -1 }))
     };

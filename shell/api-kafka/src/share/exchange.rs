@@ -12,8 +12,8 @@ use kafka::{
     share::{AcknowledgedPartition, AcquiredPartition, TopicById, in_entries, not_acquired},
 };
 use stream::{
-    ChangeResult, JobAction, JobChange, JobOutcome, JobReport, Partition, PartitionJobs, Stream, Take,
-    Worked,
+    ChangeResult, Contract, JobAction, JobChange, JobOutcome, JobReport, Partition, PartitionJobs, Stream,
+    Take, Worked,
     consume::jobs::{bury_dying, change_jobs},
     limits::BATCH_BYTES_MAX,
 };
@@ -133,7 +133,14 @@ impl<'a> Exchange<'a> {
                     return Err(Code::INVALID_REQUEST.because("name each partition once"));
                 }
                 let at = Partition::new(&stream.name, id.1.cast_unsigned());
-                self.session.locks.reports(&at, &part.acknowledgement_batches, &stream.contract, may_renew)
+                let (contract, batches) = (&stream.contract, &part.acknowledgement_batches);
+                let mut reports = self.session.locks.reports(&at, batches, contract, may_renew)?;
+                if !keeps_rejected(contract, &self.session.group) {
+                    let rejections =
+                        reports.iter_mut().filter(|it| matches!(it.action, JobAction::Reject { .. }));
+                    rejections.for_each(|report| report.action = JobAction::Ack);
+                }
+                Ok(reports)
             });
             match reports {
                 Ok(reports) => all.extend(reports),
@@ -200,8 +207,8 @@ impl<'a> Exchange<'a> {
         Ok(*worked)
     }
 
-    /// Notes the outcomes of an entry, and buries its dying jobs. Returns the reports that finish the rejected jobs of a
-    /// stream without dead letters, which Kafka drops too.
+    /// Notes the outcomes of an entry, and buries its dying jobs. Returns the reports that finish the rejected jobs that
+    /// a cluster below version 13 cannot keep.
     async fn settle(&mut self, reports: &[JobReport], worked: &Worked) -> Vec<JobReport> {
         let (mut outcomes, mut further) = (worked.outcomes.iter(), Vec::new());
         let until_ms = self.session.now_ms() + self.session.settings.lock_ms;
@@ -238,4 +245,11 @@ impl<'a> Exchange<'a> {
         }
         (self.session.settings.lock_ms as i32, self.results)
     }
+}
+
+/// Whether a rejected record becomes a dead job. In a plain topic, it is dropped as in Kafka.
+fn keeps_rejected(contract: &Contract, group: &str) -> bool {
+    contract.attempts_max.is_some()
+        || contract.dead_letter.is_some()
+        || contract.groups.iter().any(|name| name == group)
 }

@@ -36,7 +36,12 @@ impl Contract {
         self.set("retention_s", age.map(|age| age.as_secs()))
     }
 
-    /// Moves a record to another stream after this number of deliveries to a group.
+    /// Sets the number of failed attempts after which a shared group's job is dead. The default is 100.
+    pub fn attempts_max(self, attempts_max: u32) -> Contract {
+        self.set("attempts_max", attempts_max)
+    }
+
+    /// Copies a record to another stream after this number of failed deliveries to a group.
     pub fn dead_letter(self, stream: &str, attempts_max: u32) -> Contract {
         self.set("dead_letter", stream).set("attempts_max", attempts_max)
     }
@@ -149,12 +154,13 @@ struct KnownFields {
     /// Maximum size of the records that one request appends to one partition, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     batch_bytes_max: Option<u64>,
-    /// Number of delivery attempts after which a record moves to the `dead_letter` stream. Null means no limit.
+    /// Number of failed attempts after which a job is dead; null means 100. An ordered group needs it together with
+    /// `dead_letter`, and otherwise has no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
     attempts_max: Option<u32>,
-    /// Dead-letter stream, to which a record is moved after `attempts_max` delivery attempts; null if there is no
-    /// dead-letter stream.
+    /// Stream that gets a copy of each job that dies, and of each record that an ordered group passes after
+    /// `attempts_max` deliveries; null if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
     dead_letter: Option<String>,

@@ -94,7 +94,7 @@ impl JobResult {
 }
 
 /// `ack` finishes the job, and `renew` begins its lease anew. `release` and `snooze` give it back without counting the
-/// attempt. `fail` ends the attempt, and `reject` makes the job a dead letter.
+/// attempt. `fail` ends the attempt, and `reject` makes the job dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
@@ -116,11 +116,11 @@ pub struct WorkAnswer {
     /// The jobs.
     pub jobs: Vec<TakenJob>,
     /// For each result of the request: `applied`; `finished` if the job was finished before; `fenced` if the token is
-    /// not the job's newest; or `no_dead_letter` if the stream has no place for a rejected job.
+    /// not the job's newest; or `no_dead_letter` if a cluster below version 13 has no place for a rejected job.
     pub results: Vec<String>,
     /// Number of jobs that this request found removed by retention.
     pub removed: u64,
-    /// Whether a partition has reached the limit of its running and retrying jobs, and gives only retries.
+    /// Whether a partition has reached the limit of its running, retrying and dead jobs, and gives no new jobs.
     pub limited: bool,
     /// The partitions of stopped shards, whose jobs wait.
     pub unavailable: Vec<UnavailablePartition>,
@@ -173,7 +173,7 @@ pub struct TakenJob {
 pub struct JobQueues {
     /// One item for each stream of the group.
     pub queues: Vec<JobQueue>,
-    /// The partitions of stopped shards, whose waiting jobs and dead letters the counts lack.
+    /// The partitions of stopped shards, whose jobs the counts lack.
     pub unavailable: Vec<UnavailablePartition>,
     /// The consistency and durability guarantees that apply to this response.
     pub receipt: Receipt,
@@ -191,15 +191,15 @@ pub struct JobQueue {
     pub running: u64,
     /// Number of jobs that wait for their backoff or their snooze.
     pub retrying: u64,
-    /// Number of jobs that have used their last attempt, and are no dead letters yet.
+    /// Number of jobs that have used their last attempt, and whose dead letters are not appended yet.
     pub dying: u64,
-    /// Number of records in the dead-letter stream that the group has neither returned nor cancelled.
+    /// Number of jobs that were rejected or have used their last attempt. They stay until they are returned or cancelled.
     pub dead: u64,
-    /// The dead-letter stream; null if there is none.
+    /// The stream that gets a copy of each job that dies; null if there is none.
     pub dead_letter: Option<String>,
     /// Number of jobs that retention has removed before they were finished.
     pub removed: u64,
-    /// Age of the oldest unfinished job in milliseconds, accurate to ten seconds; 0 without such a job.
+    /// Age of the oldest job that is neither finished nor dead, in milliseconds, accurate to ten seconds; 0 without such a job.
     pub oldest_age_ms: u64,
     /// Longest time for which a ready job has waited for a worker, in milliseconds, accurate to ten seconds.
     pub wait_ms: u64,
@@ -221,7 +221,7 @@ pub struct JobPage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ListedJob {
-    /// The record. That of a dead job is its letter.
+    /// The record.
     #[serde(flatten)]
     pub record: JobRecord,
     /// Number of the job's attempts so far.
@@ -265,31 +265,31 @@ pub struct JobChanged {
     pub receipt: Receipt,
 }
 
-/// A request to append dead letters to their streams again.
+/// A request to let dead jobs run again, with new attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ReturnRequest {
-    /// Name of the dead-letter stream.
+    /// Name of the stream with the jobs.
     #[schemars(extend("example" = "orders"))]
     pub stream: String,
-    /// With `offset`: the partition of one letter.
+    /// With `offset`: the partition of one job.
     #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
     pub partition: Option<u32>,
-    /// The offset of one letter. By default, the request returns up to 100 letters.
+    /// The offset of one job. By default, the request returns the 1,000 jobs that have died first.
     #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
     pub offset: Option<u64>,
 }
 
-/// Response to a return of dead letters.
+/// Response to a return of dead jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct LettersReturned {
-    /// Number of letters that are jobs again.
+    /// Number of dead jobs that wait again.
     pub returned: u64,
-    /// Whether further letters may wait, so that the request should be repeated.
+    /// Whether the stream has further dead jobs, so that the request should be repeated.
     pub more: bool,
     /// The consistency and durability guarantees that apply to this response.
     pub receipt: Receipt,

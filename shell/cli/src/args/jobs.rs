@@ -21,7 +21,7 @@ Examples:
   quorate jobs show senders
   quorate jobs list senders emails --state retrying    with each job's last error
   quorate jobs run senders emails --offset 18          retry that job now
-  quorate jobs return senders failed --all             retry all dead letters
+  quorate jobs return senders emails --all             retry all dead jobs
 
 In a shared group, each record of a stream is a job, which one worker takes and finishes alone.
 `quorate stream put` adds a job, and `quorate stream work` is a worker.
@@ -44,9 +44,9 @@ Examples:
   WAITING    ready for a worker
   RUNNING    leased to a worker
   RETRYING   waiting for their backoff or their snooze
-  DYING      past their last attempt; the next request of a worker makes them dead letters
-  DEAD       in the dead-letter stream, and neither returned nor cancelled
-  OLDEST     the age of the oldest unfinished job
+  DYING      past their last attempt; the next request of a worker appends their dead letters
+  DEAD       rejected or past their last attempt; they stay until you return or cancel them
+  OLDEST     the age of the oldest job that is neither finished nor dead
   WAIT       the time for which a ready job has waited; it grows if the workers are too few")]
     Show(NamedGroup),
     /// List a stream's jobs in one state, with their attempts and last errors.
@@ -56,8 +56,8 @@ Examples:
   quorate jobs list senders emails --state running     with each job's worker
   quorate jobs list senders emails --state dead --limit 500 --json
 
-DUE IN is the rest of a running job's lease, or of a retrying job's wait. A dead job has the stream,
-partition and offset of its letter. Values and errors are shortened, except with --json.")]
+DUE IN is the rest of a running job's lease, or of a retrying job's wait. Values and errors are
+shortened, except with --json.")]
     List(ListJobs),
     /// End the wait of a retrying or dying job, so that a worker takes it now.
     #[command(after_help = "\
@@ -67,24 +67,24 @@ Examples:
 
 Exit code 4 if the job is neither retrying nor dying.")]
     Run(NamedJob),
-    /// Finish a job without running it, or discard a dead letter.
+    /// Finish a job in any state without running it.
     #[command(after_help = "\
 Examples:
   quorate jobs cancel senders emails --offset 18
-  quorate jobs cancel senders failed --offset 3    a dead letter, as `jobs list` shows it
+  quorate jobs cancel senders emails --offset 18 --partition 2
 
 The worker of a running job loses its lease. The record stays in its stream. Exit code 4 if no
 unfinished job is at that offset.")]
     Cancel(NamedJob),
-    /// Append dead letters to their streams again, as new jobs.
+    /// Let dead jobs run again, with new attempts.
     #[command(after_help = "\
 Examples:
-  quorate jobs return senders failed --offset 3    one letter of the dead-letter stream `failed`
-  quorate jobs return senders failed --all
+  quorate jobs return senders emails --offset 18
+  quorate jobs return senders emails --all
 
-A returned letter is a new record with new attempts, so other groups of its stream get it too.
-Letters of other groups are passed over. Exit code 4 if the group has no such letter.")]
-    Return(ReturnLetters),
+A returned job keeps its offset, and runs again only in this group. Exit code 4 if the job at the
+offset is not dead.")]
+    Return(ReturnJobs),
 }
 
 /// `quorate jobs list`.
@@ -130,23 +130,23 @@ pub struct NamedJob {
 /// `quorate jobs return`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    group(ArgGroup::new("letters").args(["offset", "all"]).required(true)),
+    group(ArgGroup::new("jobs").args(["offset", "all"]).required(true)),
     override_usage = "quorate jobs return [OPTIONS] <GROUP> <STREAM> <--offset <N>|--all>"
 )]
-pub struct ReturnLetters {
+pub struct ReturnJobs {
     /// Name of the shared group
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub group: String,
-    /// Name of the dead-letter stream
+    /// Name of the stream with the jobs
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub stream: String,
-    /// The offset of one letter
+    /// The offset of one dead job
     #[arg(long, value_name = "N")]
     pub offset: Option<u64>,
-    /// The letter's partition; required if the stream has several
+    /// The job's partition; required if the stream has several
     #[arg(long, value_name = "N", conflicts_with = "all")]
     pub partition: Option<u32>,
-    /// Return all letters of the group
+    /// Return all of the group's dead jobs in the stream
     #[arg(long)]
     pub all: bool,
     /// Connection to the cluster.
@@ -168,7 +168,7 @@ key, and for a key with a zero byte or more than 64 KiB. As its last step, a pro
 job together with its writes: see `ack` in `quorate txn --help`.
 
   exit code 0     finishes the job
-  exit code 65    makes the job a dead letter
+  exit code 65    makes the job dead
   any other end   fails the attempt, with the end of standard error as the job's error
 
 A job can run more than once. At the time limit, or if the job's lease is lost, the program's

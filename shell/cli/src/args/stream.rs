@@ -233,10 +233,10 @@ pub struct Fields {
     /// Largest batch of records, up to 4 MiB [default: 1048588]
     #[arg(long, value_name = "BYTES", value_parser = units::bytes(units::ANY))]
     batch_bytes_max: Option<u64>,
-    /// Deliveries to a group after which a record moves to --dead-letter
+    /// Failed attempts after which a job is dead [default: 100], or an ordered group's record moves to --dead-letter
     #[arg(long, value_name = "N")]
     attempts_max: Option<u32>,
-    /// Stream for the records that have used up their attempts
+    /// Stream for copies of the records that have used up their attempts
     #[arg(long, value_name = "STREAM")]
     dead_letter: Option<String>,
     /// Wait of a shared group's job after its first failed attempt; it doubles with each attempt [default: 1000]

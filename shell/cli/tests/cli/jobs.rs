@@ -68,10 +68,11 @@ async fn operators_mend(cluster: &Cluster) {
     assert!(cluster.run(4, "jobs run senders emails --offset 0").await.contains("--state retrying"));
     assert_eq!(cluster.run(0, "jobs cancel senders emails --offset 1").await, "cancelled job emails/0/1\n");
     cluster.run(4, "jobs cancel senders emails --offset 1").await;
-    assert!(cluster.run(2, "jobs return senders emails --all").await.contains("return senders failed --all"));
-    cluster.run(0, "jobs return senders failed --offset 1").await;
-    cluster.run(4, "jobs return senders failed --offset 1").await;
-    assert_eq!(cluster.run(0, "jobs return senders failed --all").await, "returned 1 letter\n");
+    assert!(cluster.run(2, "jobs return senders failed --all").await.contains("return senders emails --all"));
+    cluster.run(0, "jobs return senders emails --offset 3").await;
+    cluster.run(4, "jobs return senders emails --offset 3").await;
+    cluster.run(4, "jobs return senders emails --offset 0").await;
+    assert_eq!(cluster.run(0, "jobs return senders emails --all").await, "returned 1 job\n");
     assert_eq!(counts().await, json!([2, 0, 0]));
     cluster.run(3, "jobs show nobody").await;
 }

@@ -186,11 +186,11 @@ impl Job {
         self.send(PendingResult::new(self, JobAction::Fail).with_error(error).with_delay(delay)).await
     }
 
-    /// Makes the job a dead letter.
+    /// Makes the job dead, whatever attempts it has left.
     ///
     /// # Errors
-    /// Also [`Code::InvalidArgument`] if the stream has no `dead_letter`. The job then keeps its lease, and a
-    /// handler's `Ok` fails the attempt.
+    /// Also [`Code::InvalidArgument`] below cluster version 13, if the stream has no `dead_letter`. The job then keeps
+    /// its lease, and a handler's `Ok` fails the attempt.
     pub async fn reject(&self, error: &str) -> Result<(), Error> {
         self.send(PendingResult::new(self, JobAction::Reject).with_error(error)).await
     }

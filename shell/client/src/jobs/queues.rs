@@ -15,9 +15,9 @@ pub enum JobState {
     Running,
     /// The job waits for its backoff or its snooze.
     Retrying,
-    /// The job has used its last attempt. The next request of a worker moves it to the dead letters.
+    /// The job has used its last attempt. The next request of a worker appends its dead letter.
     Dying,
-    /// The job is a dead letter that the group has neither returned nor cancelled.
+    /// The job was rejected, or has used its last attempt. It stays until it is returned or cancelled.
     Dead,
 }
 
@@ -62,20 +62,19 @@ impl Group {
         self.keyspace.post(&self.path("/jobs/run"), job, answers::json)
     }
 
-    /// Finishes a job in any state, and fences its worker. A dead job has the name of its letter.
+    /// Finishes a job in any state, and fences its worker.
     pub fn cancel_job(&self, job: &JobName) -> WriteCall<JobChanged> {
         self.keyspace.post(&self.path("/jobs/cancel"), job, answers::json)
     }
 
-    /// Appends a dead letter to its stream again, as a new record.
-    pub fn return_letter(&self, letter: &JobName) -> WriteCall<LettersReturned> {
-        self.post_return(&letter.stream, Some(letter.partition), Some(letter.offset))
+    /// Lets a dead job run again in this group, with new attempts.
+    pub fn return_letter(&self, job: &JobName) -> WriteCall<LettersReturned> {
+        self.post_return(&job.stream, Some(job.partition), Some(job.offset))
     }
 
-    /// Returns up to 100 of the group's letters in a dead-letter stream. Repeat the call while the result has `more`.
-    /// After a lost response, `returned` lacks the letters of that attempt.
-    pub fn return_letters(&self, dead_letter: &str) -> WriteCall<LettersReturned> {
-        self.post_return(dead_letter, None, None).repeatable()
+    /// Returns up to 1,000 of a stream's dead jobs. Repeat the call while the result has `more`.
+    pub fn return_letters(&self, stream: &str) -> WriteCall<LettersReturned> {
+        self.post_return(stream, None, None)
     }
 
     fn post_return(
@@ -86,10 +85,7 @@ impl Group {
     ) -> WriteCall<LettersReturned> {
         let mut document = ReturnRequest::default();
         (document.stream, document.partition, document.offset) = (stream.to_owned(), partition, offset);
-        let mut call = self.keyspace.post(&self.path("/jobs/return"), &document, answers::json);
-        // The route takes no idempotency key, since a letter returns at most once.
-        (call.outgoing.idempotency_key, call.outgoing.is_key_automatic) = (None, false);
-        call
+        self.keyspace.post(&self.path("/jobs/return"), &document, answers::json)
     }
 }
 

@@ -76,8 +76,7 @@ async fn listed(group: &Group, state: JobState) -> Vec<(String, u32, String)> {
 }
 
 async fn taken_jobs_are_fenced_and_mended(shop: &Keyspace) {
-    queue(shop, "letters", Contract::new(), &[]).await;
-    let group = queue(shop, "taken", Contract::new().dead_letter("letters", 5), &["a", "b"]).await;
+    let group = queue(shop, "taken", Contract::new().attempts_max(5), &["a", "b"]).await;
     let take = async || group.take(["taken"]).await.unwrap().jobs.remove(0);
     let first = take().await;
     first.renew().await.unwrap();
@@ -94,7 +93,7 @@ async fn taken_jobs_are_fenced_and_mended(shop: &Keyspace) {
     second.reject("bad address").await.unwrap();
     take().await.ack().await.unwrap();
     assert_eq!(group.queues().await.unwrap().queues[0].dead, 1);
-    assert_eq!(group.return_letters("letters").await.unwrap().returned, 1);
+    assert_eq!(group.return_letters("taken").await.unwrap().returned, 1);
     let returned = take().await;
     assert_eq!((returned.text(), returned.attempt()), (Some("a"), 1));
 }
@@ -110,7 +109,7 @@ async fn a_handlers_end_decides_its_result(shop: &Keyspace) {
             "hang" => pending().await,
             "own compare" => drop(shop.transact(never, [txn::ack(&job)], []).await?),
             "panic" => panic!("on purpose"),
-            "reject" => assert_eq!(job.reject("bad").await.unwrap_err().code(), Code::InvalidArgument),
+            "reject" => job.reject("bad").await?,
             "snooze" => job.snooze(HOUR).await?,
             "too long" => job.snooze(HOUR * 24 * 31).await?,
             _ => {}
@@ -123,11 +122,10 @@ async fn a_handlers_end_decides_its_result(shop: &Keyspace) {
         ("hang", 1, "time limit of 4s"),
         ("own compare", 1, "has not finished the job"),
         ("panic", 1, "panicked: on purpose"),
-        ("reject", 1, "refused"),
         ("snooze", 0, ""),
         ("too long", 1, "30 days"),
     ];
-    let values = [&expected.map(|(value, ..)| value)[..], &["finish", "function", "ok"]].concat();
+    let values = [&expected.map(|(value, ..)| value)[..], &["finish", "function", "ok", "reject"]].concat();
     let group = queue(shop, "ends", Contract::new(), &values).await;
     let (keyspace, (errors, reported)) = (shop.clone(), mpsc::unbounded_channel());
     // The hanging job outlives its first lease.
@@ -142,7 +140,7 @@ async fn a_handlers_end_decides_its_result(shop: &Keyspace) {
         assert!(job.0 == value && job.1 == attempts && job.2.contains(error), "{job:?}");
     }
     let counts = group.queues().await.unwrap().queues.remove(0);
-    assert_eq!((counts.waiting, counts.running, reported.len()), (0, 0, 7));
+    assert_eq!((counts.waiting, counts.running, counts.dead, reported.len()), (0, 0, 1, 6));
     assert_eq!(shop.get("ends").await.unwrap().text(), Some("2"));
 }
 

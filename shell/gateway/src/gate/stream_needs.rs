@@ -121,6 +121,7 @@ impl<'a> Walk<'a, '_> {
             JobChange::Skip { at, .. } => self.consume(group, &at.stream),
             JobChange::Bury { job, .. } | JobChange::Reprieve { job } => self.consume(group, &job.at.stream),
             JobChange::Run { at, .. } | JobChange::Cancel { at, .. } => self.mend(group, &at.stream),
+            JobChange::Return { stream, .. } => self.mend(group, stream),
             JobChange::Begin { stream, .. } => self.consume(group, stream),
             JobChange::Configure { .. } => self.name(Action::Manage, Kind::Groups, group),
         }

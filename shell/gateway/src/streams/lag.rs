@@ -99,9 +99,7 @@ async fn collect(access: &NodeStreams, keyspace: &str, lags: &mut Vec<Lag>) -> O
             let stopped = BTreeSet::from_iter(unavailable.into_iter().map(|partition| partition.at.stream));
             is_complete &= stopped.is_empty();
             for (stream, backlog) in backlogs {
-                let letters =
-                    if let Backlog::Shared(queue) = &backlog { queue.dead_letter.as_ref() } else { None };
-                if stopped.contains(&stream) || letters.is_some_and(|name| stopped.contains(name)) {
+                if stopped.contains(&stream) {
                     continue;
                 }
                 if lags.len() == SERIES_MAX {

@@ -104,8 +104,7 @@ impl Collector for Lags {
             MetricType::Gauge,
         )?;
         for (lag, queue) in lags.iter().filter_map(|lag| Some((lag, lag.backlog.jobs()?))) {
-            let counts = JobState::ALL.map(|state| (state.name(), queue.counts[state]));
-            for (state, count) in counts.into_iter().chain([("dead", queue.dead)]) {
+            for (state, count) in JobState::ALL.map(|state| (state.name(), queue.counts[state])) {
                 let labels = [&labels(lag)[..], &[("state", state)]].concat();
                 family.encode_family(&labels)?.encode_gauge(&(count as i64))?;
             }

@@ -85,7 +85,7 @@ async fn reads_start_anywhere_and_invalid_requests_change_nothing() {
         (400, "POST txn", json!({"then": [{"txn": {"then": [append]}}]}), "outermost"),
         (404, "POST txn", json!({"then": [append, {"append": {"stream": "x", "value": ""}}]}), "\"x\""),
         (400, "PATCH streams/s", json!({"retention": 1}), "unknown field"),
-        (422, "PATCH streams/s", json!({"attempts_max": 1}), "dead_letter"),
+        (422, "PATCH streams/s", json!({"attempts_max": 0}), "attempts_max"),
     ] {
         let problem = send(&node, status, line, body).await;
         assert!(problem["detail"].as_str().unwrap().contains(detail), "{problem}");

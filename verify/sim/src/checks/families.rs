@@ -257,9 +257,11 @@ families! {
         jobs_have_one_token,
         /// A transaction that acknowledges a job increments the job's counter once, and only if it finishes the job.
         job_effects_once,
-        /// No take gets a job before the end of its lease, backoff or snooze, minus 2 % for clock drift. Each take
-        /// counts an attempt, up to `attempts_max`.
+        /// No take gets a job before the end of its lease, backoff or snooze, minus 2 % for clock drift. Each failure
+        /// and each ended lease uses up an attempt, up to `attempts_max`, and nothing else does.
         jobs_keep_their_waits | jobs_keep_their_attempts,
+        /// A new job that a take has passed over precedes the jobs of its partition that become ready later.
+        jobs_get_their_turns,
         /// A delayed record never appears after a cancellation that has found it. Otherwise it appears once
         /// (`schedules.rs`).
         cancelled_records_never_appear | delayed_records_appear_once,

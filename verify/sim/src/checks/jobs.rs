@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use stream::{Contract, JobAction, JobOutcome, JobToken, Partition};
+use stream::{Contract, JobAction, JobOutcome, JobToken, Partition, limits::JOB_ATTEMPTS_DEFAULT};
 
 use crate::{
     swarm::eras::KeptState,
@@ -23,6 +23,8 @@ pub(crate) type Times = Range<u64>;
 pub(crate) struct Attempt {
     pub job: JobToken,
     pub number: u32,
+    /// Whether the take was a repetition, so that an earlier request may have chosen the job.
+    pub is_repeated: bool,
     pub times_us: Times,
 }
 
@@ -53,6 +55,15 @@ pub(crate) struct JobHistory {
     pub reports: Vec<Report>,
     /// The cancellations that may have finished the job.
     pub cancels_us: Vec<Times>,
+    /// The returns of this job alone that may have found it dead.
+    pub returns_us: Vec<Times>,
+}
+
+impl JobHistory {
+    /// The last attempt that a worker has seen before another.
+    fn previous(&self, attempt: &Attempt) -> Option<&Attempt> {
+        self.attempts.iter().filter(|it| it.job.token < attempt.job.token).max_by_key(|it| it.job.token)
+    }
 }
 
 /// The requests about all records.
@@ -62,18 +73,24 @@ pub(crate) struct QueueHistory {
     pub jobs: BTreeMap<i64, JobHistory>,
     /// The requests that may have ended the wait of an offset.
     pub runs: Vec<(Partition, u64, Times)>,
+    /// The returns of all of a stream's dead jobs that may have found any.
+    pub returns: Vec<(&'static str, Times)>,
+    /// The offsets that a node has taken, and may have given back without a delivery.
+    pub undone: Vec<(Partition, Range<u64>)>,
     /// The committed offsets that the operator has read.
     pub committed: Vec<(Partition, u64, Times)>,
     /// The unfinished offsets that the operator has seen in lists.
     pub listed: Vec<(Partition, u64, Times)>,
 }
 
-/// The traces that finished jobs have left, by their numbers.
+/// The traces that finished and dead jobs have left, by their numbers.
 #[derive(Debug, Default)]
 pub(crate) struct JobEffects {
     pub counters: BTreeMap<i64, i64>,
     /// The number of attempts that each dead letter names.
     pub letters: BTreeMap<i64, Vec<u32>>,
+    /// The number of attempts of each job that is still dead.
+    pub dead: BTreeMap<i64, u32>,
 }
 
 /// A history with the circumstances of its world.
@@ -83,6 +100,10 @@ pub(crate) struct JobChecker<'a> {
     pub lease_ms: u64,
     pub eras: &'a [KeptState],
     pub may_have_shards: bool,
+    /// Whether the cluster begins with rules under which retries come first, and a letter replaces its job.
+    pub has_earlier_rules: bool,
+    /// Whether a reshard may copy the jobs, which forgets their order.
+    pub may_reshard: bool,
 }
 
 fn lost(message: String) -> Violation {
@@ -109,6 +130,10 @@ fn forgotten(message: String) -> Violation {
     Violation::safety("jobs_keep_their_attempts", message)
 }
 
+fn overtaken(message: String) -> Violation {
+    Violation::safety("jobs_get_their_turns", message)
+}
+
 /// The earliest end of a wait. The nodes' clocks count whole milliseconds.
 fn end_us(start_us: u64, wait_ms: u64) -> u64 {
     start_us + wait_ms.saturating_sub(2) * MS * ELAPSED_PER_MILLE / 1_000
@@ -118,17 +143,18 @@ fn end_us(start_us: u64, wait_ms: u64) -> u64 {
 type Finding = (fn(String) -> Violation, String);
 
 impl JobChecker<'_> {
-    /// Returns all violations. The effects are known once the group has no unfinished job.
+    /// Returns all violations. The effects are known once all jobs are finished or dead.
     pub fn violations(&self, effects: Option<&JobEffects>) -> Vec<Violation> {
         let mut violations = Vec::new();
         for (number, job) in &self.history.jobs {
             let mut found = Vec::new();
             self.check_tokens(job, &mut found);
             self.check_attempts(job, &mut found);
+            self.check_used_attempts(job, &mut found);
+            self.check_turn(job, &mut found);
             self.check_finish(job, &mut found);
             if let Some(effects) = effects {
-                let letters = effects.letters.get(number).map_or(&[][..], Vec::as_slice);
-                self.check_end(job, effects.counters.get(number).copied().unwrap_or(0), letters, &mut found);
+                self.check_end(*number, job, effects, &mut found);
             }
             violations.extend(found.into_iter().map(|(violation, problem)| {
                 violation(format!("job {number} {problem}; its history is {job:?}; eras: {:?}", self.eras))
@@ -174,6 +200,15 @@ impl JobChecker<'_> {
     fn runs<'a>(&'a self, job: &'a JobToken) -> impl Iterator<Item = &'a Times> {
         let runs = self.history.runs.iter().filter(|(at, offset, _)| (at, *offset) == (&job.at, job.offset));
         runs.map(|(.., times_us)| times_us)
+    }
+
+    fn returns<'a>(&'a self, job: &'a JobHistory) -> impl Iterator<Item = &'a Times> {
+        let of_stream = self.history.returns.iter().filter(|(stream, _)| *stream == job.stream);
+        of_stream.map(|(_, times_us)| times_us).chain(&job.returns_us)
+    }
+
+    fn attempts_max(&self, job: &JobHistory) -> u32 {
+        self.contracts[job.stream].attempts_max.unwrap_or(JOB_ATTEMPTS_DEFAULT)
     }
 
     /// A committed offset above an offset, which the operator has read before a request.
@@ -228,15 +263,79 @@ impl JobChecker<'_> {
                 if later.times_us.end < due_us {
                     found.push((early, format!("is not due before {due_us} us, but has {later:?}")));
                 }
-                if later.number < attempt.number + u32::from(!is_taken_back) {
+                let is_between =
+                    |it: &Times| attempt.times_us.start <= it.end && it.start <= later.times_us.end;
+                if later.number < attempt.number + u32::from(!is_taken_back)
+                    && !self.returns(job).any(is_between)
+                {
                     found.push((forgotten, format!("has attempt {} after {}", later.number, attempt.number)));
                 }
             }
-            if self.contracts[job.stream].attempts_max.is_some_and(|max| attempt.number > max)
+            if attempt.number > self.attempts_max(job)
                 && self.is_certain(&job.appended_us)
                 && self.runs(&attempt.job).next().is_none()
             {
                 found.push((forgotten, format!("exceeds attempts_max with attempt {}", attempt.number)));
+            }
+        }
+    }
+
+    /// Only a failure and an ended lease use up an attempt. An attempt that no worker has seen lasts a whole lease.
+    fn check_used_attempts(&self, job: &JobHistory, found: &mut Vec<Finding>) {
+        for attempt in &job.attempts {
+            let previous = job.previous(attempt);
+            let since_us = previous.map_or(job.appended_us.start, |previous| previous.times_us.start);
+            let used = previous.map_or(0, |previous| {
+                let own = || job.reports.iter().filter(|report| report.token == previous.job.token);
+                let fails =
+                    |it: &Report| matches!(it.action, JobAction::Fail { .. } | JobAction::Reject { .. });
+                let takes_back =
+                    |it: &Report| matches!(it.action, JobAction::Release | JobAction::Snooze { .. });
+                let is_free = own().any(|it| takes_back(it) && it.outcome == Some(JobOutcome::Applied))
+                    && !own().any(|it| fails(it) && it.may_have_applied());
+                previous.number - u32::from(is_free)
+            });
+            let unseen = attempt.times_us.end.saturating_sub(since_us) / end_us(0, self.lease_ms);
+            if self.is_certain(&(since_us..attempt.times_us.end))
+                && u64::from(attempt.number) > u64::from(used) + unseen + 1
+            {
+                found.push((forgotten, format!("has attempt {} after {used} used attempts", attempt.number)));
+            }
+        }
+    }
+
+    /// A new job that a take has passed over precedes the jobs of its partition that become ready later.
+    fn check_turn(&self, job: &JobHistory, found: &mut Vec<Finding>) {
+        let first = job.attempts.iter().min_by_key(|attempt| attempt.job.token);
+        let Some(Attempt { job: taken, number: 1, times_us, .. }) = first else { return };
+        let is_undone = |(at, offsets): &(_, Range<u64>)| *at == taken.at && offsets.contains(&taken.offset);
+        if self.has_earlier_rules
+            || self.may_reshard
+            || !self.is_certain(&(job.appended_us.start..times_us.end))
+            || self.history.undone.iter().any(is_undone)
+            || self.runs(taken).chain(self.returns(job)).any(|it| it.start <= times_us.end)
+        {
+            return;
+        }
+        let earlier = || {
+            let all =
+                self.history.jobs.values().flat_map(|other| other.attempts.iter().map(move |it| (other, it)));
+            all.filter(|(_, it)| {
+                it.job.at == taken.at && it.job.token < taken.token && self.is_certain(&it.times_us)
+            })
+        };
+        let passing = earlier().filter(|(_, it)| !it.is_repeated && it.times_us.start >= job.appended_us.end);
+        let Some(passed_us) = passing.map(|(_, it)| it.times_us.end).min() else { return };
+        for (other, attempt) in earlier().filter(|(_, it)| self.runs(&it.job).next().is_none()) {
+            let previous =
+                other.previous(attempt).filter(|it| self.is_certain(&(it.times_us.start..times_us.end)));
+            if let Some(ready_us) =
+                previous.map(|it| self.next_take_us(other, it)).filter(|us| *us > passed_us)
+            {
+                let problem = format!(
+                    "was passed over at {passed_us} us, but {attempt:?} was not ready before {ready_us} us"
+                );
+                found.push((overtaken, problem));
             }
         }
     }
@@ -261,7 +360,8 @@ impl JobChecker<'_> {
             let leased_us = applied.iter().map(|it| it.times_us.start).fold(attempt.times_us.start, u64::max);
             ends.push((end_us(leased_us, self.lease_ms), Some(backoff_ms)));
         }
-        let runs = self.runs(&attempt.job).filter(|times_us| times_us.end >= attempt.times_us.start);
+        let runs = self.runs(&attempt.job).chain(self.returns(job));
+        let runs = runs.filter(|times_us| times_us.end >= attempt.times_us.start);
         let run_us = runs.map(|times_us| times_us.start).min().unwrap_or(u64::MAX);
         let due_us = |&(ended_us, wait_ms): &(u64, Option<u64>)| {
             wait_ms.map_or(u64::MAX, |wait_ms| end_us(ended_us, wait_ms)).min(run_us.max(ended_us))
@@ -289,7 +389,10 @@ impl JobChecker<'_> {
         }
     }
 
-    fn check_end(&self, job: &JobHistory, counter: i64, letters: &[u32], found: &mut Vec<Finding>) {
+    fn check_end(&self, number: i64, job: &JobHistory, effects: &JobEffects, found: &mut Vec<Finding>) {
+        let (counter, dead) =
+            (effects.counters.get(&number).copied().unwrap_or(0), effects.dead.get(&number));
+        let letters = effects.letters.get(&number).map_or(&[][..], Vec::as_slice);
         let possible = || job.reports.iter().filter(|report| report.may_have_applied());
         let counted = possible().filter(|report| report.is_counted).count() as i64;
         if counter > counted || counter == 0 && self.finishes(job).any(|(_, is_counted)| is_counted) {
@@ -302,21 +405,29 @@ impl JobChecker<'_> {
         if self.may_have_shards && self.eras.iter().any(splits) {
             return;
         }
-        let others = self.finishes(job).filter(|(_, is_counted)| !is_counted).count() + letters.len();
+        let others =
+            self.finishes(job).filter(|(_, is_counted)| !is_counted).count() + usize::from(dead.is_some());
         if counter > 1 || counter == 1 && others > 0 {
             found.push((miscounted, format!("has the counter {counter}, and {others} other ends")));
         } else if others > 1 {
-            found.push((repeated, format!("has the letters {letters:?} among its {others} ends")));
+            found.push((repeated, format!("has {others} ends")));
+        }
+        let lacks_letter =
+            dead.is_some() && letters.is_empty() && self.contracts[job.stream].dead_letter.is_some();
+        if lacks_letter || letters.len() > 1 + self.returns(job).count() {
+            found.push((repeated, format!("has the letters {letters:?}, but needs one for each death")));
         }
         let is_rejected = possible().any(|report| matches!(report.action, JobAction::Reject { .. }));
-        let max = self.contracts[job.stream].attempts_max.unwrap_or(u32::MAX);
-        if !is_rejected && letters.iter().any(|attempts| *attempts < max) {
-            found.push((lost, format!("is a dead letter after {letters:?} of {max} attempts")));
+        let (max, deaths) = (self.attempts_max(job), Vec::from_iter(letters.iter().chain(dead)));
+        if !is_rejected && deaths.iter().any(|attempts| **attempts < max) {
+            found.push((lost, format!("has died after {deaths:?} of {max} attempts")));
         }
         let is_acked = possible().any(|report| report.action == JobAction::Ack && !report.is_counted);
-        let has_end = is_acked || counter > 0 || !letters.is_empty() || !job.cancels_us.is_empty();
+        let has_died = dead.is_some() || self.has_earlier_rules && !letters.is_empty();
+        let has_end = is_acked || counter > 0 || has_died || !job.cancels_us.is_empty();
         if !has_end && self.is_certain(&job.appended_us) {
-            found.push((lost, "is gone without an ack, a counter, a cancellation or a letter".to_owned()));
+            found
+                .push((lost, "is not dead, and gone without an ack, a counter or a cancellation".to_owned()));
         }
     }
 }

@@ -91,6 +91,10 @@ fn bugs_of_jobs_are_caught() {
         (Planted::AckOutsideDecision, "job_effects_once"),
         (Planted::RestoreDropsDone, "jobs_finish_once"),
         (Planted::AttemptsInMemory, "jobs_keep_their_attempts"),
+        (Planted::ReturnRevivesFinished, "jobs_finish_once"),
+        (Planted::RetriesFirst, "jobs_get_their_turns"),
+        (Planted::UndoUsesAttempt, "jobs_keep_their_attempts"),
+        (Planted::ExpiryIsFree, "jobs_keep_their_attempts"),
     ]);
 }
 

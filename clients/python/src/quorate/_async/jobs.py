@@ -87,7 +87,7 @@ class AsyncJob(TakenJob):
         await self._send("fail", error=error_text(error), **delay)
 
     async def reject(self, error: str | BaseException) -> None:
-        """Makes the job a dead letter. It raises `InvalidArgumentError` if the stream has no `dead_letter`."""
+        """Makes the job dead, whatever attempts it has left."""
         await self._send("reject", error=error_text(error))
 
     async def _send(self, action: Action, **more: object) -> None:

@@ -117,15 +117,13 @@ class Group:
         return self._change_job("run", stream, partition, offset)
 
     def cancel_job(self, stream: str, partition: int, offset: int) -> JobChanged:
-        """Finishes a job in any state, and fences its worker. A dead job has the position of its letter."""
+        """Finishes a job in any state, and fences its worker."""
         return self._change_job("cancel", stream, partition, offset)
 
     def return_dead_letters(
         self, stream: str, partition: int | None = None, offset: int | None = None
     ) -> LettersReturned:
-        """Appends one letter of the dead-letter `stream` to its origin again, or without a position up to 100."""
-        if self.keyspace.fence is not None:
-            raise invalid("a return of dead letters cannot be fenced", "use a handle without a fence")
+        """Lets one dead job of `stream` run again in this group, or without a position up to 1,000."""
 
         def returned(answer: Answer) -> LettersReturned:
             said = answer.json
@@ -135,9 +133,10 @@ class Group:
             "POST",
             f"{self.path}/jobs/return",
             returned,
+            headers=self.keyspace.write_headers(),
             body=as_json({"stream": stream, "partition": partition, "offset": offset}),
             changes=True,
-            repeatable=offset is not None,
+            repeatable=True,
         )
         return self.keyspace.client.call(request)
 

@@ -87,7 +87,7 @@ class Job(TakenJob):
         self._send("fail", error=error_text(error), **delay)
 
     def reject(self, error: str | BaseException) -> None:
-        """Makes the job a dead letter. It raises `InvalidArgumentError` if the stream has no `dead_letter`."""
+        """Makes the job dead, whatever attempts it has left."""
         self._send("reject", error=error_text(error))
 
     def _send(self, action: Action, **more: object) -> None:

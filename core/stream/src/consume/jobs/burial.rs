@@ -1,4 +1,4 @@
-//! Moves dying jobs to the dead letters.
+//! Appends the dead letters of dying jobs.
 
 use super::{
     Job, change_jobs,
@@ -6,7 +6,7 @@ use super::{
     skip,
 };
 use crate::{
-    Answer, JobChange, JobToken, PartitionJobs, Query, Refusal,
+    Answer, ChangeResult, Cleanup, JobChange, JobToken, PartitionJobs, Query, Refusal,
     consume::{Failure, Streams, mismatch, poll::OFFERS_MS_MAX},
 };
 
@@ -33,6 +33,7 @@ async fn bury<S: Streams>(
     else {
         return Err(mismatch());
     };
+    let is_consumed = stream.contract.cleanup.contains(&Cleanup::Consumed);
     let mut reader = SpanReader::new(at, *stream_id, spans);
     for span in spans.iter().take_while(|_| streams.now_ms() < end_ms) {
         let (mut budget, mut jobs) = (ResponseBudget { records: u64::MAX, bytes }, Vec::new());
@@ -41,11 +42,15 @@ async fn bury<S: Streams>(
         let failure = Failure { at: at.clone(), group: group.to_owned(), attempts: span.attempts, error };
         for Job { record, .. } in jobs {
             let job = JobToken { at: at.clone(), offset: record.offset, token: span.token };
-            let change = match failure.letter(record, &stream.contract) {
-                Some(letter) => JobChange::Bury { job, letter: Box::new(letter) },
-                None => JobChange::Reprieve { job },
+            let change = |is_removed| match failure.letter(record.clone(), is_removed) {
+                Some(letter) => JobChange::Bury { job: job.clone(), letter: Box::new(letter) },
+                None => JobChange::Reprieve { job: job.clone() },
             };
-            match change_jobs(streams, group, change).await? {
+            let mut result = change_jobs(streams, group, change(is_consumed)).await?;
+            if result == Ok(ChangeResult::JobChanged(false)) {
+                result = change_jobs(streams, group, change(false)).await?;
+            }
+            match result {
                 Ok(_) | Err(Refusal::Taken) => {}
                 Err(refusal) => return Err(refusal.into()),
             }

@@ -1,6 +1,6 @@
 //! An operator's counts and lists of jobs.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::collections::BTreeSet;
 
 use super::{
     Job, ask, change_jobs, queues,
@@ -25,11 +25,9 @@ pub struct QueueCounts {
     pub counts: ByState,
     /// The stream that gets the dead letters.
     pub dead_letter: Option<String>,
-    /// Number of that stream's records that the group has not finished.
-    pub dead: u64,
     /// Number of offsets that retention or a trim has removed before they were finished.
     pub removed: u64,
-    /// Wall time at which the oldest unfinished job was appended.
+    /// Wall time at which the oldest job that is neither finished nor dead was appended.
     pub oldest_ms: Option<u64>,
     /// Wall time at which the oldest job that was never taken was appended.
     pub unread_ms: Option<u64>,
@@ -53,27 +51,14 @@ pub async fn job_counts<S: Streams>(
     let JobAnswer::Streams(names) = ask(streams, group, JobQuery::Streams).await? else {
         return Err(mismatch());
     };
-    let (mut all, mut unavailable) = (BTreeMap::new(), Vec::new());
-    for name in &names {
-        all.insert(name.clone(), count(streams, group, name, &mut unavailable).await?);
+    let (mut all, mut unavailable) = (Vec::new(), Vec::new());
+    for name in BTreeSet::from_iter(names) {
+        all.push(count(streams, group, &name, &mut unavailable).await?);
     }
-    let targets = Vec::from_iter(all.values().filter_map(|counts| counts.dead_letter.clone()));
-    for name in &targets {
-        if !all.contains_key(name) {
-            all.insert(name.clone(), count(streams, group, name, &mut unavailable).await?);
-        }
-    }
-    // A stream whose letters the group has only returned or cancelled is no queue of its own.
-    let queues = all.values().filter(|own| own.has_workers || !targets.contains(&own.stream));
-    let with_dead = |own: &QueueCounts| QueueCounts {
-        dead: own
-            .dead_letter
-            .as_ref()
-            .and_then(|name| all.get(name))
-            .map_or(0, |letters| letters.counts.sum()),
-        ..own.clone()
-    };
-    Ok((queues.map(with_dead).collect(), unavailable))
+    // Release 0.7.0 has noted the returned and the cancelled letters in a queue of their stream, which no worker serves.
+    let targets = BTreeSet::from_iter(all.iter().filter_map(|counts| counts.dead_letter.clone()));
+    all.retain(|own| own.has_workers || !targets.contains(&own.stream));
+    Ok((all, unavailable))
 }
 
 async fn count<S: Streams>(
@@ -121,12 +106,8 @@ pub struct JobCursor {
 /// A page of the jobs in one state. It may be empty although more follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobPage {
-    /// The jobs. Only a running job may have lost its record.
+    /// The jobs. Only a running or dead job may have lost its record.
     pub jobs: Vec<Job>,
-    /// The offsets among them that are no jobs, by partition.
-    pub holes: Vec<(u32, Vec<Range<u64>>)>,
-    /// ID of the stream.
-    pub stream_id: u64,
     /// The streams' clock.
     pub clock_ms: u64,
     /// The beginning of the next page.
@@ -156,15 +137,17 @@ pub async fn list_jobs<S: Streams>(
             return Err(mismatch());
         };
         let PartitionJobs { at, stream_id, spans } = jobs;
-        (page.stream_id, page.clock_ms) = (stream_id, clock_ms);
+        page.clock_ms = clock_ms;
         let mut reader = SpanReader::new(&at, stream_id, &spans);
         for mut span in spans {
             let end = if span.offsets.end == u64::MAX { bounds.stable } else { span.offsets.end };
             examined += 1;
-            let next = if state == JobState::Running {
-                reader.read_running(streams, &span, &mut budget, &mut page.jobs).await?
-            } else {
+            if state != JobState::Running {
                 span.offsets = span.offsets.start.max(bounds.start)..end;
+            }
+            let next = if state.outlasts_record() {
+                reader.read_each(streams, &span, &mut budget, &mut page.jobs).await?
+            } else {
                 let (next, read) = reader.read(streams, &span, &mut budget, &mut page.jobs).await;
                 match read? {
                     Err(Refusal::OutOfRange { start, .. }) if start > next => start,
@@ -177,7 +160,6 @@ pub async fn list_jobs<S: Streams>(
                 break;
             }
         }
-        page.holes.extend(Some((at.partition, reader.holes)).filter(|(_, holes)| !holes.is_empty()));
         if page.next.is_some() {
             break;
         }
@@ -188,7 +170,7 @@ pub async fn list_jobs<S: Streams>(
     Ok(page)
 }
 
-/// Reads the job at an offset before an operator finishes it; `None` if no record is there, and no job runs. It also
+/// Reads the job at an offset before an operator finishes it; `None` if neither a record nor such a job is there. It also
 /// finishes the gaps of recoveries, whose offsets would count as waiting once a later job is finished.
 pub async fn prepare_cancel<S: Streams>(
     streams: &S,
@@ -196,7 +178,7 @@ pub async fn prepare_cancel<S: Streams>(
     at: &Partition,
     offset: u64,
 ) -> Result<Option<Job>, S::Error> {
-    let JobAnswer::Status { stream_id, is_running, .. } =
+    let JobAnswer::Status { stream_id, outlasts_record, .. } =
         ask(streams, group, JobQuery::Status { at: at.clone(), offset }).await?
     else {
         return Err(mismatch());
@@ -206,7 +188,7 @@ pub async fn prepare_cancel<S: Streams>(
     let mut reader = SpanReader::new(at, stream_id, std::slice::from_ref(&span));
     let (mut budget, mut jobs) = (ResponseBudget { records: 1, bytes: 1 }, Vec::new());
     reader.read_one(streams, &span, &mut budget, &mut jobs).await?;
-    let Some(job) = jobs.pop().or_else(|| is_running.then(|| reader.without_record(span))) else {
+    let Some(job) = jobs.pop().or_else(|| outlasts_record.then(|| reader.without_record(span))) else {
         return Ok(None);
     };
     gaps.retain(|gap| gap.end <= offset);

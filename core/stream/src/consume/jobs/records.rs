@@ -127,8 +127,8 @@ impl<'a> SpanReader<'a> {
         }
     }
 
-    /// Like [`SpanReader::read`], for running jobs. Their workers have the records, so they count even if these are gone.
-    pub async fn read_running<S: Streams>(
+    /// Like [`SpanReader::read`], for jobs that count even if their records are gone.
+    pub async fn read_each<S: Streams>(
         &mut self,
         streams: &S,
         span: &JobSpan,

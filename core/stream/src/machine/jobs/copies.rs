@@ -56,7 +56,8 @@ impl Machine<'_> {
             )?;
             let offsets = start..end.min(queue.next);
             if self.rows.span_from(&queue, start)?.is_none_or(|other| other.offsets.start >= offsets.end) {
-                let due_ms = self.head.clock_ms + if *state == JobState::Waiting { 0 } else { due_in_ms };
+                let has_time = !matches!(state, JobState::Waiting | JobState::Dead);
+                let due_ms = self.head.clock_ms + if has_time { due_in_ms } else { 0 };
                 let holder = member.map(|member| JobHolder { member, take_id });
                 self.add_span(
                     &mut queue,

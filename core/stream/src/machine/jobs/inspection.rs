@@ -46,12 +46,12 @@ impl Rows<'_> {
             }
             JobQuery::Status { at, offset } => {
                 let queue = self.queue_at(group, at)?;
-                let is_running =
-                    self.span_at(&queue, *offset)?.is_some_and(|span| span.state == JobState::Running);
+                let outlasts_record =
+                    self.span_at(&queue, *offset)?.is_some_and(|span| span.state.outlasts_record());
                 JobAnswer::Status {
                     stream_id: queue.place.0,
                     is_finished: self.is_finished(&queue, *offset)?,
-                    is_running,
+                    outlasts_record,
                 }
             }
         })
@@ -96,7 +96,7 @@ impl Rows<'_> {
         Ok(QueueState {
             partition: queue.place.1,
             bounds,
-            oldest: self.span_from(queue, committed)?.map_or(next, |span| span.offsets.start.max(committed)),
+            oldest: self.first_living(queue, committed)?.min(next),
             next,
             counts,
             removed: queue.removed + passed,

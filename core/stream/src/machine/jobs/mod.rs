@@ -1,20 +1,22 @@
 //! Shared groups. A group has a [`Queue`] for each partition, and a [`JobSpan`] for each range of unfinished jobs below
 //! the queue's `next`. A finished job has no row, and the group's committed offset is its lowest unfinished offset.
 //!
-//! Guarantee G-JOBS: a job stays deliverable until it is acknowledged, cancelled, removed or a dead letter, and at most
-//! one of its tokens is valid.
+//! Guarantee G-JOBS: a job stays until it is acknowledged, cancelled or removed, and at most one of its tokens is valid.
+//! A finished job never runs again, and a dead job only after a return.
 //!
 //! | module | work |
 //! |---|---|
 //! | `schema`, `spans` | the rows of queues and spans, with their index by state and time |
 //! | `arrivals` | the turns of new jobs |
 //! | `takes`, `reports` | the beginning and the end of attempts |
+//! | `dead` | the end of the last attempt, and the return |
 //! | `setup` | first offsets and settings |
 //! | `inspection` | queries |
 //! | `copies` | backups, and the gaps of recoveries |
 
 mod arrivals;
 mod copies;
+mod dead;
 mod inspection;
 mod reports;
 pub(super) mod schema;
@@ -109,7 +111,9 @@ impl Machine<'_> {
                 self.finish_dying(group, &job)?;
                 self.append_dead_letter(&target, *letter, None).map(|()| ChangeResult::Done)
             }
+            JobChange::Reprieve { .. } if self.rules >= RuleSet::Sixth => Ok(ChangeResult::JobChanged(false)),
             JobChange::Reprieve { job } => self.reprieve(group, &job).map(|()| ChangeResult::Done),
+            JobChange::Return { stream, job } => self.return_jobs(group, &stream, job),
             JobChange::Run { at, offset } => self.run_now(group, &at, offset).map(ChangeResult::JobChanged),
             JobChange::Cancel { at, stream_id, offset } => {
                 self.cancel_job(group, &at, stream_id, offset).map(ChangeResult::JobChanged)
@@ -140,7 +144,7 @@ impl Machine<'_> {
 
     fn new_queue(&mut self, group: u64, place: Place, next: u64) -> Queue {
         let id = self.next_id();
-        Queue { id, group, place, next, first_token: id, due_ms: ByState([u64::MAX; 4]), ..Queue::default() }
+        Queue { id, group, place, next, first_token: id, due_ms: ByState([u64::MAX; _]), ..Queue::default() }
     }
 
     /// Changes a shared group's queue, which this may create, and commits its lowest unfinished offset.
@@ -171,23 +175,19 @@ impl Machine<'_> {
         Ok(result)
     }
 
-    /// Finishes a job if it is unfinished, and `is_meant`. Returns whether it did.
-    fn finish_job(&mut self, group: &str, job: &JobToken, is_meant: fn(&JobSpan) -> bool) -> Step<bool> {
+    /// Finishes a job if it is unfinished. Returns whether it did.
+    fn finish_job(&mut self, group: &str, job: &JobToken) -> Step<bool> {
         let Some(stream) = self.rows.stream_with_queue(group, &job.at)? else { return Ok(false) };
         self.in_queue(group, &stream, job.at.partition, |machine, queue| {
             let span = machine.rows.span_at(queue, job.offset)?;
-            let span = span.filter(|span| span.accepts(job.token) && is_meant(span));
+            let span = span.filter(|span| span.accepts(job.token));
             Ok(span.map(|span| machine.cut(queue, span, job.offset..job.offset + 1)).is_some())
         })
     }
 
     pub(super) fn ack_in_transaction(&mut self, group: &str, job: &JobToken) -> Step {
-        let is_finished = self.finish_job(group, job, |_| true)?;
+        let is_finished = self.finish_job(group, job)?;
         require(is_finished || has_bug!(AckOutsideDecision), Refusal::JobFenced)
-    }
-
-    pub(super) fn finish_dying(&mut self, group: &str, job: &JobToken) -> Step {
-        require(self.finish_job(group, job, |span| span.state == JobState::Dying)?, Refusal::Taken)
     }
 
     fn run_now(&mut self, group: &str, at: &Partition, offset: u64) -> Step<bool> {

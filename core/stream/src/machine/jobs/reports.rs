@@ -16,7 +16,7 @@ const EXPIRED_PER_STEP: usize = 256;
 const HIDDEN_PAUSE_MS: u64 = 1_000;
 /// The error of an attempt without a report.
 const LEASE_ENDED: &str = "the lease ended without a result from the worker";
-/// The error of a job that cannot die.
+/// The error of a job that cannot die, since a letter would replace it.
 const NO_LETTER: &str =
     "the job has failed, but its record is too large for a dead letter; finish or cancel it";
 
@@ -97,10 +97,16 @@ impl Machine<'_> {
             _ if !span.accepts(report.token) => return (JobOutcome::Fenced, end),
             (JobAction::Ack, _) => {}
             (JobAction::Undo { due_ms }, _) if *due_ms != span.due_ms => return (JobOutcome::Fenced, end),
+            // The worker is too late to take the attempt back.
+            (JobAction::Release | JobAction::Snooze { .. }, _) if span.state == JobState::Dead => {
+                return (JobOutcome::Fenced, end);
+            }
             (JobAction::Renew, None) => return (JobOutcome::Fenced, end),
             // The report is a repetition.
             (_, None) => return (JobOutcome::Applied, end),
-            (JobAction::Reject { .. }, _) if contract.dead_letter.is_none() => {
+            (JobAction::Reject { .. }, _)
+                if contract.dead_letter.is_none() && self.rules < RuleSet::Sixth =>
+            {
                 return (JobOutcome::NoDeadLetter, end);
             }
             _ => {}
@@ -108,6 +114,10 @@ impl Machine<'_> {
         let (mut jobs, now_ms) = (self.cut(queue, span, offset..end), self.head.clock_ms);
         let holder = jobs.holder.take();
         let uncounted = jobs.attempts.saturating_sub(1);
+        types::planted!(let uncounted = match report.action {
+            JobAction::Undo { .. } if has_bug!(UndoUsesAttempt) => jobs.attempts,
+            _ => uncounted,
+        });
         let jobs = match report.action.clone() {
             JobAction::Ack => return (JobOutcome::Applied, end),
             JobAction::Renew => {
@@ -123,9 +133,7 @@ impl Machine<'_> {
                 JobSpan { state: JobState::Retrying, due_ms: now_ms + delay_ms, attempts: uncounted, ..jobs }
             }
             JobAction::Fail { error, delay_ms } => self.failed(contract, jobs, error, delay_ms),
-            JobAction::Reject { error } => {
-                JobSpan { state: JobState::Dying, due_ms: now_ms, error: Some(error), ..jobs }
-            }
+            JobAction::Reject { error } => self.died(contract, JobSpan { error: Some(error), ..jobs }),
         };
         self.add_span(queue, &jobs);
         (JobOutcome::Applied, end)
@@ -134,8 +142,8 @@ impl Machine<'_> {
     /// A job after a failed attempt.
     fn failed(&self, contract: &Contract, job: JobSpan, error: String, delay_ms: Option<u64>) -> JobSpan {
         let (now_ms, error) = (self.head.clock_ms, Some(error));
-        if contract.attempts_max.is_some_and(|max| job.attempts >= max) {
-            return JobSpan { state: JobState::Dying, due_ms: now_ms, error, ..job };
+        if self.is_exhausted(contract, job.attempts) {
+            return self.died(contract, JobSpan { error, ..job });
         }
         let due_ms = now_ms
             .saturating_add(delay_ms.unwrap_or_else(|| job.jittered(contract.backoff_ms(job.attempts))));
@@ -167,6 +175,7 @@ impl Machine<'_> {
                 for _ in 0..EXPIRED_PER_STEP {
                     let Some(job) = self.cut_due(&mut queue, JobState::Running, 1)? else { break };
                     types::mark!("job_lease_ended");
+                    types::planted!(let job = JobSpan { attempts: job.attempts - u32::from(has_bug!(ExpiryIsFree)), ..job });
                     let job = self.failed(&stream.contract, job, LEASE_ENDED.to_owned(), None);
                     self.add_span(&mut queue, &job);
                 }

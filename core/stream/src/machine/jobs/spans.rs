@@ -61,12 +61,15 @@ impl Rows<'_> {
 
 impl Machine<'_> {
     pub(super) fn add_span(&mut self, queue: &mut Queue, span: &JobSpan) {
-        let JobSpan { offsets: Range { end, .. }, state, due_ms, .. } = *span;
+        let JobSpan { offsets: Range { start, end }, state, due_ms, .. } = *span;
         if span.count() == 0 {
             return;
         }
         queue.counts[state] += span.count();
         queue.due_ms[state] = queue.due_ms[state].min(due_ms);
+        if state != JobState::Dead {
+            queue.tail.living_from = queue.tail.living_from.min(start);
+        }
         let take_id = span.holder.as_ref().and_then(|holder| holder.take_id);
         self.rows.put(key::turn(queue.id, state, due_ms, end), &Turn { due_ms, end, take_id });
         self.rows.put(key::span(queue.id, end), span);
@@ -154,6 +157,7 @@ impl Machine<'_> {
     /// Saves a queue, with a timer for the end of its first lease or wait. Waiting workers read the streams' clock, which
     /// only entries advance.
     pub(super) fn save_queue(&mut self, mut queue: Queue) -> Step {
+        self.pass_dead(&mut queue)?;
         let mut due_ms = queue.due_ms[JobState::Running];
         for state in [JobState::Retrying, JobState::Dying] {
             if self.due_turn(&mut queue, state)?.is_none() {

@@ -29,16 +29,6 @@ impl Queue {
     }
 }
 
-impl JobSpan {
-    /// Whether the next attempt is the last, and the lease of the previous attempt has ended without a result. A job that
-    /// kills its worker does that to all jobs of the worker, so a stream runs one suspect at a time.
-    fn is_suspect(&self, contract: &Contract) -> bool {
-        self.state == JobState::Retrying
-            && self.holder.is_some()
-            && contract.attempts_max.is_some_and(|max| self.attempts.saturating_add(1) >= max)
-    }
-}
-
 impl Rows<'_> {
     /// Whether a suspect runs in any of the group's queues for a stream. `own` is newer than its row.
     fn runs_suspect(&self, own: &Queue) -> Step<bool> {
@@ -212,6 +202,14 @@ impl Machine<'_> {
         Ok(removed)
     }
 
+    /// Whether a job's next attempt is the last, and the lease of the previous attempt has ended without a result. A job
+    /// that kills its worker does that to all jobs of the worker, so a stream runs one suspect at a time.
+    fn is_suspect(&self, contract: &Contract, job: &JobSpan) -> bool {
+        job.state == JobState::Retrying
+            && job.holder.is_some()
+            && self.is_exhausted(contract, job.attempts.saturating_add(1))
+    }
+
     /// The earliest turn in some states that is due, and precedes `before_ms`. Earlier rules prefer the first state.
     fn next_turn(&self, queue: &mut Queue, states: &[JobState], mut before_ms: u64) -> Step<Option<Turn>> {
         let mut first = None;
@@ -247,11 +245,12 @@ impl Machine<'_> {
             let has_new = queue.next < new_end && !queue.is_limited();
             let arrival = self.first_arrival(queue)?.filter(|_| has_new);
             let (arrived_ms, arrived_end) = arrival.map_or((u64::MAX, new_end), |it| (it.due_ms, it.end));
+            types::planted!(let arrived_ms = if has_bug!(RetriesFirst) { u64::MAX } else { arrived_ms });
             let states =
                 &[JobState::Retrying, JobState::Waiting][usize::from(postponed >= POSTPONED_PER_TAKE)..];
             if let Some(turn) = self.next_turn(queue, states, arrived_ms)? {
                 let span = self.cut_turn(queue, &turn, *left)?;
-                if span.is_suspect(contract) {
+                if self.is_suspect(contract, &span) {
                     if postponed > 0 || suspect.is_some() || self.rows.runs_suspect(queue)? {
                         postponed += 1;
                         let due_ms = self.head.clock_ms + span.jittered(SUSPECT_PAUSE_MS);
@@ -300,7 +299,8 @@ impl Machine<'_> {
         Ok(spans)
     }
 
-    /// Passes dying jobs to the sender, which reads their records. If the stream has lost its `dead_letter`, they wait again.
+    /// Passes dying jobs to the sender, which reads their records. Without a `dead_letter`, they are dead at once, or
+    /// wait again under earlier rules.
     pub(super) fn offer_dying(&mut self, stream: &Stream, queue: &mut Queue, worked: &mut Worked) -> Step {
         let (mut left, mut spans, now_ms) =
             (BURIED_PER_REQUEST - count(&worked.dying), Vec::new(), self.head.clock_ms);
@@ -312,6 +312,8 @@ impl Machine<'_> {
                 let span = JobSpan { due_ms: now_ms + BURIAL_MS, ..span };
                 self.add_span(queue, &span);
                 spans.push(span);
+            } else if self.rules >= RuleSet::Sixth {
+                self.add_span(queue, &self.dead(span));
             } else {
                 self.add_span(queue, &JobSpan { state: JobState::Waiting, ..span });
             }

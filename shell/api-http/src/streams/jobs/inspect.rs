@@ -2,20 +2,16 @@
 
 use access::Need;
 use axum::{http::Method, response::Response};
-use gateway::{
-    streams::{NodeStreams, age_ms, wait_ms},
-    unexpected,
-};
+use gateway::streams::{age_ms, wait_ms};
 use quorate_api::streams::{JobPage, JobQueue, JobQueues, ListedJob};
 use serde_json::json;
 use stream::{
-    Answer, JobQuery, JobState, Query,
+    JobQuery, JobState, Query,
     consume::{
-        Failure, PageLimits, Streams,
+        PageLimits, Streams,
         jobs::{self, Job, JobCursor, QueueCounts},
     },
 };
-use types::Problem;
 
 use super::{RESPONSE_BYTES, record_of};
 use crate::{
@@ -30,12 +26,6 @@ use crate::{
 
 /// Jobs of a page, by default and at most. Each may need a read from the disk.
 const PAGE_JOBS: (u32, u32) = (20, 100);
-/// The state of a letter in the dead-letter stream.
-const DEAD: &str = "dead";
-
-fn state_names() -> Vec<&'static str> {
-    JobState::ALL.map(JobState::name).into_iter().chain([DEAD]).collect()
-}
 
 const STREAM: Parameter = Parameter::query(
     "stream",
@@ -43,9 +33,12 @@ const STREAM: Parameter = Parameter::query(
     "Name of the stream.",
 )
 .required();
-const STATE: Parameter =
-    Parameter::query("state", || json!({"type": "string", "enum": state_names()}), "The state of the jobs.")
-        .required();
+const STATE: Parameter = Parameter::query(
+    "state",
+    || json!({"type": "string", "enum": JobState::ALL.map(JobState::name)}),
+    "The state of the jobs.",
+)
+.required();
 const AFTER: Parameter = Parameter::query(
     "after",
     || json!({"type": "string", "pattern": "^[0-9]{1,3}\\.[0-9]{1,19}\\.[0-9]{1,19}$"}),
@@ -88,7 +81,7 @@ async fn queues(call: Call) -> Result<Response, HttpProblem> {
         running: queue.counts[JobState::Running],
         retrying: queue.counts[JobState::Retrying],
         dying: queue.counts[JobState::Dying],
-        dead: queue.dead,
+        dead: queue.counts[JobState::Dead],
         removed: queue.removed,
         oldest_age_ms: age_ms(queue.oldest_ms),
         wait_ms: wait_ms(&queue),
@@ -106,36 +99,23 @@ async fn queues(call: Call) -> Result<Response, HttpProblem> {
 async fn list(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
     let mut text = |name| query.bytes(name).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let stream = text("stream").ok_or_else(|| params::malformed("stream", "the name of a stream"))?;
-    let name = text("state").filter(|name| state_names().contains(&name.as_str()));
-    let name =
-        name.ok_or_else(|| params::malformed("state", &format!("one of {}", state_names().join(", "))))?;
+    let state = text("state").and_then(|name| JobState::ALL.into_iter().find(|state| state.name() == name));
+    let names = || format!("one of {}", JobState::ALL.map(JobState::name).join(", "));
+    let state = state.ok_or_else(|| params::malformed("state", &names()))?;
     let cursor = text("after").map_or(Some(JobCursor::default()), |text| cursor_of(&text));
     let cursor = cursor.ok_or_else(|| params::malformed("after", "the `next` of the previous page"))?;
     let records = query.number_or("limit", PAGE_JOBS.0, PAGE_JOBS.1)? as usize;
     query.end("stream, state, after, limit, read")?;
     let (access, group) = (call.streams()?, call.name());
-    let (stream, state) = match JobState::ALL.into_iter().find(|state| state.name() == name) {
-        Some(state) => (Some(stream), state),
-        None => (dead_letter_of(&access, &group, stream).await.map_err(of_problem)?, JobState::Waiting),
-    };
     let wanted = PageLimits { records, bytes: RESPONSE_BYTES, wait_ms: 0 };
-    let page = match stream {
-        Some(stream) => {
-            jobs::list_jobs(&access, (&group, &stream), state, cursor, wanted).await.map_err(of_problem)?
-        }
-        None => jobs::JobPage::default(),
-    };
-    let listed = |mut job: Job| {
-        if let Some((failure, _)) = Failure::of_letter(&job.record).filter(|_| name == DEAD) {
-            (job.span.attempts, job.span.error) = (failure.attempts, failure.error);
-        }
-        ListedJob {
-            attempts: job.span.attempts,
-            member: job.span.holder.take().filter(|_| state == JobState::Running).map(|holder| holder.member),
-            due_in_ms: matches!(state, JobState::Running | JobState::Retrying)
-                .then(|| job.span.due_ms.saturating_sub(page.clock_ms)),
-            record: record_of(job),
-        }
+    let page =
+        jobs::list_jobs(&access, (&group, &stream), state, cursor, wanted).await.map_err(of_problem)?;
+    let listed = |mut job: Job| ListedJob {
+        attempts: job.span.attempts,
+        member: job.span.holder.take().filter(|_| state == JobState::Running).map(|holder| holder.member),
+        due_in_ms: matches!(state, JobState::Running | JobState::Retrying)
+            .then(|| job.span.due_ms.saturating_sub(page.clock_ms)),
+        record: record_of(job),
     };
     let next = page.next.map(|JobCursor { partition, due_ms, offset }| {
         format!("{partition}.{}.{offset}", due_ms.wrapping_add(1))
@@ -152,16 +132,4 @@ fn cursor_of(text: &str) -> Option<JobCursor> {
         due_ms: params::number::<u64>(time)?.wrapping_sub(1),
         offset: params::number(offset)?,
     })
-}
-
-async fn dead_letter_of(
-    access: &NodeStreams,
-    group: &str,
-    stream: String,
-) -> Result<Option<String>, Problem> {
-    access.query(Query::Jobs { group: group.to_owned(), query: JobQuery::Streams }).await?;
-    match access.query(Query::Stream { stream }).await? {
-        Answer::Stream { stream, .. } => Ok(stream.contract.dead_letter),
-        _ => Err(unexpected()),
-    }
 }

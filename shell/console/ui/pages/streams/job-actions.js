@@ -1,4 +1,4 @@
-// The dialogs that mend a queue: run a job now, cancel it, and return dead letters.
+// The dialogs that mend a queue: run a job now, cancel it, and return dead jobs.
 import { act, cli } from '../../lib/action.js';
 import { path, request } from '../../lib/api.js';
 import { h, render } from '../../lib/dom.js';
@@ -10,10 +10,6 @@ import { text } from './records.js';
 /** @typedef {import('./jobs.js').State} State */
 /** @typedef {import('./stream.js').Selection} Selection */
 /** @typedef {'run' | 'cancel' | 'return'} Verb */
-
-/** One request returns up to 100 letters, and each letter takes a transaction. */
-const RETURN_DEADLINE = { 'Quorate-Timeout-Ms': '60000' };
-const NEW_RECORD = 'A returned letter is a new record, so other groups of its stream get it too.';
 
 /** @param {Job} job */
 export const jobName = (job) => `${job.partition}:${job.offset}`;
@@ -35,9 +31,7 @@ function change(selection, verb, job, { effect, done, unchanged, ...words }, aft
     body: [h('p', effect), facts([['Value', h('span.mono.wrap', text(job.value_base64))]])],
     command: () => cli(`jobs ${verb}`, { partition, offset, keyspace: selection.keyspace }, selection.name, stream),
     async run(once) {
-      // A letter returns at most once, so that route accepts no idempotency key.
-      const sender = verb === 'return' ? request : once;
-      const { changed, returned } = await send(selection, verb, { json: { stream, partition, offset } }, sender);
+      const { changed, returned } = await send(selection, verb, { json: { stream, partition, offset } }, once);
       if (!changed && !returned) throw new Error(`Nothing has changed: ${unchanged}.`);
       return done;
     },
@@ -57,56 +51,49 @@ export function runJob(selection, state, job, after) {
   return change(selection, 'run', job, words, after);
 }
 
-/** @param {Selection} selection @param {State} state @param {Job} job @param {() => unknown} after */
-export function cancelJob(selection, state, job, after) {
-  const noun = state === 'dead' ? 'letter' : 'job';
+/** @param {Selection} selection @param {Job} job @param {() => unknown} after */
+export function cancelJob(selection, job, after) {
   const words = {
-    title: `Cancel ${noun} ${jobName(job)} of ${job.stream}`,
-    action: `Cancel the ${noun}`,
+    title: `Cancel job ${jobName(job)} of ${job.stream}`,
+    action: 'Cancel the job',
     name: jobName(job),
-    effect:
-      state === 'dead'
-        ? 'The group can no longer return the letter. Its record stays in the stream.'
-        : 'The group never delivers the job again. A worker that has the job is fenced, but may still cause effects.',
-    done: `Cancelled ${noun} ${jobName(job)}.`,
-    unchanged: state === 'dead' ? 'the letter was already returned or cancelled' : 'the job is already finished',
+    effect: 'The group never delivers the job again. A worker that has the job is fenced, but may still cause effects.',
+    done: `Cancelled job ${jobName(job)}.`,
+    unchanged: 'the job is already finished',
   };
   return change(selection, 'cancel', job, words, after);
 }
 
 /** @param {Selection} selection @param {Job} job @param {() => unknown} after */
-export function returnLetter(selection, job, after) {
+export function returnJob(selection, job, after) {
   const words = {
-    title: `Return letter ${jobName(job)} of ${job.stream}`,
+    title: `Return job ${jobName(job)} of ${job.stream}`,
     action: 'Return',
-    effect: `The letter is appended to the stream that it came from. ${NEW_RECORD}`,
-    done: `Returned letter ${jobName(job)}.`,
-    unchanged: 'the letter belongs to another group, or was already returned or cancelled',
+    effect: 'The job runs again in this group, with new attempts.',
+    done: `Returned job ${jobName(job)}.`,
+    unchanged: 'the job was already returned or cancelled',
   };
   return change(selection, 'return', job, words, after);
 }
 
 /**
- * @param {Selection} selection @param {string} stream The dead-letter stream. @param {number} letters Its count.
+ * @param {Selection} selection @param {string} stream @param {number} dead The count of its dead jobs.
  * @param {() => unknown} after
  */
-export function returnAll(selection, stream, letters, after) {
+export function returnAll(selection, stream, dead, after) {
   const progress = h('div.muted', { role: 'status' });
   let returned = 0;
-  const summary = () => `Returned ${plural(returned, 'letter')}`;
+  const summary = () => `Returned ${plural(returned, 'job')}`;
   return act({
-    title: `Return the dead letters of ${stream}`,
+    title: `Return the dead jobs of ${stream}`,
     action: 'Return all',
     name: stream,
-    body: [
-      h('p', `${stream} has ${plural(letters, 'letter')}. Those of this group go back to their streams. ${NEW_RECORD}`),
-      progress,
-    ],
+    body: [h('p', `${plural(dead, 'dead job')} will run again in this group, with new attempts.`), progress],
     command: () => cli('jobs return', { all: true, keyspace: selection.keyspace }, selection.name, stream),
     async run() {
-      // Returned jobs can die again meanwhile, so the confirmed count bounds the letters and the requests.
-      for (let requests = 0; requests <= letters && returned < letters; requests += 1) {
-        const response = await send(selection, 'return', { json: { stream }, headers: RETURN_DEADLINE });
+      // Returned jobs can die again meanwhile, so the confirmed count bounds the returns.
+      while (returned < dead) {
+        const response = await send(selection, 'return', { json: { stream } });
         returned += response.returned;
         if (!response.more) break;
         render(progress, `${summary()} so far.`);

@@ -7,9 +7,9 @@ import { ago, capital, compact, count, duration } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { button, card, empty, live, pager, table, tabs } from '../../lib/ui.js';
 import { printable } from '../../lib/value.js';
-import { cancelJob, jobName, returnAll, returnLetter, runJob } from './job-actions.js';
+import { cancelJob, jobName, returnAll, returnJob, runJob } from './job-actions.js';
 import { read } from './reads.js';
-import { origin, recordView, text } from './records.js';
+import { recordView, text } from './records.js';
 
 /** @typedef {'waiting' | 'running' | 'retrying' | 'dying' | 'dead'} State */
 /**
@@ -30,15 +30,14 @@ const MEANINGS = {
   waiting: 'Ready for a worker.',
   running: 'Leased to a worker.',
   retrying: 'Waiting for the end of a backoff or a snooze.',
-  dying: "Out of attempts. A worker's next request moves them to the dead letters.",
-  dead: 'Neither returned nor cancelled.',
+  dying: "Out of attempts. A worker's next request appends their dead letters.",
+  dead: 'Rejected or out of attempts. They stay until they are returned or cancelled.',
 };
 
 /** The facts of a job that its state adds to the record. @param {State} state */
 function stateColumns(state) {
   /** @type {(import('../../lib/ui.js').Column<Job> | false)[]} */
   const columns = [
-    state === 'dead' && { title: 'From', class: 'wrap', cell: (job) => origin(job) ?? '–' },
     { title: 'Attempts', class: 'num', cell: (job) => count(job.attempts) },
     state === 'running' && { title: 'Worker', class: 'wrap', cell: (job) => printable(job.member || '–', 60) },
     state === 'running' && { title: 'Lease ends', cell: due },
@@ -53,12 +52,11 @@ const due = (job) => (job.due_in_ms ? `in ${duration(job.due_in_ms)}` : 'now');
 /** @param {Selection} selection @param {State} state @param {Job} job */
 const inspect = ({ keyspace }, state, job) =>
   dialog({
-    title: `${state === 'dead' ? 'Dead letter' : 'Job'} ${jobName(job)} of ${job.stream}`,
+    title: `Job ${jobName(job)} of ${job.stream}`,
     wide: true,
     body: recordView(keyspace, job.stream, job, [
       ['State', state],
-      // The headers of a letter have its origin.
-      ...stateColumns(state).flatMap(({ title, cell }) => (title === 'From' ? [] : [[title, cell(job)]])),
+      ...stateColumns(state).map(({ title, cell }) => [title, cell(job)]),
       job.last_error !== null && ['Last error', h('div.mono.wrap', errorLines(job.last_error))],
     ]),
   });
@@ -96,9 +94,9 @@ export function jobsView(selection, root, queue, changed) {
         [
           h(
             'div.row',
-            h('span.grow.muted', hasLetters && ['Records of ', link(letters), '. '], MEANINGS[state]),
-            hasLetters &&
-              button('Return all', () => returnAll(selection, letters, queue.dead, after), { disabled: !queue.dead }),
+            h('span.grow.muted', MEANINGS[state], hasLetters && [' ', link(letters), ' has their dead letters.']),
+            state === 'dead' &&
+              button('Return all', () => returnAll(selection, stream, queue.dead, after), { disabled: !queue.dead }),
           ),
           body,
         ],
@@ -123,17 +121,12 @@ export function jobsView(selection, root, queue, changed) {
     h(
       'div.row.end.actions',
       (shown === 'retrying' || shown === 'dying') && button('Run now', () => runJob(selection, shown, job, after)),
-      shown === 'dead' && button('Return', () => returnLetter(selection, job, after)),
-      button('Cancel', () => cancelJob(selection, shown, job, after), { kind: 'danger' }),
+      shown === 'dead' && button('Return', () => returnJob(selection, job, after)),
+      button('Cancel', () => cancelJob(selection, job, after), { kind: 'danger' }),
     );
 
   const refresh = live(signal, body, 2000, async () => {
-    const [{ stream, dead_letter: letters }, shown] = [queue, state];
-    if (shown === 'dead' && letters === null)
-      return empty(
-        'The stream has no dead letters',
-        'Without attempts_max and dead_letter, a job is retried for ever.',
-      );
+    const [{ stream }, shown] = [queue, state];
     const url = path`/v1/keyspaces/${keyspace}/groups/${name}/jobs`;
     /** @type {{jobs: Job[], next: string?}} */
     const { jobs, next } = await read(url, { stream, state: shown, after: pages.cursor }, signal);
@@ -142,7 +135,7 @@ export function jobsView(selection, root, queue, changed) {
     return [
       table(
         [
-          { title: shown === 'dead' ? 'Letter' : 'Job', cell: jobName },
+          { title: 'Job', cell: jobName },
           { title: 'Time', cell: (job) => (job.timestamp_ms < 0 ? '–' : ago(job.timestamp_ms)) },
           { title: 'Value', class: 'mono wrap', cell: (job) => text(job.value_base64) },
           ...stateColumns(shown),

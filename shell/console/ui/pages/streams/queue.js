@@ -18,13 +18,10 @@ const total = (queues, field) => queues.reduce((sum, queue) => sum + queue[field
 /** @param {Queue[]} queues */
 const unfinished = (queues) => STATES.reduce((sum, state) => sum + (state === 'dead' ? 0 : total(queues, state)), 0);
 
-/** Streams with the same dead-letter stream each count all of its letters. @param {Queue[]} queues */
-const dead = (queues) => total([...new Map(queues.map((queue) => [queue.dead_letter, queue])).values()], 'dead');
-
 /** The group's line in the list of groups. @param {Queue[]} queues */
 export function queueSummary(queues) {
-  const [jobs, letters] = [unfinished(queues), dead(queues)];
-  return `${compact(jobs)} ${jobs === 1 ? 'job' : 'jobs'}${letters ? `, ${compact(letters)} dead` : ''}`;
+  const [jobs, dead] = [unfinished(queues), total(queues, 'dead')];
+  return `${compact(jobs)} ${jobs === 1 ? 'job' : 'jobs'}${dead ? `, ${compact(dead)} dead` : ''}`;
 }
 
 /** The server reports 0 if there is no such job. @param {Queue[]} queues @param {'oldest_age_ms' | 'wait_ms'} field */
@@ -86,7 +83,7 @@ export function showQueue(selection, root) {
             stat('Waiting', count(waiting)),
             stat('Running', count(total(queues, 'running'))),
             stat('Retrying', count(retrying)),
-            stat('Dead', count(dead(queues)), dying > 0 && `and ${count(dying)} dying`),
+            stat('Dead', count(total(queues, 'dead')), dying > 0 && `and ${count(dying)} dying`),
             stat('Oldest job', longest(queues, 'oldest_age_ms'), 'since its append'),
             stat('Longest wait', longest(queues, 'wait_ms'), 'for a worker'),
           ),

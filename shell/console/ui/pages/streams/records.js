@@ -26,7 +26,7 @@ async function firstFilled(url, signal) {
 export const text = (base64) => (base64 === null ? h('span.muted', 'none') : printable(fromBase64(base64), 80));
 
 /** The source of a dead letter. @param {any} record */
-export function origin(record) {
+function origin(record) {
   const of = Object.fromEntries(
     record.headers.map((/** @type {any} */ header) => [
       printable(fromBase64(header.name_base64)),

@@ -90,7 +90,7 @@ export function showStream(selection, root) {
           dead && [
             'Failed records',
             [
-              `Moved after ${plural(contract.attempts_max, 'attempt')} to `,
+              contract.attempts_max ? `Copied after ${plural(contract.attempts_max, 'attempt')} to ` : 'Copied to ',
               h('a', { href: href('streams', { keyspace, stream: dead }) }, dead),
             ],
           ],

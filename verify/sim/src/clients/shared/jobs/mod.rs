@@ -10,8 +10,8 @@ use stream::{
     JobState, NewRecord, Partition, Query,
     batch::Record,
     consume::{
-        self, Failure, PageLimits, Streams,
-        jobs::{change_jobs, job_counts, prepare_cancel},
+        self, PageLimits, Streams,
+        jobs::{JobCursor, change_jobs, job_counts, list_jobs, prepare_cancel},
     },
 };
 use types::{Applied, Problem};
@@ -43,6 +43,7 @@ struct Queue {
     contracts: BTreeMap<&'static str, Contract>,
     lease_ms: u64,
     may_have_shards: bool,
+    has_earlier_rules: bool,
     history: RefCell<QueueHistory>,
 }
 
@@ -117,17 +118,29 @@ pub(super) async fn may_never_upgrade(client: &Customer) -> bool {
 async fn operate(client: Customer, queue: Rc<Queue>) {
     while client.begin_round().await {
         queue.read_committed_offsets(&client).await;
-        queue.run_or_cancel(&client).await;
+        queue.mend(&client).await;
         client.think().await;
     }
 }
 
-/// Returns `None` while the group has an unfinished job.
+/// Returns `None` while the group has a job that is neither finished nor dead.
 async fn read_effects(client: &Customer) -> Option<JobEffects> {
     let (connection, mut effects) = (Connection::new(client), JobEffects::default());
     let (queues, _) = job_counts(&connection, GROUP).await.ok()?;
-    if queues.len() < STREAMS.len() || queues.iter().any(|queue| queue.counts.sum() > 0) {
+    if queues.len() < STREAMS.len() || queues.iter().any(|queue| queue.counts.living() > 0) {
         return None;
+    }
+    let wanted = PageLimits { records: JOBS_MAX, bytes: 1 << 20, wait_ms: 0 };
+    for queue in queues.iter().filter(|queue| queue.counts[JobState::Dead] > 0) {
+        let mut next = Some(JobCursor::default());
+        while let Some(cursor) = next {
+            let page =
+                list_jobs(&connection, (GROUP, &queue.stream), JobState::Dead, cursor, wanted).await.ok()?;
+            // A recovery may have lost the record of a dead job.
+            let with_record = page.jobs.iter().filter(|job| job.record.value.is_some());
+            effects.dead.extend(with_record.map(|job| (number_of(&job.record), job.span.attempts)));
+            next = page.next;
+        }
     }
     for item in client.list(COUNTERS).await? {
         effects.counters.insert(number_in(&item.key[COUNTERS.len()..])?, number_in(&item.row.value)?);
@@ -140,11 +153,12 @@ async fn read_effects(client: &Customer) -> Option<JobEffects> {
     for (partition, bounds) in (0..).zip(partitions) {
         let (at, mut next) = (Partition::new(LETTERS, partition), bounds.start);
         while next < bounds.end {
-            let wanted = PageLimits { records: JOBS_MAX, bytes: 1 << 20, wait_ms: 0 };
             let page = consume::read(&connection, &at, next, wanted).await.ok()?;
             for letter in &page.records {
-                let (failure, _) = Failure::of_letter(letter).expect("only the group appends letters");
-                effects.letters.entry(number_of(letter)).or_default().push(failure.attempts);
+                let header = letter.headers.iter().find(|(name, _)| name == "quorate-attempts");
+                let attempts = header.and_then(|(_, value)| number_in(value.as_deref()?));
+                let attempts = attempts.expect("only the group appends letters") as u32;
+                effects.letters.entry(number_of(letter)).or_default().push(attempts);
             }
             next = page.next;
         }
@@ -154,7 +168,7 @@ async fn read_effects(client: &Customer) -> Option<JobEffects> {
 
 impl Queue {
     fn draw(swarm: &SwarmPlan) -> Queue {
-        let mut dice = swarm.dice("jobs");
+        let (mut dice, has_earlier_rules) = (swarm.dice("jobs"), swarm.features.contains(&Feature::Upgrade));
         let mut contracts = BTreeMap::from([(LETTERS, Contract { partitions: 2, ..Contract::default() })]);
         for (name, is_plain) in STREAMS.into_iter().zip([true, false]) {
             let hints = [(BACKOFF, dice.pick(&[50, 200, 400])), (BACKOFF_MAX, 800)];
@@ -166,6 +180,9 @@ impl Queue {
                 hints: hints.map(|(name, ms)| (name.to_owned(), ms.to_string())).into(),
                 ..Contract::default()
             };
+            if is_plain && !has_earlier_rules && dice.chance(500) {
+                contract.attempts_max = Some(3);
+            }
             if dice.chance(600) {
                 (contract.cleanup, contract.groups) = (vec![Cleanup::Consumed], vec![GROUP.into()]);
             }
@@ -175,6 +192,7 @@ impl Queue {
             contracts,
             lease_ms: dice.pick(&[300, 600, 1_200]),
             may_have_shards: may_have_shards(swarm),
+            has_earlier_rules,
             history: RefCell::default(),
         }
     }
@@ -232,8 +250,8 @@ impl Queue {
         }
     }
 
-    /// Lists the jobs in one state, and sometimes runs or cancels one of the first.
-    async fn run_or_cancel(&self, client: &Customer) -> Option<()> {
+    /// Lists the jobs in one state, and sometimes runs, cancels or returns one of the first, or returns all.
+    async fn mend(&self, client: &Customer) -> Option<()> {
         let (connection, stream) = (Connection::new(client), client.pick(&STREAMS));
         let at = Partition::new(stream, client.below(self.contracts[stream].partitions.into()) as u32);
         let (state, sent_us) = (client.pick(&JobState::ALL), client.now_us());
@@ -248,15 +266,30 @@ impl Queue {
         let (offset, sent_us) = (first + client.below(2), client.now_us());
         let send = async |change| {
             let result = change_jobs(&connection, GROUP, change).await;
-            times_of_change(client, sent_us, result.map(|it| it == Ok(ChangeResult::JobChanged(true))))
+            let has_changed = |it| {
+                matches!(
+                    it,
+                    Ok(ChangeResult::JobChanged(true) | ChangeResult::JobsReturned { count: 1.., .. })
+                )
+            };
+            times_of_change(client, sent_us, result.map(has_changed))
         };
-        if client.chance(300) {
+        if state == JobState::Dead && client.chance(100) {
+            let times_us = send(JobChange::Return { stream: stream.into(), job: None }).await?;
+            self.history.borrow_mut().returns.push((stream, times_us));
+        } else if client.chance(if state == JobState::Dead { 600 } else { 100 }) {
+            let job = prepare_cancel(&connection, GROUP, &at, offset).await.ok()??;
+            let number = number_in(&job.record.value?)?;
+            let times_us =
+                send(JobChange::Return { stream: stream.into(), job: Some((at.partition, offset)) }).await?;
+            self.update(number, |job| job.returns_us.push(times_us));
+        } else if client.chance(300) {
             let times_us = send(JobChange::Run { at: at.clone(), offset }).await?;
             self.history.borrow_mut().runs.push((at, offset, times_us));
         } else if client.chance(300) {
             let job = prepare_cancel(&connection, GROUP, &at, offset).await.ok()??;
             let times_us = send(JobChange::Cancel { at, stream_id: job.stream_id, offset }).await?;
-            // A running job may have lost its record.
+            // A running or dead job may have lost its record.
             self.update(number_in(&job.record.value?)?, |job| job.cancels_us.push(times_us));
         }
         Some(())
@@ -269,6 +302,8 @@ impl Queue {
             lease_ms: self.lease_ms,
             eras: &client.shop.eras.borrow(),
             may_have_shards: self.may_have_shards,
+            has_earlier_rules: self.has_earlier_rules,
+            may_reshard: client.plan.has(Feature::Reshard),
         };
         checker.violations(effects).into_iter().for_each(|violation| client.require(Err(violation)));
     }

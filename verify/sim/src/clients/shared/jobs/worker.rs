@@ -6,10 +6,14 @@ use keyspace::{Command, Outcome, Txn, TxnOp, TxnOutcome};
 use node::{Op, ReplyBody};
 use scenario::swarm::Feature;
 use stream::{
-    JobAction, JobHolder, JobOutcome, JobToken, Refusal, TxnPart, TxnStep,
-    consume::jobs::{Job, Work, WorkFailure, work},
+    Answer, Change, ChangeResult, Fetch, FetchResults, JobAction, JobChange, JobHolder, JobOutcome, JobToken,
+    Query, Refusal, TxnPart, TxnStep,
+    consume::{
+        Streams,
+        jobs::{Job, Work, WorkFailure, work},
+    },
 };
-use types::{Applied, ErrorCode};
+use types::{Applied, ErrorCode, Problem};
 
 use super::{COUNTERS, GROUP, Queue, STREAMS, number_of};
 use crate::{
@@ -27,6 +31,37 @@ pub(super) struct Worker<'a> {
     running: Vec<TakenJob>,
     /// Jobs that the worker has ended or abandoned, and may still report.
     former: Vec<TakenJob>,
+}
+
+/// A connection that notes the jobs which a request gives back. The worker would not learn of them.
+struct NotingUndos<'a>(Connection<'a>, &'a Queue);
+
+impl Streams for NotingUndos<'_> {
+    type Error = Problem;
+
+    async fn command(&self, command: stream::Command) -> Result<Result<ChangeResult, Refusal>, Problem> {
+        self.0.command(command).await
+    }
+
+    async fn clean_up(&self, command: stream::Command) -> Result<Result<ChangeResult, Refusal>, Problem> {
+        if let Change::Jobs { change: JobChange::Work { reports, .. }, .. } = &command.change {
+            let undone = reports.iter().map(|report| (report.at.clone(), report.offsets.clone()));
+            self.1.history.borrow_mut().undone.extend(undone);
+        }
+        self.0.command(command).await
+    }
+
+    async fn query(&self, query: Query) -> Result<Answer, Problem> {
+        self.0.query(query).await
+    }
+
+    async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, Problem> {
+        self.0.fetch(fetch).await
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.0.now_ms()
+    }
 }
 
 pub(super) async fn run(client: Customer, queue: Rc<Queue>) {
@@ -112,7 +147,8 @@ impl<'a> Worker<'a> {
         };
         loop {
             let sent_us = client.now_us();
-            let response = work(&Connection::new(client), &asked, || ready(())).await;
+            let response =
+                work(&NotingUndos(Connection::new(client), self.queue), &asked, || ready(())).await;
             // The response can also be lost between the server and the worker.
             let is_lost = client.in_chaos() && client.chance(50);
             for (place, (job, action)) in results.iter().enumerate() {
@@ -126,7 +162,7 @@ impl<'a> Worker<'a> {
                 self.note_report(job, action.clone(), false, outcome, sent_us);
             }
             if let Some(result) = response.ok().filter(|_| !is_lost) {
-                result.jobs.into_iter().for_each(|job| self.begin_attempt(job, sent_us));
+                result.jobs.into_iter().for_each(|job| self.begin_attempt(job, asked.is_repeated, sent_us));
                 return true;
             }
             if client.chance(250) {
@@ -137,10 +173,14 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn begin_attempt(&mut self, Job { at, record, span, .. }: Job, sent_us: u64) {
+    fn begin_attempt(&mut self, Job { at, record, span, .. }: Job, is_repeated: bool, sent_us: u64) {
         let (number, job) = (number_of(&record), JobToken { at, offset: record.offset, token: span.token });
-        let attempt =
-            Attempt { job: job.clone(), number: span.attempts, times_us: sent_us..self.client.now_us() };
+        let attempt = Attempt {
+            job: job.clone(),
+            number: span.attempts,
+            is_repeated,
+            times_us: sent_us..self.client.now_us(),
+        };
         self.queue.update(number, |history| history.attempts.push(attempt));
         self.running.push((number, job));
     }
