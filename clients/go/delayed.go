@@ -5,36 +5,55 @@ package quorate
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"fmt"
 	"iter"
+	"strings"
 	"time"
 )
 
-// WithDelay returns the record with a DeliverAt that is at least this long after now, by this machine's clock.
+// delayZone names the location of a DeliverAt from WithDelay: the estimate, the delay and the earliest time. A further
+// field of NewRecord would break unkeyed literals.
+const delayZone = "%d for a delay of %d, not before %d"
+
+// WithDelay returns a record that waits at least this long after its request has arrived, whatever this machine's
+// clock shows. Its DeliverAt is then an estimate. A change of that field replaces the delay.
 func (n NewRecord) WithDelay(delay time.Duration) NewRecord {
-	n.DeliverAt = later(n.DeliverAt, time.Now().Add(delay))
+	due, estimate := dueOf(n.DeliverAt), time.Now().Add(delay)
+	if n.DeliverAt.After(estimate) {
+		estimate = n.DeliverAt
+	}
+	name := fmt.Sprintf(delayZone, estimate.UnixMilli(), max(due.Delay, delay), due.At.UnixMilli())
+	n.DeliverAt = estimate.In(time.FixedZone(name, 0))
 	return n
+}
+
+// dueOf returns the times that a DeliverAt stands for.
+func dueOf(deliverAt time.Time) Due {
+	var estimateMs, delay, atMs int64
+	_, err := fmt.Sscanf(deliverAt.Location().String(), delayZone, &estimateMs, &delay, &atMs)
+	if err != nil || estimateMs != deliverAt.UnixMilli() {
+		return Due{At: deliverAt}
+	}
+	return Due{time.UnixMilli(atMs), time.Duration(delay)}
 }
 
 // Due is the new time of a delayed record. With both fields, the later time counts. The zero value is now.
 type Due struct {
 	At time.Time
-	// Delay counts from the call, by this machine's clock.
+	// Delay counts from the request's arrival, on the leader's clock.
 	Delay time.Duration
 }
 
-// encode returns only an absolute time, so the retries of a request are identical.
 func (d Due) encode() object {
+	fields := object{}
+	if !d.At.IsZero() {
+		fields["deliver_at_ms"] = d.At.UnixMilli()
+	}
 	if d.At.IsZero() || d.Delay != 0 {
-		d.At = later(d.At, time.Now().Add(d.Delay))
+		fields["delay_ms"] = max(d.Delay, 0).Milliseconds()
 	}
-	return object{"deliver_at_ms": d.At.UnixMilli()}
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
+	return fields
 }
 
 // IfWaiting is the effect of a put under the name of a record that still waits. The zero value is ReplaceWaiting.
@@ -46,8 +65,18 @@ const (
 	KeepWaiting    IfWaiting = "keep"
 )
 
+// ReplaceWithin is like ReplaceWaiting, but the record is due at most this long after the first put that it replaces.
+func ReplaceWithin(delayMax time.Duration) IfWaiting {
+	return IfWaiting(fmt.Sprintf("%s within %d", ReplaceWaiting, delayMax.Milliseconds()))
+}
+
 func encodePut(record NewRecord, ifWaiting IfWaiting) object {
-	return object{"record": record.encode(), "if_waiting": cmp.Or(ifWaiting, ReplaceWaiting)}
+	fields := record.encode()
+	rule, delayMaxMs, isLimited := strings.Cut(string(cmp.Or(ifWaiting, ReplaceWaiting)), " within ")
+	if isLimited {
+		fields["delay_max_ms"] = json.Number(delayMaxMs)
+	}
+	return object{"record": fields, "if_waiting": rule}
 }
 
 // RecordContent is a record that has no offset yet. A tombstone has a nil Value.

@@ -18,6 +18,20 @@ type ScheduleTimes struct {
 	Zone string
 }
 
+func (t ScheduleTimes) encode(record NewRecord) object {
+	fields := object{"record": record.encode()}
+	if t.Every != 0 {
+		fields["every_ms"] = t.Every.Milliseconds()
+	}
+	if t.Cron != "" {
+		fields["cron"] = t.Cron
+	}
+	if t.Zone != "" {
+		fields["zone"] = t.Zone
+	}
+	return fields
+}
+
 // ScheduleStored is the result of the put of a schedule.
 type ScheduleStored struct {
 	// Found means that a schedule had the name before.
@@ -52,16 +66,7 @@ type ScheduleRun struct {
 func (s Stream) PutSchedule(
 	ctx context.Context, name string, record NewRecord, times ScheduleTimes, options ...WriteOption,
 ) (ScheduleStored, error) {
-	fields := object{"record": record.encode()}
-	if times.Every != 0 {
-		fields["every_ms"] = times.Every.Milliseconds()
-	}
-	if times.Cron != "" {
-		fields["cron"] = times.Cron
-	}
-	if times.Zone != "" {
-		fields["zone"] = times.Zone
-	}
+	fields := times.encode(record)
 	var wire struct {
 		Found  bool
 		NextMs []int64 `json:"next_ms"`
@@ -102,6 +107,18 @@ func (s Stream) RunSchedule(ctx context.Context, name string, options ...WriteOp
 // DeleteSchedule removes a schedule.
 func (s Stream) DeleteSchedule(ctx context.Context, name string, options ...WriteOption) (DelayedChanged, error) {
 	return changed(ctx, s.request(write, "DELETE", "schedules", name), options)
+}
+
+// OpPutSchedule creates or replaces a schedule.
+func OpPutSchedule(stream, name string, record NewRecord, times ScheduleTimes) Op {
+	fields := times.encode(record)
+	fields["stream"], fields["name"] = stream, name
+	return Op{object{"put_schedule": fields}}
+}
+
+// OpDeleteSchedule removes a schedule. A missing schedule is no error.
+func OpDeleteSchedule(stream, name string) Op {
+	return Op{object{"delete_schedule": object{"stream": stream, "name": name}}}
 }
 
 type wireSchedule struct {

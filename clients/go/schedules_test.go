@@ -79,9 +79,33 @@ func TestTransactionsChangeDelayedRecords(t *testing.T) {
 		tx.CancelDelayed("s", reminder)
 		tx.MoveDelayed("s", plain, quorate.Due{Delay: 4 * time.Hour})
 		tx.PutDelayed("s", "survey", inHours("survey", 3), quorate.KeepWaiting)
+		tx.PutSchedule("s", reminder, quorate.NewRecord{Value: []byte("digest")}, quorate.ScheduleTimes{Cron: rare})
 		return nil
 	}), nil)
 	equal(t, waiting(s), []string{"survey 3", "plain 4"})
+	equal(t, run(k, quorate.OpDeleteSchedule("s", reminder))[0].Found(), true)
+	equal(t, must(s.GetSchedule(ctx, reminder)), nil)
+}
+
+func TestADelayCountsFromItsRequestAndADebounceHasALongestWait(t *testing.T) {
+	_, s := withStream(t)
+	first, changed := inHours("first", 1), inHours("changed", 1)
+	changed.DeliverAt = changed.DeliverAt.Add(2 * time.Hour)
+	must(s.PutDelayed(ctx, "changed", changed, ""))
+	sent := time.Now().Truncate(time.Millisecond)
+	must(s.PutDelayed(ctx, reminder, first, quorate.ReplaceWithin(2*time.Hour)))
+	equal(t, must(s.GetDelayed(ctx, reminder)).DeliverAt.Before(sent.Add(time.Hour)), false)
+	must(s.PutDelayed(ctx, reminder, inHours("last", 5), quorate.ReplaceWithin(4*time.Hour)))
+	equal(t, waiting(s), []string{"last 2", "changed 3"})
+}
+
+func TestEnsureCreatesAStreamOrChangesOnlyTheGivenFields(t *testing.T) {
+	jobs := sharded(t).Stream("jobs")
+	must(jobs.Ensure(ctx, quorate.Contract{"cleanup": "consumed", "groups": "senders"}))
+	must(jobs.Ensure(ctx, quorate.Contract{"partitions": 2}))
+	must(jobs.Ensure(ctx, nil))
+	info := must(jobs.Describe(ctx))
+	equal(t, []any{info.Contract["groups"], len(info.Partitions)}, []any{[]any{"senders"}, 2})
 }
 
 func TestSchedulesArePausedRunAndDeleted(t *testing.T) {

@@ -98,14 +98,25 @@ func (c *Contract) UnmarshalJSON(data []byte) error {
 
 // Create creates the stream unless it exists. It fails with [ErrConflict] if the stream has another contract.
 func (s Stream) Create(ctx context.Context, contract Contract) (Receipt, error) {
+	return s.request(idempotent, "PUT").json(withLists(contract)).receipt(ctx)
+}
+
+// Ensure creates the stream, or changes the given fields of its contract. All other fields keep their values, such as
+// the groups that workers have declared. A program may call it at each start.
+func (s Stream) Ensure(ctx context.Context, contract Contract) (Receipt, error) {
+	return s.request(idempotent, "PATCH").param("create", true).json(withLists(contract)).receipt(ctx)
+}
+
+func withLists(given Contract) Contract {
 	// A node takes even a single policy or group only as a list.
-	contract = maps.Clone(contract)
+	contract := Contract{}
+	maps.Copy(contract, given)
 	for _, field := range []string{"cleanup", "groups"} {
 		if reflect.ValueOf(contract[field]).Kind() == reflect.String {
 			contract[field] = []any{contract[field]}
 		}
 	}
-	return s.request(idempotent, "PUT").json(contract).receipt(ctx)
+	return contract
 }
 
 // Describe returns the contract, and the offsets of each partition.
@@ -240,7 +251,7 @@ func (n NewRecord) encode() object {
 		fields["timestamp_ms"] = n.Timestamp.UnixMilli()
 	}
 	if !n.DeliverAt.IsZero() {
-		fields["deliver_at_ms"] = n.DeliverAt.UnixMilli()
+		maps.Copy(fields, dueOf(n.DeliverAt).encode())
 	}
 	return fields
 }

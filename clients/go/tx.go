@@ -197,6 +197,14 @@ func (tx *Tx) MoveDelayed(stream, id string, due Due) { tx.onStream(OpMoveDelaye
 // CancelDelayed removes a delayed record at the commit, if it still waits.
 func (tx *Tx) CancelDelayed(stream, id string) { tx.onStream(OpCancelDelayed(stream, id)) }
 
+// PutSchedule creates or replaces a schedule at the commit.
+func (tx *Tx) PutSchedule(stream, name string, record NewRecord, times ScheduleTimes) {
+	tx.onStream(OpPutSchedule(stream, name, record, times))
+}
+
+// DeleteSchedule removes a schedule at the commit, if it exists.
+func (tx *Tx) DeleteSchedule(stream, name string) { tx.onStream(OpDeleteSchedule(stream, name)) }
+
 func (tx *Tx) onStream(op Op) {
 	tx.buffer(func() error {
 		tx.streamOps = append(tx.streamOps, op)

@@ -174,7 +174,7 @@ type OpResult struct {
 	Nested   *BranchResult
 }
 
-// Found reports whether a record waited under the ID of an [OpPutDelayed], an [OpMoveDelayed] or an [OpCancelDelayed].
+// Found reports whether the delayed record or the schedule of an operation such as [OpCancelDelayed] existed before.
 // It has no meaning for other operations.
 func (r OpResult) Found() bool { return r.Number != 0 }
 
@@ -249,9 +249,11 @@ type wireResult struct {
 	Append *wirePosition
 	Txn    *wireBranch
 
-	PutDelayed    wireFound `json:"put_delayed"`
-	MoveDelayed   wireFound `json:"move_delayed"`
-	CancelDelayed wireFound `json:"cancel_delayed"`
+	PutDelayed     wireFound `json:"put_delayed"`
+	MoveDelayed    wireFound `json:"move_delayed"`
+	CancelDelayed  wireFound `json:"cancel_delayed"`
+	PutSchedule    wireFound `json:"put_schedule"`
+	DeleteSchedule wireFound `json:"delete_schedule"`
 }
 
 type wireFound struct{ Found bool }
@@ -274,7 +276,7 @@ func (w wireResult) decode() OpResult {
 	if w.Append != nil {
 		result.Next = w.Append.DelayedID
 	}
-	if w.PutDelayed.Found || w.MoveDelayed.Found || w.CancelDelayed.Found {
+	if w.PutDelayed.Found || w.MoveDelayed.Found || w.CancelDelayed.Found || w.PutSchedule.Found || w.DeleteSchedule.Found {
 		result.Number = 1
 	}
 	return result

@@ -1,7 +1,6 @@
 """Delayed records and schedules against a real cluster."""
 
 import asyncio
-import itertools
 import time
 from typing import Any
 
@@ -57,7 +56,7 @@ def test_delayed_records_are_listed_moved_and_cancelled(stream: Stream) -> None:
     assert stream.move_delayed(NAME, deliver_at_ms=at_ms + 1).found
     assert stream.describe().delayed == DelayedCounts(records=2, next_ms=at_ms, schedules=0)
     assert stream.move_delayed(NAME, delay_s=0).found
-    assert [record.text for record in itertools.islice(stream.scan(follow=True), 2)] == ["now", "new"]
+    assert [record.text for record in stream.scan()] == ["now", "new"]
     assert stream.get_delayed(NAME) is None
 
 
@@ -76,9 +75,38 @@ def test_transactions_change_delayed_records(keyspace: Keyspace, stream: Stream)
         tx.cancel_delayed("mails", NAME)
         tx.move_delayed("mails", plain, delay_s=4 * HOUR_S)
         tx.put_delayed("mails", "survey", later("survey", 3), if_waiting="keep")
+        tx.put_schedule("mails", NAME, "digest", cron=RARE, zone="Asia/Tokyo")
 
     keyspace.transaction(pay)
     assert waiting(stream) == [("survey", 3), ("plain", 4)]
+    assert [(one.name, one.zone) for one in stream.schedules()] == [(NAME, "Asia/Tokyo")]
+    answers = keyspace.transact(then=[txn.delete_schedule("mails", name) for name in (NAME, "never")]).answers
+    assert ([done.was_waiting for done in answers], list(stream.schedules())) == ([True, False], [])
+
+
+def test_a_delay_ignores_the_clock_of_the_producer(stream: Stream, monkeypatch: pytest.MonkeyPatch) -> None:
+    slow_s = time.time() - 5 * HOUR_S
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "time", lambda: slow_s)
+        for _ in range(2):
+            stream.append(later("appended"), idempotency_key="once")
+        stream.put_delayed(NAME, later("named"))
+        stream.move_delayed(NAME, delay_s=2 * HOUR_S)
+    assert waiting(stream) == [("appended", 1), ("named", 2)]
+
+
+def test_a_debounce_has_a_longest_wait(stream: Stream) -> None:
+    stream.put_delayed(NAME, NewRecord("first", delay_s=HOUR_S, delay_max_s=2 * HOUR_S))
+    stream.put_delayed(NAME, NewRecord("last", delay_s=5 * HOUR_S, delay_max_s=4 * HOUR_S))
+    assert waiting(stream) == [("last", 2)]
+
+
+def test_ensure_creates_a_stream_or_changes_only_the_given_fields(keyspace: Keyspace) -> None:
+    jobs = keyspace.stream("jobs")
+    jobs.ensure({"cleanup": "consumed", "groups": "senders"})
+    changed, same = (jobs.ensure({"partitions": 2}) for _ in range(2))
+    assert (changed.version, same.version, same.contract["partitions"]) == (2, 2, 2)
+    assert same.contract["groups"] == ["senders"]
 
 
 def test_schedules_are_paused_run_and_deleted(stream: Stream) -> None:

@@ -8,8 +8,9 @@ import {
   DUE_FIELDS,
   type Due,
   decodeContent,
-  dueMs,
+  encodeDue,
   encodeRecord,
+  hasTime,
   type NewRecord,
   type RecordContent,
   type WireContent,
@@ -92,7 +93,7 @@ export interface WireSchedule extends WireContent {
 
 export function encodePut(record: NewRecord, options?: IfWaiting): object {
   const encoded = encodeRecord(record);
-  if (encoded.deliver_at_ms === undefined) {
+  if (!hasTime(encoded)) {
     throw invalid('the delayed record has no time', 'give it delayMs or deliverAtMs');
   }
   return { record: encoded, if_waiting: options?.ifWaiting };
@@ -100,9 +101,9 @@ export function encodePut(record: NewRecord, options?: IfWaiting): object {
 
 export function encodeMove(due: Due): object {
   checkOptions(due, DUE_FIELDS);
-  const deliverAtMs = dueMs(Object(due));
-  if (deliverAtMs === undefined) throw invalid('the move has no time', 'pass { delayMs } or { deliverAtMs }');
-  return { deliver_at_ms: deliverAtMs };
+  const encoded = encodeDue(Object(due));
+  if (!hasTime(encoded)) throw invalid('the move has no time', 'pass { delayMs } or { deliverAtMs }');
+  return encoded;
 }
 
 export function encodeSchedule(record: NewRecord | Bytes, times: ScheduleTimes): object {

@@ -10,7 +10,7 @@ import { duration } from './scope.js';
 export interface Due {
   /** Unix time. */
   deliverAtMs?: number;
-  /** Wait from the call, by this machine's clock. */
+  /** Wait from the request's arrival, on the leader's clock. */
   delayMs?: number;
 }
 
@@ -22,10 +22,12 @@ export interface NewRecord extends Due {
   partition?: number;
   headers?: readonly (readonly [name: Bytes, value: Bytes | null])[];
   timestampMs?: number;
+  /** Limits a debounce: the record is due at most this long after the first put that it replaces. */
+  delayMaxMs?: number;
 }
 
 export const DUE_FIELDS = ['deliverAtMs', 'delayMs'];
-const RECORD_FIELDS = ['value', 'key', 'partition', 'headers', 'timestampMs', ...DUE_FIELDS];
+const RECORD_FIELDS = ['value', 'key', 'partition', 'headers', 'timestampMs', 'delayMaxMs', ...DUE_FIELDS];
 
 export interface RecordContent extends Content {
   partition: number;
@@ -66,18 +68,24 @@ export interface WireRecord extends WireContent {
   timestamp_ms: WireInteger;
 }
 
-export interface WireNewRecord {
+export interface WireDue {
   deliver_at_ms?: number;
+  delay_ms?: number;
+}
+
+export interface WireNewRecord extends WireDue {
   [field: string]: unknown;
 }
 
-/** Returns a Unix time. A request has only this result, so its retries are identical. */
-export function dueMs(due: Due): number | undefined {
-  const [deliverAtMs, delayMs] = [due.deliverAtMs ?? undefined, due.delayMs ?? undefined];
-  if (delayMs !== undefined) return Math.max(Date.now() + duration('delayMs', delayMs), deliverAtMs ?? 0);
-  const [other] = deliverAtMs === undefined ? delayNames(due) : [];
+const encodeDelay = (name: string, ms: number | undefined | null) => (ms == null ? undefined : duration(name, ms));
+
+export const hasTime = (wire: WireDue) => (wire.deliver_at_ms ?? wire.delay_ms) !== undefined;
+
+export function encodeDue(due: Due): WireDue {
+  const wire = { deliver_at_ms: due.deliverAtMs ?? undefined, delay_ms: encodeDelay('delayMs', due.delayMs) };
+  const [other] = hasTime(wire) ? [] : delayNames(due);
   if (other) throw invalid(`there is no field ${other}`, 'use delayMs or deliverAtMs');
-  return deliverAtMs;
+  return wire;
 }
 
 export function encodeRecord(record: NewRecord | Bytes): WireNewRecord {
@@ -92,7 +100,8 @@ export function encodeRecord(record: NewRecord | Bytes): WireNewRecord {
     partition: record.partition,
     headers: encodeHeaders(record.headers),
     timestamp_ms: record.timestampMs,
-    deliver_at_ms: dueMs(record),
+    delay_max_ms: encodeDelay('delayMaxMs', record.delayMaxMs),
+    ...encodeDue(record),
   };
 }
 

@@ -2,7 +2,7 @@
 
 import type { Channel } from './channel.js';
 import { type Consumer, type Delivery, USE } from './consumer.js';
-import type { IfWaiting } from './delayed.js';
+import type { IfWaiting, ScheduleTimes } from './delayed.js';
 import { type Bytes, fromBinary, type Integer, int64, toBinary, toBytes, toText } from './encoding.js';
 import { amended, hasCode, invalid, QuorateError } from './errors.js';
 import { type Content, decodeItem, type Item, type Lookup, type WireItem, withContent } from './items.js';
@@ -50,6 +50,10 @@ export interface Transaction {
   moveDelayed(stream: string, id: string, due: Due): void;
   /** Removes a delayed record, if it still waits. */
   cancelDelayed(stream: string, id: string): void;
+  /** Creates or replaces a schedule. */
+  putSchedule(stream: string, name: string, record: NewRecord | Bytes, times: ScheduleTimes): void;
+  /** Removes a schedule, if it exists. */
+  deleteSchedule(stream: string, name: string): void;
   /** Commits the records with the writes. The call fails with `CONFLICT` if the group's offset has moved. */
   commitDelivery(consumer: Consumer, delivery: Delivery): void;
   /** Finishes the job with the writes. The call fails with `FENCED` if the job is finished, or has another worker. */
@@ -201,6 +205,16 @@ export class Run implements Transaction {
   cancelDelayed(stream: string, id: string): void {
     this.#requireOpen();
     this.#streamOperations.push(txn.cancelDelayed(stream, id));
+  }
+
+  putSchedule(stream: string, name: string, record: NewRecord | Bytes, times: ScheduleTimes): void {
+    this.#requireOpen();
+    this.#streamOperations.push(txn.putSchedule(stream, name, record, times));
+  }
+
+  deleteSchedule(stream: string, name: string): void {
+    this.#requireOpen();
+    this.#streamOperations.push(txn.deleteSchedule(stream, name));
   }
 
   commitDelivery(consumer: Consumer, delivery: Delivery): void {

@@ -84,11 +84,23 @@ export class Stream {
 
   /** Creates the stream unless it exists. It fails with `CONFLICT` if the stream has another contract. */
   async create(contract: Contract = {}, options?: CallOptions): Promise<Receipt> {
+    return await this.#declare('PUT', {}, contract, options);
+  }
+
+  /**
+   * Creates the stream, or changes the given fields of its contract. All other fields keep their values, such as the
+   * groups that workers have declared. A program may call it at each start.
+   */
+  async ensure(contract: Contract = {}, options?: CallOptions): Promise<Receipt> {
+    return await this.#declare('PATCH', { create: 'true' }, contract, options);
+  }
+
+  async #declare(method: 'PUT' | 'PATCH', query: Record<string, string>, contract: Contract, options?: CallOptions) {
     checkObject('a contract', contract);
     // A node takes even a single policy or group only as a list.
     const listed = (value: unknown) => (typeof value === 'string' ? [value] : value);
     const body = writeJson({ ...contract, cleanup: listed(contract.cleanup), groups: listed(contract.groups) });
-    return (await this.channel.send({ method: 'PUT', path: this.#path, kind: 'idempotent', body }, options)).receipt;
+    return (await this.channel.send({ method, path: this.#path, query, kind: 'idempotent', body }, options)).receipt;
   }
 
   async describe(options?: ReadOptions): Promise<StreamInfo> {

@@ -23,7 +23,7 @@ export interface OperationResult {
   next?: string;
   deleted?: number;
   appended?: RecordPosition;
-  /** Whether a delayed record waited under the ID of a put, a move or a cancellation. */
+  /** Whether the operation's delayed record or schedule existed before. */
   found?: boolean;
   nested?: BranchResult;
 }
@@ -53,6 +53,8 @@ interface WireResult {
   put_delayed?: { found: boolean };
   move_delayed?: { found: boolean };
   cancel_delayed?: { found: boolean };
+  put_schedule?: { found: boolean };
+  delete_schedule?: { found: boolean };
   txn?: WireBranch;
 }
 
@@ -111,7 +113,8 @@ function decodeResult(wire: WireResult): OperationResult {
   if (wire.range) result.items = wire.range.items.map(decodeItem);
   if (wire.range?.next_base64) result.next = toText(fromBase64(wire.range.next_base64));
   if (wire.append) result.appended = decodePosition(wire.append);
-  const delayed = wire.put_delayed ?? wire.move_delayed ?? wire.cancel_delayed;
+  const delayed =
+    wire.put_delayed ?? wire.move_delayed ?? wire.cancel_delayed ?? wire.put_schedule ?? wire.delete_schedule;
   if (delayed) result.found = delayed.found;
   if (wire.txn) result.nested = decodeBranch(wire.txn);
   return result;

@@ -1,6 +1,6 @@
 // Compares and operations for `Keyspace.transact`.
 
-import { encodeMove, encodePut, type IfWaiting } from './delayed.js';
+import { encodeMove, encodePut, encodeSchedule, type IfWaiting, type ScheduleTimes } from './delayed.js';
 import { type Bytes, exact, type Integer, toBase64 } from './encoding.js';
 import { checkOptions, checkSurplus, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
 import { type Due, encodeRecord, type NewRecord } from './records.js';
@@ -126,6 +126,16 @@ export function moveDelayed(stream: string, id: string, due: Due): Operation {
 /** Removes a delayed record. A missing record is no error. */
 export function cancelDelayed(stream: string, id: string): Operation {
   return { operation: { cancel_delayed: { stream, id } } };
+}
+
+/** Creates or replaces a schedule. */
+export function putSchedule(stream: string, name: string, record: NewRecord | Bytes, times: ScheduleTimes): Operation {
+  return { operation: { put_schedule: { stream, name, ...encodeSchedule(record, times) } } };
+}
+
+/** Removes a schedule. A missing schedule is no error. */
+export function deleteSchedule(stream: string, name: string): Operation {
+  return { operation: { delete_schedule: { stream, name } } };
 }
 
 /** Commits the offset of a group's next record. With `streamId`, it fails if the stream was created again. */

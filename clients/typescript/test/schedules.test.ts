@@ -71,8 +71,26 @@ check('transactions change delayed records', async (stream, keyspace) => {
     tx.cancelDelayed('s', NAME);
     tx.moveDelayed('s', plain, { delayMs: 4 * HOUR_MS });
     tx.putDelayed('s', 'survey', later('survey', 3), { ifWaiting: 'keep' });
+    tx.putSchedule('s', NAME, 'digest', { cron: RARE });
   });
   assert.deepEqual(await waiting(stream), ['survey 3', 'plain 4']);
+  const deleted = await keyspace.transact({ then: [txn.deleteSchedule('s', NAME)] });
+  assert.deepEqual([deleted.results[0]?.found, await stream.getSchedule(NAME)], [true, undefined]);
+});
+
+check('a debounce has a longest wait, and a delay can be repeated under a key', async (stream) => {
+  for (const _ of [1, 2]) await stream.append(later('once'), { idempotencyKey: 'once' });
+  await stream.putDelayed(NAME, { ...later('first'), delayMaxMs: 2 * HOUR_MS });
+  await stream.putDelayed(NAME, { ...later('last', 5), delayMaxMs: 4 * HOUR_MS });
+  assert.deepEqual(await waiting(stream), ['once 1', 'last 2']);
+});
+
+check('ensure creates a stream, or changes only the given fields', async (_, keyspace) => {
+  const jobs = keyspace.stream('jobs');
+  await jobs.ensure({ cleanup: 'consumed', groups: 'senders' });
+  await jobs.ensure({ partitions: 2 });
+  const { contract } = await jobs.describe();
+  assert.deepEqual([contract.groups, contract.partitions], [['senders'], 2]);
 });
 
 check('schedules are paused, run and deleted', async (stream) => {

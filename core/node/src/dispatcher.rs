@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use keyspace::{Command, Outcome, Txn};
 use storage::{ReadRows, Store, StoreError};
-use stream::{DispatchPage, Refusal};
+use stream::{
+    Dispatch, DispatchPage, Partition, PartitionAction, RecordPosition, Refusal, Route, RoutedStep, TxnStep,
+};
 use types::{GroupId, Now, Problem, Role, contract::Ack};
 
 use crate::{
@@ -48,21 +50,44 @@ struct Queue {
     /// One changed row refuses a whole page, so pages shrink until they pass between the clients' changes.
     rows_max: usize,
     result: Option<Result<Reply, Problem>>,
+    /// The unique jobs that the transaction under way appends in another shard.
+    unique: Vec<(Partition, Route, String)>,
 }
 
 impl Queue {
-    fn take_result(&mut self, now: Now) {
-        let Some(result) = self.result.take() else { return };
+    /// Returns the steps that tell shard 0 the offsets of the unique jobs. They precede the next page, which needs them.
+    fn take_result(&mut self, now: Now) -> Vec<TxnStep> {
+        let Some(result) = self.result.take() else { return Vec::new() };
+        let mut positions = Vec::new();
         (self.not_before_ms, self.rows_max) = match result.map(|reply| reply.body) {
             Ok(ReplyBody::Outcome(Outcome::Stream { result: Err(Refusal::Taken), .. })) => {
                 (0, self.rows_max.div_ceil(2))
             }
-            Ok(ReplyBody::Outcome(Outcome::StreamTxn { .. } | Outcome::Across { .. })) => {
+            Ok(ReplyBody::Outcome(
+                Outcome::StreamTxn { appended, .. } | Outcome::Across { appended, .. },
+            )) => {
+                positions = appended;
                 (0, PAGE_ROWS.min(2 * self.rows_max))
             }
             _ => (now.mono_ms + RETRY_MS, self.rows_max),
         };
+        let note = |((at, route, name), RecordPosition { offset, .. })| {
+            Some(TxnStep::routed(
+                at,
+                route,
+                PartitionAction::Dispatch(Dispatch::Appended { name, offset: offset? }),
+            ))
+        };
+        self.unique.drain(..).zip(positions).filter_map(note).collect()
     }
+}
+
+fn unique_job(step: &TxnStep) -> Option<(Partition, Route, String)> {
+    let TxnStep::Routed(RoutedStep { at, route, action: PartitionAction::AppendUnique(name, _) }) = step
+    else {
+        return None;
+    };
+    Some((at.clone(), *route, name.clone()))
 }
 
 impl Dispatchers {
@@ -102,18 +127,22 @@ impl Dispatchers {
             if times.0 != applied {
                 *times = (applied, stream::dispatch_times(store, first)?);
             }
-            for (&shard, _) in times.1.iter().filter(|(_, due_ms)| **due_ms <= now.wall_ms) {
-                let queue = queues.entry(shard).or_insert(Queue {
+            let is_due = |shard: &u32| times.1.get(shard).is_some_and(|due_ms| *due_ms <= now.wall_ms);
+            for shard in times.1.keys().copied().filter(is_due) {
+                queues.entry(shard).or_insert(Queue {
                     not_before_ms: 0,
                     rows_max: PAGE_ROWS,
                     result: None,
+                    unique: Vec::new(),
                 });
-                queue.take_result(now);
-                if now.mono_ms < queue.not_before_ms {
-                    continue;
+            }
+            for (&shard, queue) in queues {
+                let mut steps = queue.take_result(now);
+                if steps.is_empty() && is_due(&shard) && now.mono_ms >= queue.not_before_ms {
+                    let page = DispatchPage { shard, now_ms: now.wall_ms, rows_max: queue.rows_max };
+                    steps = stream::dispatch_page(store, first, page)?;
+                    queue.unique = steps.iter().filter(|_| shard != 0).filter_map(unique_job).collect();
                 }
-                let page = DispatchPage { shard, now_ms: now.wall_ms, rows_max: queue.rows_max };
-                let steps = stream::dispatch_page(store, first, page)?;
                 if steps.is_empty() {
                     continue;
                 }

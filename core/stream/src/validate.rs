@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::{
     BACKOFF_FIELDS, Change, Cleanup, Command, Commit, Contract, DelayedChange, DelayedKind, DelayedQuery,
-    Delivery, Fetch, JobAction, JobChange, JobSource, Purpose, Query, Refusal, RestoreStep, SCHEDULE_HEADER,
-    Timing, TxnPart, TxnStep, api::ASSIGNED, assigned_partition, encoded_bytes, limits::*,
+    Delivery, Due, Fetch, JobAction, JobChange, JobSource, Purpose, Query, Refusal, RestoreStep,
+    SCHEDULE_HEADER, Timing, TxnPart, TxnStep, api::ASSIGNED, assigned_partition, encoded_bytes, limits::*,
 };
 
 type Validation = Result<(), Refusal>;
@@ -232,11 +232,19 @@ impl DelayedChange {
     fn validate(&self) -> Validation {
         match self {
             DelayedChange::Put { name, record, .. } => delayed_name(name)
-                .and(check(record.deliver_at_ms.is_some(), "a named record needs deliver_at_ms")),
-            DelayedChange::Move { id, .. } | DelayedChange::Cancel { id } => delayed_id(id),
+                .and(check(record.due != Due::Now, "a named record needs delay_ms or deliver_at_ms")),
+            DelayedChange::Debounce { name, delay_max_ms, .. } => {
+                delayed_name(name).and(range("delay_max_ms", *delay_max_ms, 0..=DELAY_MS_MAX))
+            }
+            DelayedChange::Move { id, .. }
+            | DelayedChange::MoveBy { id, .. }
+            | DelayedChange::Cancel { id } => delayed_id(id),
             DelayedChange::PutSchedule { name, timing, record } => {
-                let has_time = record.deliver_at_ms.or(record.timestamp_ms).is_some();
-                check(!has_time, "the record of a schedule can have neither deliver_at_ms nor timestamp_ms")?;
+                let has_time = record.due != Due::Now || record.timestamp_ms.is_some();
+                check(
+                    !has_time,
+                    "the record of a schedule can have neither deliver_at_ms nor timestamp_ms, and no delay_ms",
+                )?;
                 let is_own = |(name, _): &(Bytes, _)| name == SCHEDULE_HEADER;
                 check(
                     !record.headers.iter().any(is_own),

@@ -3,8 +3,9 @@
 use types::{ClusterVersion, Feature};
 
 use crate::{
-    Change, Command, Contract, GroupSummary, JobChange, JobQuery, JobState, MAX_COMPACTION_LAG,
-    MIN_COMPACTION_LAG, PartitionAction, Query, RestoreStep, TxnPart, TxnStep, encoded_bytes,
+    Change, Command, Contract, DelayedChange, Dispatch, GroupSummary, JobChange, JobQuery, JobState,
+    MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, PartitionAction, Query, RestoreStep, TxnPart, TxnStep,
+    encoded_bytes,
     limits::{
         BATCH_BYTES_MAX, COMMAND_BYTES_MAX, LARGE_BATCH_BYTES_MAX, OPEN_TRANSACTIONS_MAX, PARTITIONS_MAX,
         RESTORE_BYTES_MAX, STREAMS_MAX, TRANSACTION_MS_MAX, TRANSACTION_PARTS_MAX, YEAR_S,
@@ -30,6 +31,7 @@ pub enum RuleSet {
     Fifth,
     /// An idle ordered group without Kafka's members stays if retention has overtaken it, so that its next poll fails.
     /// Jobs are taken in the order in which they became ready, have a default limit of attempts, and stay when they die.
+    /// A put or a move to the present appends its record, a unique job keeps its name, and intervals follow the clock back.
     Sixth,
 }
 
@@ -153,6 +155,11 @@ impl Command {
     pub fn cluster_version(&self) -> u32 {
         match &self.change {
             change if change.needs_dead_jobs() => Feature::SixthStreamRules.since(),
+            Change::Append { records, .. } | Change::AppendRouted { records, .. }
+                if records.iter().any(|record| record.due.is_relative()) =>
+            {
+                Feature::SixthStreamRules.since()
+            }
             Change::Jobs { .. } => Feature::SharedGroups.since(),
             Change::Restore { step: RestoreStep::FinishWithGaps, .. } => Feature::RestoreGaps.since(),
             Change::Restore { step: RestoreStep::AllDelayed(_), .. } => Feature::AllDelayedRecords.since(),
@@ -219,6 +226,20 @@ impl Command {
 impl TxnPart {
     /// The first cluster version whose releases can all carry out this part.
     pub fn cluster_version(&self) -> u32 {
+        let is_of_sixth_rules = |step: &TxnStep| match (step.delayed(), step.action()) {
+            (Some(DelayedChange::Put { record, .. }), _) => record.due.is_relative(),
+            (Some(DelayedChange::MoveBy { .. } | DelayedChange::Debounce { .. }), _)
+            | (
+                _,
+                Some(
+                    PartitionAction::AppendUnique(..) | PartitionAction::Dispatch(Dispatch::Appended { .. }),
+                ),
+            ) => true,
+            _ => step.record().is_some_and(|record| record.due.is_relative()),
+        };
+        if self.steps().any(is_of_sixth_rules) {
+            return Feature::SixthStreamRules.since();
+        }
         let is_delayed = |step: &TxnStep| {
             step.delayed().is_some()
                 || matches!(step.action(), Some(PartitionAction::Dispatch(_) | PartitionAction::AppendDue(_)))

@@ -25,13 +25,13 @@ use crate::{
         txn::{
             GroupPartition, NumberOrText, Relation, TxnDelete, TxnGet, TxnIncrement, TxnRange,
             v4::{
-                CompareTarget, Txn, TxnCancelDelayed, TxnCommitOffset, TxnCompare, TxnMoveDelayed, TxnOp,
-                TxnPut, TxnPutDelayed,
+                CompareTarget, Txn, TxnCancelDelayed, TxnCommitOffset, TxnCompare, TxnDeleteSchedule,
+                TxnMoveDelayed, TxnOp, TxnPut, TxnPutDelayed, TxnPutSchedule,
             },
         },
     },
     jobs::Job,
-    streams::{Batch, DueTime, IfWaiting, NewRecord, Position},
+    streams::{Batch, DueTime, IfWaiting, NewRecord, Position, Recurrence},
 };
 
 /// A condition on one key or committed offset.
@@ -185,12 +185,24 @@ pub fn put_delayed(
 
 /// Gives a delayed record another time. A missing record does not fail the transaction.
 pub fn move_delayed(stream: &str, id: impl Into<String>, due: DueTime) -> Operation {
-    Operation(TxnOp::MoveDelayed(TxnMoveDelayed::new(stream, &id.into(), due.deliver_at_ms)))
+    let mut arguments = TxnMoveDelayed::new(stream, &id.into(), 0);
+    (arguments.deliver_at_ms, arguments.delay_ms) = due.fields();
+    Operation(TxnOp::MoveDelayed(arguments))
 }
 
 /// Removes a delayed record. A missing record does not fail the transaction.
 pub fn cancel_delayed(stream: &str, id: impl Into<String>) -> Operation {
     Operation(TxnOp::CancelDelayed(TxnCancelDelayed::new(stream, &id.into())))
+}
+
+/// Creates or replaces a schedule, like [`Stream::put_schedule`](crate::streams::Stream::put_schedule).
+pub fn put_schedule(stream: &str, name: &str, recurrence: Recurrence, record: NewRecord) -> Operation {
+    Operation(TxnOp::PutSchedule(TxnPutSchedule::new(stream, name, recurrence.request(record))))
+}
+
+/// Removes a schedule. A missing schedule does not fail the transaction.
+pub fn delete_schedule(stream: &str, name: &str) -> Operation {
+    Operation(TxnOp::DeleteSchedule(TxnDeleteSchedule::new(stream, name)))
 }
 
 /// Commits a group's offset. [`Group::transact`](crate::streams::Group::transact) adds this operation and its
@@ -348,6 +360,18 @@ pub enum Done {
     #[non_exhaustive]
     CancelDelayed {
         /// Whether a record was waiting under the ID. That record never appears.
+        found: bool,
+    },
+    /// Result of storing a schedule.
+    #[non_exhaustive]
+    PutSchedule {
+        /// Whether a schedule had the name before.
+        found: bool,
+    },
+    /// Result of removing a schedule.
+    #[non_exhaustive]
+    DeleteSchedule {
+        /// Whether a schedule had the name.
         found: bool,
     },
     /// A result that this version of the client does not know.

@@ -160,6 +160,7 @@ JOB = f"stream: {TASKS}, partition: 0, offset: %d"
 RUNNING = f"{JOB % 4}, token: $job_token"
 DUE, DELAYED = "deliver_at_ms: $tomorrow", f"stream: {STREAM}, id: {LATER}"
 RECORD = f"record: {{value: new, {DUE}}}"
+SCHEDULE = f"record: {{value: new}}, every_ms: {YEAR_MS}"
 COMPARE = "compares: [{key: shop/a, target: version, result: greater, value: 0}]"
 PUT = "{put: {key: shop/a, value: new}}"
 AT = "group: shop.billing, stream: shop.orders, partition: 0"
@@ -250,9 +251,11 @@ ROWS = [
     txn("`put_delayed`", f"then: [{{put_delayed: {{stream: {STREAM}, name: {LATER}, {RECORD}}}}}]", WRITE_STREAM),
     txn("`move_delayed`", f"then: [{{move_delayed: {{{DELAYED}, {DUE}}}}}]", WRITE_STREAM),
     txn("`cancel_delayed`", f"then: [{{cancel_delayed: {{{DELAYED}}}}}]", WRITE_STREAM),
+    txn("`put_schedule`", f"then: [{{put_schedule: {{stream: {STREAM}, name: {LATER}, {SCHEDULE}}}}}]", WRITE_STREAM),
+    txn("`delete_schedule`", f"then: [{{delete_schedule: {{stream: {STREAM}, name: {LATER}}}}}]", WRITE_STREAM),
     of_delayed("GET schedules", READ_STREAM, reads=True),
     of_delayed("GET schedules/{name}", READ_STREAM, reads=True),
-    of_delayed("PUT schedules/{name}", WRITE_STREAM, body=f"{{record: {{value: new}}, every_ms: {YEAR_MS}}}"),
+    of_delayed("PUT schedules/{name}", WRITE_STREAM, body=f"{{{SCHEDULE}}}"),
     of_delayed("POST schedules/{name}/pause", WRITE_STREAM),
     of_delayed("POST schedules/{name}/resume", WRITE_STREAM),
     of_delayed("POST schedules/{name}/run", READ_STREAM, WRITE_STREAM),

@@ -186,8 +186,44 @@ def check_transactions(site: Site) -> None:
         operation("cancel", id="never"),
     )
     assert (found(*changes), site.count("paid")) == ([True, True, True, False], 1)
-    stream.wait_texts("plain 2")
-    assert stream.listed() == []
+    assert (stream.texts(), stream.listed()) == (["plain 2"], [])
+    schedule = {"stream": "orders", "name": "bill/17"}
+    subscribe = {"put_schedule": {**schedule, "record": {"value": "bill"}, "cron": RARE}}
+    assert site.send("POST", "txn", {"then": [subscribe, {"increment": {"key": "word", "by": 1}}]}).status >= 400
+    assert found(*transact(subscribe, {"increment": {"key": "paid", "by": 1}})[:1]) == [False]
+    assert (stream.schedule("bill/17")["cron"], site.count("paid")) == (RARE, 2)
+    assert found(*transact(*[{"delete_schedule": schedule}] * 2)) == [True, False]
+
+
+def check_present_times(site: Site) -> None:
+    """A put or a move to the present has appended its record when it returns, in every shard."""
+    stream, expected = Stream(site, "present"), []
+    for partition in range(PARTITIONS):
+        stream.put("moved", now_ms() + HOUR_MS, partition=partition)
+        assert stream.move("moved", 1)
+        assert stream.texts() == sorted(expected := [*expected, "moved"])
+        stream.put("put", 1, partition=partition)
+        assert stream.texts() == sorted(expected := [*expected, "put"])
+
+
+def check_unique_jobs(site: Site) -> None:
+    """Programs start together, and put the same jobs while no worker runs."""
+    stream = Stream(site, "syncs")
+    queue = {"cleanup": "consumed", "groups": "syncers"}
+
+    def start(number: int) -> None:
+        site.must("PATCH", "streams/ensured?create=true", {"partitions": 2})
+        site.must("PATCH", "streams/syncs?create=true", queue)
+        partition = number % PARTITIONS
+        stream.put(f"sync {partition}", 1, partition=partition, if_waiting="keep")
+
+    for _ in range(2):
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(start, range(60)))
+        wait_until("no record waits", lambda: not stream.listed(), 60, 0.05)
+        jobs = site.must("POST", "groups/syncers/work", {"streams": ["syncs"], "max": 100})["jobs"]
+        assert sorted(map(text, jobs)) == [f"sync {partition}" for partition in range(PARTITIONS)], jobs
+    assert site.must("GET", "streams/ensured")["version"] == 1
 
 
 def check_races(site: Site) -> None:
@@ -263,8 +299,12 @@ def check_bad_input(site: Site) -> None:
         stream.refuses("PUT", "delayed/a", {"record": record | fields})
     for body in {}, {"record": record, "if_waiting": "drop"}, {"record": record, "delay_ms": 5}:
         stream.refuses("PUT", "delayed/a", body)
+    stream.refuses("PUT", "delayed/a", {"record": {**record, "delay_max_ms": 5}, "if_waiting": "keep"})
+    stream.refuses("PUT", "delayed/a", {"record": {**record, "delay_max_ms": far_ms}})
+    stream.refuses("POST", "records/batch", {"records": [{**record, "delay_max_ms": 5}]})
+    stream.refuses("POST", f"records?delay_ms={2**64 - 1}", b"v")
     stream.put("kept", at_ms)
-    for move in {}, {"deliver_at_ms": -1}, {"deliver_at_ms": far_ms}, {"delay_ms": 5}:
+    for move in {}, {"deliver_at_ms": -1}, {"deliver_at_ms": far_ms}, {"delay_ms": far_ms}, {"delay_ms": -1}:
         stream.refuses("PATCH", "delayed/kept", move)
     for query in "delayed?limit=0", "delayed?limit=1001", "delayed?after=nonsense", "schedules?limit=0":
         stream.refuses("GET", query)
@@ -283,6 +323,8 @@ def check_bad_input(site: Site) -> None:
     ]
     for times in all_times:
         stream.refuses("PUT", "schedules/a", {"record": plain, **times})
+        put = {"put_schedule": {"stream": "refusals", "name": "a", "record": plain, **times}}
+        site.refuses(INVALID, "POST", "txn", {"then": [put]})
     site.refuses("STREAM_NOT_FOUND", "PUT", "streams/none/delayed/a", {"record": record})
     site.refuses("STREAM_NOT_FOUND", "PUT", "streams/none/schedules/a", {"record": plain, "cron": RARE})
     site.refuses("STREAM_NOT_FOUND", "POST", "txn", {"then": [{"cancel_delayed": {"stream": "none", "id": "a"}}]})
@@ -306,7 +348,16 @@ def check_fences(site: Site) -> None:
     assert (stream.counts(), stream.texts()) == ({"records": 1, "next_ms": at_ms, "schedules": 1}, [])
 
 
-CHECKS = check_delayed, check_transactions, check_races, check_schedules, check_bad_input, check_fences
+CHECKS = (
+    check_delayed,
+    check_transactions,
+    check_present_times,
+    check_unique_jobs,
+    check_races,
+    check_schedules,
+    check_bad_input,
+    check_fences,
+)
 
 
 def routes(options: argparse.Namespace, folder: str, _dice: Random) -> str:

@@ -7,8 +7,8 @@ from typing import Any, Literal
 from ._bytes import Bytes, to_text
 from ._errors import invalid, wrong_type
 from ._receipt import Receipt
-from ._request import Answer, segment
-from ._streams import Appended, NewRecord, due_ms, field_bytes, record_headers, record_json
+from ._request import Answer, milliseconds, segment
+from ._streams import Appended, NewRecord, due_json, field_bytes, record_headers, record_json
 
 IfWaiting = Literal["replace", "keep"]
 """The effect of a put under the name of a record that still waits."""
@@ -96,16 +96,24 @@ def named_path(collection: str, name: str) -> str:
 def put_json(record: NewRecord | Bytes, if_waiting: IfWaiting) -> dict[str, Any]:
     """Returns the document of a delayed record's put."""
     document = record_json(record)
-    if document["deliver_at_ms"] is None:
+    if not document.keys() & {"deliver_at_ms", "delay_ms"}:
         raise invalid("a delayed record has no time", "pass a NewRecord with delay_s or deliver_at_ms")
     return {"record": document, "if_waiting": if_waiting}
 
 
 def move_json(deliver_at_ms: int | None, delay_s: float | None) -> dict[str, Any]:
     """Returns the document of a delayed record's move."""
-    if (due := due_ms(deliver_at_ms, delay_s)) is None:
+    if not (due := due_json(deliver_at_ms, delay_s)):
         raise invalid("a move has no time", "pass delay_s or deliver_at_ms")
-    return {"deliver_at_ms": due}
+    return due
+
+
+def schedule_json(
+    record: NewRecord | Bytes, every_s: float | None, cron: str | None, zone: str | None
+) -> dict[str, Any]:
+    """Returns the document of a schedule's put."""
+    every_ms = None if every_s is None else milliseconds(every_s)
+    return {"record": record_json(record), "every_ms": every_ms, "cron": cron, "zone": zone}
 
 
 def delayed_record(said: Mapping[str, Any], receipt: Receipt) -> DelayedRecord:

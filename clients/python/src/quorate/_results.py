@@ -10,7 +10,16 @@ from ._bytes import to_text
 from ._errors import QuorateError
 from ._receipt import Receipt
 
-_ON_STREAMS = ("append", "commit_offset", "ack", "put_delayed", "move_delayed", "cancel_delayed")
+_ON_STREAMS = (
+    "append",
+    "commit_offset",
+    "ack",
+    "put_delayed",
+    "move_delayed",
+    "cancel_delayed",
+    "put_schedule",
+    "delete_schedule",
+)
 _OPERATIONS = ("put", "increment", "get", "range", "delete", "txn", *_ON_STREAMS)
 
 
@@ -190,7 +199,7 @@ class Done:
     delayed_id: str | None = field(default=None, compare=False)
     """For the `append` of a delayed record: the ID by which it is moved or cancelled."""
     was_waiting: bool | None = None
-    """For `put_delayed`, `move_delayed` and `cancel_delayed`: whether a record waited under the ID."""
+    """For an operation on a delayed record or a schedule: whether that existed before."""
 
     @classmethod
     def parse(cls, said: Mapping[str, Any], revision: int | None = None) -> Done:

@@ -2,7 +2,6 @@
 
 import base64
 import json
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, fields
 from typing import Any, Literal
@@ -29,7 +28,9 @@ class NewRecord:
     deliver_at_ms: int | None = None
     """Time on the leader's wall clock before which the record is not appended."""
     delay_s: float | None = None
-    """Wait from the call, by this machine's clock. With `deliver_at_ms` too, the later time counts."""
+    """Wait from the request's arrival, on the leader's clock. With `deliver_at_ms` too, the later time counts."""
+    delay_max_s: float | None = None
+    """Limits a debounce: the record is due at most this long after the first put that it replaces."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,12 +204,13 @@ class GroupInfo:
     """Whether the group's workers take single records as jobs."""
 
 
-def due_ms(deliver_at_ms: int | None, delay_s: float | None) -> int | None:
-    """Returns the later of the given times. A request has only this result, so its retries are identical."""
-    if delay_s is None:
-        return deliver_at_ms
-    delayed_ms = milliseconds(time.time()) + milliseconds(at_least(0, "delay_s", delay_s))
-    return delayed_ms if deliver_at_ms is None else max(delayed_ms, whole("deliver_at_ms", deliver_at_ms))
+def due_json(deliver_at_ms: int | None, delay_s: float | None, delay_max_s: float | None = None) -> dict[str, int]:
+    """Returns the fields for those times that are given."""
+    times = {} if deliver_at_ms is None else {"deliver_at_ms": whole("deliver_at_ms", deliver_at_ms)}
+    for name, seconds in ("delay", delay_s), ("delay_max", delay_max_s):
+        if seconds is not None:
+            times[f"{name}_ms"] = milliseconds(at_least(0, f"{name}_s", seconds))
+    return times
 
 
 def contract_json(contract: Mapping[str, Any]) -> dict[str, Any]:
@@ -229,7 +231,7 @@ def record_json(record: NewRecord | Bytes) -> dict[str, Any]:
         "headers": [{**given_base64("name", name), **_value_json(value)} for name, value in _pairs(record.headers)],
         "partition": record.partition,
         "timestamp_ms": record.timestamp_ms,
-        "deliver_at_ms": due_ms(record.deliver_at_ms, record.delay_s),
+        **due_json(record.deliver_at_ms, record.delay_s, record.delay_max_s),
     }
 
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any, Literal, NewType
 
 from ._bytes import Bytes, given_base64
-from ._delayed import IfWaiting, checked_name, move_json, put_json
+from ._delayed import IfWaiting, checked_name, move_json, put_json, schedule_json
 from ._errors import flag, several, wrong_type
 from ._jobs import TakenJob
 from ._request import check_keep_ttl, milliseconds
@@ -118,6 +118,25 @@ def move_delayed(
 def cancel_delayed(stream: str, delayed_id: str) -> Operation:
     """Removes a delayed record. A missing record is no error. Not for nested transactions."""
     return Operation({"cancel_delayed": {"stream": stream, "id": checked_name(delayed_id)}})
+
+
+def put_schedule(
+    stream: str,
+    name: str,
+    record: NewRecord | Bytes,
+    *,
+    every_s: float | None = None,
+    cron: str | None = None,
+    zone: str | None = None,
+) -> Operation:
+    """Creates or replaces a schedule, like a stream's `put_schedule`. Not for nested transactions."""
+    schedule = schedule_json(record, every_s, cron, zone)
+    return Operation({"put_schedule": {"stream": stream, "name": checked_name(name), **schedule}})
+
+
+def delete_schedule(stream: str, name: str) -> Operation:
+    """Removes a schedule. A missing schedule is no error. Not for nested transactions."""
+    return Operation({"delete_schedule": {"stream": stream, "name": checked_name(name)}})
 
 
 def commit_offset(group: str, stream: str, partition: int, offset: int, *, stream_id: int | None = None) -> Operation:

@@ -224,6 +224,12 @@ pub struct DelayedRecord {
     /// Makes the record that of a schedule. The time is then that of the leader's next look at it.
     #[prost(message, optional, tag = "7")]
     pub schedule: Option<ScheduleRecord>,
+    /// Whether the named record keeps its name until a worker takes it.
+    #[prost(bool, tag = "8")]
+    pub is_unique: bool,
+    /// Wall time beyond which no debounce postpones the named record.
+    #[prost(uint64, optional, tag = "9")]
+    pub latest_wall_ms: Option<u64>,
 }
 
 /// The times and the progress of a schedule.

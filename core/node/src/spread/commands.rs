@@ -5,7 +5,7 @@ use stream::{Change, Refusal};
 use types::{Applied, Problem, contract::Read};
 
 use super::{
-    appends, ends,
+    appends, delayed, ends,
     link::{Link, ONCE_ALL_LEAD, Stop, command_op, refusal_of},
     transactions,
 };
@@ -41,7 +41,9 @@ pub(super) async fn apply(
     lot: u64,
 ) -> Result<Reply, Stop> {
     let Command::Stream(stream::Command { change, .. }) = command else {
-        return appends::transact(link, key, command.clone(), lot).await;
+        let reply = appends::transact(link, key, command.clone(), lot).await?;
+        delayed::await_dispatches(link, command, &reply).await;
+        return Ok(reply);
     };
     let op = || command_op(key, command.clone());
     let reply = match change {

@@ -1,14 +1,20 @@
-//! Counts and lists of delayed records, from shard 0 and the shards of the stream's partitions.
+//! Counts and lists of delayed records, from shard 0 and the shards of the stream's partitions. Also the wait for
+//! the named records that a transaction has made due.
 
 use std::collections::BTreeSet;
 
-use stream::{Answer, DelayedQuery, Query};
+use keyspace::{Command, Outcome, TxnOutcome};
+use stream::{Answer, DelayResult, DelayedAnswer, DelayedQuery, Query, TxnStep};
+use types::contract::Read;
 
 use super::{
     link::{Link, Stop, answer_of, mismatch, op_of},
     queries::receipt_of,
 };
-use crate::api::Reply;
+use crate::api::{Reply, ReplyBody};
+
+/// Longest wait for a dispatch, in milliseconds. A record for a stopped shard stays due, and its change has succeeded.
+const DISPATCH_WAIT_MS: u64 = 2_000;
 
 /// The shards that may have rows for a query.
 async fn shards_of(link: &mut Link, name: &str, query: &DelayedQuery) -> Result<BTreeSet<u32>, Stop> {
@@ -46,4 +52,35 @@ pub(super) async fn answer(link: &mut Link, name: &str, query: &DelayedQuery) ->
         receipts.push(reply.receipt);
     }
     Ok(Reply { body: whole.body, receipt: receipt_of(receipts) })
+}
+
+/// Waits until the named records are appended that a transaction has put or moved to the present.
+pub(super) async fn await_dispatches(link: &mut Link, command: &Command, reply: &Reply) {
+    let (
+        Command::StreamTxn { streams, .. },
+        ReplyBody::Outcome(
+            Outcome::StreamTxn { txn: TxnOutcome::Done { succeeded, .. }, appended }
+            | Outcome::Across { txn: TxnOutcome::Done { succeeded, .. }, appended, .. },
+        ),
+    ) = (command, &reply.body)
+    else {
+        return;
+    };
+    let until_ms = link.now_ms() + DISPATCH_WAIT_MS.min(link.left_ms() / 2);
+    let steps = if *succeeded { &streams.then } else { &streams.otherwise };
+    for (step, position) in steps.iter().filter(|step| step.has_position()).zip(appended) {
+        let Some(DelayResult::Dispatching { due_ms, .. }) = position.delay else { continue };
+        while link.now_ms() < until_ms && is_waiting(link, step, due_ms).await && link.pause().await.is_ok() {
+        }
+    }
+}
+
+/// Whether the record of a step still waits for this time. A later time is that of another change.
+async fn is_waiting(link: &mut Link, step: &TxnStep, due_ms: u64) -> bool {
+    let Some((kind, id)) = step.delayed().map(|change| change.subject()) else { return false };
+    let query = DelayedQuery::One { kind, id: id.to_owned() };
+    link.send(0, op_of(Query::Delayed { stream: step.stream().to_owned(), query }), Some(Read::Strong));
+    let Ok(mut reply) = link.receive().await.1 else { return false };
+    matches!(answer_of(&mut reply), Some(Answer::Delayed(DelayedAnswer::Page { items, .. }))
+        if items.iter().any(|item| item.due_ms <= due_ms))
 }

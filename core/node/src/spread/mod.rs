@@ -8,7 +8,7 @@
 //! | `link` | a task's requests and pauses, and the cache of routes |
 //! | `commands`, `queries`, `fetches` | the shards of each kind of request, and the combination of their results |
 //! | `appends`, `ends`, `transactions` | commands with records, with offsets, and of Kafka's transactions |
-//! | `delayed` | counts and lists of delayed records |
+//! | `delayed` | counts and lists of delayed records, and the wait for due ones |
 //! | `trimmer` | the leader of shard 0 removes consumed records from the other shards |
 //! | `copier` | the leader of shard 0 copies the list of streams to the other shards |
 

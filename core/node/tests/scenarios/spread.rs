@@ -224,7 +224,7 @@ fn one_refused_record_stops_its_batch_in_all_shards() {
     created(&mut cluster);
     for refused in 0..3 {
         let mut records = Vec::from_iter((0..3).map(record_for));
-        records[refused].deliver_at_ms = Some(u64::MAX);
+        records[refused].due = stream::Due::At(u64::MAX);
         let append = change(Change::Append { stream: "s".into(), records });
         assert!(matches!(refusal(call(&mut cluster, 0, append)), Refusal::InvalidDelay(_)));
     }

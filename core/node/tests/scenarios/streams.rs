@@ -174,7 +174,7 @@ fn a_busy_stream_keeps_to_its_share_while_clients_use_keys() {
 #[test]
 fn a_filling_disk_refuses_appends_before_puts_and_consumers() {
     let (mut cluster, leader, _) = with_stream(None);
-    let record = NewRecord { deliver_at_ms: Some(cluster.now.wall_ms + 500), ..NewRecord::default() };
+    let record = NewRecord { due: stream::Due::At(cluster.now.wall_ms + 500), ..NewRecord::default() };
     cluster.call(leader, change(Change::Append { stream: "s".into(), records: vec![record] })).unwrap();
     (0..3).for_each(|node| cluster.disk_free(NodeId(node), 100 << 20));
     cluster.run_ms(1_000);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Contract, DelayResult, DelayedChange, JobChange, JobToken, LogStart, Markers, Permit, Refusal,
+    Contract, DelayResult, DelayedChange, Due, JobChange, JobToken, LogStart, Markers, Permit, Refusal,
     RestoreStep, RoutedStep, Stream, StreamCopy, TopicDefaults, Worked,
 };
 
@@ -297,8 +297,8 @@ pub struct NewRecord {
     pub headers: Vec<(Bytes, Option<Bytes>)>,
     /// `None`: the time of the append.
     pub timestamp_ms: Option<u64>,
-    /// Time on the leader's wall clock before which the record is not appended.
-    pub deliver_at_ms: Option<u64>,
+    #[serde(default)]
+    pub due: Due,
 }
 
 /// Position of an appended record, or the result of a [`TxnStep::Delayed`].
@@ -319,6 +319,7 @@ enum StoredOffset {
     Some(u64),
     Assigned(u64),
     Found(bool),
+    Dispatching(bool, u64),
 }
 
 impl From<RecordPosition> for (u32, StoredOffset) {
@@ -327,6 +328,9 @@ impl From<RecordPosition> for (u32, StoredOffset) {
             None => offset.map_or(StoredOffset::None, StoredOffset::Some),
             Some(DelayResult::Assigned(number)) => StoredOffset::Assigned(number),
             Some(DelayResult::Found(is_found)) => StoredOffset::Found(is_found),
+            Some(DelayResult::Dispatching { is_found, due_ms }) => {
+                StoredOffset::Dispatching(is_found, due_ms)
+            }
         };
         (partition, stored)
     }
@@ -339,6 +343,9 @@ impl From<(u32, StoredOffset)> for RecordPosition {
             StoredOffset::Some(offset) => (Some(offset), None),
             StoredOffset::Assigned(number) => (None, Some(DelayResult::Assigned(number))),
             StoredOffset::Found(is_found) => (None, Some(DelayResult::Found(is_found))),
+            StoredOffset::Dispatching(is_found, due_ms) => {
+                (None, Some(DelayResult::Dispatching { is_found, due_ms }))
+            }
         };
         RecordPosition { partition, offset, delay }
     }

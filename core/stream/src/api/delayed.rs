@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{NewRecord, Timing};
+use super::{NewRecord, RecordPosition, Timing};
 
 /// The header that names the schedule of a record.
 pub const SCHEDULE_HEADER: &str = "quorate-schedule";
@@ -24,6 +24,43 @@ pub fn assigned_partition(id: &str) -> Option<u32> {
     (assigned_id(partition, number) == id).then_some(partition)
 }
 
+/// The time before which a record is not appended, on the leader's wall clock. The first two variants have the encoding of
+/// an optional time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Due {
+    #[default]
+    Now,
+    At(u64),
+    /// The later of two times. The delay counts from the log entry, so the client's clock has no part in it.
+    After {
+        delay_ms: u64,
+        not_before_ms: u64,
+    },
+}
+
+impl Due {
+    /// The later of the times that a request gives.
+    pub fn of(deliver_at_ms: Option<u64>, delay_ms: Option<u64>) -> Due {
+        match (deliver_at_ms, delay_ms) {
+            (at_ms, Some(delay_ms)) => Due::After { delay_ms, not_before_ms: at_ms.unwrap_or(0) },
+            (at_ms, None) => at_ms.map_or(Due::Now, Due::At),
+        }
+    }
+
+    /// The time for a request that arrives at `now_ms`. It is never earlier.
+    pub fn time_ms(self, now_ms: u64) -> u64 {
+        match self {
+            Due::Now => now_ms,
+            Due::At(at_ms) => at_ms.max(now_ms),
+            Due::After { delay_ms, not_before_ms } => now_ms.saturating_add(delay_ms).max(not_before_ms),
+        }
+    }
+
+    pub fn is_relative(self) -> bool {
+        matches!(self, Due::After { .. })
+    }
+}
+
 /// The two kinds have separate names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DelayedKind {
@@ -31,10 +68,11 @@ pub enum DelayedKind {
     Schedule,
 }
 
-/// A change within a stream. Its result is [`DelayResult::Found`].
+/// A change within a stream. Its result says whether its record or schedule [was found](RecordPosition::is_found).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DelayedChange {
-    /// Stores a record with `deliver_at_ms`. Unless it `replaces`, a waiting record of that name stays instead.
+    /// Stores a record with a time. Unless it `replaces`, a waiting record of that name stays instead. Under the sixth set
+    /// of rules, so does the job of such a put, until a worker takes it.
     Put {
         name: String,
         record: NewRecord,
@@ -65,23 +103,68 @@ pub enum DelayedChange {
     Run {
         name: String,
     },
+    /// A `Move` by a delay.
+    MoveBy {
+        id: String,
+        delay_ms: u64,
+        not_before_ms: u64,
+    },
+    /// A `Put` that replaces. The record is due at most `delay_max_ms` after the first such put that it stands for.
+    Debounce {
+        name: String,
+        record: NewRecord,
+        delay_max_ms: u64,
+    },
 }
 
 impl DelayedChange {
+    /// The move of a record to a time.
+    pub fn move_to(id: String, due: Due) -> DelayedChange {
+        match due {
+            Due::After { delay_ms, not_before_ms } => DelayedChange::MoveBy { id, delay_ms, not_before_ms },
+            fixed => DelayedChange::Move { id, due_ms: fixed.time_ms(0) },
+        }
+    }
+
+    /// The kind and the ID of the row that the change concerns.
+    pub fn subject(&self) -> (DelayedKind, &str) {
+        use DelayedChange::*;
+        match self {
+            Put { name: id, .. }
+            | Debounce { name: id, .. }
+            | Move { id, .. }
+            | MoveBy { id, .. }
+            | Cancel { id } => (DelayedKind::Record, id),
+            PutSchedule { name, .. } | Pause { name, .. } | DeleteSchedule { name } | Run { name } => {
+                (DelayedKind::Schedule, name)
+            }
+        }
+    }
+
     /// The assigned ID that the change concerns, with its partition.
     pub fn assigned(&self) -> Option<(&str, u32)> {
-        let (DelayedChange::Move { id, .. } | DelayedChange::Cancel { id }) = self else { return None };
+        use DelayedChange::{Cancel, Move, MoveBy};
+        let (Move { id, .. } | MoveBy { id, .. } | Cancel { id }) = self else { return None };
         Some((id, assigned_partition(id)?))
     }
 }
 
-/// The part of a [`RecordPosition`](super::RecordPosition) that concerns waiting records.
+/// The part of a [`RecordPosition`] that concerns waiting records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DelayResult {
     /// The record waits under the [`assigned_id`] with this number.
     Assigned(u64),
     /// Whether the record or the schedule existed before a [`DelayedChange`].
     Found(bool),
+    /// A `Found` whose named record is due, and awaits its [`Dispatch`]. Only a keyspace with several shards has it.
+    Dispatching { is_found: bool, due_ms: u64 },
+}
+
+impl RecordPosition {
+    /// Whether the record or the schedule of a [`DelayedChange`] existed before it.
+    pub fn is_found(self) -> bool {
+        matches!(self.delay, Some(DelayResult::Found(true) | DelayResult::Dispatching { is_found: true, .. }))
+    }
 }
 
 /// The times and the progress of a schedule. All times are wall times.
@@ -133,6 +216,8 @@ pub enum Dispatch {
         fired: Option<(u64, u64)>,
         wake_ms: u64,
     },
+    /// Follows an [`AppendUnique`](super::PartitionAction::AppendUnique) in another shard, and is never refused.
+    Appended { name: String, offset: u64 },
 }
 
 /// A query within a stream.

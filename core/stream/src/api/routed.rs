@@ -42,6 +42,8 @@ pub enum PartitionAction {
     Dispatch(Dispatch),
     /// Appends the record of a `Dispatch`, whatever the stream's limits are by now.
     AppendDue(NewRecord),
+    /// An `AppendDue` for the unique job with this name. It has a position in the outcome.
+    AppendUnique(String, NewRecord),
 }
 
 impl TxnStep {
@@ -87,8 +89,16 @@ impl TxnStep {
 
     /// Whether the step stores a client's record, for now or for later.
     pub fn stores_record(&self) -> bool {
+        use DelayedChange::{Debounce, Put, PutSchedule};
         self.record().is_some()
-            || matches!(self.delayed(), Some(DelayedChange::Put { .. } | DelayedChange::PutSchedule { .. }))
+            || matches!(self.delayed(), Some(Put { .. } | Debounce { .. } | PutSchedule { .. }))
+    }
+
+    /// Whether the outcome has a position for the step.
+    pub fn has_position(&self) -> bool {
+        self.record().is_some()
+            || self.delayed().is_some()
+            || matches!(self.action(), Some(PartitionAction::AppendUnique(..)))
     }
 
     /// Whether the step belongs in a partition's shard, and so needs a route.
@@ -171,8 +181,7 @@ impl TxnPart {
     /// The shard of each position in the outcome of a branch.
     pub fn append_shards(&self, succeeded: bool, shards: u32) -> Vec<u32> {
         let steps = if succeeded { &self.then } else { &self.otherwise };
-        let has_position = |step: &&TxnStep| step.record().is_some() || step.delayed().is_some();
-        steps.iter().filter(has_position).map(|step| step.shard(shards)).collect()
+        steps.iter().filter(|step| step.has_position()).map(|step| step.shard(shards)).collect()
     }
 
     /// Whether the part only removes or pauses something, which a full disk allows.

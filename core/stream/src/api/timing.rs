@@ -3,13 +3,10 @@
 //! The zones' rules differ between releases, so the state machine never evaluates an expression. The leader does, and
 //! logs the result.
 
-use croner::{
-    Cron,
-    parser::{CronParser, FixedTimeRule},
-};
+use croner::{Cron, parser::CronParser};
 use jiff::{
     Timestamp, ZonedDateTime,
-    tz::{TimeZone, TimeZoneDatabase},
+    tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase},
 };
 use serde::{Deserialize, Serialize};
 
@@ -44,14 +41,37 @@ pub struct InvalidTiming {
 }
 
 fn parse(expression: &str) -> Option<Cron> {
-    // As in Vixie cron, `0 2,14 * * *` has fixed times, which a change of the clocks neither skips nor repeats. The
-    // library's rule for that would take `0/1` for a list.
-    let has_step = expression.split_whitespace().take(2).any(|field| field.contains('/'));
-    let rule = if has_step { FixedTimeRule::SingleValue } else { FixedTimeRule::NoWildcard };
-    let parser = CronParser::builder().fixed_time_rule(rule).sloppy_ranges(true).build();
+    let parser = CronParser::builder().sloppy_ranges(true).build();
     let shorten =
         |text: String, name: &str| if text.contains(name) { text.replace(name, &name[..3]) } else { text };
-    parser.parse(&FULL_NAMES.split(' ').fold(expression.to_ascii_lowercase(), shorten)).ok()
+    let fields = Vec::from_iter(expression.split_whitespace().enumerate().map(|(at, field)| match at {
+        2 | 4 if is_each_day(field) => "*",
+        _ => field,
+    }));
+    parser.parse(&FULL_NAMES.split(' ').fold(fields.join(" ").to_ascii_lowercase(), shorten)).ok()
+}
+
+/// Whether a field of days is a star with a step of 1. Vixie cron and Kubernetes then go by the other kind of day alone,
+/// while the library would let either suffice.
+fn is_each_day(field: &str) -> bool {
+    let first = field.split(',').next().unwrap_or(field);
+    matches!(first.split_once('/'), Some(("*" | "?", step)) if step.parse() == Ok(1_u8))
+}
+
+/// The first moment after `after` at which the zone's clock reaches or passes a fixed time for the first time. So a change
+/// of the clocks neither skips nor repeats it, as in Vixie cron. The library would lose a time that moves to another day.
+fn next_fixed(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
+    let mut shown = zone.to_datetime(after);
+    loop {
+        shown = cron.find_next_occurrence(&shown, false).ok()?;
+        let moments = zone.to_ambiguous_timestamp(shown);
+        let is_skipped = matches!(moments.offset(), AmbiguousOffset::Gap { .. });
+        let first = moments.earlier().ok()?;
+        let due = if is_skipped { zone.following(first).next()?.timestamp() } else { first };
+        if due > after {
+            return Some(due);
+        }
+    }
 }
 
 fn zone_of(name: &str) -> Option<TimeZone> {
@@ -115,17 +135,36 @@ impl Timing {
         Ok(timing)
     }
 
+    /// The interval of a timing that repeats through the day: the unit of its first field with `*` or `/`. Fixed times have
+    /// none. It depends only on the text, so the state machine can use it.
+    pub(crate) fn interval_ms(&self) -> Option<u64> {
+        const UNITS_MS: [u64; 2] = [60 * 1_000, 60 * 60 * 1_000];
+        match self {
+            Timing::Every(every_ms) => Some(*every_ms),
+            Timing::Cron { expression, .. } if expression.eq_ignore_ascii_case("@hourly") => {
+                Some(UNITS_MS[1])
+            }
+            Timing::Cron { expression, .. } => {
+                let mut fields = expression.split_whitespace().zip(UNITS_MS);
+                fields.find(|(field, _)| field.contains(['*', '/'])).map(|(_, unit_ms)| unit_ms)
+            }
+        }
+    }
+
     /// The first due time after a wall time; `None` if there is none, or this release cannot evaluate the timing.
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
         match self {
             Timing::Every(every_ms) => after_ms.checked_add(1)?.checked_next_multiple_of(*every_ms),
             Timing::Cron { expression, zone } => {
-                let after = ZonedDateTime::new(
-                    Timestamp::from_second((after_ms / 1_000) as i64).ok()?,
-                    zone_of(zone)?,
-                );
-                let next = parse(expression)?.find_next_occurrence(&after, false).ok()?;
-                u64::try_from(next.timestamp().as_millisecond()).ok().filter(|next_ms| *next_ms > after_ms)
+                let after = Timestamp::from_second((after_ms / 1_000) as i64).ok()?;
+                let (cron, zone) = (parse(expression)?, zone_of(zone)?);
+                let next = match self.interval_ms() {
+                    Some(_) => {
+                        cron.find_next_occurrence(&ZonedDateTime::new(after, zone), false).ok()?.timestamp()
+                    }
+                    None => next_fixed(&cron, &zone, after)?,
+                };
+                u64::try_from(next.as_millisecond()).ok().filter(|next_ms| *next_ms > after_ms)
             }
         }
     }

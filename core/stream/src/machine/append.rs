@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{Machine, Step, catalog::place_of, log::check_size, require, schema::Place};
-use crate::{Cleanup, NewRecord, RecordPosition, Refusal, RuleSet, Stream, batch, limits::COMMAND_BYTES_MAX};
+use crate::{
+    Cleanup, Due, NewRecord, RecordPosition, Refusal, RuleSet, Stream, batch, limits::COMMAND_BYTES_MAX,
+};
 
 /// Refuses a record without a key for a compacted stream. `index` is the record's place in its request.
 pub(super) fn check_key(stream: &Stream, record: &NewRecord, index: Option<usize>) -> Step {
@@ -79,7 +81,7 @@ impl Machine<'_> {
         record: NewRecord,
         partition: Option<u32>,
     ) -> Step {
-        let record = NewRecord { partition, deliver_at_ms: None, ..record };
+        let record = NewRecord { partition, due: Due::Now, ..record };
         self.append_records(target, &[record], partition, 2 * COMMAND_BYTES_MAX as u64).map(drop)
     }
 
@@ -99,7 +101,7 @@ impl Machine<'_> {
             let partition = record.partition_among(partitions).unwrap_or(any);
             let place = place_of(stream, partition)?;
             appended.push(RecordPosition { partition, offset: None, delay: None });
-            match record.deliver_at_ms.filter(|due_wall_ms| *due_wall_ms > self.wall_ms) {
+            match Some(record.due.time_ms(self.wall_ms)).filter(|due_wall_ms| *due_wall_ms > self.wall_ms) {
                 Some(due_ms) => {
                     appended[number].delay = self.delay((stream, place), record, due_ms, bytes_max)?
                 }

@@ -170,6 +170,7 @@ impl<'a> Machine<'a> {
         }
         self.renumber_progress(gaps)?;
         self.renumber_jobs()?;
+        self.forget_unique_jobs()?;
         for (open, _) in self.rows.take(key::open_gap((0, 0)).onwards(1), usize::MAX)? {
             self.rows.delete(open);
         }

@@ -522,6 +522,8 @@ pub enum Timer {
     Guest(i64),
     /// Ends the leases of a shared group's jobs.
     Jobs(u64, Place),
+    /// Frees the names of unique jobs, from this key on.
+    UniqueJobs(Vec<u8>),
 }
 
 /// A restore. The row outlasts it, so that repeated steps are recognized.

@@ -146,9 +146,12 @@ impl Machine<'_> {
         };
         match action {
             PartitionAction::Delayed(change) => return Ok(vec![self.change_delayed(&stream, change)?]),
-            PartitionAction::Dispatch(dispatch) => self.dispatch(&stream, dispatch)?,
+            PartitionAction::Dispatch(dispatch) => self.dispatch(&stream, at.partition, dispatch)?,
             PartitionAction::AppendDue(record) => {
                 self.append_accepted(&stream, record, Some(at.partition))?
+            }
+            PartitionAction::AppendUnique(name, record) => {
+                return Ok(vec![self.append_unique(&stream, at.partition, &name, record)?]);
             }
             PartitionAction::Append(record) | PartitionAction::AppendInBatch(_, record) => {
                 return self.append_to(&stream, &[record], Some(at.partition));

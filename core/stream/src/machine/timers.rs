@@ -71,6 +71,7 @@ impl Machine<'_> {
                 Timer::Group(name) => self.expire_group(&name)?,
                 Timer::Lease(group, place) => self.expire_lease(group, place)?,
                 Timer::Jobs(group, place) => self.expire_jobs(group, place)?,
+                Timer::UniqueJobs(from) => self.sweep_unique_jobs(from)?,
                 Timer::Dismantle(id) => self.dismantle(id)?,
                 Timer::Purge { start, end, blocks } => self.purge_step(start, end, blocks)?,
             }

@@ -19,12 +19,12 @@ fn replica() -> Replica {
 }
 
 fn later(value: &str, due_ms: u64) -> NewRecord {
-    NewRecord { deliver_at_ms: Some(due_ms), ..record("k", Some(value)) }
+    NewRecord { due: Due::At(due_ms), ..record("k", Some(value)) }
 }
 
-fn change(replica: &Replica, change: DelayedChange) -> bool {
+pub fn change(replica: &Replica, change: DelayedChange) -> bool {
     let results = replica.transact(vec![TxnStep::Delayed { stream: at().stream, change }]).unwrap();
-    results[0].delay == Some(DelayResult::Found(true))
+    results[0].is_found()
 }
 
 fn ask(replica: &Replica, query: DelayedQuery) -> Result<DelayedAnswer, Refusal> {
@@ -50,9 +50,9 @@ fn listed(replica: &Replica) -> Vec<DelayedItem> {
     }
 }
 
-fn restored(replica: &Replica) -> Replica {
+pub fn restored(replica: &Replica) -> Replica {
     let copy = Replica::empty(replica.now_ms());
-    copy.rules.set(RuleSet::Fifth);
+    copy.rules.set(replica.rules.get());
     replica.export(&BTreeSet::new()).iter().for_each(|section| send(&copy, section).unwrap());
     finish(&copy).unwrap();
     copy
@@ -241,6 +241,74 @@ fn a_schedule_waits_for_a_clock_that_went_back_a_little_and_follows_a_correction
     replica.skew(0);
     replica.pass(HOUR_MS);
     assert_eq!(hours(), [1, 3, 1_003, 4]);
+}
+
+#[test]
+fn a_schedule_follows_a_clock_back_that_would_silence_it_for_more_than_its_interval() {
+    const MINUTE_MS: u64 = HOUR_MS / 60;
+    let cron = |expression| Timing::of_cron(expression, "UTC", 0).unwrap();
+    for (timing, ahead_ms, follows) in [
+        (Timing::Every(2_000), 2 * HOUR_MS, true),
+        (Timing::Every(2_000), MINUTE_MS, false),
+        (Timing::Every(HOUR_MS), HOUR_MS, false),
+        (cron("*/5 * * * *"), 10 * MINUTE_MS, true),
+        (cron("@hourly"), 2 * HOUR_MS, true),
+        (cron("0 * * * *"), HOUR_MS, false),
+        (cron("0 1,2 * * *"), 2 * HOUR_MS, false),
+        (cron("0 1,2 * * *"), 4 * HOUR_MS, true),
+    ] {
+        let (replica, first_ms) = (replica(), timing.next_after(0).unwrap());
+        replica.rules.set(RuleSet::Sixth);
+        let put = DelayedChange::PutSchedule {
+            name: "s".into(),
+            timing: timing.clone(),
+            record: record("k", None),
+        };
+        change(&replica, put);
+        replica.skew(ahead_ms as i64);
+        assert_eq!(timestamps(&replica).len(), 1);
+        replica.skew(0);
+        replica.settle();
+        replica.pass(first_ms);
+        assert_eq!(timestamps(&replica).len(), 1 + usize::from(follows), "{timing:?} after {ahead_ms} ms");
+    }
+}
+
+#[test]
+fn a_delay_counts_from_the_leaders_time_and_a_change_to_the_present_appends() {
+    let replica = replica();
+    replica.rules.set(RuleSet::Sixth);
+    replica.pass(100);
+    let timed = |at_ms, delay_ms| NewRecord { due: Due::of(at_ms, Some(delay_ms)), ..record("k", None) };
+    let put = |name: &str, record| DelayedChange::Put { name: name.into(), record, replaces: true };
+    replica
+        .change(Change::Append { stream: at().stream, records: vec![timed(None, 10), timed(Some(130), 10)] });
+    change(&replica, put("n", timed(Some(1), 20)));
+    change(&replica, put("m", timed(None, 1)));
+    change(&replica, DelayedChange::move_to("m".into(), Due::of(None, Some(40))));
+    let waiting = listed(&replica);
+    assert_eq!(Vec::from_iter(waiting.iter().map(|item| item.due_ms)), [110, 120, 130, 140]);
+    let [assigned, named] = [0, 1].map(|at| DelayedChange::move_to(waiting[at].id.clone(), Due::At(1)));
+    for (appended, due) in (1..).zip([assigned, named, put("m", timed(None, 0))]) {
+        assert!(change(&replica, due));
+        assert_eq!((replica.records().len(), listed(&replica).len()), (appended, 4 - appended));
+    }
+    assert_eq!(timestamps(&replica), [100; 3]);
+}
+
+#[test]
+fn steady_puts_postpone_a_record_only_up_to_its_longest_wait() {
+    let mut replica = replica();
+    replica.rules.set(RuleSet::Sixth);
+    for edit in 0..8 {
+        let record = NewRecord { due: Due::of(None, Some(50)), ..record("k", Some(&edit.to_string())) };
+        change(&replica, DelayedChange::Debounce { name: "n".into(), record, delay_max_ms: 100 });
+        replica = restored(&replica);
+        replica.pass(30);
+        replica.settle();
+    }
+    let appended = replica.records().into_iter().map(|record| (record.timestamp_ms, record.value.unwrap()));
+    assert_eq!(Vec::from_iter(appended), [(100, "3".into()), (220, "7".into())]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::{
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-fn request(max: u64) -> Work {
+pub fn request(max: u64) -> Work {
     Work {
         group: "g".into(),
         results: Vec::new(),
@@ -31,7 +31,7 @@ fn request(max: u64) -> Work {
     }
 }
 
-fn work(replica: &Replica, work: &Work) -> Vec<Job> {
+pub fn work(replica: &Replica, work: &Work) -> Vec<Job> {
     done(jobs::work(replica, work, || std::future::ready(()))).unwrap().jobs
 }
 

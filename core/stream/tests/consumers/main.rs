@@ -9,3 +9,4 @@ mod reading;
 mod replica;
 mod restore;
 mod timing;
+mod unique;

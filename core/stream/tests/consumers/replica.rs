@@ -115,6 +115,17 @@ impl Replica {
         store.put(GROUP, &key, Row { value: encode(&numbers, Vec::new()), ..row });
     }
 
+    pub fn count_rows(&self, kind: StreamRow) -> usize {
+        let [start, end] = [kind as u8, kind as u8 + 1].map(|letter| RaftRow::Stream.key(&[&[letter]]));
+        let mut count = 0;
+        let mut visit = |_: &[u8], _: Row| {
+            count += 1;
+            true
+        };
+        ReadRows::scan(&*self.store.borrow(), GROUP, &start, Some(&end), &mut visit).unwrap();
+        count
+    }
+
     fn now(&self) -> Now {
         Now { mono_ms: self.now_ms(), wall_ms: self.now_ms().saturating_add_signed(self.skew_ms.get()) }
     }

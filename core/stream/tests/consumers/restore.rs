@@ -65,7 +65,7 @@ impl Clients {
         for (name, contract) in contracts {
             replica.change(Change::Create { stream: name.into(), contract: contract.into() });
         }
-        let delayed = NewRecord { deliver_at_ms: Some(1 << 30), ..record("k", None) };
+        let delayed = NewRecord { due: Due::At(1 << 30), ..record("k", None) };
         replica.change(Change::Append { stream: "gone".into(), records: vec![record("k", None), delayed] });
         let offsets = vec![(Partition::new("gone", 0), 1)];
         replica.change(Change::Reset { group: GROUPS[0].into(), offsets, backwards: false });
@@ -158,7 +158,11 @@ impl Clients {
             0..7 => {
                 let delay_ms = self.rng.u64(..200_000);
                 let deliver_at_ms = (self.rng.u8(..6) == 0).then_some(replica.now_ms() + delay_ms);
-                let record = NewRecord { partition: Some(partition), deliver_at_ms, ..self.record() };
+                let record = NewRecord {
+                    partition: Some(partition),
+                    due: Due::of(deliver_at_ms, None),
+                    ..self.record()
+                };
                 run(replica, Change::Append { stream: stream.into(), records: vec![record] })
             }
             7..12 => self.produce(replica),
@@ -349,7 +353,7 @@ fn with_records() -> Replica {
 #[test]
 fn the_limit_of_delayed_records_stops_new_records_and_no_restore() {
     let (original, _) = Replica::with(Contract::default());
-    let delayed = NewRecord { deliver_at_ms: Some(1 << 30), ..record("k", None) };
+    let delayed = NewRecord { due: Due::At(1 << 30), ..record("k", None) };
     let append = Change::Append { stream: "s".into(), records: vec![delayed] };
     original.change(append.clone());
     let copy = Replica::empty(0);

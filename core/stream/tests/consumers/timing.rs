@@ -25,6 +25,8 @@ fn the_usual_spellings_mean_the_same() {
         ("30 6 * 1,2 1-5", &["30 6 * jan,FEB mon-fri", "30 6 * January-Feb Mon-FRIDAY"]),
         ("0 0 * * 0", &["0 0 * * 7", "0 0 * * sun", "@weekly"]),
         ("0 0 * * 0,6", &["0 0 * * sat-sun", "0 0 * * 6-7"]),
+        ("0 9 * * mon", &["0 9 */1 * mon", "0 9 */01 * mon", "0 9 */1,5 * mon"]),
+        ("0 9 1 * *", &["0 9 1 * */1", "0 9 1 * ?/1"]),
         ("0,20,40 * * * *", &["*/20 * * * *", "0/20 * * * *", "0-59/20 * * * *"]),
     ] {
         for other in others {
@@ -50,6 +52,69 @@ fn a_change_of_the_clocks_neither_skips_nor_repeats_a_fixed_time() {
     assert_eq!(berlin("30 0-23/1 * * *", spring, 3), berlin("30 * * * *", spring, 3));
     // The leader continues from its own time, which may lie in the second pass.
     assert_eq!(berlin("30 2 * * *", "2027-10-31T01:10:00Z", 1), ["11-01T01:30"]);
+}
+
+/// Walks through the minutes of the zones' clocks, around changes that skip or repeat a day's first or last minutes.
+#[test]
+fn a_change_of_the_clocks_at_midnight_keeps_each_time_on_its_day() {
+    const MINUTE_MS: u64 = 60_000;
+    const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+    type Matches = fn(jiff::civil::DateTime) -> bool;
+    let expressions: [(&str, bool, Matches); 8] = [
+        ("0 0 * * *", true, |at| (at.hour(), at.minute()) == (0, 0)),
+        ("30 0 * * *", true, |at| (at.hour(), at.minute()) == (0, 30)),
+        ("30 23 * * *", true, |at| (at.hour(), at.minute()) == (23, 30)),
+        ("0 0,1,23 * * *", true, |at| matches!((at.hour(), at.minute()), (0 | 1 | 23, 0))),
+        ("0 0 * * sun", true, |at| {
+            (at.weekday().to_sunday_zero_offset(), at.hour(), at.minute()) == (0, 0, 0)
+        }),
+        ("30 23 * * sat", true, |at| {
+            (at.weekday().to_sunday_zero_offset(), at.hour(), at.minute()) == (6, 23, 30)
+        }),
+        ("*/30 * * * sat", false, |at| at.weekday().to_sunday_zero_offset() == 6 && at.minute() % 30 == 0),
+        ("*/20 0 * * *", false, |at| at.hour() == 0 && at.minute() % 20 == 0),
+    ];
+    for (zone, change) in [
+        ("America/Santiago", "2024-04-07T03:00:00Z"),
+        ("America/Santiago", "2024-09-08T04:00:00Z"),
+        ("America/Havana", "2024-03-10T05:00:00Z"),
+        ("America/Havana", "2024-11-03T05:00:00Z"),
+        ("America/Nuuk", "2024-03-31T01:00:00Z"),
+        ("America/Nuuk", "2024-10-27T01:00:00Z"),
+        ("Africa/Cairo", "2024-04-25T22:00:00Z"),
+        ("Africa/Cairo", "2024-10-31T21:00:00Z"),
+    ] {
+        let rules = jiff::tz::TimeZoneDatabase::bundled().get(zone).unwrap();
+        let clock = |ms: u64| rules.to_datetime(jiff::Timestamp::from_millisecond(ms as i64).unwrap());
+        let next_minute = |at: jiff::civil::DateTime| at + jiff::SignedDuration::from_mins(1);
+        assert_ne!(next_minute(clock(ms(change) - MINUTE_MS)), clock(ms(change)), "{zone} has no change");
+        let (from_ms, until_ms) = (ms(change) - DAY_MS, ms(change) + DAY_MS);
+        for (cron, is_fixed, matches) in expressions {
+            let (mut expected, mut unseen) = (Vec::new(), next_minute(clock(from_ms)));
+            for at_ms in (from_ms + MINUTE_MS..until_ms).step_by(MINUTE_MS as usize) {
+                // A fixed time is due when the clock first reaches or passes it.
+                let mut is_passed = false;
+                while unseen <= clock(at_ms) {
+                    (is_passed, unseen) = (is_passed || matches(unseen), next_minute(unseen));
+                }
+                expected.extend(if is_fixed { is_passed } else { matches(clock(at_ms)) }.then_some(at_ms));
+            }
+            let timing = Timing::of_cron(cron, zone, from_ms).unwrap();
+            // The leader may look at any moment.
+            for after_ms in
+                (ms(change) - DAY_MS / 8..ms(change) + DAY_MS / 8).step_by(10 * MINUTE_MS as usize)
+            {
+                assert_eq!(
+                    timing.next_after(after_ms).filter(|due_ms| *due_ms < until_ms).map(clock),
+                    expected.iter().copied().find(|due_ms| *due_ms > after_ms).map(clock),
+                    "{cron} in {zone} after {}",
+                    clock(after_ms)
+                );
+            }
+            let times = upcoming(&timing, from_ms).take_while(|due_ms| *due_ms < until_ms);
+            assert_eq!(Vec::from_iter(times), expected, "{cron} in {zone} at {change}");
+        }
+    }
 }
 
 #[test]

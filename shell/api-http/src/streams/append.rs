@@ -11,7 +11,7 @@ use bytes::Bytes;
 use gateway::unexpected;
 use quorate_api::streams::{AppendRequest, Appended, AppendedAll};
 use stream::{
-    Change, ChangeResult, NewRecord,
+    Change, ChangeResult, Due, NewRecord,
     limits::{APPEND_RECORDS_MAX, BATCH_BYTES_MAX},
 };
 use types::Receipt;
@@ -43,6 +43,12 @@ const DELIVER_AT_MS: Parameter = Parameter::query(
     "Delay the append until this time, in milliseconds since 1970.",
 );
 
+const DELAY_MS: Parameter = Parameter::query(
+    "delay_ms",
+    number,
+    "Delay the append by this many milliseconds, on the leader's clock. With `deliver_at_ms` too, the later time counts.",
+);
+
 const KEY: Parameter =
     Parameter::header("Quorate-Record-Key", text, "The record's key, percent-encoded; default: none.");
 
@@ -54,7 +60,7 @@ pub(super) fn routes() -> Vec<Route> {
     let path = "/v1/keyspaces/{keyspace}/streams/{stream}/records/batch";
     let many = Route::new(Method::POST, path, many, "appendRecords", "Append several records atomically");
     vec![
-        changing(one, &[KEYSPACE, STREAM, TO_PARTITION, DELIVER_AT_MS, KEY])
+        changing(one, &[KEYSPACE, STREAM, TO_PARTITION, DELIVER_AT_MS, KEY, DELAY_MS])
             .optional_body(Content::bytes(value))
             .response(200, Content::json::<Appended>("The record is committed.")),
         changing(many, &[KEYSPACE, STREAM])
@@ -65,12 +71,13 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `POST streams/{stream}/records`.
 async fn one(WithQuery(call, mut query): WithQuery, body: Body) -> Result<Response, HttpProblem> {
-    let (partition, deliver_at_ms) = (query.partition()?, query.known("deliver_at_ms")?);
-    query.end("partition, deliver_at_ms, ack")?;
+    let (partition, due) =
+        (query.partition()?, Due::of(query.known("deliver_at_ms")?, query.known("delay_ms")?));
+    query.end("partition, deliver_at_ms, delay_ms, ack")?;
     let key = key(call.headers())?;
     let mut body = call.body(body, BATCH_BYTES_MAX).await?;
     let (bytes, value) = (body.bytes.len(), Some(mem::take(&mut body.bytes).into()));
-    let record = NewRecord { partition, key, value, deliver_at_ms, ..NewRecord::default() };
+    let record = NewRecord { partition, key, value, due, ..NewRecord::default() };
     let (appended, receipt) = append(&call, vec![record], bytes).await?;
     let first = position_of(*appended.first().ok_or_else(unexpected)?);
     let position = append_position(call.name(), &appended);

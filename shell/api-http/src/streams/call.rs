@@ -114,6 +114,12 @@ impl Call {
         self
     }
 
+    /// Drops the idempotency key of a request whose repetition is harmless, and which may need several changes.
+    pub(super) fn without_key(mut self) -> Call {
+        self.headers.remove("idempotency-key");
+        self
+    }
+
     /// Adds a wait that the client requested to the deadline.
     pub(super) fn waiting(self, wait_ms: u64) -> Call {
         Call { deadline: self.deadline + Duration::from_millis(wait_ms), ..self }
@@ -183,11 +189,13 @@ impl Call {
         }
     }
 
-    async fn write(&self, command: Command, bytes: usize) -> Result<Reply, HttpProblem> {
+    async fn write(&self, mut command: Command, bytes: usize) -> Result<Reply, HttpProblem> {
+        let node = self.state.node()?;
+        super::fit_delays(&mut command, node.cluster_version());
         let (key, keyspace, options) =
             (idempotency::key(&self.headers)?, self.keyspace.clone(), self.options.clone());
         let time_limit = self.deadline.saturating_duration_since(Instant::now());
-        keys::write(&self.state.node()?, keyspace, key, command, bytes, options, time_limit).await
+        keys::write(&node, keyspace, key, command, bytes, options, time_limit).await
     }
 
     /// Like [`Call::try_change`], with a refusal as an error.

@@ -28,6 +28,12 @@ use crate::{HttpProblem, conditions, receipt};
 
 const IF_VERSION: Parameter =
     IF_MATCH.described("Apply the request only if the stream's contract has this version (`\"2\"`).");
+const CREATE: Parameter = Parameter::query(
+    "create",
+    || serde_json::json!({"type": "boolean"}),
+    "Create the stream with these fields if it does not exist. The request then needs no `Idempotency-Key`, and has no \
+     `If-Match`.",
+);
 const FIRST: Parameter = Parameter::query("first", number, "First partition to show; default: 0.");
 const PARTITIONS: Parameter = OPTIONAL_LIMIT.described("Maximum number of partitions to show; default: all.");
 
@@ -53,9 +59,10 @@ pub(super) fn routes() -> Vec<Route> {
             .optional_body(Content::json::<api::Contract>(""))
             .response(200, Content::json::<StreamChanged>("The stream existed already."))
             .response(201, Content::json::<StreamChanged>("The stream was created.")),
-        changing(alter, &[KEYSPACE, STREAM, IF_VERSION])
+        changing(alter, &[KEYSPACE, STREAM, IF_VERSION, CREATE])
             .body(Content::json::<api::Contract>(""))
-            .response(200, Content::json::<StreamChanged>("The stream has this contract.")),
+            .response(200, Content::json::<StreamChanged>("The stream has this contract."))
+            .response(201, Content::json::<StreamChanged>("The stream was created.")),
         changing(delete, &[KEYSPACE, STREAM, IF_VERSION])
             .response(200, Content::json::<Confirmed>("The stream was deleted.")),
         changing(trim, &[KEYSPACE, STREAM])
@@ -130,11 +137,7 @@ async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
         .try_change(Change::Create { stream: call.name(), contract: Box::new(contract.clone()) }, 0)
         .await?
     {
-        (Ok(ChangeResult::Stream(stream)), receipt) => {
-            let mut response = changed(*stream, shards, &receipt);
-            *response.status_mut() = StatusCode::CREATED;
-            Ok(response)
-        }
+        (Ok(ChangeResult::Stream(stream)), receipt) => Ok(created(*stream, shards, &receipt)),
         (Ok(_), _) => Err(unexpected().into()),
         (Err(Refusal::Exists(name)), _) => {
             let (stream, _, receipt) = look_up(&call.strong().streams()?, name.clone()).await?;
@@ -151,8 +154,12 @@ async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
 }
 
 /// `PATCH streams/{stream}`.
-async fn alter(call: Call, body: Body) -> Result<Response, HttpProblem> {
-    let call = call.strong();
+async fn alter(WithQuery(call, mut query): WithQuery, body: Body) -> Result<Response, HttpProblem> {
+    let (call, creates) = (call.strong(), query.flag("create")?);
+    query.end("create, ack")?;
+    if creates {
+        return ensure(call.without_key(), body).await;
+    }
     let expected = conditions::of_contract(call.headers())?.flatten();
     let changes = call.document(body).await?;
     let (stream, _, receipt) = look_up(&call.streams()?, call.name()).await?;
@@ -167,6 +174,39 @@ async fn alter(call: Call, body: Body) -> Result<Response, HttpProblem> {
         return Err(unexpected().into());
     };
     Ok(changed(*stream, shards, &receipt))
+}
+
+/// `PATCH streams/{stream}?create=true`. Programs send it at their start, often at the same time, so it begins again if
+/// another change has come first. The request's deadline ends that.
+async fn ensure(call: Call, body: Body) -> Result<Response, HttpProblem> {
+    if conditions::of_contract(call.headers())?.is_some() {
+        return Err(HttpProblem::invalid("a request with create has no If-Match", "omit one of them"));
+    }
+    let changes: api::Contract = call.document(body).await?;
+    let shards = call.streams()?.known_shards().await?;
+    loop {
+        let change = match look_up(&call.streams()?, call.name()).await {
+            Ok((stream, _, receipt)) => {
+                let contract = Box::new(fields::patched(&stream.contract, &changes, shards)?);
+                if *contract == stream.contract {
+                    return Ok(changed(stream, shards, &receipt));
+                }
+                Change::Alter { stream: stream.name, id: stream.id, version: stream.version, contract }
+            }
+            Err(problem) if problem.code == ErrorCode::StreamNotFound => {
+                let contract = fields::parse(serde_json::json!(changes).to_string().as_bytes(), shards)?;
+                Change::Create { stream: call.name(), contract: Box::new(contract) }
+            }
+            Err(problem) => return Err(problem.into()),
+        };
+        let respond = if matches!(change, Change::Create { .. }) { created } else { changed };
+        match call.try_change(change, 0).await? {
+            (Ok(ChangeResult::Stream(stream)), receipt) => return Ok(respond(*stream, shards, &receipt)),
+            (Ok(_), _) => return Err(unexpected().into()),
+            (Err(Refusal::Exists(_) | Refusal::OtherVersion(_)), _) => {}
+            (Err(refusal), receipt) => return Err(refused(refusal, receipt)),
+        }
+    }
 }
 
 /// `DELETE streams/{stream}`.
@@ -208,6 +248,12 @@ async fn look_up_one(call: &Call, partition: u32) -> Result<Option<(Stream, Vec<
         Answer::Bounds(bounds) => Ok(Some((stream, vec![bounds], access.receipt()?))),
         _ => Err(unexpected()),
     }
+}
+
+fn created(stream: Stream, shards: u32, receipt: &Receipt) -> Response {
+    let mut response = changed(stream, shards, receipt);
+    *response.status_mut() = StatusCode::CREATED;
+    response
 }
 
 fn changed(stream: Stream, shards: u32, receipt: &Receipt) -> Response {

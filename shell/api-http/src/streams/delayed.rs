@@ -2,14 +2,15 @@
 
 use axum::{body::Body, http::Method, response::Response};
 use gateway::unexpected;
+use keyspace::Command;
 use quorate_api::streams::{
     self as api, DelayedChanged, DelayedPage, DelayedRecord, DelayedShown, IfWaiting, MoveDelayedRequest,
     PutDelayedRequest, RecordContent,
 };
 use serde_json::json;
 use stream::{
-    Answer, DelayResult, DelayedAnswer, DelayedChange, DelayedItem, DelayedKind, DelayedQuery, NewRecord,
-    Query, RecordPosition, TxnStep,
+    Answer, Change, DelayedAnswer, DelayedChange, DelayedItem, DelayedKind, DelayedQuery, Due, NewRecord,
+    Query, TxnStep,
     consume::Streams,
     limits::{DELAYED_BYTES_MAX, DELAYED_NAME_BYTES_MAX, DELAYED_PAGE_MAX},
 };
@@ -21,6 +22,7 @@ use super::{
     changing,
     json::new_record,
     reading,
+    schedules::now_ms,
 };
 use crate::{
     HttpProblem, params, receipt,
@@ -148,26 +150,62 @@ async fn show(call: Call) -> Result<Response, HttpProblem> {
 /// The put of the record at `path` of a request's body.
 pub(crate) fn put_change(
     name: String,
-    record: api::NewRecord,
+    mut record: api::NewRecord,
     if_waiting: IfWaiting,
     path: &str,
 ) -> Result<DelayedChange, HttpProblem> {
-    if record.deliver_at_ms.is_none() {
-        return Err(invalid_field(
-            &format!("{path}.deliver_at_ms"),
-            "it is missing; a name lasts while its record waits",
-        ));
+    if record.deliver_at_ms.or(record.delay_ms).is_none() {
+        let reason = "it is missing, and so is delay_ms; a name lasts while its record waits";
+        return Err(invalid_field(&format!("{path}.deliver_at_ms"), reason));
     }
-    Ok(DelayedChange::Put {
-        name,
-        record: new_record(record, path)?,
-        replaces: if_waiting == IfWaiting::Replace,
+    let replaces = if_waiting == IfWaiting::Replace;
+    let (delay_max_ms, record) = (record.delay_max_ms.take_if(|_| replaces), new_record(record, path)?);
+    Ok(match delay_max_ms {
+        Some(delay_max_ms) => DelayedChange::Debounce { name, record, delay_max_ms },
+        None => DelayedChange::Put { name, record, replaces },
     })
 }
 
-/// The result of a [`DelayedChange`].
-pub(crate) fn is_found(result: RecordPosition) -> bool {
-    result.delay == Some(DelayResult::Found(true))
+/// The move at `path` of a request's body.
+pub(crate) fn move_change(id: String, due: Due, path: &str) -> Result<DelayedChange, HttpProblem> {
+    if due == Due::Now {
+        return Err(invalid_field(path, "it needs delay_ms or deliver_at_ms"));
+    }
+    Ok(DelayedChange::move_to(id, due))
+}
+
+/// Turns a command's delays into times by this node's clock, while the cluster's version has no delays in its log.
+pub(crate) fn fit_delays(command: &mut Command, cluster_version: u32) {
+    if cluster_version.has(Feature::SixthStreamRules) {
+        return;
+    }
+    let now_ms = now_ms();
+    let fixed = |due: Due| if due.is_relative() { Due::At(due.time_ms(now_ms)) } else { due };
+    match command {
+        Command::Stream(stream::Command { change: Change::Append { records, .. }, .. }) => {
+            records.iter_mut().for_each(|record| record.due = fixed(record.due));
+        }
+        Command::StreamTxn { streams, .. } => {
+            for step in streams.then.iter_mut().chain(&mut streams.otherwise) {
+                match step {
+                    TxnStep::Append { record, .. }
+                    | TxnStep::Delayed { change: DelayedChange::Put { record, .. }, .. } => {
+                        record.due = fixed(record.due);
+                    }
+                    TxnStep::Delayed { change, .. } => {
+                        if let DelayedChange::MoveBy { ref id, delay_ms, not_before_ms } = *change {
+                            *change = DelayedChange::move_to(
+                                id.clone(),
+                                fixed(Due::After { delay_ms, not_before_ms }),
+                            );
+                        }
+                    }
+                    _ => {}
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Applies a change with `bytes` bytes of records. Returns whether its record or schedule existed before.
@@ -177,7 +215,7 @@ pub(super) async fn apply(
     bytes: usize,
 ) -> Result<(bool, Receipt), HttpProblem> {
     match call.transact(vec![TxnStep::Delayed { stream: call.name(), change }], bytes).await? {
-        (Ok(results), receipt) => Ok((is_found(*results.first().ok_or_else(unexpected)?), receipt)),
+        (Ok(results), receipt) => Ok((results.first().ok_or_else(unexpected)?.is_found(), receipt)),
         (Err(refusal), receipt) => Err(refused(refusal, receipt)),
     }
 }
@@ -200,8 +238,8 @@ async fn put(call: Call, body: Body) -> Result<Response, HttpProblem> {
 
 /// `PATCH streams/{stream}/delayed/{id}`.
 async fn shift(call: Call, body: Body) -> Result<Response, HttpProblem> {
-    let MoveDelayedRequest { deliver_at_ms } = call.document(body).await?;
-    respond(&call, DelayedChange::Move { id: call.item()?, due_ms: deliver_at_ms }, 0).await
+    let MoveDelayedRequest { deliver_at_ms, delay_ms } = call.document(body).await?;
+    respond(&call, move_change(call.item()?, Due::of(deliver_at_ms, delay_ms), ".")?, 0).await
 }
 
 /// `DELETE streams/{stream}/delayed/{id}`.

@@ -9,7 +9,7 @@ use quorate_api::{
 };
 use serde::Serialize;
 use stream::{
-    DelayResult, NewRecord, RecordPosition,
+    DelayResult, Due, NewRecord, RecordPosition,
     batch::{HEADERS_MAX, Record},
     consume::Page,
 };
@@ -32,10 +32,15 @@ pub(crate) fn new_record(record: api::NewRecord, path: &str) -> Result<NewRecord
         partition,
         timestamp_ms,
         deliver_at_ms,
+        delay_ms,
+        delay_max_ms,
     } = record;
     let invalid = |field: &str, reason: &str| Err(invalid_field(&format!("{path}.{field}"), reason));
     if stream.is_some() {
         return invalid("stream", "the path names the stream; a transaction can append to several");
+    }
+    if delay_max_ms.is_some() {
+        return invalid("delay_max_ms", "only a put under a name has it, with if_waiting = replace");
     }
     // A forgotten value must not delete its key.
     if value.is_none() && value_base64.is_none() {
@@ -56,7 +61,7 @@ pub(crate) fn new_record(record: api::NewRecord, path: &str) -> Result<NewRecord
         value: nullable((value.flatten(), value_base64.flatten()), path, "value")?,
         headers: headers.collect::<Result<_, HttpProblem>>()?,
         timestamp_ms,
-        deliver_at_ms,
+        due: Due::of(deliver_at_ms, delay_ms),
     })
 }
 

@@ -17,8 +17,9 @@ use serde_json::json;
 use stream::limits;
 
 pub(super) use call::refused;
-pub(super) use delayed::{is_found, put_change};
+pub(super) use delayed::{fit_delays, move_change, put_change};
 pub(super) use json::{new_record, position_of};
+pub(super) use schedules::schedule_change;
 
 use crate::route::{
     Parameter, READ_ERRORS, Route, WRITE_ERRORS,

@@ -68,7 +68,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
 
@@ -106,30 +106,34 @@ async fn show(call: Call) -> Result<Response, HttpProblem> {
     Ok(receipt::ok(&receipt, |receipt| ScheduleShown { schedule: items.pop().and_then(shown), receipt }))
 }
 
-fn timing_of(
-    every_ms: Option<u64>,
-    cron: Option<String>,
-    zone: Option<String>,
-) -> Result<Timing, HttpProblem> {
-    match (every_ms, cron, zone) {
-        (Some(every_ms), None, None) => Ok(Timing::Every(every_ms)),
+/// The put of a schedule. `path` precedes the names of its fields in the request's body.
+pub(crate) fn schedule_change(
+    name: String,
+    PutScheduleRequest { record, every_ms, cron, zone }: PutScheduleRequest,
+    path: &str,
+) -> Result<DelayedChange, HttpProblem> {
+    let invalid = |field: &str, reason: &str| invalid_field(&format!("{path}{field}"), reason);
+    let timing = match (every_ms, cron, zone) {
+        (Some(every_ms), None, None) => Timing::Every(every_ms),
         (None, Some(cron), zone) => Timing::of_cron(&cron, zone.as_deref().unwrap_or("UTC"), now_ms())
-            .map_err(|InvalidTiming { field, reason }| invalid_field(field, reason)),
+            .map_err(|InvalidTiming { field, reason }| invalid(field, &reason))?,
         (Some(_), None, Some(_)) => {
-            Err(invalid_field("zone", "only cron has a zone; every_ms counts from 1970 in UTC"))
+            return Err(invalid("zone", "only cron has a zone; every_ms counts from 1970 in UTC"));
         }
         (Some(_), Some(_), _) | (None, None, _) => {
-            Err(invalid_field(".", "it needs either every_ms or cron"))
+            return Err(invalid_field(
+                path.strip_suffix('.').unwrap_or("."),
+                "it needs either every_ms or cron",
+            ));
         }
-    }
+    };
+    Ok(DelayedChange::PutSchedule { name, timing, record: new_record(record, &format!("{path}record"))? })
 }
 
 /// `PUT streams/{stream}/schedules/{name}`.
 async fn put(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let body = call.body(body, DOCUMENT_BYTES_MAX).await?;
-    let PutScheduleRequest { record, every_ms, cron, zone } = txn::parse_object(&body.bytes)?;
-    let (timing, record) = (timing_of(every_ms, cron, zone)?, new_record(record, "record")?);
-    let change = DelayedChange::PutSchedule { name: call.item()?, timing, record };
+    let change = schedule_change(call.item()?, txn::parse_object(&body.bytes)?, "")?;
     let (found, receipt) = delayed::apply(&call, change, body.bytes.len()).await?;
     drop(body);
     // The times depend on the stored schedule, such as on its pause. A writer may know them.

@@ -7,11 +7,7 @@ use stream::{DelayedChange, RecordPosition, TxnStep};
 use types::Receipt;
 
 use super::request::Steps;
-use crate::{
-    list::listed,
-    receipt,
-    streams::{is_found, position_of},
-};
+use crate::{list::listed, receipt, streams::position_of};
 
 /// The form of [`quorate_api::txn::TxnAnswer`] that the server writes.
 #[derive(Serialize)]
@@ -56,6 +52,12 @@ enum OpResponse {
     CancelDelayed {
         found: bool,
     },
+    PutSchedule {
+        found: bool,
+    },
+    DeleteSchedule {
+        found: bool,
+    },
     #[serde(untagged)]
     Other(TxnResponse),
 }
@@ -87,11 +89,17 @@ pub(super) fn with_streams(
                 OpResponse::Other(TxnResponse::CommitOffset {})
             }
             TxnStep::Ack { .. } => OpResponse::Ack {},
-            TxnStep::Delayed { change, .. } => match (change, is_found(appended.next()?)) {
-                (DelayedChange::Put { .. }, found) => OpResponse::PutDelayed { found },
-                (DelayedChange::Move { .. }, found) => OpResponse::MoveDelayed { found },
+            TxnStep::Delayed { change, .. } => match (change, appended.next()?.is_found()) {
+                (DelayedChange::Put { .. } | DelayedChange::Debounce { .. }, found) => {
+                    OpResponse::PutDelayed { found }
+                }
+                (DelayedChange::Move { .. } | DelayedChange::MoveBy { .. }, found) => {
+                    OpResponse::MoveDelayed { found }
+                }
                 (DelayedChange::Cancel { .. }, found) => OpResponse::CancelDelayed { found },
-                _ => return None,
+                (DelayedChange::PutSchedule { .. }, found) => OpResponse::PutSchedule { found },
+                (DelayedChange::DeleteSchedule { .. }, found) => OpResponse::DeleteSchedule { found },
+                (DelayedChange::Pause { .. } | DelayedChange::Run { .. }, _) => return None,
             },
             TxnStep::Cancel { .. } | TxnStep::Routed(_) => return None,
         };

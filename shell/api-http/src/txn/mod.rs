@@ -82,7 +82,11 @@ async fn post(
         txn.remember_success();
     }
     let op = match on_streams.command() {
-        Some(streams) => Op::Command(Command::StreamTxn { txn: txn.clone(), streams }),
+        Some(part) => {
+            let mut command = Command::StreamTxn { txn: txn.clone(), streams: part };
+            streams::fit_delays(&mut command, node.cluster_version());
+            Op::Command(command)
+        }
         None if remembers_success => Op::Command(Command::Txn(txn.clone())),
         None => Op::from(txn.clone()),
     };

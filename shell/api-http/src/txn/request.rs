@@ -7,6 +7,7 @@ use std::fmt;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use keyspace::{Compare, KeyRange, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, prefix_range};
 use quorate_api::{
+    streams::PutScheduleRequest,
     strict::{Object, integer},
     txn::{
         self as api, NumberOrText, TxnDelete, TxnGet, TxnIncrement, TxnRange,
@@ -14,12 +15,15 @@ use quorate_api::{
     },
 };
 use serde::de::DeserializeOwned;
-use stream::{DelayedChange, TxnStep};
+use stream::{DelayedChange, Due, TxnStep};
 use types::limits::RANGE_ITEMS_MAX;
 
 pub(super) use streams::Steps;
 
-use crate::{HttpProblem, leases, list, streams::put_change};
+use crate::{
+    HttpProblem, leases, list,
+    streams::{move_change, put_change, schedule_change},
+};
 use streams::StreamPart;
 
 enum Operation {
@@ -126,8 +130,17 @@ fn op(step: v4::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             let change = put_change(name, record, if_waiting, &format!("{path}.put_delayed.record"))?;
             return Ok(Operation::OnStream(TxnStep::Delayed { stream, change }));
         }
-        v4::TxnOp::MoveDelayed(v4::TxnMoveDelayed { stream, id, deliver_at_ms }) => {
-            let change = DelayedChange::Move { id, due_ms: deliver_at_ms };
+        v4::TxnOp::MoveDelayed(v4::TxnMoveDelayed { stream, id, deliver_at_ms, delay_ms }) => {
+            let change = move_change(id, Due::of(deliver_at_ms, delay_ms), &format!("{path}.move_delayed"))?;
+            return Ok(Operation::OnStream(TxnStep::Delayed { stream, change }));
+        }
+        v4::TxnOp::PutSchedule(v4::TxnPutSchedule { stream, name, record, every_ms, cron, zone }) => {
+            let schedule = PutScheduleRequest { record, every_ms, cron, zone };
+            let change = schedule_change(name, schedule, &format!("{path}.put_schedule."))?;
+            return Ok(Operation::OnStream(TxnStep::Delayed { stream, change }));
+        }
+        v4::TxnOp::DeleteSchedule(v4::TxnDeleteSchedule { stream, name }) => {
+            let change = DelayedChange::DeleteSchedule { name };
             return Ok(Operation::OnStream(TxnStep::Delayed { stream, change }));
         }
         v4::TxnOp::CancelDelayed(v4::TxnCancelDelayed { stream, id }) => {

@@ -10,7 +10,7 @@ use super::{Header, NewRecord};
 use crate::{
     binary::optional_base64,
     receipt::Receipt,
-    strict::{object, whole},
+    strict::{object, whole_or_null},
 };
 
 /// Longest name of a delayed record or a schedule, in bytes.
@@ -65,7 +65,8 @@ pub enum IfWaiting {
     /// The new record and its time replace the waiting record.
     #[default]
     Replace,
-    /// The waiting record stays, and the new record is dropped.
+    /// The waiting record stays, and the new record is dropped. In a queue, a record that was put in this way waits until a
+    /// worker takes it.
     Keep,
 }
 
@@ -74,7 +75,7 @@ pub enum IfWaiting {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct PutDelayedRequest {
-    /// The record. It needs `deliver_at_ms`.
+    /// The record. It needs `delay_ms` or `deliver_at_ms`.
     #[serde(deserialize_with = "object")]
     pub record: NewRecord,
     /// The effect if a record with this name still waits.
@@ -83,26 +84,31 @@ pub struct PutDelayedRequest {
 }
 
 impl PutDelayedRequest {
-    /// The request for a record with `deliver_at_ms`.
+    /// The request for a record with a time.
     pub fn new(record: NewRecord, if_waiting: IfWaiting) -> PutDelayedRequest {
         PutDelayedRequest { record, if_waiting }
     }
 }
 
-/// A new time for a delayed record.
+/// A new time for a delayed record: `delay_ms`, `deliver_at_ms`, or both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct MoveDelayedRequest {
     /// The time of the append, in milliseconds since 1970. A past time appends the record now.
-    #[serde(deserialize_with = "whole")]
-    pub deliver_at_ms: u64,
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub deliver_at_ms: Option<u64>,
+    /// The wait from now, in milliseconds. With `deliver_at_ms` too, the later time counts.
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub delay_ms: Option<u64>,
 }
 
 impl MoveDelayedRequest {
     /// The request for this time.
     pub fn new(deliver_at_ms: u64) -> MoveDelayedRequest {
-        MoveDelayedRequest { deliver_at_ms }
+        MoveDelayedRequest { deliver_at_ms: Some(deliver_at_ms), delay_ms: None }
     }
 }
 

@@ -52,6 +52,15 @@ pub struct NewRecord {
     #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
     pub deliver_at_ms: Option<u64>,
+    /// Delay the append by this many milliseconds, on the leader's clock. With `deliver_at_ms` too, the later time counts.
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub delay_ms: Option<u64>,
+    /// Only in a put under a name that replaces: the record is due at most this many milliseconds after the first put
+    /// that it replaces.
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub delay_max_ms: Option<u64>,
 }
 
 /// A header of a record to append.
@@ -95,7 +104,7 @@ pub struct AppendRequest {
 pub struct Position {
     /// Number of the partition.
     pub partition: u32,
-    /// Offset of the record; null if `deliver_at_ms` delays the append.
+    /// Offset of the record; null if the record is delayed.
     pub offset: Option<u64>,
     /// The ID by which a delayed record is moved or cancelled. It is absent below cluster version 12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,7 +119,7 @@ pub struct Position {
 pub struct Appended {
     /// Number of the partition.
     pub partition: u32,
-    /// Offset of the record; null if `deliver_at_ms` delays the append.
+    /// Offset of the record; null if the record is delayed.
     pub offset: Option<u64>,
     /// The ID by which a delayed record is moved or cancelled. It is absent below cluster version 12.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -17,7 +17,7 @@ pub const SCHEDULE_EVERY_MS: (u64, u64) = (1_000, 366 * 24 * 60 * 60 * 1_000);
 #[serde(deny_unknown_fields)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct PutScheduleRequest {
-    /// The record, without `deliver_at_ms` and `timestamp_ms`.
+    /// The record, without a delay and without `timestamp_ms`.
     #[serde(deserialize_with = "object")]
     pub record: NewRecord,
     /// The due times are the multiples of this interval since 1970, in milliseconds.

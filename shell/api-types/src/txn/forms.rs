@@ -72,8 +72,8 @@ pub(super) fn results(schema: &mut Schema) {
         "description": "Result of finishing a job.", "type": "object", "properties": {"ack": {"type": "object"}},
         "required": ["ack"], "additionalProperties": false,
     }));
-    let found = json!({"type": "boolean", "description": "Whether a record waited under the ID before this operation."});
-    for name in ["put_delayed", "move_delayed", "cancel_delayed"] {
+    let found = json!({"type": "boolean", "description": "Whether the record or the schedule existed before this operation."});
+    for name in ["put_delayed", "move_delayed", "cancel_delayed", "put_schedule", "delete_schedule"] {
         let result = json!({"type": "object", "properties": {"found": found}, "required": ["found"]});
         variants.push(json!({
             "description": format!("Result of `{name}`."), "type": "object", "properties": {name: result},

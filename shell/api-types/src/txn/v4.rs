@@ -1,4 +1,4 @@
-//! The request of a transaction, as the server reads it. It adds the operations on jobs and delayed records to
+//! The request of a transaction, as the server reads it. It adds the operations on jobs, delayed records and schedules to
 //! [`v3`](super::v3), whose operations are exhaustive.
 
 pub use super::v3::{CompareTarget, TxnCommitOffset, TxnCompare, TxnPut};
@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::{TxnDelete, TxnGet, TxnIncrement, TxnRange, forms};
 use crate::{
     limits::TXN_LIST_MAX,
-    streams::{IfWaiting, NewRecord},
-    strict::{object, objects, whole},
+    streams::{IfWaiting, NewRecord, PutScheduleRequest, SCHEDULE_EVERY_MS},
+    strict::{object, objects, whole, whole_or_null},
 };
 
 /// If all compares hold, `then` is applied, otherwise `else`. All compares, also those of nested transactions, use the
@@ -67,6 +67,10 @@ pub enum TxnOp {
     MoveDelayed(#[serde(deserialize_with = "object")] TxnMoveDelayed),
     /// Removes a delayed record.
     CancelDelayed(#[serde(deserialize_with = "object")] TxnCancelDelayed),
+    /// Creates or replaces a schedule.
+    PutSchedule(#[serde(deserialize_with = "object")] TxnPutSchedule),
+    /// Removes a schedule.
+    DeleteSchedule(#[serde(deserialize_with = "object")] TxnDeleteSchedule),
 }
 
 /// Arguments of `ack`. The transaction fails with `FENCED` unless the token is the job's newest, and the job is
@@ -111,7 +115,7 @@ pub struct TxnPutDelayed {
     /// The record's name, which must not begin with `@`.
     #[schemars(extend("example" = "remind/17"))]
     pub name: String,
-    /// The record. It needs `deliver_at_ms`.
+    /// The record. It needs `delay_ms` or `deliver_at_ms`.
     #[serde(deserialize_with = "object")]
     pub record: NewRecord,
     /// The effect if a record with this name still waits.
@@ -120,7 +124,7 @@ pub struct TxnPutDelayed {
 }
 
 impl TxnPutDelayed {
-    /// The put of a record with `deliver_at_ms`.
+    /// The put of a record with a time.
     pub fn new(stream: &str, name: &str, record: NewRecord, if_waiting: IfWaiting) -> TxnPutDelayed {
         TxnPutDelayed { stream: stream.to_owned(), name: name.to_owned(), record, if_waiting }
     }
@@ -139,14 +143,24 @@ pub struct TxnMoveDelayed {
     #[schemars(extend("example" = "remind/17"))]
     pub id: String,
     /// The time of the append, in milliseconds since 1970. A past time appends the record now.
-    #[serde(deserialize_with = "whole")]
-    pub deliver_at_ms: u64,
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub deliver_at_ms: Option<u64>,
+    /// The wait from now, in milliseconds. With `deliver_at_ms` too, the later time counts.
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub delay_ms: Option<u64>,
 }
 
 impl TxnMoveDelayed {
     /// The move of a record to this time.
     pub fn new(stream: &str, id: &str, deliver_at_ms: u64) -> TxnMoveDelayed {
-        TxnMoveDelayed { stream: stream.to_owned(), id: id.to_owned(), deliver_at_ms }
+        TxnMoveDelayed {
+            stream: stream.to_owned(),
+            id: id.to_owned(),
+            deliver_at_ms: Some(deliver_at_ms),
+            delay_ms: None,
+        }
     }
 }
 
@@ -168,5 +182,63 @@ impl TxnCancelDelayed {
     /// The cancellation of a record.
     pub fn new(stream: &str, id: &str) -> TxnCancelDelayed {
         TxnCancelDelayed { stream: stream.to_owned(), id: id.to_owned() }
+    }
+}
+
+/// Arguments of `put_schedule`, with either `every_ms` or `cron`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct TxnPutSchedule {
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// Name of the schedule.
+    #[schemars(extend("example" = "nightly"))]
+    pub name: String,
+    /// The record, without a delay and without `timestamp_ms`.
+    #[serde(deserialize_with = "object")]
+    pub record: NewRecord,
+    /// The due times are the multiples of this interval since 1970, in milliseconds.
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = SCHEDULE_EVERY_MS.0, max = SCHEDULE_EVERY_MS.1), extend("nullable" = true))]
+    pub every_ms: Option<u64>,
+    /// A cron expression with five fields, or a word such as `@daily`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true, "example" = "30 6 * * mon-fri"))]
+    pub cron: Option<String>,
+    /// The IANA time zone of `cron`; default: `UTC`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true, "example" = "Europe/Berlin"))]
+    pub zone: Option<String>,
+}
+
+impl TxnPutSchedule {
+    /// The put of a schedule.
+    pub fn new(stream: &str, name: &str, schedule: PutScheduleRequest) -> TxnPutSchedule {
+        let PutScheduleRequest { record, every_ms, cron, zone } = schedule;
+        TxnPutSchedule { stream: stream.to_owned(), name: name.to_owned(), record, every_ms, cron, zone }
+    }
+}
+
+/// Arguments of `delete_schedule`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct TxnDeleteSchedule {
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// Name of the schedule.
+    #[schemars(extend("example" = "nightly"))]
+    pub name: String,
+}
+
+impl TxnDeleteSchedule {
+    /// The deletion of a schedule.
+    pub fn new(stream: &str, name: &str) -> TxnDeleteSchedule {
+        TxnDeleteSchedule { stream: stream.to_owned(), name: name.to_owned() }
     }
 }

@@ -94,7 +94,7 @@ pub struct NamedRecord {
 )]
 pub struct MoveRecord {
     /// Append the record this many milliseconds from now
-    #[arg(long, value_name = "MS", conflicts_with = "idempotency_key", value_parser = units::milliseconds(units::ANY))]
+    #[arg(long, value_name = "MS", value_parser = units::milliseconds(units::ANY))]
     pub delay_ms: Option<u64>,
     /// Append the record at this time, in milliseconds since the Unix epoch or like 2027-03-01T09:30:00Z
     #[arg(long, value_name = "MS", value_parser = units::due_ms)]

@@ -41,6 +41,14 @@ Examples:
 
 The command succeeds if the stream exists with an equal contract. Exit code 4 if the contract differs.")]
     Create(Create),
+    /// Create a stream, or give it the named settings.
+    #[command(after_help = "\
+Examples:
+  quorate stream ensure emails --partitions 4 --retention-s 30d
+
+A deployment may run the command each time. Fields that are not named keep their values, such as the
+groups that workers have declared.")]
+    Ensure(Create),
     /// Change a stream's contract while it serves.
     #[command(after_help = "\
 Examples:
@@ -114,7 +122,7 @@ pub struct NamedGroup {
     pub connection: Connection,
 }
 
-/// `quorate stream create`.
+/// `quorate stream create` and `ensure`.
 #[derive(Clone, Debug, Args)]
 pub struct Create {
     /// The contract.

@@ -166,7 +166,7 @@ fn contradictory_lines_are_refused() {
         "quorate stream put s --file f --deliver-at-ms 1 --if-waiting keep",
         "quorate delayed move s n",
         "quorate delayed move s n --deliver-at-ms 5s",
-        "quorate delayed move s n --delay-ms 5s --idempotency-key k",
+        "quorate stream put s v --delay-ms 5s --delay-max-ms 1m",
         "quorate schedule put s n v",
         "quorate schedule put s n v --every-ms 999",
         "quorate schedule put s n v --every-ms 1h --zone UTC",

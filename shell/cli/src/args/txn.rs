@@ -37,8 +37,9 @@ The transaction fails with FENCED if the job is finished, or the token is not it
             {\"ack\": {\"group\": \"senders\", \"stream\": \"emails\", \"partition\": 0,
                      \"offset\": 18, \"token\": 43}}]}
 
-`put_delayed`, `move_delayed` and `cancel_delayed` change a delayed record with the writes. Each
-result has `found`, and a missing record does not fail the transaction:
+`put_delayed`, `move_delayed` and `cancel_delayed` change a delayed record with the writes, and
+`put_schedule` and `delete_schedule` a schedule. Each result has `found`, and a missing record or
+schedule does not fail the transaction:
   {\"then\": [{\"put\": {\"key\": \"order/17\", \"value\": \"paid\"}},
             {\"cancel_delayed\": {\"stream\": \"emails\", \"id\": \"remind/17\"}}]}")]
 pub struct Txn {

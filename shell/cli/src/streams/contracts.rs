@@ -1,4 +1,4 @@
-//! Commands that manage streams: `create`, `alter`, `show`, `list`, `delete` and `trim`.
+//! Commands that manage streams: `create`, `ensure`, `alter`, `show`, `list`, `delete` and `trim`.
 
 use cli_support::{
     due_time::due_time,
@@ -27,6 +27,20 @@ pub async fn create(args: &Create, json: bool) -> Result<(), Failure> {
     let text = match result.created {
         true => format!("created stream {name}"),
         false => format!("stream {name} already exists with an equal contract"),
+    };
+    print_result(json, &result, text);
+    Ok(())
+}
+
+pub async fn ensure(args: &Create, json: bool) -> Result<(), Failure> {
+    let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
+    let contract = args.fields.contract();
+    let result = remote.change(stream.ensure(&contract)).await?;
+    note_unused_retention(&contract, &result.stream.contract, json);
+    let (name, version) = (&result.stream.name, result.stream.version);
+    let text = match result.created {
+        true => format!("created stream {name}"),
+        false => format!("stream {name} has these settings, in contract version {version}"),
     };
     print_result(json, &result, text);
     Ok(())

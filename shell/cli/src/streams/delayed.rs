@@ -87,10 +87,7 @@ async fn move_record(args: &MoveRecord, json: bool) -> Result<(), Failure> {
     let after_delay = || DueTime::after(Duration::from_millis(args.delay_ms.unwrap_or_default()));
     let due = args.deliver_at_ms.map_or_else(after_delay, DueTime::at_ms);
     let at_ms = due.deliver_at_ms;
-    let same_time = args.delay_ms.map(|_| format!(", and --deliver-at-ms {at_ms} instead of --delay-ms"));
-    let result =
-        change(named, &args.guards, &same_time.unwrap_or_default(), |stream| stream.move_delayed(id, due))
-            .await?;
+    let result = change(named, &args.guards, |stream| stream.move_delayed(id, due)).await?;
     if !result.found {
         return Err(missing(&args.record, "; nothing was changed"));
     }
@@ -101,7 +98,7 @@ async fn move_record(args: &MoveRecord, json: bool) -> Result<(), Failure> {
 
 async fn cancel(args: &CancelRecord, json: bool) -> Result<(), Failure> {
     let NamedRecord { named, id } = &args.record;
-    let result = change(named, &args.guards, "", |stream| stream.cancel_delayed(id)).await?;
+    let result = change(named, &args.guards, |stream| stream.cancel_delayed(id)).await?;
     if !result.found {
         return Err(missing(&args.record, "; nothing was changed"));
     }

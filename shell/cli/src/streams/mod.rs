@@ -20,6 +20,7 @@ use crate::{
 pub async fn run(command: StreamCommand, json: bool) -> Result<(), Failure> {
     match command {
         StreamCommand::Create(args) => contracts::create(&args, json).await,
+        StreamCommand::Ensure(args) => contracts::ensure(&args, json).await,
         StreamCommand::Alter(args) => contracts::alter(&args, json).await,
         StreamCommand::Show(args) => contracts::show(&args, json).await,
         StreamCommand::List(connection) => contracts::list(&connection, json).await,

@@ -60,7 +60,7 @@ async fn put(args: &PutSchedule, json: bool) -> Result<(), Failure> {
     let record = args.key.iter().fold(NewRecord::new(value), |record, key| record.key(bytes_of(key)));
     let record = args.partition.into_iter().fold(record, NewRecord::partition);
     let record = args.header.iter().fold(record, |record, (name, value)| record.header(name, value));
-    let result = change(named, guards, "", |stream| stream.put_schedule(name, recurrence, record)).await;
+    let result = change(named, guards, |stream| stream.put_schedule(name, recurrence, record)).await;
     let result = result.map_err(|failure| match (failure.code.as_deref(), &failure.next_step) {
         (Some("INVALID_ARGUMENT"), Some(step)) => {
             let step = format!("see `quorate schedule put --help`, or {step}");
@@ -183,7 +183,7 @@ async fn change_existing(
     json: bool,
 ) -> Result<(), Failure> {
     let NamedSchedule { named, name } = &args.schedule;
-    let result = change(named, &args.guards, "", |stream| call(stream, name)).await?;
+    let result = change(named, &args.guards, |stream| call(stream, name)).await?;
     if !result.found {
         return Err(missing(&args.schedule, "; nothing was changed"));
     }
@@ -193,7 +193,7 @@ async fn change_existing(
 
 async fn run_now(args: &ChangeSchedule, json: bool) -> Result<(), Failure> {
     let NamedSchedule { named, name } = &args.schedule;
-    let result = change(named, &args.guards, "", |stream| stream.run_schedule(name)).await?;
+    let result = change(named, &args.guards, |stream| stream.run_schedule(name)).await?;
     let position = result.appended.ok_or_else(|| missing(&args.schedule, "; nothing was appended"))?;
     let text = format!("appended to partition {} at offset {}", position.partition, cell(position.offset));
     print_result(json, &result, text);

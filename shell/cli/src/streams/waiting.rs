@@ -16,12 +16,10 @@ use crate::{
     output::{cell, readable, with_fields},
 };
 
-/// Runs a change. After an unknown outcome, the error names the key that repeats the change safely, followed by
-/// `further_options`.
+/// Runs a change. After an unknown outcome, the error names the key that repeats the change safely.
 pub async fn change<T: Send + 'static>(
     named: &NamedStream,
     guards: &ChangeGuards,
-    further_options: &str,
     call: impl FnOnce(&Stream) -> WriteCall<T>,
 ) -> Result<T, Failure> {
     let remote = CommandKeyspace::of(&named.connection)?.fenced(guards.fence.as_deref())?;
@@ -32,7 +30,9 @@ pub async fn change<T: Send + 'static>(
             return failure;
         }
         failure.next(match error.idempotency_key().map(shell_word) {
-            Some(key) => format!("run the command again with --idempotency-key {key}{further_options}: it takes effect only once"),
+            Some(key) => {
+                format!("run the command again with --idempotency-key {key}: it takes effect only once")
+            }
             None => "run the command again once `quorate status` shows a leader".to_owned(),
         })
     })

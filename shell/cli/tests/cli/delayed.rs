@@ -20,7 +20,11 @@ async fn operators_manage_later_records() {
 }
 
 async fn records_are_managed(cluster: &Cluster) {
-    cluster.run(0, "stream create emails").await;
+    assert_eq!(cluster.run(0, "stream ensure emails").await, "created stream emails\n");
+    for _ in 0..2 {
+        let ensured = cluster.run(0, "stream ensure emails --retention-s 30d").await;
+        assert_eq!(ensured, "stream emails has these settings, in contract version 2\n");
+    }
     assert_eq!(cluster.run(0, "delayed list emails").await, "no delayed records\n");
     let put = cluster.run(0, "stream put emails a\x1b[2J\nb --header h=\x07 --delay-ms 1h").await;
     let released = "scheduled for partition 0; the record gets its offset when it is due\nID ";
@@ -34,7 +38,11 @@ async fn records_are_managed(cluster: &Cluster) {
     let named =
         async |rest: &str| cluster.run(0, &format!("stream put emails --name remind/17 {rest}")).await;
     assert!(named("first --delay-ms 2h").await.contains("\nID remind/17 is due at "));
-    assert!(named("second --delay-ms 3h").await.starts_with("scheduled in place of"));
+    assert!(named("limited --delay-ms 9h --delay-max-ms 2h").await.ends_with("in 2 h 0 min)\n"));
+    assert!(
+        named("second --delay-ms 3h --idempotency-key second").await.starts_with("scheduled in place of")
+    );
+    assert!(named("second --delay-ms 3h --idempotency-key second").await.contains("by an earlier request"));
     assert!(named("third --delay-ms 4h --if-waiting keep").await.starts_with("kept"));
     assert!(
         cluster
@@ -51,7 +59,7 @@ async fn records_are_managed(cluster: &Cluster) {
     let moved = cluster.run(0, &format!("delayed move emails remind/17 --deliver-at-ms {time}")).await;
     assert!(moved.starts_with(&format!("moved remind/17 to {time} (")) && moved.ends_with("in 3 days)\n"));
     cluster.run(0, "delayed move emails remind/17 --delay-ms 0").await;
-    assert_eq!(cluster.run(0, "stream read emails --follow --limit 1 --values").await, "second\n");
+    assert_eq!(cluster.run(0, "stream read emails --values").await, "second\n");
     for verb in ["show", "move --delay-ms 1h", "cancel"] {
         let error = cluster.run(3, &format!("delayed {verb} emails remind/17")).await;
         assert!(error.contains("`quorate delayed list emails`"));

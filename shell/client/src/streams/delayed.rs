@@ -11,25 +11,33 @@ use crate::{
     outgoing::encode,
 };
 
-/// The time of a delayed record's append, on the leader's clock. It is a fixed instant, so each attempt of a call sends
-/// the same bytes.
+/// The time of a delayed record's append, on the leader's clock. Each attempt of a call sends the same bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DueTime {
-    /// Milliseconds since the Unix epoch.
+    /// Milliseconds since the Unix epoch. For a delay, it is only an estimate by this machine's clock.
     pub deliver_at_ms: u64,
+    delay_ms: Option<u64>,
 }
 
 impl DueTime {
     /// This time, in milliseconds since the Unix epoch.
     pub fn at_ms(deliver_at_ms: u64) -> DueTime {
-        DueTime { deliver_at_ms }
+        DueTime { deliver_at_ms, delay_ms: None }
     }
 
-    /// This machine's present time plus `delay`.
+    /// `delay` after the request's arrival, whatever this machine's clock shows.
     pub fn after(delay: Duration) -> DueTime {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        DueTime::at_ms(milliseconds(now.saturating_add(delay)))
+        DueTime {
+            deliver_at_ms: milliseconds(now.saturating_add(delay)),
+            delay_ms: Some(milliseconds(delay)),
+        }
+    }
+
+    /// A request's `deliver_at_ms` and `delay_ms`.
+    pub(crate) fn fields(self) -> (Option<u64>, Option<u64>) {
+        (self.delay_ms.is_none().then_some(self.deliver_at_ms), self.delay_ms)
     }
 }
 
@@ -61,7 +69,8 @@ impl Stream {
     /// Gives a waiting record another time. A past time appends the record now. The result's `found` is false if no
     /// record waits under the ID.
     pub fn move_delayed(&self, id: impl Into<String>, due: DueTime) -> WriteCall<DelayedChanged> {
-        let document = MoveDelayedRequest::new(due.deliver_at_ms);
+        let mut document = MoveDelayedRequest::new(0);
+        (document.deliver_at_ms, document.delay_ms) = due.fields();
         self.change_named("delayed", &id.into(), |path| {
             self.keyspace.change(Method::PATCH, path, &document, answers::json)
         })

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use super::DueTime;
+use super::milliseconds;
 use crate::{
     Error,
     api::streams::{self, NewHeader},
@@ -54,14 +54,21 @@ impl NewRecord {
     /// Delays the record until this time on the leader's clock, in milliseconds since the Unix epoch. The record is
     /// durable at once, and gets its offset when it is due.
     pub fn deliver_at_ms(mut self, deliver_at_ms: u64) -> NewRecord {
-        self.0.deliver_at_ms = Some(deliver_at_ms);
+        (self.0.deliver_at_ms, self.0.delay_ms) = (Some(deliver_at_ms), None);
         self
     }
 
-    /// Delays the record until `delay` after this method's call, by this machine's clock. A call that you repeat under
-    /// your own idempotency key needs the same time, so give it [`NewRecord::deliver_at_ms`] instead.
-    pub fn delay(self, delay: Duration) -> NewRecord {
-        self.deliver_at_ms(DueTime::after(delay).deliver_at_ms)
+    /// Delays the record until `delay` after the request's arrival, whatever this machine's clock shows.
+    pub fn delay(mut self, delay: Duration) -> NewRecord {
+        (self.0.deliver_at_ms, self.0.delay_ms) = (None, Some(milliseconds(delay)));
+        self
+    }
+
+    /// Limits a debounce: the record is due at most this long after the first put that it replaces. Only a put under a
+    /// name with [`IfWaiting::Replace`](super::IfWaiting::Replace) accepts it.
+    pub fn delay_max(mut self, delay_max: Duration) -> NewRecord {
+        self.0.delay_max_ms = Some(milliseconds(delay_max));
+        self
     }
 }
 

@@ -33,6 +33,13 @@ impl Recurrence {
     pub fn cron_in(expression: &str, zone: &str) -> Recurrence {
         Recurrence { zone: Some(zone.to_owned()), ..Recurrence::cron(expression) }
     }
+
+    pub(crate) fn request(self, record: NewRecord) -> PutScheduleRequest {
+        let mut document = PutScheduleRequest::default();
+        (document.record, document.every_ms) = (record.0, self.every_ms);
+        (document.cron, document.zone) = (self.cron, self.zone);
+        document
+    }
 }
 
 impl Stream {
@@ -44,9 +51,7 @@ impl Stream {
         recurrence: Recurrence,
         record: NewRecord,
     ) -> WriteCall<ScheduleStored> {
-        let mut document = PutScheduleRequest::default();
-        (document.record, document.every_ms) = (record.0, recurrence.every_ms);
-        (document.cron, document.zone) = (recurrence.cron, recurrence.zone);
+        let document = recurrence.request(record);
         self.change_named("schedules", name, |path| {
             self.keyspace.change(Method::PUT, path, &document, answers::json)
         })

@@ -36,14 +36,24 @@ impl Keyspace {
     }
 }
 
+fn versioned(answer: &Answer) -> Result<Versioned, String> {
+    let created = matches!(answer, Answer::Reply(reply) if reply.status == StatusCode::CREATED);
+    Ok(Versioned { created, ..answers::json(answer)? })
+}
+
 impl Stream {
     /// Creates the stream. The call succeeds if the stream exists with an equal contract, and is a conflict if the
     /// contract differs.
     pub fn create(&self, contract: &Contract) -> WriteCall<Versioned> {
-        self.keyspace.change(Method::PUT, &self.path, contract, |answer| {
-            let created = matches!(answer, Answer::Reply(reply) if reply.status == StatusCode::CREATED);
-            Ok(Versioned { created, ..answers::json(answer)? })
-        })
+        self.keyspace.change(Method::PUT, &self.path, contract, versioned)
+    }
+
+    /// Creates the stream, or changes the fields that are set in `contract`. All other fields keep their values, such as
+    /// the groups that workers have declared. A program may call it at each start.
+    pub fn ensure(&self, contract: &Contract) -> WriteCall<Versioned> {
+        let mut outgoing = self.keyspace.outgoing(Class::Write, Method::PATCH, &self.path).json(contract);
+        outgoing.ask("create", "true");
+        WriteCall::new(self.keyspace.client.clone(), outgoing, versioned)
     }
 
     /// Changes the fields that are set in `changes`. With `if_version`, another version of the contract is a conflict.

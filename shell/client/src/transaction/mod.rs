@@ -23,7 +23,7 @@ use crate::{
     Applied, Code, Error, Guarantee, Keyspace, Read, ReadCall, Receipt,
     api::limits::{RANGE_ITEMS_MAX, TXN_LIST_MAX},
     client::lock,
-    streams::{Batch, DueTime, Group, IfWaiting, NewRecord},
+    streams::{Batch, DueTime, Group, IfWaiting, NewRecord, Recurrence},
     txn::{self, Done},
 };
 use call::Admission;
@@ -171,6 +171,22 @@ impl Transaction {
     /// [`txn::cancel_delayed`] to [`Keyspace::transact`] instead.
     pub fn cancel_delayed(&self, stream: &str, id: impl Into<String>) -> Result<(), Error> {
         self.with(|run| run.on_streams.push(txn::cancel_delayed(stream, id)))
+    }
+
+    /// Creates or replaces a schedule at the commit, like [`txn::put_schedule`].
+    pub fn put_schedule(
+        &self,
+        stream: &str,
+        name: &str,
+        recurrence: Recurrence,
+        record: NewRecord,
+    ) -> Result<(), Error> {
+        self.with(|run| run.on_streams.push(txn::put_schedule(stream, name, recurrence, record)))
+    }
+
+    /// Removes a schedule at the commit, if it exists then.
+    pub fn delete_schedule(&self, stream: &str, name: &str) -> Result<(), Error> {
+        self.with(|run| run.on_streams.push(txn::delete_schedule(stream, name)))
     }
 
     /// Commits polled records with the function's writes, so that they take effect exactly once. If the group's offset

@@ -34,6 +34,8 @@ async fn records_wait_for_their_times() {
         a_name_keeps_or_replaces(&created(&shop, "named").await).await;
         transactions_change_records(&shop, &created(&shop, "emails").await).await;
         schedules_are_managed(&created(&shop, "reports").await).await;
+        a_debounce_has_a_longest_wait(&created(&shop, "debounced").await).await;
+        a_stream_is_ensured(&shop.stream("ensured")).await;
         no_delay_is_ignored(&created(&shop, "strict").await).await;
         a_lost_response_changes_no_result(&created(&shop, "relayed").await, node.url("")).await;
     };
@@ -69,7 +71,8 @@ async fn record_at(stream: &Stream, offset: u64) -> Record {
 }
 
 async fn records_are_listed_moved_and_cancelled(stream: &Stream) {
-    let earliest_ms = DueTime::after(HOUR).deliver_at_ms;
+    // The client rounds its time up, and the node down.
+    let earliest_ms = DueTime::after(HOUR).deliver_at_ms - 1;
     let first = stream.append(in_hours("first", 1).key("ann")).await.unwrap().delayed_id.unwrap();
     let latest_ms = DueTime::after(HOUR).deliver_at_ms;
     let batch = stream.append_all([in_hours("third", 3), in_hours("second", 2)]).await.unwrap();
@@ -145,10 +148,31 @@ async fn transactions_change_records(shop: &Keyspace, emails: &Stream) {
         tx.cancel_delayed("emails", id)?;
         tx.move_delayed("emails", "survey", DueTime::after(HOUR * 5))?;
         tx.put_delayed("emails", "thanks", in_hours("17", 4), IfWaiting::Replace)?;
+        tx.put_schedule("emails", "digest", Recurrence::cron("0 0 29 2 *"), NewRecord::new("17"))?;
         Ok::<_, Error>(())
     });
     function.await.unwrap();
     assert_eq!(waiting(emails).await, ["thanks", "survey"]);
+    let done = shop.transact([], [txn::delete_schedule("emails", "digest")], []).await.unwrap().done;
+    assert!(matches!(done[..], [Done::DeleteSchedule { found: true, .. }]), "{done:?}");
+}
+
+async fn a_debounce_has_a_longest_wait(stream: &Stream) {
+    let mut times = Vec::new();
+    for (value, hours) in [("a", 1), ("b", 3), ("c", 4)] {
+        stream
+            .put_delayed("doc", in_hours(value, hours).delay_max(HOUR * 2), IfWaiting::Replace)
+            .await
+            .unwrap();
+        times.push(stream.delayed_record("doc").await.unwrap().record.unwrap().deliver_at_ms);
+    }
+    assert_eq!(times[1..], [times[0] + 3_600_000; 2]);
+}
+
+async fn a_stream_is_ensured(stream: &Stream) {
+    assert!(stream.ensure(&Contract::new()).await.unwrap().created);
+    let again = stream.ensure(&Contract::new()).await.unwrap();
+    assert_eq!((again.created, again.stream.version), (false, 1));
 }
 
 async fn schedules_are_managed(stream: &Stream) {
@@ -183,6 +207,8 @@ async fn schedules_are_managed(stream: &Stream) {
 async fn no_delay_is_ignored(stream: &Stream) {
     for error in [
         stream.put_delayed("now", NewRecord::new("a"), IfWaiting::Replace).await.unwrap_err(),
+        stream.append(in_hours("a", 1).delay_max(HOUR)).await.unwrap_err(),
+        stream.put_delayed("kept", in_hours("a", 1).delay_max(HOUR), IfWaiting::Keep).await.unwrap_err(),
         stream.put_schedule("late", Recurrence::cron("@daily"), in_hours("a", 1)).await.unwrap_err(),
     ] {
         assert_eq!((error.code(), error.applied()), (Code::InvalidArgument, Applied::NotApplied), "{error}");

@@ -20,7 +20,8 @@ Examples:
   tail -f app.log | quorate stream put logs --file -
   quorate stream put jobs retry-17 --delay-ms 1m         prints the ID for `quorate delayed`
   quorate stream put index 7 --name doc/7 --delay-ms 5s  debounced: 5 s after the last such put
-  quorate stream put sync ann --name ann --delay-ms 1m --if-waiting keep    at most one waits
+  quorate stream put index 7 --name doc/7 --delay-ms 5s --delay-max-ms 1m   but within a minute
+  quorate stream put sync ann --name ann --delay-ms 0 --if-waiting keep     at most one waits
   quorate stream read orders --json | quorate stream put copy --file - --format json
 
 Each record is appended once, even if a node fails meanwhile. Only the records of one partition have
@@ -57,7 +58,7 @@ pub struct Put {
     #[arg(long, value_name = "N", default_value_t = 1, conflicts_with_all = ["tombstone", "value"], value_parser = value_parser!(u64).range(1..))]
     pub from_line: u64,
     /// Hide the record for this many milliseconds
-    #[arg(long, value_name = "MS", conflicts_with_all = ["deliver_at_ms", "idempotency_key", "file"], value_parser = units::milliseconds(units::ANY))]
+    #[arg(long, value_name = "MS", conflicts_with_all = ["deliver_at_ms", "file"], value_parser = units::milliseconds(units::ANY))]
     pub delay_ms: Option<u64>,
     /// Hide the record until this time, in milliseconds since the Unix epoch or like 2027-03-01T09:30:00Z
     #[arg(long, value_name = "MS", value_parser = units::due_ms)]
@@ -68,6 +69,9 @@ pub struct Put {
     /// With --name: the effect if a record with that name still waits [default: replace]
     #[arg(long, value_name = "WORD", requires = "name", conflicts_with = "file")]
     pub if_waiting: Option<WaitingRule>,
+    /// With --name: append the record at most this long after the first put that it replaces
+    #[arg(long, value_name = "MS", requires = "name", conflicts_with = "file", value_parser = units::milliseconds(units::ANY))]
+    pub delay_max_ms: Option<u64>,
     /// Append only once, even if the whole command is run again with this key
     #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
     pub idempotency_key: Option<String>,

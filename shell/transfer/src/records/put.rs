@@ -58,9 +58,7 @@ pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
         }
         None => random_key(),
     };
-    let delayed = args.delay_ms.map(|delay_ms| DueTime::after(Duration::from_millis(delay_ms)));
-    let deliver_at_ms = args.deliver_at_ms.or(delayed.map(|due| due.deliver_at_ms));
-    let producer = Producer { args, remote, stream, idempotency_key, deliver_at_ms };
+    let producer = Producer { args, remote, stream, idempotency_key };
     match &args.file {
         Some(path) => producer.put_file(path, json).await,
         None => producer.put_one(json).await,
@@ -90,7 +88,6 @@ struct Producer<'a> {
     remote: CommandKeyspace,
     stream: Stream,
     idempotency_key: String,
-    deliver_at_ms: Option<u64>,
 }
 
 /// The acknowledged part of a file.
@@ -167,7 +164,9 @@ impl Producer<'_> {
             headers: headers.collect(),
             partition: self.partition(line),
             timestamp_ms: line.timestamp_ms,
-            deliver_at_ms: self.deliver_at_ms,
+            deliver_at_ms: self.args.deliver_at_ms,
+            delay_ms: self.args.delay_ms,
+            delay_max_ms: self.args.delay_max_ms,
             ..api::NewRecord::default()
         });
         self.args.header.iter().fold(record, |record, (name, value)| record.header(name, value))
@@ -223,8 +222,11 @@ impl Producer<'_> {
         if receipt.deduplicated && self.args.idempotency_key.is_some() {
             text += " (by an earlier request with this idempotency key)";
         }
-        if let Some((id, at_ms)) = delayed_id.zip(self.deliver_at_ms) {
-            text += &format!("\nID {} is due at {}", readable(id.as_bytes()), sent_due_time(at_ms));
+        let after = |delay_ms| DueTime::after(Duration::from_millis(delay_ms)).deliver_at_ms;
+        if let Some((id, at_ms)) = delayed_id.zip(self.args.deliver_at_ms.or(self.args.delay_ms.map(after))) {
+            let (word, at_ms) =
+                self.args.delay_max_ms.map_or(("at", at_ms), |max_ms| ("by", at_ms.min(after(max_ms))));
+            text += &format!("\nID {} is due {word} {}", readable(id.as_bytes()), sent_due_time(at_ms));
         }
         if self.args.receipt {
             text += &format!("\n{:#}", full_receipt(receipt));
@@ -361,9 +363,7 @@ impl Producer<'_> {
     /// The options that repeat a failed append exactly, if it may have been applied.
     fn repetition(&self, failure: &Failure) -> Option<String> {
         failure.applied.filter(|applied| *applied != Applied::NotApplied)?;
-        let delay = self.args.delay_ms.and(self.deliver_at_ms);
-        let delay = delay.map(|at_ms| format!(", and --deliver-at-ms {at_ms} instead of --delay-ms"));
-        Some(format!("--idempotency-key {:?}{}", self.idempotency_key, delay.unwrap_or_default()))
+        Some(format!("--idempotency-key {:?}", self.idempotency_key))
     }
 }
 

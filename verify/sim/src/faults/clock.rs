@@ -12,6 +12,8 @@ use crate::{
 /// Possible largest errors of a wall clock. Wrong settings usually cause small errors, but sometimes errors of
 /// years.
 const OFFSETS_MS: [u64; 4] = [1_000, 70_000, 600_000, 10 * 365 * 86_400_000];
+/// Errors up to this size cannot add up to the minute after which a schedule follows a clock back.
+const FAR_MS: u64 = 15_000;
 
 impl World {
     /// Injects a fault into a node's clock. Returns whether the fault was possible.
@@ -24,7 +26,7 @@ impl World {
         };
         let far_ms = self.dice.pick(&OFFSETS_MS);
         let offset_ms = self.dice.below(2 * far_ms) as i64 - far_ms as i64;
-        self.shop.had_far_clock.update(|had| had || offset_ms.unsigned_abs() > 60 * 60 * 1_000);
+        self.shop.had_far_clock.update(|had| had || offset_ms.unsigned_abs() > FAR_MS);
         self.shop.wrong_clocks.update(|nodes| nodes | 1 << (node.0 % 64));
         let clock = &mut self.hosts[node.0 as usize].clock;
         match kind {

@@ -18,6 +18,7 @@ from .._delayed import (
     put_json,
     ran,
     schedule,
+    schedule_json,
     stored,
 )
 from .._errors import Problem, error, flag, several
@@ -62,6 +63,23 @@ class AsyncStream:
             "PUT",
             self._path,
             _info,
+            headers=self.keyspace.write_headers(),
+            body=as_json(contract_json(contract or {})),
+            changes=True,
+            repeatable=True,
+        )
+        return await self.keyspace.client.call(request)
+
+    async def ensure(self, contract: Mapping[str, Any] | None = None) -> StreamInfo:
+        """Creates the stream, or changes the given fields of its contract. A program may call it at each start.
+
+        All other fields keep their values, such as the groups that workers have declared.
+        """
+        request = Request(
+            "PATCH",
+            self._path,
+            _info,
+            params={"create": "true"},
             headers=self.keyspace.write_headers(),
             body=as_json(contract_json(contract or {})),
             changes=True,
@@ -203,7 +221,7 @@ class AsyncStream:
         self, name: str, record: NewRecord, *, if_waiting: IfWaiting = "replace", idempotency_key: str | None = None
     ) -> DelayedChanged:
         """Stores a record with `delay_s` or `deliver_at_ms` under a name. If a record waits under that name, "replace"
-        debounces the job, and "keep" makes it unique.
+        debounces the job, and "keep" makes it unique until a worker takes it.
         """
         body = put_json(record, if_waiting)
         return await self._change("PUT", named_path("delayed", name), changed, idempotency_key, body)
@@ -245,8 +263,7 @@ class AsyncStream:
         """Creates or replaces a schedule, which appends the record at each multiple of `every_s` since 1970, or at the
         times of `cron` in an IANA `zone` (default: UTC). A program may put its schedules at each start.
         """
-        every_ms = None if every_s is None else milliseconds(every_s)
-        body = {"record": record_json(record), "every_ms": every_ms, "cron": cron, "zone": zone}
+        body = schedule_json(record, every_s, cron, zone)
         return await self._change("PUT", named_path("schedules", name), stored, idempotency_key, body)
 
     async def get_schedule(self, name: str) -> Schedule | None:

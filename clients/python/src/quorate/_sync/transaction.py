@@ -160,6 +160,25 @@ class Transaction:
         self._check()
         self._on_streams.append(txn.cancel_delayed(stream, delayed_id))
 
+    def put_schedule(
+        self,
+        stream: str,
+        name: str,
+        record: NewRecord | Bytes,
+        *,
+        every_s: float | None = None,
+        cron: str | None = None,
+        zone: str | None = None,
+    ) -> None:
+        """Creates or replaces a schedule at the commit."""
+        self._check()
+        self._on_streams.append(txn.put_schedule(stream, name, record, every_s=every_s, cron=cron, zone=zone))
+
+    def delete_schedule(self, stream: str, name: str) -> None:
+        """Removes a schedule at the commit, if it exists."""
+        self._check()
+        self._on_streams.append(txn.delete_schedule(stream, name))
+
     def commit_delivery(self, consumer: Consumer, delivery: Delivery) -> None:
         """Commits polled records with the function's writes, so that they take effect exactly once. If the group's
         offset has moved since the poll, the transaction raises `ConflictError`.

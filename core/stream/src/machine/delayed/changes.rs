@@ -1,9 +1,9 @@
 //! The changes that clients make: delayed appends, puts, moves, cancellations, and those of schedules.
 
-use super::schema::{DelayedRow, Label, Slot, Totals, key};
+use super::schema::{DelayedRow, Label, NameRule, Slot, Totals, key};
 use crate::{
-    DelayResult, DelayedChange, DelayedKind, NewRecord, OwedTimes, RecordPosition, Refusal, RuleSet,
-    Schedule, Stream, Timing, assigned_id, batch,
+    DelayResult, DelayedChange, Due, NewRecord, OwedTimes, RecordPosition, Refusal, RuleSet, Schedule,
+    Stream, Timing, assigned_id, batch,
     limits::{DELAY_MS_MAX, DELAYED_BYTES_MAX, DELAYED_MAX, NAMED_MAX, SCHEDULE_BYTES_MAX, SCHEDULES_MAX},
     machine::{Machine, Step, append::check_key, catalog::place_of, log::check_size, schema::Place, within},
 };
@@ -26,7 +26,8 @@ impl Machine<'_> {
         let number = self.next_id();
         let label = self.assigned_label(place, number);
         let result = label.as_ref().map(|_| DelayResult::Assigned(number));
-        self.insert_delayed(stream, number, &DelayedRow { due_ms, place, batch: batch.into(), label })?;
+        let row = DelayedRow { due_ms, place, batch: batch.into(), label, rule: None };
+        self.insert_delayed(stream, number, &row)?;
         Ok(result)
     }
 
@@ -39,6 +40,8 @@ impl Machine<'_> {
         if !self.is_decided && due_ms.saturating_sub(self.wall_ms) > DELAY_MS_MAX {
             let message =
                 format!("deliver_at_ms is more than a year after the current time, {}", self.wall_ms);
+            let message =
+                if self.rules >= RuleSet::Sixth { format!("delay_ms or {message}") } else { message };
             let refusal = Refusal::Invalid(message);
             return Err(if self.rules >= RuleSet::Fifth { refusal.about_delay() } else { refusal }.into());
         }
@@ -50,24 +53,28 @@ impl Machine<'_> {
         stream: &Stream,
         change: DelayedChange,
     ) -> Step<RecordPosition> {
-        use DelayedChange::{Cancel, DeleteSchedule, Move, Pause, Put, PutSchedule, Run};
-        let (kind, id) = match &change {
-            Put { name: id, .. } | Move { id, .. } | Cancel { id } => (DelayedKind::Record, id),
-            PutSchedule { name, .. } | Pause { name, .. } | DeleteSchedule { name } | Run { name } => {
-                (DelayedKind::Schedule, name)
-            }
-        };
+        use DelayedChange::{Cancel, Debounce, DeleteSchedule, Move, MoveBy, Pause, Put, PutSchedule, Run};
+        let (kind, id) = change.subject();
         let old = self.rows.find_delayed(kind, stream.id, id)?;
-        let delay = Some(DelayResult::Found(old.is_some()));
+        let mut result = DelayResult::Found(old.is_some());
         match (change, old) {
             (Put { name, record, replaces }, old) => {
-                let due_ms = record.deliver_at_ms.unwrap_or(0).max(self.wall_ms);
-                self.check_delay(due_ms)?;
-                let label = Label { id: name, schedule: None };
-                let row = named_row(stream, label, &record, due_ms, DELAYED_BYTES_MAX)?;
-                if replaces || old.is_none() {
-                    self.replace_named(stream, old, &row)?;
-                }
+                let is_unique = !replaces && self.rules >= RuleSet::Sixth;
+                let row = self.record_row(stream, &name, &record, is_unique.then_some(NameRule::Unique))?;
+                result = if !replaces && old.is_some() || is_unique && self.rows.job_waits(stream, &name)? {
+                    DelayResult::Found(true)
+                } else {
+                    self.store_named(stream, old, row)?
+                };
+            }
+            (Debounce { name, record, delay_max_ms }, old) => {
+                let own_ms = self.wall_ms.saturating_add(delay_max_ms);
+                let latest_ms = match old.as_ref().and_then(|(_, old)| old.rule) {
+                    Some(NameRule::Latest(latest_ms)) => latest_ms.min(own_ms),
+                    _ => own_ms,
+                };
+                let row = self.record_row(stream, &name, &record, Some(NameRule::Latest(latest_ms)))?;
+                result = self.store_named(stream, old, row)?;
             }
             (PutSchedule { name, timing, record }, old) => {
                 let (schedule, due_ms) = self.redefined(old.as_ref().map(|(_, row)| row), timing);
@@ -79,10 +86,9 @@ impl Machine<'_> {
                     self.replace_named(stream, old, &row)?;
                 }
             }
-            (Move { due_ms, .. }, old) => {
-                self.check_delay(due_ms)?;
-                old.into_iter()
-                    .try_for_each(|old| self.move_delayed(stream, old, due_ms.max(self.wall_ms)))?;
+            (Move { due_ms, .. }, old) => result = self.move_delayed(stream, old, Due::At(due_ms))?,
+            (MoveBy { delay_ms, not_before_ms, .. }, old) => {
+                result = self.move_delayed(stream, old, Due::After { delay_ms, not_before_ms })?;
             }
             (Pause { is_paused, .. }, Some(old)) => self.pause(stream, old, is_paused)?,
             (Cancel { .. } | DeleteSchedule { .. }, Some((slot, row))) => {
@@ -92,7 +98,65 @@ impl Machine<'_> {
             }
             (Pause { .. } | Cancel { .. } | DeleteSchedule { .. }, None) | (Run { .. }, _) => {}
         }
-        Ok(RecordPosition { partition: 0, offset: None, delay })
+        Ok(RecordPosition { partition: 0, offset: None, delay: Some(result) })
+    }
+
+    fn record_row(
+        &self,
+        stream: &Stream,
+        name: &str,
+        record: &NewRecord,
+        rule: Option<NameRule>,
+    ) -> Step<DelayedRow> {
+        let mut due_ms = record.due.time_ms(self.wall_ms);
+        self.check_delay(due_ms)?;
+        if let Some(NameRule::Latest(latest_ms)) = rule {
+            due_ms = due_ms.min(latest_ms);
+        }
+        let label = Label { id: name.to_owned(), schedule: None };
+        Ok(DelayedRow { rule, ..named_row(stream, label, record, due_ms, DELAYED_BYTES_MAX)? })
+    }
+
+    fn is_due_now(&self, row: &DelayedRow) -> bool {
+        self.rules >= RuleSet::Sixth && row.due_ms <= self.wall_ms
+    }
+
+    /// Stores a named record in the place of `old`, or appends it if it is due. With several shards, only a dispatch can
+    /// reach every partition, and wait for its holds.
+    fn store_named(
+        &mut self,
+        stream: &Stream,
+        old: Option<(Slot, DelayedRow)>,
+        row: DelayedRow,
+    ) -> Step<DelayResult> {
+        let (is_found, is_due) = (old.is_some(), self.is_due_now(&row));
+        if !is_due || self.rows.shard_row()?.shards > 1 {
+            self.replace_named(stream, old, &row)?;
+            return Ok(if is_due {
+                DelayResult::Dispatching { is_found, due_ms: row.due_ms }
+            } else {
+                DelayResult::Found(is_found)
+            });
+        }
+        if let Some((slot, old)) = old {
+            self.remove_delayed(slot, &old)?;
+            self.note_removal()?;
+        }
+        self.append_row(stream, row)?;
+        Ok(DelayResult::Found(is_found))
+    }
+
+    /// Appends the record of a row that is not stored any more.
+    pub(super) fn append_row(&mut self, stream: &Stream, row: DelayedRow) -> Step {
+        types::mark!("delayed_record_appended");
+        let mut log = self.rows.log(row.place)?;
+        let offset = self.append_batch(&stream.contract, &mut log, row.batch.into())?.offset;
+        match (row.rule, row.label) {
+            (Some(NameRule::Unique), Some(label)) => {
+                self.note_unique_job(stream, &label.id, row.place.1, offset)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Stores a named row under a new number, so that a dispatch of the old row is refused.
@@ -113,17 +177,29 @@ impl Machine<'_> {
         self.insert_delayed(stream, number, row)
     }
 
-    fn move_delayed(&mut self, stream: &Stream, (slot, old): (Slot, DelayedRow), due_ms: u64) -> Step {
+    fn move_delayed(
+        &mut self,
+        stream: &Stream,
+        old: Option<(Slot, DelayedRow)>,
+        due: Due,
+    ) -> Step<DelayResult> {
+        let due_ms = due.time_ms(self.wall_ms);
+        self.check_delay(due_ms)?;
+        let Some((slot, old)) = old else { return Ok(DelayResult::Found(false)) };
         let mut row = DelayedRow { due_ms, ..old.clone() };
         if let Some(record) = old.new_record().filter(|record| record.timestamp_ms == Some(old.due_ms)) {
             row.batch = batch::encode(&[&NewRecord { timestamp_ms: None, ..record }], due_ms).into();
         }
         if slot.shard.is_some() {
-            return self.replace_named(stream, Some((slot, old)), &row);
+            return self.store_named(stream, Some((slot, old)), row);
         }
         self.remove_delayed(slot, &old)?;
-        self.insert_delayed(stream, slot.number, &row)?;
-        self.note_removal()
+        if self.is_due_now(&row) {
+            self.append_row(stream, row)?;
+        } else {
+            self.insert_delayed(stream, slot.number, &row)?;
+        }
+        self.note_removal().map(|()| DelayResult::Found(true))
     }
 
     /// A schedule with this timing in the place of `old`, and the time of the leader's next look at it.
@@ -191,5 +267,5 @@ fn named_row(
         place_of(stream, partition.unwrap_or_else(|| batch::partition_of(label.id.as_bytes(), partitions)))?;
     let batch = batch::encode(&[record], due_ms);
     check_size(batch.len(), stream.contract.batch_bytes_max.min(bytes_max as u64))?;
-    Ok(DelayedRow { due_ms, place, batch: batch.into(), label: Some(label) })
+    Ok(DelayedRow { due_ms, place, batch: batch.into(), label: Some(label), rule: None })
 }

@@ -2,9 +2,9 @@
 
 use backup::stream_records::{DelayedRecord, ScheduleRecord};
 
-use super::schema::{DelayedRow, Label, key};
+use super::schema::{DelayedRow, Label, NameRule, key};
 use crate::{
-    OwedTimes, Refusal, Schedule, Timing, assigned_partition,
+    OwedTimes, Refusal, RuleSet, Schedule, Timing, assigned_partition,
     limits::DELAYED_BYTES_MAX,
     machine::{
         Machine, Step,
@@ -32,6 +32,8 @@ pub(in crate::machine) fn backup_record(stream: String, number: u64, row: Delaye
         batch: row.batch,
         id,
         schedule,
+        is_unique: row.rule == Some(NameRule::Unique),
+        latest_wall_ms: if let Some(NameRule::Latest(latest_ms)) = row.rule { Some(latest_ms) } else { None },
     }
 }
 
@@ -72,7 +74,13 @@ impl Machine<'_> {
                 && !header.is_control(),
             "a delayed batch is not one plain record",
         )?;
-        Ok(DelayedRow { due_ms: record.due_wall_ms, place, batch: record.batch.clone(), label: None })
+        Ok(DelayedRow {
+            due_ms: record.due_wall_ms,
+            place,
+            batch: record.batch.clone(),
+            label: None,
+            rule: None,
+        })
     }
 
     pub(in crate::machine) fn restore_delayed(
@@ -102,7 +110,11 @@ impl Machine<'_> {
         delayed_name(&record.id).map_err(Refusal::inconsistent)?;
         let label = Label { id: record.id, schedule: record.schedule.map(schedule_of).transpose()? };
         let key = key::hidden(restore.id, row.due_ms, record.number | NAMED_NUMBERS_FROM);
-        self.rows.put(key, &DelayedRow { label: Some(label), ..row });
+        let rule =
+            record.latest_wall_ms.map(NameRule::Latest).or(record.is_unique.then_some(NameRule::Unique));
+        // Earlier releases ignore these fields.
+        let rule = rule.filter(|_| self.rules >= RuleSet::Sixth);
+        self.rows.put(key, &DelayedRow { label: Some(label), rule, ..row });
         Ok(())
     }
 

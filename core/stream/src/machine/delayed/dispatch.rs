@@ -9,7 +9,7 @@ use storage::{ReadRows, StoreError};
 use types::GroupId;
 
 use super::{
-    schema::{Label, key},
+    schema::{Label, NameRule, key},
     time_and_number,
 };
 use crate::{
@@ -65,20 +65,30 @@ impl Rows<'_> {
         )?;
         let (shards, mut streams, mut steps) = (self.shard_row()?.shards, BTreeMap::new(), Vec::new());
         for (number, row) in due {
-            let place = row.place;
+            let (place, rule) = (row.place, row.rule);
             let stream = match streams.get(&place.0) {
                 Some(known) => known,
                 None => streams.entry(place.0).or_insert(self.stream_by_id(place.0)?),
             };
             let (Some(stream), Some(mut item)) = (stream, row.into_item()) else { continue };
-            let (dispatch, record) = match item.schedule.take() {
+            let (dispatch, append) = match item.schedule.take() {
                 Some(schedule) => {
                     types::planted!(let schedule = self.with_forgotten_time(schedule, place)?);
-                    turn_of(item, number, &schedule, now_ms)
+                    let (dispatch, record) = turn_of(item, number, &schedule, now_ms);
+                    (dispatch, record.map(PartitionAction::AppendDue))
                 }
-                None => (Dispatch::Record { name: item.id, number }, Some(item.record)),
+                None if rule == Some(NameRule::Unique) => {
+                    // The put may have come before shard 0 knew the offset of the last job. That job then stands for it.
+                    let append = (!self.job_waits(stream, &item.id)?)
+                        .then(|| PartitionAction::AppendUnique(item.id.clone(), item.record));
+                    (Dispatch::Record { name: item.id, number }, append)
+                }
+                None => (
+                    Dispatch::Record { name: item.id, number },
+                    Some(PartitionAction::AppendDue(item.record)),
+                ),
             };
-            let actions = [Some(PartitionAction::Dispatch(dispatch)), record.map(PartitionAction::AppendDue)];
+            let actions = [Some(PartitionAction::Dispatch(dispatch)), append];
             let step =
                 |action| TxnStep::routed(Partition::new(&stream.name, place.1), stream.route(shards), action);
             steps.extend(actions.into_iter().flatten().map(step));
@@ -128,11 +138,19 @@ fn turn_of(
 }
 
 impl Machine<'_> {
-    pub(in crate::machine) fn dispatch(&mut self, stream: &Stream, dispatch: Dispatch) -> Step {
+    pub(in crate::machine) fn dispatch(
+        &mut self,
+        stream: &Stream,
+        partition: u32,
+        dispatch: Dispatch,
+    ) -> Step {
         let (kind, name, expected) = match &dispatch {
             Dispatch::Record { name, number } => (DelayedKind::Record, name, (*number, 0)),
             Dispatch::Schedule { name, number, done_until_ms, .. } => {
                 (DelayedKind::Schedule, name, (*number, *done_until_ms))
+            }
+            Dispatch::Appended { name, offset } => {
+                return self.note_unique_job(stream, name, partition, *offset);
             }
         };
         let found = self.rows.find_delayed(kind, stream.id, name)?;

@@ -8,6 +8,7 @@ mod dispatch;
 mod queries;
 pub(super) mod schema;
 mod ticks;
+mod unique;
 
 pub(super) use copies::backup_record;
 pub use dispatch::{DispatchPage, dispatch_page, dispatch_times};

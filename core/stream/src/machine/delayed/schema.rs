@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use types::rows::StreamRow;
 
 use crate::{
-    DelayedItem, DelayedKind, NewRecord, Schedule,
+    DelayedItem, DelayedKind, Due, NewRecord, Schedule,
     api::ASSIGNED,
     batch::{Record, RecordReader},
     machine::{
@@ -15,6 +15,9 @@ use crate::{
         schema::Place,
     },
 };
+
+/// The first number in the key of a [`UniqueJob`]. The lower numbers are those of [`DelayedKind`].
+pub const UNIQUE_JOB: u64 = 2;
 
 pub mod key {
     use super::*;
@@ -33,6 +36,14 @@ pub mod key {
     }
     pub fn by_id(kind: DelayedKind, stream: u64, id: &str) -> Key<Slot> {
         Key::new(StreamRow::DelayedId, &[kind as u64, stream], id.as_bytes())
+    }
+    /// In shard 0.
+    pub fn unique_job(stream: u64, name: &str) -> Key<UniqueJob> {
+        Key::new(StreamRow::DelayedId, &[UNIQUE_JOB, stream], name.as_bytes())
+    }
+    /// Exists while a timer sweeps the unique jobs, and precedes their rows.
+    pub fn sweep() -> Key<bool> {
+        Key::new(StreamRow::DelayedId, &[UNIQUE_JOB], &[])
     }
     /// The order of a stream's records. Schedules have none.
     pub fn by_time(stream: u64, due_ms: u64, id: &str) -> Key<(Slot, String)> {
@@ -57,6 +68,24 @@ pub struct DelayedRow {
     pub batch: Bytes,
     /// `None` before the fifth set of rules. Only a row with a label is indexed.
     pub label: Option<Label>,
+    /// Only a named record can have one, from cluster version 13 on.
+    pub rule: Option<NameRule>,
+}
+
+/// The part of a put that later puts under its name must know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NameRule {
+    /// The record keeps its name until a worker takes it.
+    Unique,
+    /// No debounce postpones the record beyond this time.
+    Latest(u64),
+}
+
+/// The last job that a unique record of a name has become.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UniqueJob {
+    pub place: Place,
+    pub offset: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,17 +104,22 @@ impl Label {
     }
 }
 
-/// The label follows the other fields, so a row without it has the bytes that it always had.
+/// The label and the rule follow the other fields, so a row without them has the bytes that it always had.
 impl Value for DelayedRow {
     fn encode(&self) -> Vec<u8> {
         let bytes = crate::encode(&(self.due_ms, self.place, &self.batch), Vec::new());
-        self.label.iter().fold(bytes, |bytes, label| crate::encode(label, bytes))
+        let bytes = self.label.iter().fold(bytes, |bytes, label| crate::encode(label, bytes));
+        self.rule.iter().fold(bytes, |bytes, rule| crate::encode(rule, bytes))
     }
 
     fn decode(_: &[u8], value: &[u8]) -> Option<DelayedRow> {
         let ((due_ms, place, batch), rest) = postcard::take_from_bytes(value).ok()?;
-        let label = if rest.is_empty() { None } else { Some(postcard::from_bytes(rest).ok()?) };
-        Some(DelayedRow { due_ms, place, batch, label })
+        if rest.is_empty() {
+            return Some(DelayedRow { due_ms, place, batch, label: None, rule: None });
+        }
+        let (label, rest) = postcard::take_from_bytes(rest).ok()?;
+        let rule = if rest.is_empty() { None } else { Some(postcard::from_bytes(rest).ok()?) };
+        Some(DelayedRow { due_ms, place, batch, label: Some(label), rule })
     }
 }
 
@@ -99,7 +133,7 @@ impl DelayedRow {
     pub fn new_record(&self) -> Option<NewRecord> {
         let Record { timestamp_ms, key, value, headers, .. } = self.record()?;
         let (partition, timestamp_ms) = (Some(self.place.1), timestamp_ms.try_into().ok());
-        Some(NewRecord { partition, key, value, headers, timestamp_ms, deliver_at_ms: None })
+        Some(NewRecord { partition, key, value, headers, timestamp_ms, due: Due::Now })
     }
 
     /// A row with a label as a list shows it. An invalid batch stays listed, so that it can be cancelled.
@@ -151,7 +185,7 @@ pub struct Totals {
     pub firsts: BTreeMap<u32, (u64, u64)>,
     /// Time and number from which the search for rows without a label continues.
     pub unindexed_from: (u64, u64),
-    /// An upper bound for the schedules' `done_until_ms`.
+    /// An upper bound for the schedules' `done_until_ms`. A schedule that waits for a clock counts with a lower time.
     pub done_until_ms: u64,
     /// The ID that the last removal by a client has taken. A move of an assigned ID counts too.
     pub removal_id: u64,

@@ -15,6 +15,9 @@ const ROWS_PER_TICK: (usize, usize) = (1_024, 2 * 1024 * 1024);
 const HELD_PAUSE_MS: u64 = 1_000;
 /// A longer step back of the leader's clock is a correction, as in Vixie cron, in milliseconds.
 const CORRECTION_MS: u64 = 3 * 60 * 60 * 1_000;
+/// After a step back of up to this length, every schedule waits for the clock, in milliseconds. A change of the leader
+/// causes shorter steps, and must repeat no time.
+const SETBACK_MS: u64 = 60 * 1_000;
 /// Most schedules that one tick sets back: about 4 MiB at their largest.
 const CORRECTED_PER_TICK: usize = 64;
 
@@ -31,7 +34,7 @@ impl Machine<'_> {
         }
         let totals = self.rows.delayed_totals()?;
         let is_unindexed = totals.assigned < self.head.delayed;
-        let is_corrected = totals.done_until_ms > self.wall_ms.saturating_add(CORRECTION_MS);
+        let is_corrected = totals.done_until_ms > self.wall_ms.saturating_add(self.patience_ms(0));
         if is_unindexed {
             self.index_older(totals.unindexed_from)?;
         }
@@ -64,9 +67,7 @@ impl Machine<'_> {
                 let due_ms = self.wall_ms.saturating_add(HELD_PAUSE_MS);
                 self.insert_delayed(&stream, slot.number, &DelayedRow { due_ms, ..row })?;
             } else {
-                types::mark!("delayed_record_appended");
-                let mut log = self.rows.log(row.place)?;
-                self.append_batch(&stream.contract, &mut log, row.batch.into())?;
+                self.append_row(&stream, row)?;
             }
         }
         Ok(())
@@ -96,21 +97,38 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// Lets the schedules continue from now that have followed a clock far in the future.
+    /// The longest step back of the clock for which a schedule with this interval waits. So it repeats a time only where
+    /// it would otherwise be silent for more than an interval.
+    fn patience_ms(&self, interval_ms: u64) -> u64 {
+        if self.rules >= RuleSet::Sixth {
+            interval_ms.clamp(SETBACK_MS, CORRECTION_MS)
+        } else {
+            CORRECTION_MS
+        }
+    }
+
+    /// Lets the schedules continue from now that have followed a clock too far into the future.
     fn follow_correction(&mut self) -> Step {
-        let (limit_ms, mut ahead, mut done_until_ms) =
-            (self.wall_ms.saturating_add(CORRECTION_MS), Vec::new(), 0);
-        self.rows.scan(key::by_id(DelayedKind::Schedule, 0, "").onwards(1), |_, slot| {
-            if slot.done_until_ms > limit_ms && ahead.len() < CORRECTED_PER_TICK {
-                ahead.push(slot);
-            } else {
-                done_until_ms = slot.done_until_ms.max(done_until_ms);
+        let (least_ms, mut ahead, mut done_until_ms) = (self.patience_ms(0), Vec::new(), 0);
+        let is_ahead = |time_ms: u64| time_ms > self.wall_ms.saturating_add(least_ms);
+        for (_, slot) in self.rows.take(key::by_id(DelayedKind::Schedule, 0, "").onwards(1), usize::MAX)? {
+            let mut time_ms = slot.done_until_ms;
+            if is_ahead(time_ms) && ahead.len() < CORRECTED_PER_TICK {
+                let row = self.rows.delayed_at(slot)?;
+                let schedule = row.label.as_ref().and_then(|label| label.schedule.as_ref());
+                let interval_ms =
+                    schedule.and_then(|schedule| schedule.timing.interval_ms()).unwrap_or(CORRECTION_MS);
+                // The schedule counts with the time at which a further step back concerns it.
+                time_ms = time_ms.saturating_sub(self.patience_ms(interval_ms) - least_ms);
+                if is_ahead(time_ms) {
+                    ahead.push((slot, row));
+                    continue;
+                }
             }
-            true
-        })?;
+            done_until_ms = time_ms.max(done_until_ms);
+        }
         self.rows.put(key::totals(), &Totals { done_until_ms, ..self.rows.delayed_totals()? });
-        for slot in ahead {
-            let old = self.rows.delayed_at(slot)?;
+        for (slot, old) in ahead {
             let mut row = old.clone();
             if let Some(Label { schedule: Some(schedule), .. }) = &mut row.label {
                 (*schedule, row.due_ms) =

@@ -38,7 +38,7 @@ impl Rows<'_> {
         })
     }
 
-    pub(super) fn span_at(&self, queue: &Queue, offset: u64) -> Step<Option<JobSpan>> {
+    pub fn span_at(&self, queue: &Queue, offset: u64) -> Step<Option<JobSpan>> {
         Ok(self.span_from(queue, offset)?.filter(|span| span.offsets.start <= offset))
     }
 

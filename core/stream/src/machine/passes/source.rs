@@ -16,7 +16,7 @@ use crate::{
     Route, Stream, assigned_id, by_shard_clock,
     machine::{
         delayed::{
-            schema::{DelayedRow, Label},
+            schema::{DelayedRow, Label, UNIQUE_JOB},
             time_and_number,
         },
         rows::{Key, Range, Rows, Value, decode},
@@ -303,6 +303,7 @@ impl StreamSource {
                 })
             }
             Delayed | Named => self.delayed_change(key, decode(key, value)?),
+            DelayedId if number_in(key, 0) == UNIQUE_JOB => of_first_shard(),
             // The new shards count and index for themselves.
             Head | Shard | DelayedCounts | DelayedId | DelayedOrder | Consumed | Start | End => None,
             // These rows describe the old shards, and their routes.

@@ -70,7 +70,7 @@ pub(crate) struct Shop {
     pub restored_us: Cell<Option<u64>>,
     /// Whether a restore runs, or must be repeated.
     pub is_restoring: Cell<bool>,
-    /// Whether a wall clock was ever wrong by more than an hour.
+    /// Whether a wall clock was ever wrong by so much that a schedule may repeat a time.
     pub had_far_clock: Cell<bool>,
     /// One bit for each node whose wall clock was ever wrong.
     pub wrong_clocks: Cell<u64>,

@@ -7,7 +7,7 @@ use keyspace::{Command, Outcome, Txn, TxnOp, TxnOutcome};
 use node::{Op, ReplyBody};
 use scenario::swarm::Feature;
 use stream::{
-    Answer, Change, Contract, DelayResult, DelayedAnswer, DelayedChange, DelayedItem, DelayedQuery,
+    Answer, Change, Contract, DelayResult, DelayedAnswer, DelayedChange, DelayedItem, DelayedQuery, Due,
     NewRecord, Partition, Query, RecordPosition, Timing, TxnStep,
     consume::{self, PageLimits, Streams},
     limits::{DELAYED_PAGE_MAX, SCHEDULE_EVERY_MS_MIN},
@@ -85,16 +85,19 @@ async fn put(
     client: &Customer,
     reminders: &Reminders,
     name: Option<String>,
-    due_ms: u64,
+    due: Due,
 ) -> (i64, StepResult, Option<String>) {
     let (number, sent_us) = (client.unique() as i64, client.now_us());
     let record = NewRecord {
         partition: Some(client.below(PARTITIONS as u64) as u32),
         value: Some(number.to_string().into()),
-        deliver_at_ms: Some(due_ms),
+        due,
         ..NewRecord::default()
     };
     let result = match name.clone() {
+        Some(name) if due.is_relative() => {
+            change(client, DelayedChange::Debounce { name, record, delay_max_ms: DELAYS_MS.1 }).await
+        }
         Some(name) => change(client, DelayedChange::Put { name, record, replaces: true }).await,
         None => send(client, TxnStep::Append { stream: STREAM.into(), record }).await,
     };
@@ -115,7 +118,11 @@ async fn remind(client: &Customer, reminders: &Reminders, own: u32) -> Option<()
     let (now_ms, begun_us) = (client.inspect(|_, now| now.wall_ms).await?, client.now_us());
     let delay_ms = DELAYS_MS.0 + client.below(DELAYS_MS.1 - DELAYS_MS.0);
     let name = client.chance(500).then(|| format!("remind/{own}/{}", client.unique()));
-    let (number, _, id) = put(client, reminders, name.clone(), now_ms + delay_ms).await;
+    // A cluster before its upgrade refuses the delays.
+    let is_relative = client.chance(300);
+    let due_in =
+        |delay_ms| if is_relative { Due::of(None, Some(delay_ms)) } else { Due::At(now_ms + delay_ms) };
+    let (number, _, id) = put(client, reminders, name.clone(), due_in(delay_ms)).await;
     let (id, _open) = (id?, client.enter(Feature::Schedules));
     let near_us = begun_us + (delay_ms + client.below(2 * NEAR_MS)).saturating_sub(NEAR_MS) * MS;
     client.pause(near_us.saturating_sub(client.now_us())).await;
@@ -125,11 +132,11 @@ async fn remind(client: &Customer, reminders: &Reminders, own: u32) -> Option<()
     let sent_us = client.now_us();
     let result = match client.below(4) {
         0 => return None,
-        1 if name.is_some() => put(client, reminders, name, now_ms + 2 * delay_ms).await.1,
+        1 if name.is_some() => put(client, reminders, name, due_in(2 * delay_ms)).await.1,
         _ => change(client, DelayedChange::Cancel { id }).await,
     };
     let end_us = match result {
-        StepResult::Done(RecordPosition { delay: Some(DelayResult::Found(true)), .. }) => client.now_us(),
+        StepResult::Done(result) if result.is_found() => client.now_us(),
         StepResult::Unknown => u64::MAX,
         StepResult::Done(_) | StepResult::Refused => return None,
     };

@@ -25,7 +25,7 @@ pub async fn native(client: Client) -> Result<(), Violation> {
         }
         for draft in drafts.iter_mut().filter(|_| client.setup.delays && client.chance(200)) {
             let (delay_ms, mut shared) = (client.below(DELAY_MS_MAX), client.shared.borrow_mut());
-            draft.record.deliver_at_ms = Some(shared.wall_ms + delay_ms);
+            draft.record.due = stream::Due::At(shared.wall_ms + delay_ms);
             let due_us = (shared.now_us / MS + delay_ms) * MS;
             shared.due_us.insert(draft.number.to_string(), due_us);
         }

@@ -63,7 +63,7 @@ impl Draft {
             seq: Some(self.number),
             transaction: transaction.map(str::to_owned),
             amount: Some(self.number),
-            delayed: self.record.deliver_at_ms.is_some(),
+            delayed: self.record.due != stream::Due::Now,
             tombstone: self.record.value.is_none(),
             offset: None,
         }
