@@ -49,7 +49,8 @@ impl World {
 
     /// Reads a client's parts in the keyspace with this path.
     pub async fn read_parts(&self, keyspace: &str, client: Feature) -> Result<Audit, String> {
-        let (from, is_stream) = (self.clock.ms(), PRODUCERS.contains(&client));
+        let (from, is_stream) =
+            (self.clock.ms(), PRODUCERS.contains(&client) || client == Feature::Schedules);
         let (mut parts, mut total) = (Vec::new(), 0);
         if is_stream {
             for partition in 0..PARTITIONS {

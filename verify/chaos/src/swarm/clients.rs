@@ -1,6 +1,6 @@
 //! The clients of the HTTP and Redis APIs. They keep their locks, leases and pending requests through every command.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use http::Method;
 use scenario::swarm::Feature;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{
     Check,
     audits::value_of,
-    ledger::{LEASE_MS, NEVER, Period, Write, WriteOutcome, is_rewound},
+    ledger::{LEASE_MS, NEVER, PARTITIONS, Period, Write, WriteOutcome, is_rewound},
     world::{CallError, SHARED, World, items, number, rest, text},
 };
 use crate::door::RedisConnection;
@@ -28,6 +28,11 @@ const STRETCH_MAX: u64 = 4;
 const STRETCH_EVERY_MS: u64 = 10_000;
 /// Number of attempts of a payment whose outcome is unknown.
 const ATTEMPTS_MAX: usize = 8;
+
+/// Longest wait of a delayed record or a schedule.
+const DELAY_MS_MAX: u64 = 1_500;
+/// Approximate interval of a schedule that is due only once in a seed.
+const RARE_MS: u64 = 300 * 24 * 60 * 60 * 1_000;
 
 /// Returns the prefix of a client's parts.
 pub fn prefix_of(client: Feature) -> String {
@@ -108,6 +113,7 @@ impl Client<'_> {
                 Feature::Holders => _ = self.hold_lock().await,
                 Feature::ExpiringLeases => self.abandon_lease().await,
                 Feature::Jobs => _ = self.work().await,
+                Feature::Schedules => self.set_timer().await,
                 Feature::RedisList => self.push().await,
                 Feature::EarlyWrites => self.write_early().await,
                 other => unreachable!("the plan has no client for {other}"),
@@ -252,6 +258,59 @@ impl Client<'_> {
             self.world.end_attempt(write, WriteOutcome::Acknowledged);
         }
         Ok(())
+    }
+
+    /// Stores a delayed record or a schedule. Its write is the append, so a cancelled record counts as refused.
+    async fn set_timer(&mut self) {
+        let write = self.begin_write().await;
+        let record = json!({"value": format!("{write}.0"), "partition": self.dice.usize(..PARTITIONS)});
+        // A corrected clock may repeat a schedule's time.
+        let outcome = if self.dice.u8(..3) == 0 && !self.world.plan.has(Feature::WrongClocks) {
+            self.schedule_once(write, record).await
+        } else {
+            self.remind(write, record).await
+        };
+        self.world.end_attempt(write, outcome.unwrap_or(WriteOutcome::Unknown));
+    }
+
+    /// Cancels a delayed record at about its time. The cancellation's result says whether the record must appear.
+    async fn remind(&mut self, write: usize, mut record: Value) -> Result<WriteOutcome, CallError> {
+        let stream = format!("streams/{}", self.feature);
+        record["delay_ms"] = self.dice.u64(1..DELAY_MS_MAX).into();
+        let id = if self.dice.bool() {
+            let put = json!({"record": record, "if_waiting": self.dice.choice(["keep", "replace"])});
+            self.send(Method::PUT, &format!("{stream}/delayed/{write}"), None, &put).await?;
+            write.to_string()
+        } else {
+            let body = json!({"records": [record]});
+            let appended = self.send(Method::POST, &format!("{stream}/records/batch"), None, &body).await?;
+            let Some(id) = appended["records"][0]["delayed_id"].as_str() else {
+                return Ok(WriteOutcome::Unknown);
+            };
+            id.replace('@', "%40")
+        };
+        let path = format!("{stream}/delayed/{id}");
+        rest(&mut self.dice, 0..DELAY_MS_MAX).await;
+        if self.dice.u8(..3) == 0 {
+            self.send(Method::PATCH, &path, None, &json!({"delay_ms": 0})).await?;
+        }
+        let is_cancelled = self.send(Method::DELETE, &path, None, &Value::Null).await?["found"] == true;
+        Ok(if is_cancelled { WriteOutcome::Refused } else { WriteOutcome::Acknowledged })
+    }
+
+    /// Puts a schedule with one due time. Its record must appear if the schedule says that it has run.
+    async fn schedule_once(&mut self, write: usize, record: Value) -> Result<WriteOutcome, CallError> {
+        let path = format!("streams/{}/schedules/{write}", self.feature);
+        let due_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64 + DELAY_MS_MAX / 2;
+        let put = json!({"record": record, "every_ms": due_ms / (due_ms / RARE_MS).max(1)});
+        self.send(Method::PUT, &path, None, &put).await?;
+        rest(&mut self.dice, DELAY_MS_MAX / 2..DELAY_MS_MAX).await;
+        let shown = self.send(Method::GET, &format!("{path}?read=strong"), None, &Value::Null).await?;
+        Ok(if shown["schedule"]["last_ms"].is_u64() {
+            WriteOutcome::Acknowledged
+        } else {
+            WriteOutcome::Unknown
+        })
     }
 
     async fn write_early(&mut self) {

@@ -111,7 +111,7 @@ impl World {
     }
 
     pub async fn create_streams(&self) -> Result<(), String> {
-        for stream in self.plan.shuffled(&[&PRODUCERS[..], &[Jobs]].concat()) {
+        for stream in self.plan.shuffled(&[&PRODUCERS[..], &[Jobs, Schedules]].concat()) {
             let path = format!("{SHARED}/streams/{stream}");
             if self.get(&path).await.is_err() {
                 self.ask(Method::PUT, &path, json!({"partitions": PARTITIONS})).await?;
@@ -252,9 +252,12 @@ impl World {
     pub async fn audit_backup(&self, during: Period) -> Result<(), Stuck> {
         self.insist(BackupCut, &format!("restore {BackupCut}.qbk --keyspace default --as copy --replace"))
             .await?;
-        // The Redis API does not serve the copy, and the leases continue to expire in it.
-        for client in
-            self.plan.clients().into_iter().filter(|client| ![RedisList, ExpiringLeases].contains(client))
+        // The Redis API does not serve the copy, and its leases and delayed records continue to become due.
+        for client in self
+            .plan
+            .clients()
+            .into_iter()
+            .filter(|client| ![RedisList, ExpiringLeases, Schedules].contains(client))
         {
             let read = async || self.read_parts("/v1/keyspaces/copy", client).await;
             let audit =

@@ -29,7 +29,7 @@ pub const REPAIR_AFTER_S: u64 = 6;
 /// Returns the reason why no machine can run the feature in a swarm of real processes.
 pub fn obstacle(feature: Feature) -> Option<&'static str> {
     match feature {
-        Payments | Holders | ExpiringLeases | Producer | KafkaTransactions | Jobs | RedisList
+        Payments | Holders | ExpiringLeases | Producer | KafkaTransactions | Jobs | Schedules | RedisList
         | EarlyWrites => None,
         HeldKeys | Slots | LeaderAck | LeaseReads | Quota | Balanced | LastingOutage => None,
         Reshard | BackupCut | PartialBackup | Restore | Rewind | Recovery | RecoverRun | Repairs => None,

@@ -124,13 +124,19 @@ fn check_write(write: &Write, parts: &[usize], audit: &Audit, eras: &[&Era]) -> 
     let distinct = BTreeSet::from_iter(parts).len();
     let (is_present, is_complete) = (distinct > 0, distinct == parts_of(client));
 
-    let may_repeat = eras.iter().any(|era| era.command != Rewind && interrupts(era, write));
+    let may_repeat = eras.iter().any(|era| {
+        // A recovery may keep an append in one shard, and the waiting record in another.
+        let splits = client == Schedules && !era.is_exact && era.doubtful().overlaps(effective);
+        era.command != Rewind && interrupts(era, write) || splits
+    });
     if parts.len() > distinct && !may_repeat {
         return Some(Check::Once);
     }
     // A recovery applies entries that the lost nodes had replaced. A backup can have a commit whose retry is refused.
     let may_revive = |era: &&Era| match era.command {
         Recovery => era.doubtful().overlaps(effective),
+        // A backup can have a record that was cancelled later.
+        _ if client == Schedules => era.doubtful().overlaps(effective),
         _ => client == KafkaTransactions && effective.from <= era.origin.to && interrupts(era, write),
     };
     if is_present && write.outcome == WriteOutcome::Refused && !eras.iter().any(may_revive) {
