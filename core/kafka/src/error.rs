@@ -227,7 +227,11 @@ fn refusal_code(refusal: &Refusal, role: Role) -> Code {
         | Refusal::Fenced
         | Refusal::JobFenced
         | Refusal::Backwards { .. } => Code::INVALID_REQUEST,
-        Refusal::Limit { .. } | Refusal::NeedsTransaction => Code::POLICY_VIOLATION,
+        Refusal::Limit { .. }
+        | Refusal::NeedsTransaction
+        | Refusal::QueueFull { .. }
+        | Refusal::Undeclared { .. }
+        | Refusal::Declared { .. } => Code::POLICY_VIOLATION,
         Refusal::TooLarge { .. } => Code::MESSAGE_TOO_LARGE,
         Refusal::OutOfRange { .. } => Code::OFFSET_OUT_OF_RANGE,
         Refusal::OutOfOrder { .. } => Code::OUT_OF_ORDER_SEQUENCE_NUMBER,

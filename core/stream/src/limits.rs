@@ -7,6 +7,8 @@ pub const YEAR_S: u64 = 365 * 24 * 60 * 60;
 pub const STREAM_NAME_BYTES_MAX: usize = 249;
 /// Longest name of a group or member, and longest transactional ID, in bytes.
 pub const NAME_BYTES_MAX: usize = 1_024;
+/// Most groups that a stream's contract names.
+pub const GROUPS_MAX: usize = 64;
 /// Most streams of a keyspace.
 pub const STREAMS_MAX: u64 = 16_384;
 /// Most spread streams of a keyspace whose last change a shard lacks. At the limit, no stream can be created.

@@ -6,8 +6,9 @@ use bytes::Bytes;
 
 use crate::{
     BACKOFF_FIELDS, Change, Cleanup, Command, Commit, Contract, DelayedChange, DelayedKind, DelayedQuery,
-    Delivery, Due, Fetch, JobAction, JobChange, JobSource, Purpose, Query, Refusal, RestoreStep,
-    SCHEDULE_HEADER, Timing, TxnPart, TxnStep, api::ASSIGNED, assigned_partition, encoded_bytes, limits::*,
+    Delivery, Due, Fetch, JobAction, JobChange, JobSource, Purpose, Query, ReclaimStep, Refusal, Removal,
+    RestoreStep, SCHEDULE_HEADER, Timing, TxnPart, TxnStep, api::ASSIGNED, assigned_partition, encoded_bytes,
+    limits::*,
 };
 
 type Validation = Result<(), Refusal>;
@@ -81,7 +82,7 @@ impl Contract {
         range("tombstone_retention_s", self.tombstone_retention_s, 0..=TOMBSTONE_RETENTION_S_MAX)?;
         range("segment_bytes", self.segment_bytes, 1_024..=1 << 30)?;
         range("segment_s", self.segment_s, 1..=10 * YEAR_S)?;
-        range("the number of groups", self.groups.len(), 0..=64)?;
+        range("the number of groups", self.groups.len(), 0..=GROUPS_MAX)?;
         self.validate_hints()?;
         self.validate_compaction_lags()?;
         for (field, hint) in BACKOFF_FIELDS {
@@ -99,8 +100,8 @@ impl Contract {
             "cleanup takes one or two of delete, compact and consumed",
         )?;
         check(
-            has(Cleanup::Consumed) != self.groups.is_empty(),
-            "cleanup = consumed and groups belong together; name both, or use cleanup = delete without groups",
+            !has(Cleanup::Consumed) || !self.groups.is_empty(),
+            "cleanup = consumed waits for the contract's groups; name them in groups, or use cleanup = delete",
         )?;
         check(
             self.attempts_max.is_none() && self.dead_letter.is_none()
@@ -154,8 +155,12 @@ impl Command {
             }
             Change::Claim { group, .. } | Change::DeleteGroup { group } => group_name(group),
             Change::Jobs { group, change } => group_name(group).and(change.validate()),
+            Change::Declare { group, streams } => {
+                group_name(group).and(range("the number of streams", streams.len(), 1..=JOB_STREAMS_MAX))
+            }
             Change::Settle { retry_in_ms, .. } => range("retry_in_ms", *retry_in_ms, 0..=LEASE_MS_MAX),
-            Change::EndRewrite { replaces, .. } => {
+            Change::EndRewrite { replaces, .. }
+            | Change::Reclaim { step: ReclaimStep::Remove(_, Removal::Segments { replaces, .. }), .. } => {
                 range("the number of segments", replaces.len(), 1..=REWRITE_SEGMENTS_MAX)
             }
             Change::Copy { changed, .. } => changed
@@ -173,6 +178,7 @@ impl Command {
             | Change::End { .. }
             | Change::BeginRewrite { .. }
             | Change::Rewrite { .. }
+            | Change::Reclaim { .. }
             | Change::Restore { .. } => Ok(()),
         }
     }

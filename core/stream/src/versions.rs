@@ -32,6 +32,7 @@ pub enum RuleSet {
     /// An idle ordered group without Kafka's members stays if retention has overtaken it, so that its next poll fails.
     /// Jobs are taken in the order in which they became ready, have a default limit of attempts, and stay when they die.
     /// A put or a move to the present appends its record, a unique job keeps its name, and intervals follow the clock back.
+    /// A worker's group must be declared, and a declared group stays.
     Sixth,
 }
 
@@ -161,6 +162,16 @@ impl Command {
                 Feature::SixthStreamRules.since()
             }
             Change::Jobs { .. } => Feature::SharedGroups.since(),
+            Change::Declare { .. } | Change::Reclaim { .. } => Feature::Queues.since(),
+            Change::Create { contract, .. } | Change::Alter { contract, .. }
+                if contract.has_groups_without_consumed() =>
+            {
+                Feature::Queues.since()
+            }
+            Change::Restore {
+                step: RestoreStep::Stream { stream, .. } | RestoreStep::KeptStream(stream),
+                ..
+            } if stream.contract.has_groups_without_consumed() => Feature::Queues.since(),
             Change::Restore { step: RestoreStep::FinishWithGaps, .. } => Feature::RestoreGaps.since(),
             Change::Restore { step: RestoreStep::AllDelayed(_), .. } => Feature::AllDelayedRecords.since(),
             Change::Restore { step: RestoreStep::Named(_), .. } => Feature::Schedules.since(),
@@ -240,6 +251,12 @@ impl TxnPart {
         if self.steps().any(is_of_sixth_rules) {
             return Feature::SixthStreamRules.since();
         }
+        use PartitionAction::{AppendOfConsumer, CheckFinished, RemoveFinished};
+        let mut actions = self.steps().filter_map(TxnStep::action);
+        if actions.any(|action| matches!(action, AppendOfConsumer(_) | CheckFinished(_) | RemoveFinished(_)))
+        {
+            return Feature::Queues.since();
+        }
         let is_delayed = |step: &TxnStep| {
             step.delayed().is_some()
                 || matches!(step.action(), Some(PartitionAction::Dispatch(_) | PartitionAction::AppendDue(_)))
@@ -286,6 +303,7 @@ impl Query {
                 Feature::SharedGroups.since()
             }
             Query::Delayed { .. } | Query::DelayedStreams { .. } => Feature::Schedules.since(),
+            Query::Retained { .. } | Query::Unfinished { .. } => Feature::Queues.since(),
             Query::Clock => Feature::LiveReshard.since(),
             Query::EndsInGap { .. } => Feature::RecoveryGaps.since(),
             _ => Feature::Streams.since(),

@@ -145,6 +145,8 @@ pub const MARKS: &[(&str, &str)] = &[
     ("transaction_end_repeated", "The end of a producer's transaction was recognized as a retry"),
     ("transaction_timed_out", "A producer's transaction was aborted by its timeout"),
     ("delivery_lease_ended", "The lease of a delivery, or the pause before the next, ended"),
+    ("group_declared", "A take declared its group"),
+    ("finished_jobs_removed", "A rewrite removed finished jobs behind an unfinished job"),
     ("job_lease_ended", "The lease of a job ended without a result"),
     ("take_repeated", "A repeated take got the jobs of its first try"),
     ("delayed_record_cancelled", "A delayed record was cancelled, or a schedule deleted"),

@@ -186,6 +186,7 @@ features! {
     13 RestoreGaps: "offsets that jump in a restore", else "a consumer that keeps running can skip new records";
     13 SixthStreamRules: "a sixth set of rules for streams",
         else "an idle group is deleted although retention has overtaken it, and then begins anew without an error";
+    13 Queues: "declared groups, whose unfinished jobs outlast retention", else "groups need cleanup = consumed, and other jobs expire";
     13 SkippedRevisions: "migrations from etcd that continue above its revisions", else "rejected";
     13 LongResponses: "responses of any size at a node that forwards the request",
         else "a response above 24 MiB needs a request at the leader";

@@ -184,11 +184,16 @@ pub fn search(bug: Planted) -> Search {
         | Planted::ExpiredTokenAcks
         | Planted::TakeOverlaps
         | Planted::AckOutsideDecision
+        | Planted::AgeIgnoresJobs
+        | Planted::RewriteDropsDead
         | Planted::AttemptsInMemory
         | Planted::ReturnRevivesFinished
         | Planted::RetriesFirst
         | Planted::UndoUsesAttempt
         | Planted::ExpiryIsFree => Outcomes("jobs"),
+        Planted::RewriteOvertakesReset | Planted::DeletedGroupReturns | Planted::TakesNeedRoom => {
+            Directed("core/node/tests/scenarios/queues.rs")
+        }
         Planted::NewLeaderFiresAgain | Planted::CancelAfterDue => Outcomes("jobs_schedules"),
         Planted::RestoreDropsDone => Outcomes("jobs_restores"),
         Planted::DecideInLaterTerm

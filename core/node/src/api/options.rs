@@ -50,6 +50,8 @@ pub struct Options {
     pub may_cross: bool,
     /// Whether a step of an attempt gives way to older requests, since the attempt may hold keys in other shards.
     pub gives_way: bool,
+    /// Whether a Prepare belongs to a transaction that consumes records in another shard, and so may exceed the disk quota.
+    pub consumes: bool,
     /// The pause that a strong query begins or ends.
     pub pause: Option<Pause>,
     /// The role of a query in a cut.

@@ -15,7 +15,7 @@ use super::{Finishes, STEP_TIMEOUT_MS, ShardLeader, finish_of, numbers_of, step_
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
     problems,
-    request::steps,
+    request::{steps, streams::consumes},
 };
 
 /// Most time that a request keeps for its Decide and Finish, in milliseconds.
@@ -153,10 +153,11 @@ impl Transaction {
     async fn prepare(&mut self, attempt: &mut Attempt, prepares: Vec<(u32, Command)>) -> Result<(), Problem> {
         // A lone Prepare holds nothing while it waits, so it may wait for anybody.
         let gives_way = attempt.votes.len() + prepares.len() > 1;
+        let consumes = matches!(&self.request.op, Op::Command(whole) | Op::Once(_, whole) if consumes(whole));
         let mut open = BTreeMap::new();
         for (shard, prepare) in prepares {
             let mut request = self.home.request(prepare);
-            request.options.gives_way = gives_way;
+            (request.options.gives_way, request.options.consumes) = (gives_way, consumes);
             attempt.unneeded.insert(shard);
             open.insert(self.home.send(shard, request), shard);
         }

@@ -11,6 +11,8 @@ use types::{Contract, ErrorCode, GroupId, Problem};
 const FREE_PARTS: u64 = 8;
 /// The history always keeps this part of the quota. Less would end every watch that lags for a moment.
 const HISTORY_KEPT_PARTS: u64 = 32;
+/// Consumers' transactions may exceed the quota by this part, so producers stop first, and a queue can drain.
+const CONSUMER_PARTS: u64 = 10;
 
 /// A shard's use of its equal part of `disk_quota_bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +37,11 @@ impl DiskQuota {
     /// Whether new data is rejected.
     pub fn is_reached(self) -> bool {
         self.used_bytes >= self.limit_bytes
+    }
+
+    /// Whether even the writes of a transaction that commits an offset or finishes a job are rejected.
+    pub(crate) fn stops_consumers(self) -> bool {
+        self.used_bytes >= self.limit_bytes.saturating_add(self.limit_bytes / CONSUMER_PARTS)
     }
 
     /// Whether the quota is nine tenths used.

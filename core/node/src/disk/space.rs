@@ -133,6 +133,11 @@ fn reserve_bytes(store: &Store, limits: &Limits) -> u64 {
     store.checkpoint_bytes_required().saturating_add(limits.segment_bytes)
 }
 
+/// Free space that takes of jobs need, in bytes: the next checkpoint, and half of the reserve's room for the log.
+pub(crate) fn worker_required_bytes(store: &Store, limits: &Limits) -> u64 {
+    store.next_checkpoint_bytes_required().saturating_add(limits.segment_bytes / 2)
+}
+
 /// Free space that puts need, in bytes: the configured minimum, and at least the reserve with a quarter of that minimum
 /// to spare, so that the reserve is whole when puts are refused. A running migration keeps the space for its rest.
 pub(crate) fn required_bytes(store: &Store, limits: &Limits) -> u64 {

@@ -7,7 +7,7 @@ use keyspace::{
 };
 use raft_group::RaftGroup;
 use storage::{Format, StoreError};
-use stream::{Change, TxnStep};
+use stream::{Change, JobChange, batch::HEADER_BYTES};
 use types::{ClusterVersion, Feature, GroupId, Members, NodeId, Problem, members::is_members_entry};
 use wire::message::{RaftKind, RaftMessage};
 
@@ -17,10 +17,10 @@ use crate::{
     directory::creates_keyspace,
     disk::{
         quota::DiskQuota,
-        space::{APPEND_MARGIN, append_required_bytes},
+        space::{APPEND_MARGIN, append_required_bytes, worker_required_bytes},
     },
     problems,
-    request::streams::streams_of,
+    request::streams::{consumes, streams_of},
 };
 
 /// [`APPEND_MARGIN`] for transactions that commit an offset. Their consumers may be the ones that free disk space.
@@ -62,9 +62,18 @@ fn frees(group: GroupId, command: &Command) -> bool {
             }
         },
         Command::Provisional(command) => matches!(command, ProvisionalCommand::Acknowledge { .. }),
+        // A rewrite that keeps no record replaces whole segments by the header of one batch.
+        Command::Stream(stream::Command { change: Change::Rewrite { batches, .. }, .. }) => {
+            matches!(&batches[..], [only] if only.len() == HEADER_BYTES)
+        }
+        Command::Stream(command) if drains_queue(&command.change) => {
+            !types::has_bug!(types::Planted::TakesNeedRoom.is_planted())
+        }
         Command::Stream(command) => matches!(
             command.change,
             Change::Tick
+                | Change::BeginRewrite { .. }
+                | Change::Reclaim { .. }
                 | Change::Expire
                 | Change::Alter { .. }
                 | Change::Delete { .. }
@@ -76,6 +85,18 @@ fn frees(group: GroupId, command: &Command) -> bool {
         ),
         Command::Put { .. } | Command::Operate { .. } | Command::Rewind(_) | Command::Restore { .. } => false,
     }
+}
+
+/// Whether a change belongs to the work of finishing jobs. Their records go afterwards.
+fn drains_queue(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::Declare { .. }
+            | Change::Jobs {
+                change: JobChange::Work { .. } | JobChange::Skip { .. } | JobChange::Cancel { .. },
+                ..
+            }
+    )
 }
 
 /// Whether a command stores a client's values or records. The disk quota stops only these commands, so that consumers,
@@ -171,12 +192,26 @@ impl EngineContext<'_> {
             return Some(problems::no_space(&[self.config.node]));
         });
         if frees(group, command) {
-            return (self.room() < SpaceLevel::Freeing).then(|| problems::no_space_left(self.config.node));
+            let has_room = self.room() >= SpaceLevel::Freeing && self.has_room_to_take(command);
+            return (!has_room).then(|| problems::no_space_left(self.config.node));
         }
         if self.room() < SpaceLevel::Everything {
             return Some(problems::no_space(&[self.config.node]));
         }
         self.refuse_append(command.inner()).or_else(|| self.refuse_for_majority(members))
+    }
+
+    /// Failed jobs add rows, so takes leave half of the reserve to the commands that only free space.
+    fn has_room_to_take(&self, command: &Command) -> bool {
+        let Command::Stream(stream::Command {
+            change: Change::Jobs { change: JobChange::Work { take: Some(_), .. }, .. },
+            ..
+        }) = command
+        else {
+            return true;
+        };
+        self.room() > SpaceLevel::Freeing
+            || self.space.free_bytes() >= Some(worker_required_bytes(self.store, &self.config.limits))
     }
 
     /// Returns the error for a deletion whose history would take the space that a compaction needs. A deleted key frees
@@ -198,15 +233,18 @@ impl EngineContext<'_> {
         Ok(is_too_large.then(|| problems::no_space_for_history(self.config.node)))
     }
 
-    /// Returns the error for new data in a shard that has reached its disk quota.
+    /// Returns the error for new data in a shard that has reached its disk quota. `is_of_consumer`: the command is a part
+    /// of a transaction that consumes records in another shard.
     pub(crate) fn refuse_for_quota(
         &self,
         keyspace: &str,
         group: GroupId,
-        command: &Command,
+        (command, is_of_consumer): (&Command, bool),
     ) -> Option<Problem> {
         let quota = DiskQuota::of(self.store, &self.directory.get(keyspace)?.contract, group)?;
-        (quota.is_reached() && adds_data(command)).then(|| quota.refusal())
+        let is_reached =
+            if is_of_consumer || consumes(command) { quota.stops_consumers() } else { quota.is_reached() };
+        (is_reached && adds_data(command)).then(|| quota.refusal())
     }
 
     /// The limits for a command's entry. Its checkpoint may also rewrite every page of the state file.
@@ -219,8 +257,7 @@ impl EngineContext<'_> {
 
     fn refuse_append(&self, command: &Command) -> Option<Problem> {
         streams_of(command).first()?;
-        let consumes = matches!(command, Command::StreamTxn { streams, .. } if streams.then.iter().any(TxnStep::consumes));
-        let margin = if consumes { CONSUMER_MARGIN } else { APPEND_MARGIN };
+        let margin = if consumes(command) { CONSUMER_MARGIN } else { APPEND_MARGIN };
         let required = append_required_bytes(self.store, &self.config.limits, margin);
         (self.space.free_bytes()? < required)
             .then(|| problems::no_space_for_records(self.config.node, required))

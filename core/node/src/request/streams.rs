@@ -1,4 +1,4 @@
-//! The streams that a request writes to.
+//! The streams that a request writes to, and whether it consumes records.
 
 use keyspace::Command;
 use stream::{Change, TxnStep};
@@ -18,4 +18,9 @@ pub(crate) fn streams_of(command: &Command) -> Vec<&str> {
     };
     names.dedup();
     names
+}
+
+/// Whether a command is a transaction that commits an offset or finishes a job. It may be the one that frees space.
+pub(crate) fn consumes(command: &Command) -> bool {
+    matches!(command.inner(), Command::StreamTxn { streams, .. } if streams.consumes())
 }

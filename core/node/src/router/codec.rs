@@ -61,6 +61,8 @@ struct WireOptions {
     may_cross: bool,
     #[prost(bool, tag = "11")]
     gives_way: bool,
+    #[prost(bool, tag = "45")]
+    consumes: bool,
     #[prost(fixed64, optional, tag = "12")]
     pause_age: Option<u64>,
     #[prost(uint32, tag = "13")]
@@ -283,6 +285,7 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         refuses_records,
         may_cross,
         gives_way,
+        consumes,
         pause,
         allows_partial,
         key_names_lock: _,
@@ -310,6 +313,7 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         cut_step: options.cut_step().map(|step| stream::encode(step, Vec::new())),
         may_cross: *may_cross,
         gives_way: *gives_way,
+        consumes: *consumes,
         allows_partial: *allows_partial,
         pause_age: pause.map(|pause| pause.age.0),
         pause_ms: pause.map_or(0, |pause| pause.ms),
@@ -339,6 +343,7 @@ fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
         refuses_records: wire.refuses_records,
         may_cross: wire.may_cross,
         gives_way: wire.gives_way,
+        consumes: wire.consumes,
         allows_partial: wire.allows_partial,
         pause: wire.pause_age.map(|age| Pause { age: Hlc(age), ms: wire.pause_ms }),
         cut,

@@ -181,13 +181,17 @@ pub(super) async fn transact(
             return Ok(reply);
         }
     }
+    let append = match streams.consumes() && !states.is_empty() && link.has_queues().await {
+        true => PartitionAction::AppendOfConsumer,
+        false => PartitionAction::Append,
+    };
     if let Command::StreamTxn { streams, .. } = &mut command {
         for step in streams.then.iter_mut().chain(&mut streams.otherwise) {
             let Some(route) = states.get(step.stream()).and_then(|state| state.route) else { continue };
             let (partition, action) = match step {
                 TxnStep::Append { record, .. } => (
                     first_partition(std::slice::from_ref(record), key, lot, route.partitions),
-                    PartitionAction::Append(std::mem::take(record)),
+                    append(std::mem::take(record)),
                 ),
                 TxnStep::Delayed { change, .. } if let Some((_, partition)) = change.assigned() => {
                     (partition, PartitionAction::Delayed(change.clone()))
@@ -233,9 +237,18 @@ pub(super) async fn move_dead_letter(
         TxnStep::routed(at.clone(), origin.route(link.contract().shards), claim),
         TxnStep::routed(to, route, PartitionAction::AppendDeadLetter(letter)),
     ];
+    transact_as_change(link, steps, result).await.map(Some)
+}
+
+/// Runs the transaction that stands for a change, and answers with the change's result.
+pub(super) async fn transact_as_change(
+    link: &mut Link,
+    steps: Vec<TxnStep>,
+    result: ChangeResult,
+) -> Result<Reply, Stop> {
     let mut reply = link.call(0, command_op(None, transaction_of(steps))).await?;
     if let ReplyBody::Outcome(outcome @ Outcome::StreamTxn { .. }) = &mut reply.body {
         *outcome = Outcome::Stream { revision: outcome.revision(), result: Ok(result) };
     }
-    Ok(Some(reply))
+    Ok(reply)
 }

@@ -1,7 +1,7 @@
 //! Commands that concern other shards than shard 0.
 
 use keyspace::{Command, IdempotencyKey};
-use stream::{Change, Refusal};
+use stream::{Change, ChangeResult, Refusal};
 use types::{Applied, Problem, contract::Read};
 
 use super::{
@@ -66,6 +66,16 @@ pub(super) async fn apply(
             let mut reply = link.call(0, op()).await?;
             let marked = transactions::await_markers(link, &mut reply).await;
             return confirmed(reply, marked);
+        }
+        Change::Reclaim { of, .. }
+            if let Some(route) = link.route(&of.at.stream).await?
+                && link.shard_of(Some(&route), of.at.partition) > 0
+                && let Some(steps) = change.removal_across(route) =>
+        {
+            if route.id != of.stream_id {
+                return Err(Problem::from(Refusal::Taken).into());
+            }
+            return appends::transact_as_change(link, steps, ChangeResult::Done).await;
         }
         _ if let Some(at) = change.partition() => return link.call_at(at, op()).await,
         _ => None,

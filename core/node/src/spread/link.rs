@@ -115,6 +115,11 @@ impl Link {
         self.task.read(|local| local.cluster_version.has(Feature::RecoveryGaps)).await
     }
 
+    /// Whether queues can be full.
+    pub async fn has_queues(&mut self) -> bool {
+        self.task.read(|local| local.cluster_version.has(Feature::Queues)).await
+    }
+
     pub fn is_fenced(&self) -> bool {
         self.options.fence.is_some()
     }

@@ -40,6 +40,7 @@ mod preferred_leaders;
 mod program_data;
 mod programs;
 mod promotions;
+mod queues;
 mod read_leases;
 mod recovery;
 mod reshard_standby;

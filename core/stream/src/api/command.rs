@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Contract, DelayResult, DelayedChange, Due, JobChange, JobToken, LogStart, Markers, Permit, Refusal,
-    RestoreStep, RoutedStep, Stream, StreamCopy, TopicDefaults, Worked,
+    Contract, DelayResult, DelayedChange, Due, JobChange, JobToken, LogStart, Markers, Permit,
+    QueuePartition, ReclaimStep, Refusal, RestoreStep, RoutedStep, Stream, StreamCopy, TopicDefaults, Worked,
 };
 
 /// A change of a keyspace's streams.
@@ -234,6 +234,17 @@ pub enum Change {
     Jobs {
         group: String,
         change: JobChange,
+    },
+    /// Names a shared group in the contracts of all these streams, or of none. Refused with `Undeclared` by a stream
+    /// that has named other groups, unless the group has offsets there.
+    Declare {
+        group: String,
+        streams: Vec<String>,
+    },
+    /// A step of the retention of a queue.
+    Reclaim {
+        of: QueuePartition,
+        step: ReclaimStep,
     },
 }
 

@@ -11,7 +11,7 @@ pub struct Contract {
     /// Number of partitions, which can only grow.
     pub partitions: u32,
     pub cleanup: Vec<Cleanup>,
-    /// With `consumed`: the groups that must have committed a record before it is removed.
+    /// The groups that must have finished a record before retention removes it. Only these groups' workers get jobs.
     pub groups: Vec<String>,
     /// With `delete`: the least age of a record at its removal, by the leaders' monotonic clocks.
     pub retention_s: Option<u64>,

@@ -195,6 +195,20 @@ pub struct JobHolder {
     pub take_id: Option<u64>,
 }
 
+impl JobHolder {
+    /// The `take_id` of Kafka's share consumers, which repeat no take. A worker's numbers are below 2^53.
+    const OF_KAFKA: Option<u64> = Some(u64::MAX);
+
+    /// A share consumer of Kafka. Its group needs no declaration.
+    pub fn of_kafka(member: String) -> JobHolder {
+        JobHolder { member, take_id: JobHolder::OF_KAFKA }
+    }
+
+    pub(crate) fn is_of_kafka(&self) -> bool {
+        self.take_id == JobHolder::OF_KAFKA
+    }
+}
+
 /// The changes of a shared group. Each comment names its [`ChangeResult`](super::ChangeResult), unless that is `Done`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobChange {

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Backlog, CommittedOffset, Contract, Copies, DelayedAnswer, DelayedQuery, GroupSummary, JobAnswer,
-    JobQuery, Markers, NameState, Partition, Producer, ShardDelays, TopicDefaults, Unread,
+    JobQuery, Markers, NameState, Partition, Producer, QueuePartition, RetainedPage, ShardDelays,
+    TopicDefaults, UnfinishedPage, Unread,
 };
 
 /// The queries. Each is answered by the variant of [`Answer`] with its name.
@@ -155,6 +156,16 @@ pub enum Query {
     },
     /// The streams' clock at the shard's last entry. A frozen shard answers too.
     Clock,
+    /// A page of a queue's segments that end above `after`.
+    Retained {
+        of: QueuePartition,
+        after: u64,
+    },
+    /// A page of a queue's unfinished jobs, from an offset on. Shard 0 answers it.
+    Unfinished {
+        of: QueuePartition,
+        from: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,6 +237,8 @@ pub enum Answer {
     /// `None` as in [`DelayedAnswer::Counts`].
     DelayedStreams(Option<ShardDelays>),
     Clock(u64),
+    Retained(RetainedPage),
+    Unfinished(UnfinishedPage),
     /// An answer whose bounds and lags are unknown in some partitions. Only a request that allows it gets one. Nodes
     /// send its two parts separately, so no bytes can nest it.
     #[serde(skip_deserializing)]

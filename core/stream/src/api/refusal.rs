@@ -86,6 +86,14 @@ pub enum Refusal {
     /// An `Invalid` about a delayed record or a schedule.
     #[error("{0}")]
     InvalidDelay(String),
+    #[error("stream {stream:?} does not declare the group {group:?}; its groups are {declared:?}")]
+    Undeclared { group: String, stream: String, declared: Vec<String> },
+    #[error("stream {stream:?} declares the shared group {group:?}, whose finished jobs would run again")]
+    Declared { group: String, stream: String },
+    #[error(
+        "the queue is full: unfinished jobs keep partition {partition} of stream {stream:?} above its retention_bytes of {limit}"
+    )]
+    QueueFull { stream: String, partition: u32, limit: u64 },
 }
 
 impl Refusal {
@@ -156,6 +164,19 @@ impl From<Refusal> for Problem {
             Refusal::StaleConnection => (Conflict, "send the request on a new connection"),
             Refusal::GroupBusy => (Conflict, "stop the group's Kafka clients first, or use another group"),
             Refusal::OtherKind { .. } => (Conflict, "use another name for the group; a group keeps its kind"),
+            Refusal::Undeclared { .. } => (
+                Conflict,
+                "correct the group's name. A further group gets every stored job: to add one, name all groups in \
+                 quorate stream alter STREAM --groups",
+            ),
+            Refusal::Declared { .. } => (
+                Conflict,
+                "stop its workers, and first remove it from the contract: quorate stream alter STREAM --groups",
+            ),
+            Refusal::QueueFull { .. } => (
+                ErrorCode::QuotaExceeded,
+                "let the workers finish jobs, cancel jobs, or raise retention_bytes; quorate jobs show GROUP counts them",
+            ),
             Refusal::JobFenced => (Fenced, "drop the job: another worker may have it, or has finished it"),
             Refusal::Taken => (Conflict, "send the request again"),
             Refusal::Fenced => (Fenced, "poll again: another member may have got these records"),

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Change, DelayedChange, Dispatch, JobChange, JobToken, NewRecord, Partition, Purpose, Route, TxnPart,
-    TxnStep,
+    Change, DelayedChange, Dispatch, FinishedProof, JobChange, JobToken, NewRecord, Partition, Purpose,
+    Removal, Route, TxnPart, TxnStep,
 };
 
 /// A step that its shard refuses with `OtherShard`, unless the stream still has this route.
@@ -44,6 +44,12 @@ pub enum PartitionAction {
     AppendDue(NewRecord),
     /// An `AppendDue` for the unique job with this name. It has a position in the outcome.
     AppendUnique(String, NewRecord),
+    /// An `Append` of a transaction that consumes records. A full queue takes it, since the transaction may drain that queue.
+    AppendOfConsumer(NewRecord),
+    /// In shard 0: refused with `Taken` unless the jobs that were finished under this proof are still finished.
+    CheckFinished(FinishedProof),
+    /// Removes the records of such jobs.
+    RemoveFinished(Removal),
 }
 
 impl TxnStep {
@@ -70,9 +76,14 @@ impl TxnStep {
     pub fn record(&self) -> Option<&NewRecord> {
         match (self, self.action()) {
             (TxnStep::Append { record, .. }, _)
-            | (_, Some(PartitionAction::Append(record) | PartitionAction::AppendInBatch(_, record))) => {
-                Some(record)
-            }
+            | (
+                _,
+                Some(
+                    PartitionAction::Append(record)
+                    | PartitionAction::AppendInBatch(_, record)
+                    | PartitionAction::AppendOfConsumer(record),
+                ),
+            ) => Some(record),
             _ => None,
         }
     }
@@ -114,12 +125,18 @@ impl TxnStep {
 
     /// Whether the step uses the state that only shard 0 has: groups, named records and schedules.
     pub(crate) fn is_central(&self) -> bool {
-        use PartitionAction::{CheckConsumed, ClaimDeadLetter, Dispatch, FinishDying};
+        use PartitionAction::{CheckConsumed, CheckFinished, ClaimDeadLetter, Dispatch, FinishDying};
         self.consumes()
             || matches!(self, TxnStep::Delayed { .. })
             || matches!(
                 self.action(),
-                Some(ClaimDeadLetter { .. } | CheckConsumed { .. } | FinishDying { .. } | Dispatch(_))
+                Some(
+                    ClaimDeadLetter { .. }
+                        | CheckConsumed { .. }
+                        | CheckFinished(_)
+                        | FinishDying { .. }
+                        | Dispatch(_)
+                )
             )
     }
 
@@ -184,17 +201,23 @@ impl TxnPart {
         steps.iter().filter(|step| step.has_position()).map(|step| step.shard(shards)).collect()
     }
 
-    /// Whether the part only removes or pauses something, which a full disk allows.
+    /// Whether the first branch moves a group past records.
+    pub fn consumes(&self) -> bool {
+        self.then.iter().any(TxnStep::consumes)
+    }
+
+    /// Whether the part only removes, finishes or pauses something, which a full disk allows.
     pub fn only_frees(&self) -> bool {
         use DelayedChange::{Cancel, DeleteSchedule, Pause};
+        use PartitionAction::{CheckConsumed, CheckFinished, RemoveFinished, Trim};
         let frees = |step: &TxnStep| {
             matches!(
                 step.delayed(),
                 Some(Cancel { .. } | DeleteSchedule { .. } | Pause { is_paused: true, .. })
             ) || matches!(
                 step.action(),
-                Some(PartitionAction::Trim { .. } | PartitionAction::CheckConsumed { .. })
-            )
+                Some(Trim { .. } | CheckConsumed { .. } | CheckFinished(_) | RemoveFinished(_))
+            ) || matches!(step, TxnStep::Ack { .. } | TxnStep::Cancel { .. })
         };
         self.steps().next().is_some() && self.steps().all(frees)
     }

@@ -69,6 +69,7 @@ impl Change {
             | Change::BeginRewrite { at }
             | Change::Rewrite { at, .. }
             | Change::EndRewrite { at, .. } => Some(at),
+            Change::Reclaim { of, .. } => Some(&of.at),
             _ => None,
         }
     }
@@ -101,6 +102,7 @@ impl Query {
             | Query::EndsInGap { at, .. }
             | Query::Unread { at, .. }
             | Query::Bounds { at } => Some(at),
+            Query::Retained { of, .. } => Some(&of.at),
             _ => None,
         }
     }

@@ -1,12 +1,16 @@
-//! Compaction: removes records from closed segments once a newer record has the same key.
+//! Compaction: removes records from closed segments once a newer record has the same key. The [`Reclaimer`]
+//! removes a queue's finished jobs by the same rewrites.
 //!
 //! A pass maps the keys of the segments that were never compacted, and then cleans all segments in order from the
 //! log's start. It may stop at any point, because of this invariant: **when a segment counts as compacted, the
 //! records that it supersedes or aborts are deleted.** Its tombstones and markers can therefore expire by themselves.
 
 mod keys;
+mod output;
+mod queue;
 mod rewrite;
 mod sieve;
+mod unfinished;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,6 +19,7 @@ use crate::consume::scan::{Scan, fetch_one, unreadable};
 use crate::consume::{Streams, mismatch};
 use crate::{Answer, Cleanup, FetchPart, Partition, Query, SegmentInfo, Stream};
 use keys::Keys;
+pub use queue::Reclaimer;
 
 /// Most keys in the map of a pass, which then has about 64 MiB.
 pub const KEYS_MAX: usize = 1_600_000;

@@ -3,19 +3,14 @@
 use std::mem;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::Pass;
 use super::keys::Keys;
+use super::output::Output;
 use super::sieve::{Sieve, Survey};
-use crate::batch::{self, BatchError};
-use crate::consume::scan::{StoredBatch, unreadable};
-use crate::consume::{Streams, mismatch};
+use crate::consume::Streams;
+use crate::consume::scan::unreadable;
 use crate::limits::REWRITE_SEGMENTS_MAX;
-use crate::{Change, ChangeResult, Contract, SegmentInfo};
-
-/// Most bytes of a `Rewrite` with several batches. Other writes of the keyspace wait behind each entry.
-const ENTRY_BYTES: usize = 512 * 1024;
+use crate::{Change, Contract, SegmentInfo};
 
 /// Consecutive segments that become one.
 struct Run {
@@ -48,15 +43,6 @@ impl Run {
             && bytes + next.bytes <= segment_bytes
             && self.segments.len() < REWRITE_SEGMENTS_MAX
     }
-}
-
-/// The segment that a rewrite is filling.
-#[derive(Default)]
-struct Output {
-    file: u64,
-    position: u64,
-    unsent: Vec<Bytes>,
-    unsent_bytes: usize,
 }
 
 impl<S: Streams> Pass<'_, S> {
@@ -93,58 +79,24 @@ impl<S: Streams> Pass<'_, S> {
             }
             [.., (last, _)] => self.copy(run, last.end).await?,
         };
-        self.change(Change::EndRewrite { at: self.at.clone(), file, replaces, purged }).await.map(drop)
+        let end = Change::EndRewrite { at: self.at.clone(), file, replaces, purged };
+        self.streams.command(end.into()).await??;
+        Ok(())
     }
 
     /// Copies the remaining records into a new segment, and returns its file.
     async fn copy(&self, Run { mut sieve, segments }: Run, end: u64) -> Result<u64, S::Error> {
-        let ChangeResult::Rewriting { file } =
-            self.change(Change::BeginRewrite { at: self.at.clone() }).await?
-        else {
-            return Err(mismatch());
-        };
-        let mut output = Output { file, ..Output::default() };
+        let mut output = Output::begin(self.streams, &self.at).await?;
         for (segment, _) in segments {
             sieve.begin_segment(self.has_expired(&segment));
             let mut scan = self.scan(segment.start..segment.end);
             while let Some((_, batches)) = scan.next().await? {
                 let kept;
                 (sieve, kept) =
-                    self.streams.compute(move || sift(sieve, &batches, end)).await.map_err(unreadable)?;
-                for batch in kept {
-                    if output.unsent_bytes + batch.len() > ENTRY_BYTES {
-                        self.send(&mut output).await?;
-                    }
-                    output.unsent_bytes += batch.len();
-                    output.unsent.push(batch);
-                }
+                    self.streams.compute(move || sieve.sift(&batches, end)).await.map_err(unreadable)?;
+                output.extend(kept).await?;
             }
         }
-        self.send(&mut output).await?;
-        Ok(file)
+        output.finish().await
     }
-
-    async fn send(&self, output: &mut Output) -> Result<(), S::Error> {
-        let Output { file, position, .. } = *output;
-        let batches = mem::take(&mut output.unsent);
-        output.position += mem::take(&mut output.unsent_bytes) as u64;
-        if !batches.is_empty() {
-            self.change(Change::Rewrite { at: self.at.clone(), file, position, batches }).await?;
-        }
-        Ok(())
-    }
-
-    async fn change(&self, change: Change) -> Result<ChangeResult, S::Error> {
-        Ok(self.streams.command(change.into()).await??)
-    }
-}
-
-/// Filters the batches. The batch that ends at `end` is kept even without records, so that readers advance to `end`.
-fn sift(mut sieve: Sieve, batches: &[StoredBatch], end: u64) -> Result<(Sieve, Vec<Bytes>), BatchError> {
-    let mut kept = Vec::new();
-    for stored in batches {
-        let last = || (stored.header.end() == end).then(|| batch::emptied(&stored.header).into());
-        kept.extend(sieve.sift(stored)?.or_else(last));
-    }
-    Ok((sieve, kept))
 }

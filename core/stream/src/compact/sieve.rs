@@ -6,14 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::keys::Keys;
+use super::output::reduced;
 use crate::batch::{self, BatchError, RecordReader, RecordRef};
 use crate::consume::scan::StoredBatch;
-use crate::limits::{COMMAND_BYTES_MAX, LARGE_BATCH_BYTES_MAX};
-
-/// Largest batch that fits into a command, beside the name of its stream.
-const REPACKED_BYTES_MAX: usize = COMMAND_BYTES_MAX - 1024;
-/// The same for a batch that was larger before, which proves that the cluster has large commands.
-const LARGE_REPACKED_BYTES_MAX: usize = LARGE_BATCH_BYTES_MAX + 256 * 1024;
 
 /// The effect that a rewrite would have on a segment.
 #[derive(Clone, Copy, Default)]
@@ -61,19 +56,18 @@ impl Sieve {
         Ok(self)
     }
 
-    /// The batch without its removed records; `None` if nothing is kept.
-    pub(super) fn sift(&mut self, batch: &StoredBatch) -> Result<Option<Bytes>, BatchError> {
-        let bytes_max = if batch.bytes.len() > REPACKED_BYTES_MAX {
-            LARGE_REPACKED_BYTES_MAX
-        } else {
-            REPACKED_BYTES_MAX
-        };
-        Ok(match self.count(batch)? {
-            0 => None,
-            // A copy, since a slice would keep its whole fetch in memory.
-            all if all == batch.header.records => Some(Bytes::copy_from_slice(&batch.bytes)),
-            _ => Some(batch::repack_within(&batch.bytes, bytes_max, |record| self.keeps(record))?.into()),
-        })
+    /// The batches without their removed records, for a segment that ends at `end`.
+    pub(super) fn sift(
+        mut self,
+        batches: &[StoredBatch],
+        end: u64,
+    ) -> Result<(Sieve, Vec<Bytes>), BatchError> {
+        let mut sifted = Vec::new();
+        for batch in batches {
+            let kept = self.count(batch)?;
+            sifted.extend(reduced(batch, kept, end, |record| self.keeps(record))?);
+        }
+        Ok((self, sifted))
     }
 
     /// Counts the records that stay.

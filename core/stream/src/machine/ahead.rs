@@ -22,10 +22,10 @@ pub(super) enum OffsetLimit {
 }
 
 impl Contract {
-    /// Whether `delivery = exactly_once` or `cleanup = consumed` takes a group's offset as proof that the group has
+    /// Whether `delivery = exactly_once` or `groups` takes a group's offset as proof that the group has
     /// processed the records below it.
     pub fn relies_on_offsets(&self, group: &str) -> bool {
-        self.delivery == Delivery::ExactlyOnce || self.groups.iter().any(|name| name == group)
+        self.delivery == Delivery::ExactlyOnce || self.names_group(group)
     }
 }
 

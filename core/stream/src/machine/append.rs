@@ -60,7 +60,23 @@ impl Machine<'_> {
         for (index, record) in records.iter().enumerate() {
             check_key(stream, record, names_record.then_some(index))?;
         }
-        self.append_records(stream, records, any, stream.contract.batch_bytes_max)
+        self.append_of_client(stream, records, any)
+    }
+
+    /// Appends within the stream's limits. A refusal discards the appended batches with the rest of the entry.
+    pub(super) fn append_of_client(
+        &mut self,
+        stream: &Stream,
+        records: &[NewRecord],
+        any: Option<u32>,
+    ) -> Step<Vec<RecordPosition>> {
+        let appended = self.append_records(stream, records, any, stream.contract.batch_bytes_max)?;
+        if !self.is_decided && !self.is_consuming {
+            for positions in appended.chunk_by(|one, next| one.partition == next.partition) {
+                self.rows.check_queue_room(stream, positions[0].partition)?;
+            }
+        }
+        Ok(appended)
     }
 
     pub(super) fn append_dead_letter(

@@ -55,6 +55,7 @@ impl Machine<'_> {
         self.rows.check_not_hidden(&name)?;
         self.check_name_is_free(&name)?;
         self.rows.settle_spread(&mut contract, None)?;
+        self.begin_declarations()?;
         self.head.streams += 1;
         within(self.head.streams, self.rules.limits().streams, "streams of a keyspace")?;
         let id = self.next_stream_id(&name)?;
@@ -82,7 +83,16 @@ impl Machine<'_> {
         if is_spread && contract.partitions > partitions {
             self.end_route(&old)?;
         }
+        self.replace_contract(old, contract)
+    }
+
+    pub(super) fn replace_contract(&mut self, old: Stream, mut contract: Contract) -> Step<ChangeResult> {
+        if self.rules >= RuleSet::Sixth {
+            contract.follow(&old.contract);
+            contract.validate_hints()?;
+        }
         self.review_partitions(old.id)?;
+        let partitions = old.contract.partitions;
         let stream = Stream { version: old.version + 1, contract, ..old };
         self.review_elsewhere(&stream)?;
         self.record(stream, partitions)
@@ -115,6 +125,9 @@ impl Machine<'_> {
         self.count_change(&stream)?;
         self.journal(&stream);
         self.rows.put(key::stream(&stream.name), &stream);
+        if self.rules >= RuleSet::Sixth {
+            self.enrol_groups(&stream)?;
+        }
         Ok(ChangeResult::Stream(Box::new(stream)))
     }
 
@@ -175,6 +188,7 @@ impl Machine<'_> {
         self.purge(key::aborted((id, 0), 0).onwards(1))?;
         self.purge(key::epoch((id, 0), 0).onwards(1))?;
         self.purge(key::gap((id, 0), 0).onwards(1))?;
+        self.purge(key::full((id, 0)).onwards(1))?;
         self.dismantle(id)
     }
 

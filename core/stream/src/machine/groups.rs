@@ -261,6 +261,7 @@ impl Machine<'_> {
         let mut streams = std::collections::BTreeSet::new();
         let results = self.each(partitions, |machine, at| {
             let (stream, log) = machine.rows.any_partition(&at)?;
+            machine.check_deletable(&group, &stream)?;
             let mut progress = machine.rows.progress(group.id, log.place)?;
             require(progress.staged.is_empty(), Refusal::GroupBusy)?;
             machine.end_lease(&mut progress);
@@ -303,6 +304,9 @@ impl Machine<'_> {
         let staged =
             self.rows.find(key::progress(group.id, (0, 0)).onwards(1), |own| !own.staged.is_empty())?;
         require(group.summary.members == 0 && staged.is_none(), Refusal::GroupBusy)?;
+        if let Some(stream) = self.rows.declaring_stream(&group)? {
+            self.check_deletable(&group, &stream)?;
+        }
         self.remove_group(&group)
     }
 
@@ -322,7 +326,7 @@ impl Machine<'_> {
         self.purge(key::progress(group.id, (0, 0)).onwards(1))
     }
 
-    /// Deletes an idle group, unless it has settings, or a new group of its name would repeat or miss records.
+    /// Deletes an idle group, unless it is declared or has settings, or a new group of its name would repeat or miss records.
     pub(super) fn expire_group(&mut self, name: &str) -> Step {
         let Some(mut group) = self.rows.get(&key::group(name))? else { return Ok(()) };
         let idle_ms = if group.streams.is_empty() { GROUP_EMPTY_MS } else { GROUP_IDLE_MS };
@@ -338,6 +342,9 @@ impl Machine<'_> {
     }
 
     fn needs_offsets(&self, group: &Group) -> Step<bool> {
+        if self.rules >= RuleSet::Sixth && self.rows.declaring_stream(group)?.is_some() {
+            return Ok(true);
+        }
         let polls =
             self.rules >= RuleSet::Sixth && group.summary.kind.is_empty() && !group.summary.is_shared();
         for (_, progress) in self.rows.take(key::progress(group.id, (0, 0)).onwards(1), usize::MAX)? {

@@ -10,7 +10,7 @@ use super::{
     rows::{Key, Range},
     schema::key,
 };
-use crate::{Change, DelayedQuery, Query, RestoreStep, RoutedStep, TxnPart, TxnStep};
+use crate::{Change, DelayedQuery, Query, ReclaimStep, RestoreStep, RoutedStep, TxnPart, TxnStep};
 
 /// Reserved keys that stand for contracts or partitions. Requests name a stream or its ID, so each has two keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,6 +90,9 @@ impl Change {
                 ..
             } => vec![exclusive(key::stream(&stream.name))],
             Change::Trim { at, .. } => vec![exclusive(named(&at.stream, at.partition))],
+            Change::Reclaim { of, step: ReclaimStep::Remove(..) } => {
+                vec![exclusive(named(&of.at.stream, of.at.partition))]
+            }
             Change::AppendRouted { id, partitions: partitions @ 1.., any: Some(any), records, .. } => {
                 let written =
                     records.iter().map(|record| record.partition_among(*partitions).unwrap_or(*any));

@@ -11,6 +11,7 @@ mod catalog;
 mod claims;
 mod consumed;
 mod copies;
+mod declarations;
 mod delayed;
 mod export;
 mod gaps;
@@ -27,6 +28,7 @@ mod losses;
 pub mod passes;
 mod producers;
 mod queries;
+mod reclaim;
 mod recovery;
 mod restore;
 mod retention;
@@ -126,6 +128,8 @@ pub struct Machine<'a> {
     markers: Vec<Markers>,
     /// Whether the entry finishes a part of a transaction, which no limit may refuse.
     is_decided: bool,
+    /// Whether the entry's transaction consumes records, so that no full queue refuses its appends.
+    is_consuming: bool,
     /// Whether a prepared part has the key of a [`Hold`].
     is_held: &'a dyn Fn(&[u8]) -> bool,
 }
@@ -153,6 +157,7 @@ impl<'a> Machine<'a> {
             touched: BTreeSet::new(),
             markers: Vec::new(),
             is_decided: false,
+            is_consuming: false,
             is_held: &|_| false,
         })
     }
@@ -264,6 +269,11 @@ impl<'a> Machine<'a> {
             }
             Change::SetDefaults { old, new } => self.set_defaults(&old, &new).map(done),
             Change::Jobs { group, change } => self.change_jobs(&group, change),
+            Change::Declare { group, streams } => {
+                self.shared_or_new(&group)?;
+                self.declare(&group, &streams).map(done)
+            }
+            Change::Reclaim { of, step } => self.reclaim(&of, step).map(done),
             Change::Admit(permit) => self.admit(permit).map(done),
             Change::Mark(markers) => self.mark(markers).map(done),
         }

@@ -162,6 +162,7 @@ impl Machine<'_> {
         }
         let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
         if producer.id < 0 && !header.is_transactional() {
+            self.rows.check_queue_room(&stream, at.partition)?;
             return self.append_batch(&stream.contract, &mut log, batch.into());
         }
         let Sender { row, is_registered, is_unsaved, guest } = self.sender_of_batch(producer.id, last)?;
@@ -214,6 +215,7 @@ impl Machine<'_> {
             };
             require(may_skip, Refusal::OutOfOrder { expected })?;
         }
+        self.rows.check_queue_room(&stream, at.partition)?;
 
         if is_host && header.is_transactional() {
             let is_admitted = guest.as_ref().is_some_and(|guest| guest.admits(producer, log.place));

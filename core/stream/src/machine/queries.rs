@@ -125,6 +125,8 @@ impl Rows<'_> {
             Query::Exhausted { group, at } => self.exhausted(group, at)?,
             Query::Delayed { stream, query } => Answer::Delayed(self.answer_about_delayed(stream, query)?),
             Query::DelayedStreams { limit } => Answer::DelayedStreams(self.delayed_streams(*limit)?),
+            Query::Retained { of, after } => Answer::Retained(self.retained(of, *after)?),
+            Query::Unfinished { of, from } => Answer::Unfinished(self.unfinished(of, *from)?),
             Query::Stranded => Answer::Stranded(self.stranded()?),
             Query::Copies { with_starts } => Answer::Copies(self.copies(*with_starts)?),
         })

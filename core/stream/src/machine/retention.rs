@@ -77,8 +77,10 @@ impl Machine<'_> {
             }
         }
         let mut start = log.start.max(self.rows.consumed(contract, place)?.min(log.stable()));
-        let deletes = contract.cleanup.contains(&Cleanup::Delete);
-        let retention_ms = contract.retention_ms();
+        // The expired segments of a queue wait for the compactor, which knows its unfinished jobs.
+        let deletes = contract.cleanup.contains(&Cleanup::Delete)
+            && (!contract.keeps_unfinished() || has_bug!(AgeIgnoresJobs));
+        let retention_ms = contract.retention_ms().filter(|_| deletes);
         for (number, (_, segment)) in (1..).zip(self.rows.take(segments_from(&log, 0), REMOVED_PER_REVIEW)?) {
             let left_ms = retention_ms
                 .map(|retention_ms| retention_ms.saturating_sub(now_ms.saturating_sub(segment.appended_ms)));

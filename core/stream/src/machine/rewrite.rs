@@ -7,13 +7,14 @@ use super::{
     Machine, Step,
     log::{header_of, segments_from},
     require,
+    rows::Rows,
     schema::{Log, Segment, key},
 };
-use crate::{Cleanup, Partition, Refusal};
+use crate::{Cleanup, Partition, Refusal, RuleSet, Stream};
 
 impl Machine<'_> {
     pub(super) fn begin_rewrite(&mut self, at: &Partition) -> Step<u64> {
-        let mut log = self.compacted_log(at)?;
+        let mut log = self.rewritable_log(at)?;
         let segment = self.new_segment(0);
         if let Some(unfinished) = log.rewrite.replace(segment) {
             self.purge_file(unfinished.file);
@@ -23,7 +24,8 @@ impl Machine<'_> {
     }
 
     pub(super) fn rewrite(&mut self, at: &Partition, file: u64, position: u64, batches: Vec<Bytes>) -> Step {
-        let (mut log, mut segment) = self.rewriting(at, file)?;
+        let mut log = self.rewritable_log(at)?;
+        let mut segment = take_rewritten(&mut log, file)?;
         require(segment.bytes == position, Refusal::Taken)?;
         for batch in batches {
             let header = header_of(&batch)?;
@@ -46,20 +48,15 @@ impl Machine<'_> {
         replaces: &[(u64, u64)],
         purged: bool,
     ) -> Step {
-        let mut log = self.compacted_log(at)?;
-        let (first_end, _) = replaces.first().ok_or_else(misplaced)?;
-        let old = self.rows.take(segments_from(&log, first_end.saturating_sub(1)), replaces.len())?;
-        require(old.iter().map(|(_, old)| (old.end, old.file)).eq(replaces.iter().copied()), Refusal::Taken)?;
-        let (first, last) = (old[0].1, old[old.len() - 1].1);
-        let mut new = first;
-        if replaces != [(first.end, file)] {
-            (log, new) = self.rewriting(at, file)?;
-            require(first.start <= new.start && new.end == last.end, misplaced())?;
-            old.iter().for_each(|(_, old)| self.remove_segment(&mut log, old));
-            log.bytes += new.bytes;
-        }
-        let compacted_ms = old.iter().map(|(_, old)| old.compacted_ms.unwrap_or(self.head.clock_ms)).max();
-        let new = Segment { start: first.start, appended_ms: last.appended_ms, compacted_ms, purged, ..new };
+        let (stream, mut log) = self.rows.partition(at)?;
+        require(stream.contract.cleanup.contains(&Cleanup::Compact), Refusal::Taken)?;
+        let old = self.rows.replaced_segments(&log, replaces)?;
+        let new = match old[..] {
+            [only] if only.file == file => only,
+            _ => self.replace_segments(&mut log, file, &old)?,
+        };
+        let compacted_ms = old.iter().map(|old| old.compacted_ms.unwrap_or(self.head.clock_ms)).max();
+        let new = Segment { compacted_ms, purged, ..new };
         if purged {
             // Forget the aborted transactions, since their markers are gone. A reader that learns of an aborted
             // transaction drops the producer's records until it finds the marker.
@@ -72,18 +69,34 @@ impl Machine<'_> {
         Ok(())
     }
 
-    fn compacted_log(&self, at: &Partition) -> Step<Log> {
-        let (stream, log) = self.rows.partition(at)?;
-        require(stream.contract.cleanup.contains(&Cleanup::Compact), Refusal::Taken)?;
-        Ok(log)
+    /// Removes segments, and returns the log's rewritten segment in their place. The caller saves that segment and the log.
+    pub(super) fn replace_segments(&mut self, log: &mut Log, file: u64, old: &[Segment]) -> Step<Segment> {
+        let (new, first, last) = (take_rewritten(log, file)?, old[0], old[old.len() - 1]);
+        require(first.start <= new.start && new.end == last.end, misplaced())?;
+        old.iter().for_each(|old| self.remove_segment(log, old));
+        log.bytes += new.bytes;
+        Ok(Segment { start: first.start, appended_ms: last.appended_ms, ..new })
     }
 
-    /// Returns the log and, separately, the unfinished segment that was removed from it.
-    fn rewriting(&self, at: &Partition, file: u64) -> Step<(Log, Segment)> {
-        let mut log = self.compacted_log(at)?;
-        let segment = log.rewrite.take().filter(|segment| segment.file == file).ok_or(Refusal::Taken)?;
-        Ok((log, segment))
+    fn rewritable_log(&self, at: &Partition) -> Step<Log> {
+        let (Stream { contract, .. }, log) = self.rows.partition(at)?;
+        let is_queue = self.rules >= RuleSet::Sixth && contract.keeps_unfinished();
+        require(is_queue || contract.cleanup.contains(&Cleanup::Compact), Refusal::Taken).map(|()| log)
     }
+}
+
+impl Rows<'_> {
+    /// The consecutive closed segments with these ends and files.
+    pub(super) fn replaced_segments(&self, log: &Log, replaces: &[(u64, u64)]) -> Step<Vec<Segment>> {
+        let (first_end, _) = replaces.first().ok_or_else(misplaced)?;
+        let old = self.take(segments_from(log, first_end.saturating_sub(1)), replaces.len())?;
+        require(old.iter().map(|(_, old)| (old.end, old.file)).eq(replaces.iter().copied()), Refusal::Taken)?;
+        Ok(old.into_iter().map(|(_, old)| old).collect())
+    }
+}
+
+fn take_rewritten(log: &mut Log, file: u64) -> Result<Segment, Refusal> {
+    log.rewrite.take().filter(|segment| segment.file == file).ok_or(Refusal::Taken)
 }
 
 fn misplaced() -> Refusal {

@@ -140,6 +140,14 @@ pub mod key {
     pub fn shard() -> Key<ShardRow> {
         Key::new(StreamRow::Shard, &[], &[])
     }
+    /// Exists in shard 0 once the groups from before the sixth set of rules are being declared.
+    pub fn declared() -> Key<bool> {
+        Key::new(StreamRow::Shard, &[0], &[])
+    }
+    /// Exists while unfinished jobs keep a partition above `retention_bytes`. The compactor derives it.
+    pub fn full((stream, partition): Place) -> Key<bool> {
+        Key::new(StreamRow::Shard, &[stream, partition.into()], &[])
+    }
     pub fn spread(id: u64) -> Key<SpreadRow> {
         Key::new(StreamRow::Spread, &[id], &[])
     }
@@ -524,6 +532,8 @@ pub enum Timer {
     Jobs(u64, Place),
     /// Frees the names of unique jobs, from this key on.
     UniqueJobs(Vec<u8>),
+    /// Declares the groups of earlier rules, from the stream with this name on.
+    Declare(String),
 }
 
 /// A restore. The row outlasts it, so that repeated steps are recognized.

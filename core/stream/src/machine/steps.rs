@@ -96,6 +96,7 @@ impl Machine<'_> {
         if part.as_batch().is_some() {
             return self.append_share_of_batch(&part.then);
         }
+        self.is_consuming = part.consumes();
         let (mut appended, mut first_lot) = (Vec::new(), None);
         for step in part.then {
             let is_polled = matches!(step, TxnStep::CommitPolled { .. });
@@ -156,6 +157,12 @@ impl Machine<'_> {
             PartitionAction::Append(record) | PartitionAction::AppendInBatch(_, record) => {
                 return self.append_to(&stream, &[record], Some(at.partition));
             }
+            PartitionAction::AppendOfConsumer(record) => {
+                self.is_consuming = true;
+                return self.append_to(&stream, &[record], Some(at.partition));
+            }
+            PartitionAction::CheckFinished(proof) => self.check_finished(&stream, place, &proof)?,
+            PartitionAction::RemoveFinished(removal) => self.remove_finished(place, &removal)?,
             PartitionAction::AppendDeadLetter(record) => {
                 self.append_dead_letter(&stream, record, Some(at.partition))?;
             }
@@ -186,6 +193,6 @@ impl Machine<'_> {
             check_key(&stream, record, Some(*index))?;
             records.push(NewRecord { partition: Some(at.partition), ..record.clone() });
         }
-        self.append_records(&stream, &records, None, stream.contract.batch_bytes_max)
+        self.append_of_client(&stream, &records, None)
     }
 }

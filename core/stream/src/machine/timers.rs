@@ -56,6 +56,7 @@ impl Machine<'_> {
     }
 
     pub(super) fn run_timers(&mut self) -> Step {
+        self.begin_declarations()?;
         let mut from = TimerId { due_ms: self.head.due_ms, id: 0 };
         while self.head.due_ms <= self.head.clock_ms && self.rows.changes() < TICK_ROWS {
             let first = self.rows.first(key::timer(from).onwards(0))?;
@@ -72,6 +73,7 @@ impl Machine<'_> {
                 Timer::Lease(group, place) => self.expire_lease(group, place)?,
                 Timer::Jobs(group, place) => self.expire_jobs(group, place)?,
                 Timer::UniqueJobs(from) => self.sweep_unique_jobs(from)?,
+                Timer::Declare(first) => self.declare_from(&first)?,
                 Timer::Dismantle(id) => self.dismantle(id)?,
                 Timer::Purge { start, end, blocks } => self.purge_step(start, end, blocks)?,
             }

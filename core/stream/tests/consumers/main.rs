@@ -5,6 +5,7 @@ mod delayed;
 mod jobs;
 mod limits;
 mod promises;
+mod queues;
 mod reading;
 mod replica;
 mod restore;

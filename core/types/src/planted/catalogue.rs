@@ -336,6 +336,16 @@ catalogue! {
     MergeSwallowsWaiting,
     /// A shared group's committed offset passes running jobs.
     OffsetPassesLease,
+    /// Retention by age removes the segments of a queue without regard to its jobs.
+    AgeIgnoresJobs,
+    /// The removal of finished jobs takes dead jobs for finished.
+    RewriteDropsDead,
+    /// The removal of finished jobs takes effect after a reset has revived them.
+    RewriteOvertakesReset,
+    /// A stream forgets that it has named groups, so a worker declares its deleted group again.
+    DeletedGroupReturns,
+    /// A full disk refuses the requests of workers.
+    TakesNeedRoom,
     /// A job accepts the token of an earlier take.
     ExpiredTokenAcks,
     /// A take without new jobs gets running jobs, under their tokens.

@@ -4,7 +4,7 @@
 use axum::http::StatusCode;
 use quorate_api::{streams as api, strict::integer};
 use serde_json::{Map, Value, json};
-use stream::{BACKOFF_FIELDS, Contract, SPREAD};
+use stream::{BACKOFF_FIELDS, Contract, HAD_GROUPS, SPREAD};
 use types::Problem;
 
 use crate::{HttpProblem, txn};
@@ -16,6 +16,7 @@ const LIST_FIELDS: [&str; 2] = ["cleanup", "groups"];
 /// The fields of a stored contract.
 pub(super) fn shown(contract: &Contract, shards: u32) -> Map<String, Value> {
     let mut contract = contract.clone();
+    contract.hints.remove(HAD_GROUPS);
     let spread = (shards > 1).then(|| contract.hints.remove(SPREAD).is_some_and(|hint| hint == "true"));
     let backoffs = BACKOFF_FIELDS.map(|(field, hint)| {
         let ms: u64 = contract.hint(hint)?;
@@ -30,12 +31,15 @@ pub(super) fn shown(contract: &Contract, shards: u32) -> Map<String, Value> {
 
 /// Whether a request to create a stream names the contract that the stream has.
 pub(super) fn matches(requested: &Contract, stored: &Contract, shards: u32) -> bool {
+    // The first take declares its group, so the stream may have further groups than its creator has named.
+    let has_groups = requested.groups.iter().all(|group| stored.names_group(group));
     let (mut requested, stored) = (shown(requested, shards), shown(stored, shards));
     // Hints repeat the fields that a Kafka client has set, so a contract without hints matches any hints.
     if requested["hints"] == json!({}) {
         requested["hints"] = stored["hints"].clone();
     }
-    requested == stored
+    requested["groups"] = stored["groups"].clone();
+    has_groups && requested == stored
 }
 
 pub(super) fn patched(

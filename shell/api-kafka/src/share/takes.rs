@@ -118,7 +118,7 @@ impl Exchange<'_> {
                 self.begin_again(sources, &states).await?;
                 bounded = with_ready_jobs(bounded, &states);
             }
-            let holder = JobHolder { member: self.session.member.clone(), take_id: None };
+            let holder = JobHolder::of_kafka(self.session.member.clone());
             let take = Take { sources: bounded, max, holder, is_repeated: false };
             let taken = self.apply_and_take(mem::take(reports), take).await?;
             if !self.acquire(taken, budget).await? {

@@ -124,8 +124,8 @@ struct KnownFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("items" = {"enum": ["delete", "compact", "consumed"]}))]
     cleanup: Option<Vec<String>>,
-    /// The consumer groups that must commit a record before it is removed. This setting applies if `cleanup` includes
-    /// `consumed`.
+    /// The declared groups. Retention removes only records that all of them have finished, and only their workers can
+    /// take jobs. The first take from a stream that has never named a group declares its own group.
     #[serde(skip_serializing_if = "Option::is_none")]
     groups: Option<Vec<String>>,
     /// Minimum time for which a record is kept, in seconds. This setting applies if `cleanup` includes `delete`. Null

@@ -55,6 +55,7 @@ pub fn of_stream(keyspace: &str, stream: &str, old: &StreamContract, saved: &str
     for (field, hint) in stream::BACKOFF_FIELDS {
         saved = saved.set(field, hints.remove(hint).and_then(|ms| ms.as_str()?.parse::<u64>().ok()));
     }
+    hints.remove(stream::HAD_GROUPS);
     let saved = saved.set("hints", hints);
     let differing = saved.fields().filter(|(field, value)| old.get(field) != *value);
     let fields: Vec<_> =

@@ -220,7 +220,7 @@ pub struct Fields {
     /// committed them (consumed) [default: delete]
     #[arg(long, value_name = "WORD,WORD", value_delimiter = ',', value_parser = ["delete", "compact", "consumed"])]
     cleanup: Option<Vec<String>>,
-    /// With consumed: the groups that must have committed a record
+    /// The groups for which retention waits, and whose workers may take jobs [default: the group of the first worker]
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     groups: Option<Vec<String>>,
     /// With delete: least age of a record at its removal, in seconds [default: 604800]

@@ -53,7 +53,7 @@ pub enum WorkerError {
     #[error("a request of the worker failed: {0}")]
     Request(Error),
     /// Retention has removed this number of unfinished jobs.
-    #[error("retention has removed unfinished jobs ({0}); `cleanup = consumed` would keep them")]
+    #[error("a trim or the stream's cleanup has removed unfinished jobs ({0}); append them again")]
     Removed(u64),
 }
 

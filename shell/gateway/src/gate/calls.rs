@@ -159,6 +159,7 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
             Change::Reset { .. } => ("reset offsets", false),
             Change::DeleteOffsets { .. } => ("delete offsets", true),
             Change::DeleteGroup { .. } => ("delete group", true),
+            Change::Declare { .. } => ("declare group", true),
             _ => return None,
         },
         Command::Put { .. }
@@ -223,6 +224,9 @@ pub(super) fn resource(request: &Request) -> String {
                 | Change::DeleteGroup { group },
             ),
         ) => format!("group {group} in {keyspace}"),
+        (_, Some(Change::Declare { group, streams })) => {
+            format!("group {group} of stream {} in {keyspace}", streams.join(", "))
+        }
         _ => keyspace,
     }
 }

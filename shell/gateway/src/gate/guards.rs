@@ -76,15 +76,17 @@ pub(super) fn differ_only_in_retention(before: &Contract, after: &Contract) -> b
 pub(super) fn removes_sooner(before: &Contract, after: &Contract) -> bool {
     let is_lower =
         |before: Option<u64>, after: Option<u64>| after.unwrap_or(u64::MAX) < before.unwrap_or(u64::MAX);
+    let drops_group = before.groups.iter().any(|group| !after.names_group(group));
     after.cleanup.iter().any(|cleanup| {
         !before.cleanup.contains(cleanup)
             || match cleanup {
                 Cleanup::Delete => {
                     is_lower(before.retention_s, after.retention_s)
                         || is_lower(before.retention_bytes, after.retention_bytes)
+                        || drops_group && before.keeps_unfinished()
                 }
                 Cleanup::Compact => after.tombstone_retention_s < before.tombstone_retention_s,
-                Cleanup::Consumed => before.groups.iter().any(|group| !after.groups.contains(group)),
+                Cleanup::Consumed => drops_group,
             }
     })
 }

@@ -113,6 +113,7 @@ pub(super) fn visit<'a>(request: &'a Request, contract: Option<Contract>, each: 
         may_cross: _,
         key_names_lock: _,
         gives_way: _,
+        consumes: _,
         pause: _,
         cut: _,
         span: _,

@@ -50,6 +50,7 @@ impl<'a> Walk<'a, '_> {
             | Change::BeginRewrite { .. }
             | Change::Rewrite { .. }
             | Change::EndRewrite { .. }
+            | Change::Reclaim { .. }
             | Change::AppendRouted { .. }
             | Change::Copy { .. }
             | Change::Copied { .. }
@@ -101,6 +102,9 @@ impl<'a> Walk<'a, '_> {
                 self.name(Action::Delete, Kind::Groups, group);
             }
             Change::Jobs { group, change } => self.change_jobs(group, change),
+            Change::Declare { group, streams } => {
+                streams.iter().for_each(|stream| self.consume(group, stream))
+            }
             Change::StoreGroup { group, .. } => self.name(Action::Read, Kind::Groups, group),
             Change::Claim { group, at, .. } | Change::Settle { group, at, .. } => {
                 self.consume(group, &at.stream)
@@ -196,6 +200,8 @@ impl<'a> Walk<'a, '_> {
             | Query::Changes { .. }
             | Query::Overview
             | Query::Clock
+            | Query::Retained { .. }
+            | Query::Unfinished { .. }
             | Query::DelayedStreams { .. }
             | Query::Copies { .. } => self.whole(Need::Admin),
             // The query has the IDs of streams, not their names.

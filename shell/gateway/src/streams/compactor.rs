@@ -1,14 +1,16 @@
-//! The task that compacts the streams of the shards which this node leads, one partition at a time.
+//! The task that compacts the streams of the shards which this node leads, and removes their finished jobs, one partition
+//! at a time.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
+use node::{DiskQuota, GroupStatus};
 use stream::{
     Answer, Cleanup, Query, Refusal, Stream,
-    compact::{KEYS_MAX, compact},
+    compact::{KEYS_MAX, Reclaimer, compact},
     consume::Streams,
 };
 use tokio::time::sleep;
-use types::{ErrorCode, Problem};
+use types::{ErrorCode, GroupId, Problem};
 
 use super::{FetchBudget, NodeStreams, StreamMetrics, led};
 use crate::NodeHandle;
@@ -20,73 +22,107 @@ const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// Pause after a failure. It also limits the warnings in the log.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
+/// The reclaimers of queues, by shard, ID of the stream, and partition.
+type Reclaimers = BTreeMap<(GroupId, u64, u32), Reclaimer>;
+
 /// Runs until it is dropped.
 pub(crate) async fn compact_forever(node: &NodeHandle, budget: &FetchBudget, metrics: &StreamMetrics) {
+    let mut earlier = Reclaimers::new();
     loop {
         sleep(ROUND_PAUSE).await;
         let Ok(status) = node.status().await else { continue };
+        let is_disk_short =
+            status.disk.free_bytes.is_some_and(|free| free < status.disk.append_required_bytes);
+        let mut round = Round { node, budget, metrics, is_disk_short, earlier, visited: Reclaimers::new() };
         for group in led(node, &status).into_iter().filter(|group| group.stream_bytes != Some(0)) {
-            let access = NodeStreams::of_leader(node, budget, group).only_in(group.shard);
-            compact_shard(&access, &group.keyspace, group.shard, metrics).await;
+            round.visit_shard(group).await;
             sleep(STEP_PAUSE).await;
         }
+        earlier = round.visited;
     }
 }
 
-async fn compact_shard(access: &NodeStreams, keyspace: &str, shard: u32, metrics: &StreamMetrics) {
-    let (mut after, shards) = (None, access.shards());
-    // Listing fails while the cluster's version does not support streams, and under overload. The next round asks
-    // again.
-    while let Ok(Answer::Streams { mut streams, more }) = access.query(Query::Streams { after }).await {
-        for stream in streams.iter().filter(|stream| stream.contract.cleanup.contains(&Cleanup::Compact)) {
-            for partition in 0..stream.contract.partitions {
-                if stream.shard_of(partition, shards) != shard {
-                    continue;
+/// One visit of all partitions. Only the reclaimers that it has used outlast it.
+struct Round<'a> {
+    node: &'a NodeHandle,
+    budget: &'a FetchBudget,
+    metrics: &'a StreamMetrics,
+    is_disk_short: bool,
+    earlier: Reclaimers,
+    visited: Reclaimers,
+}
+
+impl Round<'_> {
+    async fn visit_shard(&mut self, group: &GroupStatus) {
+        let access = NodeStreams::of_leader(self.node, self.budget, group).only_in(group.shard);
+        let (mut after, shards) = (None, access.shards());
+        // Listing fails while the cluster's version does not support streams, and under overload. The next round asks
+        // again.
+        while let Ok(Answer::Streams { mut streams, more }) = access.query(Query::Streams { after }).await {
+            let has_work = |Stream { contract, .. }: &&Stream| {
+                contract.cleanup.contains(&Cleanup::Compact) || contract.keeps_unfinished()
+            };
+            for stream in streams.iter().filter(has_work) {
+                for partition in 0..stream.contract.partitions {
+                    if stream.shard_of(partition, shards) != group.shard {
+                        continue;
+                    }
+                    if !access.still_leads() {
+                        return;
+                    }
+                    let result = self.visit_partition(&access, group, (stream, partition)).await;
+                    sleep(self.pause_after(result, &group.keyspace, (stream, partition))).await;
                 }
-                if !access.still_leads() {
-                    return;
-                }
-                sleep(compact_partition(access, keyspace, stream, partition, metrics).await).await;
+            }
+            let Some(last) = streams.pop().filter(|_| more) else { return };
+            after = Some(last.name);
+        }
+    }
+
+    /// Returns whether records were removed.
+    async fn visit_partition(
+        &mut self,
+        own_shard: &NodeStreams,
+        group: &GroupStatus,
+        (stream, partition): (&Stream, u32),
+    ) -> Result<bool, Problem> {
+        let is_compacted = compact(own_shard, stream, partition, KEYS_MAX).await?;
+        let key = (group.group, stream.id, partition);
+        let reclaimer = self.visited.entry(key).or_insert(self.earlier.remove(&key).unwrap_or_default());
+        let is_short = self.is_disk_short || group.disk_quota.is_some_and(DiskQuota::is_near);
+        // Shard 0 has the jobs.
+        let all_shards = NodeStreams::of_leader(self.node, self.budget, group);
+        Ok(reclaimer.reclaim(&all_shards, (stream, partition), is_short).await? || is_compacted)
+    }
+
+    fn pause_after(&self, result: Result<bool, Problem>, keyspace: &str, at: (&Stream, u32)) -> Duration {
+        match result {
+            Ok(false) => {}
+            Ok(true) => self.metrics.compacted(),
+            // Retention, a client's change or an election overtook the compaction, or the upgrade is not finalized.
+            Err(problem)
+                if matches!(
+                    problem.code,
+                    ErrorCode::Conflict
+                        | ErrorCode::NotLeader
+                        | ErrorCode::StreamNotFound
+                        | ErrorCode::KeyspaceNotFound
+                        | ErrorCode::UnsupportedVersion
+                ) => {}
+            Err(problem) if problem == Problem::from(Refusal::OtherShard) => {}
+            Err(problem) => {
+                self.metrics.compaction_failed();
+                let (stream, partition, error) = (&at.0.name, at.1, problem.message);
+                tracing::warn!(
+                    keyspace,
+                    stream,
+                    partition,
+                    error,
+                    "a compaction failed, and will be tried again"
+                );
+                return FAILURE_PAUSE;
             }
         }
-        let Some(last) = streams.pop().filter(|_| more) else { return };
-        after = Some(last.name);
+        STEP_PAUSE
     }
-}
-
-/// Returns the pause before the next partition.
-async fn compact_partition(
-    access: &NodeStreams,
-    keyspace: &str,
-    stream: &Stream,
-    partition: u32,
-    metrics: &StreamMetrics,
-) -> Duration {
-    match compact(access, stream, partition, KEYS_MAX).await {
-        Ok(false) => {}
-        Ok(true) => metrics.compacted(),
-        // Retention, a client's change or an election overtook the compaction.
-        Err(problem)
-            if matches!(
-                problem.code,
-                ErrorCode::Conflict
-                    | ErrorCode::NotLeader
-                    | ErrorCode::StreamNotFound
-                    | ErrorCode::KeyspaceNotFound
-            ) => {}
-        Err(problem) if problem == Problem::from(Refusal::OtherShard) => {}
-        Err(problem) => {
-            metrics.compaction_failed();
-            let (stream, error) = (&stream.name, problem.message);
-            tracing::warn!(
-                keyspace,
-                stream,
-                partition,
-                error,
-                "a compaction failed, and will be tried again"
-            );
-            return FAILURE_PAUSE;
-        }
-    }
-    STEP_PAUSE
 }

@@ -7,7 +7,7 @@ use std::{
 
 use node::NodeStatus;
 use stream::{
-    Answer, Query, UnavailablePartition,
+    Answer, GroupSummary, Query, UnavailablePartition,
     consume::{
         Streams,
         jobs::{QueueCounts, job_counts},
@@ -94,7 +94,7 @@ async fn collect(access: &NodeStreams, keyspace: &str, lags: &mut Vec<Lag>) -> O
             _ => return None,
         };
         for (group, summary) in &groups {
-            let (backlogs, unavailable) = backlogs(access, group, summary.is_shared()).await?;
+            let (backlogs, unavailable) = backlogs(access, group, summary).await?;
             // The sum of the other partitions would understate a stream's lag.
             let stopped = BTreeSet::from_iter(unavailable.into_iter().map(|partition| partition.at.stream));
             is_complete &= stopped.is_empty();
@@ -117,16 +117,24 @@ async fn collect(access: &NodeStreams, keyspace: &str, lags: &mut Vec<Lag>) -> O
 async fn backlogs(
     access: &NodeStreams,
     group: &str,
-    is_shared: bool,
+    summary: &GroupSummary,
 ) -> Option<(Vec<(String, Backlog)>, Vec<UnavailablePartition>)> {
-    if is_shared {
+    let jobs = async || {
         let (queues, unavailable) = job_counts(access, group).await.ok()?;
-        return Some((
-            queues.into_iter().map(|queue| (queue.stream.clone(), Backlog::Shared(queue))).collect(),
-            unavailable,
-        ));
+        let backlogs = queues.into_iter().map(|queue| (queue.stream.clone(), Backlog::Shared(queue)));
+        Some((backlogs.collect(), unavailable))
+    };
+    if summary.is_shared() {
+        return jobs().await;
     }
     let (offsets, unavailable) = access.offsets(group).await.ok()?;
+    // A declared group that nobody has used may lack its workers.
+    if summary.kind.is_empty()
+        && offsets.iter().all(|offset| offset.committed_ms.is_none())
+        && let Some(backlogs) = jobs().await
+    {
+        return Some(backlogs);
+    }
     let backlogs = offsets.chunk_by(|one, next| one.at.stream == next.at.stream).map(|partitions| {
         let records = partitions.iter().map(|partition| partition.lag).sum();
         let ms = age_ms(partitions.iter().filter_map(|partition| partition.oldest_ms).min());

@@ -86,6 +86,8 @@ fn bugs_of_jobs_are_caught() {
     are_caught(&[
         (Planted::MergeSwallowsWaiting, "jobs_stay_until_finished"),
         (Planted::OffsetPassesLease, "jobs_stay_until_finished"),
+        (Planted::AgeIgnoresJobs, "jobs_stay_until_finished"),
+        (Planted::RewriteDropsDead, "jobs_stay_until_finished"),
         (Planted::ExpiredTokenAcks, "jobs_have_one_token"),
         (Planted::TakeOverlaps, "jobs_have_one_token"),
         (Planted::AckOutsideDecision, "job_effects_once"),

@@ -221,7 +221,7 @@ impl Freeze {
             {
                 // The last pass would have to send a rewritten segment whole. And Kafka's open transactions may end before
                 // the freeze, which would abort them.
-                Ok(matches!(command.change, Change::EndRewrite { .. })
+                Ok(matches!(command.change, Change::EndRewrite { .. } | Change::Reclaim { .. })
                     || replica.id().shard_number() == Some(0)
                         && stream::begins_transaction(context.store, replica.id(), &command.change)?)
             }

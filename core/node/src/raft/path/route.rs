@@ -185,8 +185,9 @@ impl Group {
             Op::Command(command) if freeze::freezes(command) && self.owed_handover().is_some() => None,
             Op::Command(command) | Op::Once(_, command) => {
                 let no_space = context.refuse_for_space(self.id(), self.raft.members(), command);
+                let of_quota = (command, asked.request.options.consumes);
                 let refusal =
-                    match no_space.or_else(|| context.refuse_for_quota(self.name(), self.id(), command)) {
+                    match no_space.or_else(|| context.refuse_for_quota(self.name(), self.id(), of_quota)) {
                         None => context.refuse_deletion(self.id(), command)?,
                         refusal => refusal,
                     };

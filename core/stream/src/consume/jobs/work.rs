@@ -6,8 +6,8 @@ use super::{
     skip, source_of, undo,
 };
 use crate::{
-    ChangeResult, JobAction, JobChange, JobHolder, JobOutcome, JobReport, JobSource, JobToken, PartitionJobs,
-    Refusal, Take, UnavailablePartition, Worked,
+    Change, ChangeResult, JobAction, JobChange, JobHolder, JobOutcome, JobReport, JobSource, JobToken,
+    PartitionJobs, Refusal, Take, UnavailablePartition, Worked,
     consume::{
         Streams, mismatch,
         poll::{OFFERS_MAX, OFFERS_MS_MAX},
@@ -17,7 +17,7 @@ use crate::{
 /// A worker's results, and its request for further jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Work {
-    /// The group, which the first take creates.
+    /// The group. The first take declares it, if the streams allow that.
     pub group: String,
     /// The results, each for one job.
     pub results: Vec<(JobToken, JobAction)>,
@@ -116,7 +116,7 @@ impl<S: Streams> Request<'_, S> {
         let Work { ref group, ref results, max, lease_ms, .. } = *self.work;
         let until_ms = self.streams.now_ms() + if results.is_empty() { self.work.wait_ms } else { 0 };
         let ((mut reports, mut order), mut is_repeated) = (reports_of(results), self.work.is_repeated);
-        let (mut own_turn, mut rounds) = (None, 0);
+        let (mut own_turn, mut rounds, mut has_declared) = (None, 0, false);
         loop {
             let sources = self.sources().await?;
             // An idle worker causes no entries.
@@ -135,12 +135,23 @@ impl<S: Streams> Request<'_, S> {
                     continue;
                 }
             }
-            let (holder, is_repeated) = (self.work.holder.clone(), std::mem::take(&mut is_repeated));
+            let holder = self.work.holder.clone();
             let take = (!sources.is_empty()).then_some(Take { sources, max, holder, is_repeated });
             let change = JobChange::Work { reports: std::mem::take(&mut reports), lease_ms, take };
-            let ChangeResult::Worked(worked) = change_jobs(self.streams, group, change).await?? else {
-                return Err(mismatch());
+            let worked = match change_jobs(self.streams, group, change).await? {
+                Ok(ChangeResult::Worked(worked)) => worked,
+                Err(Refusal::Undeclared { .. }) if !std::mem::replace(&mut has_declared, true) => {
+                    let declare =
+                        Change::Declare { group: group.clone(), streams: self.work.streams.clone() };
+                    self.streams.command(declare.into()).await??;
+                    // The refusal has covered the results too.
+                    reports = if order.is_empty() { Vec::new() } else { reports_of(results).0 };
+                    continue;
+                }
+                Err(refusal) => return Err(refusal.into()),
+                Ok(_) => return Err(mismatch()),
             };
+            is_repeated = false;
             let Worked { outcomes, taken, dying, removed, is_limited } = *worked;
             self.is_begun = !results.is_empty() || !taken.is_empty();
             let mut outcomes = Vec::from_iter(std::mem::take(&mut order).into_iter().zip(outcomes));

@@ -61,9 +61,10 @@ impl Rows<'_> {
         if is_unused { Ok(()) } else { group.check_kind(true) }
     }
 
+    /// A group that has jobs: it is shared, or it is declared and awaits its first use.
     fn shared_group(&self, name: &str) -> Step<Group> {
         let group = self.group(name)?;
-        group.check_kind(true).map(|()| group)
+        if self.awaits_first_use(&group)? { Ok(group) } else { group.check_kind(true).map(|()| group) }
     }
 
     /// The stream in which a shared group has a queue for this partition, if it has one.
@@ -97,7 +98,7 @@ impl Machine<'_> {
                 Ok(ChangeResult::Worked(Box::new(worked)))
             }
             JobChange::Skip { at, stream_id, offsets, token } => {
-                self.rows.shared_group(group)?;
+                self.used_as_shared(group)?;
                 let stream = self.rows.stream_with_id(&at.stream, stream_id)?;
                 self.in_queue(group, &stream, at.partition, |machine, queue| {
                     offsets.into_iter().try_for_each(|offsets| machine.finish_hole(queue, offsets, token))
@@ -128,9 +129,15 @@ impl Machine<'_> {
         }
     }
 
-    fn shared_or_new(&mut self, name: &str) -> Step<Group> {
+    pub(super) fn shared_or_new(&mut self, name: &str) -> Step<Group> {
         let mut group = self.group_or_new(name)?;
         self.make_shared(&mut group).map(|()| group)
+    }
+
+    /// Refuses a group without jobs. An operator may be the first to use a declared group.
+    fn used_as_shared(&mut self, name: &str) -> Step {
+        let mut group = self.rows.shared_group(name)?;
+        if self.rules < RuleSet::Sixth { group.check_kind(true) } else { self.make_shared(&mut group) }
     }
 
     pub(super) fn make_shared(&mut self, group: &mut Group) -> Step {
@@ -191,7 +198,7 @@ impl Machine<'_> {
     }
 
     fn run_now(&mut self, group: &str, at: &Partition, offset: u64) -> Step<bool> {
-        self.rows.shared_group(group)?;
+        self.used_as_shared(group)?;
         self.rows.any_partition(at)?;
         let Some(stream) = self.rows.stream_with_queue(group, at)? else { return Ok(false) };
         self.in_queue(group, &stream, at.partition, |machine, queue| {
@@ -215,7 +222,7 @@ impl Machine<'_> {
         stream_id: u64,
         offset: u64,
     ) -> Step<bool> {
-        self.rows.shared_group(group)?;
+        self.used_as_shared(group)?;
         let stream = self.rows.stream_with_id(&at.stream, stream_id)?;
         self.in_queue(group, &stream, at.partition, |machine, queue| {
             let is_unfinished = !machine.rows.is_finished(queue, offset)?;

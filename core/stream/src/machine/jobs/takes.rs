@@ -109,6 +109,9 @@ impl Machine<'_> {
             ))
             .into());
         }
+        if !take.holder.is_of_kafka() {
+            streams.iter().try_for_each(|stream| self.check_declared(group, stream))?;
+        }
         let group_id = self.rows.group(group)?.id;
         if take.is_repeated {
             for stream in &streams {

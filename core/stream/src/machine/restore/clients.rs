@@ -9,7 +9,7 @@ use backup::stream_records::{
 
 use super::check;
 use crate::{
-    CommittedOffset, GroupSummary, Producer, Refusal,
+    CommittedOffset, GroupSummary, Producer, Refusal, RuleSet,
     limits::{METADATA_BYTES_MAX, NAME_BYTES_MAX},
     machine::{
         Machine, Step,
@@ -99,6 +99,10 @@ impl Machine<'_> {
         let mut group = self.group_or_new(&name)?;
         if GroupSummary::names_shared(&kind, &protocol_type) {
             self.make_shared(&mut group)?;
+            if self.rules >= RuleSet::Sixth {
+                // It tells the groups of Kafka's share consumers, which declare nothing.
+                group.summary.generation = group.summary.generation.max(generation.min(GENERATION_MAX));
+            }
             self.configure_group(group.id, settings.into_iter().map(|(name, value)| (name, Some(value))))?;
         } else {
             group.check_kind(false)?;

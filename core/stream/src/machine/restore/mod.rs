@@ -173,6 +173,10 @@ impl Machine<'_> {
         keeps_id: bool,
     ) -> Step {
         validate_name(&stream.name).and(stream.contract.validate()).map_err(Refusal::inconsistent)?;
+        check(
+            self.rules >= RuleSet::Sixth || !stream.contract.has_groups_without_consumed(),
+            "a stream has groups without cleanup = consumed",
+        )?;
         check((1..=NUMBER_MAX).contains(&stream.version), "the version of a contract is out of range")?;
         check(
             stream.contract.dead_letter.as_ref() != Some(&stream.name),
@@ -258,6 +262,7 @@ impl Machine<'_> {
             from = key;
             self.adopt_delayed(row)?;
         }
+        self.declare_earlier_groups();
         Ok(ChangeResult::Done)
     }
 }

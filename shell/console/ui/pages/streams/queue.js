@@ -35,10 +35,10 @@ const removedNotice = (removed) =>
     `Retention has removed ${plural(removed, 'unfinished job')}`,
     h(
       'p',
-      'A stream with ',
-      h('code', 'cleanup = consumed'),
-      ' keeps each job until it is finished. See ',
-      manualLink('docs/reference/jobs.md#states', 'the states of jobs'),
+      'Retention keeps each job of the groups in the stream’s ',
+      h('code', 'groups'),
+      ' until it is finished, unless a trim removes it. See ',
+      manualLink('docs/reference/streams.md#queues', 'queues'),
       '.',
     ),
   );

@@ -29,7 +29,9 @@ function cleanup({ cleanup: rules, retention_s, retention_bytes, groups }) {
     rules.includes('compact') && 'when a newer record has the same key',
     rules.includes('consumed') && `when committed by ${list(groups)}`,
   ].filter(Boolean);
-  return reasons.length ? `Records are removed ${reasons.join(', or ')}.` : 'Records are kept forever.';
+  const waits = groups.length > 0 && rules.includes('delete') && !rules.includes('consumed');
+  const rule = reasons.length ? `Records are removed ${reasons.join(', or ')}.` : 'Records are kept forever.';
+  return waits ? `${rule} Retention waits until they are finished by ${list(groups)}.` : rule;
 }
 
 /** @param {Selection} selection @param {number} partitions @param {(partition: number) => void} appended */

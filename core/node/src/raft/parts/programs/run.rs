@@ -434,7 +434,7 @@ fn checked(
     let command = Command::Program(entry);
     refuse_command(context.directory.contract_of(request).values, &command)
         .or_else(|| context.refuse_for_space(replica.id(), replica.raft.members(), &command))
-        .or_else(|| context.refuse_for_quota(replica.name(), replica.id(), &command))
+        .or_else(|| context.refuse_for_quota(replica.name(), replica.id(), (&command, false)))
         .or_else(|| {
             context
                 .refuse_deletion(replica.id(), &command)

@@ -1,5 +1,6 @@
 //! A shared group on two streams, with a producer, an operator and several workers. `checks/jobs.rs` judges their history.
 
+mod compactor;
 mod worker;
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
@@ -55,6 +56,7 @@ impl World {
             let queue = queue.clone();
             self.spawn_feature(Feature::Jobs, number, move |client| worker::run(client, queue));
         }
+        self.spawn_feature(Feature::Jobs, WORKERS + 2, compactor::run);
         let of_operator = queue.clone();
         self.spawn_feature(Feature::Jobs, WORKERS, move |client| operate(client, of_operator));
         self.spawn_feature(Feature::Jobs, WORKERS + 1, move |client| produce(client, queue));
@@ -183,8 +185,14 @@ impl Queue {
             if is_plain && !has_earlier_rules && dice.chance(500) {
                 contract.attempts_max = Some(3);
             }
-            if dice.chance(600) {
-                (contract.cleanup, contract.groups) = (vec![Cleanup::Consumed], vec![GROUP.into()]);
+            match dice.pick(&[None, Some(Cleanup::Consumed), Some(Cleanup::Consumed), Some(Cleanup::Delete)])
+            {
+                // The first take declares the group.
+                None => {}
+                Some(cleanup) => {
+                    (contract.cleanup, contract.groups) = (vec![cleanup], vec![GROUP.into()]);
+                    contract.retention_s = Some(1);
+                }
             }
             contracts.insert(name, contract);
         }
@@ -202,8 +210,13 @@ impl Queue {
         let connection = Connection::new(client);
         for name in [LETTERS].into_iter().chain(STREAMS) {
             if connection.query(Query::Stream { stream: name.into() }).await.is_err() {
-                let create =
-                    Change::Create { stream: name.into(), contract: Box::new(self.contracts[name].clone()) };
+                let mut contract = Box::new(self.contracts[name].clone());
+                let version = client.inspect(|node, _| node.cluster_version()).await?;
+                if version < types::Feature::Queues.since() && contract.cleanup == [Cleanup::Delete] {
+                    // The upgrade declares the group.
+                    (contract.groups, contract.retention_s) = (Vec::new(), Contract::default().retention_s);
+                }
+                let create = Change::Create { stream: name.into(), contract };
                 connection.command(create.into()).await.ok()?.ok()?;
             }
         }
