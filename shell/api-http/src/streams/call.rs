@@ -116,7 +116,7 @@ impl Call {
 
     /// Drops the idempotency key of a request whose repetition is harmless, and which may need several changes.
     pub(super) fn without_key(mut self) -> Call {
-        self.headers.remove("idempotency-key");
+        self.headers.remove(idempotency::IDEMPOTENCY_KEY);
         self
     }
 

@@ -9,6 +9,8 @@ use crate::{swarm::eras::KeptState, world::failure::Violation};
 #[derive(Debug, Default)]
 pub(crate) struct Reminder {
     pub is_named: bool,
+    /// Whether it is the second put of a unique job, which no worker takes.
+    pub is_repetition: bool,
     /// The request that has stored the record, or may have.
     pub put_us: Times,
     /// The cancellations that have found the record, or may have. A put that replaces the record counts too.
@@ -48,7 +50,11 @@ impl ScheduleChecker<'_> {
             if count > 0 && reminder.cancels_us.iter().any(|times_us| self.is_kept(times_us)) {
                 violations.push(Violation::safety("cancelled_records_never_appear", message()));
             }
-            if count > 1 || count == 0 && self.is_kept(&reminder.put_us) && reminder.cancels_us.is_empty() {
+            // A failover can lose a job's offset in another shard, and an era frees all names.
+            let is_dropped = reminder.is_repetition && !self.may_have_shards && self.eras.is_empty();
+            let is_promised =
+                !reminder.is_repetition && self.is_kept(&reminder.put_us) && reminder.cancels_us.is_empty();
+            if count > u32::from(!is_dropped) || count == 0 && is_promised {
                 violations.push(Violation::safety("delayed_records_appear_once", message()));
             }
         }

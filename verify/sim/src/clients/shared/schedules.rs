@@ -1,5 +1,5 @@
-//! Reminders that their clients cancel, move or replace just when they are due, and two schedules on the same stream.
-//! `checks/schedules.rs` judges their history.
+//! Reminders that their clients cancel, move or replace just when they are due, unique jobs that no worker takes, and two
+//! schedules on the same stream. `checks/schedules.rs` judges their history.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
@@ -7,8 +7,8 @@ use keyspace::{Command, Outcome, Txn, TxnOp, TxnOutcome};
 use node::{Op, ReplyBody};
 use scenario::swarm::Feature;
 use stream::{
-    Answer, Change, Contract, DelayResult, DelayedAnswer, DelayedChange, DelayedItem, DelayedQuery, Due,
-    NewRecord, Partition, Query, RecordPosition, Timing, TxnStep,
+    Answer, Change, Cleanup, Contract, DelayResult, DelayedAnswer, DelayedChange, DelayedItem, DelayedQuery,
+    Due, NewRecord, Partition, Query, RecordPosition, Timing, TxnStep,
     consume::{self, PageLimits, Streams},
     limits::{DELAYED_PAGE_MAX, SCHEDULE_EVERY_MS_MIN},
 };
@@ -28,6 +28,8 @@ use crate::{
 
 const STREAM: &str = "reminders";
 const SCHEDULES: [&str; 2] = ["report", "sweep"];
+/// The beginning of the names of unique jobs.
+const UNIQUE: &str = "unique/";
 const REMINDING_CLIENTS: u32 = 2;
 /// The shortest and the longest delay of a reminder.
 const DELAYS_MS: (u64, u64) = (50, 400);
@@ -43,7 +45,11 @@ impl World {
             let reminders = reminders.clone();
             self.spawn_feature(Feature::Schedules, number, async move |client| {
                 while client.begin_round().await {
-                    remind(&client, &reminders, number).await;
+                    if client.chance(200) {
+                        put_twice(&client, &reminders, number).await;
+                    } else {
+                        remind(&client, &reminders, number).await;
+                    }
                     client.think().await;
                 }
             });
@@ -95,6 +101,9 @@ async fn put(
         ..NewRecord::default()
     };
     let result = match name.clone() {
+        Some(name) if name.starts_with(UNIQUE) => {
+            change(client, DelayedChange::Put { name, record, replaces: false }).await
+        }
         Some(name) if due.is_relative() => {
             change(client, DelayedChange::Debounce { name, record, delay_max_ms: DELAYS_MS.1 }).await
         }
@@ -108,7 +117,7 @@ async fn put(
         StepResult::Done(_) => (client.now_us(), name.clone()),
         StepResult::Refused | StepResult::Unknown => (u64::MAX, None),
     };
-    let reminder = Reminder { is_named: name.is_some(), put_us: sent_us..end_us, cancels_us: Vec::new() };
+    let reminder = Reminder { is_named: name.is_some(), put_us: sent_us..end_us, ..Reminder::default() };
     reminders.borrow_mut().insert(number, reminder);
     (number, result, id)
 }
@@ -144,12 +153,28 @@ async fn remind(client: &Customer, reminders: &Reminders, own: u32) -> Option<()
     Some(())
 }
 
+/// Puts a unique job, and again before or after its append. Only a cluster with unique jobs accepts the delays.
+async fn put_twice(client: &Customer, reminders: &Reminders, own: u32) -> Option<()> {
+    let name = Some(format!("{UNIQUE}{own}/{}", client.unique()));
+    let due = || Due::of(None, Some(client.below(2) * DELAYS_MS.0));
+    put(client, reminders, name.clone(), due()).await.2?;
+    client.pause(client.below(DELAYS_MS.1) * MS).await;
+    let (number, ..) = put(client, reminders, name, due()).await;
+    reminders.borrow_mut().get_mut(&number)?.is_repetition = true;
+    Some(())
+}
+
 /// Creates the stream and the schedules, as a program does at each start. A cluster before its upgrade refuses the
 /// schedules.
 async fn declare(client: &Customer) -> Option<()> {
     let connection = Connection::new(client);
     if connection.query(Query::Stream { stream: STREAM.into() }).await.is_err() {
-        let contract = Box::new(Contract { partitions: PARTITIONS as u32, ..Contract::default() });
+        let contract = Box::new(Contract {
+            partitions: PARTITIONS as u32,
+            cleanup: vec![Cleanup::Consumed],
+            groups: vec!["absent".into()],
+            ..Contract::default()
+        });
         connection.command(Change::Create { stream: STREAM.into(), contract }.into()).await.ok()?.ok()?;
     }
     for name in SCHEDULES {
