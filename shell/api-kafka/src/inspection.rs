@@ -53,8 +53,8 @@ fn name_of(state: TransactionState) -> &'static str {
     }
 }
 
-/// Advances the streams' clock, by which transactions age. An idle keyspace advances it only every 10 s.
-async fn advance_clock(leader: &Leader) {
+/// Advances the streams' clock, by which transactions and leases age. An idle keyspace advances it only every 10 s.
+pub(super) async fn advance_clock(leader: &Leader) {
     // A full disk refuses the entry. The answer is still useful then, with ages that are too low.
     let _ = leader.change(Change::Expire).await;
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use stream::{BACKOFF, Contract, JobAction, JobReport, JobSpan, Partition, limits::JOBS_MAX};
 
-use super::AcknowledgementBatch;
+use super::{AcknowledgementBatch, pace::Pace};
 use crate::{Code, Failure};
 
 /// Most records that a share session has acquired and not acknowledged. It bounds the session's memory.
@@ -23,7 +23,10 @@ const RENEW: i8 = 4;
 
 /// The locks of a session. Times are milliseconds on a monotonic clock.
 #[derive(Debug, Default)]
-pub struct Locks(BTreeMap<Partition, BTreeMap<u64, Lock>>);
+pub struct Locks {
+    all: BTreeMap<Partition, BTreeMap<u64, Lock>>,
+    pace: Pace,
+}
 
 /// The lock of one offset.
 #[derive(Clone, Copy, Debug)]
@@ -42,28 +45,35 @@ pub fn not_acquired() -> Failure {
 impl Locks {
     /// The number of further records that the session can acquire. If there is no room, it forgets the ended locks.
     pub fn room(&mut self, now_ms: u64) -> u64 {
-        let count = |locks: &Locks| locks.0.values().map(|locks| locks.len() as u64).sum::<u64>();
+        let count = |locks: &Locks| locks.all.values().map(|locks| locks.len() as u64).sum::<u64>();
         if count(self) >= LOCKS_MAX {
             self.forget_ended(now_ms);
         }
-        LOCKS_MAX.saturating_sub(count(self))
+        LOCKS_MAX.saturating_sub(count(self)).min(self.pace.records_max())
+    }
+
+    /// Adapts the room to the session's speed. Call it when a request arrives, and after its acknowledgements.
+    pub fn review(&mut self, now_ms: u64, lock_ms: u64) {
+        let ends_ms = self.all.values().flat_map(BTreeMap::values).map(|lock| lock.until_ms);
+        self.pace.review(ends_ms, now_ms, lock_ms);
     }
 
     /// Whether a lock's time is over.
     pub fn has_ended(&self, now_ms: u64) -> bool {
-        self.0.values().flat_map(BTreeMap::values).any(|lock| lock.until_ms <= now_ms)
+        self.all.values().flat_map(BTreeMap::values).any(|lock| lock.until_ms <= now_ms)
     }
 
     fn forget_ended(&mut self, now_ms: u64) {
-        self.0.values_mut().for_each(|locks| locks.retain(|_, lock| lock.until_ms > now_ms));
-        self.0.retain(|_, locks| !locks.is_empty());
+        self.all.values_mut().for_each(|locks| locks.retain(|_, lock| lock.until_ms > now_ms));
+        self.all.retain(|_, locks| !locks.is_empty());
     }
 
     /// Notes the jobs of a take.
-    pub fn acquire(&mut self, at: &Partition, spans: &[JobSpan], until_ms: u64) {
+    pub fn acquire(&mut self, at: &Partition, spans: &[JobSpan], now_ms: u64, lock_ms: u64) {
         for span in spans {
-            let locks = self.0.entry(at.clone()).or_default();
-            let lock = Lock { token: span.token, attempts: span.attempts, until_ms };
+            self.pace.acquired(span.count(), now_ms);
+            let locks = self.all.entry(at.clone()).or_default();
+            let lock = Lock { token: span.token, attempts: span.attempts, until_ms: now_ms + lock_ms };
             locks.extend(span.offsets.clone().map(|offset| (offset, lock)));
         }
     }
@@ -77,7 +87,7 @@ impl Locks {
         may_renew: bool,
     ) -> Result<Vec<JobReport>, Failure> {
         let (ranges, mut reports) = (check(batches, may_renew)?, Vec::new());
-        let locks = self.0.get(at).ok_or_else(not_acquired)?;
+        let locks = self.all.get(at).ok_or_else(not_acquired)?;
         for (offsets, batch) in ranges.into_iter().zip(batches) {
             for (offset, kind) in offsets.zip(batch.acknowledge_types.iter().cycle()) {
                 let lock = locks.get(&offset).ok_or_else(not_acquired)?;
@@ -89,11 +99,11 @@ impl Locks {
 
     /// Ends the lock of an offset whose report has reached the state machine, unless it is renewed until a time.
     pub fn settle(&mut self, at: &Partition, offset: u64, renewed_until_ms: Option<u64>) {
-        let Some(locks) = self.0.get_mut(at) else { return };
+        let Some(locks) = self.all.get_mut(at) else { return };
         if let Some((lock, until_ms)) = locks.remove(&offset).zip(renewed_until_ms) {
             locks.insert(offset, Lock { until_ms, ..lock });
         } else if locks.is_empty() {
-            self.0.remove(at);
+            self.all.remove(at);
         }
     }
 
@@ -101,7 +111,7 @@ impl Locks {
     pub fn into_reports(mut self, now_ms: u64, action: &JobAction) -> Vec<JobReport> {
         self.forget_ended(now_ms);
         let mut reports = Vec::new();
-        for (at, locks) in &self.0 {
+        for (at, locks) in &self.all {
             for (offset, lock) in locks {
                 add(&mut reports, at, *offset, lock.token, action.clone());
             }

@@ -12,6 +12,7 @@
 
 mod locks;
 mod messages;
+mod pace;
 #[cfg(test)]
 mod tests;
 

@@ -41,7 +41,7 @@ fn at() -> Partition {
 fn locks(spans: &[(Range<u64>, u64, u32)]) -> Locks {
     let mut locks = Locks::default();
     for (offsets, token, attempts) in spans.iter().cloned() {
-        locks.acquire(&at(), &[JobSpan { token, attempts, ..JobSpan::untaken(offsets, 0) }], 100);
+        locks.acquire(&at(), &[JobSpan { token, attempts, ..JobSpan::untaken(offsets, 0) }], 0, 100);
     }
     locks
 }
@@ -109,6 +109,24 @@ fn one_wrong_batch_refuses_all_acknowledgements_of_its_partition() {
 fn a_full_session_has_room_again_once_its_locks_end() {
     let mut locks = locks(&[(0..LOCKS_MAX, 7, 1)]);
     assert_eq!((locks.room(99), locks.room(100)), (0, LOCKS_MAX));
+}
+
+#[test]
+fn a_session_whose_locks_have_ended_gets_what_it_handles_in_half_a_lock() {
+    let (mut locks, mut next, mut now_ms) = (Locks::default(), 0, 0);
+    // Each round takes what the session has room for, up to 200 records, and acknowledges them together.
+    let mut round = |record_ms: u64| {
+        let count = locks.room(now_ms).min(200);
+        locks.acquire(&at(), &[JobSpan::untaken(next..next + count, 0)], now_ms, 1_000);
+        now_ms += count * record_ms;
+        locks.review(now_ms, 1_000);
+        (next..next + count).for_each(|offset| locks.settle(&at(), offset, None));
+        locks.review(now_ms, 1_000);
+        next += count;
+        count
+    };
+    assert_eq!([4, 4, 20, 20, 20].map(&mut round), [200, 200, 200, 25, 25]);
+    assert_eq!([1, 1, 1, 1, 9_000, 9_000].map(&mut round), [25, 50, 100, 200, 200, 1]);
 }
 
 #[test]

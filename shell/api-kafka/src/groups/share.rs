@@ -13,7 +13,7 @@ use stream::{
 use types::{ErrorCode, contract::Read};
 
 use super::{Call, LedTerm, admin::distinct, offsets, term::TermOfCall};
-use crate::permissions::MANAGE;
+use crate::{inspection::advance_clock, permissions::MANAGE};
 
 /// Checks the permission before anything that would tell more.
 async fn admitted(term: LedTerm, call: &Call, name: &str) -> Result<TermOfCall, Failure> {
@@ -58,6 +58,8 @@ async fn used_streams(term: &TermOfCall, group: &str) -> Result<Vec<String>, Fai
 }
 
 pub(super) async fn check_no_job_runs(term: &TermOfCall, group: &str) -> Result<(), Failure> {
+    // The leases of a consumer that has just closed are over, but their timer may not have run yet.
+    advance_clock(term.leader()).await;
     let (names, topics) = (used_streams(term, group).await?, term.leader().topics().await?);
     for stream in names.iter().filter_map(|name| topics.get(name)) {
         // The count of running jobs does not depend on the bounds.

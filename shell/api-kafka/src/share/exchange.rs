@@ -49,6 +49,7 @@ impl<'a> Exchange<'a> {
         request: &[TopicById<AcknowledgedPartition>],
         wait_until: Instant,
     ) -> Exchange<'a> {
+        session.locks.review(session.now_ms(), session.settings.lock_ms);
         let keyspace = call.kafka_api().keyspace();
         let ids = Vec::from_iter(session.partitions.keys().copied().chain(named(request).map(|(id, _)| id)));
         let has_all = |topics: &Topics| {
@@ -232,6 +233,7 @@ impl<'a> Exchange<'a> {
                 self.session.locks.settle(&report.at, offset, is_renewed.then_some(until_ms));
             }
         }
+        self.session.locks.review(self.session.now_ms(), self.session.settings.lock_ms);
         bury_dying(&self.streams, &self.session.group, &worked.dying, BATCH_BYTES_MAX).await;
         further
     }

@@ -161,33 +161,33 @@ fn by_topic<P>(results: exchange::Results, answer: impl Fn(AcquiredPartition) ->
     topics
 }
 
-/// A consumer that closes has often fetched records that its program never saw, so they lose no attempt.
 async fn close_if_last(call: &Call, sessions: &mut ShareSessions, group: &str, member: &str, epoch: i32) {
     if epoch == CLOSES
         && let Some(session) = sessions.remove(group, member)
     {
-        give_back(call.kafka_api(), session, JobAction::Release).await;
+        give_back(call.kafka_api(), session).await;
     }
 }
 
-/// Ends the sessions of a closed connection. One of their jobs may have killed the consumer, so the leases end as if
-/// their time was over. If the server has ended the connection to stop, the consumer still works, and keeps its locks.
+/// Ends the sessions of a closed connection. If the server has ended the connection to stop, the consumer still works,
+/// and keeps its locks.
 pub(super) async fn abandon(kafka_api: &KafkaApi, sessions: ShareSessions, close: &Close) {
     if matches!(close, Close::Stopping) {
         return;
     }
     for session in sessions.into_all() {
-        Box::pin(give_back(kafka_api, session, JobAction::Renew)).await;
+        Box::pin(give_back(kafka_api, session)).await;
     }
 }
 
-/// Applies an action to a session's jobs. A renewal gives them the shortest lease.
-async fn give_back(kafka_api: &KafkaApi, session: ShareSession, action: JobAction) {
+/// Ends the leases of a session's jobs as if their time was over. One of the jobs may have killed the consumer, or have
+/// raised an exception that made it close.
+async fn give_back(kafka_api: &KafkaApi, session: ShareSession) {
     let (streams, now_ms) = (
         kafka_api.keyspace().streams(false, SessionToken::default()).until(Instant::now() + END_TIMEOUT),
         session.now_ms(),
     );
-    for reports in in_entries(session.locks.into_reports(now_ms, &action)) {
+    for reports in in_entries(session.locks.into_reports(now_ms, &JobAction::Renew)) {
         let change = JobChange::Work { reports, lease_ms: 1, take: None };
         if change_jobs(&streams, &session.group, change).await.is_err() {
             return;

@@ -135,12 +135,12 @@ impl Exchange<'_> {
         taken: Vec<PartitionJobs>,
         budget: &mut BatchBudget,
     ) -> Result<bool, Failure> {
-        let (until_ms, mut are_readable) = (self.session.now_ms() + self.session.settings.lock_ms, true);
+        let (now_ms, mut are_readable) = (self.session.now_ms(), true);
         for (at, read) in read_batches(&self.streams, &self.session.group, taken, budget).await? {
             match read {
                 Ok(JobBatches { spans, .. }) if spans.is_empty() => {}
                 Ok(JobBatches { batches, spans }) => {
-                    self.session.locks.acquire(&at, &spans, until_ms);
+                    self.session.locks.acquire(&at, &spans, now_ms, self.session.settings.lock_ms);
                     let result = self.result(self.id_of(&at));
                     result.records =
                         Records(batches.into_iter().map(restored::with_visible_epochs).collect());
