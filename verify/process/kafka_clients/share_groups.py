@@ -145,14 +145,69 @@ def ended_lock(brokers: Brokers) -> None:
 
 
 def ended_sessions(brokers: Brokers) -> None:
-    """The records return long before their locks end. Only a lost connection costs an attempt."""
+    """The records return long before their locks end. Closing costs an attempt, as a lost connection does."""
     stocked(brokers, "ends", [b"a"])
     with joined(brokers, "ends", {**EARLIEST, LOCK_DURATION: "1800000"}) as member:
         equal(member.acquire(1), {0: (1, b"a")})
         member.leave()
-    for attempt in (1, 2):
+    for attempt in (2, 3):
         with joined(brokers, "ends") as member:
             equal(member.acquire(1), {0: (attempt, b"a")})
+
+
+def closing_consumer(brokers: Brokers) -> None:
+    """A record that makes its consumer close dies alone."""
+    brokers.api("PUT", "streams/fatal-letters", {})
+    stocked(brokers, "fatal", [b"fatal", b"a", b"b"], attempts_max=3, dead_letter="fatal-letters", backoff_ms=1)
+    handled, crashes = set[int](), list[int]()
+
+    def has_ended() -> bool:
+        with joined(brokers, "fatal") as member:
+            if 0 in (acquired := deliveries(member.fetch())):
+                crashes.append(acquired[0][0])
+            elif acquired:
+                equal(member.acknowledge(dict.fromkeys(acquired, ACCEPT)), 0)
+                handled.update(acquired)
+            member.leave()
+        return len(handled) == 2 and brokers.values("fatal-letters") == [b"fatal"]
+
+    wait_until("each record is handled or dead", has_ended, WAIT_S)
+    equal(crashes, [1, 2, 3])
+
+
+def slow_consumer(brokers: Brokers) -> None:
+    """A session whose locks have ended gets at most half as many records, until it is fast again."""
+    stocked(brokers, "paced", numbered(600))
+    with joined(brokers, "paced", {**EARLIEST, LOCK_DURATION: "1000"}) as member:
+        late = member.acquire(40)
+        path = "groups/paced/queues"
+        wait_until("the locks end", lambda: not brokers.api("GET", path)["queues"][0]["running"], WAIT_S)
+        equal(member.acknowledge(dict.fromkeys(late, ACCEPT)), 0)
+        equal(member.group.configure(LOCK_DURATION, "600000"), 0)
+        sizes: list[int] = []
+
+        def is_drained() -> bool:
+            acquired = deliveries(member.fetch())
+            sizes.append(len(acquired))
+            member.acknowledge(dict.fromkeys(acquired, ACCEPT))
+            return member.group.progress() == (600, 0)
+
+        wait_until("the group reaches the end", is_drained, WAIT_S)
+    assert 0 < sizes[0] <= 20 < max(sizes), sizes
+
+
+def deleted_group(brokers: Brokers) -> None:
+    """The settings outlast their group, also when its consumer has just closed with a record."""
+    stocked(brokers, "deleted", [b"a", b"b"])
+    with joined(brokers, "deleted") as member:
+        member.acquire(2)
+        equal(member.acknowledge({0: ACCEPT}), 0)
+        member.leave()
+        equal([member.group.delete(), member.group.delete()], [0, GROUP_ID_NOT_FOUND])
+        equal(member.group.setting(OFFSET_RESET)[0], "earliest")
+    assert "deleted" not in [group["name"] for group in brokers.api("GET", "groups")["groups"]]
+    with joined(brokers, "deleted", {}) as member:
+        equal(member.acquire(2), {0: (1, b"a"), 1: (1, b"b")})
 
 
 def transactions(brokers: Brokers) -> None:
@@ -291,9 +346,13 @@ def reshard(brokers: Brokers) -> None:
     with joined(brokers, "moved", {**EARLIEST, LOCK_DURATION: "45000"}) as member:
         member.acquire(1)
         equal(member.acknowledge({0: ACCEPT}), 0)
+    with Member(Target.of(brokers), "gone") as operator:
+        equal([operator.group.configure(OFFSET_RESET, "earliest"), operator.group.delete()], [0, 0])
     brokers.cluster.cli("keyspace", "reshard", "default", "--shards=2", timeout=2 * WAIT_S)
     with joined(brokers, "moved", {}) as member:
         equal((member.group.setting(LOCK_DURATION)[0], member.acquire(1)), ("45000", {1: (1, b"open")}))
+    with Member(Target.of(brokers), "gone") as operator:
+        equal((operator.group.setting(OFFSET_RESET)[0], operator.group.delete()), ("earliest", GROUP_ID_NOT_FOUND))
 
 
 def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
@@ -303,6 +362,7 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         parts.run(brokers, [transactions, compaction, trimmed_records, large_records, first_offsets])
         parts.run(brokers, [reset_beyond_the_end, ordered_group, waiting_members, many_topics, limits])
         parts.run(brokers, [dropped_connections, session_outlasts_its_group, compacted_lock])
+        parts.run(brokers, [closing_consumer, slow_consumer, deleted_group])
         brokers.cluster.wait_same_hash()
         parts.run(brokers, [stopped_leader])
         parts.run(brokers, [reshard])

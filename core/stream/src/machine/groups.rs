@@ -21,7 +21,10 @@ use crate::{
 
 impl Rows<'_> {
     pub fn group(&self, name: &str) -> Step<Group> {
-        Ok(self.get(&key::group(name))?.ok_or_else(|| Refusal::NoGroup(name.to_owned()))?)
+        match self.get(&key::group(name))? {
+            Some(group) if !self.is_vacant(&group)? => Ok(group),
+            _ => Err(Refusal::NoGroup(name.to_owned()).into()),
+        }
     }
 
     /// The group, if it exists. Refused while Kafka members own its partitions.
@@ -307,10 +310,10 @@ impl Machine<'_> {
         if let Some(stream) = self.rows.declaring_stream(&group)? {
             self.check_deletable(&group, &stream)?;
         }
-        self.remove_group(&group)
+        self.vacate_group(&group)
     }
 
-    fn remove_group(&mut self, group: &Group) -> Step {
+    pub(super) fn remove_group(&mut self, group: &Group) -> Step {
         self.head.groups -= 1;
         self.cancel(Some(group.expiry));
         self.rows.delete(key::group(&group.name));

@@ -56,7 +56,7 @@ impl Rows<'_> {
         Ok(match query {
             Query::Version => Answer::Version(self.get(&key::head())?.map_or(0, |head| head.version)),
             Query::Streams { after } => {
-                let page = self.by_name(key::stream, after.as_deref(), |stream| stream)?;
+                let page = self.by_name(key::stream, after.as_deref(), |stream| Ok(Some(stream)))?;
                 Answer::Streams { streams: page.items, more: page.more }
             }
             Query::Stream { stream } => {
@@ -66,7 +66,9 @@ impl Rows<'_> {
                 Answer::Stream { partitions: bounds.collect::<Step<_>>()?, stream: Box::new(stream) }
             }
             Query::Groups { after } => {
-                let page = self.by_name(key::group, after.as_deref(), |group| (group.name, group.summary))?;
+                let page = self.by_name(key::group, after.as_deref(), |group| {
+                    Ok((!self.is_vacant(&group)?).then_some((group.name, group.summary)))
+                })?;
                 Answer::Groups { groups: page.items, more: page.more }
             }
             Query::Group { group } => {
@@ -136,11 +138,15 @@ impl Rows<'_> {
         &self,
         key: fn(&str) -> Key<V>,
         after: Option<&str>,
-        item: fn(V) -> T,
+        item: impl Fn(V) -> Step<Option<T>>,
     ) -> Step<Page<T>> {
         let (mut page, first) = (Page::new(), after.map_or_else(|| key(""), |name| key(name).next()));
-        self.scan(first.onwards(0), |_, value| page.add(item(value)))?;
-        Ok(page)
+        let mut result = Ok(());
+        self.scan(first.onwards(0), |_, value| {
+            let item = item(value).map_err(|error| result = Err(error));
+            item.is_ok_and(|item| item.is_none_or(|item| page.add(item)))
+        })?;
+        result.map(|()| page)
     }
 
     fn offsets(&self, name: &str, after: Place) -> Step<Answer> {

@@ -1,12 +1,25 @@
 //! The first offsets and the settings of a shared group, which Kafka's share consumers need.
 
 use crate::{
-    GroupSettings, encoded_bytes,
+    GroupSettings, GroupSummary, RuleSet, encoded_bytes,
     limits::HINTS_BYTES_MAX,
-    machine::{Machine, Step, catalog::place_of, rows::Rows, schema::key, within},
+    machine::{
+        Machine, Step,
+        catalog::place_of,
+        rows::Rows,
+        schema::{Group, key},
+        within,
+    },
 };
 
 impl Rows<'_> {
+    /// Whether a row only keeps the settings of a deleted group. The group does not exist until its name is used again.
+    pub(in crate::machine) fn is_vacant(&self, group: &Group) -> Step<bool> {
+        Ok(group.streams.is_empty()
+            && group.summary == GroupSummary::default()
+            && self.get(&key::settings(group.id))?.is_some())
+    }
+
     pub(super) fn group_settings(&self, name: &str) -> Step<GroupSettings> {
         let Some(group) = self.get(&key::group(name))? else { return Ok(GroupSettings::new()) };
         self.check_shareable(&group)?;
@@ -30,6 +43,19 @@ impl Machine<'_> {
                 self.set_next(&stream, &mut progress, next)?;
                 self.save_progress(progress);
             }
+        }
+        Ok(())
+    }
+
+    /// Removes a group, but not its settings, as in Kafka. An operator deletes a group to read its topics again, and a
+    /// new group without its `share.auto.offset.reset` would skip all stored records.
+    pub(in crate::machine) fn vacate_group(&mut self, group: &Group) -> Step {
+        let settings = self.rows.get(&key::settings(group.id))?;
+        self.remove_group(group)?;
+        if let Some(settings) = settings.filter(|_| self.rules >= RuleSet::Sixth) {
+            let mut vacant = self.group_or_new(&group.name)?;
+            self.rows.put(key::settings(vacant.id), &settings);
+            self.save_group(&mut vacant);
         }
         Ok(())
     }

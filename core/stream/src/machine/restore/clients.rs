@@ -103,10 +103,10 @@ impl Machine<'_> {
                 // It tells the groups of Kafka's share consumers, which declare nothing.
                 group.summary.generation = group.summary.generation.max(generation.min(GENERATION_MAX));
             }
-            self.configure_group(group.id, settings.into_iter().map(|(name, value)| (name, Some(value))))?;
         } else {
             group.check_kind(false)?;
         }
+        self.configure_group(group.id, settings.into_iter().map(|(name, value)| (name, Some(value))))?;
         for UsedStream { stream, partitions } in streams {
             let id = self.rows.hidden(&stream)?.stream.id;
             if let Err(at) = group.streams.binary_search_by_key(&id, |(id, _)| *id) {
