@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use axum::{Extension, Router, response::Response};
+use axum::{
+    Extension, Router,
+    http::{HeaderValue, StatusCode, header},
+    response::Response,
+};
 use gateway::{
     Gateway,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
@@ -21,7 +25,7 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 
 /// Serves the HTTP API on this port.
 pub fn serve(port: Port, gateway: Gateway, options: HttpOptions) -> Server {
-    let api = Arc::new(HttpApi::new(gateway, port.address(), options));
+    let api = Arc::new(HttpApi::new(gateway, &port, options));
     api.gateway.share_status(cluster::status_source(&api));
     crate::old_side::metrics::SplitMetric::register(&api);
     Server::start(port, |_| HttpProtocol { app: router(api.clone()), api })
@@ -41,10 +45,16 @@ impl Protocol for HttpProtocol {
         let app = Extension(client.caller()).layer(self.app);
         let app = Extension(ConnectionUser::default()).layer(app);
         let app = Extension(stopped.clone()).layer(app);
-        let pause = client.pause.clone();
-        let app = MapResponse::new(app, move |response: Response| {
+        let (pause, api) = (client.pause.clone(), self.api.clone());
+        let app = MapResponse::new(app, move |mut response: Response| {
             if let Some(LongPause(allowed)) = response.extensions().get() {
                 pause.set(*allowed);
+            }
+            // A refused client needs no connection during its pause. At the limit, all clients take turns.
+            if api.connections.are_taken()
+                || response.status() == StatusCode::TOO_MANY_REQUESTS && api.connections.are_scarce()
+            {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             response
         });

@@ -6,7 +6,9 @@ use axum::{
     extract::FromRequestParts,
     http::{HeaderValue, request::Parts},
 };
-use gateway::{Caller, Gateway, NodeHandle, streams::Turnstiles};
+use gateway::{
+    Caller, Gateway, NodeHandle, connections::Port, descriptors::ConnectionSlots, streams::Turnstiles,
+};
 use tokio::sync::Semaphore;
 use types::{ErrorCode, Problem};
 
@@ -31,6 +33,7 @@ pub struct HttpOptions {
 pub(crate) struct HttpApi {
     pub gateway: Gateway,
     pub address: SocketAddr,
+    pub connections: ConnectionSlots,
     pub zone: Option<HeaderValue>,
     pub metrics: HttpMetrics,
     pub console: Option<ConsoleFiles>,
@@ -41,11 +44,12 @@ pub(crate) struct HttpApi {
 }
 
 impl HttpApi {
-    pub fn new(gateway: Gateway, address: SocketAddr, options: HttpOptions) -> HttpApi {
+    pub fn new(gateway: Gateway, port: &Port, options: HttpOptions) -> HttpApi {
         HttpApi {
             metrics: gateway.metrics().register(HttpMetrics::register),
             gateway,
-            address,
+            address: port.address(),
+            connections: port.slots().clone(),
             zone: options.zone.and_then(|zone| HeaderValue::from_str(&zone).ok()),
             console: options.console,
             old_side: options.old_side,

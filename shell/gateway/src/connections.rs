@@ -115,6 +115,11 @@ impl Port {
         self.address
     }
 
+    /// The limits on the port's connections.
+    pub fn slots(&self) -> &ConnectionSlots {
+        &self.slots
+    }
+
     /// The TLS settings, if the API uses TLS.
     pub fn tls(&self) -> &Option<DoorTls> {
         &self.tls

@@ -59,16 +59,18 @@ impl DescriptorBudget {
             configured: Arc::new(Semaphore::new(self.connections_per_api_max)),
             own: Arc::new(Semaphore::new(self.own_per_api)),
             shared: self.shared.clone(),
+            configured_max: self.connections_per_api_max,
         }
     }
 }
 
 /// The limits on the connections of one API.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ConnectionSlots {
     configured: Arc<Semaphore>,
     own: Arc<Semaphore>,
     shared: Arc<Semaphore>,
+    configured_max: usize,
 }
 
 impl ConnectionSlots {
@@ -83,10 +85,19 @@ impl ConnectionSlots {
         [configured, descriptor].map(|permit| permit.expect("the semaphores are never closed"))
     }
 
-    /// Whether [`ConnectionSlots::acquire`] would wait.
-    pub(crate) fn are_taken(&self) -> bool {
-        self.configured.available_permits() == 0
-            || self.own.available_permits() + self.shared.available_permits() == 0
+    /// Whether a further connection would wait.
+    pub fn are_taken(&self) -> bool {
+        self.free() == 0
+    }
+
+    /// Whether the API has over three quarters of the connections that it could have now.
+    pub fn are_scarce(&self) -> bool {
+        self.free() < (self.configured_max - self.configured.available_permits()).div_ceil(3)
+    }
+
+    fn free(&self) -> usize {
+        let descriptors = self.own.available_permits() + self.shared.available_permits();
+        self.configured.available_permits().min(descriptors)
     }
 }
 

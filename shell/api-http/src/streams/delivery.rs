@@ -19,12 +19,13 @@ use super::{
     json::{confirmed, page_position, records, respond_at, unknown_position},
     partial::{self, PARTIAL},
     read,
+    wait::Wait,
 };
 use crate::route::{
     Content, Parameter, Route, WRITE_ERRORS,
     parameters::{ACK, DEADLINE, KEYSPACE, SESSION},
 };
-use crate::{HttpProblem, txn::invalid_field};
+use crate::{HttpProblem, RequestState, txn::invalid_field};
 
 const REPEATED_HEADER: &str = "Quorate-Repeated";
 const REPEATED: Parameter = Parameter::header(
@@ -56,9 +57,11 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `POST groups/{group}/poll`.
-async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
+async fn poll(state: RequestState, call: Call, body: Body) -> Result<Response, HttpProblem> {
     let PollRequest { member, stream, max, wait_ms, lease_ms } = call.document(body).await?;
-    let wanted = read::wanted(max, wait_ms)?;
+    let mut wanted = read::wanted(max, wait_ms)?;
+    let wait = Wait::of(&state, wanted.wait_ms);
+    wanted.wait_ms = wait.ms;
     let lease_ms @ 1..=LEASE_MS_MAX = lease_ms.unwrap_or(LEASE_MS_DEFAULT) else {
         return Err(invalid_field("lease_ms", format!("it must be within 1 to {LEASE_MS_MAX}")));
     };
@@ -79,6 +82,7 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let unavailable = access.unavailable();
     if claim.is_none() && !more {
         partial::check(call.headers(), &unavailable)?;
+        wait.check(skipped == 0)?;
     }
     let position = match &claim {
         Some(claim) => page_position(poll.stream.clone(), claim.partition, &claim.page),

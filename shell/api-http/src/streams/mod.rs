@@ -12,6 +12,7 @@ mod json;
 mod partial;
 pub(crate) mod read;
 mod schedules;
+mod wait;
 
 use serde_json::json;
 use stream::limits;

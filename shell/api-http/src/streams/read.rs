@@ -19,6 +19,7 @@ use super::{
     call::WithQuery,
     json::{page_position, records, respond_at},
     reading,
+    wait::Wait,
 };
 use crate::receipt;
 use crate::route::{
@@ -26,7 +27,7 @@ use crate::route::{
     parameters::{FOR_MS, KEYSPACE},
 };
 use crate::{
-    HttpProblem,
+    HttpProblem, RequestState,
     events::{self, LAST_EVENT_ID, frame},
     params,
 };
@@ -89,7 +90,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `GET streams/{stream}/records`.
-async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
+async fn get(state: RequestState, WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
     let at = Partition::new(call.name(), query.partition()?.unwrap_or(0));
     let start = query.bytes("from").map_or(Ok(Start::Earliest), |text| start(&text))?;
     let start = resumed(call.headers())?.map_or(start, Start::Offset);
@@ -111,12 +112,15 @@ async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProb
         let first = started + &tail.frames(page);
         return Ok(events.respond(Some(first), try_unfold(tail, Tail::next), Some(&receipt)));
     }
-    let call = call.waiting(wanted.wait_ms);
+    let wait = Wait::of(&state, wanted.wait_ms);
+    let call = call.waiting(wait.ms);
     let access = call.streams()?;
-    let (_, page) = tokio::select! {
-        page = first_page(&access, &at, start, wanted) => page?,
+    let (from, page) = tokio::select! {
+        page = first_page(&access, &at, start, PageLimits { wait_ms: wait.ms, ..wanted }) => page?,
         problem = call.stopped() => return Err(problem.into()),
     };
+    // The retry of a read from the end would begin at a later offset, and miss the records in between.
+    wait.check(page.next == from && start != Start::Latest)?;
     let position = page_position(at.stream, at.partition, &page);
     Ok(respond_at(position, &access.receipt()?, |receipt| Records {
         stream_id: page.id,

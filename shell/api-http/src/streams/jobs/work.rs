@@ -19,12 +19,12 @@ use types::{Applied, Problem};
 
 use super::{RESPONSE_BYTES, record_of};
 use crate::{
-    HttpProblem, receipt,
+    HttpProblem, RequestState, receipt,
     route::{
         Content, Route, WRITE_ERRORS,
         parameters::{ACK, DEADLINE, KEYSPACE, SESSION},
     },
-    streams::{CHANGE_ERRORS, GROUP, call::Call, partial},
+    streams::{CHANGE_ERRORS, GROUP, call::Call, partial, wait::Wait},
     txn::{self, invalid_field},
 };
 
@@ -45,9 +45,11 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `POST groups/{group}/work`.
-async fn work(call: Call, body: Body) -> Result<Response, HttpProblem> {
+async fn work(state: RequestState, call: Call, body: Body) -> Result<Response, HttpProblem> {
     let request: WorkRequest = txn::parse_object(&call.body(body, DOCUMENT_BYTES_MAX).await?.bytes)?;
     let mut work = parse(call.name(), request)?;
+    let wait = Wait::of(&state, work.wait_ms);
+    work.wait_ms = wait.ms;
     let until = Instant::now() + Duration::from_millis(work.wait_ms);
     let call = call.strong().waiting(work.wait_ms);
     let access = call.streams()?.partial(true);
@@ -59,6 +61,7 @@ async fn work(call: Call, body: Body) -> Result<Response, HttpProblem> {
         error = call.stopped(), if work.wait_ms > 0 && work.results.is_empty() => Err(WorkFailure { error, is_begun: true }),
     };
     let WorkResult { outcomes, jobs, removed, is_limited, unavailable } = worked.map_err(failed)?;
+    wait.check(work.max > 0 && jobs.is_empty() && outcomes.is_empty() && removed == 0)?;
     let taken =
         |job: Job| TakenJob { token: job.span.token, attempt: job.span.attempts, record: record_of(job) };
     Ok(receipt::ok(&access.receipt()?, |receipt| WorkAnswer {
