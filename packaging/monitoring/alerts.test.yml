@@ -403,6 +403,40 @@ tests:
             exp_annotations:
               summary: group g has not moved 2 failed jobs of mail in keyspace shop to the dead letters
 
+  - name: groups that stay uncounted are reported, but no short gap
+    interval: 1m
+    input_series:
+      - series: 'quorate_consumer_lag_incomplete{instance="a"}'
+        values: 1x16
+      - series: 'quorate_consumer_lag_incomplete{instance="b"}'
+        values: 1x5 0x5 1x5
+    alert_rule_test:
+      - alertname: QuorateGroupsUncounted
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a cannot count the jobs or the lag of some groups, so their alerts may be silent
+
+  - name: the first loss of a queue that had no series of its own is reported for an hour
+    interval: 1m
+    input_series:
+      - series: 'quorate_jobs_removed{instance="a", keyspace="shop", consumer_group="(other)", stream="(other)"}'
+        values: 0x140
+      - series: 'quorate_jobs_removed{instance="a", keyspace="shop", consumer_group="g", stream="old"}'
+        values: 9x140
+      - series: 'quorate_jobs_removed{instance="a", keyspace="shop", consumer_group="g", stream="mail"}'
+        values: _x70 4x70
+    alert_rule_test:
+      - { alertname: QuorateJobsRemoved, eval_time: 69m }
+      - alertname: QuorateJobsRemoved
+        eval_time: 71m
+        exp_alerts:
+          - exp_labels: { severity: critical, keyspace: shop, consumer_group: g, stream: mail }
+            exp_annotations:
+              summary: retention has removed 4 jobs of mail in keyspace shop before group g finished them
+      - { alertname: QuorateJobsRemoved, eval_time: 132m }
+
   - name: a schedule that stays overdue is reported, but no short backlog
     interval: 1m
     input_series:

@@ -287,15 +287,28 @@ groups:
 
       - alert: QuorateJobsRemoved
         # The total moves to another instance with the leader, so `increase` would miss a rise during an election.
+        # Among many queues, a queue may get its own series only with its first loss.
         expr: |
           max by (keyspace, consumer_group, stream) (max_over_time(quorate_jobs_removed[2m]))
           - min by (keyspace, consumer_group, stream) (min_over_time(quorate_jobs_removed[1h])) > 0
           unless max by (keyspace, consumer_group, stream) (quorate_jobs_removed) == 0
+          or (
+            max by (keyspace, consumer_group, stream) (max_over_time(quorate_jobs_removed[2m])) > 0
+            unless max by (keyspace, consumer_group, stream) (max_over_time(quorate_jobs_removed[1h] offset 1h))
+            and on (keyspace) max_over_time(quorate_jobs_removed{stream="(other)"}[1h] offset 1h)
+          )
         labels: { severity: critical }
         annotations:
           summary: >-
             retention has removed {{ $value }} jobs of {{ $labels.stream }} in keyspace {{ $labels.keyspace }} before
             group {{ $labels.consumer_group }} finished them
+
+      - alert: QuorateGroupsUncounted
+        expr: quorate_consumer_lag_incomplete == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot count the jobs or the lag of some groups, so their alerts may be silent"
 
       - alert: QuorateDelayedOverdue
         expr: max by (keyspace) (quorate_delayed_overdue_milliseconds) / 1000 > 60

@@ -43,7 +43,8 @@ impl Gateway {
             self.metrics().last_backup_seconds.set((last_backup_ms / 1_000) as i64);
             let status = node.status().await.ok();
             if let Some(status) = &status {
-                let (lags, is_complete) = streams::lags(&node, self.fetch_budget(), status).await;
+                let (lags, is_complete) =
+                    self.stream_metrics().census.lags(&node, self.fetch_budget(), status).await;
                 self.stream_metrics().set_lags(lags, is_complete);
                 let (delays, is_complete) = streams::delays(&node, self.fetch_budget(), status).await;
                 self.stream_metrics().set_delays(delays, is_complete);

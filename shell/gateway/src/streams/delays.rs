@@ -5,11 +5,7 @@ use stream::{Answer, Query, ShardDelays, consume::Streams};
 use tokio::time::timeout;
 use types::ErrorCode;
 
-use super::{
-    FetchBudget, NodeStreams,
-    lag::{SERIES_MAX, TIME_LIMIT},
-    led,
-};
+use super::{FetchBudget, NodeStreams, backlogs::SERIES_MAX, census::TIME_LIMIT, led};
 use crate::NodeHandle;
 
 /// The delayed records and schedules of one shard.

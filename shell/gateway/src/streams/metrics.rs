@@ -17,13 +17,16 @@ use prometheus_client::{
 use stream::{DelayedCounts, JobState};
 
 use super::{
+    backlogs::{Backlog, Lag},
+    census::Census,
     delays::Delays,
-    lag::{Backlog, Lag, age_ms, wait_ms},
+    lag::age_ms,
 };
 
 /// Metrics of streams.
 #[derive(Debug)]
 pub(crate) struct StreamMetrics {
+    pub(crate) census: Census,
     lags: Lags,
     lags_incomplete: Gauge,
     delays: DelayGauges,
@@ -36,13 +39,14 @@ impl StreamMetrics {
     pub(crate) fn register(registry: &mut Registry) -> StreamMetrics {
         let (lags, lags_incomplete) = (Lags::default(), Gauge::default());
         registry.register_collector(Box::new(lags.clone()));
-        let help = "Whether the lag of some consumer groups is missing";
+        let help = "Whether the lag of some consumer groups is missing or outdated";
         registry.register("consumer_lag_incomplete", help, lags_incomplete.clone());
         let (delays, delays_incomplete) = (DelayGauges::default(), Gauge::default());
         registry.register_collector(Box::new(delays.clone()));
         let help = "Whether the numbers of some streams' delayed records are missing";
         registry.register("delayed_incomplete", help, delays_incomplete.clone());
         StreamMetrics {
+            census: Census::default(),
             lags,
             lags_incomplete,
             delays,
@@ -62,7 +66,9 @@ impl StreamMetrics {
         let mut series = BTreeSet::new();
         lags.retain_mut(|lag| {
             lag.group = label_value(&lag.group);
-            let is_new = series.insert((lag.keyspace.clone(), lag.group.clone(), lag.stream.clone()));
+            let is_shared = lag.backlog.jobs().is_some();
+            let is_new =
+                series.insert((lag.keyspace.clone(), lag.group.clone(), lag.stream.clone(), is_shared));
             is_complete &= is_new;
             is_new
         });
@@ -129,10 +135,10 @@ const GAUGES: [LagGauge; 5] = [
         Some(backlog.jobs()?.removed)
     }),
     ("job_oldest_age_milliseconds", "Age of a shared group's oldest unfinished job.", |backlog| {
-        Some(age_ms(backlog.jobs()?.oldest_ms))
+        Some(backlog.jobs()?.age_ms)
     }),
     ("job_wait_milliseconds", "Longest time for which a ready job has waited for a worker.", |backlog| {
-        backlog.jobs().map(wait_ms)
+        Some(backlog.jobs()?.wait_ms)
     }),
 ];
 

@@ -1,7 +1,9 @@
 //! The parts of streams that all APIs share: requests to the node, memory for fetches, compaction and lag.
 
 mod access;
+mod backlogs;
 mod budget;
+mod census;
 mod compactor;
 mod delays;
 mod lag;
@@ -15,7 +17,6 @@ pub use access::NodeStreams;
 pub use budget::{FetchBudget, FetchReservation, off_runtime};
 pub(crate) use compactor::compact_forever;
 pub(crate) use delays::delays;
-pub(crate) use lag::lags;
 pub use lag::{age_ms, wait_ms};
 pub(crate) use metrics::StreamMetrics;
 pub use turnstiles::{PlaceInLine, Turnstiles};

@@ -48,17 +48,26 @@ pub async fn job_counts<S: Streams>(
     streams: &S,
     group: &str,
 ) -> Result<(Vec<QueueCounts>, Vec<UnavailablePartition>), S::Error> {
-    let JobAnswer::Streams(names) = ask(streams, group, JobQuery::Streams).await? else {
-        return Err(mismatch());
-    };
     let (mut all, mut unavailable) = (Vec::new(), Vec::new());
-    for name in BTreeSet::from_iter(names) {
-        all.push(count(streams, group, &name, &mut unavailable).await?);
+    for name in used_streams(streams, group).await? {
+        match count(streams, group, &name, &mut unavailable).await {
+            Ok(counts) => all.push(counts),
+            Err(error) if used_streams(streams, group).await?.contains(&name) => return Err(error),
+            // The deletion of one stream must not hide the jobs of the others.
+            Err(_) => {}
+        }
     }
     // Release 0.7.0 has noted the returned and the cancelled letters in a queue of their stream, which no worker serves.
     let targets = BTreeSet::from_iter(all.iter().filter_map(|counts| counts.dead_letter.clone()));
     all.retain(|own| own.has_workers || !targets.contains(&own.stream));
     Ok((all, unavailable))
+}
+
+async fn used_streams<S: Streams>(streams: &S, group: &str) -> Result<BTreeSet<String>, S::Error> {
+    match ask(streams, group, JobQuery::Streams).await? {
+        JobAnswer::Streams(names) => Ok(names.into_iter().collect()),
+        _ => Err(mismatch()),
+    }
 }
 
 async fn count<S: Streams>(

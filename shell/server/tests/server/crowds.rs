@@ -1,0 +1,150 @@
+//! Many idle workers, and many queues, at one node.
+
+use futures_util::{StreamExt, stream};
+use reqwest::{Client, Method, RequestBuilder};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    task::JoinSet,
+};
+
+use crate::{
+    joining::until,
+    nodes::accepted,
+    support::{self, Running},
+    watch::node,
+};
+
+const KEYSPACE: &str = "/v1/keyspaces/default";
+
+async fn with_connections(connections_max: usize) -> (tempfile::TempDir, Running) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = support::config(directory.path());
+    config.http_connections_max = connections_max;
+    let node = support::start(config).await.unwrap();
+    (directory, node)
+}
+
+fn post(node: &Running, path: &str, body: Value) -> RequestBuilder {
+    Client::new().post(node.url(&format!("{KEYSPACE}/{path}"))).json(&body)
+}
+
+async fn send(node: &Running, method: Method, path: &str, body: Value) -> Value {
+    accepted(node, method, &format!("{KEYSPACE}/{path}"), body).await
+}
+
+#[tokio::test]
+async fn idle_workers_leave_connections_to_the_producers() {
+    const WORKERS: usize = 20;
+    let (_directory, node) = with_connections(16).await;
+    send(&node, Method::PUT, "streams/jobs", json!({})).await;
+    let take = json!({"streams": ["jobs"], "max": 1, "wait_ms": 30_000});
+    let mut workers =
+        JoinSet::from_iter((0..WORKERS).map(|_| post(&node, "groups/g/work", take.clone()).send()));
+    for _ in 12..WORKERS {
+        let refused = workers.join_next().await.unwrap().unwrap().unwrap();
+        assert_eq!(refused.status(), 429);
+        assert_eq!(refused.headers()["retry-after"], "1");
+    }
+
+    let records = Vec::from_iter((0..12).map(|number| json!({"value": number.to_string()})));
+    send(&node, Method::POST, "streams/jobs/records/batch", json!({"records": records})).await;
+    for response in workers.join_all().await.into_iter().map(Result::unwrap) {
+        if response.status() != 429 {
+            assert_eq!(response.json::<Value>().await.unwrap()["jobs"].as_array().unwrap().len(), 1);
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn with_scarce_connections_a_request_gets_what_is_ready_but_does_not_wait() {
+    let (_directory, node) = with_connections(16).await;
+    send(&node, Method::PUT, "streams/s", json!({})).await;
+    let mut idle = Vec::new();
+    for _ in 0..12 {
+        idle.push(TcpStream::connect(node.http()).await.unwrap());
+    }
+    for (status, is_closed) in [(429, true), (200, false)] {
+        for request in [
+            post(&node, "groups/workers/work", json!({"streams": ["s"], "max": 1, "wait_ms": 30_000})),
+            post(&node, "groups/readers/poll", json!({"stream": "s", "member": "m", "wait_ms": 30_000})),
+            Client::new().get(node.url(&format!("{KEYSPACE}/streams/s/records?from=0&wait_ms=30000"))),
+        ] {
+            let response = request.send().await.unwrap();
+            assert_eq!(response.status(), status, "{}", response.url());
+            assert!(!is_closed || response.headers()["connection"] == "close");
+        }
+        send(&node, Method::POST, "streams/s/records", json!("job")).await;
+    }
+    drop(idle);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn at_the_limit_of_connections_clients_take_turns() {
+    let (_directory, node) = with_connections(1).await;
+    let mut first = TcpStream::connect(node.http()).await.unwrap();
+    first.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+    let mut response = String::new();
+    first.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200") && response.contains("connection: close"), "{response}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_metrics_count_every_job_of_more_queues_than_they_have_series() {
+    const TENANTS: u64 = 42;
+    const GROUPS: u64 = 50;
+    let (_directory, node) = node().await;
+    let tenants = Vec::from_iter((0..TENANTS).map(|number| format!("tenant-{number}")));
+    let groups = Vec::from_iter((0..GROUPS).map(|number| format!("group-{number}")));
+    for name in &tenants {
+        send(
+            &node,
+            Method::PUT,
+            &format!("streams/{name}"),
+            json!({"cleanup": ["consumed"], "groups": groups}),
+        )
+        .await;
+        send(&node, Method::POST, &format!("streams/{name}/records"), json!("job")).await;
+    }
+    let (node_ref, tenants) = (&node, &tenants);
+    stream::iter(&groups)
+        .for_each_concurrent(16, async |group| {
+            for some in tenants.chunks(16) {
+                let take = json!({"streams": some, "max": 16, "lease_ms": 600_000});
+                send(node_ref, Method::POST, &format!("groups/{group}/work"), take).await;
+            }
+        })
+        .await;
+    send(&node, Method::PUT, "streams/failed", json!({})).await;
+    send(&node, Method::PUT, "streams/payments", json!({"attempts_max": 3, "dead_letter": "failed"})).await;
+    send(&node, Method::POST, "streams/payments/records", json!("job")).await;
+    let taken =
+        send(&node, Method::POST, "groups/payers/work", json!({"streams": ["payments"], "max": 1})).await;
+    let token = &taken["jobs"][0]["token"];
+    let result =
+        json!({"stream": "payments", "partition": 0, "offset": 0, "token": token, "action": "reject"});
+    send(&node, Method::POST, "groups/payers/work", json!({"results": [result]})).await;
+
+    // The first count can outlast a scrape.
+    let mut text = String::new();
+    until("a complete count", async || {
+        text = reqwest::get(node.url("/metrics")).await.unwrap().text().await.unwrap();
+        text.contains("quorate_consumer_lag_incomplete 0\n")
+    })
+    .await;
+    let running = Vec::from_iter(text.lines().filter_map(|line| {
+        line.strip_prefix("quorate_jobs{")?.split_once(r#"state="running"} "#)?.1.parse::<u64>().ok()
+    }));
+    assert_eq!((running.len(), running.iter().sum()), (2_001, TENANTS * GROUPS));
+    for series in [
+        r#"consumer_group="payers",stream="payments",state="dead"} 1"#,
+        r#"consumer_group="(other)",stream="(other)",state="running"} 101"#,
+    ] {
+        assert!(text.contains(&format!("quorate_jobs{{keyspace=\"default\",{series}\n")), "{series}");
+    }
+    node.stop().await;
+}
