@@ -187,7 +187,8 @@ features! {
     13 SixthStreamRules: "a sixth set of rules for streams",
         else "an idle group is deleted although retention has overtaken it, and then begins anew without an error";
     13 Queues: "declared groups, whose unfinished jobs outlast retention", else "groups need cleanup = consumed, and other jobs expire";
-    13 SkippedRevisions: "migrations from etcd that continue above its revisions", else "rejected";
+    13 SkippedRevisions: "revisions that continue above those of etcd, of earlier restores and of deleted keyspaces",
+        else "migrations from etcd are rejected, and a second restore of a backup repeats revisions";
     13 LongResponses: "responses of any size at a node that forwards the request",
         else "a response above 24 MiB needs a request at the leader";
     13 AllDelayedRecords: "restores of a shard with more than 1,000,000 delayed records", else "rejected";

@@ -13,6 +13,7 @@ mod first_format;
 mod hidden_fields;
 mod majority;
 mod notes;
+mod numbers;
 pub mod offsets;
 mod passes;
 pub mod plan;

@@ -162,6 +162,11 @@ async fn take_head(
         target.note(|notes| notes.local_copies.extend([(target.shard, head.node)])).await?;
     }
     let least = head.restored_revision().map_err(inconsistent)?;
+    // A repeated section names a later time, but must begin the restore with the same revision.
+    let continued = target.restore_time().await?.continued(head.revision);
+    if continued > least {
+        target.restore(Restore::SkipTo(continued)).await?;
+    }
     let first = target.begin_shard(least).await?;
     // Clients may have leases from after the backup, whose IDs a new cluster would assign again.
     let entries = if text.is_some() { head.revision.saturating_add(head.index) } else { 0 };

@@ -94,7 +94,7 @@ pub(crate) async fn run(task: Task, request: Request, arrival: ArrivalFacts) -> 
     let result = match &op {
         CatalogOp::Create(contract) => create(&mut meta, &name, contract, arrival).await,
         CatalogOp::Alter { to, version } => alter(&mut meta, &name, to, *version).await,
-        CatalogOp::Delete { version } => delete(&mut meta, &name, *version, arrival.leader_term).await,
+        CatalogOp::Delete { version } => delete(&mut meta, &name, *version, &arrival).await,
         CatalogOp::Show => show(&mut meta, &name).await,
         CatalogOp::List => list(&mut meta).await,
         CatalogOp::Fact(op) => facts::run(&mut meta, &name, op).await.map(CatalogAnswer::Fact),
@@ -133,9 +133,11 @@ async fn create(
     meta: &mut MetaLink,
     name: &str,
     wanted: &Contract,
-    arrival: ArrivalFacts,
+    mut arrival: ArrivalFacts,
 ) -> Result<CatalogAnswer, Problem> {
     let (nodes, version) = size_and_version(meta).await;
+    arrival.creation.revisions_from =
+        first_revisions::above_deleted(meta, arrival.creation.revisions_from).await?;
     let contract = wanted.resolved(nodes);
     // Both writes require that the record is absent, so only one of several concurrent creations succeeds.
     let created = if contract.is_placed() {
@@ -210,7 +212,7 @@ async fn delete(
     meta: &mut MetaLink,
     name: &str,
     version: Option<u64>,
-    leader_term: u64,
+    arrival: &ArrivalFacts,
 ) -> Result<CatalogAnswer, Problem> {
     let (mut found, mut row) = find(meta, name, version).await?;
     let own = name.to_owned();
@@ -227,7 +229,8 @@ async fn delete(
         (found, row) = find(meta, name, version).await?;
     }
     let first_term = records::creation(&row.value).lineage.map_or(0, |lineage| lineage.first_term);
-    deleted_terms::note(meta, &found, leader_term.max(first_term)).await?;
+    deleted_terms::note(meta, &found, arrival.leader_term.max(first_term)).await?;
+    first_revisions::note_revisions(meta, &found, &row, arrival.creation.revisions_from).await?;
     // Both commands compare the record's revision, so they never delete a later keyspace of this name.
     let command = match found.contract.is_placed() {
         true => placements::delete(&found, row.mod_revision),

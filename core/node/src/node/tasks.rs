@@ -93,10 +93,10 @@ impl Node {
             Op::Catalog(ref op) => {
                 let nodes = directory.topology().size();
                 requests::refuse(config, &request.keyspace, op, nodes, version).map_or(Ok(()), Err)?;
-                let (mut arrival, creates) =
-                    (self.arrival_facts(now, &request.keyspace, op), matches!(op, CatalogOp::Create(_)));
+                let mut arrival = self.arrival_facts(now, &request.keyspace, op);
+                let needs_time = matches!(op, CatalogOp::Create(_) | CatalogOp::Delete { .. });
                 self.tasks.begin(config, TaskKind::Catalog, client, |task| {
-                    if creates {
+                    if needs_time {
                         let revisions_from = self.catalog.revisions_from_now(&mut self.clock);
                         arrival.creation =
                             Creation { revisions_from, version: config.newest_version, lineage: None };

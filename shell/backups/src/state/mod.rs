@@ -8,4 +8,4 @@ pub(crate) mod paxos;
 pub(crate) mod provisional;
 pub(crate) mod redis;
 pub(crate) mod streams;
-mod transactions;
+pub(crate) mod transactions;

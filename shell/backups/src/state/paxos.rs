@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use backup::{IdempotencyRecord, Kind, REVISIONS_SKIPPED, Row, Section, ShardEnd};
+use backup::{IdempotencyRecord, Kind, Row, Section, ShardEnd};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keyspace::{Command, Expect, IdempotencyKey, Restore};
 use node::{KeyspaceInfo, Op, Options};
@@ -40,8 +40,9 @@ pub(crate) async fn visit(
 
 /// Restores keys that are each decided separately. Their revisions continue above those of the backup.
 pub(crate) async fn restore(target: &Target<'_>, rows: Vec<Row>) -> Result<(), Problem> {
+    let time = target.restore_time().await?;
     let decide = |row: Row| {
-        let mod_revision = row.mod_revision.saturating_add(REVISIONS_SKIPPED);
+        let mod_revision = time.continued(row.mod_revision);
         let row = Row { create_revision: mod_revision, mod_revision, lease: 0, ..row }.into();
         target.restore(Restore::Rows(vec![row]))
     };
@@ -95,7 +96,7 @@ pub(crate) async fn restore_idempotency(
         ));
         return Ok(0);
     }
-    let without_room = &AtomicU64::new(0);
+    let (without_room, time) = (&AtomicU64::new(0), target.restore_time().await?);
     let use_up = |record: IdempotencyRecord| async move {
         let key = IdempotencyKey::new(record.key)?;
         let ttl_ms = info.contract.idempotency_ttl_s.saturating_mul(1_000);
@@ -103,7 +104,7 @@ pub(crate) async fn restore_idempotency(
         if target.node.wall_ms().saturating_sub(record.used_wall_ms) > ttl_ms {
             return Ok(());
         }
-        let mod_revision = record.register_revision.saturating_add(REVISIONS_SKIPPED);
+        let mod_revision = time.continued(record.register_revision);
         let row =
             Row { key: record.register, create_revision: 1, mod_revision, version: 1, ..Row::default() };
         row.check_numbers().map_err(inconsistent)?;
@@ -145,7 +146,7 @@ pub(crate) async fn raise_floor(
     let names = (0_u32..).map(|number| format!("restore/{}/{number}", target.backup).into_bytes());
     let mut here = names.filter(|key| info.contract.sharding().shard_of(key) == target.shard);
     let key = here.next().expect("some name is in every shard");
-    let mod_revision = end.revision.saturating_add(REVISIONS_SKIPPED);
+    let mod_revision = target.restore_time().await?.continued(end.revision);
     let (create_revision, version) = (mod_revision, 1);
     let row = Row { key: key.clone(), create_revision, mod_revision, version, ..Row::default() };
     target.restore(Restore::Rows(vec![row.into()])).await?;

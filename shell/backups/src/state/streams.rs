@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use backup::{Kind, Section};
+use backup::{Kind, REVISIONS_SKIPPED, Section};
 use futures_util::future::join_all;
 use keyspace::{Command, Outcome, QueryAnswer};
 use node::{Options, backup::ShardView};
@@ -55,6 +55,11 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
     for step in steps {
         let keeps_id = matches!(step, RestoreStep::KeptStream(_)) && is_reshard;
         match step {
+            RestoreStep::Begin { run, last_id, producer_base, clock_ms } => {
+                // The shard itself skips the least distance.
+                let last_id = target.restore_time().await?.continued(last_id) - REVISIONS_SKIPPED;
+                apply(target, RestoreStep::Begin { run, last_id, producer_base, clock_ms }).await??;
+            }
             RestoreStep::Blocks(run) => runs.push(run),
             RestoreStep::Stream { mut stream, .. } | RestoreStep::KeptStream(mut stream) => {
                 // The order matters only where shard 0 assigns the IDs.

@@ -20,7 +20,7 @@ pub(super) async fn interrupt(target: &Target<'_>, records: &mut [ProducerRecord
 }
 
 /// Whether the records are from a paused keyspace, so that no producer is ahead of them.
-pub(super) async fn is_reshard(target: &Target<'_>) -> Result<bool, Problem> {
+pub(crate) async fn is_reshard(target: &Target<'_>) -> Result<bool, Problem> {
     let Some((keyspace, _)) = split_successor(&target.keyspace) else { return Ok(false) };
     match target.as_admin().catalog(keyspace, CatalogOp::Reshard(ReshardOp::Show)).await? {
         CatalogAnswer::Reshard(facts) => Ok(matches!(facts.successor, Some((_, false)))),

@@ -1,0 +1,39 @@
+//! The revisions, fencing tokens and IDs from which a restore continues.
+//!
+//! Clients may hold numbers from after the backup, and from earlier restores of it. Those may have been into other
+//! clusters, of which no state remains. So the numbers continue from the Unix time in microseconds, which rises faster
+//! than any shard's numbers, and stays exact in JSON.
+
+use backup::REVISIONS_SKIPPED;
+use types::{ClusterVersion, Feature, Problem};
+
+use crate::{restore::Target, state::transactions};
+
+/// Latest time that counts, in the year 2112. A wrong clock thus leaves the numbers below 2^53.
+const TIME_US_MAX: u64 = 1 << 52;
+/// Microseconds in which the first number rises by one, while the saved number is too high for the time itself.
+const SLOW_STEP_US: u64 = 10;
+
+/// The time of a restore's step. A reshard has none, since it loses no change.
+#[derive(Clone, Copy)]
+pub(crate) struct RestoreTime(Option<u64>);
+
+impl RestoreTime {
+    /// The number from which a saved number continues. It is at least [`REVISIONS_SKIPPED`] higher.
+    pub fn continued(self, saved: u64) -> u64 {
+        let least = saved.saturating_add(REVISIONS_SKIPPED);
+        let Some(now_us) = self.0 else { return least };
+        // A young keyspace has numbers near the time. They continue ahead of it, and still rise with each later restore.
+        let caught_up_us = least.saturating_add(REVISIONS_SKIPPED);
+        let lacking = caught_up_us.saturating_sub(now_us) / SLOW_STEP_US;
+        caught_up_us.saturating_sub(lacking).max(least).max(now_us)
+    }
+}
+
+impl Target<'_> {
+    pub(crate) async fn restore_time(&self) -> Result<RestoreTime, Problem> {
+        let counts = self.node.cluster_version().has(Feature::SkippedRevisions)
+            && !transactions::is_reshard(self).await?;
+        Ok(RestoreTime(counts.then(|| self.node.wall_ms().saturating_mul(1_000).min(TIME_US_MAX))))
+    }
+}
