@@ -19,6 +19,12 @@ impl Rows<'_> {
         Ok(gap.is_some_and(|gap| gap.start < next && next < gap.end) && !has_bug!(CommitIntoGap))
     }
 
+    /// Whether only a recorded gap and its marker precede this offset directly.
+    pub fn is_end_of_gap(&self, place: Place, next: u64) -> Step<bool> {
+        let gap = self.get(&key::gap(place, next.saturating_sub(1)))?;
+        Ok(gap.is_some_and(|gap| gap.end == gap.marker))
+    }
+
     /// The answer to [`crate::Query::EndsInGap`]. The gap of a partition that the shard has lost wholly has no row, and
     /// shows as offsets without a segment.
     pub fn ends_in_any_gap(&self, log: &Log, next: u64) -> Step<bool> {

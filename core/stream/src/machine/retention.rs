@@ -81,6 +81,7 @@ impl Machine<'_> {
         let deletes = contract.cleanup.contains(&Cleanup::Delete)
             && (!contract.keeps_unfinished() || has_bug!(AgeIgnoresJobs));
         let retention_ms = contract.retention_ms().filter(|_| deletes);
+        let mut gap_ends = Vec::new();
         for (number, (_, segment)) in (1..).zip(self.rows.take(segments_from(&log, 0), REMOVED_PER_REVIEW)?) {
             let left_ms = retention_ms
                 .map(|retention_ms| retention_ms.saturating_sub(now_ms.saturating_sub(segment.appended_ms)));
@@ -100,7 +101,19 @@ impl Machine<'_> {
                 self.review_in(&mut log, REVIEW_PAUSE_MS);
                 break;
             }
+            // A reader before a gap has missed nothing, so the start passes the gap only with a later record.
+            if self.rules >= RuleSet::Sixth
+                && segment.end > start
+                && number < REMOVED_PER_REVIEW
+                && self.rows.is_end_of_gap(place, segment.end)?
+            {
+                gap_ends.push(segment);
+                continue;
+            }
             types::mark!("segment_expired");
+            for gap_end in gap_ends.drain(..) {
+                self.remove_segment(&mut log, &gap_end);
+            }
             self.remove_segment(&mut log, &segment);
             start = start.max(segment.end);
             if number == REMOVED_PER_REVIEW {

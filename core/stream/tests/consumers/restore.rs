@@ -476,6 +476,24 @@ fn a_reader_gets_the_new_records_after_each_restore_of_a_backup() {
 }
 
 #[test]
+fn retention_passes_the_gap_of_a_restore_only_with_a_later_record() {
+    let (original, _) = Replica::with(Contract { retention_s: Some(10), ..Contract::default() });
+    original.append(&vec![record("old", None); 5], Codec::None);
+    let (copy, at) = (Replica::empty(1_000), Partition::new("s", 0));
+    original.export(&BTreeSet::new()).iter().for_each(|section| send(&copy, section).unwrap());
+    assert_eq!(step(&copy, RestoreStep::FinishWithGaps), Ok(ChangeResult::Done));
+    let expire = || (0..3).for_each(|_| copy.pass(20_000));
+    expire();
+    assert!(matches!(fetch(&copy, &at, 0, true), Err(Refusal::OutOfRange { start: 5, .. })));
+    copy.append(&[record("new", None)], Codec::None);
+    assert_eq!(done(consume::read(&copy, &at, 5, ALL)).unwrap().records.len(), 1);
+    expire();
+    assert!(
+        matches!(fetch(&copy, &at, 5, true), Err(Refusal::OutOfRange { start, end, .. }) if start == end)
+    );
+}
+
+#[test]
 fn known_closed_segments_come_without_their_batches() {
     let replica = with_records();
     let of_kind = |sections: &[Section], kind| -> Vec<Section> {
