@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
-use kafka::{Failure, Topics};
+use kafka::{Failure, Topics, groups::Restores};
 use node::catalog::deleted_terms::follows_deletion;
 use stream::{
     Query, Refusal,
@@ -42,6 +42,15 @@ pub(super) async fn may_have_lost_producers(kafka_api: &KafkaApi) -> bool {
     is_recovered(kafka_api)
         || is_recreated(kafka_api)
         || kafka_api.keyspace().query_prechecked(Some(FIRST_SHARD), restored, Read::Eventual).await.is_ok()
+}
+
+/// The keyspace's restores, by the fact that marks a running restore.
+pub(super) fn restores(kafka_api: &KafkaApi) -> Restores {
+    let Ok(view) = kafka_api.gateway().view() else { return Restores::default() };
+    let facts = view.facts().borrow();
+    let mark = facts.get(&format!("restore/{}", kafka_api.config().keyspace));
+    mark.map(|mark| Restores { version: mark.revision, is_running: !mark.value.is_empty() })
+        .unwrap_or_default()
 }
 
 /// Whether the last change of the nodes was a recovery.

@@ -124,6 +124,41 @@ def pattern_and_new_partitions(brokers: Brokers) -> None:
         equal(group.revoked, 0)
 
 
+def appearing_partitions(brokers: Brokers, name: str, protocol: Settings) -> None:
+    """A member that begins at the end reads all records of an added partition, and of a topic that is created again."""
+    kafka, settings = brokers.kafka, {"auto.offset.reset": "latest", "topic.metadata.refresh.interval.ms": 1000}
+    kafka.create(name)
+    with kafka.consumer(name, {**protocol, **settings}) as member:
+
+        def receives(values: list[bytes], partition: int) -> None:
+            send(kafka.producer(), name, values, partition=partition)
+            missing = set(values)
+
+            def polled() -> bool:
+                while (message := member.poll(0)) is not None:
+                    missing.discard(message.value())
+                return not missing
+
+            wait_until(f"{name}: {values}", polled, WAIT_S)
+
+        member.subscribe([name])
+        wait_until(f"{name}: an assignment", lambda: member.poll(0) is None and bool(member.assignment()), WAIT_S)
+        result(kafka.admin.create_partitions([NewPartitions(name, 2)]))
+        kafka.wait_partitions(name, 2)
+        receives(numbered(3, "added"), 1)
+        result(kafka.admin.delete_topics([name]))
+        kafka.create(name, 2)
+        receives(numbered(8, "again"), 1)
+
+
+def appearing_partitions_eager(brokers: Brokers) -> None:
+    appearing_partitions(brokers, "appearing-eager", EAGER)
+
+
+def appearing_partitions_kip_848(brokers: Brokers) -> None:
+    appearing_partitions(brokers, "appearing-kip-848", KIP_848)
+
+
 def static_member(brokers: Brokers) -> None:
     """A static member restarts without a rebalance."""
     with Group(brokers, "static", EAGER) as group:
@@ -176,3 +211,4 @@ def failover(brokers: Brokers) -> None:
 
 
 PARTS = [kip_848, pattern_and_new_partitions, eager, cooperative, static_member]
+PARTS += [appearing_partitions_eager, appearing_partitions_kip_848]

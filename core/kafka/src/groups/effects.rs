@@ -72,6 +72,8 @@ pub enum Departure {
     NoRevocation,
     #[error("a new member has its group.instance.id")]
     Replaced,
+    #[error("the topic {0:?} was deleted and created again")]
+    TopicRecreated(String),
 }
 
 /// Collects the results of steps until the group's next store.

@@ -9,11 +9,12 @@ use stream::GroupSummary;
 use types::{ClusterVersion, Feature, versions};
 
 use super::{
-    Event, Reply, Ticket,
+    Departure, Event, Reply, Restores, Ticket,
     classic::Classic,
     consumer::Consumer,
     effects::{Effects, label},
     messages::*,
+    new_partitions::NewPartitions,
     share::Share,
     stored::Membership,
 };
@@ -155,6 +156,7 @@ impl Arrival {
 pub struct Group {
     membership: Membership,
     topics: Arc<Topics>,
+    new_partitions: NewPartitions,
     cluster_version: u32,
     salt: u64,
     initial_delay_ms: u64,
@@ -177,6 +179,7 @@ impl Group {
         Ok(Group {
             membership: Membership::load(stored, now_ms)?,
             topics: Arc::default(),
+            new_partitions: NewPartitions::default(),
             cluster_version: versions::FIRST,
             salt,
             initial_delay_ms,
@@ -195,6 +198,37 @@ impl Group {
         self.cluster_version = self.cluster_version.max(cluster_version);
         if topics.version() >= self.topics.version() {
             self.topics = topics;
+        }
+    }
+
+    /// Notes the partitions that have appeared. If a subscribed topic was created again, all members are removed, since
+    /// they would continue and commit at their offsets in the deleted topic. They join again, and fetch their offsets.
+    pub fn follow_topics(&mut self, now_ms: u64, topics: Arc<Topics>, restores: Restores) {
+        let last = self.new_partitions.topics.clone();
+        let is_known = topics.version() == last.version() && restores == self.new_partitions.restores;
+        if is_known || topics.version() < last.version() {
+            return;
+        }
+        let subscribed = self.subscribed(&last).unwrap_or_default();
+        let Some(topic) = self.new_partitions.compare(subscribed, topics, restores) else { return };
+        let why = Departure::TopicRecreated(topic);
+        match &mut self.membership {
+            Membership::Classic(group) => group.remove_all(now_ms, &why, &mut self.unstored),
+            Membership::Consumer(group) => group.remove_all(&why, &mut self.unstored),
+            Membership::Share(_) => {}
+        }
+    }
+
+    /// Gives the offset 0 to each partition without an offset that has [appeared](Group::follow_topics).
+    pub fn begin_new_partitions(&self, offsets: &mut FetchedOffsets) {
+        for topic in offsets.topics.iter_mut().filter(|_| !self.is_empty()) {
+            for offset in &mut topic.partitions {
+                if offset.error_code == Code::NONE
+                    && self.new_partitions.contains(&topic.name, offset.partition_index)
+                {
+                    offset.committed_offset = offset.committed_offset.max(0);
+                }
+            }
         }
     }
 

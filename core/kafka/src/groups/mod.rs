@@ -11,6 +11,7 @@ mod group;
 mod joiners;
 pub mod limits;
 pub mod messages;
+mod new_partitions;
 pub mod offsets;
 mod roster;
 mod share;
@@ -20,3 +21,4 @@ mod tests;
 
 pub use effects::{Departure, Event, Reply, Ticket};
 pub use group::{Client, Committer, Group, Request, State};
+pub use new_partitions::Restores;

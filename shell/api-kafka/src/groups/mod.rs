@@ -116,8 +116,12 @@ impl Coordinator {
         }
         let term = self.term(call).await?;
         let slot = term.slot(&name)?;
+        let topics = term.leader().topics().await;
+        if let Ok(topics) = &topics {
+            slot.with(|group| term.follow_topics(group, topics)).await?;
+        }
         if request.needs_topics() {
-            let topics = term.leader().topics().await?;
+            let topics = topics?;
             if let Request::Consumer(beat) = &mut request
                 && !readable.allows_all()
             {

@@ -1,7 +1,7 @@
 //! Requests that commit, stage, fetch and delete offsets. The leader keeps no copy of offsets: each fetch is a strong
 //! read.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use gateway::unexpected;
 use kafka::{
@@ -67,11 +67,15 @@ async fn note_ends(call: &Call, topics: &Topics, group: &str, offsets: &[Commit]
 /// Runs `submit` under the group's lock, if the sender may commit.
 async fn admitted<T>(
     term: &TermOfCall,
+    topics: &Arc<Topics>,
     group: &str,
     by: Committer<'_>,
     submit: impl FnOnce() -> T,
 ) -> Result<T, Failure> {
-    let check = |group: &mut Group| group.check_commit(term.now_ms(), by).map(|()| submit());
+    let check = |group: &mut Group| {
+        term.follow_topics(group, topics);
+        group.check_commit(term.now_ms(), by).map(|()| submit())
+    };
     term.slot(group)?.with(check).await?.map_err(fenced)
 }
 
@@ -119,7 +123,7 @@ async fn try_commit(term: LedTerm, call: &Call, request: &OffsetCommitRequest) -
         (cleared.clone(), Change::DeleteOffsets { group: group.clone(), partitions: cleared }),
     ];
     let submit = || changes.map(|(at, change)| (!at.is_empty()).then(|| (at, term.submit(change))));
-    for submitted in admitted(&term, group, by, submit).await? {
+    for submitted in admitted(&term, &topics, group, by, submit).await? {
         let Some((partitions, outcome)) = submitted else { continue };
         let outcome = match outcome.await {
             // A group that does not exist has no offsets to clear.
@@ -187,7 +191,7 @@ async fn try_stage(
         true => Change::StageAhead { by, group, offsets, joins },
         false => Change::Stage { by, group, offsets, joins },
     };
-    let outcome = admitted(term, &request.group_id, member, || term.submit(change)).await?;
+    let outcome = admitted(term, &known, &request.group_id, member, || term.submit(change)).await?;
     verdicts.record(staged, results(outcome.await?)?);
     Ok(verdicts)
 }
@@ -228,7 +232,7 @@ async fn fetch_group(
     let checked = call.groups().check(&wanted.group_id).await;
     if checked.is_ok()
         && !wanted.member_id.is_empty()
-        && let Err(failure) = check_member(term, &wanted).await
+        && let Err(failure) = check_member(term.clone(), &wanted).await
     {
         return Ok(fetched(wanted, stable, Err(failure)));
     }
@@ -243,6 +247,17 @@ async fn fetch_group(
         stored => fetched(wanted, stable, stored),
     };
     if answer.error_code == Code::NONE {
+        // Members ask the coordinator, which has their group in memory.
+        if let Ok(term) = term
+            && let Some(slot) = term.loaded(&answer.group_id)
+        {
+            let topics = term.leader().topics().await.map_err(Close::Failed)?;
+            let begin = |group: &mut Group| {
+                term.follow_topics(group, &topics);
+                group.begin_new_partitions(&mut answer);
+            };
+            slot.with(begin).await.map_err(Close::Failed)?;
+        }
         for topic in &mut answer.topics {
             let Err(error_code) = call.topics().code(&topic.name) else { continue };
             *topic = topic.map(|offset| FetchedOffset {

@@ -9,7 +9,10 @@ use std::{
 
 use futures_util::{FutureExt, future::maybe_done};
 use gateway::{LogLimit, unexpected};
-use kafka::{Code, Failure, groups::Group};
+use kafka::{
+    Code, Failure, Topics,
+    groups::{Group, Restores},
+};
 use stream::{Answer, Change, ChangeResult, GroupSummary, Query, Refusal, limits::NAME_BYTES_MAX};
 
 use super::{Call, Leader, slot::Slot};
@@ -152,12 +155,19 @@ pub(super) struct TermOfCall {
     term: Arc<Term>,
     leader: Leader,
     cluster_version: u32,
+    restores: Restores,
 }
 
 impl TermOfCall {
     pub(super) fn new(term: Arc<Term>, call: &Call) -> TermOfCall {
         let leader = term.leader.through(call.kafka_api().keyspace().clone());
-        TermOfCall { leader, term, cluster_version: call.kafka_api().cluster_version() }
+        let restores = crate::restored::restores(call.kafka_api());
+        TermOfCall { leader, term, cluster_version: call.kafka_api().cluster_version(), restores }
+    }
+
+    /// Shows a group the present topics. This must precede a member's heartbeat, its commit and its fetch of offsets.
+    pub(super) fn follow_topics(&self, group: &mut Group, topics: &Arc<Topics>) {
+        group.follow_topics(self.now_ms(), topics.clone(), self.restores);
     }
 
     pub(super) fn cluster_version(&self) -> u32 {

@@ -123,6 +123,12 @@ impl Classic {
         Ok(())
     }
 
+    pub(super) fn remove_all(&mut self, now_ms: u64, why: &Departure, out: &mut Effects) {
+        while let Some(id) = self.members.keys().next().cloned() {
+            self.remove(now_ms, &id, why.clone(), out);
+        }
+    }
+
     fn remove(&mut self, now_ms: u64, id: &str, why: Departure, out: &mut Effects) {
         let Some(mut member) = self.members.remove(id) else { return };
         member.dismiss(now_ms, id, Code::UNKNOWN_MEMBER_ID, out);

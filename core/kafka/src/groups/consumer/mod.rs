@@ -68,6 +68,12 @@ impl Consumer {
         roster::leaver(&self.members, leaving).map(|(id, why)| self.remove(&id, why, out))
     }
 
+    pub(super) fn remove_all(&mut self, why: &Departure, out: &mut Effects) {
+        while let Some(id) = self.members.keys().next().cloned() {
+            self.remove(&id, why.clone(), out);
+        }
+    }
+
     fn remove(&mut self, id: &str, why: Departure, out: &mut Effects) {
         let Some(member) = self.members.remove(id) else { return };
         for part in member.assigned.union(&member.revoking) {
