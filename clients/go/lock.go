@@ -110,6 +110,10 @@ func (q lockQueue) show() *request {
 }
 
 func (q lockQueue) acquire(ctx context.Context, body object, options LockOptions) (*Lock, error) {
+	if q.keyspace.fence != nil {
+		const detail = "a fenced handle takes no lock, since the writes under that lock could not carry both fences"
+		return nil, invalid(detail, "take the lock through a handle without a fence")
+	}
 	until := time.Now().Add(min(options.Wait, forever))
 	for failures := 1; ; failures++ {
 		lease, err := q.keyspace.Lease(ctx, LeaseOptions{TTL: options.TTL, Beside: q.name})

@@ -4,7 +4,7 @@ import { isEndOfWait } from './call.js';
 import type { Channel } from './channel.js';
 import { LEAVE_MS } from './cleanup.js';
 import { segment, type WireInteger, writeJson } from './encoding.js';
-import { amended, hasCode, isTemporary, notApplied, QuorateError } from './errors.js';
+import { amended, hasCode, invalid, isTemporary, notApplied, QuorateError } from './errors.js';
 import type { Keyspace } from './keyspace.js';
 import { Lease, lost } from './lease.js';
 import { CALL_OPTIONS, checkOptions } from './options.js';
@@ -117,6 +117,10 @@ export async function acquire(
 ): Promise<Grant | undefined> {
   checkOptions(options, [...CALL_OPTIONS, 'ttlMs', 'waitMs']);
   const { ttlMs, signal, timeoutMs = channel.transport.timeoutMs } = options;
+  if (channel.fence) {
+    const detail = 'a fenced handle takes no lock, since the writes under that lock could not carry both fences';
+    throw invalid(detail, 'take the lock through a handle without a fence');
+  }
   const path = `/${valueBase64 === undefined ? 'locks' : 'elections'}/${segment(name)}`;
   const until = performance.now() + duration('waitMs', options.waitMs ?? defaultWaitMs);
   const deadline = until + duration('timeoutMs', timeoutMs);

@@ -30,7 +30,7 @@ impl CommandKeyspace {
 
     /// The keyspace, with this time limit for its calls.
     pub fn within(connection: &Connection, timeout: Duration) -> Result<CommandKeyspace, Failure> {
-        Ok(CommandKeyspace { keyspace: connection.session_client(timeout)?.keyspace(&connection.keyspace) })
+        Ok(CommandKeyspace { keyspace: connection.keyspace_of(&connection.session_client(timeout)?)? })
     }
 
     /// The keyspace and the stream that the flags name.

@@ -1,6 +1,6 @@
 //! `quorate lock` and `quorate election`: run a command while a lock is held.
 //!
-//! The lock has a lease that is kept alive until the command ends. The lock counts as lost in three cases: a read
+//! The lock has a lease that is kept alive until the work ends. The lock counts as lost in three cases: a read
 //! finds another holder or none, a keep-alive reports that the lease does not exist, or the lease's time to live, less a
 //! margin for clock differences, has passed since the last successful keep-alive was *sent*. This process can detect the
 //! loss only while it runs. Late writes are made harmless by the fence that the command's writes carry.
@@ -26,7 +26,7 @@ use crate::{
     args::{Campaign, Connection, ElectionCommand, Lock, LockedCommand, Observe, Proclaim, Resign, bytes_of},
     client::{Call, beginning_at},
     commands,
-    descendants::Descendants,
+    descendants::{Descendants, KILL_AGAIN_AFTER},
     failure::{Exit, Failure},
     output::{readable, say, say_result, tell},
 };
@@ -43,8 +43,6 @@ const WAIT_MS: u64 = 55_000;
 const FIRST_WAIT_MS: u64 = 3_000;
 /// Longest time between the reads that check the lock's holder, in milliseconds.
 const CHECK_EVERY_MS: u64 = 1_000;
-/// Time after which the processes that a kill has missed are killed too.
-const KILL_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Exit code when the lock was lost although the command reported success.
 const LOST: u8 = 6;
 /// Added to the number of the signal that ended the command, as shells do.
@@ -234,7 +232,7 @@ async fn acquire(
     }
 }
 
-/// Waits for the command's end, or ends it with all its descendants once the lock is lost. Returns the exit code.
+/// Waits for the end of the command and its descendants, or ends them once the lock is lost. Returns the exit code.
 async fn watch_command(
     mut work: Descendants,
     running: &LockedCommand,
@@ -243,7 +241,7 @@ async fn watch_command(
 ) -> Result<i32, Failure> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut loss = std::pin::pin!(loss);
-    // After a stop, the lock is held until all of the work has ended.
+    // After a stop, the lock is held until the daemons have ended too.
     let mut is_stopped = false;
     let reason = loop {
         tokio::select! {

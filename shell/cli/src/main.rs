@@ -54,6 +54,9 @@ use cli_support::{client, failure, input, output, progress};
 use failure::{Failure, IgnoredOption};
 
 fn main() -> ExitCode {
+    if descendants::run_as_guard() {
+        return ExitCode::SUCCESS;
+    }
     let line = args::behind_command(&Cli::command(), std::env::args_os());
     let parsed = Cli::command()
         .try_get_matches_from(&line)
@@ -63,7 +66,7 @@ fn main() -> ExitCode {
         Err(error) => return not_parsed(&args::with_grouped_help(error, &line), &line),
     };
     let json = cli.json;
-    let ignored_options = match given.ignored(&cli) {
+    let ignored_options = match args::check_fence(&cli.command).and_then(|()| given.ignored(&cli)) {
         Ok(ignored) => ignored,
         Err(failure) => return failure.report(json),
     };

@@ -174,6 +174,10 @@ impl Keyspace {
         Ok(Keyspace { fence: Some(HeaderValue::from_str(fence).map_err(invalid)?), ..self.clone() })
     }
 
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.fence.is_some()
+    }
+
     pub(crate) fn post<T>(&self, what: &str, document: &impl Serialize, parse: Parser<T>) -> WriteCall<T> {
         self.change(Method::POST, what, document, parse)
     }

@@ -238,6 +238,12 @@ impl LockRequest {
     }
 
     async fn acquire(self) -> Result<Lock, Error> {
+        if self.keyspace.is_fenced() {
+            return Err(Error::invalid(
+                "a fenced handle takes no lock, since the writes under that lock could not carry both fences",
+                "take the lock through a handle without a fence",
+            ));
+        }
         let began = self.keyspace.client.now();
         let mut lease = Lease::grant(&self.keyspace, self.ttl, Some(&self.name)).await?.revoke_on_drop();
         match self.wait_for_turn(lease.id, began).await {

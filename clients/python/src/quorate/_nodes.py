@@ -152,6 +152,9 @@ def named_endpoints(named: str | Sequence[str] | None, has_tls: bool) -> list[st
     for text in named if isinstance(named, Iterable) and not isinstance(named, str | bytes) else [named]:
         if not isinstance(text, str):
             raise wrong_type(text, "str as an endpoint", 'write "HOST:PORT"')
+        if "@" in text:
+            # The error must not show the text, which may have a password.
+            raise invalid("an endpoint has a user or a password", "write HOST:PORT, and pass the login to the client")
         urls += [endpoint_url(part, has_tls) for part in filter(str.strip, text.split(","))]
     if not urls:
         raise invalid("a client needs an endpoint", "name at least one node, or better all nodes")

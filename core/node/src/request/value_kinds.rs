@@ -65,7 +65,7 @@ fn refuse_streams(replication: Replication, op: &Op) -> Option<Problem> {
     })
 }
 
-/// The refusal of times to live in keyspaces that use leases for that purpose.
+/// The refusal of the operations on expiries that only leaderless keyspaces have.
 fn refuse_time(replication: Replication, op: &Op) -> Option<Problem> {
     let is_time = |operation: &Operation| {
         matches!(operation, Operation::Expire { .. } | Operation::ExpireAt { .. } | Operation::Persist)
@@ -77,12 +77,19 @@ fn refuse_time(replication: Replication, op: &Op) -> Option<Problem> {
         Op::Query(Query::Value { part: Part::Expiry, .. }) => replication != Replication::Raft,
         _ => false,
     };
-    (asks && replication != Replication::Leaderless).then(|| {
-        refusal(
-            format!("keys of a keyspace with replication = {replication} have no time to live of their own"),
-            "use replication = leaderless; or use replication = raft, and bind the key to a lease: keys/{key}?lease=ID".into(),
-        )
-    })
+    let (message, next_step) = match replication {
+        _ if !asks => return None,
+        Replication::Leaderless => return None,
+        Replication::Raft => (
+            "in a keyspace with replication = raft, only a put sets or removes a key's time to live",
+            "put the value again, with or without a time to live: quorate put KEY VALUE --ttl-ms MS",
+        ),
+        Replication::Paxos => (
+            "keys of a keyspace with replication = paxos have no time to live",
+            "use a keyspace with replication = raft or leaderless",
+        ),
+    };
+    Some(refusal(message.into(), next_step.into()))
 }
 
 /// The refusal of an increment of a leaderless register. The increment would be an assignment of the sum, which a

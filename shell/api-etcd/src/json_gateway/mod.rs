@@ -60,7 +60,12 @@ impl App {
     /// Responds to a request.
     pub(super) async fn answer(&self, connection: &Connection, mut request: Request) -> Response<AnyBody> {
         let kind = request.headers().get(header::CONTENT_TYPE);
-        if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+        let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        if let Some(refusal) = refuse_guards(&request) {
+            return if is_grpc { refusal.into_http() } else { failure::response(&refusal) }
+                .map(Either::Right);
+        }
+        if !is_grpc {
             // As in etcd, a certificate identifies the user of gRPC calls only: calls through the gateway have a token,
             // or no user.
             let (grpc, api, connection) =
@@ -72,6 +77,19 @@ impl App {
         }
         self.grpc.answer(connection, request).await
     }
+}
+
+/// Refuses a call with a guard of the HTTP API, which the call would not honour.
+fn refuse_guards(request: &Request) -> Option<Status> {
+    const GUARDS: [&str; 5] =
+        ["quorate-fence", "idempotency-key", "if-match", "if-none-match", "if-unmodified-since"];
+    let guard = request.headers().keys().find(|name| GUARDS.contains(&name.as_str()))?;
+    (!request.method().is_safe()).then(|| {
+        Status::invalid_argument(format!(
+            "quorate: the call was not applied: the etcd API does not accept the header {guard}; compare in a \
+             transaction, or use the HTTP API"
+        ))
+    })
 }
 
 /// State of one request, for its handler.

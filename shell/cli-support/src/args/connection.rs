@@ -11,6 +11,15 @@ use crate::{client, failure::Failure, saved_login};
 /// The keyspace of a command without `--keyspace`.
 pub const KEYSPACE_DEFAULT: &str = "default";
 
+/// The variable in which `quorate lock` passes its fence.
+pub const FENCE_VARIABLE: &str = "QUORATE_FENCE";
+
+/// The fence of the lock under which the command runs.
+pub fn inherited_fence() -> Option<String> {
+    let fence = std::env::var_os(FENCE_VARIABLE).filter(|fence| !fence.is_empty())?;
+    Some(fence.to_string_lossy().into_owned())
+}
+
 /// Options for the connection to a cluster.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Cluster")]
@@ -61,8 +70,11 @@ impl Connection {
         if self.is_default() {
             return Ok((0..DEV_ENDPOINTS).map(|node| dev_endpoint(DEV_HTTP_PORT + node)).collect());
         }
-        let named = self.endpoints.iter().filter(|text| !text.trim().is_empty());
-        named
+        // A comma in a password splits its URL, and the error about the first part would show that part.
+        let with_login = self.endpoints.iter().find(|text| text.contains('@'));
+        with_login
+            .into_iter()
+            .chain(self.endpoints.iter().filter(|text| !text.trim().is_empty()))
             .map(|text| {
                 let advice = "for example: --endpoints http://127.0.0.1:7400,http://127.0.0.1:7401";
                 Endpoint::of_client(text, self.tls_ca.is_some())
@@ -122,12 +134,22 @@ impl Connection {
         Credential { token_file, ..Credential::default() }
     }
 
-    /// The keyspace.
+    /// The keyspace, whose writes carry the [inherited fence](inherited_fence).
     ///
     /// # Errors
     /// If an endpoint is malformed.
     pub fn keyspace(&self) -> Result<Keyspace, Failure> {
-        Ok(self.client()?.keyspace(&self.keyspace))
+        self.keyspace_of(&self.client()?)
+    }
+
+    /// Like [`Connection::keyspace`], through this client.
+    ///
+    /// # Errors
+    /// If the fence is malformed.
+    pub fn keyspace_of(&self, client: &Client) -> Result<Keyspace, Failure> {
+        let keyspace = client.keyspace(&self.keyspace);
+        let Some(fence) = inherited_fence() else { return Ok(keyspace) };
+        keyspace.fenced(&fence).map_err(|error| Failure::usage(error.detail()))
     }
 
     /// The keyspace, for a command with the flag `--phases`.
@@ -136,7 +158,7 @@ impl Connection {
     /// If an endpoint is malformed.
     pub fn timed_keyspace(&self, wants_phases: bool) -> Result<Keyspace, Failure> {
         let client = self.client()?;
-        Ok(if wants_phases { client.with_phases() } else { client }.keyspace(&self.keyspace))
+        self.keyspace_of(&if wants_phases { client.with_phases() } else { client })
     }
 }
 

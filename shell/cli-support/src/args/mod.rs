@@ -4,7 +4,7 @@ mod connection;
 mod login;
 pub mod units;
 
-pub use connection::{Connection, KEYSPACE_DEFAULT, dev_endpoint};
+pub use connection::{Connection, FENCE_VARIABLE, KEYSPACE_DEFAULT, dev_endpoint, inherited_fence};
 pub use login::{Credential, LOGIN_ADVICE, without_alias};
 
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt};

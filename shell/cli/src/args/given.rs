@@ -36,8 +36,6 @@ const HTTP: [&str; 8] = [
 const ETCD: [&str; 5] = ["etcd_endpoints", "etcd_user", "etcd_cacert", "etcd_cert", "etcd_key"];
 const KEYSPACE: [&str; 1] = ["keyspace"];
 const TIMEOUT: [&str; 1] = ["timeout_ms"];
-/// The variable in which `quorate lock` passes its fence.
-const FENCE_VARIABLE: &str = "QUORATE_FENCE";
 
 /// The options on a command line, without defaults and environment variables.
 #[derive(Debug)]
@@ -100,16 +98,6 @@ impl GivenOptions {
                 let option = format!("--{}", id.replace('_', "-"));
                 ignored.push(IgnoredOption { option, reason: reason.clone() });
             }
-        }
-        let cannot_be_fenced = matches!(
-            cli.command,
-            Command::Restore(_) | Command::Migrate(_) | Command::Rewind(_) | Command::Reapply(_)
-        );
-        if cannot_be_fenced && std::env::var_os(FENCE_VARIABLE).is_some_and(|fence| !fence.is_empty()) {
-            return Err(Failure::usage(format!(
-                "{FENCE_VARIABLE} is set, and this command cannot fence its writes; nothing was changed"
-            ))
-            .next(format!("to write without the fence, begin the command with `env -u {FENCE_VARIABLE}`")));
         }
         Ok(ignored)
     }

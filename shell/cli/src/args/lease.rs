@@ -117,8 +117,9 @@ command is ended; the exit code is then 6 if the command reported success. Other
 128 plus the signal's number if a signal ended it, or 5 if the lock was not acquired in time.
 Only fenced writes are safe, because a paused process does not notice the loss of its lock.
 A fence is valid only in the lock's keyspace: if you give --keyspace here, give it to the command's writes too.
-Commands with the option --fence use it. `restore`, `migrate`, `rewind` and `reapply` refuse to run with a fence.
-The loss of the lock, and a SIGTERM, reach the command and every process that it has started.")]
+A command that cannot fence its changes, such as `restore`, `keyspace delete` or another `lock`, refuses to run.
+The lock is held until the command's background processes have ended too, except daemons with a session of their own.
+The loss of the lock, a SIGTERM and a SIGKILL reach the command and every process that it has started.")]
 pub struct Lock {
     /// The lock
     #[arg(allow_negative_numbers = true)]

@@ -19,7 +19,7 @@ struct Context {
 impl Context {
     fn new(connection: &Connection, json: bool) -> Result<Context, Failure> {
         let client = connection.session_client(connection.timeout())?;
-        Ok(Context { keyspace: client.keyspace(&connection.keyspace), client, json })
+        Ok(Context { keyspace: connection.keyspace_of(&client)?, client, json })
     }
 
     fn read<T>(&self, result: Result<T, quorate::Error>) -> Result<T, Failure> {

@@ -77,6 +77,10 @@ impl FromStr for Endpoint {
 
     fn from_str(text: &str) -> Result<Endpoint, EndpointError> {
         let text = text.trim();
+        if let Some((_, host)) = text.rsplit_once('@') {
+            // The part before the host may have a password.
+            return Err(EndpointError::Malformed(format!("***@{host}")));
+        }
         let malformed = || EndpointError::Malformed(text.to_owned());
         let (scheme, rest) = match text.split_once("://") {
             Some(("http", rest)) => (Scheme::HTTP, rest),
@@ -89,7 +93,7 @@ impl FromStr for Endpoint {
             return Err(EndpointError::Path(text.to_owned()));
         }
         let authority: Authority = rest.parse().map_err(|_| malformed())?;
-        if authority.host().is_empty() || authority.port_u16().is_none() || rest.contains('@') {
+        if authority.host().is_empty() || authority.port_u16().is_none() {
             return Err(malformed());
         }
         Ok(Endpoint { scheme, authority })

@@ -8,7 +8,17 @@ from types import TracebackType
 from typing import Any
 
 from .._cleanup import AsyncCleanup, is_cancellation
-from .._errors import TEMPORARY, LeaseLostError, PermissionDeniedError, Problem, QuorateError, at_least, error, flag
+from .._errors import (
+    TEMPORARY,
+    LeaseLostError,
+    PermissionDeniedError,
+    Problem,
+    QuorateError,
+    at_least,
+    error,
+    flag,
+    invalid,
+)
 from .._policy import ATTEMPT_S_MIN, LeaseClock
 from .._process import PerProcess, ProcessId, this_process
 from .._receipt import Receipt
@@ -187,6 +197,9 @@ class AsyncLock:
     """
 
     def __init__(self, keyspace: AsyncKeyspace, name: str, ttl_s: float, wait_s: float) -> None:
+        if keyspace.fence is not None:
+            detail = "a fenced handle takes no lock, since the writes under that lock could not carry both fences"
+            raise invalid(detail, "take the lock through a handle without a fence")
         self.name, self.wait_s = name, wait_s
         self._plain = keyspace
         self.lease = AsyncLease(keyspace, ttl_s, beside=name)
@@ -320,7 +333,6 @@ class AsyncLock:
             "POST",
             self._path,
             lambda answer: (int(answer.json["token"]), str(answer.json["fence"]), answer.receipt),
-            headers=self._plain.write_headers(),
             body=as_json({"lease": self.lease.id, "keep_place": True, **self._published}),
             changes=True,
             repeatable=True,
