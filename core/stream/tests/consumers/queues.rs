@@ -389,6 +389,6 @@ fn retention_removes_exactly_what_all_groups_have_finished() {
         }
         replica.pass(8 * DAY_MS);
         reclaim(&replica, &mut reclaimer);
-        assert_eq!(offsets(&replica), [], "seed {seed}");
+        assert_eq!(offsets(&replica), [0u64; 0], "seed {seed}");
     }
 }
