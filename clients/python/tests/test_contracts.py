@@ -1,6 +1,7 @@
 """The client's defaults with each kind of contract, and puts with a time to live."""
 
 import contextlib
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -93,23 +94,13 @@ def test_siblings_are_kept_until_they_are_merged(create: Create) -> None:
     assert cart.unset(merged).value == 0
 
 
-def test_a_put_with_a_time_to_live_has_one_lease(create: Create, relay: Relay, cluster: Cluster) -> None:
+def test_a_put_under_a_chosen_key_has_a_deadline(create: Create, relay: Relay, cluster: Cluster) -> None:
     keys = create("expiring")
     relay.lose = 1
     first, again = (keys.put("code", "1234", ttl_s=3600, idempotency_key="k" * 255) for _ in range(2))
     assert (again.revision, again.receipt.deduplicated) == (first.revision, True)
-    with pytest.raises(ConflictError):
-        keys.put("code", "5678", ttl_s=7200, if_revision=0)
-    pages = [fetch(keys, f"/leases?shard={shard}") for shard in range(cluster.shape.shards)]
-    assert [(lease["ttl_ms"], lease["keys"]) for page in pages for lease in page["leases"]] == [(3_600_000, 1)]
-    assert keys.get("code").text == "1234"
-
-
-def test_the_lease_of_a_put_is_in_the_keys_shard(create: Create) -> None:
-    keys = create("expiring_shards", shards=2)
-    for number in range(8):
-        keys.put(f"k{number}", "v", ttl_s=3600, idempotency_key=f"put-{number}")
-    assert all(fetch(keys, f"/leases?shard={shard}")["leases"] for shard in (0, 1))
+    assert keys.expiry("code") == pytest.approx(time.time() + 3600, abs=60)
+    assert not any(fetch(keys, f"/leases?shard={shard}")["leases"] for shard in range(cluster.shape.shards))
 
 
 def test_puts_with_a_time_to_live_need_no_lease(create: Create, relay: Relay, cluster: Cluster) -> None:

@@ -8,7 +8,7 @@ from typing import get_args
 from .._bytes import Bytes, optional_bytes, to_bytes, to_text
 from .._errors import QuorateError, at_least, error, flag, invalid, whole, wrong_type
 from .._provisional import Reconcile, final_json
-from .._request import Ack, Answer, Request, Resend, as_json, check_keep_ttl, segment
+from .._request import Ack, Answer, Request, Resend, as_json, check_keep_ttl, milliseconds, segment
 from .._results import Deleted, Done, Entry, Item, Page, Transacted, Written, item
 from .._streams import GroupInfo, StreamInfo, group_info, stream_info
 from .._together import Follow, Followed, distinct_keys, entry
@@ -18,7 +18,6 @@ from ..txn import Compare, Operation, document
 from .batches import get_in_steps, put_in_batches, written
 from .cached import AsyncCached
 from .election import AsyncElection
-from .expiry import put_expiring
 from .function_call import AsyncFunctionCall
 from .groups import AsyncGroup
 from .leases import AsyncLease, AsyncLock
@@ -164,6 +163,8 @@ class AsyncKeyspace:
         """
         if flag("keep_ttl", keep_ttl):
             check_keep_ttl(lease, ttl_s)
+        if lease is not None and ttl_s is not None:
+            raise invalid("a put has both `lease` and `ttl_s`", "pass only one of them")
         request = Request(
             "PUT",
             self._key(key),
@@ -172,6 +173,7 @@ class AsyncKeyspace:
                 "ack": ack,
                 "reconcile": reconcile,
                 "lease": lease.id if isinstance(lease, AsyncLease) else lease,
+                "ttl_ms": None if ttl_s is None else milliseconds(at_least(0, "ttl_s", ttl_s)),
                 "keep_ttl": "true" if keep_ttl else None,
             },
             headers={**self.write_headers(), **_condition(if_revision)},
@@ -181,8 +183,6 @@ class AsyncKeyspace:
             repeatable=self.resend == "always",
             idempotency_key=idempotency_key,
         )
-        if ttl_s is not None:
-            return await put_expiring(self, key, request, ttl_s, self.client.deadline(deadline_s))
         return await self.write(request, deadline_s)
 
     async def delete(
