@@ -235,6 +235,12 @@ pub struct LeaderlessResponse {
     /// The counts by which the replica answered.
     #[prost(message, optional, tag = "5")]
     pub counts: Option<WireCopyCounts>,
+    /// Offset of `told` in a response that is too long for a frame. Sent from cluster version 13 on.
+    #[prost(uint64, tag = "6")]
+    pub position: u64,
+    /// Whether further parts follow. Sent from cluster version 13 on.
+    #[prost(bool, tag = "7")]
+    pub has_more: bool,
 }
 
 /// Heartbeat with the state of the sender.

@@ -14,7 +14,7 @@ use wire::{
     message::{LeaderlessPart, MERGE_BYTES_MAX},
 };
 
-const PART_BYTES: usize = FRAME_BYTES_MAX / 2;
+pub(super) const PART_BYTES: usize = FRAME_BYTES_MAX / 2;
 /// Space in a segment of the log for its header, the state of every group, and the framing of an entry.
 const SEGMENT_OVERHEAD_BYTES: u64 = 256 * 1024;
 

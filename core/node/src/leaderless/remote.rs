@@ -7,8 +7,11 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use leaderless::{CopyCounts, Input, Request as Ask, decode_reply, encode_reply};
-use types::{FORWARD_SILENCE_MS, GroupId, NodeId, Problem, contract::Values};
+use types::{
+    ClusterVersion, FORWARD_SILENCE_MS, Feature, GroupId, NodeId, Problem, contract::Values, versions,
+};
 use wire::{
     PeerBody,
     message::{LeaderlessRequest, LeaderlessResponse},
@@ -17,6 +20,7 @@ use wire::{
 use super::{
     LeaderlessGroups,
     answers::{AnswerError, ReplicaResult},
+    long_messages::{LongMessages, PART_BYTES},
     requests::refuse_for_space,
     topology,
 };
@@ -24,7 +28,7 @@ use crate::{
     api::Fatal,
     engine::EngineContext,
     problems,
-    request::{FORWARD_TIMEOUT_MS_MAX, forward_timeout_ms, forwards_seen::ForwardsSeen},
+    request::{FORWARD_TIMEOUT_MS_MAX, forward_timeout_ms, forwards_seen::ForwardsSeen, result_bytes_max},
 };
 
 /// Requests to replicas on other nodes, and requests of other nodes to replicas here.
@@ -51,8 +55,10 @@ struct ForwardedRequest {
     came_ms: u64,
     deadline_ms: u64,
     tries: usize,
-    /// Receiver and time of the last try; `None` while no replica can be reached.
+    /// Receiver of the last try, and the time of that try or of its last part; `None` while no replica can be reached.
     sent: Option<(NodeId, u64)>,
+    /// The parts of the response to that try.
+    received: Vec<u8>,
 }
 
 impl ForwardedRequest {
@@ -108,6 +114,7 @@ impl LeaderlessGroups {
             deadline_ms,
             tries: 0,
             sent: None,
+            received: Vec::new(),
         };
         self.forward(context, forwarded);
         Ok(())
@@ -131,6 +138,7 @@ impl LeaderlessGroups {
     fn forward(&mut self, context: &mut EngineContext<'_>, mut forwarded: ForwardedRequest) {
         let there = self.askable(context, forwarded.group);
         let number = context.ids.take(1);
+        forwarded.received = Vec::new();
         // The node's id offsets the choice, so that nodes start with different replicas.
         let chosen = (context.config.node.0 as usize).wrapping_add(forwarded.tries).checked_rem(there.len());
         forwarded.sent = chosen.map(|chosen| (there[chosen], context.now.mono_ms));
@@ -231,8 +239,7 @@ impl LeaderlessGroups {
         if !is_new {
             return Ok(());
         }
-        let response =
-            LeaderlessResponse { id: ask.id, boot: ask.boot, told: None, no_space: false, counts: None };
+        let response = LeaderlessResponse { id: ask.id, boot: ask.boot, ..LeaderlessResponse::default() };
         if !self.serves(group) {
             context.send(group, from, PeerBody::LeaderlessResponse(response));
             return Ok(());
@@ -273,9 +280,17 @@ impl LeaderlessGroups {
     ) -> bool {
         let Some(PeerRequest { from, boot, id, .. }) = self.remote.taken.remove(&id) else { return false };
         let counts = topology::write_counts(context, topology::counts(context, group));
-        let response =
-            LeaderlessResponse { id, boot, told: Some(encode_reply(result).into()), no_space: false, counts };
-        context.send(group, from, PeerBody::LeaderlessResponse(response));
+        let encoded = Bytes::from(encode_reply(result));
+        let is_parted =
+            LongMessages::is_long(encoded.len()) && context.cluster_version.has(Feature::LongResponses);
+        let part_bytes = if is_parted { PART_BYTES } else { usize::MAX };
+        for start in (0..encoded.len().max(1)).step_by(part_bytes) {
+            let end = encoded.len().min(start.saturating_add(part_bytes));
+            let (told, position, has_more) =
+                (Some(encoded.slice(start..end)), start as u64, end < encoded.len());
+            let response = LeaderlessResponse { id, boot, told, no_space: false, counts, position, has_more };
+            context.send(group, from, PeerBody::LeaderlessResponse(response));
+        }
         true
     }
 
@@ -286,14 +301,22 @@ impl LeaderlessGroups {
         from: NodeId,
         answer: &LeaderlessResponse,
     ) {
-        let asked = |forwarded: &ForwardedRequest| forwarded.sent.is_some_and(|(to, _)| to == from);
-        let waits = self.remote.forwarded.get(&answer.id).is_some_and(asked);
-        if answer.boot != context.boot || !waits {
+        // A copy of a part is ignored. After a lost part, the read times out and is repeated.
+        let is_next = |forwarded: &&mut ForwardedRequest| {
+            forwarded.sent.is_some_and(|(to, _)| to == from)
+                && answer.boot == context.boot
+                && answer.position == forwarded.received.len() as u64
+                && forwarded.received.len() <= result_bytes_max(versions::NEWEST)
+        };
+        let Some(forwarded) = self.remote.forwarded.get_mut(&answer.id).filter(is_next) else { return };
+        forwarded.received.extend_from_slice(answer.told.as_deref().unwrap_or_default());
+        if answer.has_more {
+            forwarded.sent = Some((from, context.now.mono_ms));
             return;
         }
         let mut forwarded = self.remote.forwarded.remove(&answer.id).expect("it was just there");
         let result = match &answer.told {
-            Some(encoded) => match decode_reply(encoded, forwarded.values) {
+            Some(_) => match decode_reply(&std::mem::take(&mut forwarded.received), forwarded.values) {
                 Ok(result) => result.map_err(AnswerError::Refused),
                 Err(error) => {
                     context.disconnect(from, format!("a replica's response cannot be decoded: {error}"));

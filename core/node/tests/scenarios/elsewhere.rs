@@ -1,6 +1,6 @@
 //! Leaderless keyspaces that only some nodes have copies of: all nodes serve them.
 
-use keyspace::{Command, Expect, Query, QueryAnswer};
+use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
 use node::{CatalogOp, Op, ReplyBody, Request};
 use types::{Applied, Contract, ErrorCode, Limits, NodeId, contract::Values, placement::holders};
 use values::{Body, Operation, Part, ReadResult};
@@ -140,4 +140,43 @@ fn a_change_is_made_once_though_its_request_is_repeated() {
 fn a_request_that_is_taken_twice_is_noticed() {
     let bug = types::Planted::AskTakenTwice;
     assert_eq!(counted_of_one(&mut Cluster::planted(3, Limits::default(), bug)), 3);
+}
+
+#[test]
+fn a_value_longer_than_a_frame_is_read_at_a_node_without_a_copy() {
+    const SIBLINGS: usize = 7;
+    const SIBLING_BYTES: usize = 1_400_000;
+    let mut cluster = Cluster::new(3, Limits::default());
+    cluster.elect();
+    let contract = Contract { replicas: Some(2), ..accepting(Values::Siblings) };
+    created(call(&mut cluster, NodeId(0), "long", Op::Catalog(CatalogOp::Create(contract))));
+    cluster.run_ms(1_000);
+    let group = cluster.machines[&NodeId(0)].node.keyspace_group("long").expect("it exists");
+    let have = holders(group, 2, &NODES);
+    let without = NODES.into_iter().find(|node| !have.contains(node)).expect("one node has no copy");
+    // In each round, both holders replace the same sibling by a shorter value.
+    let mut replaced = values::Context::default();
+    for round in 1..SIBLINGS {
+        NODES.iter().for_each(|node| cluster.isolate(*node));
+        let outcomes = [have[0], have[1]].map(|node| {
+            let value = Some(vec![node.0 as u8; SIBLING_BYTES - 1_000 * round]);
+            let operations = vec![Operation::Replace { read: replaced.clone(), value }];
+            let write = Command::Operate { key: "n".into(), operations, expect: Expect::Anything };
+            call(&mut cluster, node, "long", Op::Command(write)).expect("it is written").body
+        });
+        let ReplyBody::Outcome(Outcome::Operated { answers, .. }) = &outcomes[0] else {
+            panic!("no outcome")
+        };
+        let [values::Answer::Beside { written: Some(dot), .. }] = answers[..] else { panic!("{answers:?}") };
+        replaced = values::Context::of(dot);
+        cluster.cut.clear();
+        cluster.run_ms(1_500);
+    }
+    let at_holder = call(&mut cluster, have[0], "long", read()).expect("it is read").body;
+    // The network may repeat a part.
+    cluster.copies = 2;
+    assert!(call(&mut cluster, without, "long", read()).expect("it is read").body == at_holder);
+    let is_part =
+        |body: &Option<PeerBody>| matches!(body, Some(PeerBody::LeaderlessResponse(it)) if it.has_more);
+    assert_eq!(cluster.sent.iter().filter(|(_, _, message)| is_part(&message.body)).count(), 2);
 }

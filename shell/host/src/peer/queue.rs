@@ -64,6 +64,15 @@ struct State {
     notices: Notices,
 }
 
+/// The number of the request, if a message is a long response or a part of one.
+fn long_response(message: &PeerMessage) -> Option<u64> {
+    match message.body.as_ref()? {
+        PeerBody::ForwardReply(reply) => (reply.reply.len() >= LONG_BYTES_MIN).then_some(reply.id),
+        PeerBody::LeaderlessResponse(part) => (part.has_more || part.position > 0).then_some(part.id),
+        _ => None,
+    }
+}
+
 impl SendQueue {
     /// A closed queue.
     pub fn new(metrics: Arc<LinkMetrics>) -> SendQueue {
@@ -81,10 +90,8 @@ impl SendQueue {
             state.notices.on_queued(Instant::now(), &messages);
             let (mut takes_parts, mut response, mut takes_response) = (false, None, false);
             for message in messages {
-                if let Some(PeerBody::ForwardReply(reply)) = &message.body
-                    && reply.reply.len() >= LONG_BYTES_MIN
-                {
-                    if response.replace(reply.id) != Some(reply.id) {
+                if let Some(id) = long_response(&message) {
+                    if response.replace(id) != Some(id) {
                         takes_response = state.long_bytes < LONG_BYTES_MAX;
                     }
                     dropped += u64::from(!(takes_response && state.push_long(message)));
