@@ -5,8 +5,7 @@
 //! outcome is reported as unknown.
 //!
 //! Workers exit at an error code that they do not know, so an outage has Redis' code `LOADING`. Many clients repeat a
-//! command after that code. An unknown outcome therefore gets it only if a repetition adds nothing. The text after
-//! `LOADING` is the whole error of release 0.3.0, which programs search for.
+//! command after that code, over newer writes. Only a command that was not carried out therefore gets it.
 
 use std::borrow::Cow;
 
@@ -63,13 +62,6 @@ impl From<Failure> for Reply {
 
 impl From<&Problem> for Failure {
     fn from(problem: &Problem) -> Failure {
-        Failure::of(problem, false)
-    }
-}
-
-impl Failure {
-    /// The error for commands, which may all be [repeatable](crate::ParsedCommand::is_repeatable).
-    pub fn of(problem: &Problem, are_repeatable: bool) -> Failure {
         use ErrorCode::{DeadlineExceeded, NoQuorum, NotLeader, Unavailable};
         let code = match problem.code {
             // Clients know these codes.
@@ -89,7 +81,7 @@ impl Failure {
             }
         };
         let is_outage = matches!(problem.code, DeadlineExceeded | NoQuorum | NotLeader | Unavailable);
-        let may_repeat = are_repeatable || problem.applied == Applied::NotApplied;
+        let may_repeat = problem.applied == Applied::NotApplied;
         let prefix = if is_outage && may_repeat { Failure::OUTAGE_PREFIX } else { "" };
         Failure::new(format!("{prefix}{code} {applied}: {}; {}", problem.message, problem.next_step))
     }
@@ -132,7 +124,6 @@ mod tests {
             Failure::from(&late).0,
             "DEADLINE_EXCEEDED OUTCOME UNKNOWN, it may have been carried out, or may still be carried out: no answer in time; read the key first"
         );
-        assert_eq!(Failure::of(&late, true).0, format!("LOADING {}", Failure::from(&late)));
         let alone = Problem::not_applied(ErrorCode::NoQuorum, "no leader", "wait");
         assert_eq!(Failure::from(&alone).0, "LOADING NO_QUORUM not carried out: no leader; wait");
         let full = Problem::not_applied(ErrorCode::NoSpace, "the disk is full", "make room");

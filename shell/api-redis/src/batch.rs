@@ -99,6 +99,6 @@ pub(super) fn concerns_one(problem: &Problem) -> bool {
 
 /// The same error for all commands.
 pub(super) fn failed(commands: &[ParsedCommand], problem: &Problem) -> CommandResults {
-    let reply = Reply::from(Failure::of(problem, commands.iter().all(ParsedCommand::is_repeatable)));
+    let reply = Reply::from(Failure::from(problem));
     CommandResults { replies: vec![reply; commands.len()], receipt: None }
 }

@@ -219,7 +219,7 @@ let fits = queue.batch.has_room(&parsed, &limits);
             Ok(None) => api.run_atomically(session, protocol, commands, &self.watched).await,
             answered => answered,
         };
-        done.map_err(|problem| Failure::of(&problem, commands.iter().all(ParsedCommand::is_repeatable)))
+        done.map_err(|problem| Failure::from(&problem))
     }
 }
 

@@ -148,18 +148,29 @@ def loading(reply: object, outcome: str) -> None:
     assert re.match(f"LOADING [A-Z_]+ {outcome}", str(reply)), reply
 
 
+def unrepeated(reply: object, outcome: str) -> None:
+    fails(reply, outcome)
+    assert "LOADING" not in str(reply), f"a client would repeat the write: {reply}"
+
+
 def outage(nodes: Cluster) -> str:
     leader = nodes.wait_leader()
-    client, worker, setter, adder = (nodes.redis(nodes.root, leader) for _ in range(4))
+    client, worker, popper, *writers = (nodes.redis(nodes.root, leader) for _ in range(7))
     worker.send(["BRPOP", "jobs", 0])
     wait_until("a blocked client", lambda: b"blocked_clients:1" in client.one("INFO", "clients"))
+    equal(client.all(["SET", "old", 1], ["RPUSH", "work", 1]), ["OK", 1])
     for node in set(NODES) - {leader}:
         nodes.signal(node, signal.SIGSTOP)
-    setter.send(["SET", "a", 1])
-    adder.send(["INCR", "b"])
-    loading(setter.read(), "OUTCOME UNKNOWN")
-    added = adder.read()
-    assert "OUTCOME UNKNOWN" in added and "LOADING" not in added, f"a client would repeat the INCR: {added}"
+    popper.send(["BRPOP", "work", 0])
+    writes: list[list[str]] = [["SET", "a", "1"], ["DEL", "old"], ["HSET", "h", "f", "1"], ["INCR", "b"]]
+    for writer, command in zip(writers, writes, strict=True):
+        # The server's command makes the read a step of its own, which is refused.
+        writer.send(command, ["CLIENT", "ID"], ["GET", "a"])
+    for writer in popper, *writers:
+        unrepeated(writer.read(), "OUTCOME UNKNOWN")
+    for writer in writers:
+        writer.read()
+        unrepeated(writer.read(), "not carried out")
     loading(worker.read(), "not carried out")
     wait_until("a failed health check", lambda: client.one("PING") != "PONG")
     for command in ["PING"], ["INCR", "b"], ["GET", "a"]:
@@ -168,7 +179,21 @@ def outage(nodes: Cluster) -> str:
     for node in NODES:
         nodes.signal(node, signal.SIGCONT)
     wait_until("a healthy node", lambda: client.one("PING") == "PONG")
-    return "errors have the code LOADING, unless a repetition could count twice, and PING fails meanwhile"
+    return "errors have the code LOADING, unless a write may have been applied, and PING fails meanwhile"
+
+
+def idle_worker(nodes: Cluster) -> str:
+    follower = min(set(NODES) - {nodes.wait_leader()})
+    worker = nodes.redis(nodes.root, follower)
+    equal(worker.one("BRPOP", "jobs", 0.01), None)
+    for node in set(NODES) - {follower}:
+        nodes.signal(node, signal.SIGSTOP)
+    worker.send(["BRPOP", "jobs", 1], ["PUBLISH", "news", 1])
+    loading(worker.read(), "not carried out")
+    loading(worker.read(), "not carried out: an earlier command of the pipeline")
+    for node in NODES:
+        nodes.signal(node, signal.SIGCONT)
+    return "a polling worker gets LOADING although its leader is lost, and the rest of its pipeline has no effect"
 
 
 def on_nodes(check: Callable[[Cluster], str], enforced: bool) -> harness.Part:
@@ -181,6 +206,7 @@ def on_nodes(check: Callable[[Cluster], str], enforced: bool) -> harness.Part:
 
 
 if __name__ == "__main__":
-    checks = databases, flushes_in_programs, leaderless_wait, subscribers, paxos_watch, outage
-    parts = {check.__name__: on_nodes(check, enforced=check not in (outage, leaderless_wait)) for check in checks}
+    checks = databases, flushes_in_programs, leaderless_wait, subscribers, paxos_watch, outage, idle_worker
+    open_checks = outage, idle_worker, leaderless_wait
+    parts = {check.__name__: on_nodes(check, enforced=check not in open_checks) for check in checks}
     harness.main_of_parts("redis_defaults", __doc__, parts)

@@ -55,20 +55,6 @@ impl ParsedCommand {
         self.command.writes && self.command.reads(&self.arguments)
     }
 
-    /// Whether running the command twice leaves the same keys and members as running it once. Writes whose reply
-    /// tells who came first are excluded: the repetition would find the first run's value.
-    pub fn is_repeatable(&self) -> bool {
-        let has = |options: &[Bytes], name: &[u8]| options.iter().any(|word| word.eq_ignore_ascii_case(name));
-        let from = |start: usize| self.arguments.get(start..).unwrap_or_default();
-        match self.command.name {
-            "del" | "hdel" | "hmset" | "hset" | "mset" | "persist" | "sadd" | "srem" | "unlink" | "xack"
-            | "zrem" | "zremrangebyscore" => true,
-            "set" => !has(from(3), b"nx") && !has(from(3), b"get"),
-            "zadd" => !has(from(2), b"nx") && !has(from(2), b"incr"),
-            _ => self.command.sets_expiry || !self.command.writes,
-        }
-    }
-
     /// Whether the command is `PUBLISH` or `SPUBLISH`.
     pub fn is_publish(&self) -> bool {
         self.command.is_publish()
@@ -94,24 +80,5 @@ impl ParsedCommand {
     /// Whether the command uses no data, such as `PING`, so that it needs no leader.
     pub fn is_local(&self) -> bool {
         !self.needs_program() && self.keys().next().is_none()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_write_that_tells_who_came_first_is_not_repeatable() {
-        let is_repeatable = |line: &'static str| {
-            let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
-            ParsedCommand::new(crate::command::find(&words[0]).unwrap(), words).is_repeatable()
-        };
-        for line in ["setnx k v", "hsetnx k f v", "zadd k NX 1 m", "set k v PX 9 nx", "set k v GET"] {
-            assert!(!is_repeatable(line), "{line}");
-        }
-        for line in ["set nx get", "set k v EX 9", "zadd nx 1 m", "hset k f v"] {
-            assert!(is_repeatable(line), "{line}");
-        }
     }
 }

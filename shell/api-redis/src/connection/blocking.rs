@@ -3,21 +3,21 @@
 //! A wait has no effect, so anything may end it. The pop is sent only after a wake, while the connection is still open,
 //! and its reply is always awaited.
 
-use std::{future::pending, io, pin::pin, time::Duration};
+use std::{future::pending, io, mem, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use gateway::{seldom::Seldom, unexpected};
-use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket, api::redis::WAIT_MS};
-use redis::{Failure, ParsedCommand, Program, Reply, UsageDetail, Wait};
+use node::{Op, Options, RedisAnswer, RedisOp, ReplyBody, Ticket, api::redis::WAIT_MS};
+use redis::{Failure, KeyRead, ParsedCommand, Program, Reply, UsageDetail, Wait};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Instant, sleep, sleep_until},
 };
-use types::{Applied, ErrorCode, Problem, SessionToken};
+use types::{Applied, ErrorCode, Problem, SessionToken, contract::Read};
 
 use super::{Connection, invalidations::without_delay, read_ahead::ReadAhead, replies::PIECE_BYTES};
-use crate::{RedisApi, clients::Unblock};
+use crate::{RedisApi, api::TIME_LIMIT, clients::Unblock};
 
 /// Pause before a wait is sent again after a temporary error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -99,7 +99,18 @@ impl Waiter {
 impl Connection {
     /// Runs a blocking command for the first time. Returns a waiter unless the command has its reply.
     pub(super) async fn begin_blocking(&mut self, parsed: ParsedCommand) -> Option<Box<Waiter>> {
-        let (began, api, session) = (Instant::now(), &self.session.api, self.session.in_keyspace());
+        let began = Instant::now();
+        let is_polling = mem::take(&mut self.is_idle_worker) && parsed.command.writes;
+        let outage = if is_polling {
+            find_outage(&self.session.api, self.session.keyspace(), &parsed).await
+        } else {
+            None
+        };
+        if let Some(refusal) = self.pipeline.refusal().or(outage) {
+            self.reply(refusal);
+            return None;
+        }
+        let (api, session) = (&self.session.api, self.session.in_keyspace());
         if let Err(problem) = api.open_database(session.keyspace, std::slice::from_ref(&parsed)).await {
             self.reply(Failure::from(&problem).into());
             return None;
@@ -138,8 +149,9 @@ impl Connection {
             Ok(RedisAnswer::Woken | RedisAnswer::NotWoken) => Err(unexpected()),
             Err(problem) => Err(problem),
         };
-        // A worker repeats its blocking command in any case.
-        self.reply(reply.map_or_else(|problem| Failure::of(&problem, true).into(), Reply::Encoded));
+        let reply = reply.map_or_else(|problem| Failure::from(&problem).into(), Reply::Encoded);
+        self.pipeline.note_write(&reply);
+        self.reply(reply);
         None
     }
 
@@ -156,7 +168,10 @@ impl Connection {
         }
         match ending? {
             Ending::Ran => {}
-            Ending::Reply(reply) => self.reply(reply),
+            Ending::Reply(reply) => {
+                self.is_idle_worker = true;
+                self.reply(reply);
+            }
             Ending::Close(reason) => return self.close(stream, reason).await.map(|()| false),
         }
         Ok(true)
@@ -203,6 +218,16 @@ impl Connection {
             woken.set(waiter.woken());
         }
     }
+}
+
+/// The error of a strong read in the command's shard, if that shard has no majority. A pop that is sent to a lost
+/// leader has an unknown outcome, at which some workers exit. An idle worker polls, and would meet every outage so.
+async fn find_outage(api: &RedisApi, keyspace: &str, parsed: &ParsedCommand) -> Option<Reply> {
+    let key = KeyRead { key: parsed.possible_keys().next()?.clone(), value: false };
+    let options = Options { read: Some(Read::Strong), ..Options::default() };
+    let problem = api.read(keyspace, &[key], options, Instant::now() + TIME_LIMIT).await.err()?;
+    // The pop itself outwaits a long script and a held key.
+    (problem.code == ErrorCode::NoQuorum).then(|| Failure::from(&problem).into())
 }
 
 /// The error instead of a pop for a client that may be gone.

@@ -5,6 +5,7 @@
 
 mod blocking;
 mod invalidations;
+mod pipeline;
 mod read_ahead;
 mod replies;
 mod upload;
@@ -29,12 +30,14 @@ pub(super) use read_ahead::ReadAheadMemory;
 
 use super::{
     RedisApi,
-    batch::{Batch, TOGETHER, failed},
+    batch::{Batch, CommandResults, TOGETHER, failed},
     clients::ClientEntry,
     session::Session,
+    transaction::Transaction,
 };
 use blocking::Waiter;
 use invalidations::without_delay;
+use pipeline::Pipeline;
 use read_ahead::ReadAhead;
 use replies::{PIECE_BYTES, Replies};
 use upload::UploadTurn;
@@ -64,6 +67,8 @@ pub(super) async fn serve(
         requests: Requests::default(),
         together: Batch::default(),
         waiter: None,
+        is_idle_worker: false,
+        pipeline: Pipeline::default(),
         has_queued_tracking: false,
         may_use_all_keys: None,
         room: None,
@@ -159,6 +164,9 @@ struct Connection {
     may_use_all_keys: Option<bool>,
     /// A blocking command that has found nothing. Later requests wait for its reply.
     waiter: Option<Box<Waiter>>,
+    /// Whether the last blocking command has ended without an element.
+    is_idle_worker: bool,
+    pipeline: Pipeline,
     replies: Replies,
     /// Whether the open transaction has `CLIENT TRACKING` or `CLIENT CACHING`.
     has_queued_tracking: bool,
@@ -304,7 +312,7 @@ impl Connection {
         if self.requests.has_begun() {
             self.begun.get_or_insert_with(Instant::now);
         } else {
-            self.begun = None;
+            (self.begun, self.pipeline) = (None, Pipeline::default());
         }
         let waiting = self.requests.waiting_bytes();
         if let Some(upload) = &mut self.upload {
@@ -422,8 +430,18 @@ impl Connection {
 
     async fn does(&mut self, command: &'static Command, server_command: ServerCommand, arguments: &[Bytes]) {
         self.run_together().await;
-        let began = Instant::now();
+        let (began, is_exec) = (Instant::now(), server_command == ServerCommand::Exec);
+        let has_effect = is_exec || command.writes || command.is_publish();
+        if let Some(refusal) = self.pipeline.refusal().filter(|_| has_effect) {
+            if is_exec {
+                self.session.transaction = Transaction::default();
+            }
+            return self.reply(refusal);
+        }
         let reply = self.session.does(command, server_command, arguments).await.unwrap_or_else(Reply::from);
+        if has_effect {
+            self.pipeline.note_write(&reply);
+        }
         self.session.api.stats().count_call(command, began.elapsed(), &reply);
         self.session.update_entry();
         self.scripts_arrived = None;
@@ -469,6 +487,9 @@ impl Connection {
         let began = Instant::now();
         let done = match api.open_database(session.keyspace, commands).await {
             Ok(Some(done)) => done,
+            Ok(None) if let Some(refusal) = self.pipeline.refusal() => {
+                CommandResults { replies: vec![refusal; commands.len()], receipt: None }
+            }
             Ok(None) if api.is_degraded(session.keyspace, self.session.last_receipt()) => {
                 Box::pin(api.run_degraded(session, protocol, commands)).await
             }
@@ -483,6 +504,9 @@ impl Connection {
         let each = began.elapsed() / commands.len() as u32;
         for (parsed, reply) in commands.iter().zip(&done.replies) {
             api.stats().count_call(parsed.command, each, reply);
+            if parsed.command.writes {
+                self.pipeline.note_write(reply);
+            }
         }
         self.together.clear();
         self.session.keep(done.receipt);
@@ -492,7 +516,8 @@ impl Connection {
     }
 
     /// Adds the reply to one command. As in Redis, `CLIENT REPLY` omits no confirmation of a subscription.
-    fn reply(&mut self, reply: Reply) {
+    fn reply(&mut self, mut reply: Reply) {
+        self.pipeline.screen(&mut reply);
         self.session.api.stats().count_reply(&reply);
         if self.session.omitted_replies > 0 {
             self.session.omitted_replies -= 1;

@@ -62,7 +62,7 @@ fn is_piece(reply: &Reply) -> bool {
 }
 
 /// A script's own errors are encoded already, and stay as they are.
-fn remove_outage_prefix(reply: &mut Reply) {
+pub(super) fn remove_outage_prefix(reply: &mut Reply) {
     match reply {
         Reply::Error(text) => {
             if let Some(rest) = text.strip_prefix(Failure::OUTAGE_PREFIX) {

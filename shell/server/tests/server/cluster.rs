@@ -277,9 +277,9 @@ async fn a_setting_removes_loading_from_the_redis_errors_of_an_outage() {
         second.stop().await;
         third.stop().await;
         let mut client = BufReader::new(TcpStream::connect(first.ready.redis.unwrap()).await.unwrap());
-        client.write_all(b"SET a 1\r\n").await.unwrap();
+        client.write_all(b"GET a\r\n").await.unwrap();
         let error = lines(&mut client, 1).await.remove(0);
-        // The code depends on whether the node has noticed the outage before the write.
+        // The code depends on whether the node has noticed the outage before the read.
         let codes = ["NO_QUORUM", "DEADLINE_EXCEEDED", "NOT_LEADER", "UNAVAILABLE"];
         assert!(codes.iter().any(|code| error.starts_with(&format!("{prefix}{code} "))), "{error}");
         first.stop().await;
