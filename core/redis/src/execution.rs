@@ -43,6 +43,11 @@ impl KeyspaceSetup {
         self.contract.replication == Replication::Raft && self.cluster_version.has(Feature::RedisPrograms)
     }
 
+    /// Whether a conditional transaction gives keys deadlines, rather than granted leases.
+    pub fn commits_deadlines(&self) -> bool {
+        self.has_programs() && self.cluster_version.has(Feature::PutTtl) && !self.expires_by_leases
+    }
+
     /// The way of the leading commands, and their number: all of a transaction, and at least one of a pipeline.
     pub fn choose(&self, grouping: Grouping, commands: &[ParsedCommand]) -> (Execution, usize) {
         let fits_program =

@@ -224,6 +224,13 @@ def beyond_limits(nodes: Cluster) -> str:
     equal(client.all(["PEXPIRETIME", "runs"], ["TTL", "other"], ["TTL", "union"]), [ends_ms, -1, -1])
     assert 500 < client.one("TTL", "copy") <= 600
     equal(client.all(["MULTI"], ["INCR", "due"], union, ["EXEC"])[-1], [1, 20_000])
+    # A new expiry is a deadline, since a granted lease would pause in an outage.
+    equal(client.all(["MULTI"], ["SET", "new", 1, "EX", 600], ["EXPIRE", "runs", 60], union, ["EXEC"])[-1][:2], ["OK", 1])
+    assert 500 < client.one("TTL", "new") <= 600 and client.one("TTL", "runs") <= 60
+    equal(nodes.admin("GET", "/v1/keyspaces/default/leases")["leases"], [])
+    # Only a program finds or records a key that lives briefly.
+    for first in [["WATCH", "brief"], ["MULTI"]], [["MULTI"], ["SET", "brief", 1], ["DEL", "brief"]]:
+        fails(client.all(*first, union, ["EXEC"])[-1], "the work exceeds the limit")
     # Only a program knows the deadlines of fields.
     equal(client.one("HSETEX", "session", "EX", 600, "FIELDS", 1, "user", "ann"), 1)
     fails(client.all(["MULTI"], ["HSET", "session", "seen", 1], union, ["EXEC"])[-1], "the work exceeds the limit")

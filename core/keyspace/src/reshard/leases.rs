@@ -18,8 +18,9 @@ use crate::lease::{client_lock_name, lock_key, lock_of_key, stored_lock_name};
 pub(super) struct LeaseMoves {
     /// The time to live and the remaining time of each lease that a client has granted.
     pub granted: BTreeMap<u64, (u64, u64)>,
-    /// The remaining time of each lease that stands for an expiry. Its keys get a deadline instead.
-    pub expiries: BTreeMap<u64, u64>,
+    /// The time of day, if known, and the remaining time of each lease that stands for an expiry. Its keys get a deadline
+    /// instead.
+    pub expiries: BTreeMap<u64, (Option<u64>, u64)>,
     /// For each lease, one bit for each new shard with its keys.
     pub key_shards: BTreeMap<u64, u64>,
     /// The keys of the places that [`renamed_place`] adds. They replace leftovers of an earlier move.
@@ -36,14 +37,14 @@ impl LeaseMoves {
 
     pub fn add(&mut self, Lease { id, ttl_ms, until_ms, .. }: Lease) {
         if stands_for_expiry(LeaseId(id), until_ms) {
-            self.expiries.insert(id, ttl_ms);
+            self.expiries.insert(id, (until_ms, ttl_ms));
         } else {
             self.granted.insert(id, (ttl_ms, ttl_ms));
         }
     }
 
     pub fn add_time(&mut self, LeaseTime { id, remaining_ms }: LeaseTime) {
-        self.expiries.entry(id).and_modify(|time_ms| *time_ms = remaining_ms);
+        self.expiries.entry(id).and_modify(|(_, time_ms)| *time_ms = remaining_ms);
         self.granted.entry(id).and_modify(|(_, time_ms)| *time_ms = remaining_ms);
     }
 

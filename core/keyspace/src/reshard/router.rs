@@ -112,7 +112,8 @@ impl<'a> Router<'a> {
 
     fn add_key(&mut self, mut key: RedisKey) -> Result<(), ReshardError> {
         let Census { leases, dropped, from, to, .. } = self.census;
-        if let Some(&remaining_ms) = leases.expiries.get(&key.row.lease) {
+        if let Some(&(until_ms, remaining_ms)) = leases.expiries.get(&key.row.lease) {
+            key.saved_ms = key.saved_ms.or(until_ms.map(|until_ms| until_ms.saturating_sub(remaining_ms)));
             key.remaining_ms = Some(key.remaining_ms.unwrap_or(u64::MAX).min(remaining_ms));
             key.row.lease = 0;
         } else if key.row.lease != 0 && (dropped.leases || !leases.granted.contains_key(&key.row.lease)) {

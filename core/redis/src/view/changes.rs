@@ -72,8 +72,7 @@ impl View<'_> {
 
     /// The keys that the commands have created and deleted again.
     pub(crate) fn transient_keys(&self) -> Vec<Bytes> {
-        let is_transient = |slot: &KeySlot| slot.was_set && slot.now.is_none() && !slot.existed();
-        self.keys.iter().filter(|(_, slot)| is_transient(slot)).map(|(key, _)| key.clone()).collect()
+        self.keys.iter().filter(|(_, slot)| slot.is_transient()).map(|(key, _)| key.clone()).collect()
     }
 
     fn key_change(&self, key: &Bytes, slot: &KeySlot) -> Option<Change> {

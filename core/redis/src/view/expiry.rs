@@ -21,7 +21,7 @@ pub enum Expiry {
     Never,
     /// The key has this lease. The number is the lease's remaining time in milliseconds, if it was read.
     Bound(LeaseId, Option<u64>),
-    /// The key expires after this number of milliseconds. It gets a deadline, or a new lease in a snapshot.
+    /// The key expires after this number of milliseconds. It gets a deadline, or else a new lease.
     In(u64),
     /// The key has this deadline.
     At(Deadline),

@@ -84,6 +84,11 @@ impl KeyState {
 }
 
 impl KeySlot {
+    /// Whether the commands have created the key and deleted it again.
+    pub(super) fn is_transient(&self) -> bool {
+        self.was_set && self.now.is_none() && !self.existed()
+    }
+
     pub fn existed(&self) -> bool {
         self.stored.is_some_and(|stored| stored.revision > 0)
     }

@@ -91,6 +91,11 @@ impl KeySnapshot {
         self.slots.get(key).is_some_and(|slot| slot.now.is_some())
     }
 
+    /// Whether the commands have created a key and deleted it again. Their changes do not show that.
+    pub fn has_transient_key(&self) -> bool {
+        self.slots.values().any(KeySlot::is_transient)
+    }
+
     /// Runs a command on the keys.
     ///
     /// # Errors
@@ -150,7 +155,7 @@ impl Changes {
         puts.chain(names.map(Bytes::len)).sum()
     }
 
-    /// Keys that need a lease of their own, with its time to live in milliseconds.
+    /// Keys with a new expiry, each with its time to live in milliseconds.
     pub fn wanted_leases(&self) -> impl Iterator<Item = (&Bytes, u64)> {
         self.puts.iter().filter_map(|(key, _, expiry)| match expiry {
             Some(Expiry::In(ttl_ms)) => Some((key, *ttl_ms)),
@@ -159,8 +164,8 @@ impl Changes {
     }
 
     /// The command that makes the changes. `granted` has a lease for each key in [`Changes::wanted_leases`], in the
-    /// same order. A single key that is set without a condition becomes a plain put, since a contract may allow
-    /// early acknowledgement only for those.
+    /// same order. Without leases, these keys get deadlines. A single key that is set without a condition becomes a
+    /// plain put, since a contract may allow early acknowledgement only for those.
     pub fn command(&self, granted: &[LeaseId]) -> Command {
         match (&self.unchanged[..], &self.puts[..], &self.deletes[..]) {
             ([], [(key, Some(value), Some(Expiry::Never))], []) => {
@@ -180,7 +185,10 @@ impl Changes {
                 None => PutLease::Keep,
                 Some(Expiry::Never | Expiry::At(_)) => PutLease::Given(None),
                 Some(Expiry::Bound(lease, _)) => PutLease::Given(Some(*lease)),
-                Some(Expiry::In(_)) => PutLease::Given(granted.next()),
+                Some(Expiry::In(ttl_ms)) => match granted.next() {
+                    Some(lease) => PutLease::Given(Some(lease)),
+                    None => PutLease::Ttl((*ttl_ms).max(1)),
+                },
             },
             prev: false,
         });

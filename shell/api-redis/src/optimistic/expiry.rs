@@ -1,4 +1,4 @@
-//! Expiry of keys: each key with a time to live is bound to a lease of its own, which the keyspace's leader ends.
+//! Expiries as leases: with `expiry_leases`, and in old clusters, each expiring key is bound to a lease of its own.
 
 use std::sync::Arc;
 

@@ -127,15 +127,22 @@ impl RedisApi {
             {
                 return Ok(None);
             }
-            // With Raft, only a program finds a key that was created and deleted again.
-            if !watched.absent.is_empty() && self.setup(keyspace).has_programs() {
+            let (setup, replies) = (self.setup(keyspace), run_on(self, &mut view, commands)?);
+            // With Raft, only a program finds or records a key that was created and deleted again.
+            let (has_transient_key, changes) = (view.has_transient_key(), view.into_changes());
+            let watches_absence = !watched.absent.is_empty();
+            if setup.has_programs() && (has_transient_key || watches_absence && !changes.is_empty()) {
+                return Err(Fallback::NeedsProgram.refusal(
+                    "the transaction watches a missing key, or creates and deletes one",
+                    "use fewer or smaller commands in one transaction",
+                ));
+            }
+            if setup.has_programs() && watches_absence {
                 let session = KeyspaceSession { keyspace, token: session };
                 if self.run_transaction(session, Protocol::Two, &[], watched).await?.is_none() {
                     return Ok(None);
                 }
             }
-            let replies = run_on(self, &mut view, commands)?;
-            let changes = view.into_changes();
             if changes.is_empty() {
                 match read {
                     // Keys of several queries may have changed in between.
@@ -150,7 +157,10 @@ impl RedisApi {
                     }
                 }
             }
-            let granted = self.grant_all(keyspace, &changes, session, deadline).await?;
+            let granted = match setup.commits_deadlines() {
+                true => Vec::new(),
+                false => self.grant_all(keyspace, &changes, session, deadline).await?,
+            };
             let committed = self.commit(keyspace, &changes, &granted, session, deadline).await;
             match committed {
                 Ok(Some(receipt)) => {

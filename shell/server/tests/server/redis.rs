@@ -158,6 +158,28 @@ async fn an_expiry_is_a_lease_only_on_request() {
     }
 }
 
+/// With `expiry_leases`, each of these transactions would be conditional.
+#[tokio::test]
+async fn a_watch_finds_a_key_that_has_lived_briefly_beside_conditional_transactions() {
+    let settings = RedisDoor { expiry_leases: true, ..RedisDoor::with_defaults("127.0.0.1:0".to_owned()) };
+    let door = Door::open_with(settings, None).await;
+    door.said(&[b"HSET first a 1\r\nQUIT\r\n"]).await;
+    let mut watcher = TcpStream::connect(door.address).await.unwrap();
+    watcher.write_all(b"WATCH brief\r\n").await.unwrap();
+    watcher.read_exact(&mut [0; "+OK\r\n".len()]).await.unwrap();
+    let said = door.said(&[b"MULTI\r\nSET brief 1 EX 900\r\nDEL brief\r\nEXEC\r\nQUIT\r\n"]).await;
+    assert!(said.ends_with("*2|+OK|:1|+OK|"), "{said}");
+    let transaction = "MULTI\r\nSET a 1 EX 900\r\nEXEC\r\n";
+    watcher.write_all(format!("{transaction}WATCH brief\r\n{transaction}QUIT\r\n").as_bytes()).await.unwrap();
+    let mut replies = String::new();
+    watcher.read_to_string(&mut replies).await.unwrap();
+    assert_eq!(replies.replace("\r\n", "|"), "+OK|+QUEUED|*-1|+OK|+OK|+QUEUED|*1|+OK|+OK|");
+    // A program has checked the missing key in the same step as it wrote, so no lease was granted.
+    let listed: serde_json::Value = door.get("leases").await.json().await.unwrap();
+    assert_eq!(listed["leases"], serde_json::json!([]));
+    door.node.stop().await;
+}
+
 #[tokio::test]
 async fn published_messages_precede_the_reply_to_unsubscribe() {
     let door = Door::open(None).await;
