@@ -101,6 +101,7 @@ impl IdempotencyKey {
     /// The key under which the outcome is stored. It is a valid name too, so backups and reshards need not know owners.
     pub fn record_key(&self) -> Cow<'_, [u8]> {
         match self.owner() {
+            _ if has_bug!(UsersShareIdempotencyKeys) => self.as_bytes().into(),
             [] => self.as_bytes().into(),
             owner => [&stem(self.as_bytes())[..], &[OWNER_MARK], owner].concat().into(),
         }

@@ -145,6 +145,10 @@ pub fn search(bug: Planted) -> Search {
         }
         Planted::LeaderReturnsToSlowDisk => Directed("core/node/tests/scenarios/preferred_leaders.rs"),
         Planted::RemotePositionDropped => Directed("core/node/tests/scenarios/foreign_sessions.rs"),
+        Planted::OutagePostponesExpiry => Directed("core/node/tests/scenarios/expiry_times.rs"),
+        Planted::UsersShareIdempotencyKeys | Planted::PaxosForgetsEvictedKeys => {
+            Directed("core/node/tests/scenarios/retries.rs")
+        }
         Planted::ExtraLookup => Directed("verify/cost/tests/cost.rs"),
         Planted::UnknownIsNotFound => Outcomes("restarts"),
         Planted::NoLeaderUnsaid => Breach(Promise::Liveness, "restarts"),

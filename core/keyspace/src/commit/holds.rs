@@ -6,6 +6,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use types::limits::RESERVED_KEY_PREFIX;
 
 use crate::{KeyRange, query::visible_end};
 
@@ -86,6 +87,18 @@ impl Footprint {
     /// Whether one of the two writes a key that the other uses.
     pub fn conflicts(&self, other: &Footprint) -> bool {
         self.writes.meets(&other.writes) || self.writes.meets(&other.reads) || self.reads.meets(&other.writes)
+    }
+
+    /// Whether it reads or writes a key.
+    pub fn has(&self, key: &[u8]) -> bool {
+        let end = [key, &[0]].concat();
+        self.reads.overlap(key, &end).or_else(|| self.writes.overlap(key, &end)).is_some()
+    }
+
+    /// The clients' keys in it; `None` if it has a range of them.
+    pub fn single_keys(&self) -> Option<Vec<&[u8]>> {
+        let of_clients = self.spans().filter(|(start, ..)| *start < RESERVED_KEY_PREFIX.as_slice());
+        of_clients.map(|(start, end, _)| end.strip_suffix(&[0]).filter(|key| *key == start)).collect()
     }
 
     fn spans(&self) -> impl Iterator<Item = (&[u8], &[u8], Access)> {

@@ -48,7 +48,8 @@ pub(super) fn operation(
         Op::Command(command) => (command, None),
         Op::Once(key, command) => {
             let ttl_ms = contract.idempotency_ttl_s.saturating_mul(1_000);
-            let leaves_traces = cluster_version.has(Feature::LastingKeys);
+            let leaves_traces = cluster_version.has(Feature::LastingKeys)
+                && !types::has_bug!(types::Planted::PaxosForgetsEvictedKeys.is_planted());
             (command, Some(IdempotencyTerms { key: key.clone(), ttl_ms, leaves_traces }))
         }
         other => return Err(refuse(other)),

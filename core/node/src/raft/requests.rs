@@ -67,12 +67,21 @@ pub(crate) struct ActiveRequest {
     pub from_peer: Option<ForwardId>,
     /// Set once a program has run at the end of the log.
     pub held: Option<Box<HeldAnswer>>,
+    /// Time at which a command first met a due key.
+    pub met_due_key_ms: Option<u64>,
 }
 
 impl ActiveRequest {
     pub fn new(asked: &RoutedRequest, stage: Stage) -> ActiveRequest {
         let RoutedRequest { deadline_ms, from_peer, .. } = *asked;
-        ActiveRequest { request: asked.request.clone(), deadline_ms, stage, from_peer, held: None }
+        ActiveRequest {
+            request: asked.request.clone(),
+            deadline_ms,
+            stage,
+            from_peer,
+            held: None,
+            met_due_key_ms: None,
+        }
     }
 
     pub fn is_query(&self) -> bool {

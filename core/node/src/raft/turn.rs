@@ -102,6 +102,7 @@ impl RaftGroups {
         // keep-alives that the turn has answered.
         Ok(group.dependent_pause.take_release(context.now.mono_ms)
             || group.programs.queued() > programs_left
+            || group.programs.take_new_reader()
             || group.follow_wall_clocks(context)?
             || group.record_clock(context)?)
     }

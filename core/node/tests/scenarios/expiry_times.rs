@@ -1,11 +1,11 @@
 //! An expiry is a time of day: an outage counts, leases keep their grace, and one wrong clock expires nothing early.
 
-use keyspace::{KeyRange, LeaseQuery, Query, QueryAnswer};
+use keyspace::{Command, Expect, KeyRange, LeaseQuery, Outcome, Query, QueryAnswer};
 use node::{Op, ReplyBody};
-use types::{Limits, NodeId};
+use types::{ErrorCode, Limits, NodeId};
 
 use super::leases::{alive_ms, grant, keep_alive};
-use crate::cluster::{Cluster, get};
+use crate::cluster::{Answer, Cluster, get, programs::replies, programs::run};
 
 const MINUTE_MS: u64 = 60_000;
 const MONTH_MS: u64 = 30 * 86_400_000;
@@ -39,26 +39,42 @@ fn ends_at(cluster: &mut Cluster, command: &str, ends_ms: u64) {
     assert!(allowed.contains(&told_ms), "{command} gives {told_ms}, and {left_ms} ms are left");
 }
 
+fn check_outages_count(mut cluster: Cluster) {
+    let ends_ms = cluster.now.mono_ms + 2 * MINUTE_MS;
+    cluster.redis(AT, "SET brief v PX 6000; SET long v PX 120000; HSET hash brief 1 long 2 plain 3");
+    cluster.redis(AT, "HPEXPIRE hash 6000 FIELDS 1 brief; HPEXPIRE hash 120000 FIELDS 1 long");
+    let leader = outage(&mut cluster, MINUTE_MS);
+    assert_eq!(
+        cluster.redis(leader, "EXISTS brief; HEXISTS hash brief; HLEN hash"),
+        ":0 :0 :2",
+        "an expiry is postponed"
+    );
+    ends_at(&mut cluster, "PTTL long", ends_ms);
+    ends_at(&mut cluster, "HPTTL hash FIELDS 1 long", ends_ms);
+
+    let new_ends_ms = cluster.now.mono_ms + MINUTE_MS;
+    cluster.redis(leader, "SET new v PX 60000");
+    outage(&mut cluster, 10_000);
+    ends_at(&mut cluster, "PTTL new", new_ends_ms);
+    cluster.run_ms(new_ends_ms + LATE_MS_MAX - cluster.now.mono_ms);
+    let status = cluster.redis_status(AT);
+    assert_eq!(status.deadlines, 0, "the leader deletes the keys that nobody reads");
+}
+
 #[test]
 fn an_outage_of_all_nodes_counts_for_keys_and_fields() {
     for size in [1, 3] {
-        let mut cluster = started(size);
-        let ends_ms = cluster.now.mono_ms + 2 * MINUTE_MS;
-        cluster.redis(AT, "SET brief v PX 6000; SET long v PX 120000; HSET hash brief 1 long 2 plain 3");
-        cluster.redis(AT, "HPEXPIRE hash 6000 FIELDS 1 brief; HPEXPIRE hash 120000 FIELDS 1 long");
-        let leader = outage(&mut cluster, MINUTE_MS);
-        assert_eq!(cluster.redis(leader, "EXISTS brief; HEXISTS hash brief; HLEN hash"), ":0 :0 :2");
-        ends_at(&mut cluster, "PTTL long", ends_ms);
-        ends_at(&mut cluster, "HPTTL hash FIELDS 1 long", ends_ms);
-
-        let new_ends_ms = cluster.now.mono_ms + MINUTE_MS;
-        cluster.redis(leader, "SET new v PX 60000");
-        outage(&mut cluster, 10_000);
-        ends_at(&mut cluster, "PTTL new", new_ends_ms);
-        cluster.run_ms(new_ends_ms + LATE_MS_MAX - cluster.now.mono_ms);
-        let status = cluster.redis_status(AT);
-        assert_eq!(status.deadlines, 0, "the leader deletes the keys that nobody reads");
+        check_outages_count(started(size));
     }
+}
+
+#[cfg(feature = "planted")]
+#[test]
+#[should_panic(expected = "an expiry is postponed")]
+fn an_outage_that_postpones_expiries_is_noticed() {
+    let mut cluster = Cluster::planted(3, Limits::default(), types::Planted::OutagePostponesExpiry);
+    cluster.elect();
+    check_outages_count(cluster);
 }
 
 #[test]
@@ -77,9 +93,7 @@ fn the_lease_of_a_deadline_is_read_and_renewed_after_an_outage() {
     let mut cluster = started(3);
     let ends_ms = cluster.now.mono_ms + 2 * MINUTE_MS;
     cluster.redis(AT, "SET k v PX 120000");
-    let body = cluster.call(AT, get("k")).expect("it is read").body;
-    let ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }) = body else { panic!("{body:?}") };
-    let id = row.lease.expect("a deadline shows as a lease");
+    let id = lease_of(&mut cluster, "k");
     let leader = outage(&mut cluster, MINUTE_MS);
     let told_ms = alive_ms(&cluster.call(leader, Op::Query(Query::Lease(LeaseQuery::Show { id }))));
     assert!(told_ms.expect("it lives").abs_diff(ends_ms - cluster.now.mono_ms) <= LATE_MS_MAX, "{told_ms:?}");
@@ -136,9 +150,113 @@ fn a_jump_of_the_only_clock_is_no_outage() {
 fn a_list_shows_that_a_field_expires() {
     let mut cluster = started(1);
     cluster.redis(AT, "HSET brief a 1 b 2; HPEXPIRE brief 6000 FIELDS 1 a; HSET plain a 1");
-    let range = KeyRange { start: Vec::new(), end: None };
-    let list = Op::Query(Query::Range { range, limit: 2, keys_only: false, descending: false });
-    let body = cluster.call(AT, list).expect("it is read").body;
+    let body = cluster.call(AT, list()).expect("it is read").body;
     let ReplyBody::Answer(QueryAnswer::Range { items, .. }) = body else { panic!("{body:?}") };
     assert_eq!(Vec::from_iter(items.iter().map(|item| item.expires)), [true, false]);
+}
+
+fn list() -> Op {
+    Op::Query(Query::Range { range: KeyRange::default(), limit: 10, keys_only: false, descending: false })
+}
+
+fn create(key: &str) -> Op {
+    Op::Command(Command::Put { key: key.into(), value: Vec::new(), expect: Expect::Absent, lease: None })
+}
+
+/// The number of keys that a request has found.
+fn found(answer: &Answer) -> usize {
+    match &answer.as_ref().expect("it is answered").body {
+        ReplyBody::Answer(QueryAnswer::Get { row, .. }) => row.iter().len(),
+        ReplyBody::Answer(QueryAnswer::Range { items, .. }) => items.len(),
+        ReplyBody::Answer(QueryAnswer::Count { count, .. }) => *count as usize,
+        ReplyBody::Outcome(Outcome::Put { .. }) => 0,
+        ReplyBody::Outcome(Outcome::Conflict { .. }) => 1,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn lease_of(cluster: &mut Cluster, key: &str) -> types::LeaseId {
+    let body = cluster.call(AT, get(key)).expect("it is read").body;
+    let ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }) = body else { panic!("{body:?}") };
+    row.lease.expect("a deadline shows as a lease")
+}
+
+/// Lets time pass without a tick, at which the leader would delete due keys.
+fn skip_ms(cluster: &mut Cluster, span_ms: u64) {
+    cluster.now.mono_ms += span_ms;
+    cluster.now.wall_ms += span_ms;
+}
+
+#[test]
+fn no_request_finds_a_key_between_its_expiry_and_the_next_tick() {
+    let count = Op::Query(Query::Count { range: KeyRange::default(), limit: 10 });
+    let mut cluster = started(3);
+    cluster.redis(AT, "SET k v PX 120000");
+    cluster.run_ms(100);
+    for at in (0..3).map(NodeId) {
+        for op in [get("k"), list(), count.clone(), create("k")] {
+            cluster.redis(at, "SET k v PX 5");
+            assert_eq!(found(&cluster.call(at, op.clone())), 1, "{op:?} at {at}");
+            skip_ms(&mut cluster, 10);
+            assert_eq!(found(&cluster.call(at, op.clone())), 0, "{op:?} at {at}");
+        }
+        cluster.redis(at, "SET k v PX 5");
+        let id = lease_of(&mut cluster, "k");
+        skip_ms(&mut cluster, 10);
+        assert_eq!(alive_ms(&cluster.call(at, keep_alive(id))), None);
+
+        cluster.redis(at, "HSET h brief 1; HPEXPIRE h 5 FIELDS 1 brief");
+        skip_ms(&mut cluster, 10);
+        assert_eq!(found(&cluster.call(at, get("h"))), 0);
+    }
+}
+
+#[test]
+fn no_request_finds_a_key_that_has_expired_in_an_outage() {
+    // With one wrong clock, the leader of two nodes waits for agreeing clocks.
+    for (size, ahead_ms) in [(1, 0), (3, 0), (2, MONTH_MS)] {
+        let mut cluster = started(size);
+        // The leader needs several entries to delete these keys.
+        for batch in 0..25 {
+            let set = |number| format!("SET {batch}-{number} v PX 6000");
+            cluster.redis(AT, &Vec::from_iter((0..100).map(set)).join(";"));
+        }
+        cluster.redis(AT, "SET last v PX 6000; SET taken v PX 6000");
+        let nodes = Vec::from_iter((0..size).map(NodeId));
+        let disks = Vec::from_iter(nodes.iter().map(|node| (*node, cluster.kill(*node))));
+        skip_ms(&mut cluster, MINUTE_MS);
+        cluster.ahead_ms.insert(AT, ahead_ms);
+        disks.into_iter().for_each(|(node, files)| cluster.boot(node, files));
+        let creation = cluster.ask(AT, create("taken"), 10_000);
+        let early = Vec::from_iter(nodes.iter().map(|at| (*at, cluster.ask(*at, get("last"), 10_000))));
+        cluster.elect();
+        let ask = |at: &NodeId| {
+            let range = KeyRange { start: Vec::new(), end: Some(b"m".to_vec()) };
+            let list = Op::Query(Query::Range { range, limit: 10, keys_only: true, descending: false });
+            (*at, [get("last"), list, run("EXISTS last")].map(|op| cluster.ask(*at, op, 10_000)))
+        };
+        let late = Vec::from_iter(nodes.iter().map(ask));
+        cluster.run_ms(3_000);
+        let answer = |at, token| cluster.answer(at, token).expect("it has ended");
+        for (at, token) in early.into_iter().chain([(AT, creation)]) {
+            assert_eq!(found(answer(at, token)), 0, "request {token} at {at} of {size}");
+        }
+        for (at, [get, list, exists]) in late {
+            assert_eq!([found(answer(at, get)), found(answer(at, list))], [0, 0], "at {at} of {size}");
+            assert_eq!(replies(answer(at, exists)), ":0", "at {at} of {size}");
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_refuses_only_the_reads_of_expired_keys() {
+    let mut cluster = started(1);
+    cluster.redis(AT, "SET brief v PX 1000; SET long v PX 120000");
+    cluster.disk_free(AT, 0);
+    cluster.log_space(AT, false);
+    cluster.run_ms(2_000);
+    assert_eq!(found(&cluster.call(AT, get("long"))), 1);
+    for op in [get("brief"), list()] {
+        assert_eq!(cluster.call(AT, op).expect_err("it would show the key").code, ErrorCode::NoSpace);
+    }
 }

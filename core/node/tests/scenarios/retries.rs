@@ -16,7 +16,10 @@ const AT: NodeId = NodeId(0);
 const WITHHELD: Result<bool, (ErrorCode, Applied)> = Err((ErrorCode::IdempotencyKeyReused, Applied::Unknown));
 
 fn cluster_with(nodes: u64, contract: Contract) -> Cluster {
-    let mut cluster = Cluster::new(nodes, Limits::default());
+    with_shop(Cluster::new(nodes, Limits::default()), contract)
+}
+
+fn with_shop(mut cluster: Cluster, contract: Contract) -> Cluster {
     cluster.elect();
     call(&mut cluster, AT, "shop", Op::Catalog(CatalogOp::Create(contract))).unwrap();
     cluster.run_ms(2_000);
@@ -50,22 +53,34 @@ fn writes(cluster: &mut Cluster, at: NodeId) -> u64 {
     }
 }
 
+fn check_own_keys(mut cluster: Cluster) {
+    let long = "x".repeat(IDEMPOTENCY_KEY_BYTES_MAX - 1);
+    for name in ["order".to_owned(), "~auto:1".to_owned(), format!("{long}a"), format!("{long}b")] {
+        for (at, is_retry) in [(0, false), (1, true), (2, true)] {
+            for (user, value) in [(1, "v"), (2, "v"), (3, "other")] {
+                let is_stored = send(&mut cluster, NodeId(at), put(&name, Some(user), value));
+                assert_eq!(is_stored, Ok(is_retry), "user {user} gets a wrong response");
+            }
+        }
+        let reused = Err((ErrorCode::IdempotencyKeyReused, Applied::NotApplied));
+        assert_eq!(send(&mut cluster, AT, put(&name, Some(1), "other")), reused);
+    }
+    assert_eq!(writes(&mut cluster, AT), 12);
+}
+
 #[test]
 fn each_user_has_its_own_keys() {
-    let long = "x".repeat(IDEMPOTENCY_KEY_BYTES_MAX - 1);
     for contract in [Contract::default(), with_paxos()] {
-        let mut cluster = cluster_with(3, contract);
-        for name in ["order".to_owned(), "~auto:1".to_owned(), format!("{long}a"), format!("{long}b")] {
-            for (at, is_retry) in [(0, false), (1, true), (2, true)] {
-                for (user, value) in [(1, "v"), (2, "v"), (3, "other")] {
-                    assert_eq!(send(&mut cluster, NodeId(at), put(&name, Some(user), value)), Ok(is_retry));
-                }
-            }
-            let reused = Err((ErrorCode::IdempotencyKeyReused, Applied::NotApplied));
-            assert_eq!(send(&mut cluster, AT, put(&name, Some(1), "other")), reused);
-        }
-        assert_eq!(writes(&mut cluster, AT), 12);
+        check_own_keys(cluster_with(3, contract));
     }
+}
+
+#[cfg(feature = "planted")]
+#[test]
+#[should_panic(expected = "user 2 gets a wrong response")]
+fn a_response_that_reaches_another_user_is_noticed() {
+    let cluster = Cluster::planted(3, Limits::default(), types::Planted::UsersShareIdempotencyKeys);
+    check_own_keys(with_shop(cluster, Contract::default()));
 }
 
 /// A node gives a key no owner before it has learned of the upgrade, so either attempt may lack it.
@@ -86,9 +101,7 @@ fn a_retry_with_an_owner_on_one_side_is_refused() {
     }
 }
 
-#[test]
-fn a_paxos_retry_after_many_other_writes_overwrites_nothing() {
-    let mut cluster = cluster_with(3, with_paxos());
+fn check_late_paxos_retries(mut cluster: Cluster) {
     let firsts = [("order", None), ("~auto:first", None), ("own", Some(1))];
     for (name, user) in firsts {
         assert_eq!(send(&mut cluster, AT, put(name, user, "old")), Ok(false));
@@ -97,12 +110,29 @@ fn a_paxos_retry_after_many_other_writes_overwrites_nothing() {
         assert_eq!(send(&mut cluster, AT, put(&number.to_string(), None, "new")), Ok(false));
     }
     for (name, user) in firsts.into_iter().chain([("order", Some(1)), ("own", None)]) {
-        assert_eq!(send(&mut cluster, NodeId(1), put(name, user, "old")), WITHHELD);
+        assert_eq!(
+            send(&mut cluster, NodeId(1), put(name, user, "old")),
+            WITHHELD,
+            "a retry is not withheld"
+        );
     }
     assert_eq!(writes(&mut cluster, AT), 104);
     assert_eq!(send(&mut cluster, AT, put("own", Some(2), "old")), Ok(false));
     let status = cluster.machines[&AT].node.status(cluster.now).idempotency;
     assert!(status.iter().all(|status| status.window_s == status.ttl_s), "{status:?}");
+}
+
+#[test]
+fn a_paxos_retry_after_many_other_writes_overwrites_nothing() {
+    check_late_paxos_retries(cluster_with(3, with_paxos()));
+}
+
+#[cfg(feature = "planted")]
+#[test]
+#[should_panic(expected = "a retry is not withheld")]
+fn a_paxos_retry_that_is_applied_again_is_noticed() {
+    let cluster = Cluster::planted(3, Limits::default(), types::Planted::PaxosForgetsEvictedKeys);
+    check_late_paxos_retries(with_shop(cluster, with_paxos()));
 }
 
 #[test]

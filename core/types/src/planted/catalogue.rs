@@ -604,4 +604,10 @@ catalogue! {
     RecoveryForgetsSequences,
     /// The earlier copy of a survivor's disk lists no losses, although a cut has dropped some of its writes.
     SurvivorDeniesLosses,
+    /// A new leader does not count an outage towards the expiries.
+    OutagePostponesExpiry,
+    /// The record of an idempotency key has no owner, so all users share it.
+    UsersShareIdempotencyKeys,
+    /// A Paxos register keeps no trace of the idempotency keys that it evicts.
+    PaxosForgetsEvictedKeys,
 }

@@ -1,8 +1,9 @@
 //! Admission: whether a command may enter the log now. [`Group::admit`] has one line for each part with a say.
 
 use keyspace::{Command, IdempotencyKey, LeaseCommand, restore::Restore};
-use types::Problem;
+use types::{GroupId, Problem};
 
+use super::due_keys::depends_on_keys;
 use crate::{
     api::{Op, Request},
     disk::pacing::COMMAND_BYTES_MIN,
@@ -129,7 +130,10 @@ impl Group {
         // Pauses precede the waits that end the batch, so that a paused command never stops the commands behind it.
         Objection::Pause.when(self.decision_pauses.delay(now_ms, command))?;
         Objection::Pause.when(self.dependent_pause.delays(now_ms, command))?;
-        Objection::AwaitClock.when(clocks >= Clocks::Shard && replica.awaits_clock(context))?;
+        // Only the clock tells which keys have expired.
+        let needs_clock =
+            clocks >= Clocks::Shard || replica.id() != GroupId::META && depends_on_keys(command);
+        Objection::AwaitClock.when(needs_clock && replica.awaits_clock(context))?;
         // Appends have limits of their own, and keys pass them. The end of a producer's transaction must not.
         let has_room = || {
             !context.is_memory_full()

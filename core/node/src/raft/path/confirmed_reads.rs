@@ -6,7 +6,12 @@ use types::{GroupId, Problem, Role};
 
 use super::answer::AckSummary;
 use crate::{
-    api::{Fatal, Op, Reply, ReplyBody, locks::needs_leader, space_level::SpaceLevel},
+    api::{
+        Fatal, Op, Reply, ReplyBody,
+        cuts::{CutReply, Finding},
+        locks::needs_leader,
+        space_level::SpaceLevel,
+    },
     engine::EngineContext,
     problems,
     raft::{
@@ -65,14 +70,34 @@ impl RaftGroups {
             self.requests.refuse(context, id, problem);
             return Ok(None);
         }
+        // A follower's ReadIndex waits too, so the follower then has the right clock of deadlines.
+        if group.awaits_lost_time() {
+            group.programs.await_entries(ConfirmedReads { ids: vec![id], ..*confirmed });
+            return Ok(None);
+        }
         if let Some(step) = request.options.cut_step() {
-            return group.answer_cut(context, &mut self.forks, query, step).map(Some);
+            let reply = group.answer_cut(context, &mut self.forks, query, step)?;
+            let shows = |answer| group.shows_due_key(context.store, query, answer, confirmed.asked_ms);
+            let shows_due_key = match &reply.finding {
+                Finding::Answer(answer) => shows(Some(answer))?,
+                Finding::Vote(_) => shows(None)?,
+                _ => false,
+            };
+            if shows_due_key {
+                self.await_expiry(context, group, id, confirmed);
+                return Ok(None);
+            }
+            return Ok(Some(ReplyBody::Cut(CutReply::Shard(Box::new(reply)))));
         }
         if let Some(answer) = group.holds.answer_without_held(context.store, group.id(), request)? {
             return Ok(Some(ReplyBody::Answer(answer)));
         }
         types::planted!(let query = &crate::raft::planted::query(context.config, query));
         let mut answer = group.answer(context.store, context.now, query)?;
+        if group.shows_due_key(context.store, query, Some(&answer), confirmed.asked_ms)? {
+            self.await_expiry(context, group, id, confirmed);
+            return Ok(None);
+        }
         let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;
         if needs_leader(query) && !leads {
             self.requests.retry(context, id);
@@ -97,6 +122,24 @@ impl RaftGroups {
             Some(LeaseWait::Log) => group.leases.hold_for_log(ConfirmedReads { ids: vec![id], ..*confirmed }),
         }
         Ok(None)
+    }
+
+    /// Lets a read that has met a due key wait for the leader's next entry.
+    fn await_expiry(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        id: u64,
+        confirmed: &ConfirmedReads,
+    ) {
+        if group.raft.role() != Role::Leader {
+            self.requests.retry(context, id);
+        } else if context.room() < SpaceLevel::Freeing {
+            self.requests.refuse(context, id, problems::no_space_left(context.config.node));
+        } else {
+            let index = context.store.state(group.id()).applied_index + 1;
+            group.programs.await_expiry(ConfirmedReads { index, ids: vec![id], ..*confirmed });
+        }
     }
 
     fn answer_read(

@@ -5,10 +5,7 @@ use storage::{ReadRows, Store, StoreError};
 use types::GroupId;
 
 use crate::{
-    api::{
-        ReplyBody,
-        cuts::{CutReply, Finding, ShardReply, StepKind},
-    },
+    api::cuts::{Finding, ShardReply, StepKind},
     engine::EngineContext,
     raft::{group::Group, parts::cuts::Forks},
 };
@@ -21,7 +18,7 @@ impl Group {
         forks: &mut Forks,
         query: &Query,
         step: &StepKind,
-    ) -> Result<ReplyBody, StoreError> {
+    ) -> Result<ShardReply, StoreError> {
         let (group, now_ms) = (self.id(), context.now.mono_ms);
         let applied = context.store.state(group).applied_index;
         let commits = self.commits();
@@ -61,7 +58,7 @@ impl Group {
                 Finding::Located(progress.filter(|_| !self.is_partial_copy()))
             }
         };
-        Ok(ReplyBody::Cut(CutReply::Shard(Box::new(ShardReply { is_crossed, finding }))))
+        Ok(ShardReply { is_crossed, finding })
     }
 }
 

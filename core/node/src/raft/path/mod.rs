@@ -8,6 +8,7 @@
 //! | `apply` | a committed entry changes the state, and each part follows it |
 //! | `reads`, `read_proof` | a replica answers a read without a round |
 //! | `confirmed_reads`, `cut_steps` | a read is answered once its leader is confirmed |
+//! | `due_keys` | a strong read or a command waits for the deletion of expired keys |
 //! | `answer` | the response gets its facts, or the reason for a missed deadline |
 
 mod admit;
@@ -15,6 +16,7 @@ mod answer;
 mod apply;
 mod confirmed_reads;
 mod cut_steps;
+mod due_keys;
 #[cfg(feature = "planted")]
 mod planted;
 mod programs;

@@ -24,7 +24,6 @@ use crate::{
             reads::{READ_US_MAX, ShardContext},
             run::{ProgramBatch, ProposedBatch, StartedProgram, program_of},
         },
-        replica::shard_clock::LostTime,
         requests::{ActiveRequest, ConfirmedReads, Stage},
     },
 };
@@ -266,8 +265,7 @@ impl Replicas<'_> {
             left_ms
         };
         // A leader that has not counted an outage yet would show the keys that have expired in it.
-        let is_behind = group.lost_time().is_some_and(|lost_time| lost_time != LostTime::Counted);
-        if is_behind || group.raft.leader().is_some() && program.has_many_keys() {
+        if group.awaits_lost_time() || group.raft.leader().is_some() && program.has_many_keys() {
             return Ok(LocalRead::default());
         }
         let leads = group.raft.role() == Role::Leader;

@@ -45,6 +45,8 @@ struct Batch {
     paused: Vec<u64>,
     /// Whether the batch has ended at a command that needs the shard's clock.
     awaits_clock: bool,
+    /// Whether a paused command waits for the deletion of a due key.
+    awaits_expiry: bool,
 }
 
 impl Batch {
@@ -78,7 +80,7 @@ impl Batch {
 
 impl RaftGroups {
     /// Puts waiting commands into the log, as one proposal. Returns whether commands wait: appends to streams for room,
-    /// or commands on streams for the shard's clock.
+    /// or other commands for the shard's clock or an expiry.
     pub(in crate::raft) fn propose(
         &mut self,
         context: &mut EngineContext<'_>,
@@ -100,7 +102,7 @@ impl RaftGroups {
             group.proposals.pop();
         }
         batch.passed.iter().chain(&batch.paused).rev().for_each(|id| group.proposals.resume(*id));
-        let commands_wait = batch.awaits_clock || !batch.passed.is_empty();
+        let commands_wait = batch.awaits_clock || batch.awaits_expiry || !batch.passed.is_empty();
         if !batch.entries.is_empty() {
             match group.replica.raft.propose(std::mem::take(&mut batch.entries)) {
                 Ok(proposed) => self.on_proposed(context, group, batch, proposed),
@@ -130,6 +132,14 @@ impl RaftGroups {
         }
         let Some(taken) = taken else { return Ok(ControlFlow::Continue(())) };
         let candidate = Candidate::of(&taken.request);
+        let since_ms = taken.met_due_key_ms.unwrap_or(context.now.mono_ms);
+        if group.finds_due_key(context.store, candidate.command, since_ms)? {
+            self.requests.get_mut(id).expect("it was just there").met_due_key_ms = Some(since_ms);
+            group.programs.hasten_expiry();
+            batch.awaits_expiry = true;
+            batch.paused.push(id);
+            return Ok(ControlFlow::Continue(()));
+        }
         let admission = group.admit(context, batch.size, &candidate);
         match admission.and_then(|()| batch.add(id, &candidate, &group.terms_of(context, batch, &candidate)))
         {

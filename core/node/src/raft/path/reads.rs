@@ -184,6 +184,11 @@ impl<'a> Replicas<'a> {
         }
         types::mark!("strong_read_without_poll");
         let Some(body) = self.read_rows(now, group, 0, request)?.body else { return Ok(None) };
+        if let (Op::Query(query), ReplyBody::Answer(answer)) = (&request.op, &body)
+            && group.shows_due_key(self.store, query, Some(answer), now.mono_ms)?
+        {
+            return Ok(None);
+        }
         let facts = ReceiptFacts {
             revision: Some(revision_of(self.store, group.id(), &body)),
             staleness_ms: Some(0),

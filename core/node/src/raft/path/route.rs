@@ -99,9 +99,15 @@ impl RaftGroups {
         asked: &RoutedRequest,
         group: GroupId,
     ) -> bool {
-        // Only the leader answers queries about lease times and lock queues, and reads that its read lease covers.
+        // Only the leader answers queries about lease times and lock queues, reads that may meet a due key, and reads
+        // that its read lease covers.
+        let is_due = |query| {
+            let replica = &self.groups[group];
+            replica.raft.role() != Role::Leader
+                && replica.shows_due_key(context.store, query, None, context.now.mono_ms) == Ok(true)
+        };
         let leaders = match &asked.request.op {
-            Op::Query(query) => needs_leader(query) || matches!(query, Query::Lease(_)),
+            Op::Query(query) => needs_leader(query) || matches!(query, Query::Lease(_)) || is_due(query),
             Op::Redis(op) => op.as_read().is_none(),
             _ => return false,
         };

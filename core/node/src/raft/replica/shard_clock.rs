@@ -88,6 +88,11 @@ impl ShardClock {
         clock_ms.saturating_add(self.deadlines.map_or(0, |clock| clock.lead_ms))
     }
 
+    /// Whether the applied rows have a clock of deadlines.
+    pub fn has_deadlines(&self) -> bool {
+        self.deadlines.is_some()
+    }
+
     /// The clock of deadlines at the end of a leader's log.
     pub fn logged_deadlines(&self) -> Option<DeadlineClock> {
         self.led.as_ref()?.deadlines

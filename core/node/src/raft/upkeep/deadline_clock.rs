@@ -78,7 +78,7 @@ impl Group {
         }
         let reached_ms = bounds.map_or(0, |bounds| bounds.earliest_ms);
         let lost_ms = reached_ms.saturating_sub(old.origin_ms.saturating_add(now_ms));
-        if lost_ms == 0 {
+        if lost_ms == 0 || types::has_bug!(context.has_bug(types::Planted::OutagePostponesExpiry)) {
             self.replica.clock.log_deadlines(old, LostTime::Counted);
             self.follow_wall_clocks(context)?;
             return Ok(true);

@@ -12,14 +12,14 @@ use keyspace::{
     program::{self, Change, DueKey, ProgramEntry, RECLAIM_PAGES_MAX, ShardNumber, Totals},
 };
 use redis::DueStep;
-use storage::StoreError;
+use storage::{Store, StoreError};
 use types::{ClusterVersion, Feature, GroupId};
 
 use super::{Programs, reads::ShardContext};
 use crate::{
     api::{Fatal, space_level::SpaceLevel},
     engine::EngineContext,
-    raft::replica::LocalReplica,
+    raft::{replica::LocalReplica, requests::ConfirmedReads},
 };
 
 /// Most keys that one entry expires. The entry delays other requests while it is applied.
@@ -39,6 +39,12 @@ pub(crate) struct Cleanup {
     proposed_index: u64,
     /// The expiry index has no key up to this position.
     scanned_to: Option<DueKey>,
+    /// The same for the applied rows.
+    applied_to: Option<DueKey>,
+    /// Whether the fields of a hash could not be deleted.
+    has_stuck_fields: bool,
+    /// Whether a read has begun to wait for a deletion in this round.
+    has_new_reader: bool,
     /// The position of a pass that has left held keys behind. The next pass finds them again.
     passed_to: Option<DueKey>,
     /// The shard's totals, and the applied index at which they were read.
@@ -62,7 +68,7 @@ impl Cleanup {
 
     /// Looks at all due keys again, since an expiry may have met a hold.
     pub fn rescan(&mut self) {
-        self.scanned_to = None;
+        (self.scanned_to, self.applied_to) = (None, None);
     }
 }
 
@@ -85,6 +91,7 @@ impl Programs {
         {
             return Ok(());
         }
+        cleanup.applied_to.clone_from(&cleanup.scanned_to);
         if cleanup.totals_index != applied {
             (cleanup.totals, cleanup.totals_index) = (program::totals(context.store, group_id)?, applied);
             cleanup.has_new_deadline = false;
@@ -164,6 +171,7 @@ impl Programs {
         };
         let leaves_due_fields = step.leaves_due_fields(clock_ms);
         let DueStep { changes, examined, has_failed } = step;
+        self.cleanup.has_stuck_fields |= has_failed;
         let (has_left_any, (examined, later)) = (due.len() < count || has_failed, due.split_at(examined));
         if !later.is_empty() {
             last = examined.last().cloned();
@@ -214,6 +222,39 @@ impl Programs {
         }
         self.cleanup.proposed_index = index;
         true
+    }
+
+    /// The keys of the applied rows that are due at this time on the clock of deadlines; `None` if they fill an entry.
+    pub fn undeleted_keys(
+        &self,
+        store: &Store,
+        group: GroupId,
+        clock_ms: u64,
+    ) -> Result<Option<Vec<DueKey>>, StoreError> {
+        let due =
+            program::due_keys(store, group, self.cleanup.applied_to.as_ref(), clock_ms, EXPIRED_KEYS_MAX)?;
+        Ok(Some(due).filter(|due| due.len() < EXPIRED_KEYS_MAX))
+    }
+
+    /// Whether due fields may stay, since their pages are damaged or their change exceeds a limit.
+    pub fn has_stuck_fields(&self) -> bool {
+        self.cleanup.has_stuck_fields
+    }
+
+    /// Lets the next check for due keys precede the next tick.
+    pub fn hasten_expiry(&mut self) {
+        self.cleanup.request_check();
+    }
+
+    /// Keeps a confirmed read that has met a due key until the state has reached its index.
+    pub fn await_expiry(&mut self, confirmed: ConfirmedReads) {
+        (self.cleanup.is_check_due, self.cleanup.has_new_reader) = (true, true);
+        self.unchanged.push(confirmed);
+    }
+
+    /// Whether such a read needs another round.
+    pub fn take_new_reader(&mut self) -> bool {
+        std::mem::take(&mut self.cleanup.has_new_reader)
     }
 
     /// Whether the shard had a deadline of a key or a field at the last check.

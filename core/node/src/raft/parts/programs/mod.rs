@@ -78,7 +78,7 @@ pub(crate) struct Programs {
     /// Time before which no program starts, so that the writes which waited for a long program come first.
     resumes_ms: u64,
     transient: TransientKeys,
-    /// Confirmed programs without changes that wait for the entries which they saw.
+    /// Confirmed programs without changes that wait for the entries which they saw, and reads that wait for an expiry.
     unchanged: Vec<ConfirmedReads>,
     waiters: Waiters,
     cleanup: Cleanup,
