@@ -188,17 +188,18 @@ def test_a_lease_is_renewed_until_it_is_lost(keyspace: Keyspace, wire: Wire) -> 
 
 
 def test_a_worker_outlasts_an_outage(keyspace: Keyspace, wire: Wire) -> None:
-    group, attempts = queue(keyspace, "a"), SimpleQueue[int]()
+    group, attempts, outages = queue(keyspace, "a"), SimpleQueue[int](), list[Job]()
 
     def handle(job: Job) -> None:
-        if job.attempt == 1:
+        if not outages:
+            outages.append(job)
             wire.is_down = True
             job.cancel_event.wait(PATIENCE_S)
             wire.is_down = False
         attempts.put(job.attempt)
 
     with running(group.worker("jobs", lease_s=1, on_error=lambda *_: None), handle):
-        assert [attempts.get(timeout=PATIENCE_S) for _ in range(2)] == [1, 2]
+        assert [attempts.get(timeout=PATIENCE_S) for _ in range(2)] == [1, 1]
     assert counts(group) == {}
 
 
@@ -271,13 +272,8 @@ def test_sigterm_releases_the_jobs_after_the_grace_period(keyspace: Keyspace, en
     assert [job.attempt for job in group.take("jobs", wait_s=0)] == [1]
 
 
-def test_tasks_share_requests(keyspace: Keyspace, endpoints: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    group, requests, send = queue(keyspace, *map(str, range(200))), [], httpx.AsyncClient.send
-    done: list[int] = []
-
-    async def counted(http: httpx.AsyncClient, request: httpx.Request) -> httpx.Response:
-        requests.append(request)
-        return await send(http, request)
+def test_tasks_share_requests(keyspace: Keyspace, endpoints: list[str], wire: Wire) -> None:
+    group, done = queue(keyspace, *map(str, range(200))), list[int]()
 
     async def work() -> None:
         async with AsyncClient(endpoints) as client:
@@ -292,10 +288,9 @@ def test_tasks_share_requests(keyspace: Keyspace, endpoints: list[str], monkeypa
             await worker.run(handle, concurrency=50)
             assert len(asyncio.all_tasks()) <= 2
 
-    monkeypatch.setattr(httpx.AsyncClient, "send", counted)
     asyncio.run(asyncio.wait_for(work(), PATIENCE_S))
     assert (sorted(done), counts(group)) == (list(range(200)), {})
-    assert len(requests) <= 10
+    assert len(wire.sent) <= 10
 
 
 def test_a_task_is_cancelled_at_its_limit_and_at_a_stop(keyspace: Keyspace, endpoints: list[str]) -> None:

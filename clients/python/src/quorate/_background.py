@@ -11,7 +11,7 @@ from typing import Any
 
 Event = threading.Event
 AsyncEvent = asyncio.Event
-INTERRUPTIONS = (asyncio.CancelledError, KeyboardInterrupt)
+INTERRUPTIONS = (asyncio.CancelledError, KeyboardInterrupt, SystemExit)
 """The exceptions with which a program ends a wait."""
 
 
@@ -25,13 +25,9 @@ class Wakeup:
         self._pending: queue.SimpleQueue[None] = queue.SimpleQueue()
 
     def set(self) -> None:
-        """Ends the present or the next wait."""
+        """Ends the present or the next wait. Any thread or a signal handler may call this."""
         if self._pending.empty():
             self._pending.put(None)
-
-    def set_from_outside(self) -> None:
-        """Like `set`, from any thread or a signal handler."""
-        self.set()
 
     def wait(self, timeout_s: float | None = None) -> None:
         """Waits for `set`, or for the timeout."""
@@ -53,12 +49,6 @@ class AsyncWakeup:
         self._is_set = True
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
-
-    def set_from_outside(self) -> None:
-        """Like `set`, from any thread or a signal handler."""
-        # A closed loop raises RuntimeError.
-        with contextlib.suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(self.set)
 
     async def wait(self, timeout_s: float | None = None) -> None:
         """Waits for `set`, or for the timeout."""
@@ -92,8 +82,9 @@ class Background:
         """Whether the function has ended."""
         return not self._thread.is_alive()
 
-    def cancel(self) -> None:
-        """Does nothing: a thread with the program's code cannot be stopped safely."""
+    def cancel(self) -> bool:
+        """Returns False: a thread with the program's code cannot be stopped safely."""
+        return False
 
     def interrupt(self) -> None:
         """Ends the thread's present or next request, and closes its connection so that the node stops waiting."""
@@ -128,29 +119,17 @@ class Background:
 
 
 class AsyncBackground:
-    """Like `Background`, but in a task."""
+    """Runs a function in a task."""
 
     def __init__(self, function: Callable[[], Coroutine[Any, Any, None]], name: str) -> None:
         self._task, self._is_cancelled = asyncio.create_task(function(), name=name), False
 
-    @property
-    def has_ended(self) -> bool:
-        """Whether the function has ended."""
-        return self._task.done()
-
-    def cancel(self) -> None:
+    def cancel(self) -> bool:
         """Cancels the task. A second cancellation would end its cleanup, so only the first call has an effect."""
         if not self._is_cancelled:
             self._is_cancelled = True
             self._task.cancel()
-
-    def interrupt(self) -> None:
-        """Ends the task's present or next request."""
-        self.cancel()
-
-    async def join(self, timeout_s: float) -> None:
-        """Waits for the end of the function."""
-        await asyncio.wait([self._task], timeout=timeout_s)
+        return True
 
 
 _background: contextvars.ContextVar[Background | None] = contextvars.ContextVar("quorate_background", default=None)

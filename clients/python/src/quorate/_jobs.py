@@ -1,5 +1,7 @@
 """The jobs of shared groups as plain values, with their JSON forms."""
 
+import functools
+import inspect
 import json
 import os
 import secrets
@@ -7,10 +9,10 @@ import socket
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 from ._bytes import to_text
-from ._errors import Applied, Problem, QuorateError, error, invalid, wrong_type
+from ._errors import Applied, ConflictError, Problem, QuorateError, QuotaExceededError, error, invalid, wrong_type
 from ._receipt import Receipt
 from ._request import Answer, Request, as_json, milliseconds
 from ._streams import Record, UnavailablePartition, field_bytes, record_headers, unavailable_partitions
@@ -44,15 +46,25 @@ class TakenJob:
         self.value = field_bytes(said, "value")
         """None for a tombstone."""
         self.headers = record_headers(said)
-        self.cancelled = False
-        """Whether the handler should end: the lease is lost, or the time limit or the grace period is over. A return
-        then no longer finishes the job.
-        """
+        self._is_cancelled = False
+        self._knows_of_cancel = False
+        """Whether the handler may have noticed the cancellation, so that its return proves no finished work."""
+        self._is_finishing = False
+        """Whether the handler waits in `finish`, so that its work is done."""
         self._has_result = False
         """Whether the worker has nothing more to send for the job, not even a renewal."""
         self._unconfirmed: str | None = None
         """The handler's attempt to end the job, if it may have failed. A return must not acknowledge such a job."""
-        self._leased_at, self._is_renewing = 0.0, False
+        self._leased_at = 0.0
+        self._renewing_since: float | None = None
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the handler should end: the lease is lost, or the time limit or the grace period is over. A return
+        then no longer finishes the job.
+        """
+        self._knows_of_cancel |= (is_cancelled := self._is_cancelled)
+        return is_cancelled
 
     @property
     def text(self) -> str:
@@ -68,8 +80,30 @@ class TakenJob:
     def __repr__(self) -> str:
         return f"<job {self.stream}/{self.partition}/{self.offset}, attempt {self.attempt}>"
 
-    def _on_cancelled(self) -> None:
-        self.cancelled = self._has_result = True
+    def _announce_cancel(self) -> None:
+        """Wakes a handler that waits for the cancellation."""
+
+
+def ends_attempt[F: Callable[..., Any]](method: F) -> F:
+    """Marks the job at the call, and not when the coroutine starts. A forgotten `await` then acknowledges nothing."""
+
+    @functools.wraps(method)
+    def marking(job: TakenJob, *arguments: Any, **options: Any) -> Any:
+        job._unconfirmed = method.__name__
+        return method(job, *arguments, **options)
+
+    return cast(F, inspect.markcoroutinefunction(marking) if inspect.iscoroutinefunction(method) else marking)
+
+
+def is_obstacle(failure: BaseException, *, in_finish: bool) -> bool:
+    """Returns whether an error is a passing state of the cluster, and no fault of the job. A conflict or a timeout
+    counts only in the transaction that finishes the job, since a handler may cause either by itself.
+    """
+    if not isinstance(failure, QuorateError):
+        return False
+    if isinstance(failure, ConflictError) or failure.code == "DEADLINE_EXCEEDED":
+        return in_finish
+    return failure.temporary or isinstance(failure, QuotaExceededError)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,29 +1,31 @@
-"""The worker of a shared group. `Dispatch` makes its decisions, and this module does the waiting and the sending."""
+"""The worker of a shared group. `Dispatch` makes its decisions, `WorkerThreads` sends its requests, and this module
+runs its handlers.
+"""
 
 import contextlib
 import inspect
+import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from typing import Any
 
 from .._background import INTERRUPTIONS, Background, Wakeup
 from .._cleanup import Shield
-from .._dispatch import CLEANUP_S, Dispatch, Exchange, Settings, Slot
-from .._errors import at_least, invalid, whole, wrong_type
-from .._jobs import process_name, stream_names, work_request
-from .._request import Answer, milliseconds
-from .._runtime import LOOK_EVERY_S, pause
+from .._dispatch import Dispatch, Settings, Slot
+from .._errors import at_least, flag, whole, wrong_type
+from .._home import Home
+from .._jobs import process_name, stream_names
+from .._process import this_process
+from .._request import milliseconds
 from .._signals import on_termination
 from .._worker_log import log, log_error
+from .._worker_threads import IDLE_TICK_S, WorkerThreads
 from .jobs import Job
 lazy from .groups import Group
 
 LEASE_S_MIN = 0.1
 """Shortest lease that a worker can renew."""
-TICK_S_MAX = 0.5
-"""Longest interval at which a worker checks its leases and time limits."""
-PAUSE_S_MIN = 0.1
-"""Shortest interval between failed requests, and between waits that end without a job."""
 
 
 class Worker:
@@ -52,25 +54,33 @@ class Worker:
         self._is_stopped = False
         self._runs: list[Run] = []
 
-    def run(self, handler: Callable[[Job], object], *, concurrency: int = 1, signals: bool = True) -> None:
+    def run(
+        self,
+        handler: Callable[[Job], object],
+        *,
+        concurrency: int = 1,
+        signals: bool = True,
+        until_idle: bool = False,
+    ) -> None:
         """Runs up to `concurrency` handlers at once, until the worker is stopped. A return finishes the job, and an
-        exception fails the attempt.
+        exception or `sys.exit` fails the attempt. With `until_idle`, the run also ends once no job is ready and no
+        handler runs.
 
-        In the main thread, SIGINT and SIGTERM stop the worker, unless `signals` is False. So does a cancellation. A
-        second signal or cancellation ends the grace period.
+        In the main thread, SIGINT, SIGTERM and SIGHUP stop the worker, unless `signals` is False. So does a
+        cancellation. A second cancellation, or a further signal after a second, ends the grace period.
 
         The worker outlasts outages. It stops and raises an error if a request cannot succeed, for example without the
         stream or a permission. A handler that ignores its time limit is replaced. With more such handlers than
         `concurrency` and 16, the worker stops too, so that the process can be restarted.
         """
-        if not callable(handler):
-            raise wrong_type(handler, "a function as the handler", "pass a function that takes the job")
+        Home.check(handler)
         at_least(1, "concurrency", whole("concurrency", concurrency))
-        times = (self._lease_s, self._time_limit_s, self._grace_s)
-        settings = Settings(self.streams, self._member or process_name(), concurrency, *times, self._backoff)
+        member, times = self._member or process_name(), (self._lease_s, self._time_limit_s, self._grace_s)
+        settings = Settings(self.streams, member, concurrency, *times, self._backoff, flag("until_idle", until_idle))
         self._runs.append(run := Run(self, settings, handler))
         try:
-            with on_termination(run.on_signal) if signals else contextlib.nullcontext():
+            run.dispatch.wants_stop |= self._is_stopped
+            with on_termination(run.on_signal) if flag("signals", signals) else contextlib.nullcontext():
                 run.supervise()
         finally:
             self._runs.remove(run)
@@ -82,67 +92,62 @@ class Worker:
         """
         self._is_stopped = True
         for run in self._runs[:]:
-            run.dispatch.supervisor.set_from_outside()
+            run.dispatch.wants_stop = True
+            run.dispatch.clock.set()
 
 
 class Run:
-    """One call of `run`. Its caller is the supervisor, which keeps the time and reports errors."""
+    """One call of `run`. Its caller is the supervisor, which reports errors and passes interruptions on."""
 
     def __init__(self, worker: Worker, settings: Settings, handler: Callable[[Job], object]) -> None:
-        self._worker, self._group, self._handler = worker, worker.group, handler
-        wakeups = self._taker, self._reporter, self._supervisor = Wakeup(), Wakeup(), Wakeup()
-        self.dispatch = Dispatch[Job](settings, wakeups, self._new_slot)
-        self._signals = 0
+        self._worker, self._handler, lock = worker, handler, threading.Lock()
+        self._home, self._supervisor = Home(lock), Wakeup()
+        self.dispatch = Dispatch[Job](settings, lock, self._supervisor, self._home.soon, self._start)
 
     def on_signal(self) -> None:
         """Stops the worker. A signal handler must not take the lock."""
-        self._signals += 1
+        self.dispatch.signals += 1
         self._worker.stop()
+
+    @property
+    def _is_in_child(self) -> bool:
+        """Whether a handler has forked, and this is its child. The worker's threads do not exist there."""
+        return self.dispatch.process != this_process()
 
     def supervise(self) -> None:
         """Runs until the end of a stop."""
-        dispatch, settings = self.dispatch, self.dispatch.settings
-        tick_s = max(LOOK_EVERY_S / 2, min(TICK_S_MAX, settings.lease_s / 12, settings.time_limit_s / 12))
-        senders: dict[bool, Background] = {}
+        dispatch = self.dispatch
+        threads = WorkerThreads(self._worker.group, dispatch, self._new_job)
         interruptions: list[BaseException] = []
         try:
-            while self._tick(len(interruptions)):
-                if dispatch.is_stopping and dispatch.take_waits:
-                    senders[True].interrupt()
-                for is_taker in (True, False):
-                    # The successor of an interrupted taker recovers the jobs of its take.
-                    if is_taker not in senders or senders[is_taker].has_ended:
-                        senders[is_taker] = Background(partial(self._send, is_taker), "quorate-worker")
+            while not self._is_in_child:
                 try:
+                    has_ended = threads.has_ended
+                    self._report_errors()
+                    if has_ended:
+                        break
+                    # Python runs a signal's handler only once the main thread is awake.
                     with Shield(bool(interruptions)):
-                        self._supervisor.wait(min(tick_s, LOOK_EVERY_S) if dispatch.is_stopping else tick_s)
+                        self._supervisor.wait(IDLE_TICK_S)
                 except INTERRUPTIONS as interruption:
                     interruptions.append(interruption)
+                    dispatch.interruptions += 1
+                    dispatch.clock.set()
         finally:
-            with dispatch.lock:
-                dispatch.close()
-            for sender in senders.values():
-                sender.interrupt()
-        for sender in senders.values():
-            sender.join(CLEANUP_S)
+            dispatch.is_over = True
         if interruptions:
             raise interruptions[0]
         if dispatch.fatal is not None:
             raise dispatch.fatal
 
-    def _tick(self, interruptions: int) -> bool:
-        dispatch, now = self.dispatch, time.monotonic()
-        with dispatch.lock:
-            # `asyncio.run` turns SIGINT into a cancellation, so the two counts do not add up.
-            if max(interruptions, self._signals) > 1:
-                dispatch.end_grace(now)
-            elif interruptions or self._worker._is_stopped:
-                dispatch.stop(now)
-            continues = dispatch.tick(now)
-            errors, dispatch.errors = dispatch.errors, []
+    def _report_errors(self) -> None:
+        with self.dispatch.lock:
+            errors, self.dispatch.errors = self.dispatch.errors, []
+            if self.dispatch.is_stalled:
+                self.dispatch.is_stalled = False
+                self.dispatch.taker.set()
         for failure, job in errors:
             self._report(failure, job)
-        return continues
 
     def _report(self, failure: BaseException, job: Job | None) -> None:
         try:
@@ -150,82 +155,48 @@ class Run:
         except Exception:  # noqa: BLE001
             log.exception("the worker's on_error has failed")
 
-    def _new_slot(self) -> Slot[Job]:
-        slot = Slot[Job](wakeup := Wakeup())
-        slot.runner = Background(partial(self._handle, slot, wakeup), "quorate-handler")
-        return slot
+    def _new_job(self, said: Mapping[str, Any]) -> Job:
+        return Job(self._worker.group, said, milliseconds(self.dispatch.settings.lease_s), self.dispatch)
 
-    def _handle(self, slot: Slot[Job], wakeup: Wakeup) -> None:
+    def _start(self, slot: Slot[Job]) -> None:
+        slot.wakeup = wakeup = Wakeup()
+        slot.runner = Background(partial(self._serve, slot, wakeup), "quorate-handler")
+
+    def _serve(self, slot: Slot[Job], wakeup: Wakeup) -> None:
         dispatch, cause = self.dispatch, None
         try:
             while not slot.is_retired:
                 with dispatch.lock:
                     job = dispatch.next_job(slot, time.monotonic())
                 if job is None:
-                    wakeup.wait()
+                    if not slot.is_retired:
+                        wakeup.wait()
                     continue
-                failure = None
-                try:
-                    if inspect.iscoroutine(result := self._handler(job)):
-                        result.close()
-                        advice = "the coroutine, with the client for asyncio"
-                        raise invalid("the handler returned a coroutine, which did not run", advice)
-                except Exception as raised:  # noqa: BLE001
-                    failure = raised
+                failure = self._home.isolated(partial(self._handle, job))
                 with dispatch.lock:
                     dispatch.on_handled(slot, job, failure, time.monotonic())
-                if failure is not None:
-                    self._report(failure, job)
         except BaseException as ended:
             cause = ended
             raise
         finally:
-            with dispatch.lock:
-                dispatch.on_slot_ended(slot, cause)
+            if not self._is_in_child:
+                with dispatch.lock:
+                    dispatch.on_slot_ended(slot, cause, time.monotonic())
 
-    def _send(self, is_taker: bool) -> None:
-        dispatch, client, failures = self.dispatch, self._group.keyspace.client, 0
-        while not dispatch.is_over:
-            with dispatch.lock:
-                exchange = dispatch.next_exchange(is_taker, time.monotonic())
-            if exchange is None:
-                (self._taker if is_taker else self._reporter).wait()
-                continue
-            if (jobs := self._exchange(exchange)) is None:
-                failures += 1
-                pause_s = max(PAUSE_S_MIN, client.pause_s(failures))
-            else:
-                failures, is_empty_wait = 0, not jobs and "wait_ms" in exchange.document
-                pause_s = exchange.sent_at + PAUSE_S_MIN - time.monotonic() if is_empty_wait else 0
-            if pause_s > 0:
-                if is_taker:
-                    with dispatch.lock:
-                        dispatch.on_taker_away()
-                pause(pause_s)
-
-    def _exchange(self, exchange: Exchange[Job]) -> Sequence[Job] | None:
-        """Sends one request, and returns its jobs; None if it has failed."""
-        dispatch, keyspace = self.dispatch, self._group.keyspace
+    def _handle(self, job: Job) -> BaseException | None:
+        """Runs the handler, and returns its exception."""
         try:
-            parse = partial(self._parse, exchange)
-            request = work_request(self._group.path, exchange.document, parse)
-            jobs, outcomes = keyspace.client.call(request)
-        except BaseException as failure:
-            with dispatch.lock:
-                dispatch.on_failure(exchange, failure, time.monotonic())
-                if dispatch.is_over:
-                    dispatch.drop_results()
-            if not isinstance(failure, Exception):
+            self._home.outcome(self._handler(job), self._abort)
+        except (Exception, SystemExit) as failure:
+            # After a signal, the exit may come from the program's own handler of that signal.
+            if self._is_in_child or (isinstance(failure, SystemExit) and self.dispatch.signals):
                 raise
-            return None
-        with dispatch.lock:
-            dispatch.on_response(exchange, jobs, outcomes, time.monotonic())
-        return jobs
+            self._report(failure, job)
+            return failure
+        if self._is_in_child:
+            raise SystemExit
+        return None
 
-    def _parse(self, exchange: Exchange[Job], answer: Answer) -> tuple[Sequence[Job], Sequence[str]]:
-        said, lease_ms = answer.json, exchange.document["lease_ms"]
-        if len(said["results"]) != len(exchange.results):
-            raise ValueError("the number of results differs from that of the request")
-        if said["removed"]:
-            log.warning("retention has removed %d unfinished jobs of the group %s", said["removed"], self._group.name)
-        return [Job(self._group, job, lease_ms, self.dispatch) for job in said["jobs"]], said["results"]
+    def _abort(self, mistake: Exception) -> None:
+        with self.dispatch.lock:
+            self.dispatch.abort(mistake, time.monotonic())

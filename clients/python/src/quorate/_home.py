@@ -1,0 +1,103 @@
+"""The place where a worker's handlers run: threads, or the tasks of an event loop."""
+
+import asyncio
+import contextlib
+import contextvars
+import inspect
+import threading
+from collections.abc import Awaitable, Callable
+
+from ._errors import InvalidArgumentError, invalid, wrong_type
+
+WITH_ASYNCIO = "run an `async def` handler with AsyncClient, and a plain function with Client"
+
+
+class Home:
+    """Handlers in threads. `lock` guards the worker's state."""
+
+    def __init__(self, lock: threading.Lock) -> None:
+        self._context = contextvars.copy_context()
+
+    @staticmethod
+    def check(handler: object) -> None:
+        """Refuses a handler whose call would not run its code."""
+        _check_function(handler)
+        if inspect.iscoroutinefunction(handler):
+            raise invalid("the handler is a coroutine function, but the client has no event loop", WITH_ASYNCIO)
+
+    def soon(self, step: Callable[[], object]) -> None:
+        """Runs a step that does not wait. The caller holds the lock."""
+        step()
+
+    def isolated[T](self, function: Callable[[], T]) -> T:
+        """Calls a function in a fresh copy of the context in which the worker was started."""
+        return self._context.copy().run(function)
+
+    def outcome(self, returned: object, on_mistake: Callable[[InvalidArgumentError], None]) -> None:
+        """Checks the value that a handler has returned."""
+        _check_result(returned)
+
+
+class AsyncHome:
+    """Like `Home`, but for tasks."""
+
+    def __init__(self, lock: threading.Lock) -> None:
+        self._lock, self._loop, self._context = lock, asyncio.get_running_loop(), contextvars.copy_context()
+        self._steps: list[Callable[[], object]] = []
+
+    @staticmethod
+    def check(handler: object) -> None:
+        """Refuses a handler whose call would not run its code. A plain function may still return an awaitable."""
+        _check_function(handler)
+
+    def soon(self, step: Callable[[], object]) -> None:
+        """Runs a step in the event loop, in one turn with all steps that are due. Any thread may call this."""
+        if not self._steps:
+            # A closed loop raises RuntimeError.
+            with contextlib.suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(self._run_steps, context=self._context)
+        self._steps.append(step)
+
+    async def isolated[T](self, function: Callable[[], Awaitable[T]]) -> T:
+        """Awaits a function in a task of its own, with a fresh copy of the worker's context."""
+
+        async def call() -> T:
+            return await function()
+
+        return await asyncio.Task(call(), context=self._context.copy(), name="quorate-job", eager_start=True)
+
+    async def outcome(self, returned: object, on_mistake: Callable[[InvalidArgumentError], None]) -> None:
+        """Awaits the value that a handler has returned. A plain function has done its work, but blocks the loop."""
+        if inspect.isawaitable(returned):
+            returned = await returned
+        else:
+            on_mistake(invalid("the handler is a plain function, but the client is for asyncio", WITH_ASYNCIO))
+        _check_result(returned)
+
+    def _run_steps(self) -> None:
+        with self._lock:
+            steps, self._steps = self._steps, []
+        for step in steps:
+            step()
+
+
+def _check_function(handler: object) -> None:
+    if not callable(handler):
+        raise wrong_type(handler, "a function as the handler", "pass a function that takes the job")
+    if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+        raise invalid("the handler is a generator, so its code would not run", "remove its `yield`")
+    try:
+        # A decorator may pass further arguments to the function that it wraps.
+        inspect.signature(handler, follow_wrapped=False).bind(None)
+    except TypeError as wrong:
+        raise invalid(f"the handler cannot be called with a job: {wrong}", "give it one parameter") from None
+    except ValueError:
+        pass  # Some built-in functions have no signature.
+
+
+def _check_result(returned: object) -> None:
+    if inspect.iscoroutine(returned):
+        returned.close()
+        raise invalid("the handler returned a coroutine, which did not run", "await it, with the client for asyncio")
+    if inspect.isgenerator(returned) or inspect.isasyncgen(returned):
+        raise invalid("the handler returned a generator, which did not run", "remove the `yield` of its function")
