@@ -13,7 +13,7 @@ import { RetryBudget } from './policy.js';
 import { type CallOptions, printable } from './request.js';
 import { duration, sleep } from './scope.js';
 import type { Session } from './session.js';
-import { connectorFor, HAS_TLS } from './sockets.js';
+import { connectorFor, HAS_TLS, PORTABLE } from './sockets.js';
 import { Transport } from './transport.js';
 
 const FOLLOW_MS_MIN = 100;
@@ -146,7 +146,8 @@ export class Client {
 
 function accessOf(login: Login): Access {
   if (login.fetch && typeof login.fetch !== 'function') throw invalid('fetch is no function', 'pass a function');
-  return { authorization: authorization(login), connector: connectorFor(login.fetch) };
+  const portable = login.fetch ? Object(login.fetch)[PORTABLE] : {};
+  return { authorization: authorization(login), connector: connectorFor(login.fetch), portable };
 }
 
 function authorization({ token, user, password }: Login): string | undefined {

@@ -1,14 +1,26 @@
 // One run of a worker. It has at most two requests in flight: a take with results, and results alone.
 
 import type { Channel } from './channel.js';
-import { aborted, hasCode, isTemporary, notApplied, QuorateError } from './errors.js';
+import { aborted, notApplied, QuorateError } from './errors.js';
 import { HeldJob, type Holder } from './held.js';
+import { onTermination, presentContext } from './host.js';
 import { describe, type Job } from './job.js';
 import { Outbox, type Parcel } from './outbox.js';
 import { ATTEMPT_MS, ATTEMPT_MS_MIN, backoffMs } from './policy.js';
 import type { CallOptions } from './request.js';
 import { Scope, sleep } from './scope.js';
-import { type Effect, JOBS_MAX, type JobResult, type Member, type Take, takeId, type WireWork, work } from './work.js';
+import { standBy, startStandby } from './standby.js';
+import {
+  type Effect,
+  isOutage,
+  JOBS_MAX,
+  type JobResult,
+  type Member,
+  type Take,
+  takeId,
+  type WireWork,
+  work,
+} from './work.js';
 import type { Handler, Settings } from './worker.js';
 
 /** A lease counts from the start of its take, so a take waits for at most a sixth of the lease, within these bounds. */
@@ -19,12 +31,18 @@ const PAUSE_MS = 100;
 const INTERRUPT_MS = 250;
 /** Time for which a stop tries to recover the jobs of an interrupted take. */
 const RECOVERY_MS = 5000;
+/** Time after the grace period for which a stop repeats results. By default, it then fits into Kubernetes' 30 s. */
+const FLUSH_MS = 4000;
 /** Number of stuck handlers that ends a worker with a lower concurrency. They hold memory that only an exit frees. */
 const STUCK_MIN = 16;
 
 export class Dispatcher implements Holder {
   readonly member: Member;
-  readonly #outbox: Outbox;
+  isSignalled = false;
+  readonly #outbox = new Outbox();
+  readonly #inContext = presentContext();
+  /** Ends with a second signal, and ends the grace period. */
+  readonly #hurry = new Scope();
   /** Jobs that wait for the return of a handler whose own job already has its result. */
   readonly #ready = new Set<HeldJob>();
   readonly #running = new Set<HeldJob>();
@@ -41,22 +59,30 @@ export class Dispatcher implements Holder {
     private readonly streams: readonly string[],
     private readonly handler: Handler,
     readonly settings: Settings,
-    private readonly stop: Scope,
+    readonly stop: Scope,
   ) {
     const { member: name, leaseMs } = settings;
     // A silent node must leave time for another node.
     this.member = { channel, group, name, leaseMs, attemptMs: Math.min(ATTEMPT_MS, leaseMs / 4 + ATTEMPT_MS_MIN) };
-    this.#outbox = new Outbox(leaseMs);
   }
 
   async run(): Promise<void> {
+    const onSignal = () => {
+      if (this.isSignalled) this.#hurry.end();
+      this.isSignalled = true;
+      this.stop.end();
+    };
+    const restoreSignals = this.settings.signals ? onTermination(onSignal) : undefined;
+    startStandby(this.member, (error) => this.report(error));
     const open = new Scope(this.member.channel.transport.lifetime);
     open.onEnd((reason) => reason && this.#abort(aborted(open)));
     this.stop.onEnd(() => this.#wake());
     const taking = this.#takeJobs().catch((error) => this.#abort(error));
     await this.stop.ended();
 
-    const grace = new Scope(open).limit(this.settings.graceMs);
+    const grace = new Scope(open, this.#hurry).limit(this.settings.graceMs);
+    this.#outbox.until = performance.now() + this.settings.graceMs + FLUSH_MS;
+    this.#hurry.onEnd(() => (this.#outbox.until = performance.now() + FLUSH_MS));
     grace.onEnd(() => this.#wake());
     // A waiting take of this worker must not get the released jobs.
     await taking;
@@ -66,8 +92,9 @@ export class Dispatcher implements Holder {
     grace.end();
     const stopped = notApplied('CANCELLED', 'the worker has stopped', 'stop the work on this job, which runs again');
     for (const held of [...this.#running, ...this.#stuck]) held.release(stopped);
-    await this.#until(() => this.#outbox.isEmpty);
+    await this.#until(() => this.#outbox.size === 0);
     open.end();
+    restoreSignals?.();
     if (this.#failure) throw this.#failure;
   }
 
@@ -91,7 +118,8 @@ export class Dispatcher implements Holder {
 
   async #takeJobs(): Promise<void> {
     const { stop, streams } = this;
-    const longestMs = Math.ceil(Math.max(WAIT_MS.min, Math.min(WAIT_MS.max, this.member.leaseMs / 6)));
+    const { untilIdle, leaseMs } = this.settings;
+    const longestMs = Math.ceil(Math.max(WAIT_MS.min, untilIdle ? 0 : Math.min(WAIT_MS.max, leaseMs / 6)));
     let [id, isRepeated, takenAt, sentAt] = [takeId(), false, 0, 0];
     const interrupt = new Scope();
     stop.onEnd(() => interrupt.limit(sentAt + INTERRUPT_MS - performance.now(), () => {}));
@@ -109,7 +137,9 @@ export class Dispatcher implements Holder {
 
       const batch = this.#outbox.drain();
       sentAt = performance.now();
-      const take = { streams, max, waitMs: batch.length > 0 ? 0 : longestMs, id, isRepeated };
+      const isIdle = this.#running.size + this.#ready.size === 0 && this.#outbox.size === batch.length;
+      const isLast = untilIdle && isIdle && !isRepeated;
+      const take = { streams, max, waitMs: batch.length > 0 || isLast ? 0 : longestMs, id, isRepeated };
       if (!isRepeated) takenAt = sentAt;
       this.#isTakingNow = take.waitMs === 0;
       const answer = await this.#request(take, batch, { signal: interrupt.signal });
@@ -121,6 +151,7 @@ export class Dispatcher implements Holder {
       } else {
         [id, isRepeated, failures] = [takeId(), false, 0];
         this.#accept(answer, takenAt);
+        if (isLast && answer.jobs.length === 0) stop.end();
         if (answer.jobs.length === 0 && performance.now() - sentAt < take.waitMs / 2) pauseMs = PAUSE_MS;
       }
       this.#isTakingNow = pauseMs === 0;
@@ -175,7 +206,13 @@ export class Dispatcher implements Holder {
   }
 
   #accept({ jobs, removed }: WireWork, takenAt: number): void {
-    for (const wire of jobs) this.#ready.add(new HeldJob(this, wire, takenAt));
+    const taken = jobs.map((wire) => new HeldJob(this, wire, takenAt));
+    const tokens = taken.map(({ job }) => job);
+    const endStandby = standBy(this.member, tokens, this.settings.timeLimitMs);
+    for (const [at, held] of taken.entries()) {
+      held.endStandby = () => endStandby(at);
+      this.#ready.add(held);
+    }
     if (removed > 0) {
       const detail = `retention has removed ${removed} unfinished jobs`;
       this.report(notApplied('COMPACTED', detail, 'give the stream cleanup = consumed'));
@@ -192,8 +229,9 @@ export class Dispatcher implements Holder {
         continue;
       }
       this.#running.add(held);
+      const handler = (job: Job) => this.#inContext(() => this.handler(job));
       void held
-        .run(this.handler, () => this.#abandon(held))
+        .run(handler, () => this.#abandon(held))
         .then(() => {
           this.#running.delete(held);
           this.#stuck.delete(held);
@@ -230,9 +268,4 @@ export class Dispatcher implements Holder {
   async #until(holds: () => boolean): Promise<void> {
     while (!holds()) await new Promise<void>((resolve) => this.#waiters.push(resolve));
   }
-}
-
-/** Returns whether the same request may succeed later. */
-function isOutage(error: unknown): boolean {
-  return isTemporary(error) || hasCode(error, 'NO_SPACE', 'QUOTA_EXCEEDED');
 }

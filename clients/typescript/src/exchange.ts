@@ -17,6 +17,12 @@ const WHOLE_SESSION_MS = 60_000;
 export interface Access {
   authorization: string | undefined;
   connector: Connector;
+  /** The settings with which another thread can connect alike. A program's own `fetch` has none. */
+  portable?: Portable;
+}
+
+export interface Portable {
+  tls?: object;
 }
 
 /** The present access of a client, whose files can change. */

@@ -1,17 +1,39 @@
 // A job that a worker holds: its lease, its handler and its time limit.
 
-import { aborted, amended, notApplied, type QuorateError } from './errors.js';
+import { aborted, amended, invalid, notApplied, type QuorateError } from './errors.js';
+import { wasStopped } from './host.js';
 import { Attempt, describe, fenced, Job } from './job.js';
 import { CERTAIN_SHARE } from './lease.js';
+import { backoffMs } from './policy.js';
 import type { CallOptions } from './request.js';
 import { Scope, sleep } from './scope.js';
-import { DELAY_MS_MAX, delay, type Effect, errorText, type JobResult, type Member, type WireJob } from './work.js';
+import { standBy } from './standby.js';
+import {
+  DELAY_MS_MAX,
+  delay,
+  type Effect,
+  errorText,
+  isObstacle,
+  type JobResult,
+  type Member,
+  type WireJob,
+} from './work.js';
 import type { Handler, Settings } from './worker.js';
+
+/** Wait of a job that has met an outage or a lack of space. */
+const SNOOZE_MS = 5000;
+/** Shortest interval at which `finish` repeats its transaction. A full disk stays full for much longer. */
+const FINISH_PAUSE_MS = 250;
+/** Time by which the stop of a whole service may reach a handler's child process before the worker. */
+const STOP_LAG_MS = 500;
 
 /** The services of a job's worker. */
 export interface Holder {
   readonly member: Member;
   readonly settings: Settings;
+  readonly stop: Scope;
+  /** Whether a signal has stopped the worker. The same signal may have ended whatever a handler waits for. */
+  readonly isSignalled: boolean;
   post(job: Job, result: JobResult): Promise<Effect>;
   report(error: unknown, job?: Job): void;
 }
@@ -20,6 +42,11 @@ export class HeldJob extends Attempt {
   readonly job: Job;
   /** The number of results that end the attempt and have no answer yet. */
   unanswered = 0;
+  /** Ends the renewals by the standby thread. */
+  endStandby = () => {};
+  /** Whether an outage has outlasted the lease, and interrupted the handler. */
+  #hasLapsed = false;
+  readonly #calls: Promise<unknown>[] = [];
   /** Ends when the lease is lost, or no longer needed. */
   readonly #lease = new Scope();
   readonly #timeLimit = new Scope();
@@ -50,16 +77,34 @@ export class HeldJob extends Attempt {
     }
   }
 
+  override track<T>(call: Promise<T>): Promise<T> {
+    this.#calls.push(call.catch(() => {}));
+    return call;
+  }
+
+  override async outlast(error: QuorateError, failures: number, signal?: AbortSignal): Promise<boolean> {
+    if (failures === 1) this.holder.report(error);
+    const open = new Scope(this.#lease, signal);
+    return sleep(FINISH_PAUSE_MS + backoffMs(failures), open).finally(open.end);
+  }
+
   /** Runs the handler, and posts its result. It calls `onStuck` if the handler outlasts its limit and its grace. */
   async run(handler: Handler, onStuck: () => void): Promise<void> {
     void this.#limitTime(onStuck);
     try {
-      await handler(this.job);
+      if (isGenerator(await handler(this.job))) {
+        throw invalid('the handler returned a generator, which did not run', 'use a function without yield');
+      }
+      while (this.#calls.length > 0) await this.#calls.pop();
       this.#conclude(this.doubt === undefined ? { action: 'ack' } : { action: 'fail', error: this.doubt }, true);
     } catch (error) {
       // The reason of an abort was reported before.
       if (!this.scope.aborted) this.holder.report(error, this.job);
-      this.#conclude({ action: 'fail', error: errorText(error) });
+      const { stop } = this.holder;
+      const isOfStop = wasStopped(error) && !(await sleep(STOP_LAG_MS, stop));
+      if (isOfStop || this.holder.isSignalled || this.#hasLapsed) this.#conclude({ action: 'release' });
+      else if (isObstacle(error, this.isEntrusted)) this.#conclude({ action: 'snooze', delayMs: SNOOZE_MS });
+      else this.#conclude({ action: 'fail', error: errorText(error) });
     }
     this.#timeLimit.end();
   }
@@ -74,10 +119,12 @@ export class HeldJob extends Attempt {
   /** Ends the attempt with this result, unless it has one. */
   #conclude(result: JobResult, hasReturned = false): void {
     this.#lease.end();
-    if (this.hasResult) return;
+    if (this.hasResult) return void this.endStandby();
     this.hasResult = true;
     const report = (error: unknown) => this.holder.report(error, this.job);
-    this.send(this.job, result).then((effect) => {
+    const answer = this.send(this.job, result);
+    answer.catch(() => {}).then(() => this.endStandby());
+    answer.then((effect) => {
       if (!hasReturned || this.scope.aborted) return;
       if (effect === 'fenced') report(fenced(this.job));
       // The failure has no effect if the handler's transaction has finished the job.
@@ -93,27 +140,44 @@ export class HeldJob extends Attempt {
     if (!(await sleep(timeLimitMs, this.#timeLimit))) return;
     const detail = `${describe(this.job)} has exceeded its time limit of ${timeLimitMs} ms`;
     const error = notApplied('DEADLINE_EXCEEDED', detail, 'make the handler faster, or raise timeLimitMs');
-    this.#conclude({ action: 'fail', error: detail });
+    this.#conclude(this.isFinishing ? { action: 'snooze', delayMs: SNOOZE_MS } : { action: 'fail', error: detail });
     this.#interrupt(error);
     if (await sleep(graceMs, this.#timeLimit)) onStuck();
   }
 
   async #keepLease(takenAt: number): Promise<void> {
     const [{ leaseMs }, lease] = [this.member, this.#lease];
-    const late = () => fenced(this.job, 'was not renewed in time, and may go to another worker');
     lease.onEnd((reason) => {
       if (reason && !this.hasResult) this.#interrupt(reason);
     });
-    // After a repeated take, the lease's start is uncertain. Its first renewal is then due at once, and needs time.
-    lease.limit(Math.max(takenAt + leaseMs * CERTAIN_SHARE - performance.now(), leaseMs / 3), late);
-    for (let since = takenAt; await sleep(since + leaseMs / 3 - performance.now(), lease);) {
+    for (let [since, renewedAt] = [takenAt, takenAt]; await sleep(since + leaseMs / 3 - performance.now(), lease);) {
       since = performance.now();
-      // A refused `reject` takes its result back.
+      // A refused result is taken back.
       if (this.hasResult) continue;
+      const unanswered = new Scope(lease);
+      // After a repeated take or a blocked event loop, the lease's start is uncertain, and the renewal needs time.
+      void this.#lapseAfter(Math.max(renewedAt + leaseMs * CERTAIN_SHARE - since, leaseMs / 3), unanswered);
       const effect = await this.holder.post(this.job, { action: 'renew' }).catch(() => undefined);
-      if (effect === 'applied') lease.limit(since + leaseMs * CERTAIN_SHARE - performance.now(), late);
-      else if (effect) lease.end(effect === 'finished' && this.isEntrusted ? undefined : fenced(this.job));
+      unanswered.end();
+      if (effect === 'applied' && !lease.aborted) {
+        renewedAt = since;
+        this.endStandby();
+        const end = standBy(this.member, [this.job], this.holder.settings.timeLimitMs);
+        this.endStandby = () => end(0);
+      } else if (effect) {
+        lease.end(effect === 'finished' && this.isEntrusted ? undefined : fenced(this.job));
+      }
     }
+  }
+
+  /** Counts short steps, so that the time of a blocked event loop does not count: the standby thread renews then. */
+  async #lapseAfter(ms: number, unanswered: Scope): Promise<void> {
+    const stepMs = this.member.leaseMs / 12;
+    for (let leftMs = ms; leftMs > 0 || this.isFinishing || this.hasResult; leftMs -= stepMs) {
+      if (!(await sleep(leftMs > 0 ? Math.min(stepMs, leftMs) : stepMs, unanswered))) return;
+    }
+    this.#hasLapsed = true;
+    this.#interrupt(fenced(this.job, 'was not renewed in time, and may go to another worker'));
   }
 
   #interrupt(reason: unknown): void {
@@ -131,4 +195,9 @@ export class HeldJob extends Attempt {
       return undefined;
     }
   }
+}
+
+/** Returns whether a value is a generator, or a function that makes one. */
+export function isGenerator(value: unknown): boolean {
+  return /^\[object (Async)?Generator/.test(Object.prototype.toString.call(value));
 }

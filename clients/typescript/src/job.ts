@@ -1,7 +1,7 @@
 // A job that a take has leased, and the results that end its attempt.
 
 import { toText } from './encoding.js';
-import { invalid, notApplied, type QuorateError } from './errors.js';
+import { invalid, notApplied, QuorateError } from './errors.js';
 import { refuseDelay } from './options.js';
 import { decodeRecord, type StreamRecord } from './records.js';
 import type { CallOptions, WriteOptions } from './request.js';
@@ -13,6 +13,7 @@ import {
   type Effect,
   ENTRUST,
   errorText,
+  isObstacle,
   type JobName,
   type JobResult,
   type JobToken,
@@ -31,8 +32,20 @@ export class Attempt {
   isEntrusted = false;
   /** The error with which a handler's return fails the attempt, since the handler has tried another result. */
   doubt: string | undefined;
+  /** Whether the handler waits in `finish`, so that its work is done. */
+  isFinishing = false;
 
   constructor(readonly member: Member) {}
+
+  /** Notes a call that ends the attempt. A worker waits for it, also if the handler does not. */
+  track<T>(call: Promise<T>): Promise<T> {
+    return call;
+  }
+
+  /** Waits after a failed finishing transaction, and returns whether to repeat it. Only a worker does. */
+  async outlast(_error: QuorateError, _failures: number, _signal?: AbortSignal): Promise<boolean> {
+    return false;
+  }
 
   /** Sends a result in a request of its own. A worker sends batches instead. */
   async send(job: Job, result: JobResult, options?: CallOptions): Promise<Effect> {
@@ -93,17 +106,16 @@ export class Job implements StreamRecord, JobToken {
 
   /**
    * Applies `then` and finishes the job in one transaction, so that these writes take effect once. It fails with
-   * `FENCED` if the job is finished, or went to another worker. Unless it has `succeeded`, the job is unfinished, and a
-   * handler's return fails the attempt.
+   * `FENCED` if the job is finished, or went to another worker.
+   *
+   * If a compare does not hold, `otherwise` finishes the job, even if it is empty. If `otherwise` is missing or only
+   * reads, the job stays unfinished, and a handler's return fails the attempt.
+   *
+   * In a worker and without `timeoutMs`, the call outlasts conflicts, outages, a quota and a full disk. At the time
+   * limit, the job is snoozed.
    */
-  async finish(branches: Omit<Branches, 'otherwise'> = {}, options?: WriteOptions): Promise<Transacted> {
-    const last = ack(this);
-    encodeBranches(branches);
-    const then = [...(branches.then ?? []), last];
-    const done = await transact(this.#state.member.channel, { ...branches, then }, options);
-    if (done.succeeded) this.#state.hasResult = true;
-    else this.#state.doubt = 'the compares of the finishing transaction did not hold';
-    return done;
+  finish(branches: Branches = {}, options?: WriteOptions): Promise<Transacted> {
+    return this.#state.track(this.#finish(branches, options));
   }
 
   /** Finishes the job. Like all results, it fails with `FENCED` if the job went to another worker. */
@@ -142,7 +154,48 @@ export class Job implements StreamRecord, JobToken {
     this.#state.doubt = 'the handler returned, but its transaction has not finished the job';
   }
 
-  async #end(build: () => JobResult, options?: CallOptions): Promise<void> {
+  async #finish(branches: Branches, options?: WriteOptions): Promise<Transacted> {
+    const [state, last] = [this.#state, ack(this)];
+    try {
+      encodeBranches(branches);
+      const { when, then = [], otherwise } = branches;
+      const onlyReads =
+        otherwise?.length && otherwise.every(({ operation }) => 'get' in operation || 'range' in operation);
+      const alwaysEnds = otherwise !== undefined && !onlyReads;
+      state.isFinishing = true;
+      const whole = { when, then: [...then, last], otherwise: alwaysEnds ? [...otherwise, last] : otherwise };
+      const done = await this.#commit(whole, options);
+      if (done.succeeded || alwaysEnds) state.hasResult = true;
+      else state.doubt = 'the compares of the finishing transaction did not hold';
+      return done;
+    } catch (error) {
+      state.doubt = errorText(error);
+      throw error;
+    } finally {
+      state.isFinishing = false;
+    }
+  }
+
+  async #commit(branches: Branches, given?: WriteOptions): Promise<Transacted> {
+    for (let [failures, options] = [1, given]; ; failures++) {
+      try {
+        return await transact(this.#state.member.channel, branches, options);
+      } catch (error) {
+        if (!(error instanceof QuorateError) || !isObstacle(error, true) || given?.timeoutMs !== undefined) throw error;
+        // A key repeats a refusal that has a receipt, so an automatic key is kept only while an outcome is unknown.
+        const { applied, receipt, idempotencyKey } = error.problem;
+        if (applied !== 'not_applied') options = { idempotencyKey, ...given };
+        else if (receipt) options = given;
+        if (!(await this.#state.outlast(error, failures, given?.signal))) throw error;
+      }
+    }
+  }
+
+  #end(build: () => JobResult, options?: CallOptions): Promise<void> {
+    return this.#state.track(this.#send(build, options));
+  }
+
+  async #send(build: () => JobResult, options?: CallOptions): Promise<void> {
     const [state, hadResult] = [this.#state, this.#state.hasResult];
     try {
       throwIfAborted(options?.signal);

@@ -12,7 +12,7 @@ import { clearText, isExposed } from './endpoints.js';
 import { invalid } from './errors.js';
 import { checkOptions } from './options.js';
 import { Scope } from './scope.js';
-import { CONNECTOR, connectorFor, HAS_TLS, socketConnector } from './sockets.js';
+import { CONNECTOR, connectorFor, HAS_TLS, PORTABLE, socketConnector } from './sockets.js';
 
 /** Texts in PEM form. */
 export interface TlsOptions {
@@ -122,7 +122,7 @@ export function tlsFetch(tls: TlsOptions): Fetch {
     const headers = Object.entries(allHeaders).map(([name, value]): [string, string] => [name, String(value)]);
     return new Response(body, { status, headers });
   };
-  return Object.assign(send, { [CONNECTOR]: connector, [HAS_TLS]: true });
+  return Object.assign(send, { [CONNECTOR]: connector, [HAS_TLS]: true, [PORTABLE]: { tls: { ca, cert, key } } });
 }
 
 async function outgoingOf(

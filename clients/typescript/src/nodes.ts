@@ -62,6 +62,11 @@ export class Nodes {
     return this.#all.length;
   }
 
+  /** The endpoints, with the failed nodes last. */
+  get endpoints(): string[] {
+    return this.#all.toSorted((a, b) => a.failedAt - b.failedAt).map(({ endpoint }) => endpoint);
+  }
+
   /** Prefers a node that the call has not tried, then a node that responds, and then the oldest failure. */
   pick(failures: Failures): Node {
     const order = (a: Node, b: Node) =>

@@ -7,7 +7,7 @@ export const CALL_OPTIONS = ['signal', 'timeoutMs'];
 export const READ_OPTIONS = [...CALL_OPTIONS, 'read'];
 export const WRITE_OPTIONS = [...CALL_OPTIONS, 'ack', 'idempotencyKey'];
 
-const FLAGS = new Set(['descending', 'follow', 'keepTtl', 'keysOnly', 'snapshot']);
+const FLAGS = new Set(['descending', 'follow', 'keepTtl', 'keysOnly', 'signals', 'snapshot', 'untilIdle']);
 const DELAY_STEM = /^(delay(until)?|deliver(at|after|in))(millis?|secs?|mins?|minutes|hours|days)?$/;
 
 const stem = (name: string) =>

@@ -6,8 +6,6 @@ import { type Effect, JOBS_MAX, type JobResult } from './work.js';
 export interface Parcel {
   job: Job;
   result: JobResult;
-  /** The time at which the job's lease is certainly over. A result is not repeated after it. */
-  until: number;
   resolve(effect: Effect): void;
   reject(error: unknown): void;
 }
@@ -17,15 +15,16 @@ export class Outbox {
   /** The jobs with a result in a request. A late renewal must not overtake the job's next result, nor follow it. */
   readonly #sent = new Set<Job>();
 
-  constructor(private readonly leaseMs: number) {}
+  /** The time after which no result is repeated. Only a stop sets it: a job's token decides, and not its lease. */
+  until = Infinity;
 
-  get isEmpty(): boolean {
-    return this.#queued.length === 0 && this.#sent.size === 0;
+  /** The number of results without an answer. */
+  get size(): number {
+    return this.#queued.length + this.#sent.size;
   }
 
   add(job: Job, result: JobResult): Promise<Effect> {
-    const until = performance.now() + this.leaseMs;
-    return new Promise((resolve, reject) => this.#queued.push({ job, result, until, resolve, reject }));
+    return new Promise((resolve, reject) => this.#queued.push({ job, result, resolve, reject }));
   }
 
   /** Returns whether a request could carry a result now, or a result with this action. */
@@ -52,12 +51,12 @@ export class Outbox {
     }
   }
 
-  /** Queues the results of a failed request again, unless the error is final or their lease is over. */
+  /** Queues the results of a failed request again, unless the error is final or the time is over. */
   fail(batch: Parcel[], error: unknown, isFinal: boolean): void {
     const [now, again] = [performance.now(), [] as Parcel[]];
     for (const parcel of batch) {
       this.#sent.delete(parcel.job);
-      if (isFinal || now >= parcel.until) parcel.reject(error);
+      if (isFinal || now >= this.until) parcel.reject(error);
       else again.push(parcel);
     }
     this.#queued = [...again, ...this.#queued];

@@ -16,6 +16,9 @@ export const CONNECTOR = Symbol.for('quorate.connector');
 /** Marks a `Fetch` that stands for TLS settings. */
 export const HAS_TLS = Symbol.for('quorate.tls');
 
+/** A `Fetch` with this property names the certificates that it uses. */
+export const PORTABLE = Symbol.for('quorate.portable');
+
 /** Chooses the connector for the option `fetch`. */
 export function connectorFor(custom?: Fetch & { [CONNECTOR]?: Connector }): Connector {
   if (custom || RUNTIME !== 'bun') return custom?.[CONNECTOR] ?? fetchConnector(custom);

@@ -2,7 +2,7 @@
 
 import type { Channel } from './channel.js';
 import { randomHex, segment, type WireInteger, writeJson } from './encoding.js';
-import { invalid } from './errors.js';
+import { hasCode, invalid, isTemporary } from './errors.js';
 import { ATTEMPT_MS } from './policy.js';
 import type { WireRecord } from './records.js';
 import type { CallOptions, Reply } from './request.js';
@@ -110,6 +110,19 @@ export async function undoTake(taker: Member, take: Take): Promise<void> {
     result: { action: 'release' } as const,
   }));
   if (results.length > 0) await work(member, undefined, results, options);
+}
+
+/** Returns whether the same request may succeed later. */
+export function isOutage(error: unknown): boolean {
+  return isTemporary(error) || hasCode(error, 'NO_SPACE', 'QUOTA_EXCEEDED');
+}
+
+/**
+ * Returns whether an error is a passing state of the cluster, and no fault of the job. A conflict or a timeout counts
+ * only in the transaction that finishes the job, since a handler may cause either by itself.
+ */
+export function isObstacle(error: unknown, isInFinish: boolean): boolean {
+  return hasCode(error, 'CONFLICT', 'DEADLINE_EXCEEDED') ? isInFinish : isOutage(error);
 }
 
 /** Returns 52 random bits. */

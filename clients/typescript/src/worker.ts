@@ -3,6 +3,7 @@
 import type { Channel } from './channel.js';
 import { Dispatcher } from './dispatcher.js';
 import { invalid } from './errors.js';
+import { isGenerator } from './held.js';
 import { describe, type Job } from './job.js';
 import { checkOptions } from './options.js';
 import { duration, Scope } from './scope.js';
@@ -30,6 +31,13 @@ export interface WorkerOptions {
   onError?: (error: unknown, job?: Job) => void;
   /** Stops the worker, as `stop` does. */
   signal?: AbortSignal;
+  /**
+   * Whether SIGINT, SIGTERM and SIGHUP stop the worker. The default is true. A further signal after a second ends the
+   * grace period. If the program has no listener for the signal, the process then ends.
+   */
+  signals?: boolean;
+  /** Stops the worker once no job is ready and no handler runs. */
+  untilIdle?: boolean;
 }
 
 export type Settings = Required<Omit<WorkerOptions, 'backoff' | 'signal'>> & Pick<WorkerOptions, 'backoff'>;
@@ -57,6 +65,7 @@ export class Worker {
   async run(handler: Handler, options: WorkerOptions = {}): Promise<void> {
     const settings = settingsOf(options);
     if (typeof handler !== 'function') throw invalid('the handler is no function', 'pass a function of the job');
+    if (isGenerator(handler)) throw invalid('the handler is a generator, so its code would not run', 'remove its *');
     const stop = new Scope(this.#stop, options.signal);
     await new Dispatcher(this.channel, this.group, this.#streams, handler, settings, stop).run();
   }
@@ -68,8 +77,26 @@ export class Worker {
 }
 
 function settingsOf(options: WorkerOptions): Settings {
-  checkOptions(options, ['concurrency', 'leaseMs', 'timeLimitMs', 'graceMs', 'member', 'backoff', 'onError', 'signal']);
-  const { concurrency = 1, member = defaultMember(), backoff, onError = log } = options;
+  checkOptions(options, [
+    'concurrency',
+    'leaseMs',
+    'timeLimitMs',
+    'graceMs',
+    'member',
+    'backoff',
+    'onError',
+    'signal',
+    'signals',
+    'untilIdle',
+  ]);
+  const {
+    concurrency = 1,
+    member = defaultMember(),
+    backoff,
+    onError = log,
+    signals = true,
+    untilIdle = false,
+  } = options;
   const leaseMs = duration('leaseMs', options.leaseMs ?? LEASE_MS);
   const timeLimitMs = duration('timeLimitMs', options.timeLimitMs ?? 30 * 60_000);
   const graceMs = duration('graceMs', options.graceMs ?? 25_000);
@@ -81,7 +108,7 @@ function settingsOf(options: WorkerOptions): Settings {
   if (typeof onError !== 'function' || (backoff !== undefined && typeof backoff !== 'function')) {
     throw invalid('onError or backoff is no function', 'pass a function');
   }
-  return { concurrency, leaseMs, timeLimitMs, graceMs, member, backoff, onError };
+  return { concurrency, leaseMs, timeLimitMs, graceMs, member, backoff, onError, signals, untilIdle };
 }
 
 function log(error: unknown, job?: Job): void {

@@ -1,6 +1,7 @@
 // Workers and shared consumers against a real node, which QUORATE_BINARY names.
 
 import assert from 'node:assert/strict';
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { Client, type Group, hasCode, type Job, type Keyspace, txn } from 'quorate';
@@ -186,6 +187,74 @@ check('stuck handlers lose their jobs and places, and finally end the worker', n
   );
   const failed = await listed(group, 'retrying');
   assert.equal(failed.filter(([, , error]) => /exceeded its time limit of 10 ms/.test(String(error))).length, 16);
+});
+
+check('each job begins with the context of the worker', ['ann', 'bob'], async (group) => {
+  const [tenant, seen] = [new AsyncLocalStorage<string>(), [] as unknown[]];
+  const handle = (job: Job) => {
+    seen.push(tenant.getStore());
+    tenant.enterWith(job.text);
+  };
+  await tenant.run('shop', () => group.worker('s').run(handle, { concurrency: 2, untilIdle: true }));
+  assert.deepEqual(seen, ['shop', 'shop']);
+});
+
+check('a worker waits for a call that its handler does not await', ['good', 'bad'], async (group, keyspace) => {
+  await keyspace.put('bad', 'no number');
+  const handle = (job: Job) => void job.finish({ then: [txn.increment(job.text)] });
+  await group.worker('s').run(handle, { untilIdle: true, onError() {} });
+  assert.equal((await keyspace.get('good')).text, '1');
+  assert.match(String(await listed(group, 'retrying')), /^bad,1,QuorateError: INVALID_ARGUMENT/);
+});
+
+check('a generator is no handler', ['a'], async (group) => {
+  async function* generator() {}
+  await assert.rejects(group.worker('s').run(generator), { code: 'INVALID_ARGUMENT' });
+  await group.worker('s').run(() => generator(), { untilIdle: true, onError() {} });
+  assert.match(String(await listed(group, 'retrying')), /returned a generator/);
+});
+
+const others = { writes: [txn.increment('skipped')], empty: [], reads: [txn.get('a')], missing: undefined };
+
+check('otherwise finishes the job unless it only reads', Object.keys(others), async (group, keyspace) => {
+  const handle = (job: Job) => job.finish({ when: [txn.exists('a')], otherwise: Object(others)[job.text] });
+  await group.worker('s').run(handle, { untilIdle: true, onError() {} });
+  const left = (await listed(group, 'retrying')).map(([text]) => text);
+  assert.deepEqual(
+    [left, await unfinished(group), (await keyspace.get('skipped')).text],
+    [['missing', 'reads'], 2, '1'],
+  );
+});
+
+/** Returns the keyspace through a client whose transactions are refused while `next` returns a code. */
+function refusing({ name }: Keyspace, next: () => string | undefined): Keyspace {
+  const send = async (url: string, init: RequestInit) => {
+    const code = url.endsWith('/txn') && next();
+    return code ? Response.json({ code, applied: 'not_applied' }, { status: 507 }) : fetch(url, init);
+  };
+  return new Client(server.endpoint, { fetch: send }).keyspace(name);
+}
+
+check('finish outlasts conflicts and a lack of space', ['a'], async (group, keyspace) => {
+  const codes = ['CONFLICT', 'QUOTA_EXCEEDED', 'NO_SPACE'];
+  const worker = refusing(keyspace, () => codes.pop())
+    .group('g')
+    .worker('s');
+  await worker.run((job) => job.finish({ then: [txn.increment('n')] }), { untilIdle: true, onError() {} });
+  assert.deepEqual([codes, await unfinished(group), (await keyspace.get('n')).text], [[], 0, '1']);
+});
+
+check('a quota snoozes the job', ['finish', 'transact'], async (group, keyspace) => {
+  const full = refusing(keyspace, () => 'QUOTA_EXCEEDED');
+  const handle = (job: Job) => (job.text === 'finish' ? job.finish() : full.transact({ then: [txn.increment('n')] }));
+  await full
+    .group('g')
+    .worker('s')
+    .run(handle, { concurrency: 2, timeLimitMs: 500, untilIdle: true, onError() {} });
+  assert.deepEqual(await listed(group, 'retrying'), [
+    ['finish', 0, undefined],
+    ['transact', 0, undefined],
+  ]);
 });
 
 check('a permanent error ends the worker', ['a'], async (group, keyspace) => {
