@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,6 +22,8 @@ const (
 	interruptAge = 250 * time.Millisecond
 	// recoveryTime is the time for which a stop tries to recover the jobs of an interrupted take.
 	recoveryTime = 5 * time.Second
+	// flushTime follows the grace period, for the last results. By default, a stop then fits into Kubernetes' 30 s.
+	flushTime = 4 * time.Second
 	// stuckMin is the number of stuck handlers that ends a worker with a lower concurrency. Only an exit frees them.
 	stuckMin = 16
 )
@@ -33,6 +36,8 @@ type dispatcher struct {
 	// values never ends. stopping ends when the worker takes no more jobs.
 	values, stopping context.Context
 	stop             context.CancelFunc
+	// isSignalled means that a signal has stopped the worker, and perhaps whatever a handler waits for.
+	isSignalled atomic.Bool
 
 	mu      sync.Mutex
 	changed sync.Cond
@@ -66,15 +71,26 @@ func newDispatcher(ctx context.Context, w Worker, handler Handler, o WorkerOptio
 func (d *dispatcher) run() error {
 	lifetime := d.member.group.keyspace.client.lifetime
 	defer context.AfterFunc(lifetime, func() { d.abort(contextError(lifetime)) })()
+	patient, hurry := context.WithCancel(lifetime)
+	defer hurry()
+	if d.options.Signals {
+		defer onTermination(func() {
+			if d.isSignalled.Swap(true) {
+				d.locked(func() { d.outbox.until = time.Now().Add(flushTime) })
+				hurry()
+			}
+			d.stop()
+		})()
+	}
 	taking := make(chan struct{})
 	go func() {
 		defer close(taking)
 		d.takeJobs()
 	}()
 	<-d.stopping.Done()
-	d.wake()
+	d.locked(func() { d.outbox.until = time.Now().Add(d.options.Grace).Add(flushTime) })
 
-	grace, cancel := context.WithTimeout(lifetime, d.options.Grace)
+	grace, cancel := context.WithTimeout(patient, d.options.Grace)
 	defer cancel()
 	context.AfterFunc(grace, d.wake)
 	// A waiting take of this worker must not get the released jobs.
@@ -90,7 +106,7 @@ func (d *dispatcher) run() error {
 	release(rest)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.waitFor(func() bool { return d.outbox.isEmpty() && d.unreported == 0 })
+	d.waitFor(func() bool { return d.outbox.size() == 0 && d.unreported == 0 })
 	return d.failure
 }
 
@@ -104,9 +120,13 @@ func release(jobs []*heldJob) {
 
 func (d *dispatcher) takeJobs() {
 	wait := min(max(d.member.lease/6, takeWaitMin), takeWaitMax)
+	if d.options.UntilIdle {
+		wait = takeWaitMin
+	}
 	take, takenAt := jobTake{streams: d.streams, id: takeID()}, time.Time{}
 	for failures := 0; ; {
 		var batch []*parcel
+		var isLast bool
 		d.locked(func() {
 			d.isTakingNow, d.awaitsHandler = false, true
 			for d.stopping.Err() == nil && d.free() <= 0 {
@@ -117,11 +137,13 @@ func (d *dispatcher) takeJobs() {
 				take.limit, batch = max(1, d.free()), d.outbox.drain()
 			}
 			d.isTakingNow = len(batch) > 0
+			isIdle := len(d.running)+len(d.ready) == 0 && d.outbox.size() == len(batch)
+			isLast = d.options.UntilIdle && isIdle && !take.isRepeated
 		})
 		if take.limit == 0 {
 			break
 		}
-		if len(batch) == 0 {
+		if len(batch) == 0 && !isLast {
 			take.wait = wait
 		}
 		sentAt := time.Now()
@@ -144,6 +166,9 @@ func (d *dispatcher) takeJobs() {
 		} else {
 			take.id, take.isRepeated, failures = takeID(), false, 0
 			d.accept(wire, takenAt)
+			if isLast && len(wire.Jobs) == 0 {
+				d.stop()
+			}
 			if len(wire.Jobs) == 0 && time.Since(sentAt) < take.wait/2 {
 				pause = takePause
 			}
@@ -226,6 +251,15 @@ func (d *dispatcher) request(ctx context.Context, take *jobTake, batch []*parcel
 // isOutage returns whether the same request may succeed later.
 func isOutage(e *Error) bool { return IsTemporary(e) || hasCode(e, ErrNoSpace, ErrQuotaExceeded) }
 
+// isObstacle returns whether an error is a passing state of the cluster, and no fault of the job. A conflict or a
+// timeout counts only in the transaction that finishes the job, since a handler may cause either by itself.
+func isObstacle(err error, isInFinish bool) bool {
+	if hasCode(err, ErrConflict, ErrDeadlineExceeded) {
+		return isInFinish
+	}
+	return asError(err) != nil && isOutage(asError(err))
+}
+
 func (d *dispatcher) accept(wire wireWork, takenAt time.Time) {
 	jobs := convert(wire.Jobs, func(w wireJob) *heldJob { return d.hold(w, takenAt) })
 	d.locked(func() {
@@ -291,7 +325,7 @@ func (d *dispatcher) abandon(h *heldJob) {
 }
 
 func (d *dispatcher) pack(result jobResult) *parcel {
-	return &parcel{jobResult: result, until: time.Now().Add(d.member.lease), done: make(chan struct{})}
+	return &parcel{jobResult: result, done: make(chan struct{})}
 }
 
 // enqueue needs the mutex. It ignores nil.

@@ -11,6 +11,15 @@ import (
 	"time"
 )
 
+const (
+	// snoozeTime is the wait of a job that has met an outage or a lack of space.
+	snoozeTime = 5 * time.Second
+	// finishPause is the shortest interval at which Finish repeats its transaction. A disk stays full for much longer.
+	finishPause = 250 * time.Millisecond
+	// stopLag is the time by which the stop of a whole service may reach a handler's child process before the worker.
+	stopLag = 500 * time.Millisecond
+)
+
 type heldJob struct {
 	*Job
 	dispatcher *dispatcher
@@ -20,6 +29,8 @@ type heldJob struct {
 	// lease ends when the lease is lost, or no longer needed.
 	lease    context.Context
 	endLease context.CancelFunc
+	// lapse is the cause of ctx if an outage has outlasted the lease. The job's token may still be valid.
+	lapse atomic.Pointer[Error]
 	// unanswered counts the results that end the attempt and have no answer yet.
 	unanswered atomic.Int32
 }
@@ -27,7 +38,7 @@ type heldJob struct {
 // hold renews a job whose lease has begun at takenAt or later.
 func (d *dispatcher) hold(wire wireJob, takenAt time.Time) *heldJob {
 	h := &heldJob{Job: d.member.job(wire), dispatcher: d}
-	h.send = h.await
+	h.send, h.held = h.await, h
 	h.ctx, h.interrupt = context.WithCancelCause(d.values)
 	h.lease, h.endLease = context.WithCancel(context.Background())
 	go h.keepLease(takenAt)
@@ -50,12 +61,51 @@ func (h *heldJob) await(ctx context.Context, result jobResult) (jobEffect, error
 	}
 }
 
-func (h *heldJob) withBackoff(result jobResult) jobResult {
+// despiteLapse returns a context in which finished work is still reported after a lapse. The receiver may be nil.
+func (h *heldJob) despiteLapse(ctx context.Context) (context.Context, context.CancelFunc) {
+	if h == nil || !h.isLapse(context.Cause(ctx)) {
+		return ctx, func() {}
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	detach := context.AfterFunc(h.lease, cancel)
+	return ctx, func() { detach(); cancel() }
+}
+
+func (h *heldJob) isLapse(cause error) bool { return cause != nil && cause == error(h.lapse.Load()) }
+
+// outlast waits after a failed finishing transaction, and returns whether to repeat it.
+func (h *heldJob) outlast(ctx context.Context, err error, failures int) bool {
+	if failures == 1 {
+		h.dispatcher.options.OnError(err, nil)
+	}
+	return sleep(ctx, finishPause+backoff(failures)) && h.lease.Err() == nil
+}
+
+// withBackoff leaves the contract's backoff in place if the program's function panics.
+func (h *heldJob) withBackoff(result jobResult) (completed jobResult) {
+	defer func() {
+		if value := recover(); value != nil {
+			h.dispatcher.options.OnError(fmt.Errorf("Backoff has panicked: %v", value), h.Job)
+			completed = result
+		}
+	}()
 	if backoff := h.dispatcher.options.Backoff; backoff != nil && result.action == actionFail && result.delay == nil {
 		delay := min(max(backoff(h.Attempt), 0), jobDelayMax)
 		result.delay = &delay
 	}
 	return result
+}
+
+// afterError returns the result for a handler's error. Only a fault of the job costs an attempt.
+func (h *heldJob) afterError(err error, text string) jobResult {
+	d := h.dispatcher
+	switch _, isEntrusted, _ := h.state(); {
+	case h.isLapse(context.Cause(h.ctx)), wasStopped(err) && !sleep(d.stopping, stopLag), d.isSignalled.Load():
+		return jobResult{action: actionRelease}
+	case isObstacle(err, isEntrusted):
+		return jobResult{action: actionSnooze, delay: new(snoozeTime)}
+	}
+	return jobResult{action: actionFail, text: text}
 }
 
 // run calls the handler, and posts its result.
@@ -74,7 +124,7 @@ func (h *heldJob) run() {
 		h.interrupt(nil)
 		result := jobResult{action: actionAck}
 		if _, _, doubt := h.state(); err != nil {
-			result = jobResult{action: actionFail, text: text}
+			result = h.afterError(err, text)
 		} else if doubt != "" {
 			result = jobResult{action: actionFail, text: doubt}
 		}
@@ -136,7 +186,13 @@ func (h *heldJob) exceedLimit() {
 	detail := fmt.Sprintf("%v has exceeded its time limit of %v", h.Name(), d.options.TimeLimit)
 	cause := notApplied(ErrDeadlineExceeded, detail, "make the handler faster, or raise TimeLimit")
 	time.AfterFunc(d.options.Grace, func() { d.abandon(h) })
-	h.end(jobResult{action: actionFail, text: detail}, cause)
+	result := jobResult{action: actionFail, text: detail}
+	h.locked(func() {
+		if h.isFinishing {
+			result = jobResult{action: actionSnooze, delay: new(snoozeTime)}
+		}
+	})
+	h.end(result, cause)
 	d.options.OnError(cause, h.Job)
 }
 
@@ -145,9 +201,7 @@ func (h *heldJob) keepLease(since time.Time) {
 	// The leader's clock may run faster.
 	left := func() time.Duration { return time.Until(since.Add(lease - lease/50)) }
 	// After a repeated take, the lease's start is uncertain. Its first renewal is then due at once, and needs time.
-	expiry := time.AfterFunc(max(left(), lease/3), func() {
-		h.lose(h.lost("was not renewed in time, and may go to another worker"))
-	})
+	expiry := time.AfterFunc(max(left(), lease/3), h.onLapse)
 	defer expiry.Stop()
 	for sleep(h.lease, time.Until(since.Add(lease/3))) {
 		since = time.Now()
@@ -169,6 +223,18 @@ func (h *heldJob) keepLease(since time.Time) {
 			h.lose(h.fenced())
 		}
 	}
+}
+
+// onLapse interrupts a handler that still works. The renewals continue, since only their answer shows a loss.
+func (h *heldJob) onLapse() {
+	var isDone bool
+	if h.locked(func() { isDone = h.hasResult || h.isFinishing }); isDone || h.ctx.Err() != nil {
+		return
+	}
+	cause := asError(h.lost("was not renewed in time, and may go to another worker"))
+	h.lapse.Store(cause)
+	h.interrupt(cause)
+	h.dispatcher.options.OnError(cause, h.Job)
 }
 
 func (h *heldJob) lose(cause error) {

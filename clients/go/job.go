@@ -36,12 +36,16 @@ type Job struct {
 	member *groupMember
 	// send returns the answer to a result. A worker sends results in batches.
 	send func(context.Context, jobResult) (jobEffect, error)
+	// held is nil for a job without a worker.
+	held *heldJob
 
 	mu sync.Mutex
 	// hasResult means that a result that ends the attempt was sent, or that a transaction has finished the job.
 	hasResult bool
 	// isEntrusted means that a transaction may have finished the job.
 	isEntrusted bool
+	// isFinishing means that the handler waits in Finish, so that its work is done.
+	isFinishing bool
 	// doubt is the error with which a handler's return fails the attempt, since the handler has tried another result.
 	doubt string
 }
@@ -80,22 +84,55 @@ func OpAck(job *Job) Op {
 	return Op{object{"ack": fields}}
 }
 
-// Finish applies Then and finishes the job in one transaction, so that these writes take effect once. Unless it has
-// Succeeded, the job is unfinished, and a handler's return fails the attempt.
+// Finish applies Then and finishes the job in one transaction, so that these writes take effect once.
+//
+// If a compare does not hold, Else finishes the job, even if it is empty. If Else is nil or only reads, the job stays
+// unfinished, and a handler's return fails the attempt.
+//
+// In a worker, the call outlasts conflicts, outages, a quota and a full disk until its context ends. At the time limit,
+// the job is snoozed.
 func (j *Job) Finish(ctx context.Context, txn Txn, options ...WriteOption) (Transacted, error) {
+	writes := func(op Op) bool { return op.wire["get"] == nil && op.wire["range"] == nil }
+	alwaysEnds := txn.Else != nil && (len(txn.Else) == 0 || slices.ContainsFunc(txn.Else, writes))
 	txn.Then = append(slices.Clip(txn.Then), OpAck(j))
-	done, err := j.member.group.keyspace.Transact(ctx, txn, options...)
+	if alwaysEnds {
+		txn.Else = append(slices.Clip(txn.Else), OpAck(j))
+	}
+	j.locked(func() { j.isFinishing = true })
+	done, err := j.commit(ctx, txn, options)
+	defer j.locked(func() { j.isFinishing = false })
 	j.locked(func() {
 		switch {
 		case err != nil:
 			j.doubt = err.Error()
-		case done.Succeeded:
+		case done.Succeeded || alwaysEnds:
 			j.hasResult = true
 		default:
 			j.doubt = "the compares of the finishing transaction did not hold"
 		}
 	})
 	return done, err
+}
+
+func (j *Job) commit(ctx context.Context, txn Txn, given []WriteOption) (Transacted, error) {
+	ctx, cancel := j.held.despiteLapse(ctx)
+	defer cancel()
+	hasOwnKey := slices.ContainsFunc(given, func(o WriteOption) bool { _, is := o.(IdempotencyKey); return is })
+	for failures, options := 1, given; ; failures++ {
+		done, err := j.member.group.keyspace.Transact(ctx, txn, options...)
+		if j.held == nil || !isObstacle(err, true) || ctx.Err() != nil {
+			return done, err
+		}
+		// A key repeats a refusal that has a receipt, so an automatic key is kept only while an outcome is unknown.
+		if e := asError(err); e.Applied != NotApplied && e.IdempotencyKey != "" && !hasOwnKey {
+			options = append(slices.Clip(given), e.IdempotencyKey)
+		} else if e.Applied != NotApplied || e.Receipt != nil {
+			options = given
+		}
+		if !j.held.outlast(ctx, err, failures) {
+			return done, err
+		}
+	}
 }
 
 // Ack finishes the job.
@@ -139,6 +176,8 @@ func (j *Job) end(ctx context.Context, result jobResult) (err error) {
 			j.doubt = err.Error()
 		}
 	})
+	ctx, cancel := j.held.despiteLapse(ctx)
+	defer cancel()
 	if ctx.Err() != nil {
 		return contextError(ctx)
 	}

@@ -270,6 +270,79 @@ func TestStuckHandlersLoseTheirPlacesAndFinallyEndTheWorker(t *testing.T) {
 	equal(t, strings.Count(fmt.Sprint(listed(g, quorate.JobRetrying)), "exceeded its time limit of 1ms"), 16)
 }
 
+var untilIdle = quorate.WorkerOptions{UntilIdle: true, OnError: ignore}
+
+func TestElseFinishesTheJobUnlessItOnlyReads(t *testing.T) {
+	others := map[string][]quorate.Op{
+		"writes": {quorate.OpIncrement("skipped", 1)}, "empty": {}, "reads": {quorate.OpGet("a")}, "missing": nil,
+	}
+	k, g := withJobs(t, slices.Collect(maps.Keys(others))...)
+	is(t, g.Worker("s").Run(ctx, func(ctx context.Context, job *quorate.Job) error {
+		return errorOf(job.Finish(ctx, quorate.Txn{When: []quorate.Compare{quorate.Exists("a")}, Else: others[string(job.Value)]}))
+	}, untilIdle), nil)
+	const unmet = "/1/the compares of the finishing transaction did not hold"
+	equal(t, listed(g, quorate.JobRetrying), []string{"missing" + unmet, "reads" + unmet})
+	equal(t, fmt.Sprintf("%d %s", unfinished(g), must(k.Get(ctx, "skipped")).Value), "2 1")
+}
+
+// refusals refuses each transaction for which it returns a code.
+type refusals func() quorate.Code
+
+func (next refusals) RoundTrip(r *http.Request) (*http.Response, error) {
+	if strings.HasSuffix(r.URL.Path, "/txn") {
+		if code := next(); code != "" {
+			refusal := strings.NewReader(fmt.Sprintf(`{"code":%q,"applied":"not_applied"}`, string(code)))
+			return &http.Response{StatusCode: 507, Body: io.NopCloser(refusal)}, nil
+		}
+	}
+	return forward(r)
+}
+
+func refusing(t *testing.T, k *quorate.Keyspace, next refusals) *quorate.Keyspace {
+	wrap := func(http.RoundTripper) http.RoundTripper { return next }
+	client := must(quorate.New(quorate.Config{Endpoints: []string{server.Endpoint}, WrapTransport: wrap}))
+	t.Cleanup(client.Close)
+	return client.Keyspace(k.Name())
+}
+
+var counting = quorate.Txn{Then: []quorate.Op{quorate.OpIncrement("n", 1)}}
+
+func TestFinishOutlastsConflictsAndALackOfSpace(t *testing.T) {
+	k, g := withJobs(t, "a")
+	codes := []quorate.Code{quorate.ErrConflict, quorate.ErrQuotaExceeded, quorate.ErrNoSpace, ""}
+	full := refusing(t, k, func() (code quorate.Code) {
+		code, codes = codes[0], codes[1:]
+		return code
+	})
+	is(t, full.Group("g").Worker("s").Run(ctx, func(ctx context.Context, job *quorate.Job) error {
+		return errorOf(job.Finish(ctx, counting))
+	}, untilIdle), nil)
+	equal(t, fmt.Sprintf("%d %d %s", len(codes), unfinished(g), must(k.Get(ctx, "n")).Value), "0 0 1")
+}
+
+func TestQuotaSnoozesTheJob(t *testing.T) {
+	k, g := withJobs(t, "finish", "transact")
+	full, options := refusing(t, k, func() quorate.Code { return quorate.ErrQuotaExceeded }), untilIdle
+	options.Concurrency, options.TimeLimit = 2, 500*time.Millisecond
+	is(t, full.Group("g").Worker("s").Run(ctx, func(ctx context.Context, job *quorate.Job) error {
+		if string(job.Value) == "finish" {
+			return errorOf(job.Finish(ctx, counting))
+		}
+		return errorOf(full.Transact(ctx, counting))
+	}, options), nil)
+	equal(t, listed(g, quorate.JobRetrying), []string{"finish/0/", "transact/0/"})
+}
+
+func TestPanicsOfTheOptionsDoNotEndTheWorker(t *testing.T) {
+	_, g := withJobs(t, "a")
+	is(t, g.Worker("s").Run(ctx, func(context.Context, *quorate.Job) error { return io.EOF }, quorate.WorkerOptions{
+		UntilIdle: true,
+		Backoff:   func(int) time.Duration { panic("of Backoff") },
+		OnError:   func(error, *quorate.Job) { panic("of OnError") },
+	}), nil)
+	equal(t, listed(g, quorate.JobRetrying), []string{"a/1/EOF"})
+}
+
 func TestPermanentErrorEndsTheWorker(t *testing.T) {
 	k, g := withJobs(t, "a")
 	is(t, g.Worker("none").Run(ctx, succeed, quorate.WorkerOptions{}), quorate.ErrStreamNotFound)

@@ -10,8 +10,6 @@ import (
 // parcel is a result that waits for its answer.
 type parcel struct {
 	jobResult
-	// until is the time at which the job's lease is certainly over. The result is not repeated after it.
-	until time.Time
 	// done is closed once effect or err is set.
 	done   chan struct{}
 	effect jobEffect
@@ -23,9 +21,12 @@ type outbox struct {
 	queued []*parcel
 	// sent has the jobs with a result in a request. A late renewal must not follow the job's next result.
 	sent map[*Job]bool
+	// until is the time after which no result is repeated. Only a stop sets it: a job's token decides, not its lease.
+	until time.Time
 }
 
-func (o *outbox) isEmpty() bool { return len(o.queued) == 0 && len(o.sent) == 0 }
+// size returns the number of results without an answer.
+func (o *outbox) size() int { return len(o.queued) + len(o.sent) }
 
 // has returns whether a request could carry a result now.
 func (o *outbox) has(onlyRenewals bool) bool {
@@ -56,12 +57,12 @@ func (o *outbox) answer(batch []*parcel, effects []jobEffect) {
 	}
 }
 
-// fail queues the results of a failed request again, unless the error is final or their lease is over.
+// fail queues the results of a failed request again, unless the error is final or the time is over.
 func (o *outbox) fail(batch []*parcel, err *Error, isFinal bool) {
 	var again []*parcel
 	for _, p := range batch {
 		delete(o.sent, p.job)
-		if !isFinal && time.Now().Before(p.until) {
+		if !isFinal && (o.until.IsZero() || time.Now().Before(o.until)) {
 			again = append(again, p)
 			continue
 		}

@@ -37,6 +37,11 @@ type WorkerOptions struct {
 	// OnError gets the errors of handlers and of requests, from several goroutines. The job is nil for a request. The
 	// default logs with package slog.
 	OnError func(err error, job *Job)
+	// Signals makes SIGINT, SIGTERM and SIGHUP stop the worker, in place of ending the process. A further signal after a
+	// second ends the grace period.
+	Signals bool
+	// UntilIdle stops the worker once no job is ready and no handler runs.
+	UntilIdle bool
 }
 
 // Worker runs the jobs of a shared group.
@@ -57,9 +62,7 @@ func (g Group) Worker(streams ...string) Worker { return Worker{g, slices.Clone(
 func (w Worker) Run(ctx context.Context, handler Handler, o WorkerOptions) error {
 	o.Concurrency, o.Lease = cmp.Or(o.Concurrency, 1), cmp.Or(o.Lease, jobLease)
 	o.TimeLimit, o.Grace = cmp.Or(o.TimeLimit, 30*time.Minute), cmp.Or(o.Grace, 25*time.Second)
-	if o.OnError == nil {
-		o.OnError = logJobError
-	}
+	o.OnError = guarded(o.OnError)
 	switch err := cmp.Or(checkStreams(w.streams), checkTime("TimeLimit", o.TimeLimit), checkTime("Grace", o.Grace)); {
 	case err != nil:
 		return err
@@ -71,6 +74,21 @@ func (w Worker) Run(ctx context.Context, handler Handler, o WorkerOptions) error
 		return invalid(fmt.Sprintf("Lease is %v", o.Lease), "pass 1 ms to 30 minutes, or 0 for the default")
 	}
 	return newDispatcher(ctx, w, handler, o).run()
+}
+
+// guarded keeps a panic of the program's function from ending the worker.
+func guarded(onError func(error, *Job)) func(error, *Job) {
+	if onError == nil {
+		return logJobError
+	}
+	return func(err error, job *Job) {
+		defer func() {
+			if value := recover(); value != nil {
+				logJobError(fmt.Errorf("OnError has panicked with %v at: %w", value, err), job)
+			}
+		}()
+		onError(err, job)
+	}
 }
 
 func logJobError(err error, job *Job) {
