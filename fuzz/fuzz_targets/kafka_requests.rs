@@ -34,10 +34,11 @@ fn round_trip<T: Wire + PartialEq + Debug>(request: &Request) -> Option<T> {
 fn acknowledge(topics: &[share::TopicById<share::AcknowledgedPartition>], may_renew: bool) {
     let (at, mut locks) = (Partition::new("jobs", 0), Locks::default());
     let spans = [1..4, 4..9, 12..100].map(|offsets| JobSpan::untaken(offsets, 0));
-    locks.acquire(&at, &spans, 0);
+    locks.acquire(&at, &spans, 0, 0);
     for partition in topics.iter().flat_map(|topic| &topic.partitions) {
         let batches = &partition.acknowledgement_batches;
-        for report in locks.reports(&at, batches, &Contract::default(), may_renew).unwrap_or_default() {
+        for report in locks.reports(&at, batches, ("g", &Contract::default()), may_renew).unwrap_or_default()
+        {
             assert!(
                 report.offsets.clone().all(|offset| spans.iter().any(|span| span.offsets.contains(&offset)))
             );

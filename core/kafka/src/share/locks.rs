@@ -14,12 +14,16 @@ pub const LOCKS_MAX: u64 = 10_000;
 /// Kafka's default limit of deliveries. Kafka drops a record that is released after as many, and here its backoff begins.
 const PROMPT_DELIVERIES: u32 = 5;
 
-// Kafka's numbers for the types of acknowledgements.
+/// The type of acknowledgement for an offset without a record.
 const GAP: i8 = 0;
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
-const RENEW: i8 = 4;
+/// The type of acknowledgement that finishes a job.
+pub const ACCEPT: i8 = 1;
+/// The type of acknowledgement that fails an attempt.
+pub const RELEASE: i8 = 2;
+/// The type of acknowledgement for a job that must not run again.
+pub const REJECT: i8 = 3;
+/// The type of acknowledgement that extends a lock.
+pub const RENEW: i8 = 4;
 
 /// The locks of a session. Times are milliseconds on a monotonic clock.
 #[derive(Debug, Default)]
@@ -37,7 +41,7 @@ struct Lock {
 }
 
 /// The failure of an acknowledgement for a record that the member does not have.
-pub fn not_acquired() -> Failure {
+pub(super) fn not_acquired() -> Failure {
     Code::INVALID_RECORD_STATE
         .because("a record is not acquired by this member: its lock has ended, or it was acknowledged before")
 }
@@ -83,7 +87,7 @@ impl Locks {
         &self,
         at: &Partition,
         batches: &[AcknowledgementBatch],
-        contract: &Contract,
+        (group, contract): (&str, &Contract),
         may_renew: bool,
     ) -> Result<Vec<JobReport>, Failure> {
         let (ranges, mut reports) = (check(batches, may_renew)?, Vec::new());
@@ -91,7 +95,7 @@ impl Locks {
         for (offsets, batch) in ranges.into_iter().zip(batches) {
             for (offset, kind) in offsets.zip(batch.acknowledge_types.iter().cycle()) {
                 let lock = locks.get(&offset).ok_or_else(not_acquired)?;
-                add(&mut reports, at, offset, lock.token, action(*kind, lock.attempts, contract));
+                add(&mut reports, at, offset, lock.token, action(*kind, lock.attempts, group, contract));
             }
         }
         Ok(reports)
@@ -142,7 +146,7 @@ fn check(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Range<
     Ok(ranges)
 }
 
-fn action(kind: i8, attempts: u32, contract: &Contract) -> JobAction {
+fn action(kind: i8, attempts: u32, group: &str, contract: &Contract) -> JobAction {
     match kind {
         GAP | ACCEPT => JobAction::Ack,
         RELEASE => {
@@ -152,9 +156,19 @@ fn action(kind: i8, attempts: u32, contract: &Contract) -> JobAction {
                 delay_ms: is_prompt.then_some(0),
             }
         }
-        REJECT => JobAction::Reject { error: "rejected by a share consumer".to_owned() },
+        REJECT if keeps_rejected(group, contract) => {
+            JobAction::Reject { error: "rejected by a share consumer".to_owned() }
+        }
+        REJECT => JobAction::Ack,
         _ => JobAction::Renew,
     }
+}
+
+/// Whether a rejected record becomes a dead job. In a plain topic, it is dropped as in Kafka.
+fn keeps_rejected(group: &str, contract: &Contract) -> bool {
+    contract.attempts_max.is_some()
+        || contract.dead_letter.is_some()
+        || contract.groups.iter().any(|name| name == group)
 }
 
 /// Extends the last report if possible. Each report fits into an entry.

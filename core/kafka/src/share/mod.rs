@@ -5,11 +5,12 @@
 //! | acquisition lock, delivery count | lease, attempts |
 //! | accept, gap | `Ack` |
 //! | release | `Fail` |
-//! | reject | `Reject`, or `Ack` in a stream without dead letters |
+//! | reject | `Reject`, or `Ack` in a plain topic |
 //! | renew (KIP-1222) | `Renew` |
 //!
 //! An acknowledgement names no token, so the member's session keeps the tokens, in its [`Locks`].
 
+mod holder;
 mod locks;
 mod messages;
 mod pace;
@@ -19,7 +20,8 @@ mod tests;
 use stream::{Delivery, Refusal, Stream};
 use types::{Feature, versions};
 
-pub use locks::{LOCKS_MAX, Locks, in_entries, not_acquired};
+pub use holder::{Holder, Settlement};
+pub use locks::{ACCEPT, LOCKS_MAX, Locks, REJECT, RELEASE, RENEW, in_entries};
 pub use messages::*;
 
 use crate::{Code, Failure};

@@ -41,7 +41,7 @@ impl Pace {
             // One fast round may be chance.
             None => self.records_max.map(|max| 2 * max),
         };
-        let fitting = records.saturating_mul(lock_ms / 2) / (now_ms - began_ms).max(1);
+        let fitting = records.saturating_mul(lock_ms / 2) / now_ms.saturating_sub(began_ms).max(1);
         (self.records_max, self.round) = (bound.map(|bound| bound.min(fitting).clamp(1, LOCKS_MAX)), None);
     }
 }

@@ -67,12 +67,12 @@ fn acknowledgements_become_reports_under_their_tokens() {
     let mut locks = locks(&[(0..3, 7, 1), (3..8, 9, 1)]);
     let batches = [batch(0, 3, &[1]), batch(4, 7, &[0, 2, 3, 4])];
     assert_eq!(
-        brief(locks.reports(&at(), &batches, &Contract::default(), true).unwrap()),
-        "0..3@7 Ack, 3..5@9 Ack, 5..6@9 Fail(Some(0)), 6..7@9 Reject, 7..8@9 Renew"
+        brief(locks.reports(&at(), &batches, ("g", &Contract::default()), true).unwrap()),
+        "0..3@7 Ack, 3..5@9 Ack, 5..6@9 Fail(Some(0)), 6..7@9 Ack, 7..8@9 Renew"
     );
     locks.settle(&at(), 6, None);
     locks.settle(&at(), 7, Some(200));
-    assert!(locks.reports(&at(), &[batch(6, 6, &[1])], &Contract::default(), true).is_err());
+    assert!(locks.reports(&at(), &[batch(6, 6, &[1])], ("g", &Contract::default()), true).is_err());
     assert_eq!(brief(locks.into_reports(150, &JobAction::Release)), "7..8@9 Release");
 }
 
@@ -80,11 +80,21 @@ fn acknowledgements_become_reports_under_their_tokens() {
 fn a_release_waits_where_kafka_would_drop_the_record_or_the_stream_has_a_backoff() {
     let release = |contract: &Contract| {
         let locks = locks(&[(0..1, 7, 4), (1..2, 7, 5)]);
-        brief(locks.reports(&at(), &[batch(0, 1, &[2])], contract, false).unwrap())
+        brief(locks.reports(&at(), &[batch(0, 1, &[2])], ("g", contract), false).unwrap())
     };
     assert_eq!(release(&Contract::default()), "0..1@7 Fail(Some(0)), 1..2@7 Fail(None)");
     let patient = Contract { hints: [(BACKOFF.into(), "5000".into())].into(), ..Contract::default() };
     assert_eq!(release(&patient), "0..2@7 Fail(None)");
+}
+
+#[test]
+fn a_rejected_record_is_dropped_only_in_a_plain_topic() {
+    let reject = |contract: Contract| {
+        brief(locks(&[(0..1, 7, 1)]).reports(&at(), &[batch(0, 0, &[3])], ("g", &contract), false).unwrap())
+    };
+    assert_eq!(reject(Contract { groups: vec!["other".into()], ..Contract::default() }), "0..1@7 Ack");
+    assert_eq!(reject(Contract { groups: vec!["g".into()], ..Contract::default() }), "0..1@7 Reject");
+    assert_eq!(reject(Contract { attempts_max: Some(3), ..Contract::default() }), "0..1@7 Reject");
 }
 
 #[test]
@@ -100,7 +110,7 @@ fn one_wrong_batch_refuses_all_acknowledgements_of_its_partition() {
         (batch(2, i64::MAX, &[1]), Code::INVALID_RECORD_STATE),
     ] {
         let (locks, batches) = (locks(&[(0..4, 7, 1)]), [batch(0, 1, &[1]), wrong]);
-        let failure = locks.reports(&at(), &batches, &Contract::default(), false).unwrap_err();
+        let failure = locks.reports(&at(), &batches, ("g", &Contract::default()), false).unwrap_err();
         assert_eq!(failure.code(Role::Reader), code, "{batches:?}");
     }
 }

@@ -5,17 +5,14 @@ use std::{
     sync::Arc,
 };
 
-use gateway::{Lead, streams::NodeStreams, unexpected};
+use gateway::{Lead, streams::NodeStreams};
 use kafka::{
     Code, Failure, Role, Topics,
     codec::Uuid,
-    share::{AcknowledgedPartition, AcquiredPartition, TopicById, in_entries, not_acquired},
+    share::{AcknowledgedPartition, AcquiredPartition, Settlement, TopicById, in_entries},
 };
 use stream::{
-    ChangeResult, Contract, JobAction, JobChange, JobOutcome, JobReport, Partition, PartitionJobs, Stream,
-    Take, Worked,
-    consume::jobs::{bury_dying, change_jobs},
-    limits::BATCH_BYTES_MAX,
+    JobReport, Partition, PartitionJobs, Stream, Take, consume::jobs::bury_dying, limits::BATCH_BYTES_MAX,
 };
 use tokio::time::Instant;
 use types::SessionToken;
@@ -134,14 +131,8 @@ impl<'a> Exchange<'a> {
                     return Err(Code::INVALID_REQUEST.because("name each partition once"));
                 }
                 let at = Partition::new(&stream.name, id.1.cast_unsigned());
-                let (contract, batches) = (&stream.contract, &part.acknowledgement_batches);
-                let mut reports = self.session.locks.reports(&at, batches, contract, may_renew)?;
-                if !keeps_rejected(contract, &self.session.group) {
-                    let rejections =
-                        reports.iter_mut().filter(|it| matches!(it.action, JobAction::Reject { .. }));
-                    rejections.for_each(|report| report.action = JobAction::Ack);
-                }
-                Ok(reports)
+                let rules = (self.session.group.as_str(), &stream.contract);
+                self.session.locks.reports(&at, &part.acknowledgement_batches, rules, may_renew)
             });
             match reports {
                 Ok(reports) => all.extend(reports),
@@ -158,16 +149,11 @@ impl<'a> Exchange<'a> {
     }
 
     /// Applies the reports of one entry, if there are any.
-    pub(super) async fn apply(&mut self, mut reports: Vec<JobReport>) {
-        while !reports.is_empty() {
-            match self.work(reports.clone(), None).await {
-                Ok(worked) => reports = self.settle(&reports, &worked).await,
-                Err(failure) => {
-                    for report in std::mem::take(&mut reports) {
-                        self.fail_acknowledgement(self.id_of(&report.at), &failure);
-                    }
-                }
-            }
+    pub(super) async fn apply(&mut self, reports: Vec<JobReport>) {
+        if !reports.is_empty() {
+            let (streams, mut settlement) = (self.for_entries(), Settlement::default());
+            self.session.holder(&streams).apply(reports, &mut settlement).await;
+            self.conclude(&streams, settlement).await;
         }
     }
 
@@ -177,65 +163,30 @@ impl<'a> Exchange<'a> {
         reports: Vec<JobReport>,
         take: Take,
     ) -> Result<Vec<PartitionJobs>, Failure> {
-        match self.work(reports.clone(), Some(take)).await {
-            Ok(worked) => {
-                let further = self.settle(&reports, &worked).await;
-                self.apply(further).await;
-                Ok(worked.taken)
-            }
-            Err(failure) if failure.is_unknown() => {
-                reports.iter().for_each(|report| self.fail_acknowledgement(self.id_of(&report.at), &failure));
-                Err(failure)
-            }
-            // The take alone may be at fault.
-            Err(failure) => {
-                self.apply(reports).await;
-                Err(failure)
-            }
-        }
+        let (streams, mut settlement) = (self.for_entries(), Settlement::default());
+        let taken = self.session.holder(&streams).apply_and_take(reports, take, &mut settlement).await;
+        self.conclude(&streams, settlement).await;
+        taken
     }
 
-    async fn work(&mut self, reports: Vec<JobReport>, take: Option<Take>) -> Result<Worked, Failure> {
-        let keyspace = self.call.kafka_api().keyspace();
-        // Only a take counts for `requests_per_s`, so that load never repeats a finished job.
-        let streams =
-            keyspace.streams(take.is_some(), SessionToken::default()).until(Instant::now() + TIME_LIMIT);
-        let change = JobChange::Work { reports, lease_ms: self.session.settings.lock_ms, take };
-        let ChangeResult::Worked(worked) = change_jobs(&streams, &self.session.group, change).await?? else {
-            return Err(unexpected().into());
-        };
-        self.streams = keyspace.streams(false, streams.receipt()?.session).until(self.deadline);
-        Ok(*worked)
+    fn for_entries(&self) -> NodeStreams {
+        self.call
+            .kafka_api()
+            .keyspace()
+            .streams(true, SessionToken::default())
+            .until(Instant::now() + TIME_LIMIT)
     }
 
-    /// Notes the outcomes of an entry, and buries its dying jobs. Returns the reports that finish the rejected jobs that
-    /// a cluster below version 13 cannot keep.
-    async fn settle(&mut self, reports: &[JobReport], worked: &Worked) -> Vec<JobReport> {
-        let (mut outcomes, mut further) = (worked.outcomes.iter(), Vec::new());
-        let until_ms = self.session.now_ms() + self.session.settings.lock_ms;
-        for report in reports {
-            for (offset, outcome) in report.offsets.clone().zip(&mut outcomes) {
-                match outcome {
-                    JobOutcome::Applied => {}
-                    JobOutcome::Finished | JobOutcome::Fenced => {
-                        self.fail_acknowledgement(self.id_of(&report.at), &not_acquired());
-                    }
-                    JobOutcome::NoDeadLetter => {
-                        further.push(JobReport {
-                            offsets: offset..offset + 1,
-                            action: JobAction::Ack,
-                            ..report.clone()
-                        });
-                        continue;
-                    }
-                }
-                let is_renewed = (outcome, &report.action) == (&JobOutcome::Applied, &JobAction::Renew);
-                self.session.locks.settle(&report.at, offset, is_renewed.then_some(until_ms));
-            }
+    /// Lets the reads see some entries, notes their failures, and buries their dying jobs.
+    async fn conclude(&mut self, entries: &NodeStreams, settlement: Settlement) {
+        if let Ok(receipt) = entries.receipt() {
+            self.streams =
+                self.call.kafka_api().keyspace().streams(false, receipt.session).until(self.deadline);
         }
-        self.session.locks.review(self.session.now_ms(), self.session.settings.lock_ms);
-        bury_dying(&self.streams, &self.session.group, &worked.dying, BATCH_BYTES_MAX).await;
-        further
+        for (at, failure) in &settlement.failed {
+            self.fail_acknowledgement(self.id_of(at), failure);
+        }
+        bury_dying(&self.streams, &self.session.group, &settlement.dying, BATCH_BYTES_MAX).await;
     }
 
     /// The duration of a lock in milliseconds, and the results. The response that opens a session names all its partitions.
@@ -247,11 +198,4 @@ impl<'a> Exchange<'a> {
         }
         (self.session.settings.lock_ms as i32, self.results)
     }
-}
-
-/// Whether a rejected record becomes a dead job. In a plain topic, it is dropped as in Kafka.
-fn keeps_rejected(contract: &Contract, group: &str) -> bool {
-    contract.attempts_max.is_some()
-        || contract.dead_letter.is_some()
-        || contract.groups.iter().any(|name| name == group)
 }

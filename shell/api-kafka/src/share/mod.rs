@@ -14,10 +14,9 @@ use kafka::{
     share::{
         AcknowledgeResult, AcknowledgedPartition, AcquiredPartition, ShareAcknowledgeRequest,
         ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse, TopicById, check_version,
-        in_entries,
     },
 };
-use stream::{JobAction, JobChange, consume::jobs::change_jobs, limits::NAME_BYTES_MAX};
+use stream::limits::NAME_BYTES_MAX;
 use tokio::time::Instant;
 use types::SessionToken;
 
@@ -180,17 +179,8 @@ pub(super) async fn abandon(kafka_api: &KafkaApi, sessions: ShareSessions, close
     }
 }
 
-/// Ends the leases of a session's jobs as if their time was over. One of the jobs may have killed the consumer, or have
-/// raised an exception that made it close.
-async fn give_back(kafka_api: &KafkaApi, session: ShareSession) {
-    let (streams, now_ms) = (
-        kafka_api.keyspace().streams(false, SessionToken::default()).until(Instant::now() + END_TIMEOUT),
-        session.now_ms(),
-    );
-    for reports in in_entries(session.locks.into_reports(now_ms, &JobAction::Renew)) {
-        let change = JobChange::Work { reports, lease_ms: 1, take: None };
-        if change_jobs(&streams, &session.group, change).await.is_err() {
-            return;
-        }
-    }
+async fn give_back(kafka_api: &KafkaApi, mut session: ShareSession) {
+    let streams =
+        kafka_api.keyspace().streams(false, SessionToken::default()).until(Instant::now() + END_TIMEOUT);
+    session.holder(&streams).end().await;
 }

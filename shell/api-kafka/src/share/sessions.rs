@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
+use gateway::streams::NodeStreams;
 use kafka::{
     Code, Failure,
     settings::group::ShareSettings,
-    share::{Locks, ShareFetchRequest},
+    share::{Holder, Locks, ShareFetchRequest},
 };
-use stream::GroupSettings;
+use stream::{GroupSettings, consume::Streams};
 
 use super::{PartitionId, named};
 
@@ -48,6 +49,13 @@ impl ShareSession {
     /// The session's clock.
     pub(super) fn now_ms(&self) -> u64 {
         self.began.elapsed().as_millis() as u64
+    }
+
+    /// The session for a step whose requests use `streams`.
+    pub(super) fn holder<'a>(&'a mut self, streams: &'a NodeStreams) -> Holder<'a, NodeStreams> {
+        let (lock_ms, clock_offset_ms) =
+            (self.settings.lock_ms, self.now_ms().saturating_sub(streams.now_ms()));
+        Holder { streams, group: &self.group, locks: &mut self.locks, lock_ms, clock_offset_ms }
     }
 }
 

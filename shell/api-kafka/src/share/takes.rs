@@ -11,7 +11,7 @@ use kafka::{
 };
 use stream::{
     JobHolder, JobReport, JobSource, JobSpan, LocatedBlocks, PartitionJobs, QueueState, Refusal, Take,
-    consume::jobs::{BatchBudget, JobBatches, await_jobs, queues, read_batches},
+    consume::jobs::{BatchBudget, JobBatches, await_jobs, queues},
     limits::{FETCH_BYTES_MAX, JOB_STREAMS_MAX, JOBS_MAX},
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -135,12 +135,12 @@ impl Exchange<'_> {
         taken: Vec<PartitionJobs>,
         budget: &mut BatchBudget,
     ) -> Result<bool, Failure> {
-        let (now_ms, mut are_readable) = (self.session.now_ms(), true);
-        for (at, read) in read_batches(&self.streams, &self.session.group, taken, budget).await? {
+        let all = self.session.holder(&self.streams).acquire(taken, budget).await?;
+        let mut are_readable = true;
+        for (at, read) in all {
             match read {
                 Ok(JobBatches { spans, .. }) if spans.is_empty() => {}
                 Ok(JobBatches { batches, spans }) => {
-                    self.session.locks.acquire(&at, &spans, now_ms, self.session.settings.lock_ms);
                     let result = self.result(self.id_of(&at));
                     result.records =
                         Records(batches.into_iter().map(restored::with_visible_epochs).collect());

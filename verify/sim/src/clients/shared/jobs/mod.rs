@@ -1,6 +1,8 @@
-//! A shared group on two streams, with a producer, an operator and several workers. `checks/jobs.rs` judges their history.
+//! A shared group on two streams, with a producer, an operator, several workers, and sometimes a share consumer of
+//! Kafka. `checks/jobs.rs` judges their history.
 
 mod compactor;
+mod share_session;
 mod worker;
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
@@ -51,12 +53,17 @@ struct Queue {
 impl World {
     pub(super) fn spawn_job_clients(&mut self) {
         let Some(swarm) = &self.plan.swarm else { return };
-        let queue = Rc::new(Queue::draw(swarm));
+        let (queue, has_share_session) =
+            (Rc::new(Queue::draw(swarm)), swarm.dice("share session").chance(300));
         for number in 0..WORKERS {
             let queue = queue.clone();
             self.spawn_feature(Feature::Jobs, number, move |client| worker::run(client, queue));
         }
         self.spawn_feature(Feature::Jobs, WORKERS + 2, compactor::run);
+        if has_share_session {
+            let queue = queue.clone();
+            self.spawn_feature(Feature::Jobs, WORKERS + 3, move |client| share_session::run(client, queue));
+        }
         let of_operator = queue.clone();
         self.spawn_feature(Feature::Jobs, WORKERS, move |client| operate(client, of_operator));
         self.spawn_feature(Feature::Jobs, WORKERS + 1, move |client| produce(client, queue));

@@ -34,7 +34,7 @@ pub(super) struct Worker<'a> {
 }
 
 /// A connection that notes the jobs which a request gives back. The worker would not learn of them.
-struct NotingUndos<'a>(Connection<'a>, &'a Queue);
+pub(super) struct NotingUndos<'a>(pub Connection<'a>, pub &'a Queue);
 
 impl Streams for NotingUndos<'_> {
     type Error = Problem;
@@ -45,7 +45,8 @@ impl Streams for NotingUndos<'_> {
 
     async fn clean_up(&self, command: stream::Command) -> Result<Result<ChangeResult, Refusal>, Problem> {
         if let Change::Jobs { change: JobChange::Work { reports, .. }, .. } = &command.change {
-            let undone = reports.iter().map(|report| (report.at.clone(), report.offsets.clone()));
+            let undos = reports.iter().filter(|report| matches!(report.action, JobAction::Undo { .. }));
+            let undone = undos.map(|report| (report.at.clone(), report.offsets.clone()));
             self.1.history.borrow_mut().undone.extend(undone);
         }
         self.0.command(command).await
