@@ -286,6 +286,8 @@ func TestHolderLearnsOfDeletedLock(t *testing.T) {
 	run(k, quorate.OpDelete(quorate.Prefix("job/")))
 	<-lock.Context().Done()
 	is(t, errorOf(lock.Keyspace.Put(ctx, "a", nil)), quorate.ErrFenced)
+	is(t, errorOf(lock.Keyspace.Lease(ctx, quorate.LeaseOptions{})), quorate.ErrFenced)
+	is(t, errorOf(lock.Keyspace.Lock(ctx, "inner", lasting)), quorate.ErrInvalidArgument)
 	is(t, lock.Release(), quorate.ErrLeaseNotFound)
 	next := must(k.Lock(ctx, "job", lasting))
 	equal(t, next.Token > lock.Token, true)
@@ -337,6 +339,19 @@ func TestRecordsAreDeliveredUntilTheirCommit(t *testing.T) {
 	equal(t, must(stream.Describe(ctx)).Partitions[0].HighWatermark, 3)
 	must(stream.Delete(ctx))
 	is(t, errorOf(stream.Read(ctx, quorate.RecordOptions{})), quorate.ErrStreamNotFound)
+}
+
+func TestReaderOfPagesNoticesRecreatedStream(t *testing.T) {
+	k := sharded(t)
+	reader, writer := k.Stream("s"), k.Stream("s")
+	must(writer.Create(ctx, nil))
+	must(writer.Append(ctx, make([]quorate.NewRecord, 1)))
+	next := quorate.AtOffset(must(reader.Read(ctx, quorate.RecordOptions{})).Next)
+	must(writer.Delete(ctx))
+	must(writer.Create(ctx, nil))
+	must(writer.Append(ctx, make([]quorate.NewRecord, 2)))
+	is(t, errorOf(reader.Read(ctx, quorate.RecordOptions{From: next})), quorate.ErrStreamNotFound)
+	equal(t, len(must(reader.Read(ctx, quorate.RecordOptions{})).Records), 2)
 }
 
 func TestFullDeliveryWritesTwoKeysForEachRecordOnce(t *testing.T) {

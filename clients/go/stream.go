@@ -11,6 +11,8 @@ import (
 	"iter"
 	"maps"
 	"reflect"
+	"strconv"
+	"sync"
 	"time"
 )
 
@@ -18,10 +20,21 @@ import (
 type Stream struct {
 	keyspace *Keyspace
 	name     string
+	// lastPages has the pagePlace of each partition's last page.
+	lastPages *sync.Map
 }
 
+type pagePlace struct {
+	streamID uint64
+	next     int64
+}
+
+// restoredEndMin is the lowest end of a restored partition. A restored stream has a new ID, but its readers' offsets
+// stay valid.
+const restoredEndMin = 1_000_000_000
+
 // Stream returns a handle. It sends no request.
-func (k *Keyspace) Stream(name string) Stream { return Stream{k, name} }
+func (k *Keyspace) Stream(name string) Stream { return Stream{k, name, new(sync.Map)} }
 
 // request begins a request for a path below the stream.
 func (s Stream) request(kind requestKind, method string, segments ...string) *request {
@@ -128,6 +141,7 @@ func (s Stream) Describe(ctx context.Context, level ...Level) (StreamInfo, error
 
 // Delete deletes the stream with its records and committed offsets.
 func (s Stream) Delete(ctx context.Context, options ...WriteOption) (Receipt, error) {
+	s.lastPages.Clear()
 	return with(s.request(write, "DELETE"), options).receipt(ctx)
 }
 
@@ -184,9 +198,25 @@ type RecordPage struct {
 	Receipt  Receipt
 }
 
-// Read returns one page, without waiting for records.
+// Read returns one page, without waiting for records. An offset from this handle's last page fails with
+// [ErrStreamNotFound] if the stream was deleted and created again since.
 func (s Stream) Read(ctx context.Context, options RecordOptions) (RecordPage, error) {
-	return s.read(ctx, options, false)
+	page, err := s.read(ctx, options, false)
+	if err != nil {
+		return page, err
+	}
+	stored, _ := s.lastPages.LoadAndDelete(options.Partition)
+	last, _ := stored.(pagePlace)
+	offset, _ := strconv.ParseInt(string(options.From), 10, 64)
+	if 0 < offset && offset <= last.next && page.StreamID != last.streamID && page.HighWatermark < restoredEndMin {
+		return RecordPage{}, s.replaced()
+	}
+	s.lastPages.Store(options.Partition, pagePlace{page.StreamID, page.Next})
+	return page, nil
+}
+
+func (s Stream) replaced() error {
+	return notApplied(ErrStreamNotFound, s.name+" was deleted and created again", "read it from Earliest")
 }
 
 // Records yields a partition's present records, once each and in order. An error is the last element.
@@ -216,7 +246,7 @@ func (s Stream) scan(ctx context.Context, options RecordOptions, follows bool, y
 		options.From = AtOffset(page.Next)
 	}
 	if err == nil {
-		err = notApplied(ErrStreamNotFound, s.name+" was deleted and created again", "read it from Earliest")
+		err = s.replaced()
 	}
 	yield(Record{}, err)
 }

@@ -23,6 +23,13 @@ from quorate import (
 )
 
 
+@pytest.mark.parametrize("named", ["http://ann:SECRET@a:1", "ftp://ann:SECRET@a:1", "ann:SECRET,x@a:1"])
+def test_an_endpoint_with_a_password_is_refused_and_not_shown(named: str) -> None:
+    with pytest.raises(InvalidArgumentError) as refused:
+        Client(named)
+    assert "SECRET" not in str(refused.value)
+
+
 def test_the_environment_names_the_default_endpoints(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORATE_ENDPOINTS", "http://a:1,b:2")
     assert Client().endpoints == ["http://a:1", "http://b:2"]

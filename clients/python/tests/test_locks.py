@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
-from quorate import AsyncClient, DeadlineExceededError, FencedError, Keyspace, LeaseLostError
+from quorate import AsyncClient, DeadlineExceededError, FencedError, InvalidArgumentError, Keyspace, LeaseLostError
 from quorate._request import Request
 
 
@@ -34,6 +34,16 @@ def test_a_lease_can_be_revoked_inside_its_with(keyspace: Keyspace, http: httpx.
         assert lock.lease.revoke()
     with pytest.raises(LeaseLostError), lease:  # The loss of a later grant is still reported.
         http.delete(f"{keyspace.path}/leases/{lease.id}")
+
+
+def test_a_fence_guards_the_grant_of_a_lease_and_allows_no_inner_lock(keyspace: Keyspace) -> None:
+    with keyspace.lock("outer") as outer:
+        with pytest.raises(InvalidArgumentError, match="both fences"):
+            outer.keyspace.lock("inner")
+        with pytest.raises(InvalidArgumentError, match="both fences"):
+            outer.keyspace.election("inner").campaign("ann")
+    with pytest.raises(FencedError):
+        outer.keyspace.lease().grant()
 
 
 def test_a_key_can_expire(keyspace: Keyspace) -> None:

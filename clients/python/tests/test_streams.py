@@ -101,6 +101,16 @@ def test_a_follower_notices_a_replaced_stream(keyspace: Keyspace) -> None:
         next(records)
 
 
+def test_a_reader_of_pages_notices_a_replaced_stream(keyspace: Keyspace) -> None:
+    stream = jobs(keyspace, "old")
+    position = stream.read().next
+    keyspace.stream(stream.name).delete()
+    jobs(keyspace, "would be skipped", "new")
+    with pytest.raises(NotFoundError, match="created again"):
+        stream.read(start=position)
+    assert [record.text for record in stream.read().records] == ["would be skipped", "new"]
+
+
 def test_a_wait_extends_the_deadline(keyspace: Keyspace, endpoints: list[str]) -> None:
     jobs(keyspace)
     with Client(endpoints, deadline_s=1, retry=RetryPolicy(attempt_s_max=1)) as hasty:

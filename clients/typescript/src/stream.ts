@@ -71,8 +71,13 @@ export interface Appended extends RecordPosition {
   receipt: Receipt;
 }
 
+/** Lowest end of a restored partition. A restored stream has a new ID, but its readers' offsets stay valid. */
+const RESTORED_END_MIN = 1_000_000_000n;
+
 export class Stream {
   readonly #path: string;
+  /** The place of each partition's last page. */
+  readonly #lastPages = new Map<number, { streamId: bigint; next: bigint }>();
 
   /** Use `Keyspace.stream`. */
   constructor(
@@ -125,6 +130,7 @@ export class Stream {
 
   /** Deletes the stream with its records and committed offsets. */
   async delete(options?: WriteOptions): Promise<Receipt> {
+    this.#lastPages.clear();
     return (await this.channel.send({ method: 'DELETE', path: this.#path, kind: 'write' }, options)).receipt;
   }
 
@@ -144,7 +150,10 @@ export class Stream {
     return json.records.map((position) => ({ ...decodePosition(position), receipt }));
   }
 
-  /** Returns one page. At the end of the partition, it waits for up to `waitMs`. */
+  /**
+   * Returns one page. At the end of the partition, it waits for up to `waitMs`. An offset from this handle's last page
+   * fails with `STREAM_NOT_FOUND` if the stream was deleted and created again since.
+   */
   async read(partition: number, options: RecordOptions & { waitMs?: number } = {}): Promise<RecordPage> {
     const [{ from = 'earliest', limit = 100 }, waitMs] = [options, duration('waitMs', options.waitMs ?? 0)];
     const start =
@@ -167,13 +176,19 @@ export class Stream {
       },
       options,
     );
-    return {
-      records: json.records.map(decodeRecord),
-      next: BigInt(json.next),
-      highWatermark: BigInt(json.high_watermark),
-      streamId: BigInt(json.stream_id),
-      receipt,
-    };
+    const [next, highWatermark, streamId] = [BigInt(json.next), BigInt(json.high_watermark), BigInt(json.stream_id)];
+    const [last, offset] = [this.#lastPages.get(partition), typeof from === 'string' ? 0 : Number(from)];
+    const continues = last && typeof from !== 'object' && offset > 0 && offset <= last.next;
+    if (continues && streamId !== last.streamId && highWatermark < RESTORED_END_MIN) {
+      this.#lastPages.delete(partition);
+      throw this.#replaced();
+    }
+    this.#lastPages.set(partition, { streamId, next });
+    return { records: json.records.map(decodeRecord), next, highWatermark, streamId, receipt };
+  }
+
+  #replaced() {
+    return notApplied('STREAM_NOT_FOUND', `"${this.name}" was deleted and created again`, 'read it from earliest');
   }
 
   /** Iterates over a partition's records, once each and in order. With `follow`, it then waits for new records. */
@@ -194,7 +209,7 @@ export class Stream {
       from = page.next;
       page = await this.read(partition, { ...wait, ...reading, from });
     }
-    throw notApplied('STREAM_NOT_FOUND', `"${this.name}" was deleted and created again`, 'read it from earliest');
+    throw this.#replaced();
   }
 
   /** Stores a record with `delayMs` or `deliverAtMs` under a name, which is its ID. */

@@ -200,6 +200,8 @@ check('a holder learns that its lock was deleted, and is fenced', async (keyspac
   assert.equal(await keyspace.tryLock('job', { ttlMs }), undefined);
   await Promise.all([once(lock.signal, 'abort'), keyspace.transact({ then: [txn.delete({ prefix: 'job/' })] })]);
   await assert.rejects(lock.keyspace.put('a', '1'), { code: 'FENCED' });
+  await assert.rejects(lock.keyspace.lease(), { code: 'FENCED' });
+  await assert.rejects(lock.keyspace.lock('inner'), { code: 'INVALID_ARGUMENT' });
   await assert.rejects(lock.release(), { code: 'LEASE_NOT_FOUND' });
   assert.ok((await keyspace.withLock('job', ({ token }) => token, { ttlMs })) > lock.token);
 });
@@ -245,6 +247,18 @@ check('records keep their parts, and are delivered until their commit', async (k
   assert.equal((await stream.describe()).partitions[0]?.highWatermark, 3n);
   await stream.delete();
   await assert.rejects(stream.read(0), { code: 'STREAM_NOT_FOUND' });
+});
+
+check('a reader of pages notices a stream that was created again', async (keyspace) => {
+  const [reader, writer] = [keyspace.stream('s'), keyspace.stream('s')];
+  await writer.create();
+  await writer.append('old');
+  const { next } = await reader.read(0);
+  await writer.delete();
+  await writer.create();
+  await writer.appendMany(['would be skipped', 'new']);
+  await assert.rejects(reader.read(0, { from: next }), { code: 'STREAM_NOT_FOUND' });
+  assert.equal((await reader.read(0)).records.length, 2);
 });
 
 check('a full delivery can write two keys for each record, once', async (keyspace) => {

@@ -30,6 +30,7 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
     let (cluster, _) = Cluster::single(1);
     for line in [
         "stream create s",
+        "stream create lossy --delivery at_most_once",
         "stream put s one",
         "stream reset old s --to earliest",
         "lease grant --id 7 --ttl-ms 600000",
@@ -50,7 +51,13 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
         "lease revoke 7",
         "election resign chief --lease 7",
     ];
-    let refused = ["lock inner -- true", "keyspace delete other --yes", "apply none.toml", "user remove ann"];
+    let refused = [
+        "lock inner -- true",
+        "stream read lossy --group g",
+        "keyspace delete other --yes",
+        "apply none.toml",
+        "user remove ann",
+    ];
     let reads =
         ["list", "stream read s", "stream lag old", "lease show 7", "keyspace show other", "backup b.qbk"];
     for (code, lines) in [(4, &fenced[..]), (2, &refused[..]), (0, &reads[..])] {

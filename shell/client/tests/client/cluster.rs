@@ -182,6 +182,8 @@ async fn values_leases_and_locks_on_one_node() {
     let next = jobs.lock("nightly").await.unwrap();
     assert!(next.token() > token);
     assert_eq!(late.put("report", "late").await.unwrap_err().code(), Code::Fenced);
+    assert_eq!(late.lease(Duration::from_secs(5)).await.unwrap_err().code(), Code::Fenced);
+    assert_eq!(next.keyspace().lock("inner").await.unwrap_err().code(), Code::InvalidArgument);
     assert!(next.left() > Duration::ZERO);
     next.release().await.unwrap();
 

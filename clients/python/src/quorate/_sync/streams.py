@@ -21,7 +21,7 @@ from .._delayed import (
     schedule_json,
     stored,
 )
-from .._errors import Problem, error, flag, several
+from .._errors import Problem, QuorateError, error, flag, several
 from .._receipt import Receipt
 from .._request import Answer, Request, as_json, milliseconds, segment
 from .._streams import (
@@ -43,6 +43,8 @@ lazy from .keyspace import Keyspace
 
 FOLLOW_WAIT_S = 5.0
 """Wait of each read that follows a partition. It bounds the time for which a failed node goes unnoticed."""
+RESTORED_END_MIN = 1_000_000_000
+"""Lowest end of a restored partition. A restored stream has a new ID, but its readers' offsets stay valid."""
 Start = int | Literal["earliest", "latest"] | datetime
 """An offset, an end of the partition, or the first record with at least this timestamp."""
 
@@ -53,6 +55,8 @@ class Stream:
     def __init__(self, keyspace: Keyspace, name: str) -> None:
         self.keyspace, self.name = keyspace, name
         self._path = f"{keyspace.path}/streams/{segment(name)}"
+        self._last_pages: dict[int, tuple[int, int]] = {}
+        """The stream's ID and the next offset in the last page of each partition."""
 
     def create(self, contract: Mapping[str, Any] | None = None) -> StreamInfo:
         """Creates the stream. `contract` has the fields that differ from their defaults.
@@ -113,6 +117,7 @@ class Stream:
 
     def delete(self, *, if_version: int | None = None, idempotency_key: str | None = None) -> Receipt:
         """Deletes the stream with its records and committed offsets."""
+        self._last_pages.clear()
         request = Request(
             "DELETE",
             self._path,
@@ -178,7 +183,8 @@ class Stream:
     ) -> RecordPage:
         """Returns one page of records. At the end of the partition it waits for up to `wait_s`, at most 60 s.
 
-        An offset below the log start offset raises `CompactedError`.
+        An offset below the log start offset raises `CompactedError`. An offset from this handle's last page raises
+        `NotFoundError` if the stream was deleted and created again since.
         """
         request = Request(
             "GET",
@@ -193,7 +199,17 @@ class Stream:
             },
             wait_s=wait_s,
         )
-        return self.keyspace.client.call(request, deadline_s=deadline_s)
+        page = self.keyspace.client.call(request, deadline_s=deadline_s)
+        last_id, last_next = self._last_pages.pop(partition, (page.stream_id, 0))
+        continues = isinstance(start, int) and 0 < start <= last_next
+        if continues and page.stream_id != last_id and page.high_watermark < RESTORED_END_MIN:
+            raise self._replaced()
+        self._last_pages[partition] = page.stream_id, page.next
+        return page
+
+    def _replaced(self) -> QuorateError:
+        detail = f"stream {self.name!r} was deleted and created again"
+        return error(Problem("STREAM_NOT_FOUND", "not_applied", detail, "read the new stream from earliest", False))
 
     def scan(
         self, partition: int = 0, *, start: Start = "earliest", follow: bool = False, read: str | None = None
@@ -214,8 +230,7 @@ class Stream:
                 return
             start = page.next
             page = self.read(partition, start=start, wait_s=FOLLOW_WAIT_S if follow else 0.0, read=read)
-        detail = f"stream {self.name!r} was deleted and created again"
-        raise error(Problem("STREAM_NOT_FOUND", "not_applied", detail, "read the new stream from earliest", False))
+        raise self._replaced()
 
     def put_delayed(
         self, name: str, record: NewRecord, *, if_waiting: IfWaiting = "replace", idempotency_key: str | None = None
