@@ -20,8 +20,8 @@ use super::{
 };
 use crate::directory::{META_NAME, TERMS_SKIPPED};
 
-/// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery. It covers nine reshards or
-/// restores that only the lost nodes knew.
+/// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery. It covers nine reshards
+/// that only the lost nodes knew.
 const JUMP: u64 = 10 * REVISIONS_SKIPPED;
 /// Ratio of that distance to the distance by which terms jump. It is the same as in a reshard.
 const JUMP_PER_TERM: u64 = REVISIONS_SKIPPED / TERMS_SKIPPED;

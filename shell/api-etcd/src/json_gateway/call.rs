@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// Headers with this prefix become metadata, under the rest of their name (grpc-gateway's `MetadataHeaderPrefix`).
-const METADATA_PREFIX: &str = "grpc-metadata-";
+pub(super) const METADATA_PREFIX: &str = "grpc-metadata-";
 /// Longest response that becomes one JSON object. The object is completely in memory while it is sent, and several
 /// times as long. gRPC responses have no such limit.
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -31,7 +31,12 @@ use tonic::Status;
 use tower::Service;
 
 use self::call::{JsonMethod, Kind};
-use super::{EtcdApi, Services, auth::Connection, call::Call, calls::AnyBody};
+use super::{
+    EtcdApi, Services,
+    auth::Connection,
+    call::{Call, OWN_PREFIX},
+    calls::AnyBody,
+};
 
 /// The API's services over HTTP. gRPC calls pass unchanged; other requests go through the gateway.
 #[derive(Clone)]
@@ -79,15 +84,20 @@ impl App {
     }
 }
 
-/// Refuses a call with a guard of the HTTP API, which the call would not honour.
+/// Refuses a call with a guard that it would not honour: a header of the HTTP API, or misspelled metadata.
 fn refuse_guards(request: &Request) -> Option<Status> {
-    const GUARDS: [&str; 5] =
-        ["quorate-fence", "idempotency-key", "if-match", "if-none-match", "if-unmodified-since"];
-    let guard = request.headers().keys().find(|name| GUARDS.contains(&name.as_str()))?;
+    const GUARDS: [&str; 4] = ["idempotency-key", "if-match", "if-none-match", "if-unmodified-since"];
+    const OWN: [&str; 8] =
+        ["ack", "idempotency-key", "phases", "read", "receipt", "retry-age-ms", "session", "takes-notices"];
+    let is_ignored = |name: &str| {
+        let name = name.strip_prefix(call::METADATA_PREFIX).unwrap_or(name);
+        name.strip_prefix(OWN_PREFIX).map_or_else(|| GUARDS.contains(&name), |own| !OWN.contains(&own))
+    };
+    let guard = request.headers().keys().find(|name| is_ignored(name.as_str()))?;
     (!request.method().is_safe()).then(|| {
         Status::invalid_argument(format!(
-            "quorate: the call was not applied: the etcd API does not accept the header {guard}; compare in a \
-             transaction, or use the HTTP API"
+            "quorate: the call was not applied: the etcd API does not accept the header {guard}; check its \
+             spelling, and put conditions into a transaction"
         ))
     })
 }

@@ -122,7 +122,7 @@ async fn a_request_with_a_guard_that_its_api_lacks_is_refused() {
     assert_eq!(send(http, put, "content-range: bytes 4-4/5\r\n", "X"), 400);
     assert_eq!(send(http, put, "quorate-fense: job:1\r\n", "X"), 400);
     assert_eq!(send(http, delete, "", r#"{"if_revision":9}"#), 400);
-    for guard in ["quorate-fence: job:1\r\n", "if-match: \"9\"\r\n"] {
+    for guard in ["quorate-fence: job:1\r\n", "if-match: \"9\"\r\n", "grpc-metadata-quorate-akc: all\r\n"] {
         assert_eq!(send(&etcd, "POST /v3/kv/put", guard, r#"{"key":"aw==","value":"WA=="}"#), 400);
     }
     assert_eq!(cluster.run(0, "get k").await, "whole");
