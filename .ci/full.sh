@@ -468,6 +468,7 @@ step teams waits 15 "several teams on one cluster, with real clients, and the cr
 step_teams() {
     with_old_release access/teams
     process access/rules
+    process access/audit
 }
 
 step revocation alone 10 "revocations end watches, subscriptions and consumers, also at a cut-off node" \

@@ -135,9 +135,10 @@ step_browser() {
     process_in_venv console/console --only smoke
 }
 
-step permissions works 20 "the permissions of every call of every API, and their page" markdown quorate curl
+step permissions works 20 "the permissions of every call of every API, and their page" markdown quorate curl ip
 step_permissions() {
     process access/matrix
+    process access/strangers
 }
 
 step chart works 5 "the objects of the Helm chart, and the manifest that it generates" quorate helm openssl pyyaml

@@ -10,8 +10,10 @@ pub const PROOF_INTERVAL_MS: u64 = 500;
 pub const PROOF_VALID_MS: u64 = 2_000;
 /// Time that a revoking command waits for nodes that do not confirm. It allows for clock rates that differ by 4 %.
 pub const REVOCATION_WAIT_MS: u64 = 2_100;
-/// Default of `stale_s`: a day.
-pub const STALE_S_DEFAULT: u64 = 24 * 60 * 60;
+/// Default of `stale_s`. It outlasts an election in `meta`, so that a failover ends no watch.
+pub const STALE_S_DEFAULT: u64 = 10;
+/// Default of `stale_s` for the keyspaces whose contracts serve during a partition, and for their clients' logins: a day.
+pub const PARTITIONED_STALE_S_DEFAULT: u64 = 24 * 60 * 60;
 /// Minimum of `stale_s`. With less, a slow proof would close the connections of a healthy node.
 pub const STALE_S_MIN: u64 = 3;
 
@@ -60,7 +62,9 @@ impl Freshness {
     pub fn expires_ms(&self, strictness: Strictness, stale_s: u64) -> Option<u64> {
         let valid_ms = match strictness {
             Strictness::Strict => return self.started_ms.map(|it| it.saturating_add(PROOF_VALID_MS)),
-            Strictness::Lenient if crate::has_bug!(StalePolicyForever) => 1_000 * 365 * STALE_S_DEFAULT,
+            Strictness::Lenient if crate::has_bug!(StalePolicyForever) => {
+                1_000 * 365 * PARTITIONED_STALE_S_DEFAULT
+            }
             Strictness::Lenient => stale_s.max(STALE_S_MIN).saturating_mul(1_000),
         };
         let (age_ms, at_ms) = self.started_ms.map(|started_ms| (0, started_ms)).or(self.restored)?;

@@ -30,8 +30,8 @@ pub use change::{Change, UserEdit};
 pub use denial::{denial, subject_denial};
 pub use encoding::{RECORD_BYTES_MAX, USERS_MAX};
 pub use freshness::{
-    Freshness, PROOF_INTERVAL_MS, PROOF_VALID_MS, REVOCATION_WAIT_MS, STALE_S_DEFAULT, STALE_S_MIN,
-    Strictness,
+    Freshness, PARTITIONED_STALE_S_DEFAULT, PROOF_INTERVAL_MS, PROOF_VALID_MS, REVOCATION_WAIT_MS,
+    STALE_S_DEFAULT, STALE_S_MIN, Strictness,
 };
 pub use grant::{Action, Grant, Kind, Names, Resource};
 pub use issuer::{Binding, Issuer, IssuerSettings, Subject};

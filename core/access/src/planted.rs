@@ -60,9 +60,19 @@ pub enum Bug {
     SubjectIsUser,
     /// The status takes a side with lower terms for deposed, although that side has its own majority.
     OlderSideIgnored,
+    /// The clients of an HTTP proxy on the node's machine count as local.
+    ProxyIsLocal,
+    /// A password or token from another machine logs in without TLS.
+    SecretInClearAccepted,
+    /// By default, a node that is cut off serves a revoked user's weak reads for a day.
+    WeakReadsForADay,
+    /// A new user gets the stored responses of an earlier user of the same name.
+    RecreatedUserKeepsKeys,
+    /// A batch of audit records is stored again when its append is repeated.
+    AuditBatchRepeated,
 }
 
-words!(Bug, "a planted bug", 24, {
+words!(Bug, "a planted bug", 29, {
     SharedReadUnchecked = "shared-read-unchecked",
     ElseBranchUnchecked = "else-branch-unchecked",
     RangeCheckedByStart = "range-checked-by-start",
@@ -87,6 +97,11 @@ words!(Bug, "a planted bug", 24, {
     CacheKeepsRoles = "cache-keeps-roles",
     SubjectIsUser = "subject-is-user",
     OlderSideIgnored = "older-side-ignored",
+    ProxyIsLocal = "proxy-is-local",
+    SecretInClearAccepted = "secret-in-clear-accepted",
+    WeakReadsForADay = "weak-reads-for-a-day",
+    RecreatedUserKeepsKeys = "recreated-user-keeps-keys",
+    AuditBatchRepeated = "audit-batch-repeated",
 });
 
 static CHOSEN: OnceLock<Bug> = OnceLock::new();

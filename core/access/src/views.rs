@@ -3,14 +3,19 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    ANONYMOUS, Actor, Api, AuditLevel, Issuer, Need, ROOT, Record, STALE_S_DEFAULT, Secret, User, Verifier,
-    personal_role,
+    ANONYMOUS, Actor, Api, AuditLevel, Issuer, Need, PARTITIONED_STALE_S_DEFAULT, ROOT, Record,
+    STALE_S_DEFAULT, Secret, User, Verifier, personal_role,
 };
 
 impl Record {
     /// Seconds for which a node that is cut off continues to use this record.
     pub fn stale_after_s(&self) -> u64 {
         self.stale_s.unwrap_or(STALE_S_DEFAULT)
+    }
+
+    /// Like [`Record::stale_after_s`], for the keyspaces whose contracts serve during a partition.
+    pub fn partitioned_stale_after_s(&self) -> u64 {
+        self.stale_s.unwrap_or(PARTITIONED_STALE_S_DEFAULT)
     }
 
     /// Whether an enabled user with the role `root` can log in at the HTTP API, where users are administered, with a
@@ -74,6 +79,7 @@ impl Record {
         (after.is_enforced && !before.is_enforced)
             || (!before.secret.0.is_empty() && after.secret != before.secret)
             || after.stale_after_s() < before.stale_after_s()
+            || after.partitioned_stale_after_s() < before.partitioned_stale_after_s()
             || !after.protected.is_subset(&before.protected)
             || anonymous_audit(after) > anonymous_audit(before)
             || is_role_reduced

@@ -24,6 +24,7 @@ standby.firstNode: {{ (.Values.standby).firstNode | default "" | quote }}
 {{- $_ = set $all "allowed_hosts" (include "quorate.clientHosts" (list . $pods) | splitList " ") }}
 {{- if not $secure }}
   {{- $_ = set $all "allow_anonymous" true }}
+  {{- $_ = set $all "allow_plaintext" true }}
 {{- else }}
   {{- $_ = set $all "root_password_file" "/etc/quorate/root.password" }}
   {{- $_ = set $all "http_tls" (merge (dict "client_authority" "/etc/quorate/users-ca.pem" "client_certificates" "optional") $tls) }}

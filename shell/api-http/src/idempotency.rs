@@ -23,17 +23,6 @@ pub(super) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, HttpPro
     Ok(Some(IdempotencyKey::new(bytes).map_err(HttpProblem::from)?))
 }
 
-/// Rejects a key in a request that does not support it, so that the client does not rely on it.
-pub(super) fn none(headers: &HeaderMap, why: &str, next_step: &str) -> Result<(), HttpProblem> {
-    if headers.contains_key(IDEMPOTENCY_KEY) {
-        return Err(HttpProblem::invalid(
-            format!("the request does not accept an Idempotency-Key: {why}"),
-            next_step,
-        ));
-    }
-    Ok(())
-}
-
 /// Warning that a keyspace forgets keys before the time that its contract states.
 pub(super) fn short_window(status: &IdempotencyStatus) -> Option<String> {
     let IdempotencyStatus { keyspace, ttl_s, window_s, limit, .. } = status;

@@ -62,6 +62,7 @@ pub(super) fn measured(handler: AnyHandler, route: &'static str, api: Arc<HttpAp
         let (method, uri) = (request.method().clone(), request.uri().clone());
         let mut trace = None;
         let handling = options::caller(&request).map(|mut caller| {
+            caller.detect_proxy(request.version(), request.headers());
             caller.read_headers(request.headers());
             trace = caller.trace().cloned();
             request.extensions_mut().insert(RequestState { api: api.clone(), caller });

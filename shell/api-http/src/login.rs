@@ -78,7 +78,8 @@ pub(super) async fn log_in(gateway: &Gateway, client: Caller, request: &Parts) -
     let caller = gateway.log_in(&client, authorization.shown()).await.map_err(|problem| {
         let has_only_file = problem.code == ErrorCode::Unauthenticated
             && gateway.has_http_tokens()
-            && !gateway.has_stored_users();
+            && !gateway.has_stored_users()
+            && !gateway.exposes_secrets(&client);
         if has_only_file { no_token() } else { problem }
     })?;
     if let Some(connection) = request.extensions.get::<ConnectionUser>() {

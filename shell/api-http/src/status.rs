@@ -424,10 +424,10 @@ pub(super) fn not_fit_for_traffic(
         Service::Provisional => is_degraded(shard),
         service => !service.is_stopped(),
     };
-    let mut shards =
+    let shards =
         status.shards.iter().skip(1).filter(|shard| keyspace.is_none_or(|name| shard.keyspace == name));
     let mut reasons = Vec::new();
-    if !shards.any(is_served) {
+    if !shards.clone().any(is_served) {
         let scope = keyspace.map(|name| format!(" of keyspace {name:?}")).unwrap_or_default();
         reasons.push(format!("this node can serve no shard{scope}"));
     }
@@ -438,7 +438,8 @@ pub(super) fn not_fit_for_traffic(
     }
     reasons.extend(led().filter_map(incomplete));
     reasons.extend(outside(state).filter(|_| !is_removal_stalled(state, status)));
-    reasons.extend(state.not_admitting().or_else(|| state.users_outdated(&state.caller)));
+    let contracts = shards.map(|shard| shard.contract);
+    reasons.extend(state.not_admitting().or_else(|| state.users_outdated(&state.caller, contracts)));
     reasons
 }
 

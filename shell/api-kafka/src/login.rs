@@ -141,7 +141,7 @@ struct Exchange<'a> {
     is_bare: bool,
     /// The request with the last message, unless the messages are bare.
     call: Option<Call>,
-    /// The reason why a token was refused.
+    /// The reason of a refusal, unless a password was wrong.
     detail: Option<String>,
 }
 
@@ -182,8 +182,10 @@ impl Exchange<'_> {
     }
 
     async fn log_in(&mut self, shown: SentCredential<'_>, is_token: bool) -> Result<Caller, Close> {
-        self.session.kafka_api().gateway().log_in(caller(self.session), shown).await.map_err(|problem| {
-            self.detail = is_token.then(|| format!("{}; {}", problem.message, problem.next_step));
+        let (gateway, client) = (self.session.kafka_api().gateway(), caller(self.session));
+        gateway.log_in(client, shown).await.map_err(|problem| {
+            let has_detail = is_token || gateway.exposes_secrets(client);
+            self.detail = has_detail.then(|| format!("{}; {}", problem.message, problem.next_step));
             refused(problem, if is_token { BAD_TOKEN } else { WRONG })
         })
     }

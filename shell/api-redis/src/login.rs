@@ -82,7 +82,7 @@ impl Login {
             None => SentCredential::Secret(password),
         };
         let caller = gateway.log_in(&self.connected, shown).await.map_err(|problem| {
-            match gateway.is_issued(password) {
+            match gateway.is_issued(password) || gateway.exposes_secrets(&self.connected) {
                 true => refusal(
                     &problem,
                     Failure::new(format!("WRONGPASS {}; {}", problem.message, problem.next_step)),

@@ -176,6 +176,7 @@ fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
         config.cluster = cluster.to_string();
     }
     config.allow_anonymous |= args.allow_anonymous;
+    config.allow_plaintext |= args.allow_plaintext;
     config.first_election = args.first_election;
     config.holds_upgrade = args.hold_upgrade;
     if let Some(node) = args.node {

@@ -2,11 +2,14 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, atomic::AtomicU64},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
 };
 
 use access::{Api, Credential, Need, Rights, Secret, Subject};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, Version};
 use host::admission::{Priority, QueueKey};
 use types::{ErrorCode, Phases, Problem};
 
@@ -55,6 +58,8 @@ pub(crate) struct Connection {
     /// Whether an authority of the API has signed a certificate of the client.
     pub(crate) has_certificate: bool,
     pub(crate) certificate_name: Option<CommonName>,
+    /// Whether a request has shown that an HTTP proxy has opened the connection.
+    pub(crate) is_proxied: AtomicBool,
     /// Wall time at which the client was last listed as a client without a user.
     pub(crate) listed_ms: AtomicU64,
 }
@@ -112,8 +117,24 @@ impl Connection {
             has_tls: false,
             has_certificate: false,
             certificate_name: None,
+            is_proxied: AtomicBool::new(false),
             listed_ms: AtomicU64::new(0),
         }
+    }
+
+    /// Whether the connection itself stays on this machine. A proxy's clients may still be anywhere.
+    pub(crate) fn is_on_loopback(&self) -> bool {
+        self.address.ip().to_canonical().is_loopback()
+    }
+
+    /// Whether no network between the node and the other end can read the connection. A proxy on this machine, such as
+    /// a mesh's sidecar, has to encrypt the rest of the way, which no node can check.
+    pub(crate) fn is_confidential(&self) -> bool {
+        self.has_tls || self.is_on_loopback()
+    }
+
+    pub(crate) fn is_proxied(&self) -> bool {
+        self.is_proxied.load(Ordering::Relaxed)
     }
 }
 
@@ -174,6 +195,20 @@ impl Caller {
         }
     }
 
+    /// Marks the client's connection if this HTTP request has come through a proxy. The headers' values are not read,
+    /// since a proxy's client can forge them. Before version 1.29.7, nginx by default reveals itself only by HTTP/1.0.
+    pub fn detect_proxy(&self, version: Version, headers: &HeaderMap) {
+        let is_forwarding = |name: &str| {
+            matches!(name, "forwarded" | "via" | "x-real-ip") || name.starts_with("x-forwarded-")
+        };
+        if let Some(connection) = self.connection()
+            && (version == Version::HTTP_10 || headers.keys().any(|name| is_forwarding(name.as_str())))
+            && !access::has_bug!(ProxyIsLocal)
+        {
+            connection.is_proxied.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// The same client, whose receipts have phases or lack them.
     pub fn with_phases(&self, wants_phases: bool) -> Caller {
         Caller { wants_phases, ..self.clone() }
@@ -198,7 +233,8 @@ impl Caller {
     pub fn without_certificate(&self) -> Caller {
         let connection = self.connection().map(|known| {
             let Connection { has_tls, has_certificate, .. } = *known;
-            Arc::new(Connection { has_tls, has_certificate, ..Connection::new(known.api, known.address) })
+            let (is_proxied, new) = (known.is_proxied().into(), Connection::new(known.api, known.address));
+            Arc::new(Connection { has_tls, has_certificate, is_proxied, ..new })
         });
         Caller { connection, login: None, ..self.clone() }
     }

@@ -8,12 +8,13 @@ use keyspace::Query;
 use node::{NodeStatus, Op, Request};
 use serde_json::Value;
 use tokio::time::Instant;
-use types::{ClusterVersion, Feature, NodeId, Problem, contract::Read};
+use types::{ClusterVersion, Contract, Feature, NodeId, Problem, contract::Read};
 
 use crate::{
     access::Strictness,
     backups::last_backup_ms,
     caller::Caller,
+    gate::strictness_of_read,
     handle::{NodeHandle, RunningNode},
     peers::{Question, StatusSource},
     state::Gateway,
@@ -72,10 +73,16 @@ impl Gateway {
         self.access().is_newcomer().then(|| self.setup_warning().unwrap_or_else(waits))
     }
 
-    /// The reason why this node admits not even weak reads of this caller.
-    pub fn users_outdated(&self, caller: &Caller) -> Option<String> {
+    /// The reason why this node admits not even weak reads of this caller, under any of these contracts.
+    pub fn users_outdated(
+        &self,
+        caller: &Caller,
+        contracts: impl Iterator<Item = Contract>,
+    ) -> Option<String> {
+        let mut strictnesses = contracts.map(|contract| strictness_of_read(Some(contract)));
+        let strictness = strictnesses.find(|it| *it == Strictness::Lenient).unwrap_or(Strictness::Weak);
         let reason = "this node has not confirmed its users with a majority within `stale_s`";
-        (!self.access().is_fresh(caller, Strictness::Lenient)).then(|| reason.to_owned())
+        (!self.access().is_fresh(caller, strictness)).then(|| reason.to_owned())
     }
 
     /// The requests for data that this node has answered for its clients.

@@ -35,7 +35,10 @@ pub(crate) fn of_record(old: &Record, new: &Record) -> Vec<String> {
         lines.push("access control is now enforced, so clients need the backup's credentials".to_owned());
     }
     let (old_s, new_s) = (old.stale_after_s(), new.stale_after_s());
-    lines.extend((old_s != new_s).then(|| format!("access control has another stale_s: {old_s} -> {new_s}")));
+    lines.extend(
+        (old.stale_s != new.stale_s)
+            .then(|| format!("access control has another stale_s: {old_s} -> {new_s}")),
+    );
     lines
 }
 

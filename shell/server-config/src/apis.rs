@@ -14,6 +14,7 @@ impl ServerConfig {
         };
         ApiSetup {
             allows_anonymous: self.allow_anonymous,
+            allows_plaintext: self.allow_plaintext,
             has_http_tokens: self.http_tokens_file.is_some(),
             has_root_password: self.root_password_file.is_some(),
             http_requires_certificates: is_required(&self.http_tls),
@@ -49,6 +50,7 @@ impl ServerConfig {
         let switches = [
             ("http_tokens_file", self.http_tokens_file.is_some()),
             ("allow_anonymous = true", self.allow_anonymous),
+            ("allow_plaintext = true", self.allow_plaintext),
             ("allowed_hosts", self.allowed_hosts.is_some()),
             ("console = false", !self.console),
             ("etcd", self.etcd.is_some()),

@@ -134,6 +134,9 @@ settings! {
         /// Whether clients of other machines may use an API that requires no credential. Anybody who reaches its port
         /// can then read and change everything. Data that another API protects stays closed.
         pub allow_anonymous: bool = false;
+        /// Whether clients of other machines may send passwords and tokens to an API without TLS. Anybody who can read
+        /// the network can then log in as these clients.
+        pub allow_plaintext: bool = false;
         /// TLS of the HTTP API. Without it, connections are not encrypted.
         pub http_tls: Option<DoorCertificates> = None;
         /// File with the bearer tokens that HTTP clients may use, one per line. Each request must carry one of these

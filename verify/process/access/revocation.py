@@ -25,7 +25,9 @@ from harness.relays import Relays
 from parts import WAIT_S, equal
 from revocation_listeners import AT_ONE_NODE, KEY, check_ends, librdkafka, listen, publish
 
-STALE_S = 5
+STALE_S, STALE_S_DEFAULT = 5, 10
+# Time for which a node tries to get a proof, before it ends a watch.
+LAST_PROOF_S = 2
 # Allowance for scheduling, and for the pause before librdkafka connects again.
 SLACK_S = 2
 KEY_PATH = f"/v1/keyspaces/default/keys/{KEY}"
@@ -108,6 +110,24 @@ def cut_off(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return f"ends after the cut: {times}"
 
 
+def by_default(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """Only a keyspace whose contract serves during a partition keeps its clients for longer."""
+    relays, available = Relays(), "/v1/keyspaces/site/keys/k?read=eventual"
+    with Site(options.binary, folder, nodes=3, relays=relays, settings="") as site:
+        ann = site.add_user("ann", site.team_grants("shop"))
+        site.cluster.create_keyspace("site", {"on_partition": "degrade"})
+        node = site.cluster.wait_leader(shard=options.shape.shard_of(KEY))
+        listeners = listen(site, ann, node, AT_ONE_NODE)
+        relays.split({node})
+        cut = time.monotonic()
+        remove_without(site, node)
+        times = check_ends(listeners, cut, STALE_S_DEFAULT + LAST_PROOF_S + SLACK_S)
+        check_is_stale(site, ann, node)
+        equal(site.cluster.http(site.owner, "GET", available, node=node).json()["code"], "KEY_NOT_FOUND")
+        check_learns_of_removal(site, relays, ann, node)
+    return f"ends after the cut: {times}"
+
+
 def restarted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A restart must not renew the time for which a cut-off node uses its copy of the users."""
     relays = Relays()
@@ -162,21 +182,25 @@ def emptied_disk(options: argparse.Namespace, folder: str, _dice: Random) -> str
 def recreated(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder) as site:
         old = site.add_user("ann", site.team_grants("shop"))
-        equal(site.cluster.http(old, "PUT", KEY_PATH, site.value.encode()).status, 201)
+        once = {"Idempotency-Key": "order-17"}
+        equal(site.cluster.http(old, "PUT", KEY_PATH, site.value.encode(), once).status, 201)
         succeeded(site.cli(site.owner, "user remove ann"))
         new = site.add_user("ann", site.team_grants("shop"))
         equal(weak_read(site, new, site.node).status, 200)
+        status = site.cluster.http(new, "PUT", KEY_PATH, site.value.encode(), once).status
+        assert status == 200, f"a new user gets the response of a removed user: {status}"
         status = weak_read(site, old, site.node).status
         assert status == 401, f"the token of a removed user logs a new user in: {status}"
         assert site.cluster.etcd(old, "kv/range", {"key": b64(KEY)}).status == 401
         assert "WRONGPASS" in site.redis_cli(old, f"GET {KEY}")
-    return "a new user of the same name does not get the old token"
+    return "a new user of the same name gets neither the old token nor the old responses"
 
 
 PARTS: dict[str, harness.Part] = {
     "removed-user": while_connected("user remove ann"),
     "revoked-role": while_connected("user revoke ann shop"),
     "cut-off": cut_off,
+    "by-default": by_default,
     "restarted": restarted,
     "emptied-disk": emptied_disk,
     "recreated": recreated,

@@ -33,6 +33,10 @@ SESSION = """set -eo pipefail
 [ ! -e ~/.session ] || . ~/.session
 trap '{ export -p; umask -p; } > ~/.session' EXIT
 """
+# The commands of deploy.md that create the clients' authority and certify.sh, without their prompts and output.
+_DEPLOY = Path(ROOT, "docs/operating/deploy.md").read_text()
+CERTIFY = re.sub(r"(?m)^(\$ |…)", "", _DEPLOY[_DEPLOY.index("$ openssl req") : _DEPLOY.index("> certify.sh")])
+CERTIFY += "> certify.sh"
 
 
 class Site:
@@ -41,7 +45,7 @@ class Site:
     def __init__(self, machines: Machines, founders: int) -> None:
         self._machines, self._environment = machines, {"MACHINES": str(machines.folder)}
         self._environment |= {"QUORATE_USER": "root", "QUORATE_PASSWORD_FILE": "/root/root.password"}
-        self._scheme = "http"
+        self._environment |= {"QUORATE_TLS_CA": "/root/api-ca.pem", "CURL_CA_BUNDLE": "/root/api-ca.pem"}
         for name in ["operator", *(f"db{number}" for number in range(7))]:
             machines.create(name)
         for tool in Path(ROOT, "verify/process/manual/operator_tools").iterdir():
@@ -50,6 +54,7 @@ class Site:
         cluster = secrets.token_hex(16)
         if founders:
             self.output("umask 077 && openssl rand -hex 16 > root.password")
+            self.output(CERTIFY)
         if founders > 1:
             make_certificates(machines.path("operator", "/root"), cluster, founders, days=2)
         for node in range(founders):
@@ -59,8 +64,9 @@ class Site:
                 'data_dir = "/var/lib/quorate"',
                 'http = "0.0.0.0:7400"',
                 'root_password_file = "/etc/quorate/root.password"',
+                'http_tls = { certificate = "/etc/quorate/server.pem", key = "/etc/quorate/server.key" }',
             ]
-            self.output(f"scp -q root.password db{node}:/etc/quorate/")
+            self.output(f"sh certify.sh {node} && scp -q root.password db{node}:/etc/quorate/")
             if founders > 1:
                 for member in range(founders):
                     lines += [
@@ -77,13 +83,9 @@ class Site:
         if founders:
             self.write_first_key(founders)
 
-    def use_tls(self, authority: str) -> None:
-        self._scheme = "https"
-        self._environment |= {"QUORATE_TLS_CA": authority, "CURL_CA_BUNDLE": authority}
-
     def write_first_key(self, nodes: int) -> None:
         self.wait_ready(list(range(nodes)))
-        self.output("quorate put before page --endpoints http://db0:7400")
+        self.output("quorate put before page --endpoints https://db0:7400")
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
         # The replacements in nodes.md end here.
@@ -105,14 +107,14 @@ class Site:
         return self._machines.output("operator", ["bash", "-c", command], self._environment)
 
     def _nodes(self, at: int) -> list[Any]:
-        return json.loads(self.output(f"quorate node list --json --endpoints {self._scheme}://db{at}:7400"))["nodes"]
+        return json.loads(self.output(f"quorate node list --json --endpoints https://db{at}:7400"))["nodes"]
 
     def _listed(self, at: int, node: int) -> Any:
         return next(listed for listed in self._nodes(at) if listed["node"] == node)
 
     def wait_ready(self, nodes: list[int]) -> None:
         for node in nodes:
-            url = f"{self._scheme}://db{node}:7400/readyz"
+            url = f"https://db{node}:7400/readyz"
             wait_until(f"{url} answers 200", lambda: self._machines.answers("operator", url, self._environment), WAIT_S)
 
     def check_voters(self, voters: list[int]) -> None:
@@ -122,7 +124,7 @@ class Site:
         assert found == [(node, "voter") for node in voters], found
         self.output(f"ssh db{voters[0]} systemctl stop quorate")
         for node in voters[1:]:
-            options = f"--endpoints {self._scheme}://db{node}:7400 --timeout-ms 20000"
+            options = f"--endpoints https://db{node}:7400 --timeout-ms 20000"
             assert self.output(f"quorate get before {options}").strip() == "page"
             self.output(f"quorate put after page {options}")
 
@@ -133,9 +135,9 @@ def on_machines(page: str, founders: int, voters: list[int]) -> harness.Part:
             site = Site(machines, founders)
             commands = replay(f"docs/operating/{page}.md", site.run)
             if page == "certificates":
-                invite = "quorate node add 3 --peer db3:7500 --endpoints http://db0:7400 --ca-key"
+                invite = "quorate node add 3 --peer db3:7500 --endpoints https://db0:7400 --ca-key"
                 assert site.run(f"{invite} ca.key").returncode != 0, "the old authority still issues certificates"
-                site.output(f"{invite} new/ca.key && quorate node remove 3 --endpoints http://db0:7400")
+                site.output(f"{invite} new/ca.key && quorate node remove 3 --endpoints https://db0:7400")
             site.check_voters(voters)
         return f"{commands} commands leave the voters {voters}"
 
@@ -147,9 +149,7 @@ def deploy(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         site = Site(machines, founders=0)
         commands = replay("docs/operating/deploy.md", site.run)
         site.write_first_key(3)
-        commands += replay("docs/operating/security.md", site.run)
         assert not machines.answers("operator", "http://db0:7400/healthz"), "a node still serves clear text"
-        site.use_tls("api-ca.pem")
         site.check_voters([0, 1, 2])
     return f"{commands} commands leave three voters with TLS"
 

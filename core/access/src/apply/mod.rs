@@ -176,9 +176,6 @@ impl Record {
 
     fn set_stale_s(&mut self, seconds: u64, by: &Actor<'_>) -> Result<(), Problem> {
         by.require(&Need::Root)?;
-        if !self.is_enforced {
-            return Err(invalid("stale_s needs the mode enforced", "first run: quorate access enable"));
-        }
         if seconds < STALE_S_MIN {
             let message = format!("stale_s = {seconds} is below the minimum of {STALE_S_MIN}");
             return Err(invalid(message, "choose a longer time"));

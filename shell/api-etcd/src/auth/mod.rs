@@ -176,6 +176,10 @@ impl Auth {
         }
         let shown = SentCredential::Password { user: &name, password: password.as_bytes() };
         let caller = gateway.log_in(&call.caller, shown).await.map_err(|problem| match problem.code {
+            ErrorCode::Unauthenticated if gateway.exposes_secrets(&call.caller) => {
+                let message = format!("quorate: {}; {}", problem.message, problem.next_step);
+                status_as(Refused { message: message.into(), ..AUTH_FAILED }, &problem)
+            }
             ErrorCode::Unauthenticated => status_as(failure, &problem),
             _ => status(&problem),
         })?;

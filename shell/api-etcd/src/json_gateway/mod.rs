@@ -64,6 +64,7 @@ impl App {
 
     /// Responds to a request.
     pub(super) async fn answer(&self, connection: &Connection, mut request: Request) -> Response<AnyBody> {
+        connection.client().detect_proxy(request.version(), request.headers());
         let kind = request.headers().get(header::CONTENT_TYPE);
         let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         if let Some(refusal) = refuse_guards(&request) {

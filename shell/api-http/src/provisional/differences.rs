@@ -130,7 +130,11 @@ async fn acknowledge_all(state: RequestState, uri: Uri, headers: HeaderMap) -> R
         Some(through) => Cursor::parse(&through, shards)?,
         None => {
             let next_step = "omit the header, or add the parameter `through` from a listing";
-            idempotency::none(&headers, "a repetition would acknowledge newer differences too", next_step)?;
+            crate::route::refuse_idempotency_key(
+                &headers,
+                "a repetition would acknowledge newer differences too",
+                next_step,
+            )?;
             Cursor(vec![u64::MAX; shards as usize])
         }
     };

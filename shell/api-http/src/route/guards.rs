@@ -6,7 +6,7 @@
 
 use axum::{
     body::{Body, HttpBody, to_bytes},
-    http::{HeaderName, Request, header, request::Parts},
+    http::{HeaderMap, HeaderName, Request, header, request::Parts},
     response::IntoResponse,
 };
 
@@ -41,6 +41,18 @@ const OWN_HEADERS: [&str; 13] = [
     "session-changes",
     "timeout-ms",
 ];
+
+/// Refuses an idempotency key that the route declares, in a form of the request that cannot honour the key.
+pub(crate) fn refuse_idempotency_key(
+    headers: &HeaderMap,
+    why: &str,
+    next_step: &str,
+) -> Result<(), HttpProblem> {
+    if !headers.contains_key(IDEMPOTENCY_KEY) {
+        return Ok(());
+    }
+    Err(HttpProblem::invalid(format!("the request does not accept an Idempotency-Key: {why}"), next_step))
+}
 
 /// The route's handler behind the refusal of unknown headers, and of its undeclared guards.
 pub(super) fn checked_handler(route: &Route) -> AnyHandler {

@@ -16,6 +16,7 @@ use axum::{
 };
 
 pub(crate) use content::{Content, ResponseHeaders};
+pub(crate) use guards::refuse_idempotency_key;
 pub(crate) use handler::AnyHandler;
 use handler::Handler;
 pub(crate) use parameters::Parameter;

@@ -174,6 +174,10 @@ pub struct Server {
     /// change everything
     #[arg(long)]
     pub allow_anonymous: bool,
+    /// Let clients of other machines send passwords and tokens without TLS. Anybody who can read the network can then
+    /// log in as these clients
+    #[arg(long)]
+    pub allow_plaintext: bool,
     /// Address of the etcd API; without it, the API is off
     #[arg(long, value_name = "ADDR:PORT")]
     pub etcd: Option<SocketAddr>,

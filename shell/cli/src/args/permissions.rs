@@ -134,7 +134,8 @@ Examples:
   quorate access set --stale-s 5m
 
 A node that is cut off from the majority does not learn of revocations. It serves weak reads and degraded writes by
-its last copy of the users for stale_s, and then rejects them. The default is 24 hours.")]
+its last copy of the users for stale_s, and then rejects them. The default is 10 s, and 24 hours in keyspaces with
+on_partition = degrade or accept.")]
     Set {
         /// Time for which a node that is cut off uses its copy of the users and roles
         #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]

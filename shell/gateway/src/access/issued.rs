@@ -121,10 +121,8 @@ impl AccessState {
                 login
             }
         };
-        // A proxy on this machine, such as a mesh's sidecar, also connects from loopback. It has to encrypt the rest of
-        // the way, which no node can check.
-        let is_allowed = connection.has_tls
-            || connection.address.ip().to_canonical().is_loopback()
+        // Other services may accept the token too, so the node's `allow_plaintext` does not apply.
+        let is_allowed = connection.is_confidential()
             || issuers.get(&login.subject.issuer).is_some_and(|issuer| issuer.settings.allows_plaintext);
         if is_allowed { Ok(login) } else { Err(Refusal::Transport) }
     }

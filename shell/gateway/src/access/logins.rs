@@ -96,6 +96,18 @@ impl AccessState {
             verdict = self.check_credential(&policies, connection, shown).await?;
         }
         let login = match verdict {
+            // A right and a wrong secret get the same error. An issuer has a setting of its own.
+            Verdict::Accepted(Login {
+                realm: Realm::Stored | Realm::File | Realm::Etcd(_) | Realm::Kafka(_),
+                ..
+            })
+            | Verdict::Refused
+                if policies.exposes_secrets(connection) =>
+            {
+                let problem = exposed(connection.api);
+                self.note_failure(caller, shown.user(), problem.message.clone(), true).await;
+                return Err(problem);
+            }
             Verdict::Accepted(login) => Some(login),
             Verdict::Ignored => policies.login_by_certificate(connection),
             Verdict::Refused => {
@@ -423,6 +435,24 @@ fn by_token(policies: &Policies, secret: &[u8]) -> Option<Login> {
 
 fn file_login(user: &str) -> Login {
     Login { realm: Realm::File, user: user.to_owned(), credential: Credential::File }
+}
+
+/// The error for a password or token that has crossed a network in clear text.
+fn exposed(api: Api) -> Problem {
+    let table = match api {
+        Api::Http => "http_tls",
+        Api::Etcd => "etcd_tls",
+        Api::Redis => "redis.tls",
+        Api::Kafka => "kafka.tls",
+    };
+    Problem::not_applied(
+        ErrorCode::Unauthenticated,
+        "this node accepts passwords and tokens from other machines only with TLS",
+        format!(
+            "give the node's configuration [{table}] and replace the secret, or set `allow_plaintext = true` there if \
+             nobody can read the network"
+        ),
+    )
 }
 
 /// The error for a wrong credential. It does not say whether the user exists.

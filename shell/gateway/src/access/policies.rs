@@ -190,7 +190,8 @@ impl Policies {
         if !self.setup.is_open(api) {
             return Err(no_credential());
         }
-        let is_trusted = connection.has_certificate || connection.address.ip().to_canonical().is_loopback();
+        let is_trusted =
+            connection.has_certificate || (connection.is_on_loopback() && !connection.is_proxied());
         if is_trusted || (matches!(api, Api::Http | Api::Etcd) && !self.trusts_the_nameless(api)) {
             return Ok(());
         }
@@ -204,11 +205,22 @@ impl Policies {
                 "another API protects this data, so clients of other machines need a credential here too",
                 "log in as a user of `quorate user add`, which works at every API",
             ),
+            false if connection.is_on_loopback() => refusal(
+                "without a credential, this node serves only its own machine, and the request has come through a proxy",
+                "log in as a user of `quorate user add`, or set `allow_anonymous = true` in the node's configuration",
+            ),
             false => refusal(
                 "without a credential, this node serves only its own machine",
                 "log in as a user of `quorate user add`, or set `allow_anonymous = true` in the node's configuration",
             ),
         }
+    }
+
+    /// Whether the passwords and tokens of a connection cross a network in clear text, against the configuration.
+    pub(crate) fn exposes_secrets(&self, connection: &Connection) -> bool {
+        !connection.is_confidential()
+            && !self.setup.allows_plaintext
+            && !access::has_bug!(SecretInClearAccepted)
     }
 
     /// Whether a client that this API admits without a login may do everything.

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use access::{Api, Freshness, PROOF_INTERVAL_MS, PROOF_VALID_MS};
+use access::{Api, Freshness, PROOF_INTERVAL_MS, PROOF_VALID_MS, Record};
 use futures_util::{future::BoxFuture, future::try_join_all};
 use node::FactOp;
 use tokio::{
@@ -34,7 +34,10 @@ const STORE_EVERY_MS_MAX: u64 = 60_000;
 pub(crate) enum Strictness {
     /// The request needs a majority anyway, so it needs a proof of the last 2 s.
     Strict,
-    /// A node that is cut off serves the request for `stale_s`.
+    /// The request gets data without a majority. A node that is cut off serves it for `stale_s`.
+    Weak,
+    /// The request concerns a keyspace that serves during a partition, or a client's way to such a keyspace. Its
+    /// `stale_s` has a longer default.
     Lenient,
     /// The request needs no proof.
     Monitor,
@@ -47,6 +50,8 @@ pub(super) struct Proofs {
     /// Monotonic times until which requests need no new proof. They follow from `freshness` and the policies.
     strict_until_ms: AtomicU64,
     etcd_until_ms: AtomicU64,
+    weak_until_ms: AtomicU64,
+    etcd_weak_until_ms: AtomicU64,
     lenient_until_ms: AtomicU64,
     /// Number of attempts that have begun.
     begun: AtomicU64,
@@ -79,14 +84,21 @@ impl Proofs {
 impl AccessState {
     /// Whether the policies are current enough for a request, without a wait. It takes no lock.
     pub(crate) fn is_fresh(&self, caller: &Caller, strictness: Strictness) -> bool {
+        let until_ms = self.fresh_until_ms(caller, strictness);
+        until_ms == u64::MAX || self.clock.mono_ms() < until_ms
+    }
+
+    /// The monotonic time from which such requests need a new proof.
+    pub(super) fn fresh_until_ms(&self, caller: &Caller, strictness: Strictness) -> u64 {
         let until_ms = match (strictness, caller.api()) {
-            (Strictness::Monitor, _) | (_, None) => return true,
+            (Strictness::Monitor, _) | (_, None) => return u64::MAX,
             (Strictness::Strict, Some(Api::Etcd)) => &self.proofs.etcd_until_ms,
             (Strictness::Strict, _) => &self.proofs.strict_until_ms,
+            (Strictness::Weak, Some(Api::Etcd)) => &self.proofs.etcd_weak_until_ms,
+            (Strictness::Weak, _) => &self.proofs.weak_until_ms,
             (Strictness::Lenient, _) => &self.proofs.lenient_until_ms,
         };
-        let until_ms = until_ms.load(Ordering::Acquire);
-        until_ms == u64::MAX || self.clock.mono_ms() < until_ms
+        until_ms.load(Ordering::Acquire)
     }
 
     /// Waits until the policies are current enough for a request.
@@ -103,7 +115,7 @@ impl AccessState {
             return self.prove(time_limit).await;
         }
         self.prove(time_limit.min(Duration::from_millis(PROOF_VALID_MS))).await.map_err(|_| {
-            let stale_s = self.policies().record().stale_after_s();
+            let stale_s = stale_s(self.policies().record(), strictness);
             Problem::not_applied(
                 ErrorCode::Unavailable,
                 format!(
@@ -146,11 +158,6 @@ impl AccessState {
         })
     }
 
-    /// Time for which lenient requests need no new proof.
-    pub(super) fn lenient_left_ms(&self) -> u64 {
-        self.proofs.lenient_until_ms.load(Ordering::Acquire).saturating_sub(self.clock.mono_ms())
-    }
-
     /// Time since the last proof began, or since this process started if the data directory has had no proof.
     pub(super) fn proof_age_ms(&self) -> u64 {
         let last = self.proofs.proven.borrow().or(self.remembered).filter(|proof| proof.wall_ms > 0);
@@ -166,21 +173,27 @@ impl AccessState {
             if !is_required && (freshness.has_proof() || access::has_bug!(EmptyMetaIsOpen)) {
                 return u64::MAX;
             }
-            freshness.expires_ms(strictness, policies.record().stale_after_s()).unwrap_or(0)
+            let kind = match strictness {
+                Strictness::Strict => access::Strictness::Strict,
+                _ => access::Strictness::Lenient,
+            };
+            freshness.expires_ms(kind, stale_s(policies.record(), strictness)).unwrap_or(0)
         };
         let (has_record, has_etcd_realm) = (policies.has_record(), policies.has_etcd_realm());
         // In earlier versions, a change does not wait for the other nodes, so each request needs a proof of its own.
         let etcd_ms = match has_etcd_realm && !self.cluster_version().has(Feature::PeerQuestions) {
             true => 0,
-            false => until_ms(access::Strictness::Strict, has_record || has_etcd_realm),
+            false => until_ms(Strictness::Strict, has_record || has_etcd_realm),
         };
-        self.proofs.etcd_until_ms.store(etcd_ms, Ordering::Release);
-        self.proofs
-            .strict_until_ms
-            .store(until_ms(access::Strictness::Strict, has_record), Ordering::Release);
-        self.proofs
-            .lenient_until_ms
-            .store(until_ms(access::Strictness::Lenient, has_record), Ordering::Release);
+        for (deadline, ms) in [
+            (&self.proofs.etcd_until_ms, etcd_ms),
+            (&self.proofs.strict_until_ms, until_ms(Strictness::Strict, has_record)),
+            (&self.proofs.etcd_weak_until_ms, until_ms(Strictness::Weak, has_record || has_etcd_realm)),
+            (&self.proofs.weak_until_ms, until_ms(Strictness::Weak, has_record)),
+            (&self.proofs.lenient_until_ms, until_ms(Strictness::Lenient, has_record)),
+        ] {
+            deadline.store(ms, Ordering::Release);
+        }
     }
 
     /// Notes in the data directory if it has had no proof. This must precede the creation of the state file, or a first
@@ -260,8 +273,12 @@ impl AccessState {
             let proof = *proofs.borrow_and_update();
             // After an interrupted first start, such a proof would look like that of an open cluster.
             let proof = proof.filter(|proof| !self.policies().setup().is_closed(proof.is_enforced));
-            let every_ms =
-                self.policies().record().stale_after_s().saturating_mul(250).min(STORE_EVERY_MS_MAX);
+            let every_ms = self
+                .policies()
+                .record()
+                .partitioned_stale_after_s()
+                .saturating_mul(250)
+                .min(STORE_EVERY_MS_MAX);
             let is_due = |new: StoredProof| {
                 stored.is_none_or(|old| {
                     StoredProof { wall_ms: new.wall_ms, ..old } != new
@@ -282,6 +299,13 @@ impl AccessState {
                 return;
             }
         }
+    }
+}
+
+fn stale_s(record: &Record, strictness: Strictness) -> u64 {
+    match strictness {
+        Strictness::Weak if !access::has_bug!(WeakReadsForADay) => record.stale_after_s(),
+        _ => record.partitioned_stale_after_s(),
     }
 }
 

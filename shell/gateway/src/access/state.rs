@@ -238,8 +238,12 @@ impl AccessState {
         })
     }
 
-    /// Completes when the caller's credential is removed or has expired, or when the policies are older than `stale_s`.
-    pub(crate) fn revoked(self: &Arc<Self>, caller: &Caller) -> BoxFuture<'static, Problem> {
+    /// Completes when the caller's credential is removed or has expired, or when the policies are too old.
+    pub(crate) fn revoked(
+        self: &Arc<Self>,
+        caller: &Caller,
+        strictness: Strictness,
+    ) -> BoxFuture<'static, Problem> {
         let (access, caller) = (self.clone(), caller.clone());
         Box::pin(async move {
             let (mut changes, mut was_fresh) = (access.changed(), false);
@@ -249,23 +253,25 @@ impl AccessState {
                 if caller.login().is_some_and(|login| !policies.accepts(login, now_ms)) {
                     return ended(&caller);
                 }
-                if !policies.has_record() || caller.is_server() {
+                if !(policies.has_record() || policies.has_etcd_realm()) || caller.is_server() {
                     drop(policies);
                     // The state has the sender, so this never fails.
                     let _ = changes.changed().await;
                     continue;
                 }
-                if !access.is_fresh(&caller, Strictness::Lenient) {
+                if !access.is_fresh(&caller, strictness) {
                     // A node that has just started gets the time for its first proof.
                     let grace = if was_fresh { Duration::ZERO } else { TIME_LIMIT };
-                    if let Err(problem) = access.require(&caller, Strictness::Lenient, grace).await {
+                    if let Err(problem) = access.require(&caller, strictness, grace).await {
                         return problem;
                     }
                 }
                 was_fresh = true;
                 let expiry_ms = expiry_of(&policies, &caller).map(|at_ms| at_ms.saturating_sub(now_ms));
                 let wait_ms = expiry_ms.map_or(u64::MAX, |left_ms| left_ms.min(EXPIRY_SLEEP_MS_MAX));
-                let wait = Duration::from_millis(wait_ms.min(access.lenient_left_ms()).max(1));
+                let fresh_ms =
+                    access.fresh_until_ms(&caller, strictness).saturating_sub(access.clock.mono_ms());
+                let wait = Duration::from_millis(wait_ms.min(fresh_ms).max(1));
                 drop(policies);
                 tokio::select! {
                     _ = changes.changed() => {}

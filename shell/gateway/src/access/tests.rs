@@ -77,7 +77,7 @@ const REFUSED: Result<bool, ErrorCode> = Err(ErrorCode::Unauthenticated);
 
 #[tokio::test]
 async fn an_open_http_port_ignores_unknown_credentials_and_holds_stored_users_to_their_grants() {
-    let access = with(ApiSetup { allows_anonymous: true, ..ApiSetup::default() });
+    let access = with(ApiSetup { allows_anonymous: true, allows_plaintext: true, ..ApiSetup::default() });
     let (caller, (mut record, token)) = (client(Api::Http, REMOTE), record());
     install(&access, RECORD_FACT, record.encode().unwrap());
     let unknown = NewToken::random().unwrap().text;
@@ -130,6 +130,7 @@ async fn redis_and_kafka_serve_other_machines_only_with_a_user_or_a_setting() {
     let setup = |requires_login, allows_anonymous| ApiSetup {
         redis: Some(RedisSetup { requires_login, ..RedisSetup::default() }),
         kafka: Some(KafkaSetup { requires_login, allows_anonymous, ..KafkaSetup::default() }),
+        allows_plaintext: true,
         ..ApiSetup::default()
     };
     let (open, closed) = (with(setup(false, false)), with(setup(true, false)));
@@ -175,8 +176,10 @@ fn a_stranger_needs_an_invitation_which_opens_no_protected_data() {
 
 #[tokio::test]
 async fn an_etcd_session_ends_with_its_password_and_a_login_outlasts_the_import() {
-    let (access, caller) =
-        (with(ApiSetup { has_etcd: true, ..ApiSetup::default() }), client(Api::Etcd, REMOTE));
+    let (access, caller) = (
+        with(ApiSetup { has_etcd: true, allows_plaintext: true, ..ApiSetup::default() }),
+        client(Api::Etcd, REMOTE),
+    );
     assert_eq!(
         is_root(&access, &client(Api::Etcd, LOCAL), SentCredential::EtcdSession("ignored")).await,
         Ok(true)
@@ -218,7 +221,7 @@ async fn a_removed_user_is_revoked_and_an_older_record_does_not_return() {
     access.install(RECORD_FACT, &first);
     let ann =
         access.log_in(&client(Api::Http, LOCAL), SentCredential::Secret(token.as_bytes())).await.unwrap();
-    let mut revoked = Box::pin(access.revoked(&ann));
+    let mut revoked = Box::pin(access.revoked(&ann, Strictness::Lenient));
     assert!(futures_util::FutureExt::now_or_never(&mut revoked).is_none());
     record.users.clear();
     install(&access, RECORD_FACT, record.encode().unwrap());

@@ -286,7 +286,20 @@ pub(super) fn strictness(request: &Request, contract: Option<Contract>) -> Stric
                 rejects.is_some_and(|contract| is_write(op) || read.unwrap_or(contract.read) == Read::Strong)
             }
         };
-    if is_strict { Strictness::Strict } else { Strictness::Lenient }
+    match request.op {
+        _ if is_strict => Strictness::Strict,
+        // The clients of every keyspace need the lists of keyspaces and nodes.
+        Op::Catalog(_) => Strictness::Lenient,
+        _ => strictness_of_read(contract),
+    }
+}
+
+/// The proof for a read that needs no majority, under this contract.
+pub(crate) fn strictness_of_read(contract: Option<Contract>) -> Strictness {
+    match contract {
+        Some(contract) if contract.on_partition != OnPartition::Reject => Strictness::Lenient,
+        _ => Strictness::Weak,
+    }
 }
 
 /// The proof for a write under this contract.
@@ -311,6 +324,8 @@ pub(super) fn strictness_of_needs(needs: &[Need<'_>]) -> Strictness {
         Strictness::Strict
     } else if matches!(needs, [Need::Cluster(Action::Monitor)]) {
         Strictness::Monitor
+    } else if needs.iter().any(|need| matches!(need, Need::Channels(..))) {
+        Strictness::Weak
     } else {
         Strictness::Lenient
     }

@@ -7,7 +7,7 @@ use keyspace::{
     idempotency_key::{KeyOwner, key_expired},
 };
 use node::{Op, Request};
-use ring::digest::{SHA256, digest};
+use ring::digest::{Context, SHA256};
 use tokio::time::Instant;
 use types::{ClusterVersion, Feature, Problem};
 
@@ -26,8 +26,8 @@ impl Pass {
         }
         let view = self.gate.link.view();
         let version = view.cluster_version();
-        if let Some(principal) = self.caller.principal().filter(|_| version.has(Feature::KeyOwners)) {
-            *key = key.owned_by(owner(principal));
+        if let Some(owner) = self.owner().filter(|_| version.has(Feature::KeyOwners)) {
+            *key = key.owned_by(owner);
         }
         if let Some(age_ms) = self.caller.retry_age_ms() {
             let ttl_s = view.contract(&request.keyspace).unwrap_or_default().idempotency_ttl_s;
@@ -38,9 +38,24 @@ impl Pass {
         }
         Ok(())
     }
-}
 
-/// The owner depends on no credential, so a renewed token keeps its user's keys.
-fn owner(principal: &str) -> KeyOwner {
-    *digest(&SHA256, principal.as_bytes()).as_ref().first_chunk().expect("the digest is longer")
+    /// The digest of the caller's user. It depends on no credential, so a renewed token keeps what its user owns. A
+    /// later user of the same name has another digest, and so has a subject of another issuer of the same name.
+    pub(super) fn owner(&self) -> Option<KeyOwner> {
+        let (principal, mut digest) = (self.caller.principal()?, Context::new(&SHA256));
+        // No name has a zero byte.
+        digest.update(principal.as_bytes());
+        digest.update(&[0]);
+        self.gate.with_policies(|policies| {
+            let record = policies.record();
+            if let Some(issuer) = self.caller.issued().and_then(|it| record.issuers.get(&it.subject.issuer)) {
+                digest.update(issuer.settings.url.as_bytes());
+            } else if let Some(user) = self.caller.stored_principal().and_then(|name| record.users.get(name))
+                && !access::has_bug!(RecreatedUserKeepsKeys)
+            {
+                digest.update(&user.serial.to_le_bytes());
+            }
+        });
+        digest.finish().as_ref().first_chunk().copied()
+    }
 }

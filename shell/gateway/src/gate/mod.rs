@@ -35,7 +35,7 @@ use futures_util::future::BoxFuture;
 use host::{metrics::Metrics, run::NodeLink};
 use types::{ErrorCode, Problem};
 
-pub(crate) use calls::{DELETE_ALL_KEYS, action, waits};
+pub(crate) use calls::{DELETE_ALL_KEYS, action, strictness_of_read, waits};
 pub(crate) use clearance::Clearance;
 pub use limits::ConnectionPermit;
 pub(crate) use needs::first_name;
@@ -170,6 +170,24 @@ impl Pass {
         self.check_with(calls::strictness_of_needs(needs), action, needs).await
     }
 
+    /// The proof for a use of these permissions that needs no majority.
+    fn strictness_of_use(&self, needs: &[Need<'_>]) -> Strictness {
+        let is_lenient = |need: &Need<'_>| match need {
+            Need::Named { keyspace, .. }
+            | Need::AnyOf(_, keyspace, _)
+            | Need::Admin(keyspace)
+            | Need::AdminOrOperator(keyspace)
+            | Need::Visible(keyspace)
+            | Need::Leases(keyspace)
+            | Need::Copy(keyspace) => {
+                calls::strictness_of_read(self.gate.link.view().contract(keyspace)) == Strictness::Lenient
+            }
+            Need::Known => true,
+            Need::Channels(..) | Need::Cluster(_) | Need::Root => false,
+        };
+        if needs.iter().all(is_lenient) { Strictness::Lenient } else { Strictness::Weak }
+    }
+
     /// Checks and audits a write that the server makes for the caller.
     pub(crate) async fn check_write(&self, keyspace: &str, needs: &[Need<'_>]) -> Result<(), Problem> {
         let strictness = calls::strictness_of_write(self.gate.link.view().contract(keyspace));
@@ -292,7 +310,7 @@ impl Pass {
         if self.caller.is_server() {
             return Ok(());
         }
-        self.check_with(Strictness::Lenient, action, needs).await?;
+        self.check_with(self.strictness_of_use(needs), action, needs).await?;
         self.gate.audit.note(Event::new(&self.caller, action, text_of(needs), Outcome::Allowed));
         Ok(())
     }
@@ -337,7 +355,7 @@ impl Pass {
             tokio::select! {
                 biased;
                 problem = denied => problem,
-                problem = pass.gate.access.revoked(&pass.caller) => problem,
+                problem = pass.gate.access.revoked(&pass.caller, pass.strictness_of_use(&needs)) => problem,
             }
         })
     }

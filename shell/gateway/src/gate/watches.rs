@@ -18,7 +18,6 @@ use node::{WatchEvent, WatchRequest};
 use types::Problem;
 
 use super::{PROOF_WAIT, Pass, needs::span_of};
-use crate::access::Strictness;
 
 /// Completes with a watch's token when the watch must end.
 type Loss = Abortable<BoxFuture<'static, (u64, Problem)>>;
@@ -51,7 +50,7 @@ impl Pass {
             let own = Need::keys(Action::Read, &request.keyspace, span_of(&request.keys)).into_owned();
             let needs = self.under.as_deref().map_or_else(|| vec![own.clone()], <[_]>::to_vec);
             self.charge(1, || 0, PROOF_WAIT).await?;
-            self.check_with(Strictness::Lenient, "watch", &needs).await?;
+            self.check_with(self.strictness_of_use(&needs), "watch", &needs).await?;
             self.check_not_system("watch", &request.keyspace)?;
             self.note_use(false, || own.to_string());
             Ok(PermittedWatch { pass: self.clone(), request, needs })

@@ -145,9 +145,14 @@ fn restored(own: &Record, saved: &Record, replace: bool) -> Result<(Record, bool
     }
     let mut record = Record { secret: Secret::default(), ..saved.clone() };
     if own.last_serial > 0 {
-        // New serial numbers, so that no open connection of a replaced user becomes one of a restored user.
-        record = Record { last_serial: own.last_serial, stale_s: saved.stale_s, ..Record::default() };
+        // Credentials get new numbers, so that no open connection of a replaced user becomes one of a restored user.
+        let last_serial = own.last_serial.max(saved.last_serial);
+        record = Record { last_serial, stale_s: saved.stale_s, ..Record::default() };
         record.import(saved.clone(), false)?;
+        // A user's own number names the owner of the backup's idempotency keys.
+        for (user, saved) in record.users.values_mut().zip(saved.users.values()) {
+            user.serial = saved.serial;
+        }
     }
     (record.is_enforced, record.protected) = (own.is_enforced || saved.is_enforced, protected);
     if record.is_enforced && !record.has_permanent_root() {

@@ -21,7 +21,7 @@ pub use self::backup::{RestoredUsers, SavedUsers};
 pub use recovery::{RootToken, request_root_token};
 
 use crate::{
-    access::{NewToken, SentCredential},
+    access::{NewToken, SentCredential, Strictness},
     caller::Caller,
     peers::PeerInbox,
     state::Gateway,
@@ -35,6 +35,12 @@ impl Gateway {
     /// node cannot check the credential now.
     pub async fn log_in(&self, caller: &Caller, shown: SentCredential<'_>) -> Result<Caller, Problem> {
         self.access().log_in(caller, shown).await
+    }
+
+    /// Whether this client's passwords and tokens are refused for lack of TLS. An API then passes on the error of
+    /// [`Gateway::log_in`], in place of its own words for a wrong password.
+    pub fn exposes_secrets(&self, caller: &Caller) -> bool {
+        caller.connection().is_some_and(|connection| self.access().policies().exposes_secrets(connection))
     }
 
     /// A token for etcd's `Authenticate`, for a caller who has logged in with a password or an API token.
@@ -65,7 +71,7 @@ impl Gateway {
     /// Completes when the caller's credential is removed or has expired, or when this node's users are older than
     /// `stale_s`. The API then closes the connection.
     pub fn revoked(&self, caller: &Caller) -> impl Future<Output = Problem> + Send + use<> {
-        self.access().revoked(caller)
+        self.access().revoked(caller, Strictness::Lenient)
     }
 
     /// Whether the stored users are the only way in.

@@ -169,6 +169,7 @@ def sidecars(_options: argparse.Namespace, folder: Path) -> str:
     assert {"http_tls", "etcd_tls", "root_password_file"} <= secure.keys()
     assert "tls" in secure["redis"] and "tls" in secure["kafka"] and secure["kafka"]["sasl"]
     assert secure["redis"]["login_required"] and "allow_anonymous" not in secure and insecure["allow_anonymous"]
+    assert "allow_plaintext" not in secure and insecure["allow_plaintext"]
     return "no API gives a sidecar more than other clients"
 
 

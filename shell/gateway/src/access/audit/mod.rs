@@ -24,16 +24,15 @@ use access::Credential;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use host::{log_limit::LogLimit, run::NodeLink};
-use keyspace::IdempotencyKey;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},
 };
-use types::{Applied, ErrorCode, NodeId, Problem, limits::AUTOMATIC_KEY_PREFIX};
+use types::{Applied, ErrorCode, NodeId, Problem};
 
 pub use self::event::{Event, Outcome};
 use self::{
-    append::Batch,
+    append::{AppendId, Batch},
     buffer::{Buffer, Moment},
     marker::Marker,
 };
@@ -86,7 +85,7 @@ impl Audit {
             unconfirmed: tokio::sync::Mutex::default(),
             logins: RwLock::default(),
             hasher: RandomState::new(),
-            batches: AtomicU64::new(0),
+            batches: AtomicU64::new(1),
             marker: Marker::new(data_dir),
             warnings: LogLimit::default(),
         }
@@ -161,7 +160,7 @@ impl Audit {
                 log(&record);
                 return Ok(());
             }
-            match self.append(&self.batch(vec![record.clone()])).await {
+            match self.append(&Batch::of_call(self.next_id(), record.clone())).await {
                 Ok(()) => {
                     // The stream exists now, so it also gets the failure of a first change.
                     self.activate();
@@ -225,7 +224,7 @@ impl Audit {
         })
     }
 
-    /// Appends batches until the buffer is empty. A batch that fails is sent again first, under the same key.
+    /// Appends batches until the buffer is empty. A batch that fails is sent again first.
     async fn flush(&self, unconfirmed: &mut Option<Batch>) -> Result<(), Problem> {
         loop {
             if let Some(batch) = unconfirmed.as_ref() {
@@ -236,7 +235,7 @@ impl Audit {
             if records.is_empty() {
                 return Ok(());
             }
-            *unconfirmed = Some(self.batch(records));
+            *unconfirmed = Some(Batch::of_buffer(self.next_id(), records));
         }
     }
 
@@ -254,11 +253,10 @@ impl Audit {
         batch.append(link, Instant::now() + APPEND_TIME_LIMIT).await
     }
 
-    fn batch(&self, records: Vec<Bytes>) -> Batch {
+    fn next_id(&self) -> AppendId {
         // The hasher has random keys, so its hashes distinguish the starts of this node.
         let (start, number) = (self.hasher.hash_one("start"), self.batches.fetch_add(1, Ordering::Relaxed));
-        let key = format!("{AUTOMATIC_KEY_PREFIX}{}-{start:x}-{number}", self.node.0);
-        Batch { key: IdempotencyKey::new(key.into_bytes()).expect("three numbers fit into a key"), records }
+        AppendId { node: self.node, start, number }
     }
 
     /// Returns whether the change succeeded.

@@ -259,5 +259,9 @@ async fn a_stored_response_reaches_only_its_user() {
     let refused: Value = once(&ann, "early").await.json().await.unwrap();
     assert_eq!([&refused["code"], &refused["applied"]], ["IDEMPOTENCY_KEY_REUSED", "unknown"]);
     assert_eq!(ann.get("/v1/keyspaces/default/keys/shop/count").await.text().await.unwrap(), "3");
+
+    admin.change(Method::DELETE, "/v1/users/ann", Value::Null).await;
+    let namesake = admin.user("ann", shop()).await;
+    assert_eq!(body(once(&namesake, "order-17").await).await["responses"][0]["increment"]["value"], 4);
     node.stop().await;
 }

@@ -34,7 +34,10 @@ async fn exchange(node: &Running, line: &str, headers: &[&str], body: &str) -> V
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_older_command_lines_miss_fields_and_their_changes_keep_them() {
     let directory = tempfile::tempdir().unwrap();
-    let nodes = start_all(&configs(directory.path())).await;
+    let mut configs = configs(directory.path());
+    // One of the clients comes through a proxy.
+    configs.iter_mut().for_each(|config| config.allow_anonymous = true);
+    let nodes = start_all(&configs).await;
     let node = &nodes[0];
     let wanted = json!({"placement": "balanced", "hash": "slots", "shards": 2}).to_string();
     let created =
