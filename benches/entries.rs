@@ -117,7 +117,12 @@ fn checkpointed(mut store: Store) -> Store {
 }
 
 fn grant(id: u64) -> Command {
-    Command::Lease(LeaseCommand::Grant { id: Some(LeaseId(id)), ttl_ms: 60_000, beside: Vec::new() })
+    Command::Lease(LeaseCommand::Grant {
+        id: Some(LeaseId(id)),
+        ttl_ms: 60_000,
+        beside: Vec::new(),
+        owner: None,
+    })
 }
 
 fn applied(store: &mut Store, command: &Command) -> Outcome {

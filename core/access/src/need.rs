@@ -38,7 +38,7 @@ pub enum Need<'a> {
     /// Any grant in the keyspace, or `monitor`, `operate` or `backup`. It reveals that the keyspace exists, with its
     /// contract, revision and leader.
     Visible(Cow<'a, str>),
-    /// Granting, renewing and inspecting leases without their keys: `write` on any key of the keyspace.
+    /// Granting leases, and inspecting them without their keys: `write` on any key of the keyspace.
     Leases(Cow<'a, str>),
     /// Reading everything in the keyspace: `read` on all names of every kind, or `backup`.
     Copy(Cow<'a, str>),

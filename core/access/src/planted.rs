@@ -70,9 +70,11 @@ pub enum Bug {
     RecreatedUserKeepsKeys,
     /// A batch of audit records is stored again when its append is repeated.
     AuditBatchRepeated,
+    /// A user may use another user's lease while that lease has no keys.
+    ForeignLeaseUsable,
 }
 
-words!(Bug, "a planted bug", 29, {
+words!(Bug, "a planted bug", 30, {
     SharedReadUnchecked = "shared-read-unchecked",
     ElseBranchUnchecked = "else-branch-unchecked",
     RangeCheckedByStart = "range-checked-by-start",
@@ -102,6 +104,7 @@ words!(Bug, "a planted bug", 29, {
     WeakReadsForADay = "weak-reads-for-a-day",
     RecreatedUserKeepsKeys = "recreated-user-keeps-keys",
     AuditBatchRepeated = "audit-batch-repeated",
+    ForeignLeaseUsable = "foreign-lease-usable",
 });
 
 static CHOSEN: OnceLock<Bug> = OnceLock::new();

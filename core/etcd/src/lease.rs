@@ -43,12 +43,17 @@ pub fn grant(request: &LeaseGrantRequest) -> Result<LeaseCommand, Refused> {
         return Err(negative(request.id));
     }
     let ttl_ms = request.ttl.max(TTL_MIN).unsigned_abs() * 1_000;
-    Ok(LeaseCommand::Grant { id: lease(request.id), ttl_ms, beside: Vec::new() })
+    Ok(LeaseCommand::Grant { id: lease(request.id), ttl_ms, beside: Vec::new(), owner: None })
 }
 
 /// The command that grants a lease for a lock or a campaign without one.
 pub fn of_session(name: &[u8]) -> LeaseCommand {
-    LeaseCommand::Grant { id: None, ttl_ms: SESSION_TTL.unsigned_abs() * 1_000, beside: name.to_vec() }
+    LeaseCommand::Grant {
+        id: None,
+        ttl_ms: SESSION_TTL.unsigned_abs() * 1_000,
+        beside: name.to_vec(),
+        owner: None,
+    }
 }
 
 fn negative(number: i64) -> Refused {
@@ -72,7 +77,7 @@ mod tests {
     }
 
     fn of(id: Option<u64>, ttl_ms: u64) -> LeaseCommand {
-        LeaseCommand::Grant { id: id.map(LeaseId), ttl_ms, beside: Vec::new() }
+        LeaseCommand::Grant { id: id.map(LeaseId), ttl_ms, beside: Vec::new(), owner: None }
     }
 
     #[test]

@@ -97,6 +97,7 @@ impl Command {
                 Feature::CompleteRestores
             }
             Command::Operate { operations, .. } if Operation::are_new(operations) => Feature::LargeCommands,
+            Command::Lease(LeaseCommand::Grant { owner: Some(_), .. }) => Feature::LeaseOwners,
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => Feature::LargeCommands,
             Command::Lease(LeaseCommand::Enter { leaves_gap: true, .. }) => Feature::TokenGaps,
             Command::Lease(LeaseCommand::RevokeWithin { .. }) => Feature::RevokeWithin,

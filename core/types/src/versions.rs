@@ -194,6 +194,11 @@ features! {
     13 AllDelayedRecords: "restores of a shard with more than 1,000,000 delayed records", else "rejected";
     13 DeadlineClock: "expiries of keys and fields that count the time in which a shard was down",
         else "an outage of all replicas postpones each expiry";
+    13 RetiredNumbers: "removals that retire a node's number and certificate",
+        else "the number may be used again, and its old certificate then fits";
+    13 DiskMarks: "marks by which peers recognize a recent image of a disk",
+        else "an image from after the node's last start passes as current";
+    13 LeaseOwners: "leases that belong to their user", else "every writer of a keyspace can use a lease without keys";
     13 KeyOwners: "idempotency keys that belong to their user", else "all users of a keyspace share its keys";
     13 LastingKeys: "idempotency keys that no default limit ends early",
         else "a Paxos key remembers 100 of them, a keyspace from before 0.4.0 forgets them on a filling disk, and an \

@@ -163,9 +163,6 @@ async fn check_keys(api: &EtcdApi, call: &Call, id: LeaseId, action: Action) -> 
 }
 
 async fn keep_alive(api: &EtcdApi, call: &Call, number: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
-    if is_etcd_user(api, call) {
-        Box::pin(check_keys(api, call, named(number), Action::Write)).await?;
-    }
     let (live, receipt) = ask(api, call, LeaseQuery::KeepAlive { id: named(number) }).await?;
     // A lease that does not exist has a TTL of 0, which is not an error.
     let ttl = live.map_or(0, |lease| lease::seconds(lease.ttl_ms));

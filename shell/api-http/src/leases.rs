@@ -89,7 +89,8 @@ async fn grant(
     let options = keys::write_options(&uri, &headers)?;
     let bytes = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?.bytes;
     let LeaseGrant { ttl_ms, id, beside } = document(&bytes)?;
-    let command = LeaseCommand::Grant { id: id.map(of_body), ttl_ms, beside: beside.into_bytes() };
+    let command =
+        LeaseCommand::Grant { id: id.map(of_body), ttl_ms, beside: beside.into_bytes(), owner: None };
     let left = deadline.saturating_duration_since(Instant::now());
     let node = state.node()?;
     let Reply { body, receipt } =

@@ -134,7 +134,7 @@ pub struct Node {
     pub reason: Option<String>,
     /// ID of the node's data directory.
     pub disk: Option<String>,
-    /// Number of times that the node has started on this disk; null if it is unknown.
+    /// Number of the starts and of the marks on this disk; null if it is unknown. A running node adds a mark each minute.
     pub starts: Option<u64>,
     /// Release that the node runs.
     pub release: Option<String>,

@@ -448,6 +448,7 @@ impl NodeHandle {
     ) -> Result<QueueKey, Problem> {
         observation.traffic = self.count(request);
         self.pass.claim_key(request, &mut observation.deadline)?;
+        self.pass.claim_lease(request);
         let key = self.caller().queue_key(&request.keyspace);
         // Keep-alives and locks have a flow of their own, so that other requests never cause the loss of a lease or
         // lock.

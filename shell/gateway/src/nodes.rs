@@ -170,7 +170,10 @@ impl NodeHandle {
         let topology = self.topology().borrow().clone();
         let addresses: BTreeMap<_, _> =
             topology.node_ids().map(|node| (node, running.known_addresses(node))).collect();
-        self.ask_topology(TopologyOp::Change { change, is_dry_run, addresses }, None, time_limit).await
+        let retires_numbers = self.cluster_version().has(Feature::RetiredNumbers)
+            && !running.access.policies().setup().reuses_node_numbers;
+        let op = TopologyOp::Change { change, is_dry_run, addresses, retires_numbers };
+        self.ask_topology(op, None, time_limit).await
     }
 
     /// Lets a member that has lost its disk take part with the empty disk on which it runs.

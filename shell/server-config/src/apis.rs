@@ -15,6 +15,7 @@ impl ServerConfig {
         ApiSetup {
             allows_anonymous: self.allow_anonymous,
             allows_plaintext: self.allow_plaintext,
+            reuses_node_numbers: self.reuse_node_numbers || self.discovery.is_some(),
             has_http_tokens: self.http_tokens_file.is_some(),
             has_root_password: self.root_password_file.is_some(),
             http_requires_certificates: is_required(&self.http_tls),
@@ -51,6 +52,7 @@ impl ServerConfig {
             ("http_tokens_file", self.http_tokens_file.is_some()),
             ("allow_anonymous = true", self.allow_anonymous),
             ("allow_plaintext = true", self.allow_plaintext),
+            ("reuse_node_numbers = true", self.reuse_node_numbers),
             ("allowed_hosts", self.allowed_hosts.is_some()),
             ("console = false", !self.console),
             ("etcd", self.etcd.is_some()),

@@ -198,6 +198,9 @@ settings! {
         /// File with the token from `quorate node add`. It implies `join`. The node keeps a copy in its data directory,
         /// so the file is needed again only after the loss of that directory.
         pub join_token_file: Option<PathBuf> = None;
+        /// Whether a new node may get the number of a removed node, whose certificate then stays valid. `[discovery]`
+        /// implies it, since its numbers come from host names.
+        pub reuse_node_numbers: bool = false;
         /// Templates of the members' addresses.
         pub discovery: Option<Discovery> = None;
         /// Certificates between peers. Required if there are several members.

@@ -134,7 +134,7 @@ ROWS = [
     row("KV/Put", "kv/put", f"{NEW}, lease: {KEY_LEASE}", WRITE_KEY, WRITE_LEASED, case="with a lease"),
     row("KV/Put", "kv/put", NEW, WRITE_KEY),
     row("Lease/LeaseGrant", "lease/grant", "TTL: 600", LEASES),
-    row("Lease/LeaseKeepAlive", "lease/keepalive", LEASE, LEASES),
+    row("Lease/LeaseKeepAlive", "lease/keepalive", LEASE, WRITE_LEASED),
     row("Lease/LeaseLeases", "lease/leases", "", LEASES),
     row("Lease/LeaseTimeToLive", "lease/timetolive", LEASE, LEASES),
     row("Lease/LeaseTimeToLive", "lease/timetolive", f"{LEASE}, keys: true", LEASES, READ_LEASED, case="with `keys`"),

@@ -232,7 +232,7 @@ ROWS = [
     row("POST ~/leases", LEASES, body="{ttl_ms: 600000}"),
     row("GET ~/leases", LEASES),
     row("GET ~/leases/{lease} lease=f1", LEASES, filters=True),
-    row("POST ~/leases/{lease}/keepalive", LEASES),
+    row("POST ~/leases/{lease}/keepalive", WRITE_LEASED),
     row("DELETE ~/leases/{lease}", WRITE_LEASED),
     row("GET ~/locks/{name}", READ_LOCK, reads=True, feature="locks"),
     row("GET ~/elections/{name}", READ_LOCK, reads=True, feature="locks"),

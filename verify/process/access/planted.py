@@ -38,6 +38,7 @@ DETECTORS = {
     "backup-has-users": ("teams", "backups", "a reader's backup has the users"),
     "audit-row-after-change": ("teams", "killed-leader", "changes without an audit record"),
     "audit-batch-repeated": ("audit", "outage", "a denial has several records"),
+    "foreign-lease-usable": ("strangers", "leases", "another user's lease without keys"),
     "proxy-is-local": ("strangers", "proxy", "a proxy's client gets [200, 200]"),
     "secret-in-clear-accepted": ("strangers", "clear-text", "a secret needs no TLS"),
     "weak-reads-for-a-day": ("revocation", "by-default", "still open after 14 s"),

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the defaults for clients of other machines: those behind a local proxy, and those without TLS.
+"""Tests the defaults that keep strangers out: behind a local proxy, on a network without TLS, and beside a lease.
 
 usage: access/strangers.py BINARY [--only PART...]
 """
@@ -16,7 +16,16 @@ from fixture import Login, with_users
 # isort: split
 import harness
 from harness import namespaces
-from harness.api_clients import SASL_AUTHENTICATE, SASL_HANDSHAKE, WAIT_S, b64, exchange, kafka_bytes, kafka_fields, key_path
+from harness.api_clients import (
+    SASL_AUTHENTICATE,
+    SASL_HANDSHAKE,
+    WAIT_S,
+    b64,
+    exchange,
+    kafka_bytes,
+    kafka_fields,
+    key_path,
+)
 from harness.cluster import Cluster
 
 FORWARDING_HEADERS = {
@@ -103,5 +112,37 @@ def clear_text(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "every API refuses a secret in clear text, and names the setting that admits it"
 
 
+def leases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with with_users(options.binary, folder) as cluster:
+        path = "/v1/keyspaces/default/leases"
+        ann, bob = (
+            cluster.add_user(name, [{"action": "write", "keyspace": "default", "prefix": f"{name}/"}])
+            for name in ("ann", "bob")
+        )
+
+        def uses(login: Login, lease: str) -> list[int]:
+            """Returns the statuses of a renewal, of the binding of a key, and of a revocation."""
+            calls = [
+                ("POST", f"{path}/{lease}/keepalive"),
+                ("PUT", f"{key_path(f'{login.user}/{lease}')}?lease={lease}"),
+                ("DELETE", f"{path}/{lease}"),
+            ]
+            return [cluster.http(login, *call).status for call in calls]
+
+        def grant(login: Login | None, **fields: str) -> str:
+            return str(cluster.http(login, "POST", path, {"ttl_ms": 600_000, **fields}).json()["id"])
+
+        own, of_root, shared = grant(ann), grant(cluster.root), grant(cluster.root, id="a1")
+        found = [uses(bob, own), uses(bob, of_root)]
+        assert found == [[403] * 3] * 2, f"another user's lease without keys: {found}"
+        renewal = cluster.etcd(bob, "lease/keepalive", {"ID": str(int(own, 16))})
+        assert b"permission denied" in renewal.body, renewal
+        assert cluster.http(ann, "PUT", f"{key_path('ann/first')}?lease={shared}").status == 201
+        assert uses(bob, shared) == [403] * 3, "a lease without an owner has another user's key"
+        assert cluster.http(cluster.root, "POST", f"{path}/{own}/keepalive").status == 200
+        assert [uses(ann, own), uses(ann, shared)] == [[200, 201, 200]] * 2
+    return "a user can neither renew, capture nor revoke another user's lease"
+
+
 if __name__ == "__main__":
-    harness.main_of_parts("strangers", __doc__, {"proxy": proxy, "clear-text": clear_text})
+    harness.main_of_parts("strangers", __doc__, {"proxy": proxy, "clear-text": clear_text, "leases": leases})

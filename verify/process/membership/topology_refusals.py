@@ -51,8 +51,14 @@ def removed_directory(options: argparse.Namespace, folder: str, _dice: Random) -
         cluster.wait_voters([1, 2, 3])
         shutil.rmtree(directory)
         cluster.configure(0, members=())
+        again = cluster.run("node", "add", "0", *cluster.invitation_flags(0))
+        assert again.returncode == 1 and "use a new number, such as 4" in again.stderr, again
+        for node in (1, 2, 3):
+            cluster.kill(node)
+            cluster.config_path(node).write_text(f"reuse_node_numbers = true\n{cluster.config_path(node).read_text()}")
+            cluster.start(node).wait_ready([1, 2, 3])
         add(cluster, 0)
-    return "the directory and an earlier copy are refused, and an empty directory joins under the same number"
+    return "the directory and an earlier copy are refused, and the number is given again only with a setting"
 
 
 def token_used_twice(options: argparse.Namespace, folder: str, _dice: Random) -> str:

@@ -16,6 +16,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -167,6 +168,22 @@ def old_copy(servers, expected):
     repaired(servers, 2, 1, {**expected, ("default", "later"): b"1"})
 
 
+def recent_image(binary, folder):
+    """Node 2 starts on an image from its last run, which lacks an acknowledged write."""
+    with Cluster(binary, folder, apis=()) as servers:
+        directory = str(servers.data_dir(2))
+        servers.signal(2, signal.SIGSTOP)
+        shutil.copytree(directory, directory + "-image")
+        servers.signal(2, signal.SIGCONT)
+        servers.cli("put", "later", "1", "--ack", "all", "--timeout-ms", "30000")
+        servers.wait_ready()
+        servers.signal(2, signal.SIGTERM)
+        assert servers.wait_exit(2) == 0
+        shutil.rmtree(directory)
+        os.rename(directory + "-image", directory)
+        refusal(servers.start(2), 2, "old copy")
+
+
 def other_members(servers):
     """A node with a changed list of members does not start, and reports the difference."""
     path = os.path.join(servers.folder, "node-0.toml")
@@ -201,6 +218,7 @@ def disks(options, scratch, _dice):
         other_members(servers)
         expected = emptied_disk(servers, is_finalized=not options.old)
         old_copy(servers, expected)
+    recent_image(options.binary, f"{scratch}/image")
     return "an emptied disk and an old copy neither voted nor served, and were repaired; changed members did not start"
 
 

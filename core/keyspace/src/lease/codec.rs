@@ -14,9 +14,12 @@ use crate::{KeyRange, streams};
 
 pub(crate) fn encode_command(command: &LeaseCommand) -> Vec<u8> {
     match command {
-        LeaseCommand::Grant { id, ttl_ms, beside } => {
+        LeaseCommand::Grant { id, ttl_ms, beside, owner } => {
             let id = id.map_or(0, |id| id.0);
-            encode(kind::LEASE_GRANT, &GrantBody { id, ttl_ms: *ttl_ms, beside: beside.clone() })
+            encode(
+                kind::LEASE_GRANT,
+                &GrantBody { id, ttl_ms: *ttl_ms, beside: beside.clone(), owner: *owner },
+            )
         }
         LeaseCommand::GrantToKeys { id, ttl_ms, until_ms } => {
             let body = GrantToKeysBody { id: id.0, ttl_ms: *ttl_ms, until_ms: *until_ms };
@@ -47,9 +50,9 @@ pub(crate) fn encode_command(command: &LeaseCommand) -> Vec<u8> {
 /// The command of this kind; `None` if the kind belongs to another module.
 pub(crate) fn decode_command(kind: u8, body: &[u8]) -> Option<Result<LeaseCommand, DecodeError>> {
     let command = match kind {
-        kind::LEASE_GRANT => strict(COMMAND, body).map(|GrantBody { id, ttl_ms, beside }| {
+        kind::LEASE_GRANT => strict(COMMAND, body).map(|GrantBody { id, ttl_ms, beside, owner }| {
             let id = (id > 0).then_some(LeaseId(id));
-            LeaseCommand::Grant { id, ttl_ms, beside }
+            LeaseCommand::Grant { id, ttl_ms, beside, owner }
         }),
         kind::LEASE_GRANT_TO_KEYS => strict(COMMAND, body).map(|GrantToKeysBody { id, ttl_ms, until_ms }| {
             LeaseCommand::GrantToKeys { id: LeaseId(id), ttl_ms, until_ms }
@@ -193,13 +196,13 @@ pub(crate) fn decode_outcome(kind: u8, body: &[u8]) -> Option<Result<LeaseOutcom
 }
 
 fn record_to_wire(id: LeaseId, record: &LeaseRecord) -> RecordBody {
-    let LeaseRecord { ttl_ms, keys, granted, until_ms, ends_ms } = *record;
-    RecordBody { id: id.0, ttl_ms, keys, granted, until_ms, ends_ms }
+    let LeaseRecord { ttl_ms, keys, granted, until_ms, ends_ms, owner } = *record;
+    RecordBody { id: id.0, ttl_ms, keys, granted, until_ms, ends_ms, owner }
 }
 
 fn record_from_wire(body: RecordBody) -> (LeaseId, LeaseRecord) {
-    let RecordBody { id, ttl_ms, keys, granted, until_ms, ends_ms } = body;
-    (LeaseId(id), LeaseRecord { ttl_ms, keys, granted, until_ms, ends_ms })
+    let RecordBody { id, ttl_ms, keys, granted, until_ms, ends_ms, owner } = body;
+    (LeaseId(id), LeaseRecord { ttl_ms, keys, granted, until_ms, ends_ms, owner })
 }
 
 pub(crate) fn encode_answer(answer: &LeaseAnswer) -> Vec<u8> {

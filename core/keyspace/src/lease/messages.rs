@@ -19,6 +19,8 @@ pub struct GrantBody {
     pub ttl_ms: u64,
     #[prost(bytes = "vec", tag = "3")]
     pub beside: Vec<u8>,
+    #[prost(fixed64, optional, tag = "4")]
+    pub owner: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -145,6 +147,8 @@ pub struct RecordBody {
     pub until_ms: Option<u64>,
     #[prost(uint64, optional, tag = "6")]
     pub ends_ms: Option<u64>,
+    #[prost(fixed64, optional, tag = "7")]
+    pub owner: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -35,7 +35,7 @@ pub use fence::Fence;
 pub use guests::{GuestCommand, guest_shards, listed_guests};
 pub use names::{client_lock_name, stored_lock_name, with_stored_name};
 pub use queue::{has_place, lock_changes, lock_key};
-pub use records::{LeaseRecord, count, leases, record};
+pub use records::{LeaseOwner, LeaseRecord, count, leases, record};
 pub use refusal::{lease_not_found, refusal};
 
 pub(crate) use codec::{
@@ -71,6 +71,8 @@ pub enum LeaseCommand {
         /// A key whose shard the new lease belongs to, if the store chooses the id. Keys of other shards need
         /// guests.
         beside: Vec<u8>,
+        /// The user whose lease it is. Available from cluster version 13 on.
+        owner: Option<LeaseOwner>,
     },
     /// Grants a lease that ends with its last key, whether that key is removed or bound to another lease. Available
     /// from cluster version 2 on.

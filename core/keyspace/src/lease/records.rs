@@ -4,7 +4,7 @@
 //! - `l` and a lease (8 bytes, big-endian): its time to live in milliseconds, the number of its keys, and the index
 //!   of the entry that granted it (8 bytes each, little-endian). A lease that ends with its last key also has the
 //!   wall-clock time at which it expires (8 more bytes). A lease with a recorded end then has that time (8 bytes) and
-//!   the byte 1;
+//!   the byte 1. A lease with an owner then has the owner (8 bytes) and two bytes 2;
 //! - `m`, a lease and a key: the key is bound to the lease, which its row names too.
 //!
 //! The records of queues are in [`super::queue`], after the letter `n`.
@@ -22,6 +22,11 @@ use crate::{
 
 /// Last byte of a lease's record that has an end on the shard's clock.
 const HAS_END: u8 = 1;
+/// Last bytes of a lease's record that has an owner. With them, its length is that of no record without an owner.
+const HAS_OWNER: [u8; 2] = [2, 2];
+
+/// A digest that identifies the user who has granted a lease. The shard only stores it.
+pub type LeaseOwner = u64;
 
 /// Data of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +43,14 @@ pub struct LeaseRecord {
     /// Time on the [shard's clock](crate::clock) after which no promise for the lease lasts; `None` until a leader
     /// has recorded it.
     pub ends_ms: Option<u64>,
+    /// The user whose lease it is. A guest has none.
+    pub owner: Option<LeaseOwner>,
 }
 
 impl LeaseRecord {
     /// A new guest of a lease with this time to live.
     pub(crate) fn guest(ttl_ms: u64) -> LeaseRecord {
-        LeaseRecord { ttl_ms, keys: 0, granted: u64::MAX, until_ms: None, ends_ms: None }
+        LeaseRecord { ttl_ms, keys: 0, granted: u64::MAX, until_ms: None, ends_ms: None, owner: None }
     }
 
     /// Whether the lease has its home in another shard, which measures its time and counts it.
@@ -58,10 +65,21 @@ impl LeaseRecord {
 
     pub(super) fn encode(self) -> Vec<u8> {
         let numbers = [self.ttl_ms, self.keys, self.granted].into_iter().chain(self.until_ms);
-        numbers.chain(self.ends_ms).flat_map(u64::to_le_bytes).chain(self.ends_ms.map(|_| HAS_END)).collect()
+        let times =
+            numbers.chain(self.ends_ms).flat_map(u64::to_le_bytes).chain(self.ends_ms.map(|_| HAS_END));
+        times
+            .chain(self.owner.into_iter().flat_map(|owner| owner.to_le_bytes().into_iter().chain(HAS_OWNER)))
+            .collect()
     }
 
     fn decode(bytes: &[u8]) -> Option<LeaseRecord> {
+        let (bytes, owner) =
+            match bytes.strip_suffix(&HAS_OWNER).filter(|_| bytes.len() % 8 >= HAS_OWNER.len()) {
+                Some(owned) => {
+                    owned.split_last_chunk().map(|(rest, owner)| (rest, Some(u64::from_le_bytes(*owner))))?
+                }
+                None => (bytes, None),
+            };
         let (numbers, ends_ms) = match bytes.as_chunks::<8>() {
             (numbers, []) => (numbers, None),
             ([numbers @ .., ends_ms], [HAS_END]) => (numbers, Some(u64::from_le_bytes(*ends_ms))),
@@ -69,9 +87,11 @@ impl LeaseRecord {
         };
         let numbers: Vec<u64> = numbers.iter().copied().map(u64::from_le_bytes).collect();
         match numbers[..] {
-            [ttl_ms, keys, granted] => Some(LeaseRecord { ttl_ms, keys, granted, until_ms: None, ends_ms }),
+            [ttl_ms, keys, granted] => {
+                Some(LeaseRecord { ttl_ms, keys, granted, until_ms: None, ends_ms, owner })
+            }
             [ttl_ms, keys, granted, until_ms] => {
-                Some(LeaseRecord { ttl_ms, keys, granted, until_ms: Some(until_ms), ends_ms })
+                Some(LeaseRecord { ttl_ms, keys, granted, until_ms: Some(until_ms), ends_ms, owner })
             }
             _ => None,
         }

@@ -93,7 +93,7 @@ fn ambiguous(id: LeaseId) -> Problem {
 impl LeaseCommand {
     pub(crate) fn validate(&self) -> Result<(), Problem> {
         match self {
-            LeaseCommand::Grant { id, ttl_ms, beside } => {
+            LeaseCommand::Grant { id, ttl_ms, beside, owner: _ } => {
                 if !(LEASE_TTL_MS_MIN..=LEASE_TTL_MS_MAX).contains(ttl_ms) {
                     return Err(invalid(
                         format!(

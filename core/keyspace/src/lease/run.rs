@@ -24,11 +24,11 @@ pub(crate) fn run(
 ) -> Result<Outcome, StoreError> {
     let begun = |ttl_ms: u64, until_ms| {
         let ends_ms = bounds.clock_ms.map(|now_ms| now_ms.saturating_add(ttl_ms));
-        LeaseRecord { ttl_ms, keys: 0, granted: bounds.position.index, until_ms, ends_ms }
+        LeaseRecord { ttl_ms, keys: 0, granted: bounds.position.index, until_ms, ends_ms, owner: None }
     };
     let revision = next_revision(rows, group, state, &command)?;
     let outcome = match command {
-        LeaseCommand::Grant { id, ttl_ms, beside } => {
+        LeaseCommand::Grant { id, ttl_ms, beside, owner } => {
             let shard = bounds.sharding.shard_of(&beside);
             let floor = crate::restore::lease_floor(rows, group)?.saturating_sub(CHOSEN_LEASES_END);
             let number = bounds
@@ -37,7 +37,9 @@ pub(crate) fn run(
                 .saturating_add(bounds.position.index);
             match id.or_else(|| LeaseId::granted(number, shard, bounds.sharding.shards)) {
                 None => LeaseOutcome::Full { revision: state.revision, id: None },
-                Some(id) => grant(rows, group, state, id, begun(ttl_ms, None), bounds)?,
+                Some(id) => {
+                    grant(rows, group, state, id, LeaseRecord { owner, ..begun(ttl_ms, None) }, bounds)?
+                }
             }
         }
         LeaseCommand::GrantToKeys { id, ttl_ms, until_ms } => {

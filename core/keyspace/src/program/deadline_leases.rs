@@ -161,7 +161,14 @@ impl DeadlineLease {
     /// The lease's data for a query.
     pub fn record(&self) -> LeaseRecord {
         let (until_ms, ends_ms) = (Some(self.deadline.wall_ms), Some(self.ends_ms));
-        LeaseRecord { ttl_ms: self.ttl_ms, keys: self.keys.len() as u64, granted: 0, until_ms, ends_ms }
+        LeaseRecord {
+            ttl_ms: self.ttl_ms,
+            keys: self.keys.len() as u64,
+            granted: 0,
+            until_ms,
+            ends_ms,
+            owner: None,
+        }
     }
 }
 

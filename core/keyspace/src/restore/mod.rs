@@ -353,7 +353,9 @@ pub(crate) fn run(
             for RestoredLease { id, ttl_ms, until_ms } in leases {
                 let record = match lease::is_foreign(id, group, bounds.sharding) {
                     true => LeaseRecord::guest(ttl_ms),
-                    false => LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms, ends_ms: None },
+                    false => {
+                        LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms, ends_ms: None, owner: None }
+                    }
                 };
                 if lease::record(rows, group, id)?.is_none()
                     && !(Records { rows, group, state }).grant(id, record, bounds.limits.leases())?

@@ -22,7 +22,7 @@ fn apply(rows: &mut MemoryRows, data: &[u8]) {
 }
 
 fn grant(id: u64, clock_ms: Option<u64>) -> Vec<u8> {
-    let grant = LeaseCommand::Grant { id: Some(LeaseId(id)), ttl_ms: 1_000, beside: Vec::new() };
+    let grant = LeaseCommand::Grant { id: Some(LeaseId(id)), ttl_ms: 1_000, beside: Vec::new(), owner: None };
     encode_entry(&Terms { clock_ms, ..Terms::default() }, &Command::Lease(grant))
 }
 

@@ -66,8 +66,14 @@ fn more_keys_are_deleted_if_the_disks_have_room() {
 #[test]
 fn a_shard_has_more_leases_and_a_lease_more_keys() {
     let (mut rows, id) = (MemoryRows::default(), LeaseId(1));
-    let grant =
-        |id| Command::Lease(LeaseCommand::Grant { id: Some(LeaseId(id)), ttl_ms: 9_000, beside: Vec::new() });
+    let grant = |id| {
+        Command::Lease(LeaseCommand::Grant {
+            id: Some(LeaseId(id)),
+            ttl_ms: 9_000,
+            beside: Vec::new(),
+            owner: None,
+        })
+    };
     let is_full = |outcome| matches!(outcome, Outcome::Lease(LeaseOutcome::Full { .. }));
     let mut exceed = |limit: u64, command: &dyn Fn(u64) -> Command| {
         assert_eq!(

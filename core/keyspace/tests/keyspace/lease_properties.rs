@@ -30,22 +30,15 @@ fn leases() -> impl Strategy<Value = LeaseId> {
 fn records() -> impl Strategy<Value = LeaseRecord> {
     let numbers =
         (any::<u64>(), any::<u64>(), any::<u64>(), option::of(any::<u64>()), option::of(any::<u64>()));
-    numbers.prop_map(|(ttl_ms, keys, granted, until_ms, ends_ms)| LeaseRecord {
-        ttl_ms,
-        keys,
-        granted,
-        until_ms,
-        ends_ms,
+    (numbers, option::of(any::<u64>())).prop_map(|((ttl_ms, keys, granted, until_ms, ends_ms), owner)| {
+        LeaseRecord { ttl_ms, keys, granted, until_ms, ends_ms, owner }
     })
 }
 
 fn commands() -> impl Strategy<Value = LeaseCommand> {
     prop_oneof![
-        (option::of(leases()), any::<u64>(), bytes()).prop_map(|(id, ttl_ms, beside)| LeaseCommand::Grant {
-            id,
-            ttl_ms,
-            beside
-        }),
+        (option::of(leases()), any::<u64>(), bytes(), option::of(any::<u64>()))
+            .prop_map(|(id, ttl_ms, beside, owner)| LeaseCommand::Grant { id, ttl_ms, beside, owner }),
         (leases(), any::<u64>(), any::<u64>()).prop_map(|(id, ttl_ms, until_ms)| LeaseCommand::GrantToKeys {
             id,
             ttl_ms,
@@ -233,8 +226,7 @@ proptest! {
                 Step::Grant(lease) => Command::Lease(LeaseCommand::Grant {
                     id: Some(id(lease)),
                     ttl_ms: 1_000,
-                    beside: Vec::new(),
-                }),
+                    beside: Vec::new(), owner: None }),
                 Step::Revoke(lease) => Command::Lease(LeaseCommand::Revoke { id: id(lease) }),
                 Step::Enter(lock, lease) => {
                     let (name, lease) = (name(lock), id(lease));

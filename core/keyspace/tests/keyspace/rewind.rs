@@ -167,7 +167,10 @@ fn a_key_returns_to_its_lease_and_needs_consent_to_lose_it() {
     let mut shard = Shard::default();
     for id in [1, 2] {
         let (lease, key) = (Some(LeaseId(id)), vec![id as u8]);
-        shard.run(None, Command::Lease(LeaseCommand::Grant { id: lease, ttl_ms: 5_000, beside: Vec::new() }));
+        shard.run(
+            None,
+            Command::Lease(LeaseCommand::Grant { id: lease, ttl_ms: 5_000, beside: Vec::new(), owner: None }),
+        );
         shard.run(None, Command::Put { key, value: b"v".to_vec(), expect: Expect::Anything, lease });
     }
     let to = shard.revision();

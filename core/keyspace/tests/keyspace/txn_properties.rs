@@ -285,7 +285,7 @@ proptest! {
     fn transactions_do_what_the_model_says(txns in vec(txns(), 1..24)) {
         let (mut rows, mut model) = (MemoryRows::default(), Model::default());
         for index in 1..=LEASES {
-            let grant = LeaseCommand::Grant { id: Some(LeaseId(index)), ttl_ms: 1_000, beside: Vec::new() };
+            let grant = LeaseCommand::Grant { id: Some(LeaseId(index)), ttl_ms: 1_000, beside: Vec::new(), owner: None };
             let data = codec::encode_command(&Command::Lease(grant));
             apply(&mut rows, GROUP, LogPosition { index, term: 1 }, &data).unwrap();
         }

@@ -241,6 +241,8 @@ pub enum TopologyOp {
         is_dry_run: bool,
         /// The addresses that the driver knows. They complete the founders' records.
         addresses: BTreeMap<NodeId, NodeAddresses>,
+        /// Whether a removed node's number is never given again.
+        retires_numbers: bool,
     },
 }
 

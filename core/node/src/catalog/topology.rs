@@ -110,8 +110,8 @@ pub(super) async fn run(
             let found = meta.task.read(move |local| decode(row.as_ref(), &local.config.founders)).await;
             (found.map_err(not_understood)?, false)
         }
-        TopologyOp::Change { change, is_dry_run, addresses } => {
-            facts.addresses = addresses.clone();
+        TopologyOp::Change { change, is_dry_run, addresses, retires_numbers } => {
+            (facts.addresses, facts.retires_numbers) = (addresses.clone(), *retires_numbers);
             apply(meta, change, *is_dry_run, &mut facts, placer, &mut warnings).await?
         }
     };

@@ -88,7 +88,8 @@ impl Contender {
             LockLease::Lease(lease) => lease,
             LockLease::Ttl(ttl_ms) => {
                 // A grant with an unknown outcome needs no cleanup: its lease holds nothing, and expires.
-                let grant = LeaseCommand::Grant { id: None, ttl_ms, beside: self.acquire.name.clone() };
+                let grant =
+                    LeaseCommand::Grant { id: None, ttl_ms, beside: self.acquire.name.clone(), owner: None };
                 let reply = self.call(Op::Command(Command::Lease(grant))).await?;
                 let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) = reply.body else {
                     return Ok(reply);

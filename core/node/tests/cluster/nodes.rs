@@ -20,7 +20,8 @@ pub struct Applicant {
 
 /// The operation that changes the topology.
 pub fn change_op(change: TopologyChange) -> Op {
-    let op = TopologyOp::Change { change, is_dry_run: false, addresses: BTreeMap::new() };
+    let op =
+        TopologyOp::Change { change, is_dry_run: false, addresses: BTreeMap::new(), retires_numbers: false };
     Op::Catalog(CatalogOp::Topology(Box::new(op)))
 }
 

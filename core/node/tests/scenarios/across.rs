@@ -201,7 +201,8 @@ fn a_lease_ends_behind_any_number_of_held_leases() {
     let name = |number| format!("{{{tag}}}{number}");
     for number in 1..=401 {
         let id = Some(LeaseId(3 * number));
-        let grant = Command::Lease(LeaseCommand::Grant { id, ttl_ms: 3_000, beside: Vec::new() });
+        let grant =
+            Command::Lease(LeaseCommand::Grant { id, ttl_ms: 3_000, beside: Vec::new(), owner: None });
         let put =
             Command::Put { key: name(number).into(), value: Vec::new(), expect: Expect::Anything, lease: id };
         for command in [grant, put] {

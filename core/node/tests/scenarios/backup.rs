@@ -89,7 +89,12 @@ fn restored_data_is_unchanged_and_its_leases_expire_on_time() {
     let leader = from.elect();
     let grant = |id: u64| {
         let beside = Vec::new();
-        Op::Command(Command::Lease(LeaseCommand::Grant { id: Some(LeaseId(id)), ttl_ms: 60_000, beside }))
+        Op::Command(Command::Lease(LeaseCommand::Grant {
+            id: Some(LeaseId(id)),
+            ttl_ms: 60_000,
+            beside,
+            owner: None,
+        }))
     };
     let put = |key: &str, lease: Option<u64>| {
         // Long enough to be stored apart from its row.

@@ -1,13 +1,13 @@
 //! Members that meet each other on new, lost and copied disks, and with different lists of members.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use node::{
     Mismatch, Participation, Roster,
     roster::{DiskKnowledge, Replacement, ReplacementError, Report},
 };
-use storage::{OwnDisk, PeerRecords};
-use types::{ClusterId, DiskId, NodeId, StartHistory};
+use storage::{OwnDisk, PeerRecords, peer_records::Admission};
+use types::{ClusterId, DiskId, NodeId, ReplicaId, StartHistory, versions};
 use wire::{Features, Hello};
 
 /// A machine: its disk's identity and records, and its running process.
@@ -259,4 +259,38 @@ fn an_empty_disk_takes_the_place_of_a_lost_one() {
         assert_eq!(machines.meet(other, 1, 6_000), [Ok(()), Ok(())]);
     }
     assert_eq!(machines.standing(1), Participation::Member);
+}
+
+#[test]
+fn an_image_from_before_a_mark_is_an_old_copy() {
+    let mut machines = Machines::begun();
+    let image = machines.all[2].disk.clone();
+    let own = machines.all[2].roster.as_ref().unwrap().markable_disk().unwrap();
+    let marked = OwnDisk { starts: own.starts.next(own.starts.last().boot), ..own };
+    machines.all[0].roster.as_mut().unwrap().on_mark(NodeId(2), marked.starts.last());
+    machines.all[2].disk.as_mut().unwrap().0 = marked.clone();
+    machines.all[2].roster.as_mut().unwrap().on_own_mark(marked);
+    assert_eq!(machines.meet(2, 0, 0), [Ok(()), Ok(())]);
+    machines.all[2].disk = image;
+    machines.start(2);
+    assert_eq!(machines.meet(2, 0, 0)[1], Err(Mismatch::PeerCopy { peer: NodeId(2) }));
+    assert_eq!(machines.all[2].roster.as_ref().unwrap().markable_disk(), None);
+}
+
+#[test]
+fn a_retired_number_is_refused_although_its_machine_claims_a_later_admission() {
+    for is_retired in [false, true] {
+        let mut machines = Machines::begun();
+        let member = machines.all[0].roster.as_mut().unwrap();
+        let mut topology = member.topology().clone();
+        topology.revision += 1;
+        topology.nodes.remove(&NodeId(2));
+        topology.retired.extend(is_retired.then_some(NodeId(2)));
+        member.follow(&Arc::new(topology), versions::NEWEST);
+        let claim = Admission { replica: ReplicaId(99), founders: machines.all[2].members.clone() };
+        machines.all[2].disk.as_mut().unwrap().1.admission = Some(claim);
+        machines.start(2);
+        let refusal = is_retired.then_some(Mismatch::PeerRemoved { peer: NodeId(2) });
+        assert_eq!(machines.hears(0, 2, 0).err(), refusal);
+    }
 }

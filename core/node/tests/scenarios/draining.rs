@@ -22,7 +22,12 @@ const LEAVING: NodeId = NodeId(3);
 
 fn begin_removal(cluster: &mut Cluster, departure: Departure) {
     let change = TopologyChange::Remove(LEAVING, departure);
-    let op = TopologyOp::Change { change, is_dry_run: false, addresses: Default::default() };
+    let op = TopologyOp::Change {
+        change,
+        is_dry_run: false,
+        addresses: Default::default(),
+        retires_numbers: false,
+    };
     call(cluster, STAYING, META_NAME, Op::Catalog(CatalogOp::Topology(Box::new(op)))).unwrap();
 }
 

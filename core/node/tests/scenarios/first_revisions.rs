@@ -90,7 +90,8 @@ fn in_each_life(command: &Command) -> [Outcome; 3] {
 
 #[test]
 fn lease_ids_of_a_deleted_keyspace_are_not_granted_again() {
-    let grant = Command::Lease(LeaseCommand::Grant { id: None, ttl_ms: 60_000, beside: Vec::new() });
+    let grant =
+        Command::Lease(LeaseCommand::Grant { id: None, ttl_ms: 60_000, beside: Vec::new(), owner: None });
     let ids = in_each_life(&grant).map(|outcome| match outcome {
         Outcome::Lease(LeaseOutcome::Granted { id, .. }) => id,
         other => panic!("{other:?}"),

@@ -32,7 +32,7 @@ fn id(number: u64) -> LeaseId {
 }
 
 fn grant(number: u64, ttl_ms: u64) -> Command {
-    Command::Lease(LeaseCommand::Grant { id: Some(id(number)), ttl_ms, beside: Vec::new() })
+    Command::Lease(LeaseCommand::Grant { id: Some(id(number)), ttl_ms, beside: Vec::new(), owner: None })
 }
 
 /// The key of a lease in a shard.

@@ -16,7 +16,7 @@ use crate::cluster::{Answer, Cluster, get, put};
 const TTL_MS: u64 = 1_000;
 
 pub fn grant(cluster: &mut Cluster, at: NodeId, ttl_ms: u64) -> LeaseId {
-    let command = LeaseCommand::Grant { id: None, ttl_ms, beside: Vec::new() };
+    let command = LeaseCommand::Grant { id: None, ttl_ms, beside: Vec::new(), owner: None };
     match cluster.call(at, Op::Command(Command::Lease(command))).expect("there is a leader").body {
         ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) => id,
         other => panic!("{other:?}"),
@@ -408,7 +408,7 @@ fn a_lock_of_an_api_with_one_shard_needs_a_tag_but_a_lease_does_not() {
     let refused = call(&mut cluster, NodeId(1), "wide", acquire("lock", LockLease::Ttl(ttl_ms)));
     assert_eq!(refused.expect_err("it has no tag").code, ErrorCode::InvalidArgument);
     let beside = b"{a}".to_vec();
-    let grant = Op::Command(Command::Lease(LeaseCommand::Grant { id: None, ttl_ms, beside }));
+    let grant = Op::Command(Command::Lease(LeaseCommand::Grant { id: None, ttl_ms, beside, owner: None }));
     let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) =
         call(&mut cluster, NodeId(1), "wide", grant).expect("there is a leader").body
     else {
@@ -427,8 +427,12 @@ fn leader_only_requests_need_a_leader_at_any_read_level() {
     let leader = cluster.elect();
     let contract = Contract { read: contract::Read::Bounded(5_000), ..Contract::default() };
     call(&mut cluster, leader, "near", Op::Catalog(CatalogOp::Create(contract))).expect("it can be kept");
-    let grant =
-        Op::Command(Command::Lease(LeaseCommand::Grant { id: None, ttl_ms: TTL_MS, beside: Vec::new() }));
+    let grant = Op::Command(Command::Lease(LeaseCommand::Grant {
+        id: None,
+        ttl_ms: TTL_MS,
+        beside: Vec::new(),
+        owner: None,
+    }));
     let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) =
         call(&mut cluster, leader, "near", grant).expect("there is a leader").body
     else {

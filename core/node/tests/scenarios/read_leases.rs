@@ -123,6 +123,7 @@ fn a_leader_with_a_lease_acknowledges_keep_alives_alone() {
         id: None,
         ttl_ms: 10_000,
         beside: Vec::new(),
+        owner: None,
     }));
     let granted = call(&mut cluster, leader, "quotes", grant).expect("it is granted");
     let ReplyBody::Outcome(keyspace::Outcome::Lease(keyspace::LeaseOutcome::Granted { id, .. })) =

@@ -126,8 +126,14 @@ fn change(cluster: &mut Cluster, at: NodeId, change: Change) -> Result<ChangeRes
 fn one_survivor_continues_above_the_lost_numbers() {
     let (mut cluster, leader, followers) = with_key(Cluster::new(3, Limits::default()));
     let (survivor, group) = (followers[0], cluster.group());
-    let grant =
-        || Op::Command(Command::Lease(LeaseCommand::Grant { id: None, ttl_ms: 60_000, beside: Vec::new() }));
+    let grant = || {
+        Op::Command(Command::Lease(LeaseCommand::Grant {
+            id: None,
+            ttl_ms: 60_000,
+            beside: Vec::new(),
+            owner: None,
+        }))
+    };
     let lease = |answer| match outcome(answer) {
         Outcome::Lease(LeaseOutcome::Granted { id, .. }) => id,
         other => panic!("{other:?}"),
@@ -263,7 +269,7 @@ fn offsets_jump_and_transactional_ids_are_forgotten() {
 #[test]
 fn the_entries_of_a_deposed_leader_get_numbers_above_the_jump() {
     let (mut cluster, deposed, followers) = with_key(Cluster::new(3, Limits::default()));
-    let grant = LeaseCommand::Grant { id: None, ttl_ms: 600_000, beside: Vec::new() };
+    let grant = LeaseCommand::Grant { id: None, ttl_ms: 600_000, beside: Vec::new(), owner: None };
     let [first, second] =
         [(); 2].map(|()| match outcome(cluster.call(deposed, Op::Command(Command::Lease(grant.clone())))) {
             Outcome::Lease(LeaseOutcome::Granted { id, .. }) => id,

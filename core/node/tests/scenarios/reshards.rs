@@ -102,7 +102,15 @@ fn a_waiter_that_a_pause_interrupts_leaves_no_place_or_says_so() {
         let at = cluster.elect();
         for id in [first, second] {
             cluster
-                .call(at, of_lease(LeaseCommand::Grant { id: Some(id), ttl_ms: 600_000, beside: Vec::new() }))
+                .call(
+                    at,
+                    of_lease(LeaseCommand::Grant {
+                        id: Some(id),
+                        ttl_ms: 600_000,
+                        beside: Vec::new(),
+                        owner: None,
+                    }),
+                )
                 .unwrap();
         }
         cluster.call(at, acquire(LockLease::Lease(first))).unwrap();

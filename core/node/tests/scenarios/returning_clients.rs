@@ -283,7 +283,7 @@ fn a_kept_claim_of_lost_records_does_not_end_the_next_delivery_in_the_gap() {
 #[test]
 fn the_retry_of_an_unconfirmed_write_gets_its_new_numbers() {
     let mut shop = Shop::with_shards(1);
-    let grant = LeaseCommand::Grant { id: None, ttl_ms: 600_000, beside: Vec::new() };
+    let grant = LeaseCommand::Grant { id: None, ttl_ms: 600_000, beside: Vec::new(), owner: None };
     let Outcome::Lease(LeaseOutcome::Granted { id: lease, .. }) =
         shop.outcome(Op::Command(Command::Lease(grant)))
     else {

@@ -115,7 +115,12 @@ fn a_renewed_lease_outlives_failovers_as_promised_and_then_ends() {
         let contract = Contract { lease_reads, ..Contract::default() };
         call(&mut cluster, leader, "locks", Op::Catalog(CatalogOp::Create(contract))).expect("it is created");
         let [own, shared] = [1, 2].map(|id| {
-            let grant = LeaseCommand::Grant { id: Some(LeaseId(id)), ttl_ms: TTL_MS, beside: Vec::new() };
+            let grant = LeaseCommand::Grant {
+                id: Some(LeaseId(id)),
+                ttl_ms: TTL_MS,
+                beside: Vec::new(),
+                owner: None,
+            };
             call(&mut cluster, leader, "locks", Op::Command(Command::Lease(grant))).expect("it is granted");
             LeaseId(id)
         });

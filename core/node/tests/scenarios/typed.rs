@@ -240,7 +240,7 @@ fn a_number_that_is_added_to_stays_bound_to_its_lease() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     let id = LeaseId(7);
-    let grant = LeaseCommand::Grant { id: Some(id), ttl_ms: 1_000, beside: Vec::new() };
+    let grant = LeaseCommand::Grant { id: Some(id), ttl_ms: 1_000, beside: Vec::new(), owner: None };
     let granted = cluster.call(leader, Op::Command(Command::Lease(grant))).expect("it is new");
     assert!(matches!(granted.body, ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { .. }))));
     let (key, value) = (b"n".to_vec(), b"41".to_vec());

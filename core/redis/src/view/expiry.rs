@@ -94,8 +94,14 @@ mod tests {
 
     #[test]
     fn the_requested_expiry_is_reported_only_near_the_real_end() {
-        let lease =
-            LeaseRecord { ttl_ms: 60_000, keys: 1, granted: 1, until_ms: Some(90_000), ends_ms: Some(1) };
+        let lease = LeaseRecord {
+            ttl_ms: 60_000,
+            keys: 1,
+            granted: 1,
+            until_ms: Some(90_000),
+            ends_ms: Some(1),
+            owner: None,
+        };
         assert_eq!(reported_ms(&lease, 40_020, 50_000), 40_000);
         for wrong_now_ms in [0, 80_000, 90_000, 200_000] {
             assert_eq!(reported_ms(&lease, 40_020, wrong_now_ms), 40_020);

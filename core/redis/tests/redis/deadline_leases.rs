@@ -73,7 +73,12 @@ fn each_key_has_its_own_lease_at_any_distance_in_time() {
     for (key, _) in times.into_iter().rev() {
         let id = lease(&mut shard, key).unwrap();
         assert_eq!(keys(&mut shard, id), key);
-        let grant = Command::Lease(LeaseCommand::Grant { id: Some(id), ttl_ms: 1_000, beside: Vec::new() });
+        let grant = Command::Lease(LeaseCommand::Grant {
+            id: Some(id),
+            ttl_ms: 1_000,
+            beside: Vec::new(),
+            owner: None,
+        });
         assert!(matches!(shard.apply(&grant), Outcome::Lease(LeaseOutcome::Exists { .. })));
         let revoked = shard.apply(&Command::Lease(LeaseCommand::Revoke { id }));
         assert!(matches!(revoked, Outcome::Lease(LeaseOutcome::Ended { keys: 1, .. })));

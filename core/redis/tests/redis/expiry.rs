@@ -35,7 +35,12 @@ fn a_deadline_follows_the_value() {
 #[test]
 fn a_key_keeps_its_lease_until_it_gets_a_deadline() {
     let (mut shard, lease) = (Shard::new(), Some(LeaseId(5)));
-    shard.apply(&Command::Lease(LeaseCommand::Grant { id: lease, ttl_ms: 1_000, beside: Vec::new() }));
+    shard.apply(&Command::Lease(LeaseCommand::Grant {
+        id: lease,
+        ttl_ms: 1_000,
+        beside: Vec::new(),
+        owner: None,
+    }));
     shard.apply(&Command::Put { key: "a".into(), value: "1".into(), expect: Expect::Anything, lease });
     assert_eq!(shard.send("incr a; pttl a; copy a b; pttl b"), ":2 :700 :1 :700");
     assert_eq!([shard.row("a").unwrap().lease, shard.row("b").unwrap().lease], [lease, None]);

@@ -18,7 +18,8 @@ impl Topology {
         let record = self.nodes.get(&node).ok_or_else(|| unknown_node(node))?;
         let replica = Replica { node, id: record.replica };
         let cannot_stay = |reason: &str| {
-            let next_step = "let the removal end, then add the node again with an empty data directory";
+            let next_step =
+                "let the removal end, then add the machine as a new node, with an empty data directory";
             Err(refused(format!("node {node} cannot stay: {reason}"), next_step))
         };
         if record.state == NodeState::Lost {

@@ -134,6 +134,8 @@ pub struct ChangeFacts {
     pub unknown_from: Option<ReplicaId>,
     /// Whether the cluster's version has [`Feature::Placement`](crate::Feature::Placement).
     pub has_placement: bool,
+    /// Whether a removed node's number is never given again.
+    pub retires_numbers: bool,
     /// Age of the time before which the standby side has every write; `None` without such a time.
     pub standby_lag_ms: Option<u64>,
 }
@@ -173,6 +175,7 @@ impl Topology {
     /// The reason why the change is refused.
     pub fn changed(&self, change: &TopologyChange, facts: &ChangeFacts) -> Result<Topology, Problem> {
         let mut next = self.clone();
+        next.retire(change, facts)?;
         match change {
             TopologyChange::Add { node, addresses, invitation, .. }
             | TopologyChange::AddData { node, addresses, invitation }

@@ -14,11 +14,12 @@ mod holders;
 mod placed;
 mod promotion;
 mod report;
+mod retirement;
 mod review;
 mod shard;
 mod standby;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -162,6 +163,10 @@ pub struct Topology {
     pub is_moving: bool,
     /// Replicas that were removed without handing over their data.
     pub lost: Vec<Replica>,
+    /// The numbers that no node gets again, because a removed machine has a certificate for them. Written from cluster
+    /// version 13 on.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub retired: BTreeSet<NodeId>,
 }
 
 impl Default for Topology {
@@ -197,6 +202,7 @@ impl Topology {
             stages: vec![Stage { from_revision: Some(0), replicas, is_recovery: false }],
             is_moving: false,
             lost: Vec::new(),
+            retired: BTreeSet::new(),
         }
     }
 
@@ -265,6 +271,11 @@ impl Topology {
     /// Whether a replica was removed. A replica that is neither bound nor removed is newer than this topology.
     pub fn is_removed(&self, replica: Replica) -> bool {
         self.disk_of(replica).id < self.next_replica && self.state_of(replica).is_none()
+    }
+
+    /// Whether a node has left with its number, so that its certificate names no member, now or later.
+    pub fn is_retired(&self, node: NodeId) -> bool {
+        self.retired.contains(&node) && !self.nodes.contains_key(&node)
     }
 
     /// Whether a replica's disk was declared lost.

@@ -96,7 +96,7 @@ impl RedisApi {
             let grant = if is_new {
                 LeaseCommand::GrantToKeys { id, ttl_ms, until_ms }
             } else {
-                LeaseCommand::Grant { id: Some(id), ttl_ms, beside: Vec::new() }
+                LeaseCommand::Grant { id: Some(id), ttl_ms, beside: Vec::new(), owner: None }
             };
             match self.node()?.command(scope(keyspace, session, deadline), Command::Lease(grant)).await?.0 {
                 Outcome::Lease(LeaseOutcome::Granted { id, .. }) => return Ok(id),

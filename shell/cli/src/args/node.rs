@@ -156,7 +156,7 @@ because two voters survive no failure. A single node needs `quorate node prepare
 A standby node copies the Raft keyspaces, and never votes by itself. `quorate standby switch` makes it a voter, as does
 `quorate recover run` after the loss of all voters. With --standby --data, the node becomes a data node then.")]
 pub struct AddNode {
-    /// Number of the new node; the number of a removed node may be used again
+    /// Number of the new node, which no removed node has had
     #[arg(value_name = "NODE")]
     pub node: u64,
     /// Address at which the other nodes reach the new node

@@ -51,7 +51,7 @@ pub(super) struct Proofs {
     strict_until_ms: AtomicU64,
     etcd_until_ms: AtomicU64,
     weak_until_ms: AtomicU64,
-    etcd_weak_until_ms: AtomicU64,
+    realm_weak_until_ms: AtomicU64,
     lenient_until_ms: AtomicU64,
     /// Number of attempts that have begun.
     begun: AtomicU64,
@@ -94,7 +94,7 @@ impl AccessState {
             (Strictness::Monitor, _) | (_, None) => return u64::MAX,
             (Strictness::Strict, Some(Api::Etcd)) => &self.proofs.etcd_until_ms,
             (Strictness::Strict, _) => &self.proofs.strict_until_ms,
-            (Strictness::Weak, Some(Api::Etcd)) => &self.proofs.etcd_weak_until_ms,
+            (Strictness::Weak, _) if caller.is_of_old_scheme() => &self.proofs.realm_weak_until_ms,
             (Strictness::Weak, _) => &self.proofs.weak_until_ms,
             (Strictness::Lenient, _) => &self.proofs.lenient_until_ms,
         };
@@ -188,7 +188,7 @@ impl AccessState {
         for (deadline, ms) in [
             (&self.proofs.etcd_until_ms, etcd_ms),
             (&self.proofs.strict_until_ms, until_ms(Strictness::Strict, has_record)),
-            (&self.proofs.etcd_weak_until_ms, until_ms(Strictness::Weak, has_record || has_etcd_realm)),
+            (&self.proofs.realm_weak_until_ms, until_ms(Strictness::Weak, true)),
             (&self.proofs.weak_until_ms, until_ms(Strictness::Weak, has_record)),
             (&self.proofs.lenient_until_ms, until_ms(Strictness::Lenient, has_record)),
         ] {

@@ -30,6 +30,9 @@ pub struct ApiSetup {
     /// Whether clients of other machines may send passwords and tokens without TLS.
     #[serde(default)]
     pub allows_plaintext: bool,
+    /// Whether the removals that this node accepts leave a node's number free for a later node.
+    #[serde(default)]
+    pub reuses_node_numbers: bool,
     /// Whether the HTTP API has a tokens file.
     pub has_http_tokens: bool,
     /// Whether the node has `root_password_file`, and so admits no client unless access control is enforced.

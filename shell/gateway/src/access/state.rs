@@ -253,7 +253,7 @@ impl AccessState {
                 if caller.login().is_some_and(|login| !policies.accepts(login, now_ms)) {
                     return ended(&caller);
                 }
-                if !(policies.has_record() || policies.has_etcd_realm()) || caller.is_server() {
+                if !(policies.has_record() || caller.is_of_old_scheme()) || caller.is_server() {
                     drop(policies);
                     // The state has the sender, so this never fails.
                     let _ = changes.changed().await;

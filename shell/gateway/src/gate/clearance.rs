@@ -1,15 +1,14 @@
 //! The way of a request through the gate: limits, proof, permissions, guards, and then the audit record.
 
-use access::{Action, Kind, Limits, Need, Rights};
+use access::{Action, Limits, Need, Rights};
 use futures_util::future::BoxFuture;
 use keyspace::{
-    Command, KeyRange, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome as CommandOutcome, Query,
-    QueryAnswer,
+    Command, KeyRange, LeaseCommand, LeaseOutcome, Outcome as CommandOutcome, Query, QueryAnswer,
 };
 use node::{Op, RedisAnswer, Reply, ReplyBody, Request};
 use stream::Change;
 use tokio::time::Instant;
-use types::{Applied, ClusterVersion, Contract, Feature, LeaseId, Problem, SYSTEM_KEYSPACE, contract::Read};
+use types::{Applied, ClusterVersion, Contract, Feature, Problem, SYSTEM_KEYSPACE, contract::Read};
 
 use super::{
     AUDITED_NEEDS_MAX, PROOF_WAIT, Pass, calls, first_missing,
@@ -160,60 +159,9 @@ impl Pass {
         self.demand(calls::action(&request.op), &|rights| examine(rights).missing).await?;
         let leases = self.with_rights(examine)?.leases;
         for lease in leases {
-            self.check_keys_of(&request.keyspace, lease, Action::Write, deadline).await?;
+            self.check_use_of(&request.keyspace, lease, calls::is_upkeep(&request.op), deadline).await?;
         }
         Ok(())
-    }
-
-    /// Checks an action on all keys of a lease.
-    pub(crate) fn check_lease<'a>(
-        &'a self,
-        keyspace: &'a str,
-        lease: LeaseId,
-        action: Action,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), Problem>> {
-        Box::pin(async move {
-            self.check(action.name(), &[Need::Leases(keyspace.into())]).await?;
-            if self.may(|rights| rights.allows(&Need::all(action, keyspace, Kind::Keys))) {
-                return Ok(());
-            }
-            self.check_keys_of(keyspace, lease, action, deadline).await
-        })
-    }
-
-    async fn check_keys_of(
-        &self,
-        keyspace: &str,
-        lease: LeaseId,
-        action: Action,
-        deadline: Instant,
-    ) -> Result<(), Problem> {
-        let keys = self.keys_of(keyspace, lease, deadline).await?;
-        // The error must not name a key that the caller may not see.
-        let lacks = |rights: &Rights| {
-            let is_allowed = keys.iter().all(|key| rights.allows(&Need::key(action, keyspace, key)));
-            (!is_allowed).then(|| Need::all(action, keyspace, Kind::Keys).into_owned())
-        };
-        self.demand(action.name(), &lacks).await.map_err(|problem| Problem {
-            message: format!("the lease {lease} has keys outside the caller's grants: {}", problem.message),
-            next_step: format!("use another lease, or {}", problem.next_step),
-            ..problem
-        })
-    }
-
-    /// The keys of a lease. A lease that does not exist has none.
-    pub(super) async fn keys_of(
-        &self,
-        keyspace: &str,
-        id: LeaseId,
-        deadline: Instant,
-    ) -> Result<Vec<Vec<u8>>, Problem> {
-        let show = Request::new(keyspace, Op::Query(Query::Lease(LeaseQuery::Show { id })));
-        match self.look_up(show, deadline).await?.body {
-            ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { keys, .. })) => Ok(keys),
-            _ => Err(not_applied(unexpected())),
-        }
     }
 
     /// An unchecked request of the gate, which precedes the caller's request.

@@ -7,6 +7,7 @@ mod calls;
 mod clearance;
 mod guards;
 mod idempotency;
+mod leases;
 mod limits;
 mod lists;
 mod needs;

@@ -27,7 +27,7 @@ pub(super) enum Demand<'a> {
     Need(Need<'a>),
     /// Any action on this name.
     Sight(Kind, &'a str),
-    /// `write` on all keys of this lease. Only the node knows them.
+    /// The right to use this lease. Only the node knows its owner and its keys.
     Lease(LeaseId),
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn first_name(request: &Request) -> Option<(Kind, Cow<'_, [u8]>)> {
 /// Calls `each` with every condition of a request.
 pub(super) fn visit<'a>(request: &'a Request, contract: Option<Contract>, each: &mut dyn FnMut(Demand<'a>)) {
     let Request { keyspace, op, options } = request;
-    // The leases of `also_renew` are in the same keyspace, and renewing needs no permission on a lease's keys.
+    // The host fills `also_renew` with keep-alives that have each passed the gate.
     let Options {
         fence,
         also_renew: _,
@@ -356,11 +356,11 @@ impl<'a> Walk<'a, '_> {
             }
             Query::Txn(txn) => self.whole_txn(txn),
             Query::At { query, revision: _ } => self.query(query),
-            Query::Lease(
-                LeaseQuery::KeepAlive { .. } | LeaseQuery::Show { .. } | LeaseQuery::List { .. },
-            ) => {
+            Query::Lease(LeaseQuery::KeepAlive { id }) => {
                 self.whole(Need::Leases);
+                self.lease(Some(*id));
             }
+            Query::Lease(LeaseQuery::Show { .. } | LeaseQuery::List { .. }) => self.whole(Need::Leases),
             Query::Lease(LeaseQuery::ShowGuest { .. } | LeaseQuery::Find { .. }) => self.whole(Need::Admin),
             Query::Lease(LeaseQuery::Lock { name, wait: _ }) => self.lock(Action::Read, name),
             Query::Stream(query) => self.stream_query(query),

@@ -7,9 +7,9 @@ use std::{
 };
 
 use node::{Input, Mismatch, Participation, Roster};
-use storage::{Files, PeerRecords, reserve};
+use storage::{Files, OwnDisk, OwnDiskError, PeerRecords, reserve};
 use tokio::{sync::watch, task::spawn_blocking};
-use types::{NodeId, ReplicaId};
+use types::{KnownStart, NodeId, ReplicaId};
 use wire::{Hello, Introduction};
 
 use super::Refusal;
@@ -155,6 +155,20 @@ impl Disks {
         }
         self.changes.send_replace(());
         Ok(changed)
+    }
+
+    /// Gives this node's disk a further durable mark, unless the node takes no part. It blocks on the disk.
+    ///
+    /// # Errors
+    /// If the disk fails. No peer learns of the mark then.
+    pub fn mark(&self) -> Result<Option<KnownStart>, OwnDiskError> {
+        let mut state = self.state();
+        let Some(own) = state.roster.markable_disk() else { return Ok(None) };
+        let KnownStart { disk, boot, .. } = own.starts.last();
+        let own = OwnDisk::start(&*self.files, Some(own), &[], disk, boot)?;
+        let mark = own.starts.last();
+        state.roster.on_own_mark(own);
+        Ok(Some(mark))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -191,6 +191,7 @@ impl Host {
         let mut tasks = JoinSet::new();
         tasks.spawn(members.clone().follow(link.view().clone()));
         tasks.spawn(members.clone().catch_up(link.clone()));
+        tasks.spawn(members.clone().mark_forever());
         let threads = [node_thread, log_thread, store_thread, timeline_thread]
             .into_iter()
             .chain(block_thread)
@@ -217,6 +218,8 @@ impl Host {
     /// Transfers everything that this node leads to other nodes. Clients and peers are still served meanwhile. A write
     /// waits for the next leader, but not for an election.
     pub async fn prepare_stop(&self) {
+        // A peer that stops at the same time does not answer, and must not delay this node.
+        let _ = tokio::time::timeout(stop::MARK_MAX, self.members.mark()).await;
         self.link.prepare_stop(stop::TRANSFER_MAX).await;
     }
 

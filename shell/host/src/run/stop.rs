@@ -16,6 +16,8 @@ use crate::stderr;
 /// Time limit for a stopping node to transfer its leadership, and to be released by its peers. If the transfer fails,
 /// the others elect a leader after the node has stopped.
 pub(crate) const TRANSFER_MAX: Duration = Duration::from_secs(2);
+/// Time limit for the last mark of a stopping node's disk.
+pub(crate) const MARK_MAX: Duration = Duration::from_millis(500);
 
 /// Exit code when an invariant of the program broke (`EX_SOFTWARE` of sysexits).
 pub const EXIT_BROKEN_INVARIANT: i32 = 70;

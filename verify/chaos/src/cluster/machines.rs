@@ -135,7 +135,8 @@ impl Machines {
         let mut table = toml::Table::try_from(config).map_err(invalid)?;
         // The nodes may run an earlier release, which rejects these keys.
         table.remove("etcd_member_changes");
-        table.retain(|key, _| key != "allow_anonymous" || config.allow_anonymous);
+        let switches = ["allow_anonymous", "allow_plaintext", "reuse_node_numbers"];
+        table.retain(|key, value| !switches.contains(&key) || value.as_bool() == Some(true));
         let path = config_path(&self.dir, node);
         fs::write(&path, toml::to_string(&table).map_err(invalid)?).map_err(ChaosError::file(&path))
     }

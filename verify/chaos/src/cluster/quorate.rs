@@ -95,12 +95,17 @@ pub async fn start(
     }
     let (mut configs, mut processes) = (Vec::new(), Vec::new());
     let (mut doors, mut redis_doors, mut direct) = (Vec::new(), Vec::new(), Vec::new());
+    let version = std::process::Command::new(binary).arg("--version").output().map(|ran| ran.stdout);
+    let is_this_release =
+        String::from_utf8_lossy(&version.unwrap_or_default()).contains(env!("CARGO_PKG_VERSION"));
     for node in 0..nodes {
         let mut config = ServerConfig::single(cluster, homes[node].join("data"));
         config.node = node as u64;
         config.http = http[node].to_string();
         // In network namespaces, the clients are on another machine.
         config.allow_anonymous = !http[node].ip().is_loopback();
+        // A node's number is that of its machine. Earlier releases reuse numbers without a setting.
+        config.reuse_node_numbers = is_this_release;
         config.etcd = has_etcd.then(|| second[node].to_string());
         config.redis = wanted.redis.then(|| RedisDoor::with_defaults(second[node].to_string()));
         config.peer_listen = Some(peers[node].to_string());

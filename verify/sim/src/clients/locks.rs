@@ -126,9 +126,10 @@ impl Holders {
                     command(LeaseCommand::GrantToKeys { id, ttl_ms, until_ms: i64::MAX as u64 }),
                 )
             }
-            (None, _) => {
-                (LockRequest::Grant, command(LeaseCommand::Grant { id: None, ttl_ms, beside: Vec::new() }))
-            }
+            (None, _) => (
+                LockRequest::Grant,
+                command(LeaseCommand::Grant { id: None, ttl_ms, beside: Vec::new(), owner: None }),
+            ),
             (Some((id, _)), _) if dice.chance(400) => {
                 (LockRequest::KeepAlive, Op::Query(Query::Lease(LeaseQuery::KeepAlive { id })))
             }

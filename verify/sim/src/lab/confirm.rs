@@ -143,7 +143,7 @@ impl Experiment<'_> {
     fn prepare(&mut self, leader: NodeId) -> Result<(), String> {
         let done =
             |response: super::Response| response.result.map_err(|problem| format!("at first: {problem}"));
-        let grant = LeaseCommand::Grant { id: Some(LEASE), ttl_ms: 120_000, beside: Vec::new() };
+        let grant = LeaseCommand::Grant { id: Some(LEASE), ttl_ms: 120_000, beside: Vec::new(), owner: None };
         done(self.lab.call(leader, Op::Command(Command::Lease(grant)), Terms::default())?)?;
         done(self.lab.call(leader, Op::Command(put("first")), acknowledged(Ack::Leader))?)?;
         let base = done(self.lab.call(leader, Op::Command(put("base")), Terms::default())?)?;

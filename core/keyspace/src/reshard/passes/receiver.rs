@@ -444,6 +444,7 @@ impl Receiver<'_> {
             granted,
             until_ms: None,
             ends_ms: ends_ms.map(|ends_ms| clocks.own(ends_ms)),
+            owner: None,
         });
         self.counting_guests([Some(id), None], |records| records.replace_copy(id, new))?;
         Ok([old, digest(&self.records)?])

@@ -52,7 +52,7 @@ fn put(key: &[u8], value: &str, lease: Option<LeaseId>) -> Command {
 }
 
 fn grant(id: LeaseId) -> Command {
-    Command::Lease(LeaseCommand::Grant { id: Some(id), ttl_ms: 1_000, beside: Vec::new() })
+    Command::Lease(LeaseCommand::Grant { id: Some(id), ttl_ms: 1_000, beside: Vec::new(), owner: None })
 }
 
 fn done(effect: Effect) -> Outcome {

@@ -280,7 +280,7 @@ fn other_writes_drop_the_parts_of_a_record_that_they_do_not_keep() {
 fn the_end_of_a_lease_drops_pages_also_in_a_recovery() {
     let id = LeaseId::granted(2, 0, 1).unwrap();
     let commands = [
-        Command::Lease(LeaseCommand::Grant { id: None, ttl_ms: 1_000, beside: Vec::new() }),
+        Command::Lease(LeaseCommand::Grant { id: None, ttl_ms: 1_000, beside: Vec::new(), owner: None }),
         txn_put("list", PutValue::Keep, PutLease::Given(Some(id))),
     ];
     let (mut revoked, mut recovered, mut unproven) = (Shard::with_list(), Shard::with_list(), Vec::new());

@@ -30,7 +30,7 @@ fn steps() -> impl Strategy<Value = (Option<u8>, Command)> {
         }),
         2 => key().prop_map(|key| Command::Delete { key, expect: Expect::Anything }),
         2 => lease().prop_map(|id| {
-            Command::Lease(LeaseCommand::Grant { id: Some(id), ttl_ms: 1_000 * id.0, beside: Vec::new() })
+            Command::Lease(LeaseCommand::Grant { id: Some(id), ttl_ms: 1_000 * id.0, beside: Vec::new(), owner: None })
         }),
         1 => lease().prop_map(|id| Command::Lease(LeaseCommand::Revoke { id })),
         2 => lease().prop_map(|lease| {

@@ -17,7 +17,7 @@ pub fn asked(words: &[&str]) -> ScriptRequest {
     match *words {
         ["lease", "grant", id, ttl_ms] => {
             let id = (id != "-").then(|| id.parse().unwrap());
-            command(LeaseCommand::Grant { id, ttl_ms: number(ttl_ms), beside: Vec::new() })
+            command(LeaseCommand::Grant { id, ttl_ms: number(ttl_ms), beside: Vec::new(), owner: None })
         }
         ["lease", "grant-to-keys", id, ttl_ms] => command(LeaseCommand::GrantToKeys {
             id: id.parse().unwrap(),

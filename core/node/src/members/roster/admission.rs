@@ -90,7 +90,8 @@ impl Roster {
 
     /// Whether the sender of a hello was removed, or another disk has its number now.
     pub fn is_outdated(&self, hello: &Hello) -> bool {
-        hello.introduction.as_ref().is_some_and(|said| self.is_superseded(hello.node, said))
+        self.topology.is_retired(hello.node)
+            || hello.introduction.as_ref().is_some_and(|said| self.is_superseded(hello.node, said))
     }
 
     /// The input that binds the disk of a hello's sender, if the sender is invited. Call it only for a connection that

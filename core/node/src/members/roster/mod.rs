@@ -15,7 +15,9 @@
 //! Any other disk is admitted under a new replica ID (`admission`). A node that is configured to join never founds a
 //! cluster.
 //!
-//! Not promised: a copy that was made since the last start that a peer knows of is not recognized by that peer. If all
+//! A running node also *marks* its disk: it records a further start with the same boot ID, and then tells its peers.
+//!
+//! Not promised: a copy that was made since the last start or mark that a peer knows of is not recognized by that peer. If all
 //! founders lose their disks, they form a second cluster unless a later node reaches them first. A later node and a
 //! founder then refuse each other. The node has learned the founders' disks at its admission.
 
@@ -218,6 +220,10 @@ impl Roster {
     }
 
     fn compare(&mut self, peer: NodeId, said: Option<&Introduction>) -> Result<(), Mismatch> {
+        // The holder of such a certificate can write any hello.
+        if self.topology.is_retired(peer) {
+            return Err(Mismatch::PeerRemoved { peer });
+        }
         let Some(said) = said else {
             return if self.records.has_changed {
                 Err(Mismatch::PeerRelease {
@@ -321,6 +327,27 @@ impl Roster {
         self.records.known.insert(peer, start);
         if let Some(disk) = self.peers.get_mut(&peer) {
             (disk.known, disk.mismatch) = (Some(start), None);
+        }
+    }
+
+    /// This node's record of its disk, if the disk may get a mark.
+    pub fn markable_disk(&self) -> Option<OwnDisk> {
+        (self.standing() == Participation::Member).then(|| self.own.clone())
+    }
+
+    /// Continues with a record that has a further mark. The record must be durable.
+    pub fn on_own_mark(&mut self, own: OwnDisk) {
+        self.own = own;
+    }
+
+    /// Records a mark of a peer's accepted start. A disk without that mark is an old copy from now on.
+    pub fn on_mark(&mut self, peer: NodeId, mark: KnownStart) {
+        let is_earlier = |known: &KnownStart| {
+            (known.disk, known.boot) == (mark.disk, mark.boot) && known.count < mark.count
+        };
+        if self.records.known.get(&peer).is_some_and(is_earlier) {
+            self.records.known.insert(peer, mark);
+            self.peers.entry(peer).or_default().known = Some(mark);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Messages between members when a disk is replaced. They are JSON: they are rare, and later releases may add
+//! Messages between members when a disk is marked or replaced. They are JSON: they are rare, and later releases may add
 //! fields.
 
 use node::roster::Report;
@@ -30,6 +30,8 @@ pub(super) enum MemberRequest {
     DecideAnew { run: u64 },
     /// Requests that the receiver records this disk as the member's.
     Accept { node: NodeId, start: KnownStart },
+    /// Requests that the receiver records this mark of the sender's disk. Sent from cluster version 13 on.
+    Mark { node: NodeId, mark: KnownStart },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,6 +6,7 @@
 //! new disk. Nothing changes before that last step, so the replacement can be interrupted anywhere and started
 //! again.
 
+mod marks;
 mod messages;
 mod readiness;
 mod topology;
@@ -397,6 +398,12 @@ impl Members {
                 let recorded = spawn_blocking(move || disks.change(|roster, _| roster.accept(node, start)));
                 recorded.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
                 tracing::warn!(%node, disk = %start.disk, "node {node} may vote with its new disk");
+                Ok(Outcome::Done)
+            }
+            MemberRequest::Mark { node, mark } => {
+                let disks = self.disks.clone();
+                let recorded = spawn_blocking(move || disks.change(|roster, _| roster.on_mark(node, mark)));
+                recorded.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
                 Ok(Outcome::Done)
             }
         }

@@ -147,7 +147,7 @@ impl Ledger {
             _ if self.writes.contains_key(&id) => return self.decide_write(id, outcome),
             (_, &Outcome::Lease(LeaseOutcome::Granted { id, ttl_ms, .. })) => {
                 self.leases.insert(id, false);
-                LeaseCommand::Grant { id: Some(id), ttl_ms, beside: Vec::new() }
+                LeaseCommand::Grant { id: Some(id), ttl_ms, beside: Vec::new(), owner: None }
             }
             (_, &Outcome::Lease(LeaseOutcome::Ended { id, .. }))
                 if id.shard(self.sharding.shards) == shard =>

@@ -24,8 +24,10 @@ pub(super) async fn run(teller: Teller) {
 async fn use_lease(teller: &Teller) -> Option<()> {
     let ttl_ms = 200 + teller.below(200);
     let command = |command| request(Op::Command(Command::Lease(command)));
-    let granted =
-        teller.ask(command(LeaseCommand::Grant { id: None, ttl_ms, beside: teller.item() })).await.ok()?;
+    let granted = teller
+        .ask(command(LeaseCommand::Grant { id: None, ttl_ms, beside: teller.item(), owner: None }))
+        .await
+        .ok()?;
     let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) = granted.body else {
         return None;
     };

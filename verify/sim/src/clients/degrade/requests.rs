@@ -69,6 +69,7 @@ impl DegradeClients {
                 id: None,
                 ttl_ms: 2_000,
                 beside: key,
+                owner: None,
             }))),
             _ => self.settle(),
         }

@@ -105,7 +105,12 @@ async fn use_healthy_shards(client: &Customer) -> Option<()> {
         demand(client, &[shard], increment, |it| matches!(it, ReplyBody::Redis(RedisAnswer::Ran(_)))).await?;
         let (key, is_outcome) =
             (key_in(sharding, shard, "leased"), |it: &ReplyBody| matches!(it, ReplyBody::Outcome(_)));
-        let grant = Command::Lease(LeaseCommand::Grant { id: None, ttl_ms: 500, beside: key.clone().into() });
+        let grant = Command::Lease(LeaseCommand::Grant {
+            id: None,
+            ttl_ms: 500,
+            beside: key.clone().into(),
+            owner: None,
+        });
         let body = demand(client, &[shard], request(Op::Command(grant)), is_outcome).await?;
         let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) = body else {
             return client.unexpected("a grant", &body);

@@ -121,7 +121,7 @@ impl Customer {
     /// Grants a lease in any shard.
     pub(super) async fn grant(&self, ttl_ms: u64) -> Option<(LeaseId, Reply)> {
         let beside = self.unique().to_string().into_bytes();
-        let grant = Command::Lease(LeaseCommand::Grant { id: None, ttl_ms, beside });
+        let grant = Command::Lease(LeaseCommand::Grant { id: None, ttl_ms, beside, owner: None });
         let reply = self.obtain(&once(self.unique(), grant)).await?;
         match reply.body {
             ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) => Some((id, reply)),

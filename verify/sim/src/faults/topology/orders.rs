@@ -239,7 +239,12 @@ impl World {
         }
         let change = order.steps[0].clone();
         let Some(attempt) = order.attempt else {
-            let op = TopologyOp::Change { change, is_dry_run: false, addresses: BTreeMap::new() };
+            let op = TopologyOp::Change {
+                change,
+                is_dry_run: false,
+                addresses: BTreeMap::new(),
+                retires_numbers: false,
+            };
             let request = Request::new("", Op::Catalog(CatalogOp::Topology(Box::new(op))));
             self.operators.orders[number].attempt = self.ask_any(request)?;
             return Ok(());

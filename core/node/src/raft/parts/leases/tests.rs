@@ -6,7 +6,7 @@ const A: LeaseId = LeaseId(10);
 const B: LeaseId = LeaseId(11);
 
 fn record(ttl_ms: u64) -> LeaseRecord {
-    LeaseRecord { ttl_ms, keys: 0, granted: 3, until_ms: None, ends_ms: None }
+    LeaseRecord { ttl_ms, keys: 0, granted: 3, until_ms: None, ends_ms: None, owner: None }
 }
 
 fn whole(record: &LeaseRecord) -> u64 {
