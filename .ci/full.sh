@@ -464,11 +464,12 @@ step_helm_lifecycle() {
 team_clients=(python-client kafka-libraries etcdctl redis-cli)
 
 step teams waits 15 "several teams on one cluster, with real clients, and the credentials of 0.2.0" \
-    release markdown "${team_clients[@]}" releases
+    release markdown openssl "${team_clients[@]}" releases
 step_teams() {
     with_old_release access/teams
     process access/rules
     process access/audit
+    process access/withdrawn_files
 }
 
 step revocation alone 10 "revocations end watches, subscriptions and consumers, also at a cut-off node" \

@@ -17,6 +17,8 @@ const FORMAT: u8 = 1;
 const WITH_ISSUERS: u8 = 2;
 /// The format of a record in which an issuer has a discovery URL. These URLs follow the issuers.
 const WITH_DISCOVERY_URLS: u8 = 3;
+/// The format of a record in which a credential has an origin. The origins follow the URLs.
+const WITH_ORIGINS: u8 = 4;
 
 impl Record {
     /// The value of the fact `access`.
@@ -40,6 +42,9 @@ impl Record {
         if let Some(newest) = actions.max_by_key(|action| action.since()) {
             versions::require(&format!("a grant of {newest}"), newest.since(), cluster_version)?;
         }
+        if !self.origins.is_empty() {
+            versions::require("the origin of a credential", Feature::TokenOrigins.since(), cluster_version)?;
+        }
         if !self.discovery_urls().is_empty() {
             versions::require("a discovery URL", Feature::DiscoveryUrls.since(), cluster_version)?;
         }
@@ -56,7 +61,9 @@ impl Record {
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let urls = self.discovery_urls();
-        let bytes = if self.issuers.is_empty() {
+        let bytes = if !self.origins.is_empty() {
+            postcard::to_vec(&(WITH_ORIGINS, self, &self.issuers, urls, &self.origins))
+        } else if self.issuers.is_empty() {
             postcard::to_vec(&(FORMAT, self))
         } else if urls.is_empty() {
             postcard::to_vec(&(WITH_ISSUERS, self, &self.issuers))
@@ -85,6 +92,9 @@ impl Record {
                 record.issuers.get_mut(&name)?.settings.discovery_url = Some(url);
             }
         }
+        if format >= WITH_ORIGINS {
+            (record.origins, rest) = postcard::take_from_bytes(rest).ok()?;
+        }
         (rest.is_empty() && record.users.len() <= USERS_MAX).then_some(record)
     }
 
@@ -98,14 +108,14 @@ impl Record {
             Problem::not_applied(ErrorCode::Corrupt, message, "use an undamaged copy, such as a backup")
         };
         match bytes.split_first() {
-            Some((format @ FORMAT..=WITH_DISCOVERY_URLS, body)) if bytes.len() <= RECORD_BYTES_MAX => {
+            Some((format @ FORMAT..=WITH_ORIGINS, body)) if bytes.len() <= RECORD_BYTES_MAX => {
                 Record::from_body(*format, body).ok_or_else(corrupt)
             }
-            Some((FORMAT..=WITH_DISCOVERY_URLS, _)) | None => Err(corrupt()),
+            Some((FORMAT..=WITH_ORIGINS, _)) | None => Err(corrupt()),
             Some((format, _)) => Err(Problem::not_applied(
                 ErrorCode::UnsupportedVersion,
                 format!(
-                    "the record of users and roles has the format {format}, and this build reads up to {WITH_DISCOVERY_URLS}"
+                    "the record of users and roles has the format {format}, and this build reads up to {WITH_ORIGINS}"
                 ),
                 "upgrade this node",
             )),

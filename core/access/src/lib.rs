@@ -15,6 +15,7 @@ mod grant;
 mod import;
 mod issuer;
 mod need;
+mod origins;
 mod owners;
 pub mod planted;
 mod policy;

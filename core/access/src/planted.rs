@@ -72,9 +72,11 @@ pub enum Bug {
     AuditBatchRepeated,
     /// A user may use another user's lease while that lease has no keys.
     ForeignLeaseUsable,
+    /// A credential outlasts the revocation of the token that has created it.
+    TokenOutlivesItsOrigin,
 }
 
-words!(Bug, "a planted bug", 30, {
+words!(Bug, "a planted bug", 31, {
     SharedReadUnchecked = "shared-read-unchecked",
     ElseBranchUnchecked = "else-branch-unchecked",
     RangeCheckedByStart = "range-checked-by-start",
@@ -105,6 +107,7 @@ words!(Bug, "a planted bug", 30, {
     RecreatedUserKeepsKeys = "recreated-user-keeps-keys",
     AuditBatchRepeated = "audit-batch-repeated",
     ForeignLeaseUsable = "foreign-lease-usable",
+    TokenOutlivesItsOrigin = "token-outlives-its-origin",
 });
 
 static CHOSEN: OnceLock<Bug> = OnceLock::new();

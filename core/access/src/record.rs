@@ -55,6 +55,10 @@ pub struct Record {
     /// The issuers by name. The first format lacks them, and the others have them after the other fields.
     #[serde(skip)]
     pub issuers: BTreeMap<String, Issuer>,
+    /// The serial number of each credential that users have created for themselves, with the IDs of the tokens that it
+    /// descends from. Only the fourth format has them, after the other fields.
+    #[serde(skip)]
+    pub origins: BTreeMap<u64, BTreeSet<u64>>,
 }
 
 /// Bytes that debug output leaves out.

@@ -199,6 +199,7 @@ features! {
     13 DiskMarks: "marks by which peers recognize a recent image of a disk",
         else "an image from after the node's last start passes as current";
     13 LeaseOwners: "leases that belong to their user", else "every writer of a keyspace can use a lease without keys";
+    13 TokenOrigins: "credentials that end with the token that has created them", else "they outlast its revocation";
     13 KeyOwners: "idempotency keys that belong to their user", else "all users of a keyspace share its keys";
     13 LastingKeys: "idempotency keys that no default limit ends early",
         else "a Paxos key remembers 100 of them, a keyspace from before 0.4.0 forgets them on a filling disk, and an \

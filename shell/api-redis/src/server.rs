@@ -10,14 +10,9 @@ use gateway::{
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
 };
 use tokio::io::AsyncWriteExt;
-use types::ErrorCode;
+use types::{ErrorCode, Problem};
 
 use super::{Channels, RedisApi, RedisOptions, api::SharedState, cluster::Masters, connection};
-
-/// Error like that of Redis' protected mode. Clients know its code.
-const DENIED: &[u8] =
-    b"-DENIED the Redis API requires neither a password nor a certificate, and therefore serves only local clients; \
-    set `password_file` in the table [redis] of the server's configuration, or `allow_anonymous` above its tables\r\n";
 
 /// The Redis API of a node. Its ports share their scripts, clients and limits.
 #[derive(Debug)]
@@ -72,8 +67,10 @@ impl Protocol for Redis {
 
     async fn speak(self, mut stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
         let api = RedisApi::new(self.0, self.1, client.caller());
-        let served = if Box::pin(has_no_way_in(api.gateway(), api.caller())).await {
-            match stream.write_all(DENIED).await {
+        let served = if let Some(problem) = Box::pin(refusal_of_all(api.gateway(), api.caller())).await {
+            // Clients know this code from Redis' protected mode.
+            let denied = format!("-DENIED {}; {}\r\n", problem.message, problem.next_step);
+            match stream.write_all(denied.as_bytes()).await {
                 Ok(()) => stream.flush().await,
                 failed => failed,
             }
@@ -86,13 +83,11 @@ impl Protocol for Redis {
     }
 }
 
-/// Whether the gateway rejects a client that shows nothing, and no `AUTH` could succeed either.
-async fn has_no_way_in(gateway: &Gateway, caller: &Caller) -> bool {
+/// The gateway's refusal of a client that shows nothing, if no `AUTH` could succeed either.
+async fn refusal_of_all(gateway: &Gateway, caller: &Caller) -> Option<Problem> {
     if gateway.has_redis_password() || gateway.has_stored_users() || caller.certificate_name().is_some() {
-        return false;
+        return None;
     }
-    gateway
-        .log_in(caller, SentCredential::Nothing)
-        .await
-        .is_err_and(|problem| problem.code == ErrorCode::Unauthenticated)
+    let refusal = gateway.log_in(caller, SentCredential::Nothing).await.err();
+    refusal.filter(|problem| problem.code == ErrorCode::Unauthenticated)
 }

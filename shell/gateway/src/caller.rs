@@ -14,6 +14,7 @@ use host::admission::{Priority, QueueKey};
 use types::{ErrorCode, Phases, Problem};
 
 use crate::{
+    credentials::FileSecret,
     tls::CommonName,
     trace::{self, Trace},
 };
@@ -78,7 +79,7 @@ pub(crate) enum Realm {
     /// The users of the record.
     Stored,
     /// The tokens file of the HTTP API, or the password file of the Redis API.
-    File,
+    File(FileSecret),
     /// The users of etcd's own scheme, with the hash of the password unless a certificate named the user.
     Etcd(Option<Secret>),
     /// The users of Kafka's own scheme, with the user's verifiers.
@@ -330,7 +331,7 @@ impl Caller {
         match &login.realm {
             Realm::Stored => Some(&login.user),
             Realm::Issued(issued) => Some(&issued.principal),
-            Realm::File | Realm::Etcd(_) | Realm::Kafka(_) => None,
+            Realm::File(_) | Realm::Etcd(_) | Realm::Kafka(_) => None,
         }
     }
 

@@ -249,26 +249,35 @@ async fn admit(
     }
     let (pause, has_tls) = (AllowedPause::default(), tls.is_some());
     let stream = PausableSocket::new(stream, speaker.write_timeout_ms, pause.clone());
-    let Some((stream, certificate)) = handshake(stream, address, tls, title(speaker.api)).await else {
+    let Some((stream, chain)) = handshake(stream, address, tls.as_ref(), title(speaker.api)).await else {
         return;
     };
-    (speaker.speak)(stream, Client { api: speaker.api, address, certificate, pause, has_tls }, stopped).await;
+    let client = Client { api: speaker.api, address, certificate: chain.first().cloned(), pause, has_tls };
+    let speaking = (speaker.speak)(stream, client, stopped);
+    let Some((tls, (own, intermediates))) = tls.zip(chain.split_first()) else { return speaking.await };
+    tokio::select! {
+        biased;
+        () = Box::pin(tls.until_invalid(own, intermediates)) => {
+            tracing::info!(%address, "a connection is closed, since its client's certificate is no longer valid");
+        }
+        () = speaking => {}
+    }
 }
 
-/// Returns the socket and the client's certificate, or `None` if the TLS handshake fails.
+/// Returns the socket and the client's chain of certificates, or `None` if the TLS handshake fails.
 async fn handshake(
     stream: PausableSocket,
     address: SocketAddr,
-    tls: Option<DoorTls>,
+    tls: Option<&DoorTls>,
     api: &str,
-) -> Option<(Box<dyn Socket>, Option<CertificateDer<'static>>)> {
-    let Some(tls) = tls else { return Some((Box::new(stream), None)) };
+) -> Option<(Box<dyn Socket>, Vec<CertificateDer<'static>>)> {
+    let Some(tls) = tls else { return Some((Box::new(stream), Vec::new())) };
     // Boxed, since the task of a connection without TLS would otherwise reserve memory for the handshake too.
     match Box::pin(timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream))).await {
         Ok(Ok(stream)) => {
-            let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-            let certificate = shown.map(|shown| shown.clone().into_owned());
-            return Some((Box::new(stream), certificate));
+            let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let chain = shown.iter().map(|shown| shown.clone().into_owned()).collect();
+            return Some((Box::new(stream), chain));
         }
         // Other errors come from the network, and from health checks that only open a connection.
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {

@@ -3,7 +3,7 @@
 //! A client's certificate is checked against the authority that is configured for clients, never against that of
 //! the peers. If the client presents a certificate, the common name of its subject is the user's name.
 
-use std::{fmt, path::PathBuf, sync::Arc};
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use host::{
     log_limit::LogLimit,
@@ -15,11 +15,12 @@ use host::{
 };
 use rustls::{
     ServerConfig,
-    server::{NoServerSessionStorage, WebPkiClientVerifier},
+    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
     version::{TLS12, TLS13},
 };
-use rustls_pki_types::CertificateDer;
+use rustls_pki_types::{CertificateDer, UnixTime};
 use serde::{Deserialize, Serialize};
+use tokio::{sync::watch, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
 /// Protocols of the etcd API within TLS, in order of preference.
@@ -28,6 +29,11 @@ pub const HTTP_2_AND_1: &[&[u8]] = &[b"h2", b"http/1.1"];
 pub const HTTP_1: &[&[u8]] = &[b"http/1.1"];
 /// Clients of the Redis API negotiate no protocol.
 pub const NO_PROTOCOLS: &[&[u8]] = &[];
+
+/// Longest sleep before the expiry of a client's certificate, since the wall clock may jump.
+const EXPIRY_SLEEP_MAX: Duration = Duration::from_secs(10);
+
+type Verifier = Arc<dyn ClientCertVerifier>;
 
 /// Whether clients must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +74,7 @@ pub struct DoorTls {
     files: DoorCertificates,
     protocols: &'static [&'static [u8]],
     current: Current<ServerConfig>,
+    verifier: watch::Sender<Verifier>,
     rejections_logged: Arc<LogLimit>,
 }
 
@@ -83,11 +90,12 @@ impl DoorTls {
     /// # Errors
     /// [`TlsError`], naming the file at fault.
     pub fn load(files: &DoorCertificates, protocols: &'static [&'static [u8]]) -> Result<DoorTls, TlsError> {
-        let current = Current::new(DoorTls::read(files, protocols)?);
-        Ok(DoorTls { files: files.clone(), protocols, current, rejections_logged: Arc::default() })
+        let (server, verifier) = DoorTls::read(files, protocols)?;
+        let (current, verifier) = (Current::new(server), watch::Sender::new(verifier));
+        Ok(DoorTls { files: files.clone(), protocols, current, verifier, rejections_logged: Arc::default() })
     }
 
-    fn read(files: &DoorCertificates, protocols: &[&[u8]]) -> Result<ServerConfig, TlsError> {
+    fn read(files: &DoorCertificates, protocols: &[&[u8]]) -> Result<(ServerConfig, Verifier), TlsError> {
         let chain = read_server_chain(&files.certificate)?;
         check_validity(&files.certificate, &chain[0])?;
         let provider = quorate_tls::provider();
@@ -96,20 +104,46 @@ impl DoorTls {
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13, &TLS12])
             .map_err(TlsError::library)?;
-        let builder = match &files.client_authority {
-            None => builder.with_no_client_auth(),
+        let verifier = match &files.client_authority {
+            None => WebPkiClientVerifier::no_client_auth(),
             Some(path) => {
                 let verifier = WebPkiClientVerifier::builder_with_provider(read_authorities(path)?, provider);
                 let verifier =
                     if files.requires_certificates() { verifier } else { verifier.allow_unauthenticated() };
-                builder.with_client_cert_verifier(verifier.build().map_err(TlsError::library)?)
+                verifier.build().map_err(TlsError::library)?
             }
         };
-        let mut server = builder.with_cert_resolver(pair);
+        let mut server = builder.with_client_cert_verifier(verifier.clone()).with_cert_resolver(pair);
         server.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
         server.send_tls13_tickets = 0;
         server.session_storage = Arc::new(NoServerSessionStorage {});
-        Ok(server)
+        Ok((server, verifier))
+    }
+
+    /// Completes when a handshake with this chain of a client would fail: a certificate has expired, or its authority was
+    /// withdrawn.
+    pub(crate) async fn until_invalid(&self, own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) {
+        let expiry_of = |certificate: &CertificateDer<'_>| {
+            let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+            u64::try_from(parsed.validity().not_after.timestamp()).ok()
+        };
+        let expiries_s = Vec::from_iter(intermediates.iter().chain([own]).filter_map(expiry_of));
+        let mut verifiers = self.verifier.subscribe();
+        loop {
+            let (verifier, now) = (verifiers.borrow_and_update().clone(), UnixTime::now());
+            if verifier.verify_client_cert(own, intermediates, now).is_err() {
+                return;
+            }
+            // A chain may have an expired certificate that the verification does not need.
+            let next_s =
+                expiries_s.iter().copied().filter(|at_s| *at_s >= now.as_secs()).min().unwrap_or(u64::MAX);
+            while let Some(left_s) = next_s.checked_sub(UnixTime::now().as_secs()) {
+                let wait = Duration::from_secs(left_s.max(1)).min(EXPIRY_SLEEP_MAX);
+                if timeout(wait, verifiers.changed()).await.is_ok() {
+                    break;
+                }
+            }
+        }
     }
 
     /// Acceptor for connections of clients.
@@ -140,7 +174,10 @@ impl FromFiles for DoorTls {
     }
 
     fn reload(&self) -> Result<(), String> {
-        self.current.set(DoorTls::read(&self.files, self.protocols).map_err(|error| error.to_string())?);
+        let (server, verifier) =
+            DoorTls::read(&self.files, self.protocols).map_err(|error| error.to_string())?;
+        self.current.set(server);
+        self.verifier.send_replace(verifier);
         Ok(())
     }
 }

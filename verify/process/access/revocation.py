@@ -26,8 +26,6 @@ from parts import WAIT_S, equal
 from revocation_listeners import AT_ONE_NODE, KEY, check_ends, librdkafka, listen, publish
 
 STALE_S, STALE_S_DEFAULT = 5, 10
-# Time for which a node tries to get a proof, before it ends a watch.
-LAST_PROOF_S = 2
 # Allowance for scheduling, and for the pause before librdkafka connects again.
 SLACK_S = 2
 KEY_PATH = f"/v1/keyspaces/default/keys/{KEY}"
@@ -121,7 +119,7 @@ def by_default(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         relays.split({node})
         cut = time.monotonic()
         remove_without(site, node)
-        times = check_ends(listeners, cut, STALE_S_DEFAULT + LAST_PROOF_S + SLACK_S)
+        times = check_ends(listeners, cut, STALE_S_DEFAULT + SLACK_S)
         check_is_stale(site, ann, node)
         equal(site.cluster.http(site.owner, "GET", available, node=node).json()["code"], "KEY_NOT_FOUND")
         check_learns_of_removal(site, relays, ann, node)
@@ -196,6 +194,39 @@ def recreated(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "a new user of the same name gets neither the old token nor the old responses"
 
 
+def descendants(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with Site(options.binary, folder) as site:
+        cluster = site.cluster
+        first = site.add_user("ann", site.team_grants("shop"))
+
+        def create(by: Login | None) -> tuple[Login, int]:
+            created = cluster.http(by, "POST", "/v1/tokens", {"user": "ann"}).json()
+            return Login("ann", created["secret"]), created["token"]["id"]
+
+        def are_valid(*logins: Login) -> list[bool]:
+            basic = [{"Authorization": f"Basic {b64(f'{login.user}:{login.token}')}"} for login in logins]
+            return [cluster.http(None, "GET", "/v1/whoami", headers=headers).status == 200 for headers in basic]
+
+        leaked, leaked_id = create(site.owner)
+        child, _ = create(leaked)
+        grandchild, _ = create(child)
+        password = Login("ann", "a password of the thief")
+        equal(cluster.http(grandchild, "PATCH", "/v1/users/ann", {"password": password.token}).status, 200)
+        equal(are_valid(child, grandchild, password), [True] * 3)
+        cluster.admin("DELETE", f"/v1/tokens/{leaked_id}")
+        found = are_valid(first, child, grandchild, password)
+        assert found == [True, False, False, False], f"a credential outlives the token that created it: {found}"
+
+        old, old_id = create(site.owner)
+        (successor, _), (sibling, _) = create(old), create(old)
+        equal(cluster.http(successor, "DELETE", f"/v1/tokens/{old_id}").status, 200)
+        equal(are_valid(old, successor, sibling), [False, True, False])
+        with closing(cluster.redis(site.owner)) as connection:
+            equal(connection.one("ACL", "SETUSER", "ann", "reset", "on"), "OK")
+        equal(are_valid(first, successor), [False, False])
+    return "a revocation ends the token's descendants, a rotation does not, and Redis' reset ends all tokens"
+
+
 PARTS: dict[str, harness.Part] = {
     "removed-user": while_connected("user remove ann"),
     "revoked-role": while_connected("user revoke ann shop"),
@@ -204,6 +235,7 @@ PARTS: dict[str, harness.Part] = {
     "restarted": restarted,
     "emptied-disk": emptied_disk,
     "recreated": recreated,
+    "descendants": descendants,
 }
 
 if __name__ == "__main__":

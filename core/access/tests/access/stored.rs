@@ -20,7 +20,7 @@ fn the_format_is_stable() {
     let bytes = parts.concat();
     assert_eq!(record.encode().unwrap(), bytes);
     assert_eq!(Record::decode(&bytes), Ok(record));
-    assert_eq!(Record::decode(&[4]).unwrap_err().code, ErrorCode::UnsupportedVersion);
+    assert_eq!(Record::decode(&[5]).unwrap_err().code, ErrorCode::UnsupportedVersion);
     assert_eq!(Record::decode(&[&bytes[..], &[0]].concat()).unwrap_err().code, ErrorCode::Corrupt);
     assert!((0..bytes.len()).all(|length| Record::decode(&bytes[..length]).is_err()));
 }

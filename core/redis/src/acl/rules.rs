@@ -21,6 +21,8 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub struct Rules {
     is_disabled: Option<bool>,
     resets_password: bool,
+    /// A token logs in like a password, so `reset` removes the tokens too.
+    resets_tokens: bool,
     password: Option<Secret>,
     resets_keys: bool,
     /// Key patterns, each with whether it may be written.
@@ -69,6 +71,7 @@ impl Rules {
                 (self.resets_categories, self.adds_read, self.adds_write) = (true, false, false);
             }
             b"reset" => {
+                self.resets_tokens = true;
                 for rule in ["resetpass", "resetkeys", "resetchannels", "off", "-@all"] {
                     self.add(rule.as_bytes())?;
                 }
@@ -106,6 +109,9 @@ impl Rules {
         }
         if self.resets_password || password_hash.is_some() {
             changes.push(edit(UserEdit::Password(password_hash.cloned())));
+        }
+        if let Some(known) = record.users.get(user).filter(|_| self.resets_tokens) {
+            changes.extend(known.tokens.keys().map(|id| edit(UserEdit::RemoveToken(*id))));
         }
         let role = personal_role(user);
         let before = record.roles.get(&role).map(|role| role.grants.clone()).unwrap_or_default();

@@ -144,7 +144,7 @@ Use it with --token-file, QUORATE_TOKEN_FILE or `Authorization: Bearer`, or as t
     Create(CreateToken),
     /// List the IDs and expiry times of tokens, of all users that you may see or of --user.
     List(OfUser),
-    /// Revoke a token. The connections that logged in with it end.
+    /// Revoke a token. Its connections end, and so do the credentials that its user has created with it.
     Revoke {
         /// The token's ID, as `quorate token list` shows it
         // Text, since clap's error would repeat a token that is given by mistake.

@@ -20,7 +20,10 @@ use super::{
     sessions::Session,
     tokens::{digest_of, is_token},
 };
-use crate::caller::{Caller, Connection, Login, Realm};
+use crate::{
+    caller::{Caller, Connection, Login, Realm},
+    credentials::Secrets,
+};
 
 /// Time for which a refusal waits for newer policies.
 pub(super) const PROOF_TIME_LIMIT: Duration = Duration::from_secs(2);
@@ -98,7 +101,7 @@ impl AccessState {
         let login = match verdict {
             // A right and a wrong secret get the same error. An issuer has a setting of its own.
             Verdict::Accepted(Login {
-                realm: Realm::Stored | Realm::File | Realm::Etcd(_) | Realm::Kafka(_),
+                realm: Realm::Stored | Realm::File(_) | Realm::Etcd(_) | Realm::Kafka(_),
                 ..
             })
             | Verdict::Refused
@@ -237,11 +240,8 @@ impl AccessState {
                 (self.by_password(policies, connection, REDIS_FILE_USER, secret, is_issued).await?, false)
             }
             (SentCredential::Secret(secret), _) => {
-                let is_of_file =
-                    api == Api::Http && self.http_tokens.as_ref().is_some_and(|it| it.contain(secret));
-                let login =
-                    if is_of_file { Some(file_login(HTTP_FILE_USER)) } else { by_token(policies, secret) };
-                (login, ignores)
+                let file = self.http_tokens.as_ref().filter(|_| api == Api::Http);
+                (file_login(file, HTTP_FILE_USER, secret).or_else(|| by_token(policies, secret)), ignores)
             }
             (SentCredential::Password { user, password }, _) => {
                 let accepts_any = api == Api::Http || (api == Api::Redis && user == REDIS_FILE_USER);
@@ -272,8 +272,10 @@ impl AccessState {
         let (api, address) = (connection.api, connection.address.ip());
         // Redis' libraries send this name if they have only a secret.
         let is_nameless = api == Api::Redis && user == REDIS_FILE_USER;
-        if is_nameless && self.redis_password.as_ref().is_some_and(|known| known.contain(password)) {
-            return Ok(Some(file_login(REDIS_FILE_USER)));
+        if is_nameless
+            && let Some(login) = file_login(self.redis_password.as_ref(), REDIS_FILE_USER, password)
+        {
+            return Ok(Some(login));
         }
         if let Some(login) = by_token(policies, password) {
             return Ok((login.user == user || user.is_empty() || is_nameless).then_some(login));
@@ -433,8 +435,12 @@ fn by_token(policies: &Policies, secret: &[u8]) -> Option<Login> {
     Some(Login { realm: Realm::Stored, user: user.to_owned(), credential: Credential::Token(id) })
 }
 
-fn file_login(user: &str) -> Login {
-    Login { realm: Realm::File, user: user.to_owned(), credential: Credential::File }
+fn file_login(file: Option<&Secrets>, user: &str, secret: &[u8]) -> Option<Login> {
+    Some(Login {
+        realm: Realm::File(file?.find(secret)?),
+        user: user.to_owned(),
+        credential: Credential::File,
+    })
 }
 
 /// The error for a password or token that has crossed a network in clear text.

@@ -308,10 +308,11 @@ impl Policies {
     fn rights_of(&self, login: &Login, now_ms: u64) -> Option<&Rights> {
         let (stored, user) = (&self.stored.value, login.user.as_str());
         match (&login.realm, stored.record().is_enforced) {
-            (Realm::Stored, _) | (Realm::File, true) => stored.rights(user, &login.credential, now_ms),
+            (Realm::File(secret), _) if !secret.is_valid() => None,
+            (Realm::Stored, _) | (Realm::File(_), true) => stored.rights(user, &login.credential, now_ms),
             (Realm::Etcd(_) | Realm::Kafka(_), true) => stored.rights(user, &self.imported(login)?, now_ms),
             (Realm::Issued(_), _) => None,
-            (Realm::File, false) => Some(&self.root),
+            (Realm::File(_), false) => Some(&self.root),
             (Realm::Kafka(_), false) => self.kafka.value.verifiers.contains_key(user).then_some(&self.root),
             (Realm::Etcd(hash), false) => {
                 let EtcdRealm { store, policy, unknown_user } = self.etcd.readable().ok()?;
@@ -339,7 +340,7 @@ impl Policies {
                 let owner = self.stored.value.certificate(Api::Etcd, &login.user);
                 (owner == Some(login.user.as_str())).then(|| login.credential.clone())
             }
-            Realm::Stored | Realm::File | Realm::Issued(_) => None,
+            Realm::Stored | Realm::File(_) | Realm::Issued(_) => None,
         }
     }
 

@@ -28,7 +28,7 @@ use super::{
     proof_file::StoredProof, proofs::Proofs, sessions::SessionUses,
 };
 use crate::{
-    caller::Caller,
+    caller::{Caller, Realm},
     credentials::Secrets,
     peers::{PeerInbox, Peers, Question},
 };
@@ -255,8 +255,10 @@ impl AccessState {
                 }
                 if !(policies.has_record() || caller.is_of_old_scheme()) || caller.is_server() {
                     drop(policies);
-                    // The state has the sender, so this never fails.
-                    let _ = changes.changed().await;
+                    tokio::select! {
+                        _ = changes.changed() => {}
+                        () = withdrawn(&caller) => {}
+                    }
                     continue;
                 }
                 if !access.is_fresh(&caller, strictness) {
@@ -275,6 +277,7 @@ impl AccessState {
                 drop(policies);
                 tokio::select! {
                     _ = changes.changed() => {}
+                    () = withdrawn(&caller) => {}
                     () = sleep(wait) => {}
                 }
             }
@@ -289,6 +292,14 @@ impl AccessState {
     /// The bcrypt hash of a new password.
     pub(crate) fn hash_password<'a>(&'a self, password: &'a [u8]) -> BoxFuture<'a, Result<Secret, Problem>> {
         Box::pin(async move { self.passwords.hash(password).await })
+    }
+}
+
+/// Completes when a file no longer has the caller's secret.
+async fn withdrawn(caller: &Caller) {
+    match caller.login().map(|login| &login.realm) {
+        Some(Realm::File(secret)) => secret.withdrawn().await,
+        _ => std::future::pending().await,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Certificates, keys, tokens and passwords: read from files, and read again when the files change.
 //!
-//! New connections use the new files. If new certificates cannot be used, the previous ones stay in use, so that a
+//! New connections use the new files, and a connection ends with its own secret or authority. If new certificates cannot be used, the previous ones stay in use, so that a
 //! certificate and its key may be replaced one after the other. Each check then tries again, and the status and a metric
 //! name the files.
 
@@ -26,6 +26,7 @@ use tokio::time::sleep;
 use crate::tasks::spawn_blocking;
 
 pub(crate) use metrics::CredentialsCollector;
+pub(crate) use secrets::FileSecret;
 pub use secrets::Secrets;
 use watched::WatchedSource;
 

@@ -81,14 +81,14 @@ fn peers_and_secrets_are_read_again_too() {
     let secrets = Secrets::of(path.clone(), read).unwrap();
     let credentials = Credentials::new(vec![Box::new(peers.clone()), Box::new(secrets.clone())]);
     assert_eq!(credentials.warnings(), Vec::<String>::new());
-    assert!(secrets.contain(b"old") && !secrets.contain(b"new!"));
+    assert!(secrets.find(b"old").is_some() && secrets.find(b"new!").is_none());
 
     write_secret(&path, "new!");
     fs::remove_file(&files.certificate).unwrap();
     let before = peers.expires();
     authority.issue(cluster, NodeId(0)).unwrap();
     credentials.look();
-    assert!(secrets.contain(b"new!") && !secrets.contain(b"old"));
+    assert!(secrets.find(b"new!").is_some() && secrets.find(b"old").is_none());
     assert!(peers.expires() >= before);
 }
 
@@ -104,7 +104,7 @@ fn a_failed_reload_is_repeated_without_a_further_change() {
     let secrets = Secrets::of(path.clone(), read).unwrap();
     write_secret(&path, "two");
     let credentials = Credentials::new(vec![Box::new(secrets.clone())]);
-    assert!(secrets.contain(b"two"), "a change during the start counts");
+    assert!(secrets.find(b"two").is_some(), "a change during the start counts");
 
     // As after `cp -p`, the time, the inode and the length stay.
     let modified = fs::metadata(&path).unwrap().modified().unwrap();
@@ -114,13 +114,13 @@ fn a_failed_reload_is_repeated_without_a_further_change() {
     for _ in 0..2 {
         credentials.look();
         assert!(
-            !secrets.contain(b"two") && credentials.known().failing[&path],
+            secrets.find(b"two").is_none() && credentials.known().failing[&path],
             "a replaced secret has ended"
         );
     }
     fs::remove_file(&obstacle).unwrap();
     credentials.look();
-    assert!(secrets.contain(b"six") && !credentials.known().failing[&path]);
+    assert!(secrets.find(b"six").is_some() && !credentials.known().failing[&path]);
     assert_eq!(credentials.warnings(), Vec::<String>::new());
 }
 

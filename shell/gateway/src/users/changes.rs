@@ -6,7 +6,7 @@ use access::{Change, Need, Record, Secret, UserEdit};
 use futures_util::future::BoxFuture;
 use kafka::sasl::renewed_verifiers;
 use node::FactOp;
-use types::{ErrorCode, NodeId, Problem};
+use types::{ClusterVersion, ErrorCode, Feature, NodeId, Problem};
 
 use super::withdrawals::is_withdrawal;
 use crate::{
@@ -109,6 +109,9 @@ impl NodeHandle {
                     if let Some(renewal) = scram_renewal(change, policies.record(), &record, password)? {
                         record.apply(&[renewal], &actor)?;
                     }
+                }
+                if self.cluster_version().has(Feature::TokenOrigins) {
+                    record.follow_origins(policies.record(), &actor, self.caller().credential())?;
                 }
                 Ok((record, text))
             };

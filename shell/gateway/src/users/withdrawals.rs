@@ -8,7 +8,8 @@ use access::{Issuer, Record, Role, Token, User};
 /// Whether a change only takes rights or credentials away, or replaces the keys of issuers.
 pub(super) fn is_withdrawal(before: &Record, after: &Record) -> bool {
     // The patterns name every field, so that a new field needs a decision.
-    let Record { is_enforced, last_serial: _, secret, stale_s, users, roles, protected, issuers } = after;
+    let Record { is_enforced, last_serial: _, secret, stale_s, users, roles, protected, issuers, origins: _ } =
+        after;
     (is_enforced, secret, stale_s, protected)
         == (&before.is_enforced, &before.secret, &before.stale_s, &before.protected)
         && users.iter().all(|(name, new)| before.users.get(name).is_some_and(|old| is_user_within(new, old)))

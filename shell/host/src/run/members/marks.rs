@@ -2,8 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::{
+    task::{JoinSet, spawn_blocking},
+    time::sleep,
+};
 use types::{ClusterVersion, Feature};
 
 use super::{MemberRequest, Members};
@@ -34,9 +36,11 @@ impl Members {
         let disks = self.disks.clone();
         match spawn_blocking(move || disks.mark()).await {
             Ok(Ok(Some(mark))) => {
-                let node = self.node;
-                join_all(peers.into_iter().map(|peer| self.ask(peer, MemberRequest::Mark { node, mark })))
-                    .await;
+                let tell = |peer| {
+                    let (members, node) = (self.clone(), self.node);
+                    async move { members.ask(peer, MemberRequest::Mark { node, mark }).await }
+                };
+                JoinSet::from_iter(peers.into_iter().map(tell)).join_all().await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "the disk has got no mark"),
             Ok(Ok(None)) | Err(_) => {}
