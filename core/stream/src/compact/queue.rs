@@ -192,7 +192,11 @@ impl<S: Streams> Pass<'_, S> {
             }
             let survey = self.survey(segment, earlier.get(&segment.file).copied()).await?;
             surveys.insert(segment.file, survey);
-            let kept_bytes = if survey.bytes <= segment.bytes / 2 { survey.bytes } else { segment.bytes };
+            // A run ends with one batch without records, and not each of its segments.
+            let kept_bytes = match survey.bytes <= segment.bytes / 2 {
+                true => survey.bytes.saturating_sub(HEADER_BYTES as u64),
+                false => segment.bytes,
+            };
             (plan.job_bytes, left_bytes) = (plan.job_bytes + kept_bytes, others_bytes + kept_bytes);
             plan.rewritable.push((*segment, Some(survey)));
         }
