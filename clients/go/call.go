@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -125,7 +126,14 @@ func (r *request) repeat(ctx context.Context, result any) (reply, error) {
 			// The limit doubles once every node has exceeded it, so that a slow request can still finish.
 			limit = min(limit, r.attemptLimit<<min(timeouts/nodes.count(), 5)+r.wait)
 		}
+		if !r.keyLife.began.IsZero() {
+			r.header.Set("Quorate-Retry-Age-Ms", strconv.FormatInt(r.keyAge().Milliseconds(), 10))
+		}
 		got, e := r.attempt(ctx, node, limit, result)
+		if e != nil && e.Reason == "key_expired" {
+			// Only the nodes know every contract.
+			r.keyLife.ttl = 0
+		}
 		if r.keyLeft() <= 0 {
 			// The process was paused, so the request may have arrived after the key's end.
 			e = keyExpired()

@@ -34,13 +34,18 @@ func (r *request) keyLifeSince(began time.Time) keyLife {
 	return keyLife{began, ttl - ttl/10}
 }
 
-// keyLeft returns the time for which the cluster certainly remembers the request's key. The monotonic clock stops while
-// the machine is suspended, and the wall clock can be set back, so both count.
+// keyLeft returns the time for which the cluster certainly remembers the request's key.
 func (r *request) keyLeft() time.Duration {
 	if r.keyLife.began.IsZero() {
 		return math.MaxInt64
 	}
-	return r.keyLife.ttl - max(time.Since(r.keyLife.began), r.client.wallClock().Sub(r.keyLife.began.Round(0)))
+	return r.keyLife.ttl - r.keyAge()
+}
+
+// keyAge returns the time since the key's life began. The monotonic clock stops while the machine is suspended, and the
+// wall clock can be set back, so both count.
+func (r *request) keyAge() time.Duration {
+	return max(time.Since(r.keyLife.began), r.client.wallClock().Sub(r.keyLife.began.Round(0)))
 }
 
 func keyExpired() *Error {

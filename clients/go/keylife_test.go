@@ -88,3 +88,18 @@ func TestMonotonicClockEndsAKeyWhileTheWallClockIsSetBack(t *testing.T) {
 		t.Fatal(err, len(requests()))
 	}
 }
+
+func TestNodeJudgesARetryByItsAge(t *testing.T) {
+	var s suspension
+	expired := func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Quorate-Reason", "key_expired")
+		respond(504, "", `{"code":"DEADLINE_EXCEEDED","applied":"unknown"}`)(w, r)
+	}
+	k, requests := s.scripted(t, s.during(lose, 7*time.Minute), expired, ok("{}"))
+	_, err := k.Put(background, "a", nil, IdempotencyKey("order-17"))
+	expectForgotten(t, err, requests(), 2)
+	first, second := requests()[0].Header.Get("Quorate-Retry-Age-Ms"), requests()[1].Header.Get("Quorate-Retry-Age-Ms")
+	if first != "" || must(time.ParseDuration(second+"ms")).Truncate(time.Minute) != 7*time.Minute {
+		t.Fatal(first, second)
+	}
+}

@@ -97,3 +97,14 @@ def test_a_chosen_key_lasts_as_long_as_the_contract_says(
         sent = script(monkeypatch, clocks.during(lose, wall_s=5), WRITTEN)
         assert_unknown(lambda: keys.put("k", "v", idempotency_key=key))  # noqa: B023
         assert len(sent) == 1
+
+
+def test_a_node_judges_a_retry_by_its_age(keys: Keyspace, clocks: Clocks, monkeypatch: pytest.MonkeyPatch) -> None:
+    def expired() -> httpx.Response:
+        problem = {"code": "DEADLINE_EXCEEDED", "applied": "unknown", "detail": "too late", "next_step": "read"}
+        details = {**problem, "retry_safe": False, "status": 504}
+        return httpx.Response(504, json=details, headers={"quorate-reason": "key_expired"})
+
+    sent = script(monkeypatch, clocks.during(lose, wall_s=7), expired, WRITTEN)
+    assert_unknown(lambda: keys.put("k", "v", idempotency_key="order-17"))
+    assert [request.headers.get("quorate-retry-age-ms") for request in sent] == [None, "7000"]

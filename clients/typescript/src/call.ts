@@ -179,6 +179,7 @@ export class Call<T> {
       result = connectionError(node.endpoint, error, scope);
     }
     scope.end();
+    if (result instanceof QuorateError && result.problem.reason === 'key_expired') this.#life.end();
     // The process was paused, so the request may have arrived after the key's end.
     if (this.#life.leftMs <= 0) result = keyExpired();
     if (!(result instanceof QuorateError)) result.followsLostAttempt = this.#applied === 'unknown';
@@ -194,6 +195,7 @@ export class Call<T> {
     const headers: Record<string, string> = { 'quorate-timeout-ms': String(Math.max(1, Math.floor(nodeMs))) };
     for (const name in own) if (own[name]) headers[name] = own[name];
     if (key) headers['idempotency-key'] = JSON.stringify(key);
+    if (key && this.#life.isInUse) headers['quorate-retry-age-ms'] = String(Math.floor(this.#life.ageMs));
     if (kind !== 'read' && this.origin.fence) headers['quorate-fence'] = this.origin.fence;
     // A repeated poll must not count as a failed delivery.
     if (this.#applied === 'unknown') headers['quorate-repeated'] = 'true';

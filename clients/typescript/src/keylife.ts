@@ -24,9 +24,18 @@ export class KeyLife {
     [this.#monotonicMs, this.#wallMs] = [performance.now(), Date.now()];
   }
 
+  /** Notes that a node has refused a retry as too old. Only the nodes know every contract. */
+  end(): void {
+    this.#ttlMs = 0;
+  }
+
   /** The monotonic clock stops while the machine is suspended, and the wall clock can be set back. */
+  get ageMs(): number {
+    return Math.max(performance.now() - this.#monotonicMs, Date.now() - this.#wallMs);
+  }
+
   get leftMs(): number {
     if (!this.isInUse) return Infinity;
-    return this.#ttlMs * CERTAIN_SHARE - Math.max(performance.now() - this.#monotonicMs, Date.now() - this.#wallMs);
+    return this.#ttlMs * CERTAIN_SHARE - this.ageMs;
   }
 }

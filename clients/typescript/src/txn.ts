@@ -138,11 +138,11 @@ export function deleteSchedule(stream: string, name: string): Operation {
   return { operation: { delete_schedule: { stream, name } } };
 }
 
-/** Commits the offset of a group's next record. With `streamId`, it fails if the stream was created again. */
+/** Commits the offset of a group's next record. It fails if the stream was created again since `streamId` was read. */
 export function commitOffset(
   { group, stream, partition }: GroupPartition,
   next: Integer,
-  streamId?: bigint,
+  streamId: bigint | undefined,
 ): Operation {
   return { operation: { commit_offset: { group, stream, partition, next: exact(next), stream_id: streamId } } };
 }

@@ -61,3 +61,19 @@ test('a chosen key lasts as long as the contract says', async (t) => {
     assert.equal(sent.length, 2);
   }
 });
+
+test('a node judges a retry by its age', async (t) => {
+  const problem = { code: 'DEADLINE_EXCEEDED', applied: 'unknown', detail: '' };
+  const expired: Step = () => Response.json(problem, { status: 504, headers: { 'quorate-reason': 'key_expired' } });
+  const steps = [slowing(t, Date)(lose, 7 * MINUTE_MS), expired];
+  const ages: (string | null)[] = [];
+  const keyspace = new Client('127.0.0.1:1', {
+    fetch: async (_url, { headers }) => {
+      ages.push(new Headers(headers).get('quorate-retry-age-ms'));
+      return (steps.shift() ?? ok())(new AbortController().signal);
+    },
+  }).keyspace();
+  await assert.rejects(keyspace.put('a', '1', { idempotencyKey: 'order-17' }), isForgotten);
+  const minutes = ages.map((age) => age && Math.floor(Number(age) / MINUTE_MS));
+  assert.deepEqual(minutes, [null, 7]);
+});

@@ -153,6 +153,10 @@ impl Command {
             }) => Feature::RestoredHoldings,
             Command::Provisional(crate::provisional::ProvisionalCommand::Restore { .. })
             | Command::Restore { restore: crate::Restore::Superseded(_), .. } => Feature::CompleteRestores,
+            Command::Provisional(crate::provisional::ProvisionalCommand::Decide {
+                if_revision: Some(_),
+                ..
+            }) => Feature::ReviewedChanges,
             Command::Provisional(_) => Feature::Degrade,
             Command::Stream(command) => return command.cluster_version(),
             Command::StreamTxn { txn, streams } => {

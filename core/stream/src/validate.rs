@@ -244,6 +244,7 @@ impl DelayedChange {
             }
             DelayedChange::Move { id, .. }
             | DelayedChange::MoveBy { id, .. }
+            | DelayedChange::Expect { id, .. }
             | DelayedChange::Cancel { id } => delayed_id(id),
             DelayedChange::PutSchedule { name, timing, record } => {
                 let has_time = record.due != Due::Now || record.timestamp_ms.is_some();

@@ -237,6 +237,9 @@ impl Command {
 impl TxnPart {
     /// The first cluster version whose releases can all carry out this part.
     pub fn cluster_version(&self) -> u32 {
+        if self.steps().any(|step| matches!(step.delayed(), Some(DelayedChange::Expect { .. }))) {
+            return Feature::ReviewedChanges.since();
+        }
         let is_of_sixth_rules = |step: &TxnStep| match (step.delayed(), step.action()) {
             (Some(DelayedChange::Put { record, .. }), _) => record.due.is_relative(),
             (Some(DelayedChange::MoveBy { .. } | DelayedChange::Debounce { .. }), _)

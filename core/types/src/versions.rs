@@ -189,6 +189,8 @@ features! {
     13 Queues: "declared groups, whose unfinished jobs outlast retention", else "groups need cleanup = consumed, and other jobs expire";
     13 SkippedRevisions: "revisions that continue above those of etcd, of earlier restores and of deleted keyspaces",
         else "migrations from etcd are rejected, and a second restore of a backup repeats revisions";
+    13 ReviewedChanges: "`If-Match` on decisions of held writes, delayed records and schedules, as the console sends it",
+        else "rejected";
     13 LongResponses: "responses of any size at a node that forwards the request",
         else "a response above 24 MiB needs a request at the leader";
     13 AllDelayedRecords: "restores of a shard with more than 1,000,000 delayed records", else "rejected";

@@ -41,6 +41,14 @@ pub(super) fn of_contract(headers: &HeaderMap) -> Result<Option<Option<u64>>, Ht
     }
 }
 
+/// The condition of a change of a delayed record or a schedule: the item's tag.
+pub(super) fn of_item(headers: &HeaderMap) -> Result<Option<u64>, HttpProblem> {
+    let Some(text) = single(headers, &header::IF_MATCH)? else { return Ok(None) };
+    let tag =
+        u64::from_str_radix(text.trim_matches('"'), 16).ok().filter(|tag| format!("\"{tag:016x}\"") == text);
+    tag.map(Some).ok_or_else(|| malformed(&header::IF_MATCH, "the item's `tag` in quotes"))
+}
+
 /// Revisions that a reader has cached.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum CachedRevisions {

@@ -127,6 +127,10 @@ pub struct SavedKeyspace {
 pub struct RestorePlan {
     /// One item for each listed keyspace, in the same order.
     pub keyspaces: Vec<KeyspacePreparation>,
+    /// Whether a node lets clients of other machines read everything without a credential. A backup's access control
+    /// takes effect only with its last section.
+    #[serde(default)]
+    pub admits_anybody: bool,
 }
 
 /// A keyspace of a backup, compared with the cluster.

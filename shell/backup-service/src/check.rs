@@ -64,7 +64,7 @@ pub fn check_restore<'a>(
             let checks: Vec<_> = existing.iter().map(|(target, _)| check_keys(target)).collect();
             look_up_all(checks).await?;
         }
-        Ok(plan)
+        Ok(RestorePlan { admits_anybody: node.admits_anybody(), ..plan })
     })
 }
 

@@ -136,7 +136,7 @@ impl Load {
     pub async fn remove_keys(&self, keyspace: &BulkKeyspace) -> Result<(), CallError> {
         each(self.keys[..self.started.load(Ordering::Relaxed)].iter().cloned(), |key| {
             let keyspace = keyspace.clone();
-            async move { keyspace.remove(&key).await }
+            async move { keyspace.remove(&key, Repeat::Keyed).await }
         })
         .await
     }

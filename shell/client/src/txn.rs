@@ -206,13 +206,15 @@ pub fn delete_schedule(stream: &str, name: &str) -> Operation {
 }
 
 /// Commits a group's offset. [`Group::transact`](crate::streams::Group::transact) adds this operation and its
-/// condition for a polled batch.
-pub fn commit_offset(group: &str, stream: &str, partition: u32, next: u64) -> Operation {
-    Operation(TxnOp::CommitOffset(TxnCommitOffset::new(group, stream, partition, next)))
+/// condition for a polled batch. `stream_id` is that of the poll or the read that gave the records. The transaction
+/// fails with [`Code::Fenced`](crate::Code::Fenced) if the stream was deleted and created again since.
+pub fn commit_offset(group: &str, stream: &str, partition: u32, next: u64, stream_id: u64) -> Operation {
+    let mut commit = TxnCommitOffset::new(group, stream, partition, next);
+    commit.stream_id = Some(stream_id);
+    Operation(TxnOp::CommitOffset(commit))
 }
 
-/// Like [`commit_offset`] for a whole batch. It fails with [`Code::Fenced`](crate::Code::Fenced) if the stream was
-/// deleted and created again since the poll.
+/// Like [`commit_offset`] for a whole batch.
 pub fn commit_batch(group: &str, batch: &Batch) -> Operation {
     let mut commit = TxnCommitOffset::new(group, &batch.stream, batch.partition, batch.next);
     commit.stream_id = batch.stream_id;

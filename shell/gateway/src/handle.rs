@@ -213,7 +213,7 @@ impl NodeHandle {
         self.pass.check_admin(what, needs, false).await
     }
 
-    /// Like [`NodeHandle::check_admin`], for a call that frees space and so continues on a full disk.
+    /// Like [`NodeHandle::check_admin`], for a call that continues on a full disk: a removal, or a backup before one.
     pub async fn check_removal(&self, needs: &[Need<'_>], what: &str) -> Result<(), Problem> {
         self.pass.check_admin(what, needs, true).await
     }

@@ -119,7 +119,7 @@ impl Repository {
     }
 
     /// Reads a piece, and describes its damage.
-    async fn fault(&self, piece: &Piece) -> Result<Option<String>, Error> {
+    pub(crate) async fn fault(&self, piece: &Piece) -> Result<Option<String>, Error> {
         match self.load_piece(piece.clone(), None).await {
             Ok(_) => Ok(None),
             Err(error) if error.kind == ErrorKind::Damaged => Ok(Some(error.message)),

@@ -7,7 +7,7 @@ use std::{
     mem,
 };
 
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::{task::JoinSet, time::timeout};
 
 use crate::{
@@ -204,6 +204,30 @@ impl Writer {
     pub fn rewind(&mut self, mark: &Mark) {
         self.parts.truncate(mark.parts);
         (self.buffer, self.segments, self.batches) = (mark.buffer.clone(), mark.segments.clone(), None);
+    }
+
+    /// Reads the pieces that the backup shares with earlier backups, and records each damaged piece.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Damaged`] if this backup could not be restored. The next backup stores the damaged segments again.
+    pub async fn verify_reused(&self, progress: &(dyn Fn(u64) + Sync)) -> Result<(), Error> {
+        let drafts = self.parts.iter().flat_map(|(_, segments)| segments).chain(&self.segments);
+        let reused = drafts.filter(|draft| draft.uploads.is_none());
+        let pieces: Vec<Piece> = reused.flat_map(|draft| self.reusable[&draft.digest].clone()).collect();
+        let repository = &self.repository;
+        let mut verdicts = stream::iter(pieces)
+            .map(|piece| async move { repository.fault(&piece).await.map(|fault| (piece, fault)) })
+            .buffer_unordered(TRANSFERS_MAX);
+        let (mut first_fault, not_stored) = (None, |error: Error| error.leaving(NOT_STORED));
+        while let Some((piece, fault)) = verdicts.try_next().await.map_err(not_stored)? {
+            progress(piece.bytes);
+            if fault.is_some() {
+                let record = repository.store.put(Folder::Damaged, piece.name.as_str(), bytes::Bytes::new());
+                record.await.map_err(not_stored)?;
+                first_fault = first_fault.or(fault);
+            }
+        }
+        first_fault.map_or(Ok(()), |fault| Err(not_stored(Error::damaged(fault))))
     }
 
     /// Completes the backup.

@@ -69,7 +69,7 @@ Examples:
                                                               copies only database 0, into database 2
 
 From etcd: copies every key and lease, then every change as it happens. The cut-over makes the copy equal to etcd's
-keys at one revision, and compares a hash of both. Later writes to etcd are not copied, so stop its writers first.
+keys at one revision, and compares a hash of both. Stop etcd's writers first: a later write fails the command.
 Revisions continue above etcd's: see docs/operating/migrate-from-etcd.md.
 
 From Redis: copies the keys that differ, then compares both sides. Stop the writers, and repeat it with --resume.
@@ -107,6 +107,9 @@ pub struct Migrate {
     /// Delete and replace copies even if the source has lost writes, as after a restart without its files
     #[arg(long, requires = "resume")]
     pub trust_source: bool,
+    /// Exit with code 0 although a warning names data that the copy may lack, such as the keys of etcd's v2 API
+    #[arg(long)]
+    pub partial: bool,
     /// Instead of migrating, fetch or delete the old values that runs without a writable directory left in the cluster
     #[arg(long, value_name = "ACTION")]
     pub stored_undo: Option<StoredUndoAction>,
@@ -148,7 +151,7 @@ Examples:
   quorate import ./site --retry-for-s 300
 
 Regular files with any bytes and any names, symbolic links (as links) and empty directories. Files
-larger than 1 MiB are split over several keys. Other files are listed as not imported; the exit code is then 1.
+larger than 1.5 MiB are split over several keys. Other files are listed as not imported; the exit code is then 1.
 The import waits for failed nodes. If it gives up, run it again: it replaces existing files.
 Files in the store that are not in DIR are kept. docs/reference/files-as-keys.md describes the layout.")]
 pub struct Import {
@@ -160,7 +163,7 @@ pub struct Import {
     /// Number of files written concurrently
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     pub concurrency: u16,
-    /// Give up when no write was acknowledged for this many seconds
+    /// Give up when a write is not acknowledged within this many seconds
     #[arg(long, value_name = "S", default_value_t = 60, value_parser = units::seconds(units::ANY))]
     pub retry_for_s: u64,
     /// Write only while the lock NAME is held with this fencing token, otherwise fail with FENCED
@@ -202,6 +205,9 @@ pub struct Export {
     /// Write into a directory that is not empty, and replace files with the same names
     #[arg(long)]
     pub force: bool,
+    /// Let other users of the machine read the files: leave the mode of an existing directory as it is
+    #[arg(long, conflicts_with = "etcd_snapshot")]
+    pub shared: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

@@ -213,7 +213,12 @@ ROWS = [
     txn("`delete`", "then: [{delete: {key: shop/a}}]", WRITE_KEY),
     txn("`increment`", "then: [{increment: {key: shop/a, by: 1}}]", READ_KEY, WRITE_KEY),
     txn("`append`", "then: [{append: {stream: shop.orders, value: new}}]", WRITE_STREAM),
-    txn("`commit_offset`", f"then: [{{commit_offset: {{{AT}, next: 0}}}}]", READ_GROUP, READ_STREAM),
+    txn(
+        "`commit_offset`",
+        f"then: [{{commit_offset: {{{AT}, next: 0, stream_id: $stream_id}}}}]",
+        READ_GROUP,
+        READ_STREAM,
+    ),
     # Writes of keys.
     row("PUT ~/keys/{key}", WRITE_KEY, body="new"),
     row("PUT ~/keys/{key}", WRITE_KEY, READ_FENCE, body="new", header=FENCE, case="with a fence", feature="locks"),

@@ -62,6 +62,7 @@ class Shop:
             self.admin("POST", f"{DEFAULT}/streams/{stream}/records", value.encode())
             offsets = [{"stream": stream, "partition": 0, "next": 0}]
             self.admin("PUT", f"{DEFAULT}/groups/{group}/offsets", {"offsets": offsets})
+        self._numbers["$stream_id"] = self.admin("GET", f"{DEFAULT}/streams/{STREAM}/records")["stream_id"]
         # The foreign team's user and role have no owner. Those of the shop belong to its keyspace.
         self.cluster.add_user(FOREIGN, [{"action": "read", "keyspace": FOREIGN}])
         for role in "clerks", "porters":

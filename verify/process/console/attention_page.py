@@ -142,8 +142,9 @@ def overtaken_writes(tab: Tab, cluster: Cluster) -> None:
     submit = begin("Newer", "Apply")
     expect(dialog.locator("pre")).to_have_text("newer")
     put("Newer", "newest")
-    submit.click()
-    expect(dialog).to_contain_text("the write is still held")
+    with tab.expecting(412):
+        submit.click()
+        expect(dialog).to_contain_text("the write is still held")
     expect(dialog.locator("pre")).to_have_text("newest")
     assert stored("Newer") == "newest"
     tab.review("apply-overtaken")
@@ -156,10 +157,13 @@ def overtaken_writes(tab: Tab, cluster: Cluster) -> None:
         put("Raced", "raced")
         route.fallback()
 
-    with page.route("**/decision", overtake):
-        begin("Raced", "Apply").click()
-        expect(dialog).to_contain_text("replaced a value that this dialog has not shown")
-    page.keyboard.press("Escape")
+    submit = begin("Raced", "Apply")
+    with tab.expecting(412), page.route("**/decision", overtake):
+        submit.click()
+        expect(dialog).to_contain_text("the write is still held")
+    assert stored("Raced") == "raced"
+    submit.click()
+    expect(dialog).to_have_count(0)
     expect(card("Raced").locator("pre")).to_have_text([BOTH[0], "raced"])
     submit = begin("Raced", "Undo")
     tab.lose_response(submit, "POST")

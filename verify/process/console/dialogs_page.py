@@ -195,6 +195,32 @@ def repeated_keys(tab: Tab, cluster: Cluster) -> None:
     assert key.get() == "corrected", "other input is another change"
 
 
+def repeated_without_keys(tab: Tab, cluster: Cluster) -> None:
+    """A change that takes no idempotency key is not sent again."""
+    form = tab.page.get_by_role("dialog")
+
+    def submit_in_vain(action: str) -> None:
+        submit = form.get_by_role("button", name=action, exact=True)
+        tab.lose_response(submit, "POST")
+        submit.click()
+        expect(form).to_contain_text("so nothing was sent")
+        tab.page.keyboard.press("Escape")
+
+    cluster.create_keyspace("likes", LEADERLESS | {"values": "counter"})
+    counter = Key(tab, cluster, "likes", "visits")
+    counter.operate({"increment": {"by": 1}})
+    counter.open("Edit").get_by_label("Amount").fill("10")
+    submit_in_vain("Write")
+    assert counter.value() == 11
+
+    cluster.admin("POST", "/v1/users", {"name": "clerk"})
+    tab.go("access", tab="tokens")
+    press(tab, "Create token")
+    form.get_by_label("User", exact=True).fill("clerk")
+    submit_in_vain("Create")
+    assert [token["user"] for token in cluster.admin("GET", "/v1/tokens")["tokens"]].count("clerk") == 1
+
+
 def repeated_records(tab: Tab, cluster: Cluster) -> None:
     page, form = tab.page, tab.page.get_by_role("dialog")
 
@@ -217,8 +243,9 @@ def repeated_records(tab: Tab, cluster: Cluster) -> None:
         store("shown")
         rows_of(tab, table).filter(has_text="shown").get_by_role("button", name=action).click()
         store("replaced")
-        confirm(tab, action)
-        expect(form).to_contain_text("a client has replaced the record")
+        with tab.expecting(412):
+            confirm(tab, action)
+            expect(form).to_contain_text("client has replaced")
         page.keyboard.press("Escape")
     assert appended(cluster) == ["typed", "swept"]
     rows_of(tab, "Delayed records").filter(has_text="replaced").get_by_role("button", name="Cancel").click()
@@ -248,6 +275,7 @@ def repeated_reset(tab: Tab, cluster: Cluster) -> None:
 def repeated(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with with_users(options.binary, scratch, enforced=False) as cluster, console_of(options, cluster) as tab:
         repeated_keys(tab, cluster)
+        repeated_without_keys(tab, cluster)
         repeated_records(tab, cluster)
         repeated_reset(tab, cluster)
     return "a dialog that is submitted again after a lost response changes nothing twice"

@@ -117,7 +117,8 @@ def labels(binary: str, folder: str) -> None:
     with single(binary, folder) as servers:
         client, root = Client(servers.http_address(0)), "/v1/keyspaces/default"
         assert client.request("PUT", f"{root}/streams/s", b"{}")[0] == 201
-        offset = {"group": 'g\x1b[2J\r\n"', "stream": "s", "partition": 0, "next": 0}
+        stream_id = json.loads(client.request("GET", f"{root}/streams/s/records")[2])["stream_id"]
+        offset = {"group": 'g\x1b[2J\r\n"', "stream": "s", "partition": 0, "next": 0, "stream_id": stream_id}
         assert client.request("POST", f"{root}/txn", json.dumps({"then": [{"commit_offset": offset}]}))[0] == 200
         label = r'consumer_group="g\\u{1b}[2J\\r\\n\""'
         assert f'quorate_consumer_lag_records{{keyspace="default",{label},stream="s"}}' in metrics(client)

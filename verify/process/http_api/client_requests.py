@@ -129,10 +129,11 @@ def function_keys(cluster: Cluster) -> None:
     never = [{"key": "c", "target": "version", "result": "less", "value": 0}]
     appends = [{"append": {"stream": "log", "partition": n, "value": "1"}} for n in range(4)]
     charges = [{"increment": {"key": f"account/{n}", "by": 1}} for n in range(4)]
-    commit = {"commit_offset": {"group": "g", "stream": "log", "partition": 1, "next": 0}}
-    bodies: list[Any] = [[], *([one] for one in appends), *([one] for one in charges), [*appends, *charges, commit]]
     for name in RAFT:
         must(cluster, "PUT", f"{name}/streams/log", {"partitions": 4})
+        stream_id = must(cluster, "GET", f"{name}/streams/log/records?partition=1")["stream_id"]
+        commit = {"commit_offset": {"group": "g", "stream": "log", "partition": 1, "next": 0, "stream_id": stream_id}}
+        bodies: list[Any] = [[], *([one] for one in appends), *([one] for one in charges), [*appends, *charges, commit]]
         path = f"{name}/txn?remember=success"
         for number, then in enumerate(bodies):
             key = f"order-{number}"

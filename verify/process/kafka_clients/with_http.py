@@ -39,7 +39,7 @@ def transaction(brokers: Brokers) -> None:
         "compares": [{"committed_offset": place, "result": "equal", "value": polled["committed"]}],
         "then": [
             {"append": {"stream": invoices, "value": "invoice"}},
-            {"commit_offset": {**place, "next": polled["next"]}},
+            {"commit_offset": {**place, "next": polled["next"], "stream_id": polled["stream_id"]}},
         ],
     }
     equal([brokers.api("POST", "txn", document)["succeeded"] for _ in range(2)], [True, False])

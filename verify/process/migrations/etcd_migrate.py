@@ -230,6 +230,8 @@ def change_keys(etcd: Etcd, dice: Random) -> LoadClient:
 
 def migrate(options, target, etcd, *more):
     command = [options.binary, "migrate", "--json", *etcd.access.source(), *target.target(), *more]
+    # The etcd with TLS also serves the v2 API.
+    command += ["--partial"] if etcd.files else []
     return subprocess.Popen(command, cwd=etcd.directory, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 

@@ -297,7 +297,7 @@ def many_leased_keys(options: Namespace, folder: str, _dice: Random) -> str:
             sides.join("app/lock/", lease)
         for number in range(1000):
             sides.put(f"app/event-{number}", lease=9)
-        assert 'order of creation in "app/"' in sides.migrate().expect().warnings
+        assert 'order of creation in "app/"' in sides.migrate().expect(1, "--partial").warnings
         sides.check_equal()
         copies = json.loads(etcdctl(sides.target, "get", "app/", "--prefix", "-w", "json"))["kvs"]
         revisions = {copy["create_revision"] for copy in copies}
@@ -381,13 +381,32 @@ def limited_user(options: Namespace, folder: str, _dice: Random) -> str:
     return "a reader of one prefix suffices"
 
 
+def late_writes(options: Namespace, folder: str, _dice: Random) -> str:
+    with started(options, folder) as sides:
+        sides.put("app/deleted")
+        sides.join("app/lock/", 1)
+        changes: list[tuple[int, Callable[[Process], object]]] = [
+            (1, lambda _: sides.put("app/late")),
+            (1, lambda _: sides.delete("app/deleted")),
+            (0, lambda _: sides.put("other")),
+            (0, lambda _: sides.call("lease/revoke", ID=1)),
+        ]
+        for number, (code, action) in enumerate(changes):
+            sides.put(marker := f"app/marker-{number}")
+            run = sides.migrate("--prefix=app/", interruption=Interruption(action, marker.encode()))
+            assert run.expect(code, "stop the writers" * code).events[-1]["source_changed"] == bool(code), run
+    return "a late write fails the migration, unlike a write of other keys or the end of a lease"
+
+
 def second_store(options: Namespace, folder: str, _dice: Random) -> str:
     with started(options, folder, "--enable-v2") as sides:
         sides.request("PUT", "/v2/keys/_hidden?value=1")
-        assert "hides the names" in sides.migrate().expect().warnings
+        assert "hides the names" in sides.migrate().expect(1, "--partial").warnings
         sides.request("PUT", "/v2/keys/service/db?value=1")
-        assert '"/service"' in sides.migrate().expect().warnings
-    return "the keys of the v2 API are named"
+        assert '"/service"' in sides.migrate().expect(1, "--partial").warnings
+        assert '"/service"' in sides.migrate("--partial").expect().warnings
+        assert not sides.migrate("--prefix=app/").expect().warnings
+    return "the keys of the v2 API are named, and fail a whole migration"
 
 
 def change(sides: Sides, dice: Random, waiters: dict[int, str]) -> None:
@@ -432,7 +451,7 @@ def one_source(sides: Sides, dice: Random, seen: Counter[str]) -> None:
         name, writer_seed = dice.choice(list(actions)), dice.random()
         interruption = Interruption(actions[name], after_bytes=int(2 ** dice.uniform(9, 15)))
         run = sides.migrate(f"--prefix={prefix}", interruption=interruption, follows=dice.random() < 0.5)
-        assert run.code == 0 or name in ("kill", "signal", "restart"), run
+        assert run.code == 0 or name in ("kill", "signal", "restart") or run.events[-1]["source_changed"], run
         seen[name] += interruption.has_happened
         if dice.random() < 0.5:
             change(sides, dice, waiters)
@@ -482,6 +501,7 @@ if __name__ == "__main__":
         timeouts,
         ending_leases,
         limited_user,
+        late_writes,
         second_store,
         seeded,
     )

@@ -199,7 +199,7 @@ def new_features(options: Namespace, folder: str, _dice: Random) -> str:
     with started(options, folder) as (source, target):
         source.run("XADD jobs 1-1 f v, XGROUP CREATE jobs g 0, XREADGROUP GROUP g ann STREAMS jobs >")
         source.run("XNACK jobs g FAIL IDS 1 1-1, XADD once IDMP producer 1 * f v")
-        warnings = target.migrate(source.port).expect().warnings
+        warnings = target.migrate(source.port).expect(1, "--partial").warnings
         assert '"jobs"' in warnings and '"once"' in warnings, warnings
         target.check_equal(source)
         for side in source, target:

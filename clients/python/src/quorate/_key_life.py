@@ -30,7 +30,16 @@ class KeyLife:
         """Records the start of an attempt before which nothing was applied."""
         self._monotonic, self._wall = time.monotonic(), time.time()
 
+    def end(self) -> None:
+        """Records that a node has refused a retry as too old. Only the nodes know every contract."""
+        self._ttl_s = 0
+
+    @property
+    def age_s(self) -> float:
+        """The monotonic clock stops while the machine is suspended, and the wall clock can be set back."""
+        return max(time.monotonic() - self._monotonic, time.time() - self._wall)
+
     @property
     def left_s(self) -> float:
-        """The monotonic clock stops while the machine is suspended, and the wall clock can be set back."""
-        return self._ttl_s - max(time.monotonic() - self._monotonic, time.time() - self._wall)
+        """The time in which a retry may still begin."""
+        return self._ttl_s - self.age_s

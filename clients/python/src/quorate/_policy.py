@@ -278,6 +278,9 @@ class Call:
     def on_failure(self, problem: Problem, now: float) -> float:
         """Returns the pause before the next attempt. Raises the error of the call if there is no further attempt."""
         self._learn(problem)
+        if problem.reason == "key_expired":
+            self.key_life.end()
+            self.check_key()
         if problem.status is None:
             self.nodes.silent_since[self.node] = now
         else:

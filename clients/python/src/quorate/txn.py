@@ -139,10 +139,10 @@ def delete_schedule(stream: str, name: str) -> Operation:
     return Operation({"delete_schedule": {"stream": stream, "name": checked_name(name)}})
 
 
-def commit_offset(group: str, stream: str, partition: int, offset: int, *, stream_id: int | None = None) -> Operation:
+def commit_offset(group: str, stream: str, partition: int, offset: int, *, stream_id: int | None) -> Operation:
     """Commits the offset of the next record that the group has to process. Not for nested transactions.
 
-    With a delivery's `stream_id`, it raises `FencedError` if the stream was deleted and created again since the poll.
+    `stream_id` is that of the delivery or the page. It raises `FencedError` if the stream was created again since.
     """
     commit = {"group": group, "stream": stream, "partition": partition, "next": offset}
     return Operation({"commit_offset": commit if stream_id is None else {**commit, "stream_id": stream_id}})

@@ -79,7 +79,7 @@ struct WriteBody {
 
 #[derive(Clone, PartialEq, Message)]
 struct CommandBody {
-    #[prost(oneof = "Action", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Action", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     action: Option<Action>,
 }
 
@@ -105,6 +105,18 @@ enum Action {
     Release(Vec<u8>),
     #[prost(message, tag = "10")]
     Restore(StepBody),
+    #[prost(message, tag = "11")]
+    DecideIf(DecideIfBody),
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+struct DecideIfBody {
+    #[prost(message, required, tag = "1")]
+    id: IdBody,
+    #[prost(bool, tag = "2")]
+    apply: bool,
+    #[prost(uint64, tag = "3")]
+    revision: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -310,8 +322,11 @@ pub(crate) fn encode_command(command: &ProvisionalCommand) -> Vec<u8> {
         ProvisionalCommand::Reconcile { write, rule } => {
             Action::Reconcile(ReconcileBody { write: write.encode(), rule: rule_number(*rule) })
         }
-        &ProvisionalCommand::Decide { id, apply: true } => Action::Apply(id.into()),
-        &ProvisionalCommand::Decide { id, apply: false } => Action::Decline(id.into()),
+        &ProvisionalCommand::Decide { id, apply, if_revision: Some(revision) } => {
+            Action::DecideIf(DecideIfBody { id: id.into(), apply, revision })
+        }
+        &ProvisionalCommand::Decide { id, apply: true, .. } => Action::Apply(id.into()),
+        &ProvisionalCommand::Decide { id, apply: false, .. } => Action::Decline(id.into()),
         &ProvisionalCommand::Undo { id } => Action::Undo(id.into()),
         &ProvisionalCommand::Acknowledge { shard, first, last } => {
             Action::Acknowledge(AcknowledgeBody { shard, first, last })
@@ -339,8 +354,11 @@ fn command_of(action: Option<Action>) -> Result<ProvisionalCommand, DecodeError>
         Action::Reconcile(ReconcileBody { write, rule }) => {
             ProvisionalCommand::Reconcile { write: Box::new(Write::decode(&write)?), rule: rule_of(rule)? }
         }
-        Action::Apply(id) => ProvisionalCommand::Decide { id: id.into(), apply: true },
-        Action::Decline(id) => ProvisionalCommand::Decide { id: id.into(), apply: false },
+        Action::Apply(id) => ProvisionalCommand::Decide { id: id.into(), apply: true, if_revision: None },
+        Action::Decline(id) => ProvisionalCommand::Decide { id: id.into(), apply: false, if_revision: None },
+        Action::DecideIf(DecideIfBody { id, apply, revision }) => {
+            ProvisionalCommand::Decide { id: id.into(), apply, if_revision: Some(revision) }
+        }
         Action::Undo(id) => ProvisionalCommand::Undo { id: id.into() },
         Action::Acknowledge(AcknowledgeBody { shard, first, last }) => {
             ProvisionalCommand::Acknowledge { shard, first, last }

@@ -29,6 +29,9 @@ pub enum ProvisionalCommand {
         id: ProvisionalId,
         /// Whether to apply the write over the key's current value, or to refuse it.
         apply: bool,
+        /// The revision that the key must have, or 0 if it must not exist. Otherwise the write stays held, and the
+        /// outcome is [`crate::Outcome::Conflict`]. Set from cluster version 13 on.
+        if_revision: Option<u64>,
     },
     /// Reverses a difference and takes it off the list: restores the replaced value, or runs the refused write. The
     /// outcome is that of a put, delete or operation, and [`crate::Outcome::Conflict`] if the key has changed since.

@@ -44,7 +44,7 @@ pub(crate) fn run(
     let mut shard = Shard::open(rows, group, state, bounds)?;
     let outcome = match command {
         ProvisionalCommand::Reconcile { write, rule } => shard.reconcile(&write, rule)?,
-        ProvisionalCommand::Decide { id, apply } => shard.decide(id, apply)?,
+        ProvisionalCommand::Decide { id, apply, if_revision } => shard.decide(id, apply, if_revision)?,
         ProvisionalCommand::Undo { id } => shard.undo(id)?,
         ProvisionalCommand::Acknowledge { first, last, .. } => shard.acknowledge(first, last)?,
         ProvisionalCommand::Reserve { key, amount, holder: Some(holder) } => {

@@ -60,7 +60,12 @@ impl Shard<'_> {
     }
 
     /// Gives a held write its final verdict.
-    pub fn decide(&mut self, id: ProvisionalId, apply: bool) -> Result<Outcome, StoreError> {
+    pub fn decide(
+        &mut self,
+        id: ProvisionalId,
+        apply: bool,
+        if_revision: Option<u64>,
+    ) -> Result<Outcome, StoreError> {
         let held = match self.records().decision(id.dot)?.filter(|decision| decision.id == id) {
             Some(decision) if decision.verdict == Verdict::Held => decision,
             Some(decision) => return Ok(self.outcome(ProvisionalOutcome::Stays(decision))),
@@ -71,6 +76,10 @@ impl Shard<'_> {
             return Ok(self.outcome(ProvisionalOutcome::Stays(held)));
         }
         let write = self.records().load(held)?.write;
+        let current = self.key_revision(write.key())?;
+        if if_revision.is_some_and(|revision| revision != current) {
+            return Ok(Outcome::Conflict { revision: self.revision(), current });
+        }
         self.unlist(&held)?;
         let is_unchanged = self.is_unchanged(write.key(), held.revision, held.key_revision)?;
         let plan = match self.by_idempotency_key(&write, is_unchanged)? {

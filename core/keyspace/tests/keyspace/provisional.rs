@@ -97,8 +97,8 @@ fn log() -> Vec<Vec<u8>> {
             Reconcile::Apply,
         ),
         reconcile(write(4, add(1)), Reconcile::Hold),
-        ProvisionalCommand::Decide { id: id(3), apply: true },
-        ProvisionalCommand::Decide { id: id(4), apply: false },
+        ProvisionalCommand::Decide { id: id(3), apply: true, if_revision: None },
+        ProvisionalCommand::Decide { id: id(4), apply: false, if_revision: None },
         ProvisionalCommand::Undo { id: id(3) },
         ProvisionalCommand::Acknowledge { shard: 0, first: 1, last: 2 },
         ProvisionalCommand::Reserve {
@@ -254,7 +254,7 @@ fn a_restore_returns_the_unspent_reservation_once_and_keeps_a_held_write_whereve
         }
         let totals = Records::of(&new, GROUP).totals().unwrap();
         assert_eq!((stock(&new), totals.reservations, totals.held, totals.decisions), (96, 0, 1, 3));
-        run(&mut new, &entry(ProvisionalCommand::Decide { id: id(2), apply: true }));
+        run(&mut new, &entry(ProvisionalCommand::Decide { id: id(2), apply: true, if_revision: None }));
         assert_eq!(stock(&new), 1_096);
         run(&mut new, &entry(ProvisionalCommand::Undo { id: id(2) }));
         assert_eq!(stock(&new), 96);

@@ -223,7 +223,7 @@ impl Shop {
             ["differences"] => Op::Provisional(Lookup::Differences { shard: 0, after: 0 }),
             ["reservations", key] => Op::Provisional(Lookup::Reservations { key: key.into() }),
             [verb @ ("apply" | "refuse"), name] => {
-                own(ProvisionalCommand::Decide { id: id(name), apply: verb == "apply" })
+                own(ProvisionalCommand::Decide { id: id(name), apply: verb == "apply", if_revision: None })
             }
             ["undo", name] => own(ProvisionalCommand::Undo { id: id(name) }),
             ["acknowledge"] => own(ProvisionalCommand::Acknowledge { shard: 0, first: 0, last: u64::MAX }),

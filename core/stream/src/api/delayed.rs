@@ -115,6 +115,13 @@ pub enum DelayedChange {
         record: NewRecord,
         delay_max_ms: u64,
     },
+    /// Changes nothing, and is refused with `Replaced` if the item exists with another [tag](DelayedItem::tag). Written
+    /// from cluster version 13 on.
+    Expect {
+        kind: DelayedKind,
+        id: String,
+        tag: u64,
+    },
 }
 
 impl DelayedChange {
@@ -138,13 +145,20 @@ impl DelayedChange {
             PutSchedule { name, .. } | Pause { name, .. } | DeleteSchedule { name } | Run { name } => {
                 (DelayedKind::Schedule, name)
             }
+            Expect { kind, id, .. } => (*kind, id),
         }
     }
 
     /// The assigned ID that the change concerns, with its partition.
     pub fn assigned(&self) -> Option<(&str, u32)> {
-        use DelayedChange::{Cancel, Move, MoveBy};
-        let (Move { id, .. } | MoveBy { id, .. } | Cancel { id }) = self else { return None };
+        use DelayedChange::{Cancel, Expect, Move, MoveBy};
+        let (Move { id, .. }
+        | MoveBy { id, .. }
+        | Cancel { id }
+        | Expect { kind: DelayedKind::Record, id, .. }) = self
+        else {
+            return None;
+        };
         Some((id, assigned_partition(id)?))
     }
 }
@@ -272,6 +286,15 @@ pub struct DelayedItem {
 }
 
 impl DelayedItem {
+    /// A hash of the record's content, and of a schedule's timing. A move, a pause or a due time does not change it.
+    /// Log entries contain it, so its definition is fixed.
+    pub fn tag(&self) -> u64 {
+        let NewRecord { partition, key, value, headers, .. } = &self.record;
+        let timing = self.schedule.as_ref().map(|schedule| &schedule.timing);
+        let content = crate::codec::encode(&(partition, key, value, headers, timing), Vec::new());
+        xxhash_rust::xxh3::xxh3_64(&content)
+    }
+
     /// The record that the schedule appends. Without a due time, it has the time of its append.
     pub fn into_run(self, due_ms: Option<u64>) -> NewRecord {
         let mut record = NewRecord { timestamp_ms: due_ms, ..self.record };

@@ -94,6 +94,8 @@ pub enum Refusal {
         "the queue is full: unfinished jobs keep partition {partition} of stream {stream:?} above its retention_bytes of {limit}"
     )]
     QueueFull { stream: String, partition: u32, limit: u64 },
+    #[error("a client has replaced {0:?} since its tag was read")]
+    Replaced(String),
 }
 
 impl Refusal {
@@ -178,6 +180,7 @@ impl From<Refusal> for Problem {
                 "let the workers finish jobs, cancel jobs, or raise retention_bytes; quorate jobs show GROUP counts them",
             ),
             Refusal::JobFenced => (Fenced, "drop the job: another worker may have it, or has finished it"),
+            Refusal::Replaced(_) => (Conflict, "read it again, and decide again"),
             Refusal::Taken => (Conflict, "send the request again"),
             Refusal::Fenced => (Fenced, "poll again: another member may have got these records"),
             Refusal::Recreated(_) | Refusal::InGap { .. } => {

@@ -208,12 +208,12 @@ impl TxnPart {
 
     /// Whether the part only removes, finishes or pauses something, which a full disk allows.
     pub fn only_frees(&self) -> bool {
-        use DelayedChange::{Cancel, DeleteSchedule, Pause};
+        use DelayedChange::{Cancel, DeleteSchedule, Expect, Pause};
         use PartitionAction::{CheckConsumed, CheckFinished, RemoveFinished, Trim};
         let frees = |step: &TxnStep| {
             matches!(
                 step.delayed(),
-                Some(Cancel { .. } | DeleteSchedule { .. } | Pause { is_paused: true, .. })
+                Some(Cancel { .. } | DeleteSchedule { .. } | Expect { .. } | Pause { is_paused: true, .. })
             ) || matches!(
                 step.action(),
                 Some(Trim { .. } | CheckConsumed { .. } | CheckFinished(_) | RemoveFinished(_))

@@ -80,7 +80,7 @@ async fn take(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
     params::Query::of(&uri)?.end("none")?;
     let (keyspace, cut) = (path::keyspace(&uri)?, fastrand::u64(1..=EXACT_MAX));
     let what = format!("take a cut of keyspace {keyspace}");
-    state.node()?.check_admin(&[Need::Copy(keyspace.into())], &what).await?;
+    state.node()?.check_removal(&[Need::Copy(keyspace.into())], &what).await?;
     let CutReply::Forked { nodes, indexes } = ask(&state, &uri, &headers, BackupOp::Fork { cut }).await?
     else {
         return Err(unexpected().into());

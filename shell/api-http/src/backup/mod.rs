@@ -144,7 +144,7 @@ async fn read_increment(
     if is_eventual {
         node.check_local_copy(&needs, &what).await?;
     } else {
-        node.check_admin(&needs, &what).await?;
+        node.check_removal(&needs, &what).await?;
     }
     let known = known_segments(&state, &headers, body, deadline).await?;
     // Once access control is enforced, etcd's own users are no longer in use.

@@ -9,7 +9,7 @@ use axum::{
 };
 use gateway::{connections::Stopped, unexpected};
 use keyspace::{
-    Outcome,
+    Expect, Outcome,
     provisional::{ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Verdict},
 };
 use node::{
@@ -32,10 +32,15 @@ use super::{
 use crate::receipt;
 use crate::route::{
     Content, Parameter, Route,
-    parameters::{AFTER, KEYSPACE},
+    parameters::{AFTER, IF_NONE_MATCH, KEYSPACE},
 };
-use crate::{HttpProblem, RequestState, batch, idempotency, keys, params};
+use crate::{HttpProblem, RequestState, batch, conditions, idempotency, keys, params};
 
+const IF_REVISION: Parameter = Parameter::header(
+    "If-Match",
+    || json!({"type": "string", "pattern": "^\"[1-9][0-9]{0,17}\"$"}),
+    "Decide only if the write's key is at this revision, such as `\"7\"`. Otherwise the write stays held.",
+);
 const AFTER_ID: Parameter = Parameter { schema: ID.schema, ..AFTER };
 
 const WAIT: Parameter = Parameter::query(
@@ -61,7 +66,8 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         reading(list, &[KEYSPACE, AFTER_ID]).response(200, Content::json::<Pending>("A page of the list.")),
         reading(show, &[KEYSPACE, ID, WAIT]).response(200, Content::json::<Report>("The write's state.")),
-        changing(decide, &[KEYSPACE, ID])
+        changing(decide, &[KEYSPACE, ID, IF_REVISION, IF_NONE_MATCH])
+            .errors(&[412])
             .body(Content::json::<DecisionRequest>(""))
             .response(200, Content::json::<DecisionAnswer>("The write's final outcome.")),
     ]
@@ -144,7 +150,18 @@ async fn decide(
         DecisionRequest::REFUSE => false,
         _ => return Err(HttpProblem::invalid(format!("unknown decision {decision:?}"), FORM)),
     };
-    let decided = call.command(None, ProvisionalCommand::Decide { id, apply }).await;
+    let if_revision = match conditions::of_put(&headers)? {
+        Expect::Anything => None,
+        Expect::Absent => Some(0),
+        Expect::Revision(revision) => Some(revision),
+        Expect::Present => {
+            return Err(HttpProblem::invalid(
+                "a decision takes no If-Match: *",
+                "send the key's revision in quotes",
+            ));
+        }
+    };
+    let decided = call.command(None, ProvisionalCommand::Decide { id, apply, if_revision }).await;
     let Reply { body, receipt } = decided.map_err(HttpProblem::under_key)?;
     match body {
         ReplyBody::Outcome(Outcome::Provisional {

@@ -286,8 +286,8 @@ pub(crate) fn refused(refusal: Refusal, receipt: Receipt) -> HttpProblem {
     let problem = HttpProblem::from(Problem::from(refusal.clone())).with_receipt(receipt);
     match (refusal, problem.code()) {
         (Refusal::TooLarge { .. }, _) => problem.with_status(StatusCode::PAYLOAD_TOO_LARGE),
-        // Only a version mismatch is a failed precondition (412). Other conflicts get 409.
-        (Refusal::OtherVersion(_), _) => problem,
+        // Only a mismatch of a version or a tag is a failed precondition (412). Other conflicts get 409.
+        (Refusal::OtherVersion(_) | Refusal::Replaced(_), _) => problem,
         (_, ErrorCode::Conflict) => problem.with_status(StatusCode::CONFLICT),
         _ => problem,
     }

@@ -1,4 +1,5 @@
-//! Delayed records: list, show, put under a name, move and cancel. Each change is a transaction with one step.
+//! Delayed records: list, show, put under a name, move and cancel. Each change is a transaction with one step, after
+//! the step of its condition.
 
 use axum::{body::Body, http::Method, response::Response};
 use gateway::unexpected;
@@ -25,7 +26,7 @@ use super::{
     schedules::now_ms,
 };
 use crate::{
-    HttpProblem, params, receipt,
+    HttpProblem, conditions, params, receipt,
     route::{Content, Parameter, Route, parameters::KEYSPACE},
     txn::{self, invalid_field},
 };
@@ -45,6 +46,11 @@ const AFTER: Parameter = Parameter::query(
     "after",
     || json!({"type": "string", "pattern": "^[0-9]{1,19}\\..+$"}),
     "The `next` of the previous page.",
+);
+const IF_TAG: Parameter = Parameter::header(
+    "If-Match",
+    || json!({"type": "string", "pattern": "^\"[0-9a-f]{16}\"$"}),
+    "Apply the request only if no client has replaced the item that had this `tag`, which is given in quotes.",
 );
 pub(super) const LIMIT: Parameter = Parameter::query(
     "limit",
@@ -71,9 +77,25 @@ pub(super) fn routes() -> Vec<Route> {
         reading(show, &[KEYSPACE, STREAM, ID])
             .response(200, Content::json::<DelayedShown>("The record, if it still waits.")),
         change(put).body(Content::json::<PutDelayedRequest>("")),
-        change(shift).body(Content::json::<MoveDelayedRequest>("")),
-        change(cancel),
+        conditional(change(shift)).body(Content::json::<MoveDelayedRequest>("")),
+        conditional(change(cancel)),
     ]
+}
+
+pub(super) fn conditional(route: Route) -> Route {
+    route.parameters(&[IF_TAG]).errors(&[412])
+}
+
+pub(super) fn tag_of(item: &DelayedItem) -> String {
+    format!("{:016x}", item.tag())
+}
+
+/// The step that checks the tag of `If-Match`.
+pub(super) fn expectation(call: &Call, kind: DelayedKind, tag: u64) -> Result<TxnStep, HttpProblem> {
+    Ok(TxnStep::Delayed {
+        stream: call.name(),
+        change: DelayedChange::Expect { kind, id: call.item()?, tag },
+    })
 }
 
 /// The parameters `after` and `limit`.
@@ -119,8 +141,9 @@ pub(super) fn content_of(NewRecord { partition, key, value, headers, .. }: NewRe
     RecordContent { partition: partition.unwrap_or(0), key, value, headers }
 }
 
-fn shown(DelayedItem { id, due_ms, record, .. }: DelayedItem) -> DelayedRecord {
-    DelayedRecord { id, deliver_at_ms: due_ms, record: content_of(record) }
+fn shown(item: DelayedItem) -> DelayedRecord {
+    let (tag, DelayedItem { id, due_ms, record, .. }) = (tag_of(&item), item);
+    DelayedRecord { id, deliver_at_ms: due_ms, tag, record: content_of(record) }
 }
 
 /// `GET streams/{stream}/delayed`.
@@ -214,8 +237,13 @@ pub(super) async fn apply(
     change: DelayedChange,
     bytes: usize,
 ) -> Result<(bool, Receipt), HttpProblem> {
-    match call.transact(vec![TxnStep::Delayed { stream: call.name(), change }], bytes).await? {
-        (Ok(results), receipt) => Ok((results.first().ok_or_else(unexpected)?.is_found(), receipt)),
+    let mut steps = Vec::new();
+    if let Some(tag) = conditions::of_item(call.headers())? {
+        steps.push(expectation(call, change.subject().0, tag)?);
+    }
+    steps.push(TxnStep::Delayed { stream: call.name(), change });
+    match call.transact(steps, bytes).await? {
+        (Ok(results), receipt) => Ok((results.last().ok_or_else(unexpected)?.is_found(), receipt)),
         (Err(refusal), receipt) => Err(refused(refusal, receipt)),
     }
 }

@@ -18,12 +18,12 @@ use super::{
     STREAM,
     call::{Call, WithQuery, refused},
     changing,
-    delayed::{self, DOCUMENT_BYTES_MAX, LIMIT, name_schema},
+    delayed::{self, DOCUMENT_BYTES_MAX, LIMIT, conditional, name_schema},
     json::{new_record, position_of},
     reading,
 };
 use crate::{
-    HttpProblem, receipt,
+    HttpProblem, conditions, receipt,
     route::{
         Content, Parameter, Route,
         parameters::{AFTER, KEYSPACE},
@@ -51,7 +51,8 @@ pub(super) fn routes() -> Vec<Route> {
     let run = Route::new(Method::POST, path, run, "runSchedule", "Append a schedule's record now");
     let change = |route| changing(route, &[KEYSPACE, STREAM, NAME]);
     let found = |route| {
-        change(route).response(200, Content::json::<DelayedChanged>("Whether a schedule had the name."))
+        conditional(change(route))
+            .response(200, Content::json::<DelayedChanged>("Whether a schedule had the name."))
     };
     vec![
         reading(list, &[KEYSPACE, STREAM, AFTER, LIMIT])
@@ -64,7 +65,8 @@ pub(super) fn routes() -> Vec<Route> {
         found(delete),
         found(pause),
         found(resume),
-        change(run).response(200, Content::json::<ScheduleRun>("The record, if the schedule exists.")),
+        conditional(change(run))
+            .response(200, Content::json::<ScheduleRun>("The record, if the schedule exists.")),
     ]
 }
 
@@ -76,7 +78,8 @@ fn next_times(schedule: &stream::Schedule) -> Vec<u64> {
     schedule.upcoming(now_ms()).take(if schedule.is_paused { 0 } else { TIMES_SHOWN }).collect()
 }
 
-fn shown(DelayedItem { id, record, schedule, .. }: DelayedItem) -> Option<api::Schedule> {
+fn shown(item: DelayedItem) -> Option<api::Schedule> {
+    let (tag, DelayedItem { id, record, schedule, .. }) = (delayed::tag_of(&item), item);
     let schedule = schedule?;
     let (next_ms, stream::Schedule { timing, is_paused, last_ms, .. }) = (next_times(&schedule), schedule);
     let (every_ms, cron, zone) = match timing {
@@ -84,7 +87,7 @@ fn shown(DelayedItem { id, record, schedule, .. }: DelayedItem) -> Option<api::S
         Timing::Cron { expression, zone } => (None, Some(expression), Some(zone)),
     };
     let record = delayed::content_of(record);
-    Some(api::Schedule { name: id, every_ms, cron, zone, paused: is_paused, next_ms, last_ms, record })
+    Some(api::Schedule { name: id, every_ms, cron, zone, paused: is_paused, next_ms, last_ms, tag, record })
 }
 
 fn one(call: &Call) -> Result<DelayedQuery, HttpProblem> {
@@ -171,13 +174,17 @@ async fn resume(call: Call) -> Result<Response, HttpProblem> {
 async fn run(call: Call) -> Result<Response, HttpProblem> {
     let call = call.strong();
     let (mut items, ..) = delayed::page(&call, one(&call)?).await?;
-    let record = items.pop().map(|item| item.into_run(None));
+    let tag = conditions::of_item(call.headers())?;
+    let record =
+        items.pop().filter(|item| tag.is_none_or(|tag| tag == item.tag())).map(|item| item.into_run(None));
+    let check = tag.map(|tag| delayed::expectation(&call, DelayedKind::Schedule, tag)).transpose()?;
     let bytes = stream::encoded_bytes(&record);
     let run = TxnStep::Delayed { stream: call.name(), change: DelayedChange::Run { name: call.item()? } };
     let append = record.map(|record| TxnStep::Append { stream: call.name(), record });
-    match call.transact([run].into_iter().chain(append).collect(), bytes).await? {
+    match call.transact([run].into_iter().chain(append).chain(check).collect(), bytes).await? {
         (Ok(results), receipt) => {
-            let appended = results.into_iter().nth(1).map(position_of);
+            let appended =
+                results.into_iter().nth(1).filter(|result| result.delay.is_none()).map(position_of);
             Ok(receipt::ok(&receipt, |receipt| ScheduleRun { appended, receipt }))
         }
         (Err(refusal), receipt) => Err(refused(refusal, receipt)),

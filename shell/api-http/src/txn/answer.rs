@@ -99,7 +99,10 @@ pub(super) fn with_streams(
                 (DelayedChange::Cancel { .. }, found) => OpResponse::CancelDelayed { found },
                 (DelayedChange::PutSchedule { .. }, found) => OpResponse::PutSchedule { found },
                 (DelayedChange::DeleteSchedule { .. }, found) => OpResponse::DeleteSchedule { found },
-                (DelayedChange::Pause { .. } | DelayedChange::Run { .. }, _) => return None,
+                (
+                    DelayedChange::Pause { .. } | DelayedChange::Run { .. } | DelayedChange::Expect { .. },
+                    _,
+                ) => return None,
             },
             TxnStep::Cancel { .. } | TxnStep::Routed(_) => return None,
         };

@@ -148,6 +148,9 @@ pub struct DelayedRecord {
     pub id: String,
     /// The time of the append, in milliseconds since 1970.
     pub deliver_at_ms: u64,
+    /// Identifies the content. Send it in quotes as `If-Match` to change nothing that a client has replaced since.
+    #[serde(default)]
+    pub tag: String,
     /// The record.
     #[serde(flatten)]
     pub record: RecordContent,

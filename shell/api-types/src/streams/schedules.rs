@@ -65,6 +65,9 @@ pub struct Schedule {
     pub next_ms: Vec<u64>,
     /// The due time of the last record; null before the first.
     pub last_ms: Option<u64>,
+    /// Identifies the content and the timing. Send it in quotes as `If-Match` to change nothing that a client has replaced since.
+    #[serde(default)]
+    pub tag: String,
     /// The content of the records.
     #[serde(flatten)]
     pub record: RecordContent,

@@ -50,14 +50,15 @@ pub struct TxnCommitOffset {
     /// Offset of the next record that the group reads.
     #[serde(deserialize_with = "whole")]
     pub next: u64,
-    /// The `stream_id` of the poll. If the stream was deleted and created again since, the commit fails with `FENCED`.
+    /// The `stream_id` of the poll or the read that gave the records. It is required unless the poll has none. If the
+    /// stream was deleted and created again since, the commit fails with `FENCED`.
     #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
     pub stream_id: Option<u64>,
 }
 
 impl TxnCommitOffset {
-    /// A commit to the stream that now has this name.
+    /// A commit that still needs its `stream_id`.
     pub fn new(group: &str, stream: &str, partition: u32, next: u64) -> TxnCommitOffset {
         TxnCommitOffset {
             group: group.to_owned(),

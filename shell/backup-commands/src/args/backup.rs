@@ -81,6 +81,10 @@ pub struct Backup {
     /// Add the backup to this repository: a directory, or s3://BUCKET/PATH
     #[arg(long, value_name = "REPOSITORY", conflicts_with_all = ["file", "from", "at", "id", "cluster", "identity"])]
     pub to: Option<String>,
+    /// Do not read the pieces that this backup shares with earlier backups. Only `quorate repository check` then finds
+    /// their damage
+    #[arg(long, requires = "to", conflicts_with_all = ["file", "from"])]
+    pub trust_repository: bool,
     /// Encrypt the backup for this public key of age. Repeat the option for several keys
     #[arg(long, value_name = "KEY", conflicts_with_all = ["from", "identity"])]
     pub recipient: Vec<String>,

@@ -37,6 +37,9 @@ pub struct Rewind {
     /// Leave the changes after this revision alone; one for each shard [default: the newest revision]
     #[arg(long, value_name = "REVISION", value_delimiter = ',')]
     pub from_revision: Vec<u64>,
+    /// Undo a rewind to this revision: write only the keys that still have their values of that revision
+    #[arg(long, value_name = "REVISION", value_delimiter = ',', conflicts_with = "to")]
+    pub undo_of: Vec<u64>,
     /// Write keys whose leases or expiries have ended, so that they never expire [default: skip them]
     #[arg(long)]
     pub drop_leases: bool,

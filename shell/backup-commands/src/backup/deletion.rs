@@ -4,6 +4,7 @@ use cli_support::{
     client::{BulkKeyspace, CallError},
     progress::Progress,
 };
+use quorate::policy::Repeat;
 use tokio::task::JoinSet;
 
 /// Requests that are sent concurrently.
@@ -70,7 +71,7 @@ async fn delete_each(keyspace: &BulkKeyspace, keys: Vec<Vec<u8>>) -> Result<(), 
             removing.join_next().await.expect("some are under way").expect("it does not panic")?;
         }
         let keyspace = keyspace.clone();
-        removing.spawn(async move { keyspace.remove(&key).await });
+        removing.spawn(async move { keyspace.remove(&key, Repeat::Keyed).await });
     }
     removing.join_all().await.into_iter().collect()
 }

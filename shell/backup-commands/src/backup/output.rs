@@ -10,7 +10,7 @@ use backup::{
     stream_records::{DIGEST_BYTES, Segment},
 };
 use cli_support::{
-    failure::Failure,
+    failure::{Failure, note},
     output_file::{is_standard_output, is_written_through},
     progress::Progress,
 };
@@ -234,6 +234,20 @@ impl<'a> Output<'a> {
         }
         self.contents.clone_from(&mark.contents);
         Ok(())
+    }
+
+    /// Checks the pieces that the backup shares with earlier backups, or else spoils the backup.
+    ///
+    /// # Errors
+    /// If a piece is damaged, or cannot be read.
+    pub async fn verify_reused(&mut self) -> Result<(), Failure> {
+        let Sink::Repository(writer) = &self.sink else { return Ok(()) };
+        let verified = writer.verify_reused(&|bytes| self.progress.add_bytes(bytes)).await;
+        if let Err(error @ repository::Error { kind: repository::ErrorKind::Damaged, .. }) = &verified {
+            self.progress.suspend(|| note(&error.message, Some(&error.next_step)));
+            self.is_spoiled = true;
+        }
+        Ok(verified?)
     }
 
     /// Completes the backup. A repository lists it with this summary.

@@ -64,6 +64,8 @@ pub struct Transfer<'a> {
     skipped: Vec<String>,
     /// The parts of reservations that stay subtracted from their counters.
     withheld: Vec<WithheldAmount>,
+    /// Sentences about the users and functions that the restore should have brought back.
+    gaps: Vec<String>,
     /// Sentences for the user.
     notes: Vec<String>,
     changes: &'a mut Changes,
@@ -142,6 +144,16 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         .replacing_users(args.replace_users);
     let has_cluster_state = !verified.cluster_kinds.is_empty();
     let cluster_kinds = verified.cluster_kinds.iter().copied().filter(|_| only.is_none()).collect();
+    let sends_users = has_cluster_state && only.is_none() && !args.keep_users;
+    restrictions.check_root(&cluster_kinds, args.keep_users)?;
+    if args.replace
+        && let Some(survey) = NodeSurvey::of(target.client(), chosen[0].name).await?
+    {
+        survey.check_replacement(&chosen, restrictions.is_audited)?;
+    }
+    if sends_users && chosen.iter().any(|it| restrictions.exposes(it.content, verified.contents.cluster)) {
+        Box::pin(restrictions.check_closed(&target)).await?;
+    }
     let (mut notes, mut interruption) =
         match prepare(&target, &chosen, cluster_kinds, &restrictions, changes, json).await {
             Ok(prepared) => prepared,
@@ -156,15 +168,9 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     if !json {
         caveats.print();
     }
-    let sends_users = has_cluster_state && only.is_none() && !args.keep_users;
     for KeyspaceRestore { content, name, .. } in &chosen {
         if !sends_users {
             changes.add(restrictions.lost(content, verified.contents.cluster, name, RestoredAccess::Nothing));
-        } else if restrictions.exposes(content, verified.contents.cluster) {
-            changes.announce(&format!(
-                "keyspace {name} is without its access control until the users are restored, which is the last step; \
-                 keep clients away until then"
-            ));
         }
     }
     let users = UserRules {
@@ -203,11 +209,11 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     if let Err(failure) = sent {
         return Err(target.abandon(transfer.stopped(target.cause_of(failure).await)).await);
     }
-    let Transfer { keys, skipped, withheld, mut notes, changes, .. } = transfer;
+    let Transfer { keys, skipped, withheld, gaps, mut notes, changes, .. } = transfer;
     let keys: u64 = keys.iter().sum();
     notes.extend(chosen.iter().flat_map(|chosen| provisional_notes(chosen, &withheld)));
     if !skipped.is_empty() {
-        let lines = [&skipped[..], &notes].concat().join("\n  ");
+        let lines = [&skipped[..], &gaps, &notes].concat().join("\n  ");
         let message = format!(
             "restored {keys} keys, but not {} whose values have merged beyond a limit:\n  {lines}",
             skipped.len()
@@ -215,6 +221,13 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         return Err(Failure::error(message).next(
             "all other keys are ready for use; write the listed keys again, with values within the limits",
         ));
+    }
+    if !gaps.is_empty() {
+        let lines = [gaps, notes].concat().join("\n  ");
+        return Err(Failure::error(format!("restored {keys} keys, but not the whole backup:\n  {lines}"))
+            .next(
+                "the keys are ready for use; remove the obstacles, and run the command again with --replace",
+            ));
     }
     let seconds = started.elapsed().as_secs_f64();
     let streams: u64 = chosen.iter().map(|chosen| chosen.details.streams.len() as u64).sum();
@@ -300,6 +313,7 @@ impl<'a> Transfer<'a> {
             keys: vec![0; chosen.len()],
             skipped: Vec::new(),
             withheld: Vec::new(),
+            gaps: Vec::new(),
             notes: Vec::new(),
             changes,
             access: RestoredAccess::Nothing,
@@ -464,7 +478,12 @@ impl<'a> Transfer<'a> {
 "the users of the etcd API were not restored, since {reason}; they do not protect keyspace {name}"
 ));
         } else {
-            self.notes.extend(self.target.etcd_users(name, bytes, self.changes).await?);
+            match self.target.etcd_users(name, bytes, self.changes).await? {
+                Some(skipped) => self.notes.extend(skipped),
+                None => self.gaps.push(format!(
+                    "keyspace {name}: only `root` restores the users of the etcd API; --keep-users leaves them out"
+                )),
+            }
         }
         Ok(())
     }
@@ -478,9 +497,7 @@ impl<'a> Transfer<'a> {
         for (kind, bytes) in sections {
             let earlier_changes = self.changes.lines().len();
             let Some(skipped) = self.target.cluster_section(kind, bytes, self.changes).await? else {
-                self.notes.push(format!(
-                    "{CLUSTER_STATE_NOUNS} were not restored, since only `root` restores them"
-                ));
+                self.gaps.push(format!("only `root` restores {CLUSTER_STATE_NOUNS}"));
                 break;
             };
             if kind == Kind::Access {
@@ -490,7 +507,9 @@ impl<'a> Transfer<'a> {
                     self.notes.push(CREDENTIALS_NOTE.to_owned());
                 }
             }
-            self.notes.extend(skipped.iter().map(|data| format!("not restored: {data}")));
+            // A cluster keeps its own users on purpose, so that withdrawn credentials stay withdrawn.
+            let lines = if kind == Kind::Functions { &mut self.gaps } else { &mut self.notes };
+            lines.extend(skipped.iter().map(|data| format!("not restored: {data}")));
         }
         Ok(())
     }

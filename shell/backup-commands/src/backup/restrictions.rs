@@ -1,11 +1,19 @@
 //! The access control of the cluster that a backup is restored into, as it is before the restore.
 
-use backup::{KeyspaceContent, state_records::ClusterCounts};
+use std::collections::BTreeSet;
+
+use backup::{KeyspaceContent, Kind, state_records::ClusterCounts};
 use cli_support::{client::Call, failure::Failure};
 use quorate::{
     Client,
-    api::access::{EVERY_KEYSPACE, Identity, Protection},
+    api::{
+        access::{EVERY_KEYSPACE, Identity, Protection},
+        backup::RestoreContents,
+    },
 };
+use types::ErrorCode;
+
+use super::{caveats::CLUSTER_STATE_NOUNS, plan, target::Target};
 
 /// The caller's permissions, and the cluster's protections.
 #[derive(Default)]
@@ -13,6 +21,8 @@ pub struct Restrictions {
     /// The caller, unless it is `root` or has no name. The nodes check every request in any case.
     user: Option<Identity>,
     is_enforced: bool,
+    /// Whether the cluster keeps an audit log, as it does from its first user or protection on.
+    pub is_audited: bool,
     pub protections: Vec<Protection>,
 }
 
@@ -37,6 +47,7 @@ impl Restrictions {
         Ok(Restrictions {
             protections: client.protections().send().await?.into_result().protections,
             is_enforced: caller.enforced,
+            is_audited: true,
             user: Some(caller).filter(|caller| !caller.root && caller.user.is_some()),
         })
     }
@@ -46,6 +57,30 @@ impl Restrictions {
             let mut grants = user.grants.iter().filter(|grant| grant.action == action);
             grants.any(|grant| [keyspace, Some(EVERY_KEYSPACE)].contains(&grant.keyspace.as_deref()))
         })
+    }
+
+    /// Refuses a restore that would send sections of the whole cluster, which have these kinds, without `root`.
+    pub fn check_root(&self, kinds: &BTreeSet<u32>, keeps_users: bool) -> Result<(), Failure> {
+        let is_sent =
+            |kind: &u32| !keeps_users || ![Kind::Access as u32, Kind::KafkaUsers as u32].contains(kind);
+        if self.user.is_none() || !kinds.iter().any(is_sent) {
+            return Ok(());
+        }
+        let message = format!("nothing was changed: only `root` restores {CLUSTER_STATE_NOUNS}");
+        Err(Failure { code: Some(ErrorCode::PermissionDenied.name().to_owned()), ..Failure::error(message) }
+            .next("log in with the role root, or restore single keyspaces with --keyspace"))
+    }
+
+    /// Refuses a cluster that would serve strangers until the end of the restore, which brings the users.
+    pub async fn check_closed(&self, target: &Target) -> Result<(), Failure> {
+        if !plan::request(target, &RestoreContents::default(), self).await?.admits_anybody {
+            return Ok(());
+        }
+        Err(Failure::error(
+            "nothing was changed: the backup has access control, but with `allow_anonymous` this cluster would serve its \
+             data to anybody during the restore",
+        )
+        .next("run `quorate access enable` first, and add --replace-users; docs/operating/backup.md has the steps"))
     }
 
     /// Whether a keyspace had access control in its backup, which this cluster does not enforce.

@@ -25,8 +25,8 @@ use super::{
 };
 use crate::args::{Backup, BackupRead};
 
-/// Number of times that a backup is begun. An encrypted file cannot be rewound when a node fails, and a partial backup
-/// names its missing shards first.
+/// Number of times that a backup is begun. An encrypted file cannot be rewound when a node fails, a partial backup
+/// names its missing shards first, and a reused piece may turn out to be damaged.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// The origin of a backup's data.
@@ -44,6 +44,8 @@ struct BackupJob<'a> {
     start: Start,
     /// The only keyspace of the backup.
     only: Option<&'a str>,
+    /// Whether the pieces of earlier backups are reused without being read.
+    trusts_repository: bool,
 }
 
 /// Takes a backup.
@@ -159,7 +161,15 @@ impl<'a> BackupJob<'a> {
         let id = std::iter::repeat_with(|| fastrand::u8(..)).take(16).collect();
         let release = env!("CARGO_PKG_VERSION").to_owned();
         let start = Start { id, wall_ms, release, omissions, lists_omissions: true };
-        Ok(BackupJob { source, destination, recipients, format, start, only })
+        Ok(BackupJob {
+            source,
+            destination,
+            recipients,
+            format,
+            start,
+            only,
+            trusts_repository: args.trust_repository,
+        })
     }
 
     fn missing_shards(&self) -> ShardSets {
@@ -223,8 +233,9 @@ impl<'a> BackupJob<'a> {
         start.omissions.extend(partial::omissions(&self.missing_shards()));
         output.add(Section::of(Kind::Start, &start)).await?;
         match &mut self.source {
-            Source::Cluster(source) => interruption.guard(source.copy(output)).await,
-            Source::Stopped(source) => source.copy(output, interruption),
+            Source::Cluster(source) => interruption.guard(source.copy(output)).await?,
+            Source::Stopped(source) => source.copy(output, interruption)?,
         }
+        if self.trusts_repository { Ok(()) } else { interruption.guard(output.verify_reused()).await }
     }
 }

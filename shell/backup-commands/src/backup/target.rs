@@ -361,7 +361,8 @@ impl Target {
         Ok(self.send(name, shard, bytes).await?.into_result().skipped)
     }
 
-    /// Sends the users of the etcd API. Returns a note if they were not restored.
+    /// Sends the users of the etcd API. Returns a sentence if the cluster keeps its own, or `None` if the caller lacks the
+    /// permission.
     ///
     /// # Errors
     /// As for [`Target::section`].
@@ -370,23 +371,21 @@ impl Target {
         name: &str,
         bytes: Bytes,
         changes: &mut Changes,
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Option<Vec<String>>, Failure> {
         let of_users = Target { replace: self.replaces_users, ..self.clone() };
-        let note = match of_users.send(name, 0, bytes).await {
+        match of_users.send(name, 0, bytes).await {
             Ok(restored) => {
                 changes.add(changes_in(&restored));
-                return Ok(restored.skipped.first().map(|users| format!("not restored: {users}")));
+                Ok(Some(restored.skipped.iter().map(|users| format!("not restored: {users}")).collect()))
             }
-            Err(error) if error.code() == Some("CONFLICT") => {
+            Err(error) if error.code() == Some("CONFLICT") => Ok(Some(vec![
                 "the cluster already has users of the etcd API: they are kept, and the users of the backup \
                  were not restored; --replace-users restores them"
-            }
-            Err(error) if error.is_denial() => {
-                "the users of the etcd API were not restored, since only `root` restores them"
-            }
-            Err(error) => return Err(error.into()),
-        };
-        Ok(Some(note.to_owned()))
+                    .to_owned(),
+            ])),
+            Err(error) if error.is_denial() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Sends a section of the whole cluster. Returns sentences about the data that was not restored, or `None` if the

@@ -2,12 +2,16 @@
 //!
 //! Guarantee: the command writes only keys whose differences it has counted, and that have not changed since. It reads
 //! the differences between two fixed revisions twice, to show them and to write them, so it holds one page at a time.
+//! An undo writes only the keys that still have the values which the undone rewind gave them.
 
 mod protection;
 mod report;
 mod revisions;
 
-use std::io::{self, IsTerminal, Write};
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal, Write},
+};
 
 use cli_support::{
     client::{Call, CallError},
@@ -18,7 +22,7 @@ use cli_support::{
 };
 use quorate::{
     Keyspace,
-    api::rewind::{KeyDifference, REWIND_KEYS_MAX, RewindRequest},
+    api::rewind::{KeyDifference, KeyDifferences, REWIND_KEYS_MAX, RewindRequest},
 };
 use report::{Action, Plan, Printer, SkipReason};
 use revisions::ShardSpan;
@@ -49,12 +53,13 @@ pub async fn run(args: Rewind, json: bool) -> Result<(), Failure> {
         keyspace,
         printer: Printer { json, shows_values },
         first_written: None,
+        last_written: BTreeMap::new(),
     };
     let plan = rewinder.show().await?;
     if plan.only_deletes() {
         rewinder.check_protection().await?;
     }
-    let (resume, undo) =
+    let (resume, mut undo) =
         (report::resume_command(&args, &rewinder.spans), report::undo_command(&args, &rewinder.spans));
     rewinder.printer.plan(&plan, &rewinder.spans, &resume, &undo);
     if args.dry_run || plan.writes() == 0 {
@@ -73,6 +78,15 @@ pub async fn run(args: Rewind, json: bool) -> Result<(), Failure> {
         (Progress::counting("rewind", "keys", Some(plan.keys()), json), Tally::default());
     let written = rewinder.write(&mut tally, &progress).await;
     progress.finish();
+    // After a failure, the revision of the last write is unknown.
+    if written.is_ok() {
+        let last =
+            |(shard, span): (usize, &ShardSpan)| rewinder.last_written.get(&shard).copied().or(span.from);
+        undo += &format!(
+            " --from-revision {}",
+            revisions::list(rewinder.spans.iter().enumerate().filter_map(last))
+        );
+    }
     let Tally { rewound, skipped, changed, stranded } = tally;
     if json {
         let complete = written.is_ok();
@@ -89,7 +103,7 @@ pub async fn run(args: Rewind, json: bool) -> Result<(), Failure> {
         let message =
             format!("skipped {} that changed after the differences were shown", counted(changed, "key"));
         return Err(Failure::new(Exit::Conflict, message)
-            .next("to rewind these keys too, run the command again without --from-revision"));
+            .next("to rewind these keys too, run the command again without --from-revision and --undo-of"));
     }
     check_stranded(stranded)
 }
@@ -117,6 +131,8 @@ struct Rewinder<'a> {
     printer: Printer,
     /// The first shard in which a key returns. The writes begin there, so that the keyspace is not empty in between.
     first_written: Option<usize>,
+    /// The revision of each shard after the command's last write to it.
+    last_written: BTreeMap<usize, u64>,
 }
 
 /// The keys that are done.
@@ -157,10 +173,41 @@ impl Rewinder<'_> {
             span.from,
             cursor.next.as_deref(),
         );
-        let page = call.send().await?.into_result();
+        let mut page = call.send().await?.into_result();
         span.from = Some(page.from);
+        if let Some(&undone) = self.args.undo_of.get(shard) {
+            self.keep_rewound(&mut page, undone, cursor.clone()).await?;
+        }
         *cursor = Cursor { shard: shard + usize::from(page.next.is_none()), next: page.next };
         Ok(Some((shard, page.items)))
+    }
+
+    /// Removes the keys that lack their values of the revision `undone` from a page, which begins at `cursor`. Their
+    /// differences are the work of other clients.
+    async fn keep_rewound(
+        &self,
+        page: &mut KeyDifferences,
+        undone: u64,
+        cursor: Cursor,
+    ) -> Result<(), CallError> {
+        let Cursor { shard, mut next } = cursor;
+        while let Some(last) = page.items.last() {
+            let call = self.keyspace.compare_revisions(
+                &self.prefix,
+                shard as u32,
+                undone,
+                Some(page.from),
+                next.as_deref(),
+            );
+            let others = call.parameter("end", [&last.key.0[..], &[0]].concat()).send().await?.into_result();
+            page.items
+                .retain(|item| others.items.binary_search_by(|other| other.key.0.cmp(&item.key.0)).is_err());
+            next = others.next;
+            if next.is_none() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Counts the differences, and prints the first ones.
@@ -222,7 +269,9 @@ impl Rewinder<'_> {
             while !keys.is_empty() {
                 let batch = keys.iter().take(REWIND_KEYS_MAX).cloned().collect();
                 let request = RewindRequest { shard: shard as u32, to, from, drop_leases, keys: batch };
-                let results = self.keyspace.rewind(&request).send().await?.into_result().rewound;
+                let response = self.keyspace.rewind(&request).send().await?.into_result();
+                self.last_written.insert(shard, response.revision);
+                let results = response.rewound;
                 let done = results.len().min(keys.len());
                 for (key, is_rewound) in keys.drain(..done).zip(results) {
                     if is_rewound {

@@ -204,12 +204,17 @@ fn with_key(event: Value, Text(key): &Text) -> Value {
 pub fn resume_command(args: &Rewind, spans: &[ShardSpan]) -> String {
     let (to, from) = (list(spans.iter().map(|span| span.to)), list(spans.iter().map(ShardSpan::shown)));
     let leases = if args.drop_leases { " --drop-leases" } else { "" };
-    format!("{} --to-revision {to} --from-revision {from}{leases}", selection(args))
+    let undone = match args.undo_of.is_empty() {
+        true => String::new(),
+        false => format!(" --undo-of {}", list(args.undo_of.iter().copied())),
+    };
+    format!("{} --to-revision {to} --from-revision {from}{undone}{leases}", selection(args))
 }
 
-/// The command that returns to the shown state.
+/// The command that returns the rewound keys to the shown state.
 pub fn undo_command(args: &Rewind, spans: &[ShardSpan]) -> String {
-    format!("{} --to-revision {}", selection(args), list(spans.iter().map(ShardSpan::shown)))
+    let (to, from) = (list(spans.iter().map(|span| span.to)), list(spans.iter().map(ShardSpan::shown)));
+    format!("{} --to-revision {from} --undo-of {to}", selection(args))
 }
 
 /// The beginning of a command for the same keys of the same cluster.

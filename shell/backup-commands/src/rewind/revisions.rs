@@ -37,8 +37,11 @@ pub async fn resolve(
     shards: u32,
     json: bool,
 ) -> Result<Vec<ShardSpan>, Failure> {
-    for (flag, revisions) in [("--to-revision", &args.to_revision), ("--from-revision", &args.from_revision)]
-    {
+    for (flag, revisions) in [
+        ("--to-revision", &args.to_revision),
+        ("--from-revision", &args.from_revision),
+        ("--undo-of", &args.undo_of),
+    ] {
         if ![0, shards as usize].contains(&revisions.len()) {
             let (has, given) = (counted(shards.into(), "shard"), counted(revisions.len() as u64, "revision"));
             return Err(Failure::usage(format!(

@@ -72,7 +72,7 @@ impl ClusterFacts {
         self.check_version(&wanted, &contents.section_kinds).map_err(unchanged)?;
         self.check_totals(&wanted).map_err(unchanged)?;
         let keyspaces = wanted.iter().map(|(saved, contract)| self.prepare(saved, *contract, replaces));
-        Ok(RestorePlan { keyspaces: keyspaces.collect::<Result<_, _>>()? })
+        Ok(RestorePlan { keyspaces: keyspaces.collect::<Result<_, _>>()?, admits_anybody: false })
     }
 
     fn prepare(

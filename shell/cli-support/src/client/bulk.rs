@@ -18,7 +18,7 @@ use super::{Call, CallError};
 #[derive(Clone)]
 pub struct BulkKeyspace {
     keyspace: Keyspace,
-    /// The contract if it degrades, which clones share. The first request looks it up, within the retries of its
+    /// The contract, which clones share. The first request looks it up, within the retries of its
     /// command.
     contract: Arc<OnceCell<Option<Contract>>>,
 }
@@ -29,16 +29,15 @@ impl BulkKeyspace {
         BulkKeyspace { keyspace, contract: Arc::default() }
     }
 
-    /// Writes a value. With [`Repeat::Keyed`], the write is sent again after an unknown outcome.
+    /// Writes a value. With [`Repeat::Keyed`], the write is sent again after an unknown outcome even if it has no
+    /// idempotency key, so only the caller may write this key.
     pub async fn put(&self, key: &[u8], value: &[u8], repeat: Repeat) -> Result<(), CallError> {
-        let call = self.keyspace.put(key, value);
-        self.write(if repeat == Repeat::Keyed { call.repeatable() } else { call }, |written| &written.receipt)
-            .await
+        self.write(repeated(self.keyspace.put(key, value), repeat), |written| &written.receipt).await
     }
 
-    /// Deletes a key that only the caller writes. It is a success if the key does not exist.
-    pub async fn remove(&self, key: &[u8]) -> Result<(), CallError> {
-        match self.write(self.keyspace.delete(key).repeatable(), |deleted| &deleted.receipt).await {
+    /// Deletes a key, with the repetitions of [`BulkKeyspace::put`]. It is a success if the key does not exist.
+    pub async fn remove(&self, key: &[u8], repeat: Repeat) -> Result<(), CallError> {
+        match self.write(repeated(self.keyspace.delete(key), repeat), |deleted| &deleted.receipt).await {
             Err(error) if error.code() == Some("KEY_NOT_FOUND") => Ok(()),
             removed => removed,
         }
@@ -78,10 +77,21 @@ impl BulkKeyspace {
         if receipt(&result).degraded.is_some() { Err(degraded(true)) } else { Ok(()) }
     }
 
-    /// The contract, if it allows degrading.
-    async fn degrading(&self) -> Result<Option<&Contract>, CallError> {
+    /// The contract, as one node knows it; `None` if a node of an old release needs a majority to tell it.
+    pub async fn contract(&self) -> Result<Option<&Contract>, CallError> {
         Ok(self.contract.get_or_try_init(|| look_up(&self.keyspace)).await?.as_ref())
     }
+
+    /// The contract, if it allows degrading.
+    async fn degrading(&self) -> Result<Option<&Contract>, CallError> {
+        let degrades =
+            |contract: &&Contract| contract.on_partition.as_deref() == Some(OnPartition::Degrade.name());
+        Ok(self.contract().await?.filter(degrades))
+    }
+}
+
+fn repeated<T>(call: WriteCall<T>, repeat: Repeat) -> WriteCall<T> {
+    if repeat == Repeat::Keyed { call.repeatable() } else { call }
 }
 
 async fn look_up(keyspace: &Keyspace) -> Result<Option<Contract>, CallError> {
@@ -95,8 +105,7 @@ async fn look_up(keyspace: &Keyspace) -> Result<Option<Contract>, CallError> {
         },
         Ok(found) => found,
     };
-    let contract = found.into_result().keyspace.contract;
-    Ok((contract.on_partition.as_deref() == Some(OnPartition::Degrade.name())).then_some(contract))
+    Ok(Some(found.into_result().keyspace.contract))
 }
 
 /// The error for a degraded response to a request that named no level.

@@ -60,6 +60,14 @@ pub fn for_long_requests(client: &Client) -> Client {
     with_settings(client.transport().clone(), client.endpoints(), settings).explicit()
 }
 
+/// A client whose calls outlast an outage of this length. A write has one idempotency key in all its attempts, and each
+/// attempt has at most the time limit of `client`.
+pub fn for_lasting_calls(client: &Client, outage: Duration) -> Client {
+    let mut settings = client.settings();
+    (settings.attempt_max, settings.deadline) = (settings.deadline, settings.deadline.max(outage));
+    with_settings(client.transport().clone(), client.endpoints(), settings)
+}
+
 fn with_settings(transport: Transport, endpoints: &[Endpoint], settings: Settings) -> Client {
     let client = Client::over(transport, endpoints.iter().map(Endpoint::to_string), settings);
     client.expect("there are endpoints, and each was parsed")

@@ -29,7 +29,8 @@ This document processes record 17 of a stream exactly once. A second run finds t
    \"then\": [{\"increment\": {\"key\": \"due/ann\", \"by\": 30}},
             {\"append\": {\"stream\": \"invoices\", \"key\": \"ann\", \"value\": \"30\"}},
             {\"commit_offset\": {\"group\": \"billing\", \"stream\": \"orders\", \"partition\": 0,
-                               \"next\": 18}}]}
+                               \"next\": 18, \"stream_id\": 3}}]}
+`quorate stream read orders --group billing --no-commit --json` prints the stream_id with each record.
 
 The operation `ack` finishes a shared group's job with the writes, which therefore take effect once.
 The transaction fails with FENCED if the job is finished, or the token is not its newest:

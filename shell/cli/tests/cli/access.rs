@@ -15,6 +15,7 @@ async fn a_newcomer_secures_a_cluster() {
     a_denial_names_a_command_that_works(&cluster).await;
     jobs_need_only_their_action(&cluster).await;
     protections_hold_for_root(&cluster).await;
+    a_restore_shows_strangers_nothing(&cluster).await;
     cluster.run(0, &format!("user remove ann {ADMIN}")).await;
     assert_eq!(cluster.json(1, &format!("get shop/1 {ANN}")).await["error"]["code"], "UNAUTHENTICATED");
 
@@ -102,6 +103,8 @@ async fn jobs_need_only_their_action(cluster: &Cluster) {
     let restore = "restore all.qbk --keyspace default --replace --token-file backup.token";
     assert_eq!(cluster.json(1, restore).await["error"]["code"], "PERMISSION_DENIED");
     cluster.run(0, &format!("{restore} --as copy")).await;
+    let whole = cluster.run(1, "restore all.qbk --replace --token-file backup.token").await;
+    assert!(whole.contains("nothing was changed: only `root` restores"));
 }
 
 async fn protections_hold_for_root(cluster: &Cluster) {
@@ -114,4 +117,14 @@ async fn protections_hold_for_root(cluster: &Cluster) {
     assert_eq!(cluster.json(1, &delete).await["error"]["code"], "PROTECTED");
     cluster.run(0, &format!("stream unprotect orders {ADMIN}")).await;
     cluster.run(0, &delete).await;
+}
+
+async fn a_restore_shows_strangers_nothing(cluster: &Cluster) {
+    let restore = format!("restore {}", cluster.path("all.qbk").display());
+    let (open, _) = Cluster::single_with(2, |config| config.allow_anonymous = true);
+    assert!(open.run(1, &restore).await.contains("`allow_anonymous`"));
+    open.run(3, "get bank/1").await;
+    let (local, _) = Cluster::single(3);
+    local.run(0, &restore).await;
+    assert_eq!(local.json(1, "get bank/1").await["error"]["code"], "UNAUTHENTICATED");
 }

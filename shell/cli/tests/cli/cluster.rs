@@ -54,7 +54,7 @@ impl Cluster {
     }
 
     /// Changes the configuration of a node that is not started yet.
-    fn configure(&self, node: usize, change: impl FnOnce(&mut ServerConfig)) {
+    pub fn configure(&self, node: usize, change: impl FnOnce(&mut ServerConfig)) {
         let path = self.path(&format!("{node}.toml"));
         let mut config = ServerConfig::from_file(&path).unwrap();
         change(&mut config);
@@ -63,11 +63,17 @@ impl Cluster {
 
     /// Starts a cluster that consists of node 0 and has this ID. Returns it with the address of its etcd API.
     pub fn single(id: u8) -> (Cluster, String) {
+        Cluster::single_with(id, |_| {})
+    }
+
+    /// Like [`Cluster::single`], with other settings.
+    pub fn single_with(id: u8, change: impl FnOnce(&mut ServerConfig)) -> (Cluster, String) {
         let (mut cluster, [etcd]) = (Cluster::new(), ports::free::<1>());
         cluster.endpoints.truncate(1);
         cluster.configure(0, |config| {
             (config.members, config.tls) = (Vec::new(), None);
             (config.cluster, config.etcd) = (ClusterId([id; 16]).to_string(), Some(etcd.to_string()));
+            change(config);
         });
         cluster.start(&[0]);
         (cluster, etcd.to_string())

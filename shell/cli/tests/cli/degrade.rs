@@ -138,6 +138,12 @@ async fn settle_differences(cluster: &Cluster, refused: &str, held: &str) {
     orders(0, &format!("differences undo {refused}")).await;
     assert_eq!(orders(0, "get price --read strong").await, "ours\x1b[2J");
     orders(4, &format!("differences acknowledge {held}")).await;
+    let url = format!("{}/v1/keyspaces/orders/provisional/{held}/decision", cluster.endpoints[0]);
+    for (name, value) in [("if-match", "\"999\""), ("if-none-match", "*")] {
+        let stale = reqwest::Client::new().post(&url).header(name, value).body(r#"{"decision": "apply"}"#);
+        assert_eq!(stale.send().await.unwrap().status(), 412);
+    }
+    assert_eq!(orders(0, "get note --read strong").await, "theirs");
     orders(0, &format!("provisional apply {held}")).await;
     orders(4, &format!("provisional refuse {held}")).await;
     assert_eq!(orders(0, "get note --read strong").await, "ours");

@@ -71,7 +71,8 @@ async fn a_restore_that_cannot_succeed_deletes_nothing(cluster: &Cluster) {
 async fn an_export_warns_of_typed_values(cluster: &Cluster) {
     create(cluster, "counts", "--values counter").await;
     cluster.run(0, "value incr --keyspace counts k 5").await;
-    assert!(cluster.run(0, "export counts --keyspace counts").await.contains("typed values"));
+    assert!(cluster.run(1, "export counts --keyspace counts").await.contains("typed values"));
+    assert!(!cluster.path("counts").exists());
     assert!(!cluster.run(0, "export plain").await.contains("typed values"));
     assert!(!cluster.run(1, "keyspace alter counts --values set").await.contains("quorate export"));
     assert!(cluster.run(1, "keyspace alter counts --shards 2").await.contains("keyspace reshard"));

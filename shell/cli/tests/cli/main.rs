@@ -3,6 +3,7 @@
 mod access;
 mod backups;
 mod cluster;
+mod copies;
 mod degrade;
 mod delayed;
 mod dev;

@@ -9,6 +9,7 @@ async fn mistakes_are_undone() {
     let mut cluster = Cluster::new();
     cluster.start(&[0, 1, 2]);
     by_revision(&cluster).await;
+    an_undo_leaves_the_writes_of_others(&cluster).await;
     by_time_in_shards(&cluster).await;
     typed_values(&cluster).await;
     streams_are_copied(&cluster).await;
@@ -49,6 +50,32 @@ async fn by_revision(cluster: &Cluster) {
 
     cluster.run(0, "compact --revision 3").await;
     assert_eq!(cluster.json(1, rewind).await["error"]["code"], "COMPACTED");
+}
+
+async fn an_undo_leaves_the_writes_of_others(cluster: &Cluster) {
+    cluster.run(0, "keyspace create shared").await;
+    let run = async |code, line: &str| cluster.run(code, &format!("{line} --keyspace shared")).await;
+    for value in ["old", "new"] {
+        for key in ["alone", "during", "after", "equal"] {
+            run(0, &format!("put {key} {value}")).await;
+        }
+    }
+    // The first two writes come between the shown revision and the rewind's own write.
+    run(0, "put during theirs").await;
+    run(0, "put added theirs").await;
+    let done = run(4, "rewind --prefix= --to-revision 4 --from-revision 8 --yes").await;
+    for line in ["put after theirs", "put equal old", "put later theirs"] {
+        run(0, line).await;
+    }
+    let undo = done.lines().find_map(|line| line.strip_prefix("to undo this: quorate ")).unwrap();
+    let undone = cluster.run(4, &format!("{} --yes", undo.replace(" ''", "="))).await;
+    assert!(undone.contains("rewound 1 key, skipped 2"));
+    for (key, value) in [("alone", "new"), ("equal", "old")] {
+        assert_eq!(run(0, &format!("get {key}")).await, value);
+    }
+    for key in ["during", "added", "after", "later"] {
+        assert_eq!(run(0, &format!("get {key}")).await, "theirs");
+    }
 }
 
 async fn by_time_in_shards(cluster: &Cluster) {

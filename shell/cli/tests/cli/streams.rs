@@ -90,13 +90,14 @@ async fn groups(cluster: &Cluster) {
 async fn transactions(cluster: &Cluster) {
     cluster.run(0, "stream alter orders --delivery exactly_once").await;
     cluster.run(2, "stream read orders --group once").await;
+    let stream_id = cluster.json(0, "stream read orders --group once --no-commit").await["stream_id"].take();
     let document = json!({
         "compares": [
             {"committed_offset": {"group": "once", "stream": "orders", "partition": 0}, "result": "equal", "value": 0},
         ],
         "then": [
             {"append": {"stream": "odd", "value": "invoice"}},
-            {"commit_offset": {"group": "once", "stream": "orders", "partition": 0, "next": 1}},
+            {"commit_offset": {"group": "once", "stream": "orders", "partition": 0, "next": 1, "stream_id": stream_id}},
         ],
     });
     cluster.write("txn.json", &document.to_string());

@@ -11,6 +11,7 @@ import { hex, toBase64, toBytes } from './value.js';
  * @property {Record<string, string | null | undefined | false>} [headers]
  * @property {AbortSignal} [signal] The default is the signal of the page.
  * @property {number} [waitMs] Time that the request takes on purpose.
+ * @property {boolean} [keyless] For a dialog's sender: the route takes no idempotency key.
  * @property {boolean} [raw] Leaves the body unparsed.
  */
 

@@ -1,6 +1,6 @@
 // Writes that need a person: held writes, differences, superseded writes and lost writes.
 import { act, cli, scopeNote } from '../lib/action.js';
-import { get, path, request } from '../lib/api.js';
+import { get, Problem, path, request } from '../lib/api.js';
 import { bodyOf, getAll, problemOf } from '../lib/batch.js';
 import { h, render } from '../lib/dom.js';
 import { problemView } from '../lib/explain.js';
@@ -73,33 +73,30 @@ const nowSide = (keyspace, part) =>
 /** @param {string} keyspace @param {any} write */
 const pathOfWrite = (keyspace, write) => valuePath(keyspace, path`${toBytes(write.key)}`);
 
-/** @param {string} url The held write. @param {'apply' | 'refuse'} decision */
-async function decide(url, decision) {
-  const { data, receipt } = await request('POST', `${url}/decision`, { json: { decision } });
-  if ((data.outcome === 'refused') === (decision === 'refuse')) {
-    return { done: `The write is ${data.outcome}.`, session: receipt.session };
-  }
+/** @param {string} url The held write. @param {'apply' | 'refuse'} decision @param {Record<string, string>} [headers] */
+async function decide(url, decision, headers) {
+  const { data } = await request('POST', `${url}/decision`, { json: { decision }, headers });
+  if ((data.outcome === 'refused') === (decision === 'refuse')) return `The write is ${data.outcome}.`;
   throw new Error(
     `The write is ${data.outcome} instead. ${EXPLANATIONS[data.reason] ?? 'Another client decided first.'}`,
   );
 }
 
 /**
- * Applies a held write to the value that the dialog shows. A decision has no condition, so the key is compared just
- * before the decision, and again with the value that the write replaced.
+ * Applies a held write to the value that the dialog shows.
  * @param {string} keyspace @param {any} write @param {string} name @param {() => void} after
  */
 async function apply(keyspace, write, name, after) {
   const url = path`/v1/keyspaces/${keyspace}/provisional/${write.id}`;
   const now = h('div');
-  /** The revisions that the dialog has shown. @type {string[]} */
-  const shown = [];
+  /** The condition that the key is as shown. @type {Record<string, string>} */
+  let condition;
   async function showKey() {
     const [part] = await getAll([`${pathOfWrite(keyspace, write)}?read=strong`]);
     const revision = revisionOf(part);
     if (revision === null) throw problemOf(part);
     render(now, nowSide(keyspace, part));
-    shown.push(revision);
+    condition = revision === '0' ? { 'If-None-Match': '*' } : { 'If-Match': `"${revision}"` };
   }
   await showKey();
   return act({
@@ -109,23 +106,12 @@ async function apply(keyspace, write, name, after) {
     after,
     body: [h('p', 'The write is applied to this value of the key.'), now],
     command: () => cli('provisional apply', { keyspace }, write.id),
-    async run() {
-      // An earlier attempt with an unknown outcome may have changed the key itself.
-      if ((await get(url)).outcome === 'held') {
+    run: () =>
+      decide(url, 'apply', condition).catch(async (error) => {
+        if (!(error instanceof Problem && error.status === 412)) throw error;
         await showKey();
-        if (shown.at(-1) !== shown.at(-2)) {
-          throw new Error('The key has changed, so the write is still held. Review the value above, and apply again.');
-        }
-      }
-      const { done, session } = await decide(url, 'apply');
-      const { difference } = (await request('GET', url, { headers: { 'Quorate-Session': session } })).data;
-      if (!difference || shown.includes(String(difference.found?.revision ?? 0))) return done;
-      after();
-      throw new Error(
-        'The write was applied, but it replaced a value that this dialog has not shown. ' +
-          'The list shows that value, and Undo restores it.',
-      );
-    },
+        throw new Error('The key has changed, so the write is still held. Review the value above, and apply again.');
+      }),
   });
 }
 
@@ -141,7 +127,7 @@ function differenceItem(keyspace, { id, outcome, reason, write, found }, now, { 
       after,
       body: h('p', 'The key keeps its current value, and the write has no effect.'),
       command: () => cli('provisional refuse', { keyspace }, id),
-      run: async () => (await decide(`${base}/provisional/${id}`, 'refuse')).done,
+      run: () => decide(`${base}/provisional/${id}`, 'refuse'),
     });
   const undo = () =>
     act({

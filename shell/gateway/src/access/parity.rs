@@ -132,6 +132,20 @@ impl AccessState {
         ClusterSetup::of(&setups.collect::<Vec<_>>(), policies.record())
     }
 
+    /// Whether this node or a peer serves clients of other machines everything without a credential.
+    pub(crate) fn admits_anybody(&self) -> bool {
+        let is_open = |setup: &ApiSetup| {
+            // A protected HTTP API closes the other APIs too.
+            let is_protected =
+                setup.has_root_password || setup.has_http_tokens || setup.http_requires_certificates;
+            !is_protected && [Api::Http, Api::Kafka].into_iter().any(|api| setup.invites_anybody(api))
+        };
+        let policies = self.policies();
+        !policies.record().is_enforced
+            && (is_open(policies.setup())
+                || self.peer_setups.known().values().any(|(_, setup)| is_open(setup)))
+    }
+
     /// The reason why this node admits no client until its configuration is corrected.
     fn missing_protection(&self) -> Option<String> {
         self.is_newcomer().then(|| self.cluster_setup().opened_by(self.policies().setup())).flatten()

@@ -64,7 +64,7 @@ impl NodeHandle {
         if is_local {
             self.check_local_copy(&needs, what).await?;
         } else {
-            self.check_admin(&needs, what).await?;
+            self.check_removal(&needs, what).await?;
         }
         let mut facts = BTreeMap::new();
         for name in [RECORD_FACT, KAFKA_FACT] {
@@ -73,6 +73,11 @@ impl NodeHandle {
             facts.insert(name.to_owned(), fact);
         }
         SavedUsers::of(&facts)
+    }
+
+    /// Whether strangers could read a backup's data until its users are restored.
+    pub fn admits_anybody(&self) -> bool {
+        self.running().access.admits_anybody()
     }
 
     /// Restores the users of the Kafka API's own scheme.

@@ -158,7 +158,7 @@ async fn only_the_poison_record_becomes_a_dead_letter() {
 async fn a_transaction_commits_its_offset_once_and_the_lag_follows() {
     let (_directory, node) = node().await;
     fill(&node, json!({"delivery": "exactly_once"})).await;
-    let txn = json!({
+    let mut txn = json!({
         "compares": [{"committed_offset": {"group": "g\"", "stream": "s", "partition": 0}, "result": "equal", "value": 0}],
         "then": [
             {"append": {"stream": "s", "value": null}},
@@ -166,6 +166,9 @@ async fn a_transaction_commits_its_offset_once_and_the_lag_follows() {
             {"commit_offset": {"group": "g\"", "stream": "s", "partition": 0, "next": 3}},
         ],
     });
+    let refusal = send(&node, 400, "POST txn", txn.clone()).await;
+    assert!(refusal["detail"].as_str().unwrap().contains("then[2].commit_offset.stream_id"), "{refusal}");
+    txn["then"][2]["commit_offset"]["stream_id"] = get(&node, "streams/s/records").await["stream_id"].take();
     let responses =
         json!([{"append": {"partition": 0, "offset": 3}}, {"delete": {"deleted": 0}}, {"commit_offset": {}}]);
     assert_eq!(send(&node, 200, "POST txn", txn.clone()).await["responses"], responses);
@@ -183,5 +186,48 @@ async fn a_transaction_commits_its_offset_once_and_the_lag_follows() {
     assert_eq!(get(&node, "groups").await["groups"][0]["kind"], "native");
     expect(200, request(&node, "DELETE groups/g%22")).await;
     assert_eq!(expect(404, request(&node, "GET groups/g%22")).await["code"], "GROUP_NOT_FOUND");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_tag_keeps_a_change_from_the_item_that_has_replaced_it() {
+    let (_directory, node) = node().await;
+    send(&node, 201, "PUT streams/s", json!({})).await;
+    let due_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 + 3_600_000;
+    let record = |value: &str| json!({"record": {"value": value, "deliver_at_ms": due_ms}});
+    let schedule = |value: &str| json!({"record": {"value": value}, "cron": "@yearly"});
+    let mut tags = Vec::new();
+    for value in ["shown", "replacement"] {
+        send(&node, 200, "PUT streams/s/delayed/d", record(value)).await;
+        send(&node, 200, "PUT streams/s/schedules/n", schedule(value)).await;
+        let (record, schedule) =
+            (get(&node, "streams/s/delayed/d").await, get(&node, "streams/s/schedules/n").await);
+        tags.push([record["record"]["tag"].to_string(), schedule["schedule"]["tag"].to_string()]);
+    }
+    let changes = [
+        (0, "PATCH streams/s/delayed/d"),
+        (0, "DELETE streams/s/delayed/d"),
+        (1, "POST streams/s/schedules/n/pause"),
+        (1, "POST streams/s/schedules/n/resume"),
+        (1, "POST streams/s/schedules/n/run"),
+        (1, "DELETE streams/s/schedules/n"),
+    ];
+    for (kind, line) in changes {
+        let change = |tag: &str| {
+            let request = request(&node, line).header("if-match", tag);
+            if line.starts_with("PATCH") {
+                request.json(&json!({"deliver_at_ms": due_ms + 1}))
+            } else {
+                request
+            }
+        };
+        expect(400, change("*")).await;
+        assert_eq!(expect(412, change(&tags[0][kind])).await["code"], "CONFLICT", "{line}");
+        let done = expect(200, change(&tags[1][kind])).await;
+        assert!(done["found"] == true || done["appended"]["offset"] == 0, "{line}: {done}");
+    }
+    let missing = request(&node, "POST streams/s/schedules/n/run").header("if-match", &tags[1][1]);
+    assert_eq!(expect(200, missing).await["appended"], Value::Null);
+    assert_eq!(values(&get(&node, "streams/s/records").await["records"]), ["replacement"]);
     node.stop().await;
 }

@@ -1,7 +1,7 @@
 //! `quorate migrate --from-redis`: copies a running Redis into the databases of the Redis API.
 //!
 //! Guarantee: exit code 0 means that no key was left out, and that a second pass has read each key at both sides and
-//! found it equal. Redis has no snapshot for its clients, so the copy is exact only if the writers had stopped. The
+//! found it equal. Redis has no snapshot for its clients, so a write during that pass fails the command. The
 //! command writes only the keys that differ, and deletes only its own [copies](crate::copies).
 
 pub mod args;
@@ -35,7 +35,7 @@ use self::{
 use crate::{
     args::Migrate,
     copies::{Copies, NAMED_KEPT_MAX, kept_keys},
-    migrate::report::{Report, some_names},
+    migrate::report::{Report, late_writes, some_names},
     undo::UndoFiles,
 };
 
@@ -129,7 +129,7 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
     migration.copy_functions(about.get("number_of_functions").is_some_and(|count| count != "0")).await?;
     let (keys, has_writers) =
         migration.copy_and_compare().await.map_err(|failure| migration.undo.explain(failure))?;
-    migration.finish(keys, has_writers)
+    migration.finish(keys, has_writers, args.partial)
 }
 
 async fn check_sides(
@@ -171,8 +171,14 @@ impl Migration {
     async fn copy_and_compare(&mut self) -> Result<(u64, bool), Failure> {
         self.pass_over_all(Pass::Copy).await?;
         let changes = self.source.write_counts().await?;
-        let keys = self.pass_over_all(Pass::Compare).await?;
-        let has_writers = self.source.write_counts().await? != changes;
+        let mut keys = self.pass_over_all(Pass::Compare).await?;
+        let mut has_writers = self.source.write_counts().await? != changes;
+        // The count includes the writes to keys that are not migrated, so only another comparison can tell.
+        if has_writers && self.differences == 0 && (self.only_database.is_some() || !self.prefix.is_empty()) {
+            self.kept = 0;
+            keys = self.pass_over_all(Pass::Compare).await?;
+            has_writers = self.differences > 0;
+        }
         self.source.check_complete().await?;
         Ok((keys, has_writers))
     }
@@ -194,7 +200,7 @@ impl Migration {
         for server in &mut self.source.servers {
             let (found, may_hide_keys) = databases(server, &self.prefix).await?;
             if may_hide_keys && self.only_database.is_none() {
-                self.report.warn(
+                self.report.omit(
                     "INFO lists no database, and any database that refuses SELECT or SCAN is not copied",
                 );
             }
@@ -324,21 +330,17 @@ impl Migration {
             .tell(json!({ "event": event, "database": database, "key": key, "reason": reason }), &words);
     }
 
-    fn finish(self, keys: u64, has_writers: bool) -> Result<(), Failure> {
+    fn finish(self, keys: u64, has_writers: bool, is_partial: bool) -> Result<(), Failure> {
         self.undo.warnings().into_iter().for_each(|warning| self.report.warn(warning));
         for (warning, keys) in &self.stream_omissions {
-            self.report.warn(format!("{warning} {}", some_names(keys)));
+            self.report.omit(format!("{warning} {}", some_names(keys)));
         }
         let Migration { written, differences, kept, left_out, report, .. } = self;
         let (left_out, seconds) = (left_out.len(), report.seconds());
         let event = if differences == 0 { "migrated" } else { "copied" };
-        let mut words = format!(
+        let words = format!(
             "{event} {keys} keys; {written} written, {differences} different, {left_out} left out; {seconds:.1} s"
         );
-        if has_writers {
-            words +=
-                "\nRedis' count of writes has changed during the comparison: later writes are not copied";
-        }
         let event = json!({
             "event": event, "keys": keys, "written": written, "different": differences, "left_out": left_out,
             "source_changed": has_writers, "seconds": seconds,
@@ -348,10 +350,13 @@ impl Migration {
             return Err(Failure::error(format!("{differences} keys differ between Redis and Quorate"))
                 .next("stop the writers at both sides, and run the command again with --resume"));
         }
+        if has_writers {
+            return Err(late_writes("Redis"));
+        }
         if left_out > 0 {
             return Err(Failure::error("some data was left out, and all other keys are equal")
                 .next("check that the applications work without the data that is named above"));
         }
-        if kept > 0 { Err(kept_keys(kept)) } else { Ok(()) }
+        if kept > 0 { Err(kept_keys(kept)) } else { report.check_complete(is_partial) }
     }
 }

@@ -56,7 +56,7 @@ impl Migration {
             }
             None if has(FieldDeadlines::Forbidden) => {
                 let database = self.database;
-                self.report.warn(format!(
+                self.report.omit(format!(
                     "database {database} is copied without {reason}, in any hashes that have them"
                 ));
             }

@@ -35,6 +35,8 @@ impl From<Failure> for PassError {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SideTotals {
     pub keys: u64,
+    /// Number of the keys without a lease, which only a client removes.
+    pub permanent_keys: u64,
     pub bytes: u64,
     /// Hash of all keys, values and leases in key order.
     pub hash: u64,
@@ -69,6 +71,27 @@ pub async fn newest(source: &Etcd, keys: &Keys) -> Result<(i64, u64), Failure> {
         Failure::error("a response of etcd has no revision").next("check that --from-etcd names etcd")
     })?;
     Ok((revision, u64::try_from(answer.count).unwrap_or_default()))
+}
+
+/// Whether a client has changed one of the source's keys since the revision that has these totals. The end of a key with
+/// a lease does not count, since the copy's lease ends too.
+///
+/// # Errors
+/// If the source does not answer.
+pub async fn has_changed(
+    source: &Etcd,
+    keys: &Keys,
+    revision: i64,
+    totals: SideTotals,
+) -> Result<bool, Failure> {
+    let (mut pages, mut permanent_keys) = (Pages::of(source, keys, 0), 0);
+    while let Some(kv) = pages.next().await.map_err(|refused| failed(SOURCE, &refused))? {
+        if kv.mod_revision > revision {
+            return Ok(true);
+        }
+        permanent_keys += u64::from(kv.lease == 0);
+    }
+    Ok(permanent_keys != totals.permanent_keys)
 }
 
 /// Compares both sides at one revision of the source, and makes the target equal.
@@ -163,6 +186,7 @@ struct Sum {
 impl Sum {
     fn add(&mut self, kv: &KeyValue) {
         self.side.keys += 1;
+        self.side.permanent_keys += u64::from(kv.lease == 0);
         self.side.bytes += (kv.key.len() + kv.value.len()) as u64;
         for number in [kv.key.len() as u64, kv.value.len() as u64, kv.lease.cast_unsigned()] {
             self.hash.update(&number.to_le_bytes());

@@ -2,8 +2,8 @@
 //!
 //! Guarantee: exit code 0 means that the keyspace had, below the prefix, exactly the keys, values and leases that
 //! etcd had at the reported revision. Both sides are read completely after the last change, and their hashes are
-//! compared. Revisions and versions are not copied, nor are later writes to etcd. The keyspace's revisions lie above etcd's.
-//! The keys of a lock keep their [order] of creation.
+//! compared. A write to these keys during the comparison fails the command. Revisions and versions are not copied, and
+//! the keyspace's revisions lie above etcd's. The keys of a lock keep their [order] of creation.
 //!
 //! The command copies etcd at one revision, and follows the later changes until the cutover. Then it makes both
 //! sides equal at etcd's newest revision: it reads both sides and writes the differences, until a pass finds none.
@@ -35,7 +35,7 @@ use self::{
     history::{Evidence, PastWrite},
     leases::Leases,
     pages::Keys,
-    report::Report,
+    report::{Report, late_writes},
     target::{SOURCE, TARGET, Target},
 };
 use crate::{
@@ -89,8 +89,11 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
         done = migration.run(&mut until, args.cut_over) => done,
         never = leases.maintain(all_leases) => match never {},
     };
-    let kept = done.map_err(|failure| migration.target.undo.explain(failure))?;
-    if kept > 0 { Err(kept_keys(kept)) } else { Ok(()) }
+    let (kept, has_writers) = done.map_err(|failure| migration.target.undo.explain(failure))?;
+    if has_writers {
+        return Err(late_writes("etcd"));
+    }
+    if kept > 0 { Err(kept_keys(kept)) } else { migration.report.check_complete(args.partial) }
 }
 
 /// Connects to etcd and to the keyspace, which must be empty unless the migration is resumed.
@@ -102,7 +105,7 @@ async fn connect(
     let source = Etcd::connect(&args.from_etcd, args.source_access(), SOURCE).await?;
     let to = connect_target(args).await?;
     let (copies, evidence) = guards::check_target(args, &source, &to, keys).await?;
-    omissions::warn(&source, report).await;
+    omissions::warn(&source, args.prefix.is_empty(), report).await;
     Ok((source, to, copies, evidence))
 }
 
@@ -125,8 +128,8 @@ struct Migration {
 }
 
 impl Migration {
-    /// Returns the number of kept keys.
-    async fn run(&mut self, until: &mut CutoverTrigger, at_once: bool) -> Result<u64, Failure> {
+    /// Returns the number of kept keys, and whether clients have changed the source's keys since their copy.
+    async fn run(&mut self, until: &mut CutoverTrigger, at_once: bool) -> Result<(u64, bool), Failure> {
         let mut followed = 0;
         if !at_once {
             followed = self.copy_and_follow(until).await?;
@@ -136,6 +139,11 @@ impl Migration {
             () = until.signalled() => return Err(interrupted()),
         };
         let (newest, _) = copy::newest(&self.source, &self.keys).await?;
+        let has_writers = newest > revision
+            && tokio::select! {
+                changed = copy::has_changed(&self.source, &self.keys, revision, pass.source) => changed?,
+                () = until.signalled() => return Err(interrupted()),
+            };
         let (side, seconds) = (pass.source, self.report.seconds());
         let (changes, leases) = (self.target.changes, self.target.leases.count());
         let event = json!({
@@ -149,24 +157,20 @@ impl Migration {
             "followed": followed,
             "written": changes,
             "etcd_revision_now": newest,
+            "source_changed": has_writers,
             "seconds": seconds,
         });
-        let mut words = format!(
+        let words = format!(
             "migrated {} keys and {leases} leases of revision {revision}; {followed} changes followed; both sides have hash \
              {:016x}; {seconds:.1} s",
             side.keys, side.hash
         );
-        if newest > revision {
-            words.push_str(&format!(
-                "\netcd is now at revision {newest}: clients still write to it, and changes after revision {revision} are not copied"
-            ));
-        }
         for key in pass.first_kept.iter().map(|key| key.escape_ascii().to_string()) {
             self.report.tell(json!({ "event": "kept", "key": key }), &format!("kept: key \"{key:.200}\""));
         }
         self.target.undo.warnings().into_iter().for_each(|warning| self.report.warn(warning));
         self.report.finish(event, &words);
-        Ok(pass.kept)
+        Ok((pass.kept, has_writers))
     }
 
     /// Copies the source, then follows its changes until it is time to cut over. Returns the number of changes

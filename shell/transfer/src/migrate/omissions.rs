@@ -21,7 +21,8 @@ const LISTING_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The first minor version of etcd 3 without the v2 API.
 const MINOR_WITHOUT_V2: u32 = 6;
 
-pub async fn warn(source: &Etcd, report: &Report) {
+/// The keys of the v2 API are a part only of a migration that `is_whole`, without a prefix.
+pub async fn warn(source: &Etcd, is_whole: bool, report: &Report) {
     match source.call(async |etcd| etcd.auth().user_list(AuthUserListRequest {}).await).await {
         Ok(listed) if listed.get_ref().users.is_empty() => {}
         Err(refused) if refused.code() == Code::Unimplemented => {}
@@ -29,7 +30,7 @@ pub async fn warn(source: &Etcd, report: &Report) {
     }
     let status = source.call(async |etcd| etcd.maintenance().status(StatusRequest {}).await).await;
     let minor = status.ok().and_then(|status| status.get_ref().version.split('.').nth(1)?.parse().ok());
-    if minor >= Some(MINOR_WITHOUT_V2) {
+    if !is_whole || minor >= Some(MINOR_WITHOUT_V2) {
         return;
     }
     let found = match timeout(LISTING_TIMEOUT, list_v2(source)).await.unwrap_or_else(|late| Err(late.into()))
@@ -47,7 +48,7 @@ pub async fn warn(source: &Etcd, report: &Report) {
         Ok((status, _)) => format!("it may have some, since their listing failed with {status}"),
         Err(error) => format!("it may have some, since their listing failed: {error}"),
     };
-    report.warn(format!("the keys of etcd's v2 API are not copied; {found}"));
+    report.omit(format!("the keys of etcd's v2 API are not copied; {found}"));
 }
 
 /// Without TLS, etcd treats all of HTTP/2 as gRPC, so the request needs a connection with HTTP/1.1.

@@ -171,7 +171,7 @@ impl Queues {
         }
         if !unordered.is_empty() {
             let names = some_names(unordered);
-            report.warn(format!(
+            report.omit(format!(
                 "over {QUEUE_KEYS_MAX} keys with leases lose their order of creation in {names}"
             ));
         }

@@ -1,14 +1,17 @@
 //! Progress of a migration, as text or JSON.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::BTreeSet,
     io::IsTerminal,
     sync::atomic::{AtomicU64, Ordering},
     time::Instant,
 };
 
-use cli_support::output::{say, say_result, tell};
+use cli_support::{
+    failure::Failure,
+    output::{say, say_result, tell},
+};
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Value, json};
 
@@ -30,6 +33,8 @@ pub struct Report {
     started: Instant,
     bytes: AtomicU64,
     warnings: RefCell<BTreeSet<String>>,
+    /// Whether a warning names data that the copy may lack.
+    has_gaps: Cell<bool>,
 }
 
 impl Report {
@@ -38,7 +43,14 @@ impl Report {
         let target =
             if hidden { ProgressDrawTarget::hidden() } else { ProgressDrawTarget::stderr_with_hz(10) };
         let bar = ProgressBar::with_draw_target(None, target);
-        Report { bar, json, started: Instant::now(), bytes: AtomicU64::new(0), warnings: RefCell::default() }
+        Report {
+            bar,
+            json,
+            started: Instant::now(),
+            bytes: AtomicU64::new(0),
+            warnings: RefCell::default(),
+            has_gaps: Cell::new(false),
+        }
     }
 
     /// Reports the start of a pass over `keys` keys.
@@ -90,12 +102,29 @@ impl Report {
         }
     }
 
-    /// Reports an omission that does not fail the run: at once in words, or in the last JSON event.
+    /// Reports a fact that does not fail the run: at once in words, or in the last JSON event.
     pub fn warn(&self, words: impl Into<String>) {
         let words = words.into();
         if self.warnings.borrow_mut().insert(words.clone()) && !self.json {
             self.bar.suspend(|| tell!("warning: {words}"));
         }
+    }
+
+    /// Warns of data that the copy may lack, and whose lack no client would notice by an error.
+    pub fn omit(&self, words: impl Into<String>) {
+        self.has_gaps.set(true);
+        self.warn(words);
+    }
+
+    /// Fails after an [omission](Report::omit), unless the user accepts a partial copy.
+    pub fn check_complete(&self, is_partial: bool) -> Result<(), Failure> {
+        if is_partial || !self.has_gaps.get() {
+            return Ok(());
+        }
+        Err(Failure::error("the copy may lack the data that the warnings name, and all other keys are equal")
+            .next(
+                "if the applications need none of that data, run the command again with --resume --partial",
+            ))
     }
 
     /// Removes the bar and reports the last event.
@@ -109,4 +138,12 @@ impl Report {
     pub fn seconds(&self) -> f64 {
         self.started.elapsed().as_secs_f64()
     }
+}
+
+/// The failure of a migration whose source has accepted writes that the copy may lack.
+pub fn late_writes(source: &str) -> Failure {
+    Failure::error(format!(
+        "clients have written to {source} during the comparison, so the copy may be outdated"
+    ))
+    .next("stop the writers, and run the command again with --resume")
 }

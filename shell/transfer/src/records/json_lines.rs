@@ -13,6 +13,8 @@ struct PrintedRecord {
     /// The stream assigns a new offset.
     #[serde(rename = "offset")]
     _offset: Option<IgnoredAny>,
+    #[serde(rename = "stream_id")]
+    _stream_id: Option<IgnoredAny>,
     timestamp_ms: Option<i64>,
     key: Option<String>,
     key_base64: Option<String>,

@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 /// The format of printed records.
 #[derive(Clone, Copy, Debug)]
 pub enum Format {
-    Json,
+    /// With the ID of the records' stream, if a transaction is to commit them.
+    Json(Option<u64>),
     Columns,
     EscapedValues,
     RawValues,
@@ -19,11 +20,16 @@ pub enum Format {
 impl Format {
     pub fn of(json: bool, only_values: bool) -> Format {
         match (json, only_values) {
-            (true, _) => Format::Json,
+            (true, _) => Format::Json(None),
             (false, false) => Format::Columns,
             (false, true) if io::stdout().is_terminal() => Format::EscapedValues,
             (false, true) => Format::RawValues,
         }
+    }
+
+    /// The format for records that a transaction commits, which needs the ID of their stream.
+    pub fn uncommitted(self, stream_id: Option<u64>) -> Format {
+        if let Format::Json(_) = self { Format::Json(stream_id) } else { self }
     }
 
     /// Writes a line for each record to standard output, and flushes it.
@@ -32,7 +38,11 @@ impl Format {
         for record in records {
             let value = record.value.as_deref();
             match self {
-                Format::Json => write!(out, "{}", output::escaped(&document(record).to_string()))?,
+                Format::Json(stream_id) => {
+                    let mut line = document(record);
+                    stream_id.into_iter().for_each(|id| line["stream_id"] = id.into());
+                    write!(out, "{}", output::escaped(&line.to_string()))?;
+                }
                 Format::Columns => {
                     write!(out, "{}\t{}", record.partition, record.offset)?;
                     for column in [record.key.as_deref().unwrap_or_default()].into_iter().chain(value) {

@@ -33,7 +33,7 @@ pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
         if args.no_commit { Value::Null } else { delivery_of(&remote, &stream, &args.named.stream).await? };
     if delivery == json!(Delivery::ExactlyOnce) {
         let message = "the stream has delivery = exactly_once, and printing cannot be part of a transaction";
-        return Err(Failure::usage(message).next("add --no-commit, and commit with `quorate txn`"));
+        return Err(Failure::usage(message).next("add --no-commit --json, and commit with `quorate txn`"));
     }
     if delivery == json!(Delivery::AtMostOnce) && inherited_fence().is_some() {
         let message = "the stream has delivery = at_most_once, and the poll that commits cannot be fenced";
@@ -97,7 +97,7 @@ async fn from_position(
     {
         return Err(failure);
     }
-    if left > 0 && !matches!(format, Format::Json) {
+    if left > 0 && !matches!(format, Format::Json(_)) {
         let state = if let Some(partition) = args.partition
             && let Ok(state) = stream.describe().partitions(partition, 1).read(level).await
         {
@@ -184,7 +184,9 @@ impl Member {
                 outage.update(check_available(&polled.unavailable).err());
             }
             match polled.batch {
-                Some(batch) if args.no_commit => return Ok(self.format.print(&batch.records)?),
+                Some(batch) if args.no_commit => {
+                    return Ok(self.format.uncommitted(batch.stream_id).print(&batch.records)?);
+                }
                 Some(batch) => {
                     left = left.saturating_sub(batch.records.len() as u64);
                     self.process(batch).await?;
@@ -229,7 +231,7 @@ impl Member {
 
     /// Reports partitions that were passed over, so that the end of the output is not taken for the stream's end.
     async fn note_leases(&self, stream: &str) -> Result<(), Failure> {
-        if matches!(self.format, Format::Json) {
+        if matches!(self.format, Format::Json(_)) {
             return Ok(());
         }
         let Some(state) = self.remote.group_state(&self.group).await? else { return Ok(()) };

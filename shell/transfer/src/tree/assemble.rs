@@ -6,6 +6,7 @@
 use std::io::{self, ErrorKind};
 
 use serde::{Deserialize, Serialize};
+use types::limits::VALUE_BYTES_MAX;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -210,6 +211,9 @@ impl PartialPath {
                 return Err(
                     "its first key is missing, so its import did not finish: run the import again".into()
                 );
+            }
+            Piece::File if value.len() > VALUE_BYTES_MAX => {
+                return Err("an import would split a value of this size: use `quorate backup`".into());
             }
             Piece::File => {
                 self.file = Some(self.put(|location| place.create_file(location))?);

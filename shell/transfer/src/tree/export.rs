@@ -4,16 +4,22 @@
 //! means that everything below the prefix was exported. Keys that are not valid paths get names that an import
 //! reads back. The export of a Raft keyspace shows one moment, or fails: each cursor carries the first page's position.
 
-use std::{io, path::Path, time::Instant};
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
+    path::Path,
+    time::Instant,
+};
 
 use cli_support::{
     args::bytes_of,
-    client::{BulkKeyspace, Call, CallError},
-    failure::{Failure, note},
+    client::{BulkKeyspace, CallError},
+    failure::Failure,
     output::{readable, say, tell},
     progress::Progress,
 };
-use quorate::{Keyspace, Page, Read};
+use quorate::Page;
 use serde_json::json;
 use tokio::task;
 use types::contract::Values;
@@ -32,22 +38,26 @@ pub(super) const PAGED: &str = "it is a Redis-only key, which only `quorate back
 const EXPIRES: &str =
     "it has an expiry or a lease, which no file keeps: use `quorate backup`, or add --drop-expiries";
 
+/// The permissions of a directory's group and of all other users.
+const OTHERS_BITS: u32 = 0o077;
+
 /// Runs `quorate export`.
 ///
 /// # Errors
-/// If the directory cannot be written or is not empty, the cluster does not answer, or some keys could not be
+/// If the directory cannot be written or is not empty or not private, the cluster does not answer, or some keys could not be
 /// exported.
 pub async fn run(args: &Export, json: bool) -> Result<(), Failure> {
     let started = Instant::now();
     let dir =
         args.dir.as_deref().ok_or_else(|| Failure::usage("name a directory, or --etcd-snapshot FILE"))?;
-    check_empty(dir, args.force)?;
+    let is_occupied = check_empty(dir, args.force)?;
     let client = args.connection.client()?;
     let keyspace = BulkKeyspace::new(client.keyspace(&args.connection.keyspace));
     let prefix = bytes_of(&args.prefix);
     let omitted = OmittedStreams::of(&client, [&*args.connection.keyspace]).await?;
-    if !json {
-        note_typed_values(&client.keyspace(&args.connection.keyspace)).await;
+    check_plain(&keyspace, &args.connection.keyspace).await?;
+    if !args.shared {
+        make_private(dir, is_occupied)?;
     }
     let place = Place::open(dir).map_err(|error| unwritable(dir, &error))?;
     let mut assembler = Assembler::new(place);
@@ -104,19 +114,16 @@ pub async fn run(args: &Export, json: bool) -> Result<(), Failure> {
     refusal("exported", &written.refused, json)
 }
 
-/// Warns if the keyspace has typed values, whose files an import cannot restore.
-async fn note_typed_values(keyspace: &Keyspace) {
-    // The export also works without a majority, and for clients that may not read the contract.
-    let Ok(found) = keyspace.describe().read(Read::Eventual).send().await else { return };
-    if found.keyspace.contract.values.as_ref().is_some_and(|values| values != Values::Register.name()) {
-        let name = keyspace.name();
-        note(
-            &format!(
-                "keyspace {name} has typed values: the files hold their internal encoding, which no import restores"
-            ),
-            Some(&format!("save the values with `quorate backup FILE --keyspace {name}`")),
-        );
+/// Refuses a keyspace with typed values. Their files would hold an internal encoding, which no import restores.
+async fn check_plain(keyspace: &BulkKeyspace, name: &str) -> Result<(), Failure> {
+    let values = keyspace.contract().await?.and_then(|contract| contract.values.as_deref());
+    if values.is_none_or(|values| values == Values::Register.name()) {
+        return Ok(());
     }
+    Err(Failure::error(format!(
+        "keyspace {name} has typed values, which no file keeps; nothing was exported"
+    ))
+    .next(format!("save the values with `quorate backup FILE --keyspace {name}`")))
 }
 
 fn write_page(mut assembler: Assembler, page: &Page, prefix_bytes: usize) -> io::Result<Assembler> {
@@ -141,8 +148,9 @@ fn unreadable(error: CallError) -> Failure {
     failure
 }
 
-fn check_empty(dir: &Path, force: bool) -> Result<(), Failure> {
-    let occupied = match std::fs::read_dir(dir) {
+/// Returns whether the directory has entries.
+fn check_empty(dir: &Path, force: bool) -> Result<bool, Failure> {
+    let occupied = match fs::read_dir(dir) {
         Ok(mut entries) => entries.next().is_some(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => false,
         Err(error) => return Err(unwritable(dir, &error)),
@@ -151,7 +159,22 @@ fn check_empty(dir: &Path, force: bool) -> Result<(), Failure> {
         return Err(Failure::error(format!("{} is not empty", dir.display()))
             .next("name a new directory, or add --force to replace files of the same names"));
     }
-    Ok(())
+    Ok(occupied)
+}
+
+/// Keeps other users out of an existing directory, since the files get their stored modes, and their names are keys.
+/// Others may rely on the mode of a directory that has entries, so such a directory is refused instead.
+fn make_private(dir: &Path, is_occupied: bool) -> Result<(), Failure> {
+    let Ok(mode) = fs::metadata(dir).map(|found| found.permissions().mode()) else { return Ok(()) };
+    let close = || fs::set_permissions(dir, Permissions::from_mode(mode & !OTHERS_BITS));
+    if mode & OTHERS_BITS == 0 || (!is_occupied && close().is_ok()) {
+        return Ok(());
+    }
+    Err(Failure::error(format!(
+        "other users could read the files in {}; nothing was exported",
+        dir.display()
+    ))
+    .next("name a new directory, give this one the mode 700, or add --shared"))
 }
 
 fn unwritable(dir: &Path, error: &io::Error) -> Failure {

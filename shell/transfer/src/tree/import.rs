@@ -1,9 +1,9 @@
 //! `quorate import`: stores a directory tree as keys and values.
 //!
 //! Guarantee: exit code 0 means that the cluster acknowledged every regular file, link and empty directory of the
-//! tree. The import is a single writer whose writes may be repeated. So it retries after lost connections and
-//! unknown outcomes until a write is acknowledged, and survives leader failures. A file that changes while it is
-//! read is stored as it was read.
+//! tree. Each write is one call with one idempotency key, so it survives leader failures and applies once. Where a
+//! keyspace has no such keys, an unknown outcome ends the import. A file that changes while it is read is stored as it
+//! was read.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ use std::{
 use bytes::Bytes;
 use cli_support::{
     args::bytes_of,
-    client::{BulkKeyspace, CallError, pause},
+    client::{BulkKeyspace, CallError, for_lasting_calls},
     failure::Failure,
     output::{readable, say, tell},
     progress::Progress,
@@ -30,7 +30,7 @@ use quorate::{Client, policy::Repeat};
 use rustix::fs::OFlags;
 use serde_json::json;
 use tokio::task::{self, JoinSet};
-use types::limits::KEY_BYTES_MAX;
+use types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -41,8 +41,7 @@ use super::{
 };
 use crate::args::Import;
 
-/// Largest value of a file, in bytes: a larger file is split into parts. The limit belongs to the layout of the
-/// keys, so it stays the same in keyspaces that accept larger values.
+/// Size of the parts of a file that exceeds [`VALUE_BYTES_MAX`]. A smaller file may be an exported value, and stays whole.
 const PART_BYTES: usize = 1024 * 1024;
 /// Number of refused paths that are printed one by one.
 pub(super) const REFUSED_SHOWN_MAX: usize = 20;
@@ -50,6 +49,7 @@ pub(super) const REFUSED_SHOWN_MAX: usize = 20;
 /// State shared by the workers of an import.
 struct Job {
     client: Client,
+    /// The keyspace for writes, which get idempotency keys.
     keyspace: BulkKeyspace,
     root: PathBuf,
     prefix: Vec<u8>,
@@ -62,9 +62,6 @@ struct Job {
     /// Stored keys that contradict the tree, by path. They are removed once their replacement is written.
     stale: BTreeMap<Vec<u8>, Vec<Piece>>,
     removed: AtomicU64,
-    retry_for: Duration,
-    last_acknowledged: Mutex<Instant>,
-    retries: AtomicU64,
     progress: Progress,
     files: AtomicU64,
     links: AtomicU64,
@@ -112,7 +109,8 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
         Some(entries.values().filter(|kind| **kind != Kind::Dir).count() as u64),
         json,
     );
-    let client = args.connection.client()?;
+    let client = for_lasting_calls(&args.connection.client()?, Duration::from_secs(args.retry_for_s));
+    let listed = BulkKeyspace::new(client.explicit().keyspace(&args.connection.keyspace));
     let mut keyspace = client.keyspace(&args.connection.keyspace);
     if let Some(fence) = &args.fence {
         keyspace = keyspace.fenced(fence).map_err(|error| Failure::usage(error.detail()))?;
@@ -128,16 +126,13 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
         older_parts: BTreeMap::new(),
         stale: BTreeMap::new(),
         removed: AtomicU64::new(0),
-        retry_for: Duration::from_secs(args.retry_for_s),
-        last_acknowledged: Mutex::new(Instant::now()),
-        retries: AtomicU64::new(0),
         progress,
         files: AtomicU64::new(0),
         links: AtomicU64::new(0),
         empty_directories: AtomicU64::new(0),
         refused: Mutex::new(refused),
     };
-    job.find_stale(&entries).await.inspect_err(|_| job.progress.finish())?;
+    job.find_stale(&listed, &entries).await.inspect_err(|_| job.progress.finish())?;
     job.paths = entries.into_iter().filter(|(_, kind)| *kind != Kind::Dir).collect();
     let job = Arc::new(job);
     let mut workers = JoinSet::new();
@@ -195,14 +190,18 @@ impl Job {
     }
 
     async fn import_file(&self, path: &[u8], file: &Path, mode: u32) -> Result<(), PathError> {
-        let mut file = Some(open_regular(file)?);
+        let file = open_regular(file)?;
+        let chunk_bytes =
+            if file.metadata()?.len() <= VALUE_BYTES_MAX as u64 { VALUE_BYTES_MAX } else { PART_BYTES };
+        let mut file = Some(file);
         let (mut part, mut bytes, mut hash, mut first) = (0, 0, Xxh3::new(), Bytes::new());
         if mode != MODE_DEFAULT {
             self.put(path, Piece::Mode, Bytes::from(format!("{mode:o}"))).await?;
         }
         while let Some(open) = file.take() {
-            let (chunk, rest) =
-                task::spawn_blocking(move || read_chunk(open)).await.expect("reading does not panic")?;
+            let (chunk, rest) = task::spawn_blocking(move || read_chunk(open, chunk_bytes))
+                .await
+                .expect("reading does not panic")?;
             file = rest;
             if chunk.is_empty() && part > 0 {
                 break;
@@ -232,7 +231,7 @@ impl Job {
             };
             if !written {
                 let key = keys::key(&self.prefix, path, *piece);
-                self.persist(|| self.keyspace.remove(&key)).await?;
+                self.remove(&key).await?;
             }
         }
         Ok(())
@@ -241,43 +240,22 @@ impl Job {
     async fn put(&self, path: &[u8], piece: Piece, value: Bytes) -> Result<(), PathError> {
         let key = keys::key(&self.prefix, path, piece);
         let bytes = value.len() as u64;
-        self.persist(|| self.keyspace.put(&key, &value, Repeat::Keyed)).await?;
+        self.waiting(self.keyspace.put(&key, &value, Repeat::Once)).await?;
         self.progress.add_bytes(bytes);
         Ok(())
     }
 
-    /// Repeats `call` after temporary failures, as long as the cluster has acknowledged something recently.
-    async fn persist<T, F>(&self, call: impl Fn() -> F) -> Result<T, CallError>
-    where
-        F: Future<Output = Result<T, CallError>>,
-    {
-        let mut round = 0;
-        loop {
-            match call().await {
-                Ok(done) => {
-                    *self.last_acknowledged.lock().expect("not poisoned") = Instant::now();
-                    return Ok(done);
-                }
-                Err(error) if error.is_temporary() && self.since_acknowledged() < self.retry_for => {
-                    if round == 2 {
-                        self.progress.say(&format!("import: waiting for the cluster ({error})"));
-                    }
-                    self.retries.fetch_add(1, Ordering::Relaxed);
-                    round += 1;
-                    tokio::time::sleep(pause(round)).await;
-                }
-                Err(error) => return Err(error),
-            }
-        }
+    async fn remove(&self, key: &[u8]) -> Result<(), CallError> {
+        self.waiting(self.keyspace.remove(key, Repeat::Once)).await
     }
 
-    fn since_acknowledged(&self) -> Duration {
-        self.last_acknowledged.lock().expect("not poisoned").elapsed()
+    async fn waiting<T>(&self, call: impl Future<Output = T>) -> T {
+        self.progress.noting_stall("waiting for the cluster; see `quorate status`", call).await
     }
 
     fn check_key_limit(&self, path: &[u8], kind: Kind) -> Result<(), PathError> {
         let longest = match kind {
-            Kind::File { bytes, .. } if bytes > PART_BYTES as u64 => Piece::Part(1),
+            Kind::File { bytes, .. } if bytes > VALUE_BYTES_MAX as u64 => Piece::Part(1),
             Kind::File { mode, .. } if mode != MODE_DEFAULT => Piece::Mode,
             Kind::File { .. } | Kind::Dir => Piece::File,
             Kind::Link => Piece::Link,
@@ -294,17 +272,21 @@ impl Job {
     async fn remove_stale(&self, path: &[u8]) -> Result<(), CallError> {
         for piece in self.stale.get(path).into_iter().flatten() {
             let key = keys::key(&self.prefix, path, *piece);
-            self.persist(|| self.keyspace.remove(&key)).await?;
+            self.remove(&key).await?;
             self.removed.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Notes the stored keys that the import replaces, and refuses a tree that conflicts with other keys.
-    async fn find_stale(&mut self, tree: &BTreeMap<Vec<u8>, Kind>) -> Result<(), Failure> {
+    async fn find_stale(
+        &mut self,
+        keyspace: &BulkKeyspace,
+        tree: &BTreeMap<Vec<u8>, Kind>,
+    ) -> Result<(), Failure> {
         let mut cursor = None::<String>;
         loop {
-            let page = self.persist(|| self.keyspace.page(&self.prefix, cursor.as_deref(), false)).await;
+            let page = self.waiting(keyspace.page(&self.prefix, cursor.as_deref(), false)).await;
             let page = page.map_err(|error| self.stalled(error))?;
             for item in page.items {
                 let Some(rest) = item.key.strip_prefix(&self.prefix[..]) else { continue };
@@ -333,10 +315,6 @@ impl Job {
         let temporary = error.is_temporary();
         let done = self.progress.paths.load(Ordering::Relaxed);
         let mut failure = Failure::from(error);
-        if temporary {
-            let seconds = self.retry_for.as_secs();
-            failure.message = format!("no progress for {seconds} s: {}", failure.message);
-        }
         failure.message = format!("import stopped after {done} paths: {}", failure.message);
         if !temporary && failure.next_step.is_some() {
             return failure;
@@ -351,7 +329,7 @@ impl Job {
         let links = self.links.load(Ordering::Relaxed);
         let dirs = self.empty_directories.load(Ordering::Relaxed);
         let bytes = self.progress.bytes.load(Ordering::Relaxed);
-        let retries = self.retries.load(Ordering::Relaxed) + self.client.counters().retries;
+        let retries = self.client.counters().retries;
         let seconds = elapsed.as_secs_f64();
         if json {
             let summary = json!({
@@ -422,9 +400,9 @@ fn open_regular(path: &Path) -> io::Result<File> {
 }
 
 /// Reads the next part of a file. Also returns the file if it may have more parts.
-fn read_chunk(mut file: File) -> io::Result<(Bytes, Option<File>)> {
+fn read_chunk(mut file: File, bytes_max: usize) -> io::Result<(Bytes, Option<File>)> {
     let mut chunk = Vec::new();
-    (&mut file).take(PART_BYTES as u64).read_to_end(&mut chunk)?;
-    let more = chunk.len() == PART_BYTES;
+    (&mut file).take(bytes_max as u64).read_to_end(&mut chunk)?;
+    let more = chunk.len() == bytes_max;
     Ok((chunk.into(), more.then_some(file)))
 }

@@ -152,7 +152,7 @@ impl Streams {
             let then = [
                 json!({"increment": {"key": total, "by": count}}),
                 json!({"put": {"key": below, "value": next.to_string()}}),
-                json!({"commit_offset": merged(at, json!({"next": next}))}),
+                json!({"commit_offset": merged(at, json!({"next": next, "stream_id": claim["stream_id"]}))}),
             ];
             ("txn".to_owned(), json!({"compares": [compare], "then": then}))
         } else {

@@ -322,6 +322,8 @@ class Client:
         deadline = Deadline(attempt.timeout_s)
         envelope = self.envelope(request.endpoint or self.endpoint_of(attempt.node))
         http = loan.connect(envelope.endpoint, envelope.identity.tls)
+        if call.idempotency_key is not None and call.outcome != "not_applied":
+            headers = {**headers, "quorate-retry-age-ms": str(int(call.key_life.age_s * 1000))}
         sent = http.build_request(
             request.method,
             envelope.url(request.url()),

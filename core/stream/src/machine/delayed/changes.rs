@@ -53,7 +53,9 @@ impl Machine<'_> {
         stream: &Stream,
         change: DelayedChange,
     ) -> Step<RecordPosition> {
-        use DelayedChange::{Cancel, Debounce, DeleteSchedule, Move, MoveBy, Pause, Put, PutSchedule, Run};
+        use DelayedChange::{
+            Cancel, Debounce, DeleteSchedule, Expect, Move, MoveBy, Pause, Put, PutSchedule, Run,
+        };
         let (kind, id) = change.subject();
         let old = self.rows.find_delayed(kind, stream.id, id)?;
         let mut result = DelayResult::Found(old.is_some());
@@ -89,6 +91,11 @@ impl Machine<'_> {
             (Move { due_ms, .. }, old) => result = self.move_delayed(stream, old, Due::At(due_ms))?,
             (MoveBy { delay_ms, not_before_ms, .. }, old) => {
                 result = self.move_delayed(stream, old, Due::After { delay_ms, not_before_ms })?;
+            }
+            (Expect { id, tag, .. }, old) => {
+                if old.and_then(|(_, row)| row.into_item()).is_some_and(|item| item.tag() != tag) {
+                    return Err(Refusal::Replaced(id).into());
+                }
             }
             (Pause { is_paused, .. }, Some(old)) => self.pause(stream, old, is_paused)?,
             (Cancel { .. } | DeleteSchedule { .. }, Some((slot, row))) => {

@@ -9,6 +9,7 @@ use quorate_api::{
     },
 };
 use stream::{JobToken, NewRecord, OffsetCompare, Partition, Relation, TxnPart, TxnStep};
+use types::{ClusterVersion, Feature};
 
 use super::invalid_field;
 use crate::{HttpProblem, streams::new_record};
@@ -34,6 +35,19 @@ impl StreamPart {
             otherwise: steps(&self.otherwise),
         };
         (part != TxnPart::default()).then_some(part)
+    }
+
+    /// Refuses a commit that does not name its stream's ID. It could skip the records of a later stream of that name.
+    pub(in crate::txn) fn check_commits(&self, cluster_version: u32) -> Result<(), HttpProblem> {
+        for (branch, steps) in [("then", &self.then), ("else", &self.otherwise)] {
+            let unnamed = steps.iter().find(|(_, step)| matches!(step, TxnStep::CommitOffset { .. }));
+            if let Some((at, _)) = unnamed.filter(|_| cluster_version.has(Feature::CommitStreamIds)) {
+                let reason =
+                    "it is missing; send the stream_id of the poll or the read that gave the records";
+                return Err(invalid_field(&format!("{branch}[{at}].commit_offset.stream_id"), reason));
+            }
+        }
+        Ok(())
     }
 
     pub(in crate::txn) fn branch(self, succeeded: bool) -> Steps {

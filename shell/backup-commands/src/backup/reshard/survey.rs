@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use types::Contract;
 
 use super::rounds::ShardSender;
-use crate::backup::{PROBE_TIMEOUT, parts::address_of};
+use crate::backup::{PROBE_TIMEOUT, parts::address_of, prepare::KeyspaceRestore};
 
 /// Approximate disk space of a key, besides its name and its value.
 const ROW_DISK_BYTES: u64 = 128;
@@ -57,6 +57,15 @@ pub struct CopySize {
     pub bytes: u64,
     /// Number of different idempotency records.
     pub records: u64,
+}
+
+impl CopySize {
+    /// The size of a keyspace that a restore fills. `saved` is the keyspace in the backup.
+    fn of_restore(planned: &KeyspaceContent, saved: &KeyspaceContent) -> CopySize {
+        let total = |of: fn(&backup::ShardContent) -> u64| saved.shards.iter().map(of).sum();
+        let records = planned.shards.first().map_or(0, |shard| shard.once);
+        CopySize { keys: total(|it| it.keys), bytes: total(|it| it.bytes + it.streams.bytes), records }
+    }
 }
 
 impl NodeSurvey {
@@ -223,13 +232,32 @@ impl NodeSurvey {
 
     /// Fails if the shards of a plan would exceed a limit. `saved` is the keyspace in the backup.
     pub fn check_space(&self, planned: &KeyspaceContent, saved: &KeyspaceContent) -> Result<(), Failure> {
-        let total = |of: fn(&backup::ShardContent) -> u64| saved.shards.iter().map(of).sum();
-        let records = planned.shards.first().map_or(0, |shard| shard.once);
-        let size =
-            CopySize { keys: total(|it| it.keys), bytes: total(|it| it.bytes + it.streams.bytes), records };
-        match self.shortages(size, planned.contract).as_slice() {
+        match self.shortages(CopySize::of_restore(planned, saved), planned.contract).as_slice() {
             [] => Ok(()),
             lines => Err(shortage(&lines.join("; "))),
+        }
+    }
+
+    /// Fails unless a majority of the nodes has room for these keyspaces beside the data that they replace, whose space
+    /// returns only later. The records of streams and of the audit log need more free space than keys.
+    pub fn check_replacement(&self, chosen: &[KeyspaceRestore<'_>], is_audited: bool) -> Result<(), Failure> {
+        let size = |it: &KeyspaceRestore<'_>| {
+            self.disk_bytes(CopySize::of_restore(it.content, it.saved), it.content.contract)
+        };
+        let needed: u64 = chosen.iter().map(size).sum();
+        let appends = is_audited || chosen.iter().any(|it| !it.details.streams.is_empty());
+        let spare = |state: &ReshardState| state.append_spare_bytes.filter(|_| appends).or(state.spare_bytes);
+        let hosts = chosen.iter().take(1).flat_map(|first| self.hosts(first.content.contract));
+        let mut spares = Vec::from_iter(hosts.filter_map(|state| Some((spare(state)?, state.node))));
+        spares.sort_unstable_by_key(|spare| std::cmp::Reverse(*spare));
+        match spares.get(spares.len() / 2) {
+            Some(&(spare, node)) if spare <= needed => Err(Failure::error(format!(
+                "nothing was changed: the backup needs at least {} on each node, and node {node} has only {} to spare",
+                HumanBytes(needed),
+                HumanBytes(spare)
+            ))
+            .next("free disk space, or delete the old data yourself, and wait until its space has returned")),
+            _ => Ok(()),
         }
     }
 

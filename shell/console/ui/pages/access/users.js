@@ -75,14 +75,13 @@ async function createToken(owner, { after }) {
     ],
     command: () =>
       cli('token create', { user: user.value, label: label.value, 'ttl-s': seconds(), role: words(roles) }),
-    async run() {
+    async run(once) {
       const limits = {
         ttl_ms: days.value ? Number(seconds()) * 1000 : undefined,
         roles: roles.value ? words(roles) : undefined,
       };
-      ({ secret } = (
-        await request('POST', '/v1/tokens', { json: { user: user.value, label: label.value, ...limits } })
-      ).data);
+      const json = { user: user.value, label: label.value, ...limits };
+      ({ secret } = (await once('POST', '/v1/tokens', { json, keyless: true })).data);
       return 'Created the token.';
     },
   });

@@ -93,7 +93,7 @@ export class Store {
    * @param {Parameters<typeof request>[2]} options
    */
   change(once, method, url, options) {
-    return this.send(method, url, options, this.hasConditions ? once : request);
+    return this.send(method, url, { ...options, keyless: !this.hasConditions }, once);
   }
 
   /**

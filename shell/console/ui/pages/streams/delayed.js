@@ -1,6 +1,6 @@
 // A stream's delayed records, page by page, with the dialogs that append one now or cancel it.
 import { act, cli } from '../../lib/action.js';
-import { get, path, request } from '../../lib/api.js';
+import { path, request } from '../../lib/api.js';
 import { h } from '../../lib/dom.js';
 import { duration, plural, time } from '../../lib/format.js';
 import { button, card, empty, facts, live, pager, table } from '../../lib/ui.js';
@@ -9,7 +9,7 @@ import { read } from './reads.js';
 import { text } from './records.js';
 
 /** @typedef {import('./stream.js').Selection} Selection */
-/** @typedef {{partition: number, key_base64: string?, value_base64: string?}} Content */
+/** @typedef {{partition: number, key_base64: string?, value_base64: string?, tag: string}} Content */
 /** @typedef {Content & {id: string, deliver_at_ms: number}} Delayed */
 /** @typedef {{records: number, next_ms: number?, schedules: number}} Counts */
 
@@ -40,12 +40,9 @@ export const effectView = (effect, of) => [
 
 /**
  * A client can replace a delayed record or a schedule under its name while a dialog shows the earlier record.
- * @param {Content} shown @param {Content | null} now
+ * @param {Content} shown
  */
-export function checkUnreplaced(shown, now) {
-  if (!now || (now.key_base64 === shown.key_base64 && now.value_base64 === shown.value_base64)) return;
-  throw new Error('Nothing has changed: a client has replaced the record. Close the dialog to see the new record.');
-}
+export const unreplaced = (shown) => ({ 'If-Match': `"${shown.tag}"` });
 
 /**
  * @param {import('../../lib/once.js').Sender} once @param {Selection} selection @param {string} method
@@ -53,8 +50,7 @@ export function checkUnreplaced(shown, now) {
  */
 async function change(once, { keyspace, name }, method, record, json) {
   const url = path`/v1/keyspaces/${keyspace}/streams/${name}/delayed/${record.id}`;
-  checkUnreplaced(record, (await get(url, { read: 'strong' })).record);
-  const { data } = await once(method, url, { json });
+  const { data } = await once(method, url, { json, headers: unreplaced(record) });
   if (!data.found) throw new Error('Nothing has changed: the record was already appended or cancelled.');
 }
 

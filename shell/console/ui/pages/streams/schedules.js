@@ -1,11 +1,11 @@
 // A stream's schedules, page by page, with the dialogs that pause, resume, run and delete one.
 import { act, cli } from '../../lib/action.js';
-import { get, path } from '../../lib/api.js';
+import { path } from '../../lib/api.js';
 import { h } from '../../lib/dom.js';
 import { count, time } from '../../lib/format.js';
 import { badge, button, card, empty, live, pager, table } from '../../lib/ui.js';
 import { printable } from '../../lib/value.js';
-import { checkUnreplaced, dueText, effectView, PAGE_ROWS } from './delayed.js';
+import { dueText, effectView, PAGE_ROWS, unreplaced } from './delayed.js';
 import { read } from './reads.js';
 import { text } from './records.js';
 
@@ -43,8 +43,8 @@ function change({ keyspace, name: stream }, verb, schedule, after) {
     body: effectView(effect, schedule),
     command: () => cli(`schedule ${verb}`, { keyspace }, stream, name),
     async run(once) {
-      checkUnreplaced(schedule, (await get(url, { read: 'strong' })).schedule);
-      const { data } = await (verb === 'delete' ? once('DELETE', url) : once('POST', `${url}/${verb}`));
+      const [method, target] = verb === 'delete' ? ['DELETE', url] : ['POST', `${url}/${verb}`];
+      const { data } = await once(method, target, { headers: unreplaced(schedule) });
       if (!data.found && !data.appended) throw new Error('Nothing has changed: the schedule was deleted.');
       return `${done} schedule ${printable(name)}.`;
     },

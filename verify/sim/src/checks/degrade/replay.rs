@@ -246,7 +246,8 @@ impl Replay {
             ProvisionalCommand::Reconcile { write, rule } => {
                 self.reconcile(write, write.rule.unwrap_or(*rule))
             }
-            ProvisionalCommand::Decide { id, apply } => self.decide(id.dot, *apply),
+            ProvisionalCommand::Decide { id, apply, if_revision: None } => self.decide(id.dot, *apply),
+            ProvisionalCommand::Decide { .. } => unreachable!("no simulated client sends a condition"),
             ProvisionalCommand::Undo { id } => return self.undo(id.dot),
             ProvisionalCommand::Acknowledge { first, last, .. } => {
                 let is_held =

@@ -197,7 +197,7 @@ impl DegradeClients {
         let (id, last) = (decision.id, decision.number);
         let decides = self.dice.chance(if decision.verdict == Verdict::Held { 700 } else { 50 });
         let command = match self.dice.below(4) {
-            choice if decides => ProvisionalCommand::Decide { id, apply: choice > 0 },
+            choice if decides => ProvisionalCommand::Decide { id, apply: choice > 0, if_revision: None },
             0 => ProvisionalCommand::Acknowledge { shard: id.shard, first: self.dice.between(1, last), last },
             _ => ProvisionalCommand::Undo { id },
         };
