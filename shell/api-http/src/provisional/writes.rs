@@ -67,7 +67,6 @@ pub(super) fn routes() -> Vec<Route> {
         reading(list, &[KEYSPACE, AFTER_ID]).response(200, Content::json::<Pending>("A page of the list.")),
         reading(show, &[KEYSPACE, ID, WAIT]).response(200, Content::json::<Report>("The write's state.")),
         changing(decide, &[KEYSPACE, ID, IF_REVISION, IF_NONE_MATCH])
-            .errors(&[412])
             .body(Content::json::<DecisionRequest>(""))
             .response(200, Content::json::<DecisionAnswer>("The write's final outcome.")),
     ]

@@ -83,7 +83,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 pub(super) fn conditional(route: Route) -> Route {
-    route.parameters(&[IF_TAG]).errors(&[412])
+    route.parameters(&[IF_TAG])
 }
 
 pub(super) fn tag_of(item: &DelayedItem) -> String {

@@ -168,8 +168,8 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     if !json {
         caveats.print();
     }
-    for KeyspaceRestore { content, name, .. } in &chosen {
-        if !sends_users {
+    if !sends_users {
+        for KeyspaceRestore { content, name, .. } in &chosen {
             changes.add(restrictions.lost(content, verified.contents.cluster, name, RestoredAccess::Nothing));
         }
     }

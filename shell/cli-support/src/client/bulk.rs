@@ -18,8 +18,7 @@ use super::{Call, CallError};
 #[derive(Clone)]
 pub struct BulkKeyspace {
     keyspace: Keyspace,
-    /// The contract, which clones share. The first request looks it up, within the retries of its
-    /// command.
+    /// The contract, which clones share. The first request looks it up.
     contract: Arc<OnceCell<Option<Contract>>>,
 }
 

@@ -33,7 +33,7 @@ async fn lose_a_response(listener: TcpListener, node: &str, meanwhile: impl Futu
         };
         if length > 0 {
             tokio::select! {
-                first = responses.read_u8() => drop(first.unwrap()),
+                first = responses.read_u8() => assert_eq!(first.unwrap(), b'H'),
                 _ = async { copy(&mut requests, &mut to_node).await.ok(); std::future::pending::<()>().await } => {}
             }
             meanwhile.await;
