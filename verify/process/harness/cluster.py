@@ -86,6 +86,7 @@ class Cluster(NodeApis):
         self._id, self._has_peers = secrets.token_hex(16), has_peers or total > 1
         self._apis, self._databases, self._settings = {HTTP, *apis}, databases, tomllib.loads(settings)
         self._users = "enforced" if self.shape.enforces_users else users
+        self._expects_users = users is not None
         # The address at which one node dials another. A node announces the address at which it would dial itself.
         self._routes = (
             relays.routes([self.peer_address(node) for node in range(total)], self.founders, lambda: self.pids)
@@ -191,6 +192,9 @@ class Cluster(NodeApis):
                 self.root = self.add_user("admin", roles=["root"])
             if self._users == "enforced":
                 self.admin("POST", "/v1/access/enable", {"reject_unknown": True})
+            if self._users and not self._expects_users:
+                # Only the shape has added the users, so the test may still read at a node that is cut off.
+                self.admin("PATCH", "/v1/access", {"stale_s": 24 * 60 * 60})
         except BaseException:
             self.close()
             raise

@@ -7,7 +7,7 @@ use super::{change, grants, issuers, listed, print_field};
 use crate::{
     args::{Named, RoleCommand, RoleGrant, SetRole},
     client::Call,
-    failure::Failure,
+    failure::{Failure, note},
     output::{say, table},
 };
 
@@ -20,7 +20,18 @@ pub async fn run(command: RoleCommand, json: bool) -> Result<(), Failure> {
         RoleCommand::Grant(args) => {
             let update = RoleUpdate { grant: grants_of(&args)?, ..RoleUpdate::default() };
             let summary = summary_of(&args.role, "has", &update.grant);
-            (args.connection.client()?.update_role(&args.role, &update), summary)
+            let client = args.connection.client()?;
+            change(client.update_role(&args.role, &update), &summary, json).await?;
+            let named = update.grant.iter().find_map(|grant| grant.keyspace.as_deref());
+            if let Some(name) = named.filter(|name| *name != EVERY_KEYSPACE)
+                && let Ok(listed) = client.keyspaces().send().await
+                && !listed.keyspaces.iter().any(|keyspace| keyspace.name == name)
+            {
+                let message =
+                    format!("no keyspace {name:?} exists, so the grant opens a later keyspace of that name");
+                note(&message, Some("if the name is mistyped, repeat this command with `role revoke`"));
+            }
+            return Ok(());
         }
         RoleCommand::Revoke(args) => {
             let update = RoleUpdate { revoke: grants_of(&args)?, ..RoleUpdate::default() };

@@ -59,6 +59,8 @@ async fn a_prefix_is_enough_for_its_keys(cluster: &Cluster) {
     cluster.write("ann.crlf", "\u{feff}correct horse\r\n");
     cluster.run(2, &format!("role grant shop read,write --prefix shop/ {ADMIN}")).await;
     cluster.run(0, &format!("role grant shop read,write --keyspace default --prefix shop/ {ADMIN}")).await;
+    let mistyped = cluster.run(0, &format!("role grant other read --keyspace defualt {ADMIN}")).await;
+    assert!(mistyped.contains("no keyspace \"defualt\" exists"), "{mistyped}");
     cluster.run(0, &format!("user add ann --role shop --password-file ann.pw {ADMIN}")).await;
     for line in ["put shop/1 a", "get shop/1", "list shop/", "export out --prefix shop/", "stream list"] {
         cluster.run(0, &format!("{line} {ANN}")).await;

@@ -52,6 +52,7 @@ pub(super) struct Proofs {
     etcd_until_ms: AtomicU64,
     weak_until_ms: AtomicU64,
     realm_weak_until_ms: AtomicU64,
+    anonymous_weak_until_ms: AtomicU64,
     lenient_until_ms: AtomicU64,
     /// Number of attempts that have begun.
     begun: AtomicU64,
@@ -95,6 +96,7 @@ impl AccessState {
             (Strictness::Strict, Some(Api::Etcd)) => &self.proofs.etcd_until_ms,
             (Strictness::Strict, _) => &self.proofs.strict_until_ms,
             (Strictness::Weak, _) if caller.is_of_old_scheme() => &self.proofs.realm_weak_until_ms,
+            (Strictness::Weak, _) if caller.login().is_none() => &self.proofs.anonymous_weak_until_ms,
             (Strictness::Weak, _) => &self.proofs.weak_until_ms,
             (Strictness::Lenient, _) => &self.proofs.lenient_until_ms,
         };
@@ -185,7 +187,10 @@ impl AccessState {
             true => 0,
             false => until_ms(Strictness::Strict, has_record || has_etcd_realm),
         };
+        // Until access control is enforced, no revocation concerns a client without a login.
+        let anonymous = if policies.record().is_enforced { Strictness::Weak } else { Strictness::Lenient };
         for (deadline, ms) in [
+            (&self.proofs.anonymous_weak_until_ms, until_ms(anonymous, has_record)),
             (&self.proofs.etcd_until_ms, etcd_ms),
             (&self.proofs.strict_until_ms, until_ms(Strictness::Strict, has_record)),
             (&self.proofs.realm_weak_until_ms, until_ms(Strictness::Weak, true)),
