@@ -138,7 +138,7 @@ async fn a_backup_shares_no_damaged_piece() {
     // The first upload has the batches of a closed segment.
     let piece = cluster.path(&format!("vault/pieces/{}-0", first["id"].as_str().unwrap()));
     let mut bytes = fs::read(&piece).unwrap();
-    bytes[100] ^= 1;
+    bytes[20] ^= 1;
     fs::write(&piece, bytes).unwrap();
     let trusting = cluster.json(0, "backup --to vault --trust-repository").await["repository"].take();
     assert_eq!(trusting["reused_segments"], segments);
