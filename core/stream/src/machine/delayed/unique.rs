@@ -39,7 +39,7 @@ impl Rows<'_> {
                 || self
                     .span_at(&queue, offset)?
                     .is_some_and(|span| (span.state, span.token) == (JobState::Waiting, 0));
-            if !group.summary.is_shared() || !waits {
+            if !waits || !(group.summary.is_shared() || self.awaits_first_use(&group)?) {
                 return Ok(false);
             }
         }
