@@ -51,15 +51,16 @@ def status_of_http_1_0(cluster: Cluster) -> int:
 
 
 def proxy(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    for name, settings, expected in (("default", "", 401), ("open", "allow_anonymous = true", 200)):
+    # As in etcd, a call without a user has the status 400.
+    for name, settings, expected in (("default", "", [401, 400]), ("open", "allow_anonymous = true", [200, 200])):
         with with_users(options.binary, f"{folder}/{name}", enforced=False, settings=settings) as cluster:
             cluster.admin("PUT", key_path("k"), b"v")
             for header, value in FORWARDING_HEADERS.items():
                 found = statuses(cluster, {header: value})
-                assert found == [expected] * 2, f"a proxy's client gets {found} with {header}"
+                assert found == expected, f"a proxy's client gets {found} with {header}"
                 assert cluster.http(cluster.root, "GET", key_path("k"), headers={header: value}).status == 200
                 assert cluster.http(None, "GET", "/readyz", headers={header: value}).status == 200
-            assert status_of_http_1_0(cluster) == expected
+            assert status_of_http_1_0(cluster) == expected[0]
             assert statuses(cluster, {}) == [200, 200]
     return "a proxy's clients need a login or allow_anonymous"
 
