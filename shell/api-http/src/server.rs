@@ -50,10 +50,8 @@ impl Protocol for HttpProtocol {
             if let Some(LongPause(allowed)) = response.extensions().get() {
                 pause.set(*allowed);
             }
-            // A refused client needs no connection during its pause. At the limit, all clients take turns.
-            if api.connections.are_taken()
-                || response.status() == StatusCode::TOO_MANY_REQUESTS && api.connections.are_scarce()
-            {
+            // A refused client needs no connection during its pause.
+            if response.status() == StatusCode::TOO_MANY_REQUESTS && api.connections.are_scarce() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             response

@@ -85,8 +85,8 @@ impl ConnectionSlots {
         [configured, descriptor].map(|permit| permit.expect("the semaphores are never closed"))
     }
 
-    /// Whether a further connection would wait.
-    pub fn are_taken(&self) -> bool {
+    /// Whether [`ConnectionSlots::acquire`] would wait.
+    pub(crate) fn are_taken(&self) -> bool {
         self.free() == 0
     }
 

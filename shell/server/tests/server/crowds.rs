@@ -3,11 +3,7 @@
 use futures_util::{StreamExt, stream};
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    task::JoinSet,
-};
+use tokio::{net::TcpStream, task::JoinSet};
 
 use crate::{
     joining::until,
@@ -79,17 +75,6 @@ async fn with_scarce_connections_a_request_gets_what_is_ready_but_does_not_wait(
         send(&node, Method::POST, "streams/s/records", json!("job")).await;
     }
     drop(idle);
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn at_the_limit_of_connections_clients_take_turns() {
-    let (_directory, node) = with_connections(1).await;
-    let mut first = TcpStream::connect(node.http()).await.unwrap();
-    first.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
-    let mut response = String::new();
-    first.read_to_string(&mut response).await.unwrap();
-    assert!(response.starts_with("HTTP/1.1 200") && response.contains("connection: close"), "{response}");
     node.stop().await;
 }
 
