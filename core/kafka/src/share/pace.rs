@@ -35,13 +35,13 @@ impl Pace {
     pub fn review(&mut self, ends_ms: impl Iterator<Item = u64>, now_ms: u64, lock_ms: u64) {
         let Some(Round { began_ms, records }) = self.round else { return };
         let first_end_ms = ends_ms.filter(|end_ms| *end_ms > began_ms).min();
-        let bound = match first_end_ms {
-            Some(end_ms) if end_ms > now_ms => return,
-            Some(_) => Some(records / 2),
-            // One fast round may be chance.
-            None => self.records_max.map(|max| 2 * max),
-        };
         let fitting = records.saturating_mul(lock_ms / 2) / now_ms.saturating_sub(began_ms).max(1);
-        (self.records_max, self.round) = (bound.map(|bound| bound.min(fitting).clamp(1, LOCKS_MAX)), None);
+        let records_max = match first_end_ms {
+            Some(end_ms) if end_ms > now_ms => return,
+            Some(_) => Some(fitting.min(records / 2)),
+            // One fast round may be chance. A slow round that ends in time may have a cost that fewer records would keep.
+            None => self.records_max.map(|max| fitting.clamp(max, 2 * max)),
+        };
+        (self.records_max, self.round) = (records_max.map(|max| max.clamp(1, LOCKS_MAX)), None);
     }
 }

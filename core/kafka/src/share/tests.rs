@@ -135,7 +135,7 @@ fn a_session_whose_locks_have_ended_gets_what_it_handles_in_half_a_lock() {
         next += count;
         count
     };
-    assert_eq!([4, 4, 20, 20, 20].map(&mut round), [200, 200, 200, 25, 25]);
+    assert_eq!([4, 4, 20, 20, 30].map(&mut round), [200, 200, 200, 25, 25]);
     assert_eq!([1, 1, 1, 1, 9_000, 9_000].map(&mut round), [25, 50, 100, 200, 200, 1]);
 }
 
