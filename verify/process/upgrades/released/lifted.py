@@ -26,6 +26,23 @@ LIFTED = [
     ),
     LiftedRefusal("manual", "docs/reference/http-api.md:93", '"next":"757365722f32.', "cursors have a position"),
     LiftedRefusal("manual", "docs/reference/http-api.md:111", '"next":"r757365722f3100.', "cursors have a position"),
+    LiftedRefusal(
+        "python_tests",
+        "tests.test_jobs.test_a_refused_reject_fails_the_attempt",
+        "'dead': 1",
+        "a rejected job needs no dead-letter stream",
+    ),
+    *(
+        LiftedRefusal(part, check, fails_with, "a return names the stream of the jobs")
+        for part, check, fails_with in [
+            ("python_tests", "tests.test_jobs.test_the_calls_of_a_job_and_of_an_operator", "copies of dead jobs"),
+            ("manual", "docs/reference/jobs.md:125", "copies of dead jobs"),
+            ("recipes", "docs/recipes/jobs.md:174", "copies of dead jobs"),
+            ("recipes", "docs/recipes/jobs.md:176", "0 attempts"),
+            ("recipes_today", "docs/recipes/jobs.md:174", "copies of dead jobs"),
+            ("recipes_today", "docs/recipes/jobs.md:176", "0 attempts"),
+        ]
+    ),
 ]
 
 
