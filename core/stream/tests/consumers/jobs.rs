@@ -202,6 +202,7 @@ fn the_backoff_doubles_up_to_its_limit_and_separates_the_jobs_of_a_take() {
 #[test]
 fn a_restore_keeps_many_scattered_jobs_even_if_its_sections_repeat() {
     let (original, copy) = (with_jobs(1_000, Contract::default()), Replica::empty(0));
+    copy.rules.set(RuleSet::Sixth);
     let (even, odd): (Vec<_>, Vec<_>) =
         work(&original, &request(900)).into_iter().partition(|job| job.record.offset % 2 == 0);
     report(&original, &even, &JobAction::Ack);
