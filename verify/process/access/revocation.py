@@ -23,7 +23,7 @@ from harness.api_clients import HttpResponse, b64
 from harness.cluster import wait_until
 from harness.relays import Relays
 from parts import WAIT_S, equal
-from revocation_listeners import AT_ONE_NODE, KEY, check_ends, librdkafka, listen, publish
+from revocation_listeners import AT_ONE_NODE, KEY, TOPIC, check_ends, fetches, librdkafka, listen, publish
 
 STALE_S, STALE_S_DEFAULT = 5, 10
 # Allowance for scheduling, and for the pause before librdkafka connects again.
@@ -115,12 +115,16 @@ def by_default(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         ann = site.add_user("ann", site.team_grants("shop"))
         site.cluster.create_keyspace("site", {"on_partition": "degrade"})
         node = site.cluster.wait_leader(shard=options.shape.shard_of(KEY))
-        listeners = listen(site, ann, node, AT_ONE_NODE)
+        # A consumer keeps its connection, which may also serve the other keyspace, and gets an error for each fetch.
+        listeners = listen(site, ann, node, [each for each in AT_ONE_NODE if each is not fetches])
+        consumer = site.cluster.kafka(ann, node)
         relays.split({node})
         cut = time.monotonic()
         remove_without(site, node)
         times = check_ends(listeners, cut, STALE_S_DEFAULT + SLACK_S)
         check_is_stale(site, ann, node)
+        with closing(consumer):
+            assert consumer.fetch(TOPIC)[18 + len(TOPIC) :][:2] != b"\0\0", "a fetch has no error"
         equal(site.cluster.http(site.owner, "GET", available, node=node).json()["code"], "KEY_NOT_FOUND")
         check_learns_of_removal(site, relays, ann, node)
     return f"ends after the cut: {times}"
