@@ -240,10 +240,10 @@ def check_races(site: Site) -> None:
 
     with ThreadPoolExecutor(8) as pool:
         cancelled = list(pool.map(race, range(count)))
-    last_ms = now_ms() + 2 * count
     for partition in range(PARTITIONS):
-        stream.put(f"last {partition}", last_ms, "last", partition)
-        stream.append("last", last_ms + SECOND_MS, partition)
+        last = {"value": "last", "partition": partition, "delay_ms": 2 * count}
+        stream.ask("PUT", f"delayed/last-{partition}", {"record": last})
+        stream.ask("POST", "records/batch", {"records": [last]})
     stream.wait_texts(*(str(number) for number in range(count) if not cancelled[number]), *["last"] * 2 * PARTITIONS)
 
 
