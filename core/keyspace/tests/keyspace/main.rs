@@ -13,6 +13,7 @@ mod once;
 mod programs;
 mod properties;
 mod provisional;
+mod reshard;
 mod retention;
 mod rewind;
 mod scripts;

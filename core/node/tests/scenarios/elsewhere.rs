@@ -146,7 +146,7 @@ fn a_request_that_is_taken_twice_is_noticed() {
 fn a_value_longer_than_a_frame_is_read_at_a_node_without_a_copy() {
     const SIBLINGS: usize = 7;
     const SIBLING_BYTES: usize = 1_400_000;
-    let mut cluster = Cluster::new(3, Limits::default());
+    let mut cluster = Cluster::new(3, Limits { segment_bytes: 16 << 20, ..Limits::default() });
     cluster.elect();
     let contract = Contract { replicas: Some(2), ..accepting(Values::Siblings) };
     created(call(&mut cluster, NodeId(0), "long", Op::Catalog(CatalogOp::Create(contract))));
