@@ -10,7 +10,7 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 use scenario::swarm::Feature;
 use stream::{
     Answer, BACKOFF, BACKOFF_MAX, Change, ChangeResult, Cleanup, Contract, JobAnswer, JobChange, JobQuery,
-    JobState, NewRecord, Partition, Query,
+    JobState, NewRecord, Partition, Query, Refusal,
     batch::Record,
     consume::{
         self, PageLimits, Streams,
@@ -40,6 +40,8 @@ const COUNTERS: &str = "sent/";
 const WORKERS: u32 = 3;
 /// Most jobs, so that all counters fit into one page.
 const JOBS_MAX: usize = 400;
+/// Jobs of a large append. They wait for several takes, and so compete with retries.
+const BURST_JOBS: u64 = 40;
 
 /// The settings and the history that the group's clients share.
 struct Queue {
@@ -88,13 +90,26 @@ fn times_of_change(client: &Customer, sent_us: u64, has_changed: Result<bool, Pr
     }
 }
 
+/// Sends an operator's change, and returns its [times](times_of_change).
+async fn send_change(
+    client: &Customer,
+    connection: &Connection<'_>,
+    sent_us: u64,
+    change: JobChange,
+) -> Option<Times> {
+    let has_changed = |result: Result<ChangeResult, Refusal>| {
+        matches!(result, Ok(ChangeResult::JobChanged(true) | ChangeResult::JobsReturned { count: 1.., .. }))
+    };
+    times_of_change(client, sent_us, change_jobs(connection, GROUP, change).await.map(has_changed))
+}
+
 /// Appends jobs during the faults. Then finishes the remaining jobs, and checks the history.
 async fn produce(client: Customer, queue: Rc<Queue>) {
     let mut created_in = None;
     while client.begin_round().await {
         if created_in != Some(client.era()) {
             created_in = queue.create_streams(&client).await.map(|()| client.era());
-        } else if queue.history.borrow().jobs.len() < JOBS_MAX {
+        } else if queue.history.borrow().jobs.len() + BURST_JOBS as usize <= JOBS_MAX {
             queue.append(&client).await;
         }
         client.think().await;
@@ -128,6 +143,9 @@ async fn operate(client: Customer, queue: Rc<Queue>) {
     while client.begin_round().await {
         queue.read_committed_offsets(&client).await;
         queue.mend(&client).await;
+        if let Some((at, offset)) = queue.recent_job(&client).filter(|_| client.chance(300)) {
+            queue.return_job(&client, at, offset).await;
+        }
         client.think().await;
     }
 }
@@ -234,7 +252,8 @@ impl Queue {
     async fn append(&self, client: &Customer) {
         let (stream, sent_us) = (STREAMS[usize::from(client.chance(700))], client.now_us());
         let partition = Some(client.below(self.contracts[stream].partitions.into()) as u32);
-        let numbers = Vec::from_iter((0..=client.below(4)).map(|_| client.unique() as i64));
+        let count = if client.chance(50) { BURST_JOBS } else { 1 + client.below(4) };
+        let numbers = Vec::from_iter((0..count).map(|_| client.unique() as i64));
         let record = |number: &i64| NewRecord {
             partition,
             value: Some(number.to_string().into()),
@@ -284,25 +303,12 @@ impl Queue {
         let first = jobs.spans.first()?.offsets.start;
         self.history.borrow_mut().listed.push((at.clone(), first, sent_us..client.now_us()));
         let (offset, sent_us) = (first + client.below(2), client.now_us());
-        let send = async |change| {
-            let result = change_jobs(&connection, GROUP, change).await;
-            let has_changed = |it| {
-                matches!(
-                    it,
-                    Ok(ChangeResult::JobChanged(true) | ChangeResult::JobsReturned { count: 1.., .. })
-                )
-            };
-            times_of_change(client, sent_us, result.map(has_changed))
-        };
+        let send = async |change| send_change(client, &connection, sent_us, change).await;
         if state == JobState::Dead && client.chance(100) {
             let times_us = send(JobChange::Return { stream: stream.into(), job: None }).await?;
             self.history.borrow_mut().returns.push((stream, times_us));
-        } else if client.chance(if state == JobState::Dead { 600 } else { 100 }) {
-            let job = prepare_cancel(&connection, GROUP, &at, offset).await.ok()??;
-            let number = number_in(&job.record.value?)?;
-            let times_us =
-                send(JobChange::Return { stream: stream.into(), job: Some((at.partition, offset)) }).await?;
-            self.update(number, |job| job.returns_us.push(times_us));
+        } else if state == JobState::Dead && client.chance(500) {
+            self.return_job(client, at, offset).await?;
         } else if client.chance(300) {
             let times_us = send(JobChange::Run { at: at.clone(), offset }).await?;
             self.history.borrow_mut().runs.push((at, offset, times_us));
@@ -312,6 +318,23 @@ impl Queue {
             // A running or dead job may have lost its record.
             self.update(number_in(&job.record.value?)?, |job| job.cancels_us.push(times_us));
         }
+        Some(())
+    }
+
+    /// The place of one of the newest jobs that a worker has had. It may be in any state by now, or finished.
+    fn recent_job(&self, client: &Customer) -> Option<(Partition, u64)> {
+        let history = self.history.borrow();
+        let mut taken = history.jobs.values().rev().filter_map(|job| job.attempts.last());
+        taken.nth(client.below(10) as usize).map(|attempt| (attempt.job.at.clone(), attempt.job.offset))
+    }
+
+    async fn return_job(&self, client: &Customer, at: Partition, offset: u64) -> Option<()> {
+        let (connection, sent_us) = (Connection::new(client), client.now_us());
+        let job = prepare_cancel(&connection, GROUP, &at, offset).await.ok()??;
+        let number = number_in(&job.record.value?)?;
+        let change = JobChange::Return { stream: at.stream, job: Some((at.partition, offset)) };
+        let times_us = send_change(client, &connection, sent_us, change).await?;
+        self.update(number, |job| job.returns_us.push(times_us));
         Some(())
     }
 
