@@ -132,7 +132,9 @@ impl Shop {
 
     fn reclaim_all(&self) {
         for _ in 0..2 {
-            (0..SHARDS).for_each(|partition| drop(self.reclaim(partition).unwrap()));
+            for partition in 0..SHARDS {
+                self.reclaim(partition).unwrap();
+            }
             self.pass_s(3);
         }
     }
@@ -306,7 +308,8 @@ fn a_job_finishes_with_its_writes_in_shards_that_have_reached_their_quota() {
         }
     }
     let writes = || Vec::from_iter((0..9).map(|number| TxnOp::put(format!("k{number}").into_bytes(), *b"v")));
-    assert_eq!(shop.transact(writes(), Vec::new()).unwrap_err().code, ErrorCode::QuotaExceeded);
+    let plain = Txn { then: writes(), ..Txn::default() };
+    assert_eq!(shop.call(plain.into()).unwrap_err().code, ErrorCode::QuotaExceeded);
     let job = shop.work(Vec::new(), 1).unwrap().remove(0);
     shop.transact(writes(), vec![TxnStep::Ack { group: "g".into(), job }]).unwrap();
 }
