@@ -159,7 +159,10 @@ def check_mending(site: Site) -> None:
     assert (queue.take(), queue.report(d, "renew")) == ([], "applied")
     queue.ask("PUT", "offsets", {"offsets": offsets, "backwards": True})
     assert (queue.report(d, "ack"), [job["attempt"] for job in queue.take()]) == ("fenced", [1, 1, 1])
+    site.refuses("CONFLICT", "DELETE", "groups/mending", None)
+    site.must("PATCH", "streams/mending", {"groups": []})
     site.must("DELETE", "groups/mending")
+    site.must("PATCH", "streams/mending", {"groups": ["mending"]})
     assert (queue.report(d, "ack"), texts(queue.take())) == ("fenced", "def")
 
 

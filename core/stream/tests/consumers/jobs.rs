@@ -122,12 +122,13 @@ fn one_fetch_reads_all_retries_of_a_batch_in_the_order_of_their_turns() {
     let replica = with_jobs(1_000, Contract::default());
     report(&replica, &take(&replica, 1_000), &JobAction::Fail { error: String::new(), delay_ms: None });
     replica.pass(1_000);
-    replica.fetch_ms.set(1);
+    // A slow fetch ends the reading, but not before the decoded records are used.
+    replica.fetch_ms.set(2_000);
     let before_ms = replica.now_ms();
     let mut jobs = work(&replica, &Work { bytes: 100 * record_bytes(), ..request(1_000) });
-    assert_eq!((jobs.len(), replica.now_ms() - before_ms), (100, 1));
+    assert_eq!((jobs.len(), replica.now_ms() - before_ms), (100, 2_000));
     jobs.extend(take(&replica, 1_000));
-    assert_eq!((BTreeSet::from_iter(offsets(&jobs)).len(), replica.now_ms() - before_ms), (1_000, 2));
+    assert_eq!((BTreeSet::from_iter(offsets(&jobs)).len(), replica.now_ms() - before_ms), (1_000, 4_000));
     assert!(jobs.iter().all(|job| job.span.attempts == 2) && !offsets(&jobs[..100]).is_sorted());
 }
 

@@ -44,6 +44,8 @@ pub(super) struct SpanReader<'a> {
     at: &'a Partition,
     stream_id: u64,
     ahead: Lookahead,
+    /// Whether only the records that are decoded already are read.
+    pub is_late: bool,
     /// Offsets that will never have a record. The last may reach beyond its span, so one step closes a whole gap.
     pub holes: Vec<Range<u64>>,
 }
@@ -51,7 +53,7 @@ pub(super) struct SpanReader<'a> {
 impl<'a> SpanReader<'a> {
     /// A reader of these spans or their parts. In this order, it decodes each batch once.
     pub fn new(at: &'a Partition, stream_id: u64, spans: &[JobSpan]) -> SpanReader<'a> {
-        SpanReader { at, stream_id, ahead: Lookahead::new(spans), holes: Vec::new() }
+        SpanReader { at, stream_id, ahead: Lookahead::new(spans), is_late: false, holes: Vec::new() }
     }
 
     /// Adds a span's jobs while there is room. Returns the offset from which the span is unread, also after a failure.
@@ -80,7 +82,7 @@ impl<'a> SpanReader<'a> {
                     self.note_hole(next..hole_end);
                     next = hole_end;
                 }
-                None if fetched_at == Some(next) => break,
+                None if self.is_late || fetched_at == Some(next) => break,
                 None => match self.fetch(streams, next..end, *budget).await {
                     Ok(Ok(())) => fetched_at = Some(next),
                     failed => return (next, failed),

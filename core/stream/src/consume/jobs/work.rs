@@ -190,8 +190,8 @@ impl<S: Streams> Request<'_, S> {
         for PartitionJobs { at, stream_id, spans } in taken {
             let (mut reader, mut has_failed) = (SpanReader::new(at, *stream_id, spans), false);
             for span in spans {
-                let is_late = !self.result.jobs.is_empty() && self.streams.now_ms() >= end_ms;
-                let (next, read) = match has_failed || is_late {
+                reader.is_late = !self.result.jobs.is_empty() && self.streams.now_ms() >= end_ms;
+                let (next, read) = match has_failed {
                     false => reader.read(self.streams, span, &mut budget, &mut self.result.jobs).await,
                     true => (span.offsets.start, Ok(Ok(()))),
                 };
