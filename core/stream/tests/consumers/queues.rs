@@ -269,6 +269,9 @@ fn a_full_queue_refuses_its_producers_but_not_its_workers() {
     let step = TxnStep::Append { stream: at().stream, record: one.clone() };
     assert_eq!(refusal(&replica, Change::Append { stream: at().stream, records: vec![one.clone()] }), full);
     assert_eq!(replica.transact(vec![step.clone()]), Err(full.clone()));
+    let named = NewRecord { due: Due::At(1), ..one.clone() };
+    let change = DelayedChange::Put { name: "n".into(), record: named, replaces: false };
+    assert_eq!(replica.transact(vec![TxnStep::Delayed { stream: at().stream, change }]), Err(full.clone()));
     let batches = vec![(at(), batch::encode(&[&one], 0).into())];
     assert_eq!(
         replica.change(Change::Produce { batches, joins: false }),

@@ -137,6 +137,9 @@ impl Machine<'_> {
         row: DelayedRow,
     ) -> Step<DelayResult> {
         let (is_found, is_due) = (old.is_some(), self.is_due_now(&row));
+        if !is_found && !self.is_consuming {
+            self.rows.check_queue_room(stream, row.place.1)?;
+        }
         if !is_due || self.rows.shard_row()?.shards > 1 {
             self.replace_named(stream, old, &row)?;
             return Ok(if is_due {
