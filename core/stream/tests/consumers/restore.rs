@@ -480,6 +480,7 @@ fn retention_passes_the_gap_of_a_restore_only_with_a_later_record() {
     let (original, _) = Replica::with(Contract { retention_s: Some(10), ..Contract::default() });
     original.append(&vec![record("old", None); 5], Codec::None);
     let (copy, at) = (Replica::empty(1_000), Partition::new("s", 0));
+    copy.rules.set(RuleSet::Sixth);
     original.export(&BTreeSet::new()).iter().for_each(|section| send(&copy, section).unwrap());
     assert_eq!(step(&copy, RestoreStep::FinishWithGaps), Ok(ChangeResult::Done));
     let expire = || (0..3).for_each(|_| copy.pass(20_000));

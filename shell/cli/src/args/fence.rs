@@ -29,8 +29,13 @@ fn escapes_fence(command: &Command) -> bool {
         // A write has one fence, so the writes under an inner lock would outlive the outer lock.
         Command::Lock(_) => true,
         Command::Election(args) => matches!(args.command, ElectionCommand::Campaign(_)),
-        // A job's only fence is its own token.
-        Command::Stream(args) => matches!(args.command, StreamCommand::Work(_)),
+        // A job's only fence is its own token. Protections are stored with the users.
+        Command::Stream(args) => {
+            matches!(
+                args.command,
+                StreamCommand::Work(_) | StreamCommand::Protect(_) | StreamCommand::Unprotect(_)
+            )
+        }
         Command::Restore(args) => !args.dry_run,
         Command::Apply(args) => !args.dry_run,
         Command::LostWrites(args) => args.acknowledge.is_some(),

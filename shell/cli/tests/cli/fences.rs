@@ -41,7 +41,6 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
     let fenced = [
         "stream create t",
         "stream alter s --retention-s 1",
-        "stream protect s",
         "stream trim s --before 1",
         "stream read s --group old",
         "stream reset old s --to latest",
@@ -53,6 +52,7 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
     ];
     let refused = [
         "lock inner -- true",
+        "stream protect s",
         "stream read lossy --group g",
         "keyspace delete other --yes",
         "apply none.toml",
@@ -69,8 +69,7 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
     let fence = std::fs::read_to_string(cluster.path("fence")).unwrap();
     // The failed commit has left the partition leased, so the group's commands are left out.
     for line in fenced.iter().filter(|line| !line.contains(" old")) {
-        let line = line.replace("protect", "unprotect");
-        assert_eq!(exit_code_under(&cluster, fence.trim(), &line).await, Some(0), "{line}");
+        assert_eq!(exit_code_under(&cluster, fence.trim(), line).await, Some(0), "{line}");
     }
 }
 

@@ -80,7 +80,10 @@ impl Machine<'_> {
                     self.head.clock_ms = self.head.clock_ms.max(clock_ms);
                 }
                 let free_ids = (self.head.last_id + 1, last_id);
-                self.head.last_id = self.head.last_id.max(last_id) + IDS_SKIPPED;
+                // A jump beyond the shard's own IDs would put them ahead of its revisions, above which a later keyspace
+                // begins.
+                let own_jump = if self.rules >= RuleSet::Sixth { 0 } else { IDS_SKIPPED };
+                self.head.last_id = (self.head.last_id + own_jump).max(last_id + IDS_SKIPPED);
                 self.head.producer_base = self.head.producer_base.max(producer_base);
                 let (id, clock_ms, phase) = (self.next_id(), self.head.clock_ms, RestorePhase::Receiving);
                 RestoreRow { backup, run, id, phase, clock_ms, free_ids, delayed: 0 }
