@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"quorate.example/quorate"
+	"quorate.example/quorate/quoratetest"
 )
 
 // No lease or backoff of this length ends during a test, even on a busy machine.
@@ -341,6 +342,33 @@ func TestPanicsOfTheOptionsDoNotEndTheWorker(t *testing.T) {
 		OnError:   func(error, *quorate.Job) { panic("of OnError") },
 	}), nil)
 	equal(t, listed(g, quorate.JobRetrying), []string{"a/1/EOF"})
+}
+
+func TestWorkersFeedEachOtherAndWaitsAreSkipped(t *testing.T) {
+	k, mailers := withJobs(t)
+	must(k.Stream("orders").Create(ctx, nil))
+	run(k, quorate.OpAppend("orders", quorate.NewRecord{Value: []byte("17")}))
+	var sent []string
+	mail := func(_ context.Context, job *quorate.Job) error {
+		if string(job.Value) == "now" && job.Attempt == 1 {
+			return io.EOF
+		}
+		sent = append(sent, string(job.Value))
+		return nil
+	}
+	order := func(ctx context.Context, job *quorate.Job) error {
+		now, later := quorate.NewRecord{Value: []byte("now")}, quorate.NewRecord{Value: []byte("later")}.WithDelay(long)
+		mails := []quorate.Op{quorate.OpAppend("s", now), quorate.OpAppend("s", later), quorate.OpPutDelayed("s", "n", later, "")}
+		return errorOf(job.Finish(ctx, quorate.Txn{Then: mails}))
+	}
+	works := []quoratetest.Work{
+		{Worker: mailers.Worker("s"), Handler: mail}, {Worker: k.Group("clerks").Worker("orders"), Handler: order},
+	}
+	equal(t, fmt.Sprint(quoratetest.RunUntilIdle(t, works...), sent), "[EOF] []")
+	equal(t, server.SkipWaits(t, k), 3)
+	equal(t, len(quoratetest.RunUntilIdle(t, works...)), 0)
+	equal(t, slices.Sorted(slices.Values(sent)), []string{"later", "later", "now"})
+	equal(t, server.SkipWaits(t, k), 0)
 }
 
 func TestPermanentErrorEndsTheWorker(t *testing.T) {

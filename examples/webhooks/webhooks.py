@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import httpx
-from quorate import Client, Job, Keyspace, txn
+from quorate import Client, Job, Keyspace, Worker, txn
 
 HANDLERS = 8
 
@@ -36,9 +36,9 @@ class Shop:
 class Sender:
     """The handler of the jobs. It has no state, so any number of processes can run, pause and crash."""
 
-    def __init__(self, shop: Shop) -> None:
+    def __init__(self, shop: Shop, transport: httpx.BaseTransport | None = None) -> None:
         self.shop = shop
-        self._http = httpx.Client(timeout=30, trust_env=False)
+        self._http = httpx.Client(timeout=30, trust_env=False, transport=transport)
 
     def send(self, job: Job) -> None:
         """Calls the webhook. An exception means a later attempt."""
@@ -53,9 +53,13 @@ class Sender:
         """Writes the entry and finishes the job in one transaction, unless another worker has taken the job."""
         job.finish(then=[entry])
 
+    def worker(self, **options: Any) -> Worker:
+        """Returns the worker for `send`."""
+        return self.shop.senders.worker(self.shop.webhooks, time_limit_s=60, **options)
+
     def serve(self, **options: Any) -> None:
-        """Sends webhooks until SIGINT or SIGTERM."""
-        self.shop.senders.worker(self.shop.webhooks, time_limit_s=60, **options).run(self.send, concurrency=HANDLERS)
+        """Sends webhooks until a signal."""
+        self.worker(**options).run(self.send, concurrency=HANDLERS)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-// A throw-away node for the tests of an application.
+// A throw-away node for the tests of an application, and helpers for its jobs.
 
 import { spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -8,9 +8,14 @@ import { createInterface } from 'node:readline';
 import { Client, type Contract } from './client.js';
 import { randomHex } from './encoding.js';
 import { notApplied } from './errors.js';
+import type { Job } from './job.js';
 import type { Keyspace } from './keyspace.js';
+import { decodeProblem } from './request.js';
+import { sleep } from './scope.js';
+import type { Handler, Worker, WorkerOptions } from './worker.js';
 
 const START_MS_MAX = 30_000;
+const LOOK_MS = 20;
 const LOG_CHARACTERS_MAX = 4000;
 
 export interface TestServer {
@@ -18,6 +23,11 @@ export interface TestServer {
   readonly client: Client;
   /** Runs a test in a new keyspace, and then deletes the keyspace. */
   withKeyspace<T>(test: (keyspace: Keyspace) => T | Promise<T>, contract?: Contract): Promise<T>;
+  /**
+   * Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are then
+   * ready. Schedules keep their times: `runSchedule` appends their records.
+   */
+  skipWaits(keyspace: Keyspace): Promise<number>;
   /** Stops the node, and removes its data. */
   close(): Promise<void>;
 }
@@ -66,9 +76,71 @@ export async function startServer(binary = process.env.QUORATE_BINARY || 'quorat
         await client.deleteKeyspace(keyspace.name);
       }
     },
+    async skipWaits(keyspace) {
+      return (await skipDelays(keyspace, await streamNames(endpoint, keyspace.name))) + (await skipBackoffs(keyspace));
+    },
     close() {
       client.close();
       return stop();
     },
   };
+}
+
+/**
+ * Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other. Returns the
+ * errors of the jobs.
+ */
+export async function runUntilIdle(...works: [Worker, Handler, WorkerOptions?][]): Promise<unknown[]> {
+  const errors: unknown[] = [];
+  for (let hasWorked = true; hasWorked;) {
+    hasWorked = false;
+    for (const [worker, handler, options] of works) {
+      const handle = (job: Job) => {
+        hasWorked = true;
+        return handler(job);
+      };
+      const onError = (error: unknown, job?: Job) => {
+        if (job) errors.push(error);
+        options?.onError?.(error, job);
+      };
+      await worker.run(handle, { ...options, onError, signals: false, untilIdle: true });
+    }
+  }
+  return errors;
+}
+
+async function streamNames(endpoint: string, name: string, after = ''): Promise<string[]> {
+  const response = await fetch(`${endpoint}/v1/keyspaces/${name}/streams${after && `?after=${after}`}`);
+  if (!response.ok) throw decodeProblem(response, await response.text());
+  const { streams, next } = (await response.json()) as { streams: { name: string }[]; next: string | null };
+  return [...streams.map((stream) => stream.name), ...(next ? await streamNames(endpoint, name, next) : [])];
+}
+
+async function skipDelays(keyspace: Keyspace, streams: string[]): Promise<number> {
+  const signal = AbortSignal.timeout(START_MS_MAX);
+  let count = 0;
+  for (const stream of streams.map((name) => keyspace.stream(name))) {
+    for (const { id } of await Array.fromAsync(stream.delayed())) {
+      if ((await stream.moveDelayed(id, { delayMs: 0 })).found) count++;
+      // The leader appends a named record in a step of its own.
+      while (await stream.getDelayed(id, { signal })) await sleep(LOOK_MS);
+    }
+  }
+  return count;
+}
+
+async function skipBackoffs(keyspace: Keyspace): Promise<number> {
+  let count = 0;
+  for await (const { name, shared } of keyspace.groups()) {
+    const group = keyspace.group(name);
+    for (const { stream } of shared ? (await group.queues()).queues : []) {
+      const pages = [await group.jobs(stream, 'retrying')];
+      for (const { next } of pages) if (next) pages.push(await group.jobs(stream, 'retrying', { after: next }));
+      for (const job of pages.flatMap(({ jobs }) => jobs)) {
+        await group.runJob(job);
+        count++;
+      }
+    }
+  }
+  return count;
 }

@@ -5,7 +5,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { Client, type Group, hasCode, type Job, type Keyspace, txn } from 'quorate';
-import { startServer } from 'quorate/testing';
+import { runUntilIdle, startServer } from 'quorate/testing';
 
 const server = await startServer();
 after(() => server.close());
@@ -255,6 +255,23 @@ check('a quota snoozes the job', ['finish', 'transact'], async (group, keyspace)
     ['finish', 0, undefined],
     ['transact', 0, undefined],
   ]);
+});
+
+check('a test runs workers that feed each other, and skips their waits', [], async (mailers, keyspace) => {
+  const [sent, later] = [[] as string[], { value: 'later', delayMs: LONG_MS }];
+  const mails = [txn.append('s', 'now'), txn.append('s', later), txn.putDelayed('s', 'n', later)];
+  const mail = (job: Job) =>
+    job.text === 'now' && job.attempt === 1 ? Promise.reject('no route') : sent.push(job.text);
+  const run = () =>
+    runUntilIdle(
+      [mailers.worker('s'), mail],
+      [keyspace.group('clerks').worker('orders'), (job) => job.finish({ then: mails })],
+    );
+  await keyspace.stream('orders').create();
+  await keyspace.stream('orders').append('17');
+  assert.deepEqual([await run(), sent], [['no route'], []]);
+  assert.equal(await server.skipWaits(keyspace), 3);
+  assert.deepEqual([await run(), sent.sort(), await server.skipWaits(keyspace)], [[], ['later', 'later', 'now'], 0]);
 });
 
 check('a permanent error ends the worker', ['a'], async (group, keyspace) => {

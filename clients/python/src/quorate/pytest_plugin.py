@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from ._async.keyspace import AsyncKeyspace
 from ._sync.keyspace import Keyspace
 from .testing import Server
 
@@ -21,3 +22,9 @@ def quorate_keyspace(quorate_server: Server) -> Iterator[Keyspace]:
     keyspace = quorate_server.keyspace()
     yield keyspace
     quorate_server.delete(keyspace)
+
+
+@pytest.fixture
+def quorate_async_keyspace(quorate_server: Server, quorate_keyspace: Keyspace) -> AsyncKeyspace:
+    """The same keyspace for asynchronous tests, with any plugin or with `asyncio.run`."""
+    return quorate_server.async_keyspace(quorate_keyspace)

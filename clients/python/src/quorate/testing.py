@@ -1,4 +1,4 @@
-"""A throw-away node for the tests of your program. `quorate.pytest_plugin` offers it as fixtures."""
+"""A throw-away node for the tests of your program, and helpers for its jobs. `quorate.pytest_plugin` has fixtures."""
 
 import contextlib
 import json
@@ -8,15 +8,27 @@ import secrets
 import subprocess
 import tempfile
 import threading
-from collections.abc import Mapping
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
+import httpx
+
+from ._async.client import AsyncClient
+from ._async.connections import AsyncConnections
+from ._async.jobs import AsyncJob
+from ._async.keyspace import AsyncKeyspace
+from ._async.worker import AsyncWorker
 from ._credentials import Credentials
 from ._errors import error
+from ._home import AsyncHome, Home
 from ._process import this_process
-from ._request import Request
+from ._request import Purpose, Request
+from ._runtime import LOOK_EVERY_S
 from ._sync.client import Client
+from ._sync.jobs import Job
 from ._sync.keyspace import Keyspace
+from ._sync.worker import Worker
 from ._transport import unsent
 
 START_S_MAX = 30.0
@@ -47,6 +59,12 @@ class Server:
         """Creates an empty keyspace. A node has at most 256, so `delete` those of finished tests."""
         return self.client.keyspace(self.client.create_keyspace(f"test-{secrets.token_hex(8)}", contract).name)
 
+    def async_keyspace(self, keyspace: Keyspace) -> AsyncKeyspace:
+        """Returns the keyspace through a client for asyncio, which works in any event loop and needs no closing."""
+        client = AsyncClient(self.endpoint, credentials=Credentials(), session=self.client.session)
+        client._connections = _Unpooled()
+        return client.keyspace(keyspace.name)
+
     def delete(self, keyspace: Keyspace) -> None:
         """Deletes a keyspace with its data."""
         self.client.call(Request("DELETE", keyspace.path, lambda answer: None, changes=True))
@@ -61,6 +79,83 @@ class Server:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+class _Unpooled(AsyncConnections):
+    """Keeps no idle connection, which would belong to one event loop."""
+
+    async def give_back(self, purpose: Purpose, used: tuple[str, httpx.AsyncClient] | None, *, reusable: bool) -> None:
+        """Closes the connection."""
+        await super().give_back(purpose, used, reusable=False)
+
+
+def run_until_idle(*works: tuple[Worker, Callable[[Job], object]]) -> list[BaseException]:
+    """Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other.
+    Returns the exceptions of the handlers.
+    """
+    attempts, raised, seen = list[Job](), list[BaseException](), -1
+    while seen < (seen := len(attempts)):
+        for worker, handler in works:
+            Home.check(handler)
+
+            def handle(job: Job, handler: Callable[[Job], object] = handler) -> object:
+                with _noting(job, attempts, raised):
+                    return handler(job)
+
+            worker.run(handle, signals=False, until_idle=True)
+    return raised
+
+
+async def async_run_until_idle(
+    *works: tuple[AsyncWorker, Callable[[AsyncJob], Awaitable[object]]],
+) -> list[BaseException]:
+    """Like `run_until_idle`, for asyncio."""
+    attempts, raised, seen = list[AsyncJob](), list[BaseException](), -1
+    while seen < (seen := len(attempts)):
+        for worker, handler in works:
+            AsyncHome.check(handler)
+
+            async def handle(job: AsyncJob, handler: Callable[[AsyncJob], Awaitable[object]] = handler) -> object:
+                with _noting(job, attempts, raised):
+                    return await handler(job)
+
+            await worker.run(handle, signals=False, until_idle=True)
+    return raised
+
+
+@contextlib.contextmanager
+def _noting[J](job: J, attempts: list[J], raised: list[BaseException]) -> Iterator[None]:
+    attempts.append(job)
+    try:
+        yield
+    except (Exception, SystemExit) as failure:
+        raised.append(failure)
+        raise
+
+
+def skip_waits(keyspace: Keyspace | AsyncKeyspace) -> int:
+    """Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are
+    then ready. Schedules keep their times: `run_schedule` appends their records.
+    """
+    if isinstance(keyspace, AsyncKeyspace):
+        with Client(keyspace.client.endpoints, credentials=Credentials()) as client:
+            return skip_waits(client.keyspace(keyspace.name))
+    skipped, deadline = 0, keyspace.client.deadline(START_S_MAX)
+    for stream in [keyspace.stream(each.name) for each in keyspace.streams()]:
+        moved = [each.id for each in list(stream.delayed()) if stream.move_delayed(each.id, delay_s=0).found]
+        skipped += len(moved)
+        # The leader appends a named record in a step of its own.
+        while moved := [each for each in moved if stream.get_delayed(each)]:
+            time.sleep(min(LOOK_EVERY_S, deadline.for_next_request()))
+    for group in [keyspace.group(each.name) for each in keyspace.groups() if each.shared]:
+        for queue in group.queues().queues:
+            pages = [group.jobs(queue.stream, "retrying")]
+            while pages[-1].next is not None:
+                pages.append(group.jobs(queue.stream, "retrying", after=pages[-1].next))
+            skipped += len(
+                [group.run_job(job.stream, job.partition, job.offset) for page in pages for job in page.jobs]
+            )
+    return skipped
 
 
 def _launch(program: str, directory: pathlib.Path, cleanup: contextlib.ExitStack) -> str:

@@ -1,0 +1,146 @@
+// Helpers for the tests of jobs.
+
+package quoratetest
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"quorate.example/quorate"
+)
+
+// lookEvery is the interval at which SkipWaits checks that a record was appended.
+const lookEvery = 20 * time.Millisecond
+
+// Work is a worker with the arguments of its Run.
+type Work struct {
+	Worker  quorate.Worker
+	Handler quorate.Handler
+	Options quorate.WorkerOptions
+}
+
+// RunUntilIdle runs each worker until none has a ready job, also if handlers append jobs for each other. It returns the
+// errors of the jobs.
+func RunUntilIdle(t testing.TB, works ...Work) (errs []error) {
+	t.Helper()
+	var mu sync.Mutex
+	var hasWorked atomic.Bool
+	for isFirst := true; isFirst || hasWorked.Swap(false); isFirst = false {
+		for _, work := range works {
+			options := work.Options
+			options.UntilIdle, options.Signals = true, false
+			options.OnError = func(err error, job *quorate.Job) {
+				if work.Options.OnError != nil {
+					work.Options.OnError(err, job)
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				if job != nil {
+					errs = append(errs, err)
+				}
+			}
+			check(t, work.Worker.Run(t.Context(), func(ctx context.Context, job *quorate.Job) error {
+				hasWorked.Store(true)
+				return work.Handler(ctx, job)
+			}, options))
+		}
+	}
+	return errs
+}
+
+// SkipWaits makes all delayed records jobs, and ends each backoff and snooze. It returns the number of these jobs,
+// which are then ready. Schedules keep their times: RunSchedule appends their records.
+func (s *Server) SkipWaits(t testing.TB, keyspace *quorate.Keyspace) (count int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	for _, name := range s.streamNames(t, keyspace, "") {
+		count += skipDelays(ctx, t, keyspace.Stream(name))
+	}
+	for _, group := range collect(t, keyspace.Groups(ctx)) {
+		if group.Shared {
+			count += skipBackoffs(ctx, t, keyspace.Group(group.Name))
+		}
+	}
+	return count
+}
+
+func (s *Server) streamNames(t testing.TB, keyspace *quorate.Keyspace, query string) (names []string) {
+	response, err := http.Get(fmt.Sprintf("%s/v1/keyspaces/%s/streams?%s", s.Endpoint, keyspace.Name(), query))
+	check(t, err)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		t.Fatalf("the streams of %s cannot be listed: %s", keyspace.Name(), response.Status)
+	}
+	var page struct {
+		Streams []struct{ Name string }
+		Next    string
+	}
+	check(t, json.NewDecoder(response.Body).Decode(&page))
+	for _, stream := range page.Streams {
+		names = append(names, stream.Name)
+	}
+	if page.Next != "" {
+		names = append(names, s.streamNames(t, keyspace, "after="+url.QueryEscape(page.Next))...)
+	}
+	return names
+}
+
+func skipDelays(ctx context.Context, t testing.TB, stream quorate.Stream) int {
+	records := collect(t, stream.Delayed(ctx, quorate.PagingOptions{}))
+	for _, record := range records {
+		_, err := stream.MoveDelayed(ctx, record.ID, quorate.Due{})
+		check(t, err)
+		// The leader appends a named record in a step of its own.
+		for ; ; time.Sleep(lookEvery) {
+			waiting, err := stream.GetDelayed(ctx, record.ID)
+			if check(t, err); waiting == nil {
+				break
+			}
+		}
+	}
+	return len(records)
+}
+
+func skipBackoffs(ctx context.Context, t testing.TB, group quorate.Group) int {
+	counts, err := group.Queues(ctx)
+	check(t, err)
+	var jobs []quorate.ListedJob
+	for _, queue := range counts.Queues {
+		for options := (quorate.JobListOptions{Stream: queue.Stream, State: quorate.JobRetrying}); ; {
+			page, err := group.Jobs(ctx, options)
+			check(t, err)
+			if jobs, options.After = append(jobs, page.Jobs...), page.Next; page.Next == "" {
+				break
+			}
+		}
+	}
+	for _, job := range jobs {
+		_, err := group.RunJob(ctx, job.Name())
+		check(t, err)
+	}
+	return len(jobs)
+}
+
+func collect[T any](t testing.TB, all iter.Seq2[T, error]) (values []T) {
+	for value, err := range all {
+		check(t, err)
+		values = append(values, value)
+	}
+	return values
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
