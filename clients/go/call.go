@@ -69,10 +69,11 @@ func (r *request) send(ctx context.Context, result any) (reply, error) {
 
 // sendWithKey chooses the idempotency key. An automatic key never makes a write fail that would succeed without it.
 func (r *request) sendWithKey(ctx context.Context, result any) (reply, error) {
+	keySuffix := r.trace(ctx)
 	if !r.needsAutomaticKey() {
 		return r.repeat(ctx, result)
 	}
-	r.key = IdempotencyKey(automaticKeyPrefix + uniqueName())
+	r.key = IdempotencyKey(automaticKeyPrefix + uniqueName() + keySuffix)
 	got, err := r.repeat(ctx, result)
 	if !hasCode(err, ErrInvalidArgument, ErrNoSpace) {
 		return got, err

@@ -40,6 +40,8 @@ type Config struct {
 	RetryBudget *RetryBudget
 	// Zone is the zone of this process. Reads prefer its working nodes, unless they go to a shard's leader.
 	Zone string
+	// Tracer makes requests and records carry their context's span, and gives each job a span.
+	Tracer Tracer
 
 	files credentialFiles
 }
@@ -52,6 +54,7 @@ type Client struct {
 	timeout     time.Duration
 	credentials *credentials
 	transport   http.RoundTripper
+	tracer      Tracer
 	nodes       *nodes
 	budget      retryBudget
 	// A paused keyspace can take only half of the slots.
@@ -94,6 +97,7 @@ func New(config Config) (*Client, error) {
 	c := &Client{
 		timeout:   cmp.Or(config.Timeout, 10*time.Second),
 		transport: connections,
+		tracer:    config.Tracer,
 		wallClock: time.Now,
 		budget:    retryBudget{RetryBudget: budget, tokens: float64(budget.Burst)},
 		slots:     make(slots, 2*runningMax),

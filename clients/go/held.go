@@ -113,6 +113,7 @@ func (h *heldJob) run() {
 	d := h.dispatcher
 	limit := time.AfterFunc(d.options.TimeLimit, h.exceedLimit)
 	err := errors.New("the handler has ended its goroutine")
+	ctx, endSpan := h.startSpan(h.ctx)
 	defer func() {
 		limit.Stop()
 		text := fmt.Sprint(err)
@@ -120,6 +121,7 @@ func (h *heldJob) run() {
 			text = fmt.Sprint("panic: ", value)
 			err = fmt.Errorf("%s\n%s", text, debug.Stack())
 		}
+		endSpan(err)
 		wasInterrupted := h.ctx.Err() != nil
 		h.interrupt(nil)
 		result := jobResult{action: actionAck}
@@ -136,7 +138,7 @@ func (h *heldJob) run() {
 		d.leave(h, p)
 		h.watch(p, err == nil && !wasInterrupted)
 	}()
-	err = d.handler(h.ctx, h.Job)
+	err = d.handler(ctx, h.Job)
 }
 
 // conclude returns the parcel that ends the attempt with this result, or nil if the attempt has a result. The caller

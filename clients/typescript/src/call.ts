@@ -20,6 +20,7 @@ import {
   type WriteOptions,
 } from './request.js';
 import { Scope, sleep, throwIfAborted } from './scope.js';
+import { traced } from './trace.js';
 import type { Transport } from './transport.js';
 
 const NODE_TIMEOUT_MS_MAX = 60_000;
@@ -40,6 +41,7 @@ function automaticKey(): string {
 export class Call<T> {
   readonly #target: string;
   readonly #life: KeyLife;
+  readonly #keySuffix: string;
   #key: string | undefined;
   #applied: Applied = 'not_applied';
   #attempts = 0;
@@ -57,6 +59,7 @@ export class Call<T> {
     this.#life = request.keyLife ?? new KeyLife();
     this.#target = origin.path + request.path + queryString(kind === 'read' ? { read } : { ack }, request.query);
     if (kind === 'write' && idempotencyKey !== undefined) this.#key = printable('idempotencyKey', idempotencyKey);
+    ({ request: this.request, keySuffix: this.#keySuffix } = traced(transport.openTelemetry, request, this.#key));
     if (this.#target.length > TARGET_BYTES_MAX) throw invalid('a key or name is too long', 'use at most 4 KiB');
     const bytesMax = typeof body === 'string' ? DOCUMENT_BYTES_MAX : VALUE_BYTES_MAX;
     if (body.length > bytesMax) {
@@ -79,7 +82,7 @@ export class Call<T> {
   /** An automatic key never makes a write fail that would succeed without it. */
   async #withAutomaticKey(scope: Scope, deadline: number): Promise<Reply<T>> {
     try {
-      this.#key = automaticKey();
+      this.#key = automaticKey() + this.#keySuffix;
       return await this.#repeat(scope, deadline);
     } catch (error) {
       if (!hasCode(error, 'INVALID_ARGUMENT', 'NO_SPACE')) throw error;

@@ -14,10 +14,21 @@ import { type CallOptions, printable } from './request.js';
 import { duration, sleep } from './scope.js';
 import type { Session } from './session.js';
 import { connectorFor, HAS_TLS, PORTABLE } from './sockets.js';
+import { checkOpenTelemetry, type OpenTelemetry } from './trace.js';
 import { Transport } from './transport.js';
 
 const FOLLOW_MS_MIN = 100;
-export const CLIENT_OPTIONS = ['timeoutMs', 'retryPercent', 'retryBurst', 'token', 'user', 'password', 'fetch', 'zone'];
+export const CLIENT_OPTIONS = [
+  'timeoutMs',
+  'retryPercent',
+  'retryBurst',
+  'token',
+  'user',
+  'password',
+  'fetch',
+  'zone',
+  'openTelemetry',
+];
 
 export interface ClientOptions {
   /** Time for a call with all its attempts. The default is 10 s. */
@@ -33,6 +44,8 @@ export interface ClientOptions {
   fetch?: Fetch;
   /** The zone of this process. Reads prefer its working nodes, unless they go to a shard's leader. */
   zone?: string;
+  /** The module `@opentelemetry/api`. Requests and records then carry the active span, and each job has a span. */
+  openTelemetry?: OpenTelemetry;
 }
 
 export type Login = Pick<ClientOptions, 'token' | 'user' | 'password' | 'fetch'>;
@@ -64,7 +77,8 @@ export class Client {
       }
     });
     const budget = new RetryBudget(options.retryPercent, options.retryBurst);
-    this.#transport = new Transport(urls, timeoutMs, budget, credentials, options.zone, hasTls);
+    const openTelemetry = checkOpenTelemetry(options.openTelemetry);
+    this.#transport = new Transport(urls, timeoutMs, budget, credentials, options.zone, hasTls, openTelemetry);
   }
 
   /** The session, which every request carries and every response advances. */

@@ -10,6 +10,7 @@ import { ATTEMPT_MS, ATTEMPT_MS_MIN, backoffMs } from './policy.js';
 import type { CallOptions } from './request.js';
 import { Scope, sleep } from './scope.js';
 import { standBy, startStandby } from './standby.js';
+import { inJobSpan } from './trace.js';
 import {
   type Effect,
   isOutage,
@@ -229,7 +230,8 @@ export class Dispatcher implements Holder {
         continue;
       }
       this.#running.add(held);
-      const handler = (job: Job) => this.#inContext(() => this.handler(job));
+      const { openTelemetry } = this.member.channel.transport;
+      const handler = (job: Job) => this.#inContext(() => inJobSpan(openTelemetry, job, this.handler));
       void held
         .run(handler, () => this.#abandon(held))
         .then(() => {

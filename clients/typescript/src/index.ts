@@ -43,6 +43,7 @@ export type { CallOptions, ConditionalOptions, ReadOptions, WriteOptions } from 
 export type { RangeOptions, Transaction } from './run.js';
 export type { Session } from './session.js';
 export type { Appended, RecordOptions, RecordPage, Stream, StreamInfo } from './stream.js';
+export type { OpenTelemetry } from './trace.js';
 export type { BranchResult, OperationResult, Transacted } from './transact.js';
 export type { TransactionOptions } from './transaction.js';
 export { tupleKey, tupleParts } from './tuple.js';

@@ -9,6 +9,7 @@ import { ATTEMPT_MS, PerKeyspace, type RetryBudget, RUNNING_MAX, Slots } from '.
 import type { Origin, ReadOptions, Reply, Request, WriteOptions } from './request.js';
 import { duration, Scope } from './scope.js';
 import { Session } from './session.js';
+import type { OpenTelemetry } from './trace.js';
 import { Turns } from './turns.js';
 
 const OPENING_MAX = 16;
@@ -40,6 +41,7 @@ export class Transport {
     readonly credentials: Credentials,
     zone?: string,
     hasTls = false,
+    readonly openTelemetry?: OpenTelemetry,
   ) {
     this.nodes = new Nodes(endpoints, (node) => void this.#probe(node), zone, hasTls);
   }

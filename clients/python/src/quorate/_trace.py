@@ -1,11 +1,87 @@
-"""The W3C trace context of a call."""
+"""W3C trace context by OpenTelemetry's API. A program that has not imported OpenTelemetry has no traces.
 
+A repeated request must be equal to the first, although its span differs. An automatic idempotency key therefore ends in
+the `traceparent` of its records, and a request under the program's own key gives its records none.
+"""
+
+import base64
+import contextlib
+import json
+import re
 import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+from ._jobs import TakenJob
+from ._request import AUTOMATIC_KEY_PREFIX, Request, as_json, automatic_key
+
+TRACEPARENT = re.compile(r"00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})")
+APPENDING_PATH = re.compile(r"/v1/keyspaces/[^/]+/(txn|streams/[^/]+/(records/batch|delayed/[^/]+))")
+NAME_BASE64 = base64.b64encode(b"traceparent").decode()
+
+
+def _api() -> Any:
+    """Returns the module, once its import is complete."""
+    module = sys.modules.get("opentelemetry.trace")
+    return module if hasattr(module, "get_tracer") else None
 
 
 def trace_header() -> dict[str, str]:
-    """Returns the header for OpenTelemetry's current span. A program that has not imported OpenTelemetry has none."""
-    current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
-    if current_span is None or not (span := current_span().get_span_context()).is_valid:
+    """Returns the header for the current span."""
+    if (api := _api()) is None or not (span := api.get_current_span().get_span_context()).is_valid:
         return {}
     return {"traceparent": f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}"}
+
+
+def with_traced_records[T](request: Request[T]) -> Request[T]:
+    """Gives each record that a request appends or delays the header `traceparent`, unless the record has it."""
+    if (key := request.idempotency_key or request.automatic_key) is None:
+        parent = trace_header().get("traceparent")
+    else:
+        parent = key.partition(".")[2] if isinstance(key, str) and key.startswith(AUTOMATIC_KEY_PREFIX) else None
+    if not parent or not request.body or not APPENDING_PATH.fullmatch(request.path):
+        return request
+    document = json.loads(request.body)
+    lacking = [each for each in _records(document) if not any(map(_is_parent, each.get("headers") or ()))]
+    if not lacking:
+        return request
+    header = {"name_base64": NAME_BASE64, "value": parent}
+    for record in lacking:
+        record["headers"] = [*(record.get("headers") or ()), header]
+    return replace(request, body=as_json(document), automatic_key=key or f"{automatic_key()}.{parent}")
+
+
+def _records(document: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    yield from document.get("records", ())
+    for part in (document, *document.get("then", ()), *document.get("else", ())):
+        match part:
+            case {"append": dict(record)} | {"put_delayed": {"record": dict(record)}} | {"record": dict(record)}:
+                yield record
+
+
+def _is_parent(header: dict[str, Any]) -> bool:
+    return header.get("name_base64") == NAME_BASE64
+
+
+def job_span(job: TakenJob) -> contextlib.AbstractContextManager[object]:
+    """Returns the span of an attempt. It is a child of the producer's span and links to it, or else begins a trace."""
+    if (api := _api()) is None:
+        return contextlib.nullcontext()
+    parent, links = api.INVALID_SPAN, []
+    if found := TRACEPARENT.fullmatch((dict(job.headers).get("traceparent") or b"").decode("latin-1")):
+        trace_id, span_id, flags = (int(part, 16) for part in found.groups())
+        producer = api.SpanContext(trace_id, span_id, is_remote=True, trace_flags=api.TraceFlags(flags))
+        parent, links = api.NonRecordingSpan(producer), [api.Link(producer)]
+    attributes = {
+        "messaging.system": "quorate",
+        "messaging.operation.name": "process",
+        "messaging.destination.name": job.stream,
+        "messaging.consumer.group.name": job.group,
+        "messaging.message.id": f"{job.partition}/{job.offset}",
+        "quorate.attempt": job.attempt,
+    }
+    span: contextlib.AbstractContextManager[object] = api.get_tracer("quorate").start_as_current_span(
+        f"process {job.stream}", api.set_span_in_context(parent), api.SpanKind.CONSUMER, attributes, links
+    )
+    return span

@@ -39,7 +39,7 @@ from .._routing import Routes
 from .._runtime import AsyncRepeater, async_pause
 from .._session import Session
 from .._session_headers import SessionHeaders, with_whole_session
-from .._trace import trace_header
+from .._trace import trace_header, with_traced_records
 from .._transport import CONNECTION_ERRORS, Deadline, Envelope, lost, unsent
 from .access import AsyncAccess
 from .bulkheads import AsyncBulkheads
@@ -245,6 +245,7 @@ class AsyncClient:
             bulkheads.leave(request.bulkhead())
 
     async def _attempts[T](self, request: Request[T], deadline: Deadline) -> T:
+        request = with_traced_records(request)
         key = request.idempotency_key
         if key is None and request.keyed:
             key = request.automatic_key or automatic_key()

@@ -19,6 +19,7 @@ from .._jobs import process_name, stream_names
 from .._process import this_process
 from .._request import milliseconds
 from .._signals import on_termination
+from .._trace import job_span
 from .._worker_log import log, log_error
 from .._worker_threads import IDLE_TICK_S, WorkerThreads
 from .jobs import Job
@@ -186,7 +187,8 @@ class Run:
     def _handle(self, job: Job) -> BaseException | None:
         """Runs the handler, and returns its exception."""
         try:
-            self._home.outcome(self._handler(job), self._abort)
+            with job_span(job):
+                self._home.outcome(self._handler(job), self._abort)
         except (Exception, SystemExit) as failure:
             # After a signal, the exit may come from the program's own handler of that signal.
             if self._is_in_child or (isinstance(failure, SystemExit) and self.dispatch.signals):

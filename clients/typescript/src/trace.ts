@@ -1,0 +1,115 @@
+// W3C trace context by OpenTelemetry's API, which the program passes to its client.
+//
+// A repeated request must be equal to the first, although its span differs. An automatic idempotency key therefore ends
+// in the `traceparent` of its records, and a request under the program's own key gives its records none.
+
+import { toBase64, toText } from './encoding.js';
+import { invalid } from './errors.js';
+import type { Job } from './job.js';
+import { AUTOMATIC_KEY_PREFIX } from './keylife.js';
+import type { Request } from './request.js';
+import { errorText } from './work.js';
+
+interface SpanContext {
+  traceId: string;
+  spanId: string;
+  traceFlags: number;
+}
+
+interface Span {
+  setStatus(status: { code: number; message?: string }): unknown;
+  end(): void;
+}
+
+/** The part of the module `@opentelemetry/api` that the client uses. */
+export interface OpenTelemetry {
+  context: { active(): object; with(context: object, code: () => unknown): unknown };
+  trace: {
+    getTracer(name: string): { startSpan(name: string, options?: object, context?: object): Span };
+    getSpanContext(context: object): SpanContext | undefined;
+    setSpanContext(context: object, span: SpanContext): object;
+    setSpan(context: object, span: Span): object;
+  };
+}
+
+const TRACEPARENT = /^00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})$/;
+const APPENDING_PATH = /^\/(txn|streams\/[^/]+\/(records\/batch|delayed\/[^/]+))$/;
+/** The values of OpenTelemetry's `SpanKind.CONSUMER` and `SpanStatusCode.ERROR`. */
+const [CONSUMER, ERROR] = [4, 2];
+
+export function checkOpenTelemetry(api: OpenTelemetry | undefined): OpenTelemetry | undefined {
+  if (api === undefined || (Object(api).context?.active && Object(api).trace?.getTracer)) return api;
+  throw invalid('openTelemetry is not the API', "pass the module: import * as openTelemetry from '@opentelemetry/api'");
+}
+
+export interface Traced {
+  request: Request;
+  /** The end of the request's automatic key. */
+  keySuffix: string;
+}
+
+/** Gives a request, and each record that it appends or delays, the header `traceparent`. A record keeps its own. */
+export function traced(api: OpenTelemetry | undefined, request: Request, key: string | undefined): Traced {
+  // A worker's requests and renewals serve many spans.
+  const present = api && !request.exempt ? presentParent(api) : undefined;
+  if (present) request = { ...request, headers: { ...request.headers, traceparent: present } };
+  const parent = key === undefined ? present : key.startsWith(AUTOMATIC_KEY_PREFIX) && key.split('.')[1];
+  const body = parent && APPENDING_PATH.test(request.path) && withParent(request.body, parent);
+  return body ? { request: { ...request, body }, keySuffix: `.${parent}` } : { request, keySuffix: '' };
+}
+
+function presentParent({ context, trace }: OpenTelemetry): string | undefined {
+  const span = trace.getSpanContext(context.active());
+  const text = span && `00-${span.traceId}-${span.spanId}-${span.traceFlags.toString(16).padStart(2, '0')}`;
+  return text && TRACEPARENT.test(text) ? text : undefined;
+}
+
+type WireRecord = { headers?: { name_base64?: string; value?: string }[] };
+type Part = { append?: WireRecord; put_delayed?: Part; record?: WireRecord };
+type Document = Part & { records?: WireRecord[]; then?: Part[]; else?: Part[] };
+
+/** Returns undefined if no record lacks the header. */
+function withParent(body: Request['body'], value: string): string | undefined {
+  if (typeof body !== 'string') return undefined;
+  // Numbers keep their text, since an offset may exceed a double.
+  const exactly = (_: string, field: unknown, place?: { source?: string }) =>
+    typeof field === 'number' ? Object(JSON).rawJSON(place?.source) : field;
+  const document: Document = JSON.parse(body, exactly);
+  const parts = [document, ...(document.then ?? []), ...(document.else ?? [])];
+  const records = parts.flatMap((part) => part.append ?? (part.put_delayed ?? part).record ?? []);
+  const name = toBase64('traceparent');
+  const lacking = [...(document.records ?? []), ...records].filter(
+    ({ headers }) => !headers?.some((header) => header.name_base64 === name),
+  );
+  for (const record of lacking) record.headers = [...(record.headers ?? []), { name_base64: name, value }];
+  return lacking.length > 0 ? JSON.stringify(document) : undefined;
+}
+
+/** Runs a handler in a span, which is a child of the producer's span and links to it, or else begins a trace. */
+export function inJobSpan(api: OpenTelemetry | undefined, job: Job, handler: (job: Job) => unknown): unknown {
+  if (!api) return handler(job);
+  const header = job.headers.findLast(([name]) => name === 'traceparent')?.[1];
+  const [found, traceId = '', spanId = '', flags = ''] = (header && TRACEPARENT.exec(toText(header))) ?? [];
+  const producer = { traceId, spanId, traceFlags: Number.parseInt(flags, 16), isRemote: true };
+  const parent = found ? api.trace.setSpanContext(api.context.active(), producer) : api.context.active();
+  const attributes = {
+    'messaging.system': 'quorate',
+    'messaging.operation.name': 'process',
+    'messaging.destination.name': job.stream,
+    'messaging.consumer.group.name': job.group,
+    'messaging.message.id': `${job.partition}/${job.offset}`,
+    'quorate.attempt': job.attempt,
+  };
+  const options = { kind: CONSUMER, attributes, root: !found, links: found ? [{ context: producer }] : [] };
+  const span = api.trace.getTracer('quorate').startSpan(`process ${job.stream}`, options, parent);
+  return api.context.with(api.trace.setSpan(parent, span), async () => {
+    try {
+      return await handler(job);
+    } catch (error) {
+      span.setStatus({ code: ERROR, message: errorText(error) });
+      throw error;
+    } finally {
+      span.end();
+    }
+  });
+}
