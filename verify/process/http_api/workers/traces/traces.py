@@ -1,0 +1,102 @@
+#!/usr/bin/env python3
+"""One trace leads from a producer's request to the writes of its job's handler, with each language's OpenTelemetry.
+
+usage: traces.py BINARY [--only LANGUAGE...]
+
+A language's program gets a stream and an automatic idempotency key. In the span `checkout`, it appends a record,
+appends one in a transaction, and delays one under the name `later`. It also appends a record under a key of its own and
+one under the given key, and repeats these two outside the span. Its worker then fails the job of its own key, and
+finishes the others with a write. At its end, it prints each of its spans as the JSON form of `Span`.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import NamedTuple
+
+sys.path.insert(1, str(Path(__file__).resolve().parents[3]))
+
+import harness
+from harness import programs
+from harness.deadlines import wait_until
+from http_api import client_copies
+from observability.slow_requests import collecting, exporting
+
+HERE = Path(__file__).resolve().parent
+# The trace and the span of an earlier call, whose automatic key the program has got from an error.
+EARLIER = ("ab" * 16, "cd" * 8)
+# From this cluster version on, a delay counts on the leader's clock.
+DELAY_VERSION = 13
+
+
+class Span(NamedTuple):
+    name: str
+    trace: str
+    id: str
+    parent: str
+    links: list[str]
+    has_failed: bool
+
+
+def python(_folder: str) -> list[str]:
+    return [sys.executable, str(HERE / "traced.py")]
+
+
+def typescript(folder: str) -> list[str]:
+    client = client_copies.copy("typescript", folder)
+    shutil.copytree(HERE / "typescript", client / "traced", ignore=shutil.ignore_patterns("*.ts"))
+    programs.prepare(["npm", "install", "--no-package-lock", "--no-audit", "--no-fund"], cwd=client / "traced")
+    (client / "traced/node_modules").rename(client / "node_modules")
+    shutil.copy(HERE / "typescript/traced.ts", client / "examples")
+    client_copies.build_typescript(client)
+    return ["node", str(client / "dist/examples/traced.js")]
+
+
+def go(folder: str) -> list[str]:
+    programs.prepare(["go", "build", "-buildvcs=false", "-o", program := f"{folder}/traced"], cwd=HERE / "go")
+    return [program]
+
+
+def check(build: Callable[[str], list[str]], options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    command = [*build(folder), "jobs", f"~auto:1.00-{EARLIER[0]}-{EARLIER[1]}-01"]
+    with exporting(options.binary, folder) as servers, collecting(servers) as collector:
+        collector.may_respond.set()
+        servers.launch().wait_version(DELAY_VERSION)
+        stream = "/v1/keyspaces/default/streams/jobs"
+        servers.admin("PUT", stream, {"backoff_ms": 3_600_000})
+        environment = os.environ | servers.client_environment()
+        ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
+        assert ran.returncode == 0, ran.stderr
+        checkout, *attempts = (Span(*json.loads(line)) for line in ran.stdout.splitlines())
+        assert [span.name for span in (checkout, *attempts)] == ["checkout", *["process jobs"] * 4], ran.stdout
+        appended, transacted, own_key, automatic_key = attempts
+        producers = [(appended, checkout[1:3]), (transacted, checkout[1:3]), (automatic_key, EARLIER)]
+        for span, (trace, parent) in producers:
+            assert (span.trace, span.parent, span.links, span.has_failed) == (trace, parent, [parent], False), span
+        assert (own_key.parent, own_key.links, own_key.has_failed) == ("", [], True), own_key
+        [header] = servers.admin("GET", f"{stream}/delayed/later")["record"]["headers"]
+        assert header["value"].startswith(f"00-{checkout.trace}-{checkout.id}-"), header
+
+        def parents_at_nodes() -> set[str]:
+            scopes = [scope for each in collector.exports for node in each.resource_spans for scope in node.scope_spans]
+            spans = [span for scope in scopes for span in scope.spans]
+            return {span.parent_span_id.hex() for span in spans if span.trace_id.hex() == checkout.trace}
+
+        expected = {checkout.id, appended.id, transacted.id}
+        wait_until(
+            "the nodes export the writes of the producer and the handlers", lambda: expected <= parents_at_nodes()
+        )
+    return "the producer, its appends, the handlers and their writes are one trace"
+
+
+if __name__ == "__main__":
+    harness.main_of_parts(
+        "traces", __doc__, {build.__name__: partial(check, build) for build in (python, typescript, go)}
+    )
