@@ -74,6 +74,20 @@ def test_a_call_without_await_fails_the_attempt(keyspace: Keyspace) -> None:
     assert set(errors(group)) == {f"the handler has returned, but {name} did not take effect" for name in calls}
 
 
+def test_an_exit_in_a_further_task_ends_the_loop_but_costs_an_attempt(keyspace: Keyspace) -> None:
+    group = queue(keyspace, "a", backoff_ms=HOUR_MS)
+
+    async def parse() -> None:
+        sys.exit(2)
+
+    async def handle(job: AsyncJob) -> None:
+        await asyncio.gather(parse())
+
+    with pytest.raises(SystemExit):
+        run_tasks(group, handle)
+    assert errors(group) == ["SystemExit: 2"]
+
+
 def test_a_handler_of_the_wrong_kind_is_refused(keyspace: Keyspace) -> None:
     group = queue(keyspace, "a", "b")
 

@@ -236,6 +236,11 @@ class Dispatch[J: TakenJob]:
         self.clock.set()
         self.taker.set()
 
+    def on_exit(self, job: J, cause: object) -> None:
+        """Records that a job is ending the process."""
+        if not job._has_result:
+            self._fail(job, cause)
+
     def submit(self, job: J, document: dict[str, Any], waiter: Wakeup | AsyncWakeup) -> Result[J]:
         """Queues a result for whose outcome the handler waits."""
         result = Result(job, document, waiter, job._has_result)
@@ -469,6 +474,8 @@ class Dispatch[J: TakenJob]:
             self._grace_until = min(self._grace_until, now)
         while self._orphans and (self.is_stopping or self._orphans[0][2] <= now):
             job, cause, _ = self._orphans.popleft()
+            if job._has_result:
+                continue
             if self.is_stopping:
                 self._release(job)
             else:

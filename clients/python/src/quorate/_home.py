@@ -5,11 +5,16 @@ import contextlib
 import contextvars
 import inspect
 import threading
+import traceback
 from collections.abc import Awaitable, Callable
 
 from ._errors import InvalidArgumentError, invalid, wrong_type
+from ._jobs import TakenJob
 
 WITH_ASYNCIO = "run an `async def` handler with AsyncClient, and a plain function with Client"
+
+running_job = contextvars.ContextVar[TakenJob]("quorate_job")
+"""The job of a handler, and of the tasks that it starts."""
 
 
 class Home:
@@ -79,6 +84,14 @@ class AsyncHome:
             steps, self._steps = self._steps, []
         for step in steps:
             step()
+
+
+def job_that_exited(ended: BaseException | None) -> TakenJob | None:
+    """Returns the job in whose further task `sys.exit` was called. asyncio lets such an exit end the event loop."""
+    if not isinstance(ended, SystemExit):
+        return None
+    owners = (frame.f_locals.get("self") for frame, _ in traceback.walk_tb(ended.__traceback__))
+    return next((each.get_context().get(running_job) for each in owners if isinstance(each, asyncio.Handle)), None)
 
 
 def _check_function(handler: object) -> None:

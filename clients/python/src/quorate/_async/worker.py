@@ -14,7 +14,7 @@ from .._background import INTERRUPTIONS, AsyncBackground, AsyncWakeup
 from .._cleanup import AsyncShield
 from .._dispatch import Dispatch, Settings, Slot
 from .._errors import at_least, flag, whole, wrong_type
-from .._home import AsyncHome
+from .._home import AsyncHome, job_that_exited, running_job
 from .._jobs import process_name, stream_names
 from .._process import this_process
 from .._request import milliseconds
@@ -134,6 +134,7 @@ class AsyncRun:
                         await self._supervisor.wait(IDLE_TICK_S)
                 except INTERRUPTIONS as interruption:
                     interruptions.append(interruption)
+                    self._charge_exit(interruption.__context__)
                     dispatch.interruptions += 1
                     dispatch.clock.set()
         finally:
@@ -142,6 +143,13 @@ class AsyncRun:
             raise interruptions[0]
         if dispatch.fatal is not None:
             raise dispatch.fatal
+
+    def _charge_exit(self, ended: BaseException | None) -> None:
+        """Fails a job that has ended the process. After a release, it would do so at each start."""
+        job = job_that_exited(ended)
+        if isinstance(job, AsyncJob) and job._dispatch is self.dispatch and not self.dispatch.signals:
+            with self.dispatch.lock:
+                self.dispatch.on_exit(job, ended)
 
     def _report_errors(self) -> None:
         with self.dispatch.lock:
@@ -188,6 +196,7 @@ class AsyncRun:
 
     async def _handle(self, job: AsyncJob) -> BaseException | None:
         """Runs the handler, and returns its exception."""
+        running_job.set(job)
         try:
             with job_span(job):
                 await self._home.outcome(self._handler(job), self._abort)
