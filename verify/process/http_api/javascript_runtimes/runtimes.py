@@ -125,9 +125,10 @@ def runtime(name: str, options: argparse.Namespace, scratch: str, _dice: Random)
     folder = project(scratch)
     with secured_node(options.binary, folder) as variables:
         run([*RUNTIMES[name], "renewal.mjs"], folder, variables)
+        run([*RUNTIMES[name], "blocking.mjs"], folder, variables)
     with scripted_node("http", folder) as plain, scripted_node("https", folder) as secure:
         run([*RUNTIMES[name], "repetitions.mjs", plain, secure], folder, {})
-    return "renewed files are used, no write without a key is sent twice, and outcomes are true"
+    return "renewed files are used, a blocked worker keeps its lease, no keyless write repeats, and outcomes are true"
 
 
 def commonjs(options: argparse.Namespace, scratch: str, _dice: Random) -> str:

@@ -27,7 +27,7 @@ def failure_harms_only_its_job(behaviour: str, stage: Stage) -> None:
 
 def blocking_keeps_the_lease(stage: Stage) -> None:
     stage.start("blocks", lease_ms=LEASE_MS)
-    assert not stage.rival_takes(5 * LEASE_MS // 2)
+    assert not stage.rival_takes(5 * LEASE_MS // 2), "the lease has ended"
     assert stage.jobs() == ["blocks running 1"], stage.jobs()
     stage.open_gate()
     stage.wait_for_jobs()

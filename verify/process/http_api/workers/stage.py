@@ -30,10 +30,12 @@ class Stage:
     def start(self, *behaviours: str, lease_ms: int = LONG_MS, grace_ms: int = LONG_MS) -> None:
         """Appends a job for each behaviour, starts the worker in a session of its own, and waits for the first job."""
         stream = f"/v1/keyspaces/default/streams/{self.name}"
-        self.cluster.admin("PUT", stream, {"backoff_ms": LONG_MS, "backoff_max_ms": LONG_MS})
+        # A backoff would hide the end of a short lease.
+        backoff_ms = LONG_MS if lease_ms == LONG_MS else 1
+        self.cluster.admin("PUT", stream, {"backoff_ms": backoff_ms, "backoff_max_ms": backoff_ms})
         self.cluster.admin("POST", f"{stream}/records/batch", {"records": [{"value": each} for each in behaviours]})
         # A test under `nohup` or in the background has inherited ignored signals.
-        command = ["env", "--default-signal", *self._command, self.name, str(lease_ms), str(grace_ms), self._gate]
+        command = ["env", "--default-signal", *self._command, self.name, *map(str, (lease_ms, grace_ms, self._gate))]
         environment = os.environ | self.cluster.client_environment() | {"CHILD": CHILD}
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
@@ -79,9 +81,8 @@ class Stage:
 
     def rival_takes(self, wait_ms: int) -> list[Any]:
         """Returns the jobs that another worker gets within this time."""
-        taken: list[Any] = self.cluster.admin("POST", f"{GROUP}/work", {"streams": [self.name], "wait_ms": wait_ms})[
-            "jobs"
-        ]
+        take = {"streams": [self.name], "max": 1, "wait_ms": wait_ms}
+        taken: list[Any] = self.cluster.admin("POST", f"{GROUP}/work", take)["jobs"]
         return taken
 
     @contextlib.contextmanager

@@ -11,7 +11,7 @@ import contextlib
 import random
 import sys
 import traceback
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Barrier
@@ -28,7 +28,7 @@ from http_api.workers.stage import Stage
 RUNTIMES = ("bun", "deno")
 
 
-def failures_of(row: str, commands: dict[Column, Sequence[str]], cluster: Cluster) -> list[str]:
+def failures_of(row: str, commands: Mapping[Column, Sequence[str]], cluster: Cluster) -> list[str]:
     play, needs = ROWS[row]
     columns = [column for column in commands if not needs & column.lacks]
     together = Barrier(len(columns) or 1)
