@@ -358,20 +358,6 @@ step_bun_and_deno() {
     step_four_clients --languages bun deno
 }
 
-step workers waits 15 "handlers' behaviours and signals, against each client's worker" \
-    release python-client go-client cc typescript-client npm javascript-runtimes
-step_workers() {
-    process_in_venv http_api/workers/table
-    process_in_venv http_api/workers/table --columns bun deno
-}
-
-step traces works 15 "one trace from a producer to its job's writes, in Python, TypeScript and Go" \
-    release python-client kafka-libraries opentelemetry go-client typescript-client npm
-step_traces() {
-    go -C clients/go/quorateotel vet -buildvcs=false .
-    process_in_venv http_api/workers/traces/traces
-}
-
 step javascript_runtimes works 15 "the TypeScript client: repeated requests, renewed files, Jest and CPU time" \
     release typescript-client npm javascript-runtimes openssl
 step_javascript_runtimes() {

@@ -10,6 +10,7 @@ finishes the others with a write. At its end, it prints each of its spans as the
 """
 
 import argparse
+import base64
 import json
 import os
 import shutil
@@ -82,7 +83,9 @@ def check(build: Callable[[str], list[str]], options: argparse.Namespace, folder
             assert (span.trace, span.parent, span.links, span.has_failed) == (trace, parent, [parent], False), span
         assert (own_key.parent, own_key.links, own_key.has_failed) == ("", [], True), own_key
         [header] = servers.admin("GET", f"{stream}/delayed/later")["record"]["headers"]
-        assert header["value"].startswith(f"00-{checkout.trace}-{checkout.id}-"), header
+        assert base64.b64decode(header["value_base64"]).decode().startswith(f"00-{checkout.trace}-{checkout.id}-"), (
+            header
+        )
 
         def parents_at_nodes() -> set[str]:
             scopes = [scope for each in collector.exports for node in each.resource_spans for scope in node.scope_spans]

@@ -1,14 +1,16 @@
 // The traced program in TypeScript. `traces.py` describes it.
 
 import * as openTelemetry from '@opentelemetry/api';
-import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node';
+import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks';
+import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace';
 import { type Job, txn } from '../src/index.js';
 import { clientFromEnv } from '../src/node.js';
 
 const [name = '', key] = process.argv.slice(2);
 const spans = new InMemorySpanExporter();
-const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(spans)] });
-provider.register();
+const provider = new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter: spans })] });
+openTelemetry.trace.setGlobalTracerProvider(provider);
+openTelemetry.context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
 const shop = clientFromEnv({ openTelemetry }).keyspace();
 const stream = shop.stream(name);
 
