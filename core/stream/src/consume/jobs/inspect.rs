@@ -33,7 +33,8 @@ pub struct QueueCounts {
     pub unread_ms: Option<u64>,
     /// The longest time for which any other job has been ready, in milliseconds.
     pub due_for_ms: u64,
-    has_workers: bool,
+    /// Whether the stream names the group, or a worker has asked for its jobs.
+    is_queue: bool,
 }
 
 async fn unread<S: Streams>(streams: &S, at: Partition, from: u64) -> Result<Unread, S::Error> {
@@ -59,7 +60,7 @@ pub async fn job_counts<S: Streams>(
     }
     // Release 0.7.0 has noted the returned and the cancelled letters in a queue of their stream, which no worker serves.
     let targets = BTreeSet::from_iter(all.iter().filter_map(|counts| counts.dead_letter.clone()));
-    all.retain(|own| own.has_workers || !targets.contains(&own.stream));
+    all.retain(|own| own.is_queue || !targets.contains(&own.stream));
     Ok((all, unavailable))
 }
 
@@ -78,6 +79,7 @@ async fn count<S: Streams>(
 ) -> Result<QueueCounts, S::Error> {
     let (stream, source) = source_of(streams, name, unavailable).await?;
     let mut all = QueueCounts {
+        is_queue: stream.contract.names_group(group),
         stream: stream.name,
         dead_letter: stream.contract.dead_letter,
         ..QueueCounts::default()
@@ -88,7 +90,7 @@ async fn count<S: Streams>(
         JobState::ALL.into_iter().for_each(|state| all.counts[state] += queue.counts[state]);
         all.removed += queue.removed;
         all.due_for_ms = all.due_for_ms.max(queue.due_for_ms);
-        all.has_workers |= queue.has_workers;
+        all.is_queue |= queue.has_workers;
         if queue.next < queue.bounds.end {
             let unread = unread(streams, at.clone(), queue.next).await?;
             all.counts[JobState::Waiting] += unread.offsets;
