@@ -225,7 +225,9 @@ def beyond_limits(nodes: Cluster) -> str:
     assert 500 < client.one("TTL", "copy") <= 600
     equal(client.all(["MULTI"], ["INCR", "due"], union, ["EXEC"])[-1], [1, 20_000])
     # A new expiry is a deadline, since a granted lease would pause in an outage.
-    equal(client.all(["MULTI"], ["SET", "new", 1, "EX", 600], ["EXPIRE", "runs", 60], union, ["EXEC"])[-1][:2], ["OK", 1])
+    equal(
+        client.all(["MULTI"], ["SET", "new", 1, "EX", 600], ["EXPIRE", "runs", 60], union, ["EXEC"])[-1][:2], ["OK", 1]
+    )
     assert 500 < client.one("TTL", "new") <= 600 and client.one("TTL", "runs") <= 60
     equal(nodes.admin("GET", "/v1/keyspaces/default/leases")["leases"], [])
     # Only a program finds or records a key that lives briefly.
