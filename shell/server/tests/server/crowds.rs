@@ -1,6 +1,5 @@
 //! Many idle workers, and many queues, at one node.
 
-use futures_util::{StreamExt, stream};
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, task::JoinSet};
@@ -95,15 +94,6 @@ async fn the_metrics_count_every_job_of_more_queues_than_they_have_series() {
         .await;
         send(&node, Method::POST, &format!("streams/{name}/records"), json!("job")).await;
     }
-    let (node_ref, tenants) = (&node, &tenants);
-    stream::iter(&groups)
-        .for_each_concurrent(16, async |group| {
-            for some in tenants.chunks(16) {
-                let take = json!({"streams": some, "max": 16, "lease_ms": 600_000});
-                send(node_ref, Method::POST, &format!("groups/{group}/work"), take).await;
-            }
-        })
-        .await;
     send(&node, Method::PUT, "streams/failed", json!({})).await;
     send(&node, Method::PUT, "streams/payments", json!({"attempts_max": 3, "dead_letter": "failed"})).await;
     send(&node, Method::POST, "streams/payments/records", json!("job")).await;
@@ -121,13 +111,13 @@ async fn the_metrics_count_every_job_of_more_queues_than_they_have_series() {
         text.contains("quorate_consumer_lag_incomplete 0\n")
     })
     .await;
-    let running = Vec::from_iter(text.lines().filter_map(|line| {
-        line.strip_prefix("quorate_jobs{")?.split_once(r#"state="running"} "#)?.1.parse::<u64>().ok()
+    let waiting = Vec::from_iter(text.lines().filter_map(|line| {
+        line.strip_prefix("quorate_jobs{")?.split_once(r#"state="waiting"} "#)?.1.parse::<u64>().ok()
     }));
-    assert_eq!((running.len(), running.iter().sum()), (2_001, TENANTS * GROUPS));
+    assert_eq!((waiting.len(), waiting.iter().sum()), (2_001, TENANTS * GROUPS));
     for series in [
         r#"consumer_group="payers",stream="payments",state="dead"} 1"#,
-        r#"consumer_group="(other)",stream="(other)",state="running"} 101"#,
+        r#"consumer_group="(other)",stream="(other)",state="waiting"} 101"#,
     ] {
         assert!(text.contains(&format!("quorate_jobs{{keyspace=\"default\",{series}\n")), "{series}");
     }
