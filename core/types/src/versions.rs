@@ -184,8 +184,8 @@ features! {
     13 ListCursors: "cursors of lists that carry the first page's position",
         else "a page without `at`, as in `quorate export`, is read at a moment of its own";
     13 RestoreGaps: "offsets that jump in a restore", else "a consumer that keeps running can skip new records";
-    13 SixthStreamRules: "a sixth set of rules for streams",
-        else "an idle group is deleted although retention has overtaken it, and then begins anew without an error";
+    13 SixthStreamRules: "a sixth set of rules for streams, with dead jobs, unique jobs and delays on the leader's clock",
+        else "a dead letter replaces its job, and an idle group is deleted although retention has overtaken it";
     13 Queues: "declared groups, whose unfinished jobs outlast retention", else "groups need cleanup = consumed, and other jobs expire";
     13 SkippedRevisions: "revisions that continue above those of etcd, of earlier restores and of deleted keyspaces",
         else "migrations from etcd are rejected, and a second restore of a backup repeats revisions";

@@ -14,6 +14,7 @@ pub mod hello;
 pub mod joining;
 pub mod leaders;
 pub mod message;
+mod paxos;
 pub mod phases;
 pub mod reports;
 mod scan;

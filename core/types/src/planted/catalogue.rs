@@ -4,21 +4,6 @@
 //! A node runs with at most one of them. Each bug is a call of `types::planted!` or `types::has_bug!` that skips a
 //! safeguard. Only builds with debug assertions can have the feature `planted`, so release builds have none of them.
 
-macro_rules! catalogue {
-    ($($(#[$about:meta])* $name:ident,)*) => {
-        /// A planted bug.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Planted {
-            $($(#[$about])* $name,)*
-        }
-
-        impl Planted {
-            /// All planted bugs.
-            pub const ALL: &[Planted] = &[$(Planted::$name),*];
-        }
-    };
-}
-
 catalogue! {
     /// A replica that differs from the majority continues to serve reads.
     DifferenceIgnored,

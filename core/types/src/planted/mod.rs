@@ -3,6 +3,23 @@
 //! Builds with the feature `planted` of a crate have that crate's bugs. In all other builds both macros compile to
 //! nothing, so a bug takes one line beside the code that it breaks: `planted!(let acks = planted::acks(acks));`
 
+/// Declares the bugs, with the list of all of them.
+#[cfg(feature = "planted")]
+macro_rules! catalogue {
+    ($($(#[$about:meta])* $name:ident,)*) => {
+        /// A planted bug.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Planted {
+            $($(#[$about])* $name,)*
+        }
+
+        impl Planted {
+            /// All planted bugs.
+            pub const ALL: &[Planted] = &[$(Planted::$name),*];
+        }
+    };
+}
+
 #[cfg(feature = "planted")]
 pub(crate) mod catalogue;
 #[cfg(feature = "planted")]
