@@ -117,11 +117,16 @@ impl Caveats {
         self.start.lists_omissions && self.start.omissions.is_empty() && self.risks.is_empty()
     }
 
-    /// Checks that the backup lacks only what its options leave out.
+    /// Whether the backup lacks data besides the cluster's state, which a backup of one keyspace never has.
+    pub fn lacks_data(&self) -> bool {
+        self.start.omissions.iter().any(|it| ![CLUSTER_STATE, ETCD_USER].contains(&it.kind.as_str()))
+    }
+
+    /// Checks that the backup lacks only what its options leave out. `outcome` says what has become of it otherwise.
     ///
     /// # Errors
     /// Names the first other gap.
-    pub fn check_requested(&self, args: &Backup) -> Result<(), Failure> {
+    pub fn check_requested(&self, args: &Backup, outcome: &str) -> Result<(), Failure> {
         let is_one_copy = args.data_dir.is_some() || args.read == Some(BackupRead::Eventual);
         let is_requested = |omission: &&Omission| match omission.kind.as_str() {
             CLUSTER_STATE | ETCD_USER => args.connection.named_keyspace().is_some(),
@@ -143,7 +148,7 @@ impl Caveats {
             }
             _ => return Ok(()),
         };
-        Err(Failure::error(format!("the backup was written, but is incomplete: it lacks {gap}"))
+        Err(Failure::error(format!("the backup is incomplete: it lacks {gap}; {outcome}"))
             .next(format!("{step}; --partial accepts an incomplete backup")))
     }
 

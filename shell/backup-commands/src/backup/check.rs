@@ -185,6 +185,7 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
     }));
     let extent = match partial.is_empty() {
         _ if !stopped.is_empty() => format!("a partial backup without {}", shard_list(&stopped)),
+        true if caveats.lacks_data() => "a backup with gaps".to_owned(),
         true => "a complete backup".to_owned(),
         false => format!("a backup with only {}", partial.join(" and ")),
     };

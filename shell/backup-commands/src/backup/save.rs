@@ -29,6 +29,9 @@ use crate::args::{Backup, BackupRead};
 /// names its missing shards first, and a reused piece may turn out to be damaged.
 const ATTEMPTS_MAX: u32 = 3;
 
+/// The outcome of an incomplete backup that replaces no file.
+const WRITTEN: &str = "it was written all the same";
+
 /// The origin of a backup's data.
 enum Source {
     Cluster(Box<ClusterSource>),
@@ -58,7 +61,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     let (job, (contents, written)) = loop {
         let mut job = BackupJob::open(&args).await?;
         let progress = Progress::counting("backup", "keys", None, json);
-        let written = job.write(&progress).await;
+        let written = job.write(&args, &progress).await;
         progress.finish();
         attempts += 1;
         let is_outdated = matches!(&job.source, Source::Cluster(source) if source.is_outdated);
@@ -100,7 +103,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         } else {
             say!("{event}");
         }
-        return caveats.check_requested(&args);
+        return caveats.check_requested(&args, WRITTEN);
     }
     caveats.print();
     if !missing.is_empty() {
@@ -139,7 +142,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         let (added, reused) = (HumanBytes(stored.new_bytes), counted(stored.reused_segments, "segment"));
         say!("backup {} added {added}, and shares {reused} with earlier backups", stored.id);
     }
-    caveats.check_requested(&args)
+    caveats.check_requested(&args, WRITTEN)
 }
 
 impl<'a> BackupJob<'a> {
@@ -184,7 +187,11 @@ impl<'a> BackupJob<'a> {
     }
 
     /// Writes the backup. After a failure, its data is removed from the destination.
-    async fn write(&mut self, progress: &Progress) -> Result<(Contents, WrittenBackup), Failure> {
+    async fn write(
+        &mut self,
+        args: &Backup,
+        progress: &Progress,
+    ) -> Result<(Contents, WrittenBackup), Failure> {
         // A pipe needs no cleanup, and a write to it may block for ever.
         let is_stream = self.destination.is_stream();
         let mut interruption = if is_stream { Interruption::default() } else { Interruption::listen()? };
@@ -203,6 +210,16 @@ impl<'a> BackupJob<'a> {
                 return Err(failure);
             }
             let (contents, missing_shards) = (output.contents().clone(), self.missing_shards());
+            // The file may be the last good backup.
+            if let Destination::File(path) = &self.destination
+                && !is_stream
+                && path.metadata().is_ok_and(|earlier| earlier.len() > 0)
+                && let Err(failure) = Caveats::of(&contents, None)
+                    .check_requested(args, &format!("it was dropped, and {} is unchanged", path.display()))
+            {
+                output.abort().await;
+                return Err(failure);
+            }
             let summary = Summary {
                 cluster: contents
                     .keyspaces

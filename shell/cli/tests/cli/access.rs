@@ -96,6 +96,12 @@ async fn jobs_need_only_their_action(cluster: &Cluster) {
     cluster.run(0, &format!("role grant monitor read --keyspace default {ADMIN}")).await;
     let limited = "backup limited.qbk --token-file monitor.token";
     assert!(cluster.run(1, limited).await.contains("is incomplete: it lacks the users"));
+    assert!(cluster.run(0, "backup --check limited.qbk").await.contains("is a backup with gaps"));
+    let whole = std::fs::read(cluster.path("all.qbk")).unwrap();
+    assert!(
+        cluster.run(1, "backup all.qbk --token-file monitor.token").await.contains("all.qbk is unchanged")
+    );
+    assert_eq!(std::fs::read(cluster.path("all.qbk")).unwrap(), whole);
     for option in ["--keyspace default", "--partial"] {
         cluster.run(0, &format!("{limited} {option}")).await;
     }
