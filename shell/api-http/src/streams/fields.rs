@@ -29,6 +29,12 @@ pub(super) fn shown(contract: &Contract, shards: u32) -> Map<String, Value> {
     fields
 }
 
+/// A contract that shows every field.
+fn all_fields() -> Map<String, Value> {
+    let hints = BACKOFF_FIELDS.map(|(_, hint)| (hint.to_owned(), "1".to_owned())).into();
+    shown(&Contract { hints, ..Contract::default() }, 2)
+}
+
 /// Whether a request to create a stream names the contract that the stream has.
 pub(super) fn matches(requested: &Contract, stored: &Contract, shards: u32) -> bool {
     // The first take declares its group, so the stream may have further groups than its creator has named.
@@ -54,6 +60,12 @@ pub(super) fn patched(
 
 pub(super) fn parse(document: &[u8], shards: u32) -> Result<Contract, HttpProblem> {
     let mut fields: Map<String, Value> = serde_json::from_slice(document).unwrap_or_default();
+    // The core's own error would list only the fields that it stores as such.
+    let known = all_fields();
+    if let Some(name) = fields.keys().find(|name| !known.contains_key(*name)) {
+        let expected = Vec::from_iter(known.keys().map(|name| format!("`{name}`"))).join(", ");
+        return Err(txn::invalid_field(name, format!("unknown field `{name}`, expected one of {expected}")));
+    }
     let (spread, backoffs) =
         (fields.remove(SPREAD_FIELD), BACKOFF_FIELDS.map(|(field, _)| fields.remove(field)));
     let mut has_word = false;
@@ -90,14 +102,18 @@ pub(super) fn parse(document: &[u8], shards: u32) -> Result<Contract, HttpProble
 mod tests {
     use super::*;
 
+    #[test]
+    fn the_error_for_an_unknown_field_lists_the_backoffs() {
+        let problem = format!("{:?}", parse(br#"{"backoff": 5000}"#, 1).unwrap_err());
+        assert!(problem.contains("`backoff_ms`") && problem.contains("`retention_s`"), "{problem}");
+    }
+
     /// The server parses and shows the core's contract, so the schema must have the same fields and words.
     #[test]
     fn the_schema_of_a_contract_describes_the_cores_contract() {
         let document = crate::openapi::document();
         let fields = document["components"]["schemas"]["StreamContract"]["properties"].as_object().unwrap();
-        let hints = BACKOFF_FIELDS.map(|(_, hint)| (hint.to_owned(), "1".to_owned())).into();
-        let defaults = shown(&Contract { hints, ..Contract::default() }, 2);
-        assert_eq!(Vec::from_iter(fields.keys()), Vec::from_iter(defaults.keys()));
+        assert_eq!(Vec::from_iter(fields.keys()), Vec::from_iter(all_fields().keys()));
         let parsed = |name: &str, value: Value| serde_json::from_value::<Contract>(json!({name: value}));
         let mut enums = 0;
         for (name, field) in
