@@ -58,20 +58,30 @@ async fn used_streams(term: &TermOfCall, group: &str) -> Result<Vec<String>, Fai
 }
 
 pub(super) async fn check_no_job_runs(term: &TermOfCall, group: &str) -> Result<(), Failure> {
+    if !runs_job(term, group).await? {
+        return Ok(());
+    }
     // The leases of a consumer that has just closed are over, but their timer may not have run yet.
     advance_clock(term.leader()).await;
+    if !runs_job(term, group).await? {
+        return Ok(());
+    }
+    let message = "the request was not applied: jobs of the group are running; stop its consumers and workers, \
+                   and wait for their leases to end";
+    Err(Code::NON_EMPTY_GROUP.because(message))
+}
+
+async fn runs_job(term: &TermOfCall, group: &str) -> Result<bool, Failure> {
     let (names, topics) = (used_streams(term, group).await?, term.leader().topics().await?);
     for stream in names.iter().filter_map(|name| topics.get(name)) {
         // The count of running jobs does not depend on the bounds.
         let bounds = (0..stream.contract.partitions).map(|partition| (partition, Bounds::default()));
         let queues = queues(term, group, stream, bounds.collect()).await?;
         if queues.iter().any(|queue| queue.counts[JobState::Running] > 0) {
-            let message = "the request was not applied: jobs of the group are running; stop its consumers and \
-                           workers, and wait for their leases to end";
-            return Err(Code::NON_EMPTY_GROUP.because(message));
+            return Ok(true);
         }
     }
-    Ok(())
+    Ok(false)
 }
 
 async fn check_idle(term: &TermOfCall, group: &str) -> Result<(), Failure> {
